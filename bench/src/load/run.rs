@@ -45,6 +45,8 @@ const METER_LEAD: Duration = Duration::from_secs(5);
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     let stop = Stop::listen()?;
     // TRY
+    let listing = Plan { kind: Kind::List { page: 500 }, ..plan.clone() };
+    let plan = if std::env::var("M_LIST").is_ok() { &listing } else { plan };
     if let Ok(path) = std::env::var("M_DUMP") {
         let trace = Arc::<super::Trace>::default();
         measure_during(plan, &trace, &stop, &mut || {

@@ -295,7 +295,9 @@ impl LogTail {
             }
             let mut log = log_tail.lock();
             log.open -= 1;
-            log.subscriber = None;
+            if log.open == 0 {
+                log.subscriber = None;
+            }
             log_tail.shared.1.notify_all();
         });
     }

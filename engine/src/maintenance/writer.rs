@@ -173,6 +173,7 @@ fn write(
     notify: &dyn Fn(WriterEvent),
 ) -> Result<BackgroundWriteDone, Error> {
     let mut since = Instant::now();
+    threads::set_paced(rate.load(Ordering::Relaxed) <= CHECKPOINT_RATE);
     let (mut pace, factor) = (Pacer::new(CHECKPOINT_RATE, since), writing.rate(1));
     notify(WriterEvent::Waits(since));
     let written = writing.run(&mut |bytes| {

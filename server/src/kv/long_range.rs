@@ -27,8 +27,8 @@ struct Slice(usize);
 
 impl Slice {
     async fn visit(&mut self, record_bytes: usize) {
-        threads::pace_item(record_bytes);
         self.0 += 1 + (record_bytes >> 10);
+        threads::pace_item(record_bytes);
         if self.0 >= SLICE_KEYS {
             self.0 = 0;
             yield_now().await;

@@ -31,6 +31,8 @@ use crate::member::SnapshotSlots;
 
 /// Bytes of the file in each message, as in etcd.
 const CHUNK_BYTES: usize = 32 << 10;
+/// The caller hashes what a write has taken, and cannot yield to requests meanwhile.
+const HASHED_BYTES: usize = 8 << 10;
 const MAX_QUEUED_CHUNKS: usize = 16;
 
 pub(crate) struct SnapshotStream {
@@ -202,12 +204,12 @@ impl ChunkWriter<'_> {
 
 impl Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let consumed = bytes.len().min(CHUNK_BYTES - self.chunk.len());
+        let consumed = bytes.len().min(CHUNK_BYTES - self.chunk.len()).min(HASHED_BYTES);
         self.chunk.extend_from_slice(&bytes[..consumed]);
         if self.chunk.len() == CHUNK_BYTES {
             self.flush()?;
         }
-        threads::pace(2 * consumed);
+        threads::pace(consumed);
         Ok(consumed)
     }
 

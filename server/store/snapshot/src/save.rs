@@ -17,9 +17,6 @@ pub(crate) const HISTORY: &str = "key";
 /// The bucket that follows `key`.
 const AFTER_HISTORY: &str = "lease";
 
-/// The sink gets at most this much at once, so that it can yield between two steps of the hash.
-const HASHED_BYTES: usize = 4 << 10;
-
 /// A view prepared for saving. It prevents the reuse of the view's pages until it is dropped.
 pub struct SnapshotWriter {
     pub(crate) view: View,
@@ -94,7 +91,7 @@ struct Hashing<W> {
 
 impl<W: Write> Write for Hashing<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.sink.write(&bytes[..bytes.len().min(HASHED_BYTES)])?;
+        let written = self.sink.write(bytes)?;
         self.hash.update(&bytes[..written]);
         Ok(written)
     }
