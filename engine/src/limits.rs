@@ -28,7 +28,8 @@ pub(crate) const EXTENT_MAX_BYTES: usize = 64 << 10;
 /// Records in an extent.
 pub(crate) const EXTENT_MAX_RECORDS: usize = 1024;
 
-pub(crate) const TRUNCATE_BYTES: usize = 8 << 20;
+/// One step of a truncation. It takes about a millisecond for each MiB, and a write of the log can wait for that.
+pub(crate) const TRUNCATE_BYTES: usize = 1 << 20;
 
 const _: () = assert!(WRITE_BYTES.is_multiple_of(PAGE_BYTES) && TRUNCATE_BYTES.is_multiple_of(PAGE_BYTES));
 const _: () = assert!(USER_META_BYTES < PAGE_BYTES / 4);

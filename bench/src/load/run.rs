@@ -44,23 +44,6 @@ const METER_LEAD: Duration = Duration::from_secs(5);
 /// printed results are incomplete or invalid, or if a request has failed.
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     let stop = Stop::listen()?;
-    // TRY
-    let listing = Plan { kind: Kind::List { page: 500 }, ..plan.clone() };
-    let plan = if std::env::var("M_LIST").is_ok() { &listing } else { plan };
-    if let Ok(path) = std::env::var("M_DUMP") {
-        let trace = Arc::<super::Trace>::default();
-        measure_during(plan, &trace, &stop, &mut || {
-            println!("go");
-            _ = std::io::stdin().read_line(&mut String::new());
-        })?;
-        let text: String = trace
-            .requests()
-            .iter()
-            .map(|(k, t)| format!("{k} {:?} {}\n", t.start, (t.end - t.start).as_micros()))
-            .collect();
-        std::fs::write(path, text).unwrap();
-        return Ok(());
-    }
     let mut progress = Progress::new(1);
     let mut measure =
         |stage: &str, plan: &Plan| measure_as(Some(stage), plan, &stop, &mut progress, &mut |_| {});

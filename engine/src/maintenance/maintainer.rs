@@ -306,7 +306,6 @@ impl Maintainer {
         }
         if let Some(written) = written {
             output.taken = Some(self.complete_write(store, written, now)?);
-            threads::trace("complete", now); // TRY
         }
         // Writes that were admitted earlier still arrive, and only the swap frees memory for them.
         while self.swapping && self.memory_pressure(store) == MemoryPressure::Overfull {
@@ -412,13 +411,7 @@ impl Maintainer {
                 output.again = true;
                 break;
             }
-            // TRY
-            if threads::knob(18, 0) == 1 && now == begun {
-                std::thread::yield_now();
-                now = clock();
-            }
             let mut full = self.slice(kind, store, now, output)?;
-            threads::trace(["swap", "compact", "defrag", "release"][kind as usize], now); // TRY
             let mut ended = clock();
             self.slices.took(kind, ended.saturating_duration_since(now), budget, full);
             // A batch can add more history than the largest slice removes.

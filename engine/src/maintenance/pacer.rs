@@ -59,7 +59,7 @@ impl Pacer {
     /// How long to sleep after writing `bytes` more bytes.
     pub fn pause(&mut self, bytes: u64, now: Instant) -> Duration {
         let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(self.bytes_a_second);
-        let earliest = now.checked_sub(threads::knob_us(17, MAX_BURST.as_micros() as usize)).unwrap_or(now); // TRY
+        let earliest = now.checked_sub(MAX_BURST).unwrap_or(now);
         self.due = self.due.max(earliest) + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
         self.due.saturating_duration_since(now)
     }

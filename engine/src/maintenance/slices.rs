@@ -66,7 +66,6 @@ pub(super) struct SliceScheduler {
     /// The kind that runs first in the next step.
     first: usize,
     pause_until: Instant,
-    worked: Duration,
     /// When a step last saw the applied index change.
     busy_at: Instant,
     applied: u64,
@@ -82,7 +81,6 @@ impl SliceScheduler {
             sizes: KINDS.map(|kind| bounds(kind).1),
             first: 0,
             pause_until: now,
-            worked: Duration::ZERO,
             busy_at: now,
             applied: 0,
             waiting_size: bounds(SliceKind::Compact).0,
@@ -104,14 +102,10 @@ impl SliceScheduler {
     /// The time budget of this step; `None` during a pause. `pressed` means that memory is short or compaction is
     /// overdue, which skips the pause.
     pub(super) fn budget(&self, now: Instant, pressed: bool) -> Option<Duration> {
-        // TRY
-        if !pressed && self.is_idle(now) && now < self.busy_at + threads::knob_us(11, 0) {
-            return Some(threads::knob_us(12, 250));
-        }
         if pressed || self.is_idle(now) {
             return Some(IDLE_BUDGET);
         }
-        (now >= self.pause_until).then_some(threads::knob_us(12, BUSY_BUDGET.as_micros() as usize))
+        (now >= self.pause_until).then_some(BUSY_BUDGET)
     }
 
     pub(super) fn order(&self) -> [SliceKind; KINDS.len()] {
@@ -132,10 +126,7 @@ impl SliceScheduler {
 
     /// Starts the pause after a step that took `worked`.
     pub(super) fn ended(&mut self, now: Instant, worked: Duration) {
-        self.worked += worked; // TRY
-        if self.worked >= threads::knob_us(13, 0) {
-            self.pause_until = now + std::mem::take(&mut self.worked) * threads::knob(14, 3) as u32;
-        }
+        self.pause_until = now + worked * PAUSE_FACTOR;
     }
 
     /// The size of a slice of compaction during a write of the log; `None` if compaction is too far ahead of its share.
@@ -157,7 +148,6 @@ impl SliceScheduler {
 
 fn adapt(size: &mut usize, kind: SliceKind, time: Duration, budget: Duration, more: bool) {
     let (min, _, max) = bounds(kind);
-    let min = min.min(threads::knob(15, 16)); // TRY
     if time > budget {
         let fits = *size as u128 * budget.as_nanos() / time.as_nanos();
         *size = usize::try_from(fits).unwrap_or(min).min(*size / 2).max(min);

@@ -173,6 +173,7 @@ fn write(
     notify: &dyn Fn(WriterEvent),
 ) -> Result<BackgroundWriteDone, Error> {
     let mut since = Instant::now();
+    // At a higher rate, writes may soon wait for this thread.
     threads::set_paced(rate.load(Ordering::Relaxed) <= CHECKPOINT_RATE);
     let (mut pace, factor) = (Pacer::new(CHECKPOINT_RATE, since), writing.rate(1));
     notify(WriterEvent::Waits(since));
@@ -181,8 +182,6 @@ fn write(
         notify(WriterEvent::Waited(now - since));
         let rate = rate.load(Ordering::Relaxed);
         threads::set_paced(rate <= CHECKPOINT_RATE);
-        threads::trace("writer", since); // TRY
-        let rate = if rate == CHECKPOINT_RATE { (threads::knob(10, 100) as u64) << 20 } else { rate }; // TRY
         pace.set_rate(rate.saturating_mul(factor));
         let pause = pace.pause(bytes, now);
         if !pause.is_zero() {

@@ -67,7 +67,7 @@ impl SnapshotStream {
             let text = format!("etcdserver: no further snapshot: {MAX_SNAPSHOTS} are being sent");
             Status::new(Code::ResourceExhausted, text)
         })?;
-        let (out, chunks) = sync_channel(threads::knob(19, MAX_QUEUED_CHUNKS)); // TRY
+        let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
         let (member, waker) = (Arc::clone(&self.member), self.waker.clone());
         let work = move || {
             let _running = running;

@@ -34,7 +34,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether [`pace`](crate::pace) yields. No short request waits for these threads.
+    /// Whether [`pace`](crate::pace) yields. Work that holds up writes turns that off with
+    /// [`set_paced`](crate::set_paced).
     pub(crate) fn is_paced(self) -> bool {
         matches!(self, Kind::Read | Kind::Job | Kind::Writer | Kind::Background | Kind::Backup)
     }

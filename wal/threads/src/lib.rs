@@ -13,7 +13,6 @@ mod call;
 mod cores;
 mod job_queue;
 mod kind;
-mod knobs; // TRY
 mod pacing;
 mod pool;
 mod priority;
@@ -28,8 +27,7 @@ pub use call::Call;
 pub use cores::CoreCount;
 pub use job_queue::JobQueue;
 pub use kind::Kind;
-pub use knobs::{knob, knob_us, trace}; // TRY
-pub use pacing::{pace, pace_item, record_request, set_paced, yields_to_requests};
+pub use pacing::{pace, pace_item, record_request, set_paced};
 pub use pool::{Hold, Pool};
 pub use priority::lower_priorities_if;
 pub use start::{

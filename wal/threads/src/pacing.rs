@@ -8,8 +8,12 @@ use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::{knob, knob_us}; // TRY
-
+/// The least work between two yields.
+const SLICE: Duration = Duration::from_micros(25);
+/// Yields get this fraction of the time. Beside a busy thread, each one can cost a whole time slice of the kernel.
+const SHARE_DIVISOR: u32 = 2;
+/// They may use the share of this much time in advance, so that one long yield does not suspend them.
+const MAX_ADVANCE: Duration = Duration::from_millis(20);
 /// The clock is read after this much work, which takes a few microseconds.
 const CHECK_BYTES: usize = 8 << 10;
 /// The work for a key or a record besides its bytes.
@@ -45,13 +49,6 @@ pub fn pace_item(bytes: usize) {
     pace(ITEM_BYTES + bytes);
 }
 
-/// Whether this thread is paced, and requests arrive.
-pub fn yields_to_requests() -> bool {
-    PACING.with_borrow_mut(|pacing| {
-        pacing.as_mut().is_some_and(|it| it.has_requests(&REQUESTS, Instant::now()))
-    })
-}
-
 /// Overrides the default of the calling thread's [`Kind`](crate::Kind).
 pub fn set_paced(is_paced: bool) {
     PACING.with_borrow_mut(|pacing| {
@@ -61,18 +58,12 @@ pub fn set_paced(is_paced: bool) {
 
 #[cold]
 fn yield_if_due() {
-    BYTES_LEFT.set(knob(4, CHECK_BYTES));
+    BYTES_LEFT.set(CHECK_BYTES);
     PACING.with_borrow_mut(|pacing| {
         let Some(pacing) = pacing else { return };
         let now = Instant::now();
         if pacing.is_due(&REQUESTS, now) {
-            // TRY
-            match knob(0, 1) {
-                0 => {}
-                2 => std::thread::sleep(knob_us(5, 1)),
-                3 if REQUESTS.take(&mut pacing.seen2) => std::thread::sleep(knob_us(5, 1)),
-                _ => std::thread::yield_now(),
-            }
+            std::thread::yield_now();
             pacing.yielded(now, Instant::now());
         }
     });
@@ -104,7 +95,6 @@ impl Requests {
 
 struct Pacing {
     seen: u64,
-    seen2: u64, // TRY
     has_requests_until: Instant,
     slice_ends: Instant,
     /// The yields so far are the share of the time up to here.
@@ -113,7 +103,7 @@ struct Pacing {
 
 impl Pacing {
     fn new(now: Instant) -> Pacing {
-        Pacing { seen: 0, seen2: 0, has_requests_until: now, slice_ends: now, share_used_until: now }
+        Pacing { seen: 0, has_requests_until: now, slice_ends: now, share_used_until: now }
     }
 
     fn has_requests(&mut self, requests: &Requests, now: Instant) -> bool {
@@ -125,12 +115,78 @@ impl Pacing {
 
     fn is_due(&mut self, requests: &Requests, now: Instant) -> bool {
         now >= self.slice_ends
-            && self.share_used_until < now + knob_us(3, 20_000)
+            && self.share_used_until < now + MAX_ADVANCE
             && self.has_requests(requests, now)
     }
 
     fn yielded(&mut self, began: Instant, ended: Instant) {
-        self.slice_ends = ended + knob_us(1, 25);
-        self.share_used_until = self.share_used_until.max(began) + (ended - began) * knob(2, 20) as u32 / 10;
+        self.slice_ends = ended + SLICE;
+        self.share_used_until = self.share_used_until.max(began) + (ended - began) * SHARE_DIVISOR;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Kind, spawn};
+
+    /// A second of work, with a request in each of its first `busy_slices`. Returns the yields and the total time.
+    fn simulate(busy_slices: u32, yield_time: Duration) -> (u32, Duration) {
+        let (requests, began) = (Requests(AtomicU64::new(0)), Instant::now());
+        let (mut pacing, mut now, mut yields) = (Pacing::new(began), began, 0);
+        for slice in 0..40_000 {
+            if slice < busy_slices {
+                requests.record();
+            }
+            now += SLICE;
+            if pacing.is_due(&requests, now) {
+                pacing.yielded(now, now + yield_time);
+                (now, yields) = (now + yield_time, yields + 1);
+                assert!(!pacing.is_due(&requests, now + SLICE / 2));
+            }
+        }
+        (yields, now - began)
+    }
+
+    #[test]
+    fn work_yields_after_each_slice_only_while_requests_arrive() {
+        assert_eq!([0, 1, 40_000].map(|busy| simulate(busy, Duration::ZERO).0), [0, 4_000, 40_000]);
+    }
+
+    #[test]
+    fn beside_busy_threads_work_takes_at_most_twice_as_long() {
+        for yield_time in [100, 4_000, 100_000].map(Duration::from_micros) {
+            let (took, twice) = (simulate(u32::MAX, yield_time).1, Duration::from_secs(2));
+            assert!((twice..=twice + MAX_ADVANCE + yield_time).contains(&took), "{took:?}");
+        }
+    }
+
+    #[test]
+    fn each_thread_sees_a_request_once() {
+        let (requests, mut seen) = (Requests(AtomicU64::new(0)), [0, 0]);
+        for has_request in [false, true, true, false] {
+            if has_request {
+                requests.record();
+            }
+            assert_eq!(seen.each_mut().map(|seen| requests.take(seen)), [has_request; 2]);
+        }
+    }
+
+    #[test]
+    fn only_the_threads_of_long_work_yield() {
+        fn yields() -> bool {
+            let slice_ends = || PACING.with_borrow(|pacing| pacing.as_ref().map(|it| it.slice_ends));
+            let before = slice_ends();
+            record_request();
+            pace_item(CHECK_BYTES);
+            slice_ends() != before
+        }
+        let on = |kind, run: fn() -> bool| spawn(kind, run).unwrap().join().unwrap();
+        let kinds = [Kind::Read, Kind::Job, Kind::Loop, Kind::Replication];
+        assert_eq!(kinds.map(|kind| on(kind, yields)), [true, true, false, false]);
+        assert!(!on(Kind::Writer, || {
+            set_paced(false);
+            yields()
+        }));
     }
 }

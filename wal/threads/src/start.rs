@@ -131,7 +131,6 @@ fn start<H>(kind: Kind, name: String, spawn: impl FnOnce(Builder) -> io::Result<
 }
 
 fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
-    crate::knobs::start(); // TRY
     let inherits_lower = IS_LOWERED.get();
     move || {
         IS_LOWERED.set(inherits_lower || kind == Kind::Background && priority::lower());

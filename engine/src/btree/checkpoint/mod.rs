@@ -217,17 +217,11 @@ pub(super) fn run_poisoning<T>(
     shared.check_poison().and_then(|()| write()).map_err(|e| shared.failed(e))
 }
 
-// TRY
-fn chunk(knob: usize) -> usize {
-    if threads::yields_to_requests() { threads::knob(knob, 256) << 10 } else { WRITE_BYTES }
-}
-
 /// The reads of one step of the read-back, and the number of the sorted placements that they cover.
 fn next_reads(by_page: &[Placement]) -> (usize, Vec<PageRange>) {
-    let max = chunk(7); // TRY
     let mut reads: Vec<PageRange> = Vec::new();
     for (count, placed) in by_page.iter().enumerate() {
-        if reads.len() == MAX_READS || reads.iter().map(|read| read.bytes()).sum::<usize>() >= max {
+        if reads.len() == MAX_READS || reads.iter().map(|read| read.bytes()).sum::<usize>() >= WRITE_BYTES {
             return (count, reads);
         }
         match reads.last_mut().filter(|last| placed.page - last.first - last.pages <= READ_GAP_PAGES) {
@@ -493,13 +487,11 @@ impl<'a> PageWriter<'a> {
             while let Some((offset, is_long_write)) = blocks.next_if(|(offset, _)| *offset < end) {
                 self.file.load_written(offset, is_long_write);
             }
-            let t0 = std::time::Instant::now(); // TRY
-            if self.shared.exceeds_memory() || threads::knob(8, 0) == 1 {
+            if self.shared.exceeds_memory() {
                 // The kernel's read-ahead would load other pages too, in folios that cannot be evicted in part.
                 reads.iter().for_each(|read| self.shared.map.prefetch_all(read.offset(), read.bytes()));
             }
             reads.iter().for_each(|read| self.shared.populate(read.first, read.pages));
-            threads::trace("readback", t0); // TRY
             for placed in &rest[..count] {
                 self.shared.read_back(placed.page, placed.pages, placed.checksum)?;
             }
@@ -542,11 +534,9 @@ impl<'a> PageWriter<'a> {
     fn truncate(&mut self, pages: u64) -> Result<(), Error> {
         let mut current = self.shared.file_pages();
         while current > pages {
-            let next = pages.max(current.saturating_sub((threads::knob(9, TRUNCATE_BYTES >> 10) / 4) as u64));
+            let next = pages.max(current.saturating_sub((TRUNCATE_BYTES / PAGE_BYTES) as u64));
             // The truncated pages are free in both meta pages and in memory, so no state or view refers to them.
-            let t0 = std::time::Instant::now(); // TRY
             self.file().truncate(next)?;
-            threads::trace("truncate", t0); // TRY
             (self.pace)((current - next) * PAGE_BYTES as u64);
             current = next;
         }
@@ -571,10 +561,7 @@ impl<'a> PageWriter<'a> {
         let mut page = first;
         while !bytes.is_empty() {
             let next = self.buffer_at as usize + self.buffer.filled().len() / PAGE_BYTES;
-            if next != page as usize
-                || self.buffer.remaining() == 0
-                || (threads::yields_to_requests() && self.buffer.filled().len() >= chunk(6))
-            {
+            if next != page as usize || self.buffer.remaining() == 0 {
                 self.flush()?;
                 self.buffer_at = page;
             }
@@ -596,9 +583,7 @@ impl<'a> PageWriter<'a> {
             return Ok(());
         }
         let at = u64::from(self.buffer_at) * PAGE_BYTES as u64;
-        let t0 = std::time::Instant::now(); // TRY
         self.file().write_at(at, bytes)?;
-        threads::trace("write", t0); // TRY
         if self.syncs_each_chunk {
             self.file().sync(at)?;
         }

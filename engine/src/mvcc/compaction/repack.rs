@@ -277,7 +277,7 @@ impl Contents<'_> {
         let open = self.open_extent();
         let (mut group, mut saved_bytes) = (Group::default(), 0);
         group.builder.length = length;
-        let max_extents = if length == Length::Short { 1 } else { threads::knob(16, MAX_GROUP_EXTENTS) }; // TRY
+        let max_extents = if length == Length::Short { 1 } else { MAX_GROUP_EXTENTS };
         let mut cursor = self.copying_cursor(schema::REVISIONS);
         let mut found = cursor.seek(&first.to_key())?;
         while found && group.old.len() < max_extents {

@@ -96,7 +96,11 @@ impl Job {
         thread::scope(|scope| {
             let spawn = |part| {
                 let mut encoder = encoder.fixed_copy();
-                let encode = move || self.encode(part, Some((&mut encoder, id)), &mut |_| ());
+                let encode = move || {
+                    // So much new history means that writes may soon wait for it.
+                    threads::set_paced(false);
+                    self.encode(part, Some((&mut encoder, id)), &mut |_| ())
+                };
                 threads::spawn_scoped(threads::Kind::Job, scope, encode).ok()
             };
             // A later job takes the parts for which no thread can be started.

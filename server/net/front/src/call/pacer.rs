@@ -2,6 +2,7 @@
 //!
 //! Linux may let a woken thread wait for the next timer tick, several milliseconds, behind one that keeps running. Neither
 //! niceness, `SCHED_IDLE` nor `sched_yield` prevents that. So while requests arrive, a scan sleeps after each short slice.
+//! That makes it up to twelve times as slow. Maintenance and lists cannot afford that, and only yield (`threads::pace`).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -36,7 +36,8 @@ type OnDone = Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>;
 
 /// The jobs and the results of one [`Worker`].
 struct Queue {
-    jobs: Sender<Job>,
+    /// Each with whether it yields to requests.
+    jobs: Sender<(Job, bool)>,
     done: Receiver<Done>,
     /// `None` if the owner runs the worker.
     thread: Option<JoinHandle<()>>,
@@ -49,6 +50,8 @@ pub(super) struct Background {
     queues: Vec<Queue>,
     /// A request waits for the jobs, or writes soon will.
     pub(super) is_urgent: bool,
+    /// Writes outrun the compaction, so its jobs do not yield to them.
+    pub(super) is_overdue: bool,
     /// A drop waits until the threads have ended, which may take as long as a hash.
     pub(super) joins_on_drop: bool,
     hashing: bool,
@@ -184,7 +187,10 @@ impl Background {
     fn submit(&mut self, job: Job) {
         let is_urgent = self.is_urgent && !matches!(job, Job::Scrub(_));
         let index = if is_urgent { self.queues.len() - 1 } else { 0 };
-        self.queues[index].jobs.send(job).unwrap_or_else(|_| panic!("the background thread panicked"));
+        self.queues[index]
+            .jobs
+            .send((job, !(is_urgent && self.is_overdue)))
+            .unwrap_or_else(|_| panic!("the background thread panicked"));
     }
 
     pub(super) fn is_hashing(&self) -> bool {
@@ -214,7 +220,7 @@ impl Background {
 
 /// Runs the jobs, and scrubs while there is none.
 pub(crate) struct Worker {
-    work: Receiver<Job>,
+    work: Receiver<(Job, bool)>,
     report: Sender<Done>,
     scrubber: Option<Box<Scrubber>>,
     /// The store's revision at the last read-ahead of a compaction.
@@ -233,7 +239,9 @@ impl Worker {
     /// result for the maintainer, and `None` once that is dropped.
     pub(crate) fn run_one(&mut self, timeout: Duration) -> Option<bool> {
         self.write.iter().for_each(|write| write());
-        let done = match self.work.recv_timeout(timeout) {
+        let received = self.work.recv_timeout(timeout);
+        threads::set_paced(!matches!(received, Ok((_, false))));
+        let done = match received.map(|(job, _)| job) {
             Ok(Job::Hash { before, reader, revision, hashes }) => {
                 Done::Hash(hashes.compute(before, &reader, revision))
             }

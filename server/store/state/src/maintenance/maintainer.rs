@@ -302,10 +302,9 @@ impl Maintainer {
             store.reader().set_erasing(is_erasing);
         }
         self.is_compaction_awaited &= store.compaction_pending() || self.is_hashing();
-        self.background.is_urgent = self.is_compaction_awaited
-            || is_erasing
-            || self.is_out_of_space()
-            || self.engine.is_compaction_overdue(store);
+        self.background.is_overdue = self.engine.is_compaction_overdue(store);
+        self.background.is_urgent =
+            self.is_compaction_awaited || is_erasing || self.is_out_of_space() || self.background.is_overdue;
         let mut read = None;
         while let Some(completion) = self.background.collect()? {
             match completion {
@@ -328,7 +327,6 @@ impl Maintainer {
         #[cfg(feature = "testing")]
         let given = self.inline.give(given, store)?;
         let mut turn = self.engine.step(store, given, &mut || (self.clock)())?;
-        threads::trace("step", now); // TRY
         self.observer.stepped(&turn);
         if let Some(checkpoint) = turn.write.take_if(|write| matches!(write, BackgroundWrite::Checkpoint(_)))
         {
