@@ -74,13 +74,18 @@ pub(crate) fn measure(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Resu
 }
 
 /// Like [`measure`], but runs `task` after the warm-up, and measures only the requests that are due until it returns.
-pub(crate) fn measure_during(plan: &Plan, stop: &Stop, task: &mut dyn FnMut()) -> Result<Document> {
-    let plan = &Plan { early_end: Arc::default(), ..plan.clone() };
+pub(crate) fn measure_during(
+    plan: &Plan,
+    trace: &Arc<super::Trace>,
+    stop: &Stop,
+    task: &mut dyn FnMut(),
+) -> Result<Document> {
+    let plan = &Plan { trace: Some(Arc::clone(trace)), ..plan.clone() };
     measure_as(None, plan, stop, &mut Progress::silent(), &mut |clock| {
         if stop.sleep(clock.start.saturating_duration_since(Instant::now())).is_ok() {
             task();
         }
-        plan.early_end.get_or_init(Instant::now);
+        trace.end.get_or_init(Instant::now);
     })
 }
 
@@ -309,7 +314,7 @@ fn thread(
         plan.thread_position(number),
     );
     let clients = share(plan.clients);
-    let part = ThreadShare { clients, end, early_end: plan.early_end.clone(), arrivals };
+    let part = ThreadShare { clients, end, trace: plan.trace.clone(), arrivals };
     let source = || RequestSource::new(plan, number, counter);
     let client = &mut client;
     match &plan.kind {

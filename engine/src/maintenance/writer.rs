@@ -173,12 +173,16 @@ fn write(
     notify: &dyn Fn(WriterEvent),
 ) -> Result<BackgroundWriteDone, Error> {
     let mut since = Instant::now();
+    // At a higher rate, writes may soon wait for this thread.
+    threads::set_paced(rate.load(Ordering::Relaxed) <= CHECKPOINT_RATE);
     let (mut pace, factor) = (Pacer::new(CHECKPOINT_RATE, since), writing.rate(1));
     notify(WriterEvent::Waits(since));
     let written = writing.run(&mut |bytes| {
         let now = Instant::now();
         notify(WriterEvent::Waited(now - since));
-        pace.set_rate(rate.load(Ordering::Relaxed).saturating_mul(factor));
+        let rate = rate.load(Ordering::Relaxed);
+        threads::set_paced(rate <= CHECKPOINT_RATE);
+        pace.set_rate(rate.saturating_mul(factor));
         let pause = pace.pause(bytes, now);
         if !pause.is_zero() {
             thread::sleep(pause);

@@ -566,6 +566,7 @@ impl<'a> PageWriter<'a> {
                 self.buffer_at = page;
             }
             let (now, later) = bytes.split_at(bytes.len().min(self.buffer.remaining()));
+            threads::pace(now.len());
             self.buffer.push(now);
             for _ in 0..now.len() / PAGE_BYTES {
                 self.shared.mark_unverified(page);

@@ -258,6 +258,7 @@ impl Contents<'_> {
         from: Revision,
         percent: u8,
     ) -> Result<Option<(Revision, bool)>, Error> {
+        threads::pace(LOOKUP_COST_BYTES);
         let mut cursor = self.cursor(schema::DROPPED);
         if !cursor.seek(&from.to_key())? {
             return Ok(None);

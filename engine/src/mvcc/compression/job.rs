@@ -96,7 +96,11 @@ impl Job {
         thread::scope(|scope| {
             let spawn = |part| {
                 let mut encoder = encoder.fixed_copy();
-                let encode = move || self.encode(part, Some((&mut encoder, id)), &mut |_| ());
+                let encode = move || {
+                    // So much new history means that writes may soon wait for it.
+                    threads::set_paced(false);
+                    self.encode(part, Some((&mut encoder, id)), &mut |_| ())
+                };
                 threads::spawn_scoped(threads::Kind::Job, scope, encode).ok()
             };
             // A later job takes the parts for which no thread can be started.
@@ -262,6 +266,7 @@ impl Output<'_> {
 
     fn encode(&mut self, contents: &Contents<'_>, record: Record<'_>) -> Result<(), Error> {
         let event = contents.read_record(record.as_stored(), &mut self.decompressed)?;
+        threads::pace_item(event.len());
         let KeyValue { key, value, .. } = key_value(&record.with_event(event))?;
         let (before, mut rest) = split_at_value(event).expect("the event was parsed");
         let (start, mut is_compressed) = (self.bytes.len(), false);

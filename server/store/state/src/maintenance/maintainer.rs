@@ -302,10 +302,9 @@ impl Maintainer {
             store.reader().set_erasing(is_erasing);
         }
         self.is_compaction_awaited &= store.compaction_pending() || self.is_hashing();
-        self.background.is_urgent = self.is_compaction_awaited
-            || is_erasing
-            || self.is_out_of_space()
-            || self.engine.is_compaction_overdue(store);
+        self.background.is_overdue = self.engine.is_compaction_overdue(store);
+        self.background.is_urgent =
+            self.is_compaction_awaited || is_erasing || self.is_out_of_space() || self.background.is_overdue;
         let mut read = None;
         while let Some(completion) = self.background.collect()? {
             match completion {
