@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::memory_file;
 use super::read_ahead::verifying;
-use crate::limits::{PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
+use crate::limits::{PAGE_BYTES, WRITE_BYTES};
 use crate::maintenance::Defragmentation;
 
 const KEYS: u64 = 100_000;
@@ -269,7 +269,7 @@ fn writes_and_truncates_in_small_paced_chunks() {
                 written += bytes.len() as u64;
             }
             Op::SetLen { len, .. } => {
-                assert!(len + TRUNCATE_BYTES as u64 >= length, "truncated from {length} to {len}");
+                assert!(len + (1 << 20) >= length, "truncated from {length} to {len}");
                 truncations += u64::from(len < length);
                 length = len;
             }

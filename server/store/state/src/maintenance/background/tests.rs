@@ -3,7 +3,7 @@
 use super::*;
 
 impl Background {
-    fn with(jobs: Sender<Job>, done: Receiver<Done>) -> Background {
+    fn with(jobs: Sender<(Job, bool)>, done: Receiver<Done>) -> Background {
         let mut background = Background::default();
         background.queues.push(Queue { jobs, done, thread: None });
         background
@@ -29,6 +29,20 @@ fn a_job_runs_on_the_thread_whose_priority_it_needs() {
 }
 
 #[test]
+fn an_urgent_job_yields_to_requests_unless_the_compaction_is_overdue() {
+    let file = engine::OsFile::new(fake_disk::memory_file());
+    let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+    store.require_read_ahead();
+    let (mut background, worker) = Background::without_thread();
+    background.is_urgent = true;
+    for is_overdue in [false, true] {
+        background.is_overdue = is_overdue;
+        background.warm(store.repack_read_ahead(5).unwrap(), store.reader());
+        assert_eq!(worker.work.try_recv().unwrap().1, !is_overdue);
+    }
+}
+
+#[test]
 fn at_most_one_hash_is_queued() {
     let dir = tempfile::tempdir().unwrap();
     let file = engine::OsFile::open(&dir.path().join("db")).unwrap();
@@ -46,7 +60,7 @@ fn at_most_one_hash_is_queued() {
     }
     assert!(store.held_views().count() <= 2);
     let submitted = || match work.try_recv() {
-        Ok(Job::Hash { revision, .. }) => Some(revision),
+        Ok((Job::Hash { revision, .. }, _)) => Some(revision),
         _ => None,
     };
     assert_eq!((submitted(), submitted()), (Some(1), None));
