@@ -44,6 +44,7 @@ type OnCall = Box<dyn Fn(Method, Option<(&str, &str)>, &pb::ClientName, &[u8], u
 
 // Released types that hold it are unwind safe. The record changes only under locks.
 impl std::panic::RefUnwindSafe for Statistics {}
+impl std::panic::UnwindSafe for Statistics {}
 
 impl Default for Statistics {
     fn default() -> Statistics {
