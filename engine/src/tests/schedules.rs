@@ -111,7 +111,7 @@ fn explore(schedules: u64, schedule: fn()) {
     let mut config = shuttle::Config::new();
     // Pages are copied on the stack.
     config.stack_size = 1 << 20;
-    let scheduler = shuttle::scheduler::RandomScheduler::new(schedules as usize);
+    let scheduler = shuttle::scheduler::RandomScheduler::new_from_seed(1, schedules as usize);
     let runner = shuttle::Runner::new(scheduler, config);
     let explored = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runner.run(schedule)));
     EXPLORED.set(false);

@@ -91,6 +91,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use shuttle::rand::{Rng, thread_rng};
+use shuttle::scheduler::PctScheduler;
+use shuttle::{Config, Runner};
 use test_size::sized;
 use under_test::{Handoff, Taken, Worker};
 
@@ -242,7 +244,8 @@ fn nothing_hangs_and_nothing_is_lost() {
     let half = schedules() / 2;
     let run = move || run_random(&count_failures, &count_waits);
     shuttle::check_random_with_seed(run.clone(), 1, half);
-    shuttle::check_pct(run, half, 4);
+    // This scheduler panics if its first schedule starts no thread, which some seeds cause.
+    Runner::new(PctScheduler::new_from_seed(1, 4, half), Config::new()).run(run);
     let (failures, waits) = (failures.load(Ordering::Relaxed), waits.load(Ordering::Relaxed));
     println!("{} schedules, {failures} failed attempts, {waits} waits", 2 * half);
     assert!(failures.min(waits) > sized(100, 1000));
