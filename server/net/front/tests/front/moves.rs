@@ -137,12 +137,18 @@ async fn a_shutdown_lets_a_call_of_another_loop_finish() {
 async fn quiet_connections_spread_when_they_become_busy_and_return() {
     let loops = Loops::prepare(16).with_idle_timeout(Duration::from_millis(200)).following_load();
     let mut server = start(loops, Security::Plain);
-    let (_idle, mut client) = (Client::open(server.address).await, Client::open(server.address).await);
-    let (mut events, _requests) = client.stream(WATCH, b"first").await;
-    let Event::Opened(waker) = server.event().await else { panic!("no stream") };
-    assert_eq!(waker.call_id().loop_id(), LoopId(0));
+    let mut connections = Vec::new();
+    for mut client in [Client::open(server.address).await, Client::open(server.address).await] {
+        let stream = client.stream(WATCH, b"first").await;
+        let Event::Opened(waker) = server.event().await else { panic!("no stream") };
+        connections.push((client, stream, waker));
+    }
+    assert_eq!(connections[0].2.call_id().loop_id(), LoopId(0));
     let (response, id) = within(async {
         loop {
+            // Measured times decide which of the two moves.
+            connections.reverse();
+            let (client, ..) = &mut connections[0];
             // A slow machine would not reach the rate with one call at a time.
             let mut calls = Vec::new();
             for _ in 0..50 {
@@ -163,6 +169,7 @@ async fn quiet_connections_spread_when_they_become_busy_and_return() {
     let starts = server.echo.started.lock().unwrap().len();
     complete(&server, id, b"late");
     assert_eq!(reply(response).await.unwrap().messages, ["late"]);
+    let (_, (events, _), waker) = &mut connections[0];
     waker.wake();
     for expected in ["first", "woken"] {
         assert_eq!(events.next().await.unwrap().unwrap(), expected);
