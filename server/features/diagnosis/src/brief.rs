@@ -6,7 +6,8 @@ use admin_api::gravenpb::BriefFinding;
 use crate::troubles::Trouble;
 use crate::words::is_among;
 
-const MAX_CAUSE_CHARS: usize = 200;
+/// Of the whole line, with what it names after "also".
+const MAX_CAUSE_CHARS: usize = 180;
 /// Of a longer chain of errors in parentheses, only the last one is shown.
 const MAX_DETAIL_CHARS: usize = 40;
 
@@ -26,11 +27,8 @@ const COMPLETED_BY: [(&str, &str); 9] = [
         "setting-changed cluster-changed member-restarted",
         "requests-rejected requests-unsuccessful handshakes-failed network-partition keys-deleted slow-requests",
     ),
-    (
-        "load-changed usage-changed keys-deleted resource-leak slow-clients disk-slow member-paused",
-        "new-load",
-    ),
-    ("member-paused", "member-paused slow-network"),
+    ("load-changed usage-changed resource-leak slow-clients disk-slow member-paused", "new-load"),
+    ("member-paused slow-network", "slow-network member-paused new-load"),
     ("network-partition leader-contact-lost leader-changes slow-network", "connections-lost"),
     ("load-changed", "keys-deleted usage-changed"),
     ("leader-changes usage-changed", "load-changed"),
@@ -49,15 +47,10 @@ impl Trouble {
         if self.causes.len() > 1 {
             cause += &format!(", and {} more of this kind", self.causes.len() - 1);
         }
-        if let Some((_, text)) = related.next() {
-            // A sender is named once.
-            let is_named =
-                |end: &str| end.find("from the client").is_some_and(|at| cause.ends_with(&end[at..]));
-            let text =
-                text.rsplit_once(", ").filter(|parts| is_named(parts.1)).map_or(&text[..], |parts| parts.0);
-            let names = cause.split_inclusive(": ").next().unwrap_or_default();
-            cause = format!("{cause}; also {}", shortened(text.strip_prefix(names).unwrap_or(text)));
+        if let Some((code, text)) = related.next() {
+            cause = with_related(&cause, text, is_among(code, NOTABLE));
         }
+        let cause = cut(&cause, MAX_CAUSE_CHARS);
         let mut advice = split_after(&finding.remedy, ". ");
         let mut remedy: Vec<_> = advice.drain(..advice.len().min(1)).collect();
         remedy.extend(advice.extract_if(.., |sentence| sentence.contains("`gravenctl limit set ")));
@@ -74,6 +67,27 @@ impl Trouble {
             until_ms: self.until_ms.unwrap_or(0),
         }
     }
+}
+
+/// Appends as much of `text` as fits. Only for a notable one does the cause give up its own details.
+fn with_related(cause: &str, text: &str, is_notable: bool) -> String {
+    let names = cause.split_inclusive(": ").next().unwrap_or_default();
+    let text = shortened(text.strip_prefix(names).unwrap_or(text));
+    let ends = [", from ", ", some from ", ", with ", ", and ", "; ", " ("];
+    let main = &text[..ends.iter().filter_map(|end| text.find(end)).min().unwrap_or(text.len())];
+    // A sender is named once.
+    let is_named = text.find("from the client").is_some_and(|at| cause.ends_with(&text[at..]));
+    let lines = [if is_named { main } else { &text }, main].map(|text| format!("{cause}; also {text}"));
+    let end = if is_notable { format!("; also {}", cut(main, MAX_CAUSE_CHARS / 3)) } else { String::new() };
+    let fitting = lines.into_iter().find(|line| line.chars().count() <= MAX_CAUSE_CHARS);
+    fitting.unwrap_or_else(|| cut(cause, MAX_CAUSE_CHARS - end.chars().count()) + &end)
+}
+
+/// Cuts between words, because a part of a number or of a prefix would be another one.
+fn cut(line: &str, max_chars: usize) -> String {
+    let start: String = line.chars().take(max_chars - 3).collect();
+    let words = start.rsplit_once(' ').map_or(&start[..], |parts| parts.0);
+    if line.chars().count() > max_chars { format!("{words}...") } else { line.to_owned() }
 }
 
 /// Splits after each `end` that is outside of quotes and parentheses.
@@ -103,8 +117,5 @@ fn shortened(sentence: &str) -> String {
         }
         _ => word.to_owned(),
     };
-    let words = split_after(sentence.trim_end_matches('.'), " ").into_iter().map(shorten);
-    let line = Vec::from_iter(words).join(" ");
-    let cut = line.char_indices().nth(MAX_CAUSE_CHARS).map(|(end, _)| format!("{}...", &line[..end]));
-    cut.unwrap_or(line)
+    Vec::from_iter(split_after(sentence.trim_end_matches('.'), " ").into_iter().map(shorten)).join(" ")
 }

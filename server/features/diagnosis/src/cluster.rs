@@ -49,6 +49,9 @@ pub enum Endpoint {
         /// The reason.
         error: String,
     },
+    /// This address closes a new connection before the client has sent anything.
+    #[doc(hidden)]
+    Closing(String),
 }
 
 impl Cluster {
@@ -82,6 +85,10 @@ impl Cluster {
 
     pub(crate) fn timelines(&self) -> Vec<Timeline<'_>> {
         diagnostic_record::timelines(&self.observations.records)
+    }
+
+    pub(crate) fn timeline(&self, id: u64) -> Option<Timeline<'_>> {
+        self.timelines().into_iter().find(|own| own.record.id == id)
     }
 
     /// The rows of the table.

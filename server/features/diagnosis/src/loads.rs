@@ -20,18 +20,12 @@ pub fn summarize_loads<'a>(loads: impl IntoIterator<Item = &'a LoadFacts>) -> Ve
     for (at, load) in loads.into_iter().enumerate() {
         let client = (load.client.split(FIELD_MANAGER).next(), load.client.is_empty().then_some(at));
         if load.write_bytes > 0 {
-            groups.entry((client, "writes")).or_default().push(LoadFacts {
-                reads: 0,
-                read_bytes: 0,
-                ..load.clone()
-            });
+            let writes = LoadFacts { reads: 0, read_bytes: 0, ..load.clone() };
+            groups.entry((client, "writes")).or_default().push(writes);
         }
         if has_large_reads(load) {
-            groups.entry((client, "reads")).or_default().push(LoadFacts {
-                writes: 0,
-                write_bytes: 0,
-                ..load.clone()
-            });
+            let reads = LoadFacts { writes: 0, write_bytes: 0, ..load.clone() };
+            groups.entry((client, "reads")).or_default().push(reads);
         }
     }
     let mut sums: Vec<_> = groups.into_values().map(sum).collect();
@@ -56,10 +50,8 @@ fn sum(mut loads: Vec<LoadFacts>) -> LoadFacts {
     let mut sum = loads[0].clone();
     for load in &loads[1..] {
         // A prefix without a separator at its end may be one key.
-        let is_included = load
-            .prefix
-            .strip_prefix(&sum.prefix[..])
-            .is_some_and(|rest| rest.is_empty() || sum.prefix.ends_with(b"/"));
+        let rest = load.prefix.strip_prefix(&sum.prefix[..]);
+        let is_included = rest.is_some_and(|rest| rest.is_empty() || sum.prefix.ends_with(b"/"));
         if bytes(&sum) < covered && !is_included {
             let common = sum.prefix.iter().zip(&load.prefix).take_while(|(own, other)| own == other).count();
             let last_separator = sum.prefix[..common].iter().rposition(|byte| *byte == b'/');

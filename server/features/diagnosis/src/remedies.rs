@@ -34,7 +34,7 @@ pub(crate) fn remedy(code: &str) -> &'static str {
         "limit-rejects" => "`gravenctl limit list` shows what each limit has rejected.",
         "lock-contended" => "Unless they are standbys, check the holder: the lock's oldest key.",
         "requests-unsuccessful" => {
-            "Check that client for an outdated revision, lease or login, or a contended key."
+            "Check that client for an old revision or login, late renewals or a hot key."
         }
         "stuck-watcher" => "Check that client and its network. A compaction may cancel its watch.",
         "wrong-passwords" => "Find the user in the log: its password is outdated, or being guessed.",

@@ -19,6 +19,10 @@ const REPEATED: &str = ", and less at other times";
 const PRESENT_MS: i64 = 60_000;
 /// A smaller new load, in requests a second, is not named.
 const MIN_NEW_LOAD: f64 = 5.0;
+/// A smaller one is not named beside slowness.
+const MIN_SLOWING_LOAD: f64 = 50.0;
+/// Reads do not change these series.
+const OF_WRITES: &str = "keys puts deletes data_bytes watch_events sync_latency disk_stall peer_round_trip";
 
 /// The effects of a member that is missing or slow.
 const UNAVAILABLE: &str = "member-lagging leader-changes leader-contact-lost slow-requests requests-failed \
@@ -35,12 +39,13 @@ const REJECTIONS: &str =
     "requests-rejected requests-unsuccessful lock-contended handshakes-failed wrong-passwords limit-rejects";
 
 /// Codes of findings, and the codes that they take in: their effects, or the change behind them. None leads back.
-const EFFECTS: [(&str, &str); 20] = [
+const EFFECTS: [(&str, &str); 21] = [
     ("no-quorum witness-refused member-down network-partition wrong-peer-url", "peer-unreachable"),
     ("clock-drift", "clock-jumped"),
     ("no-quorum no-leader member-down network-partition wrong-peer-url peers-rejected", UNAVAILABLE),
     ("disk-stalled disk-slow member-paused member-crashed", UNAVAILABLE),
-    ("member-down network-partition member-paused member-crashed", "slow-network"),
+    ("member-down network-partition member-crashed", "slow-network"),
+    ("too-many-connections", "endpoint-unreachable wrong-client-url"),
     ("no-quorum witness-refused", "member-down"),
     ("witness-refused", UNAVAILABLE),
     ("replica-stale replica-diverged", UNAVAILABLE),
@@ -172,16 +177,16 @@ fn beginning(finding: &Finding, symptoms: &[Symptom], now_ms: i64) -> Option<i64
 
 /// The first symptom of a group is its likely cause. Severe groups come first, then by rank and weight, then the newest.
 fn groups(mut symptoms: Vec<Symptom>) -> Vec<Vec<Symptom>> {
+    // Round trips that pauses explain are no symptom, so a slow link says more than a host that is busy for all.
+    let links = Vec::from_iter(symptoms.iter().filter(|one| one.code == "slow-network").cloned());
+    for pause in symptoms.iter_mut().filter(|one| one.code == "member-paused" && one.members.len() > 1) {
+        if links.iter().any(|link| link.weight >= 1.0 && belongs_to(pause, link)) {
+            pause.weight = MILD;
+        }
+    }
     symptoms.sort_by_key(|one| {
-        let weight = Reverse((one.weight * 100.0) as u64);
-        (
-            Reverse(one.severity),
-            one.rank > Rank::Change,
-            one.weight < MILD,
-            one.rank,
-            weight,
-            Reverse(one.since_ms),
-        )
+        let class = (one.rank > Rank::Change, one.weight < MILD, one.rank);
+        (Reverse(one.severity), class, Reverse(((one.weight * 100.0) as u64, one.since_ms)))
     });
     let mut groups: Vec<Vec<Symptom>> = Vec::new();
     for symptom in symptoms {
@@ -192,13 +197,10 @@ fn groups(mut symptoms: Vec<Symptom>) -> Vec<Vec<Symptom>> {
             None => groups.push(vec![symptom]),
         }
     }
-    // A disk or a network that is slow enough explains the warning about clients, and a pause the round trips.
-    for group in &mut groups {
-        let is_cause = |one: &Symptom| {
-            let is_paused = (group[0].code, one.code) == ("slow-network", "member-paused");
-            let can_cause = is_paused || (group[0].rank, one.rank) == (Rank::Clients, Rank::Resource);
-            can_cause && one.weight >= MILD && belongs_to(&group[0], one)
-        };
+    // A disk or a network that is slow enough explains the warning about clients.
+    for group in groups.iter_mut().filter(|group| group[0].rank == Rank::Clients) {
+        let is_cause =
+            |one: &Symptom| one.rank == Rank::Resource && one.weight >= MILD && belongs_to(&group[0], one);
         if let Some(at) = group.iter().position(is_cause) {
             group[at].severity = group[0].severity;
             group[..=at].rotate_right(1);
@@ -251,19 +253,19 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     let remedy = if first.remedy.is_empty() { remedy(first.code) } else { first.remedy };
     let mut finding = Findings::default();
     finding.add(&members(first), Problem::new(first.severity, first.code, plain(&first.text), remedy));
-    let counted = if first.code == "keys-deleted" { Counted::Writes } else { Counted::All };
-    let long = diagnostic_record::timelines(&cluster.observations.long_records);
-    let is_early =
-        long.first().is_some_and(|timeline| diagnostic_record::is_early(first.since_ms, timeline.now_ms));
-    let timelines = if is_early { long } else { cluster.timelines() };
+    let counted = if is_among(first.series, OF_WRITES) { Counted::Writes } else { Counted::All };
+    let timelines = diagnostic_record::timelines_since(&cluster.observations, first.since_ms);
     // A load can begin before the harm that it does.
-    let changes = group.iter().filter(|one| one.rank == Rank::Change && counted == Counted::All);
+    let changes = group.iter().filter(|one| one.rank == Rank::Change && first.code != "keys-deleted");
     let load_since_ms = changes.map(|one| one.since_ms).fold(first.since_ms, i64::min);
     let load = diagnostic_record::new_load(&timelines, (load_since_ms, first.last_ms), counted);
-    // One request can delete all keys, but leases expire without any.
-    let have_leases_expired = group.iter().any(|one| one.series == "leases_expired");
-    let may_be_one_request = counted == Counted::Writes && !have_leases_expired;
-    let load = load.filter(|(rate, _)| *rate >= MIN_NEW_LOAD || may_be_one_request);
+    let load = load.filter(|(rate, _)| match (first.code, first.series) {
+        // One request can delete all keys, but leases expire without any.
+        ("keys-deleted", _) | (_, "leases_expired") => group.iter().all(|one| one.series != "leases_expired"),
+        (_, "deletes") => *rate >= first.size / 2.0,
+        (code, _) if is_among(code, SLOW) => first.weight >= MILD && *rate >= MIN_SLOWING_LOAD,
+        _ => *rate >= MIN_NEW_LOAD,
+    });
     let others = group[1..].iter().map(|one| (one.code, format!("{}: {}", names(&members(one)), one.text)));
     let related = load.map(|(_, text)| ("new-load", text)).into_iter().chain(others);
     Trouble {
@@ -298,8 +300,9 @@ fn fold(mut all: Vec<Trouble>, replicas: &[u64], now_ms: i64) -> Vec<Trouble> {
         let Finding { severity, code, members, cause: text, .. } = finding;
         cause.finding.severity = cause.finding.severity.max(severity);
         cause.evidence.extend(evidence);
-        cause.related.splice(..0, related);
-        if code != cause.finding.code {
+        let is_same = code == cause.finding.code;
+        cause.related.splice(..0, related.into_iter().filter(|one| is_same || one.0 != "new-load"));
+        if !is_same {
             cause.related.insert(0, (code, text.trim_end_matches('.').to_owned()));
         } else if is_from_record {
             cause.evidence.insert(0, text);

@@ -65,11 +65,8 @@ pub(crate) fn client(name: &str) -> String {
 
 /// The prefix is empty if the caller may not see it. Backticks are escaped, because they mark commands.
 pub(crate) fn under(prefix: &[u8]) -> String {
-    if prefix.is_empty() {
-        String::new()
-    } else {
-        format!(" under {}", text::quote(prefix).replace('`', "\\x60"))
-    }
+    let quoted = text::quote(prefix).replace('`', "\\x60");
+    if prefix.is_empty() { String::new() } else { format!(" under {quoted}") }
 }
 
 /// Whether `code` is one of the words of `codes`.

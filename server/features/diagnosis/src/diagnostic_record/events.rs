@@ -156,12 +156,8 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
             let text = format!("after an election at {}, {text}", time_of_day(times.0));
             let symptom = timeline.symptom(Rank::Complaint, "election", text, times);
             // Of several elections, the last one is shown.
-            return Some(Symptom {
-                subject: kind.clone(),
-                calls: kind.clone(),
-                size: times.0 as f64,
-                ..symptom
-            });
+            let (subject, calls) = (kind.clone(), kind.clone());
+            return Some(Symptom { subject, calls, size: times.0 as f64, ..symptom });
         }
         "warning" | "error" if log_code == LogCode::Routine => return None,
         "warning" | "error" => {

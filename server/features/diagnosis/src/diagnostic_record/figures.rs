@@ -7,6 +7,7 @@ use admin_api::gravenpb::finding::Severity::Warning;
 use admin_api::gravenpb::recorded_series::Kind;
 
 use super::Rank::{self, Change, Clients, Complaint, Context, Resource};
+use super::levels::EXPIRY_REMEDY;
 use super::timeline::Point;
 use super::{GAP_MS, MAX_SINCE, MILD, Symptom, Timeline};
 use crate::rejections::{OWN_METHODS, remedy_for_rejection};
@@ -18,10 +19,11 @@ const FACTOR: f64 = 5.0;
 const SUSTAINED_MS: i64 = 20_000;
 /// A period that ended less than this ago may still go on.
 const ONGOING_MS: i64 = 20_000;
-/// Fewer failed or slow requests are no finding by themselves.
-const MIN_REQUESTS: f64 = 4.0;
-/// A rolling restart of three members causes up to three.
-pub(crate) const MANY_LEADER_CHANGES: u64 = 4;
+/// Fewer failed or slow requests, elections or lost connections are no finding by themselves.
+const MIN_REPEATS: f64 = 4.0;
+const SLOW_US: f64 = 2e4;
+/// A member measures its delay every 100 ms, and a round trip takes about four wake-ups.
+const ROUND_TRIP_WAKE_UPS_MS: f64 = 400.0;
 const LOST: &str = "connections-lost";
 const NEVER: f64 = f64::INFINITY;
 const ANY: f64 = f64::MIN_POSITIVE;
@@ -41,17 +43,13 @@ struct Figure {
     code: &'static str,
 }
 
-const fn harm(
-    series: &'static str,
-    text: &'static str,
-    bounds: (f64, f64, i64),
-    rank: Rank,
-    code: &'static str,
-) -> Figure {
+type Text = &'static str;
+
+const fn harm(series: Text, text: Text, bounds: (f64, f64, i64), rank: Rank, code: Text) -> Figure {
     Figure { series, text, floor: bounds.0, harm: bounds.1, min_seconds: bounds.2, rank, code }
 }
 
-const fn rate(series: &'static str, text: &'static str, floor: f64, min_seconds: i64) -> Figure {
+const fn rate(series: Text, text: Text, floor: f64, min_seconds: i64) -> Figure {
     harm(series, text, (floor, NEVER, min_seconds), Change, "load-changed")
 }
 
@@ -59,18 +57,18 @@ const ERRORS: Figure = harm("errors", "", (ANY, ANY, 0), Clients, "requests-fail
 const REQUESTS: Figure = rate("requests", "{label} requests arrived at {}", 20.0, 10);
 /// Each of these does much work, so a few in a row are unusual.
 const MAINTENANCE_METHODS: [&str; 5] = ["Compact", "Defragment", "Hash", "MoveLeader", "Snapshot"];
-const MAINTENANCE: Figure = rate("requests", "{label} requests arrived at {}", 0.1, 15);
+const MAINTENANCE: Figure = rate("requests", "{} {label} requests arrived", 0.1, 15);
 /// For all methods but the plain reads and writes, and those that `doctor` calls.
 const RARE: Figure = rate("requests", "{label} requests arrived at {}", 3.0, 10);
 
 /// Times are microseconds, and counts are per second.
 #[rustfmt::skip]
-const FIGURES: [Figure; 31] = [
+const FIGURES: [Figure; 33] = [
     harm("disk_stall", "a write to the disk hung for {}", (1e6, 1e6, 0), Resource, "disk-stalled"),
-    harm("sync_latency", "durable writes to the disk took {}", (5e3, 15e3, 15), Resource, "disk-slow"),
+    harm("sync_latency", "durable writes to the disk averaged {}", (5e3, 15e3, 15), Resource, "disk-slow"),
     harm("paused", "the process was frozen or got no CPU time for {}", (1e5, 1e5, 0), Resource, "member-paused"),
     harm("cpu_wait", "the process waited for CPU time for at least {}", (1e5, 1e5, 15), Resource, "member-paused"),
-    harm("peer_round_trip", "a round trip to the member {label} took {}", (2e4, 2e5, 10), Resource, "slow-network"),
+    harm("peer_round_trip", "a round trip to the member {label} took {}", (SLOW_US, 2e5, 10), Resource, "slow-network"),
     harm("peer_disconnects", "the connection to the member {label} was lost {} times", (ANY, ANY, 0), Resource, LOST),
     harm("backup_failures", "the backup failed {} times", (ANY, ANY, 0), Resource, "backup-failing"),
     harm("audit_dropped", "{} lines of the audit log were dropped", (ANY, ANY, 0), Resource, "audit-failing"),
@@ -86,7 +84,7 @@ const FIGURES: [Figure; 31] = [
     harm("no_leader", "the member had no leader", (1.0, 1.0, 0), Complaint, "leader-lost"),
     harm("compacted_revisions", "compactions discarded {} revisions", (ANY, ANY, 0), Context, "compaction"),
     harm("lock_waiters", "{} Lock calls waited", (3.0, NEVER, 10), Clients, "lock-contended"),
-    harm("unsuccessful", "{label} at {}", (1.0, NEVER, 10), Clients, "requests-unsuccessful"),
+    harm("unsuccessful", "{label} at {}", (0.4, NEVER, 15), Clients, "requests-unsuccessful"),
     ERRORS,
     REQUESTS,
     rate("deletes", "deletions were applied at {}", 20.0, 0),
@@ -95,6 +93,8 @@ const FIGURES: [Figure; 31] = [
     rate("watch_events", "watchers received events at {}", 500.0, 10),
     rate("leases_granted", "leases were granted at {}", 5.0, 10),
     rate("leases_expired", "leases expired at {}", 1.0, 0),
+    rate("leases_expired", "leases expired at {}", 0.2, 20),
+    rate("puts", "keys were written at {}", 200.0, 10),
     rate("cpu", "the process used the CPU for {}", 4e5, 15),
     rate("device_read_bytes", "the process read from its disk at {}", 1e7, 10),
 ];
@@ -129,6 +129,9 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
                 if ["disk-slow", "disk-stalled"].contains(&figure.code) {
                     points.retain(|point| paused_us(point.step) < point.value.max(1e6) / 2.0);
                 }
+                if figure.code == "slow-network" {
+                    points.retain(|point| !is_from_pauses(timeline, &series.label, all, point));
+                }
                 clear_ordinary(timeline, series, &mut points);
                 let harm = if is_replica && figure.code == "slow-requests" { NEVER } else { figure.harm };
                 Reading { timeline, figure, series }.rises(&points, harm, &mut found);
@@ -139,9 +142,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
         let rank = if is_replica || names_replica(&series.label) { Context } else { Resource };
         found.extend(outages(timeline, series, all, rank));
     }
-    found.retain(|one| {
-        !["leader-changes", LOST].contains(&one.code) || one.size >= MANY_LEADER_CHANGES as f64
-    });
+    found.retain(|one| !["leader-changes", LOST].contains(&one.code) || one.size >= MIN_REPEATS);
     for figure in &TAILS {
         for mean in timeline.series(figure.series) {
             let series = &RecordedSeries { values: mean.p99_us.clone(), label: "p99".into(), ..mean.clone() };
@@ -152,6 +153,18 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
         found.extend(Reading { timeline, figure: &REQUESTS, series }.stops(&timeline.points(series)));
     }
     found
+}
+
+/// Whether the two members ran late enough to explain a slow round trip. What one has lost beyond the others may be a
+/// single pause. What all lose on a busy host is spread over many wake-ups, of which a round trip needs few.
+fn is_from_pauses(own: &Timeline<'_>, peer: &str, all: &[Timeline<'_>], point: &Point) -> bool {
+    let period = (own.start_of(point.step), own.start_of(point.step + 1));
+    let lost_us = |one: &Timeline<'_>| one.sum("paused", "", period) + one.sum("cpu_wait", "", period);
+    let peers = all.iter().filter(|other| u64::from_str_radix(peer, 16) == Ok(other.record.id));
+    let most = peers.map(lost_us).fold(lost_us(own), f64::max);
+    let common = all.iter().map(lost_us).fold(most, f64::min);
+    let spread = most * ROUND_TRIP_WAKE_UPS_MS / (3 * own.step_ms()) as f64;
+    (SLOW_US..=spread.max(most - 2.0 * common)).contains(&point.value)
 }
 
 /// It is normal that up to a quarter of the comparisons fail, and that a lock's queue takes a few seconds.
@@ -232,7 +245,7 @@ impl Reading<'_> {
                 found.push(self.rise(within, period));
             }
             // A trouble can be a rise within a milder one, such as a young cluster's ordinary load.
-            if floor != ANY && self.figure.series != "paused" && within.len() < points.len() {
+            if !self.is_total() && within.len() < points.len() {
                 self.rises(within, NEVER, found);
             }
         }
@@ -241,8 +254,7 @@ impl Reading<'_> {
     fn rise(&self, points: &[Point], Period { mut unusual, usual, .. }: Period) -> Symptom {
         let Reading { figure, series, .. } = *self;
         unusual.sort_by(f64::total_cmp);
-        // A long pause is recorded in the step in which it ends.
-        let is_total = figure.floor == ANY || figure.series == "paused";
+        let is_total = self.is_total();
         let size = match is_total {
             true => (unusual.iter().sum::<f64>() * self.length_ms(1) as f64 / 1000.0).round(),
             false => unusual[unusual.len() / 2],
@@ -257,7 +269,9 @@ impl Reading<'_> {
             label => label,
         };
         let mut text = figure.text.replace("{}", &show(size)).replace("{label}", label);
-        if let Some(usual) = usual.filter(|usual| figure.floor < figure.harm && *usual < size / 2.0) {
+        text += if !is_total && unusual.len() * 3 < points.len() * 2 { " at times" } else { "" };
+        if let Some(usual) = usual.filter(|was| !is_total && figure.floor < figure.harm && *was < size / 2.0)
+        {
             text += &format!(" (before: {})", show(usual));
         }
         // The period is that of the stated figure.
@@ -265,6 +279,7 @@ impl Reading<'_> {
         let points = &points
             [points.iter().position(is_near).unwrap_or(0)..=points.iter().rposition(is_near).unwrap_or(0)];
         let mut symptom = self.symptom(points, text, size);
+        symptom.remedy = if figure.series == "leases_expired" { EXPIRY_REMEDY } else { "" };
         symptom.weight = match (figure.rank, series.unit.as_str()) {
             (Resource, "us") if is_total => size / 5e5,
             (Resource, "us") => size / 5e4,
@@ -273,7 +288,7 @@ impl Reading<'_> {
             (Clients, "us") => size / 1e5,
             // These say more about the cause than the rates that rise with them, and the CPU time says less.
             (Change, _) if figure.floor <= 5.0 => 1.5,
-            (Change, "us") => MILD,
+            (Change, unit) if unit == "us" || figure.series == "puts" => MILD,
             _ => 1.0,
         };
         if figure.code == LOST {
@@ -291,9 +306,6 @@ impl Reading<'_> {
                 symptom.code = "requests-rejected";
                 symptom.remedy = remedy_for_rejection(method, code).unwrap_or_default();
             }
-            if size < MIN_REQUESTS {
-                symptom.rank = Context;
-            }
         }
         symptom.calls = match figure.series {
             "errors" | "unsuccessful" => series.label.clone(),
@@ -301,7 +313,8 @@ impl Reading<'_> {
             name => name.to_owned(),
         };
         let counts = points.iter().filter_map(|point| series.counts.get(point.step));
-        if figure.code == "slow-requests" && counts.map(|count| *count as f64).sum::<f64>() < MIN_REQUESTS {
+        let count = if is_total { size } else { counts.map(|count| *count as f64).sum() };
+        if ["slow-requests", ERRORS.code].contains(&figure.code) && count < MIN_REPEATS {
             symptom.rank = Context;
         }
         let harmful = unusual.iter().filter(|value| **value >= figure.harm).count();
@@ -327,6 +340,11 @@ impl Reading<'_> {
             Some(Symptom { subject: format!("no {method}"), ..symptom })
         };
         long.filter_map(symptom).collect()
+    }
+
+    /// Rare events have no rate, and a long pause is recorded in the step in which it ends.
+    fn is_total(&self) -> bool {
+        [ANY, MAINTENANCE.floor].contains(&self.figure.floor) || self.figure.series == "paused"
     }
 
     fn length_ms(&self, steps: usize) -> i64 {

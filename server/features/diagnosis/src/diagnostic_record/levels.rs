@@ -17,7 +17,7 @@ const LOSS_MS: i64 = 10_000;
 const BRIEF_MS: i64 = 5 * 60 * 1000;
 const FULL_DISK_BYTES: f64 = 1e6;
 const NEVER: f64 = f64::INFINITY;
-const EXPIRY_REMEDY: &str =
+pub(super) const EXPIRY_REMEDY: &str =
     "Check whether a client has stopped renewing its leases; `gravenctl deleted` lists other deletions.";
 
 /// The series, its name in a finding, the smallest rise and the smallest fall that count, and the harmful level.
@@ -87,7 +87,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
                     size: (to - from).abs() * if has_expiry { 2.0 } else { 1.0 },
                     remedy,
                     series: name,
-                    calls: if sign > 0.0 || has_expiry { name } else { code }.to_owned(),
+                    calls: if sign > 0.0 { name } else { code }.to_owned(),
                     is_ongoing: sign > 0.0 && last + 2 >= points.len(),
                     ..timeline.symptom(rank, code, text, times)
                 });

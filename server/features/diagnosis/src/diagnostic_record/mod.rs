@@ -17,7 +17,6 @@ use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{RecordRequest, RecordedMember};
 
 use crate::Observations;
-pub(crate) use figures::MANY_LEADER_CHANGES;
 pub(crate) use senders::sender;
 pub use timeline::client_name;
 pub(crate) use timeline::{Counted, Timeline, new_load};
@@ -103,17 +102,20 @@ pub(crate) fn now_ms(records: &[RecordedMember]) -> i64 {
 }
 
 /// Whether only `Observations::long_records` can show what began then.
-pub(crate) fn is_early(since_ms: i64, now_ms: i64) -> bool {
+fn is_early(since_ms: i64, now_ms: i64) -> bool {
     now_ms - since_ms > DEFAULT_SINCE.as_millis() as i64
 }
 
 pub(crate) fn timelines(records: &[RecordedMember]) -> Vec<Timeline<'_>> {
     let now_ms = now_ms(records);
-    records
-        .iter()
-        .filter(|record| record.error.is_empty())
-        .map(|record| Timeline { record, now_ms })
-        .collect()
+    let read = records.iter().filter(|record| record.error.is_empty());
+    read.map(|record| Timeline { record, now_ms }).collect()
+}
+
+/// The records with the shortest steps that show what began then.
+pub(crate) fn timelines_since(seen: &Observations, since_ms: i64) -> Vec<Timeline<'_>> {
+    let is_long = !seen.long_records.is_empty() && is_early(since_ms, now_ms(&seen.records));
+    timelines(if is_long { &seen.long_records } else { &seen.records })
 }
 
 /// The symptoms of the last `since`, each once for all members that had it at the same time.
@@ -182,8 +184,7 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
         is_same
     });
     for one in &mut all {
-        let mut timelines =
-            if is_early(one.since_ms, now_ms(&observations.records)) { &long } else { &recent }.clone();
+        let mut timelines = timelines_since(observations, one.since_ms);
         timelines.retain(|own| one.series != "errors" || one.members.contains(&own.record.id));
         one.text += &sender(&timelines, &one.calls, (one.since_ms, one.last_ms));
     }

@@ -15,7 +15,7 @@ const CAUSED_BY: [(&str, &str); 9] = [
     ),
     ("members", "MemberAdd MemberRemove MemberUpdate MemberPromote"),
     ("election leader_changes", "MoveLeader"),
-    ("keys-deleted deletes", "DeleteRange LeaseRevoke"),
+    ("keys-deleted", "DeleteRange LeaseRevoke"),
     ("leases leases_granted", "LeaseGrant"),
     ("watchers", "Watch"),
     ("lock_waiters", "Lock"),
@@ -23,7 +23,7 @@ const CAUSED_BY: [(&str, &str); 9] = [
     ("compacted_revisions", "Compact"),
 ];
 /// These also result from calls that are not sampled.
-const WITH_OTHER_CAUSES: &str = "keys-deleted deletes sent_bytes";
+const WITH_OTHER_CAUSES: &str = "keys-deleted sent_bytes";
 
 /// Words to append to a symptom, or none. `subject` is a method and its result, or is in [`CAUSED_BY`].
 pub(crate) fn sender(timelines: &[Timeline<'_>], subject: &str, (since_ms, last_ms): (i64, i64)) -> String {
@@ -46,9 +46,16 @@ pub(crate) fn sender(timelines: &[Timeline<'_>], subject: &str, (since_ms, last_
     }
     let Some(&(is_new, _, _, method, text)) = calls.iter().max() else { return String::new() };
     let has_other_causes = has_other_results || is_among(subject, WITH_OTHER_CAUSES);
-    let is_alone = !has_other_causes && calls.iter().all(|call| call.4 == text);
+    let is_only_one = calls.iter().all(|call| call.4 == text);
+    let is_alone = !has_other_causes && is_only_one;
+    let sums = |name, label| timelines.iter().map(move |own| own.sum(name, label, (since_ms, last_ms)));
+    let total = |name, label| sums(name, label).sum::<f64>();
+    // Every member applies each deletion, but only one receives its request.
+    let has_more = sums("deletes", "").any(|applied| applied > total("requests", "DeleteRange"));
+    let have_others_deleted = total("leases_expired", "") > 0.0 || has_more && total("requests", "Txn") > 0.0;
     let text = text.replace('`', "'");
     match method {
+        _ if subject == "keys-deleted" && (have_others_deleted || !is_only_one) => String::new(),
         // Of several clients that were there before, any may be a bystander.
         _ if !is_new && !is_alone && (method.is_some() || subject.ends_with(" OK")) => String::new(),
         Some(method) => format!(", with {method} from {text}"),

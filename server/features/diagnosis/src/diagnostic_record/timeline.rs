@@ -77,6 +77,13 @@ impl<'a> Timeline<'a> {
         self.series(name).next().map(|series| self.points(series)).unwrap_or_default()
     }
 
+    /// Of a count in this period and one step on each side, because the members' steps do not end together.
+    pub(super) fn sum(&self, name: &'a str, label: &str, (since_ms, last_ms): (i64, i64)) -> f64 {
+        let steps = self.step_at(since_ms).saturating_sub(1)..=self.step_at(last_ms).min(MAX_STEPS);
+        let Some(series) = self.series(name).find(|series| series.label == label) else { return 0.0 };
+        steps.filter_map(|step| series.values.get(step)).map(|count| *count as f64).sum()
+    }
+
     pub(crate) fn loads(
         &self,
         steps: RangeInclusive<usize>,
@@ -124,6 +131,8 @@ pub(crate) fn new_load(
     period: (i64, i64),
     counted: Counted,
 ) -> Option<(f64, String)> {
+    // Just after the start of the cluster, every load would be new.
+    timelines.iter().find(|own| own.ran_at(period.0))?;
     let mut rates = Rates::new();
     timelines.iter().for_each(|timeline| timeline.add_rates(period, counted, &mut rates));
     let new = rates.into_iter().filter(|(_, [before, read, written])| read + written > 2.0 * before);

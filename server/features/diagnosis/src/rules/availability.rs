@@ -8,10 +8,11 @@ use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, PeerFacts};
 
 use crate::WitnessState;
 use crate::cluster::{Cluster, Endpoint, Findings, Problem, recent};
-use crate::diagnostic_record::MANY_LEADER_CHANGES;
 use crate::replica::is_replica;
 use crate::words::{display_name, millis, names};
 
+/// A rolling restart of three members causes up to three.
+const MANY_LEADER_CHANGES: u64 = 4;
 /// A member that has just started may not be connected yet.
 const MIN_UPTIME_MS: u64 = 5000;
 /// Pauses are a finding from this sum on, if they take this share of the time.
@@ -19,6 +20,8 @@ const MIN_PAUSED_MS: u64 = 2000;
 const PAUSED_PERCENT: u64 = 20;
 /// A learner that has run this long, and has caught up, was probably meant to be promoted.
 const LEARNER_UPTIME_MS: u64 = 10 * 60 * 1000;
+const CLOSING_REASONS: &str =
+    "connections may have used up the member's limit of open files, or a proxy has no backend";
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     endpoints(cluster, findings);
@@ -56,41 +59,42 @@ fn is_running(cluster: &Cluster, member: &MemberReport) -> bool {
             cluster.examined().any(|(_, facts)| peer(facts, member.id).is_some_and(|peer| peer.is_connected))
         }
     };
-    member.facts.is_some() || member.error.is_empty() || is_heard()
+    member.facts.is_some() || member.error.is_empty() || cluster.timeline(member.id).is_some() || is_heard()
 }
 
 /// The voters that run, and those that do not.
 fn voters(cluster: &Cluster) -> (Vec<&MemberReport>, Vec<&MemberReport>) {
-    cluster
-        .members()
-        .iter()
-        .filter(|member| !member.is_learner)
-        .partition(|member| is_running(cluster, member))
+    let voters = cluster.members().iter().filter(|member| !member.is_learner);
+    voters.partition(|member| is_running(cluster, member))
 }
 
 fn endpoints(cluster: &Cluster, findings: &mut Findings) {
-    let is_unreachable = |endpoint: &&Endpoint| matches!(endpoint, Endpoint::Unreachable { .. });
+    let is_unreachable = |one: &&Endpoint| matches!(one, Endpoint::Unreachable { .. } | Endpoint::Closing(_));
     let down = cluster.members().iter().filter(|member| !is_running(cluster, member)).count();
     // Endpoints and client URLs may be spelled differently, so only their numbers are compared.
     let are_explained = cluster.endpoints.iter().filter(is_unreachable).count() <= down;
-    let mut restricted = Vec::new();
+    let severity = if cluster.examined().next().is_none() { Critical } else { Warning };
+    let mut is_restricted = false;
     for endpoint in &cluster.endpoints {
         let problem = match endpoint {
-            Endpoint::Unreachable { .. } if are_explained => continue,
+            Endpoint::Unreachable { .. } | Endpoint::Closing(_) if are_explained => continue,
+            Endpoint::Closing(address) => Problem::new(
+                severity,
+                "endpoint-unreachable",
+                format!("the endpoint {address} closes new connections at once: {CLOSING_REASONS}"),
+                "If the member's log names that limit, find who leaks connections (`ss -tn`), or raise LimitNOFILE.",
+            ),
             Endpoint::Unreachable { address, error } => Problem::new(
-                if cluster.examined().next().is_none() { Critical } else { Warning },
+                severity,
                 "endpoint-unreachable",
                 format!("the endpoint {address} does not respond ({error})"),
                 "Check the address, the TLS flags, that the member runs, and the end of its log; for a slow member, \
-                 raise --command-timeout. A member that starts without a quorum serves no clients until it has one. One \
-                 that closes connections at once may be at its limit of open files, because a client leaks connections.",
+                 raise --command-timeout. A member that starts without a quorum serves no clients until it has one.",
             ),
             Endpoint::Foreign { address, cluster_id } => Problem::new(
                 Critical,
                 "two-clusters",
-                format!(
-                    "the endpoint {address} belongs to another cluster ({cluster_id:x}), which has other data"
-                ),
+                format!("the endpoint {address} belongs to another cluster ({cluster_id:x})"),
                 "Take it out of the clients' endpoints. If it was meant to join, save its data, and add it again with \
                  an empty data directory and --initial-cluster-state existing.",
             ),
@@ -100,18 +104,15 @@ fn endpoints(cluster: &Cluster, findings: &mut Findings) {
                 format!("the disk, peers and load of {address} were not examined: /metrics failed ({error})"),
                 "A member with --listen-client-http-urls does not serve its metrics on the gRPC port.",
             ),
-            Endpoint::Restricted { error } => {
-                restricted.push(error);
-                continue;
-            }
+            Endpoint::Restricted { .. } if std::mem::replace(&mut is_restricted, true) => continue,
+            Endpoint::Restricted { error } => Problem::new(
+                Note,
+                "metrics-only",
+                format!("only metrics were examined, because the caller is not authenticated ({error})"),
+                "Pass --user. A login needs a quorum, whereas --cert and --auth-jwt-token also work without one.",
+            ),
         };
         findings.add(&[], problem);
-    }
-    if let Some(error) = restricted.first() {
-        let cause = format!("only metrics were examined, because the caller is not authenticated ({error})");
-        let remedy =
-            "Pass --user. A login needs a quorum, whereas --cert and --auth-jwt-token also work without one.";
-        findings.add(&[], Problem::new(Note, "metrics-only", cause, remedy));
     }
 }
 
@@ -155,7 +156,9 @@ fn wrong_peer_url(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
     let views: Vec<_> = observers.filter_map(|(_, facts)| peer(facts, member.id)).collect();
     let reaches_others = match &member.facts {
         Some(facts) => facts.uptime_ms >= MIN_UPTIME_MS && facts.peers.iter().any(|peer| peer.is_connected),
-        None => !member.error.is_empty() && is_running(cluster, member),
+        None => {
+            !member.error.is_empty() && cluster.timeline(member.id).is_none() && is_running(cluster, member)
+        }
     };
     let has_changed = views.iter().any(|view| view.is_connected && !view.url_error.is_empty());
     let is_unconnected = !views.is_empty() && views.iter().all(|view| !view.is_connected);
@@ -189,23 +192,19 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
         (member.id, if member.error.is_empty() { "it reports no facts to peers" } else { &member.error });
     if is_running(cluster, member) {
         let cause = format!("the member runs, but was not examined ({error})");
-        let remedy = "Run `gravenctl doctor` with its client URL among the --endpoints.";
+        let remedy = "Add its client URL to the --endpoints; if it is slow, check its CPU and network.";
         return Some(Problem::new(Note, "not-examined", cause, remedy));
     }
     let (running, down) = voters(cluster);
     let is_at_limit = running.len() == (running.len() + down.len()) / 2 + 1;
-    let risk = if member.is_learner {
-        ". It is a learner, so the quorum is not affected"
-    } else if is_at_limit {
-        ". One more failure loses the quorum"
-    } else {
-        ""
-    };
+    let risk = if is_at_limit { ". One more failure loses the quorum" } else { "" };
+    let risk = if member.is_learner { ". It is a learner, so the quorum is not affected" } else { risk };
     Some(if member.name.is_empty() && !member.peer_urls.is_empty() {
         let cause =
-            format!("the member was added at {}, but has never started{risk}", member.peer_urls.join(","));
+            format!("the member was added at {}, but has never joined{risk}", member.peer_urls.join(","));
         let remedy = format!(
-            "Start it with --initial-cluster-state existing, or remove it: `gravenctl member remove {id:x}`."
+            "Start it at that URL with --initial-cluster-state existing, or remove it: \
+             `gravenctl member remove {id:x}`."
         );
         Problem::new(Warning, "member-not-started", cause, remedy)
     } else {
@@ -283,12 +282,8 @@ fn paused(facts: &MemberFacts, details: &MemberDetails) -> Option<Problem> {
 }
 
 fn learners(cluster: &Cluster, findings: &mut Findings) {
-    for (member, facts) in cluster.examined() {
-        if member.is_learner
-            && facts.uptime_ms >= LEARNER_UPTIME_MS
-            && !facts.is_lagging
-            && !is_replica(facts)
-        {
+    for (member, facts) in cluster.examined().filter(|(member, _)| member.is_learner) {
+        if facts.uptime_ms >= LEARNER_UPTIME_MS && !facts.is_lagging && !is_replica(facts) {
             let cause = "the member is still a learner, so it does not count for the quorum";
             let remedy = format!("Unless that is intended, run `gravenctl member promote {:x}`.", member.id);
             findings.add(&[member], Problem::new(Note, "learner-not-promoted", cause, remedy));

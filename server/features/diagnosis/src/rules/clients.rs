@@ -65,7 +65,7 @@ fn rejected_requests(cluster: &Cluster, facts: &MemberFacts, failed: &FailedRequ
     }
     let remedy = remedy_for_rejection(method, code).filter(|_| code != "OutOfRange" && code != "NotFound")?;
     let window = millis(recent(facts).window_ms);
-    let own = cluster.timelines().into_iter().find(|own| own.record.id == facts.member_id);
+    let own = cluster.timeline(facts.member_id);
     let now_ms = own.map_or(0, |own| own.now_ms);
     let from = sender(own.as_slice(), &format!("{method} {code}"), (now_ms - GAP_MS, now_ms));
     let cause = format!("{count} {method} requests were rejected with {code} in the last {window}{from}");
@@ -98,11 +98,8 @@ fn client_url(cluster: &Cluster, member: &MemberReport, check: &ClientUrlCheck) 
         }
     };
     let has_right_url = checks.iter().any(|other| other.member_id == member.id && is_right(other));
-    let (severity, code) = if is_wrong && !has_right_url {
-        (Warning, "wrong-client-url")
-    } else {
-        (Note, "client-url-unreachable")
-    };
+    let severity = if is_wrong && !has_right_url { Warning } else { Note };
+    let code = if severity == Warning { "wrong-client-url" } else { "client-url-unreachable" };
     let remedy = "Compare --advertise-client-urls with --listen-client-urls, the certificate, DNS and the firewall. \
              Clients that take their endpoints from the member list use this URL.";
     Some(Problem::new(severity, code, format!("the advertised client URL {url} {problem}"), remedy))

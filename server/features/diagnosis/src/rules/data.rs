@@ -57,10 +57,6 @@ pub(super) fn at_risk(details: &MemberDetails) -> Option<Problem> {
     };
     let remedy = "Save a snapshot before you stop the member, then put --data-dir and --wal-dir on a \
                   persistent volume.";
-    Some(Problem::new(
-        Warning,
-        "data-at-risk",
-        format!("the data directory or the log is on {place}"),
-        remedy,
-    ))
+    let cause = format!("the data directory or the log is on {place}");
+    Some(Problem::new(Warning, "data-at-risk", cause, remedy))
 }

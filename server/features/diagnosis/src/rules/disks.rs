@@ -32,10 +32,8 @@ fn corrupt(facts: &MemberFacts) -> Option<Problem> {
     let cause = if facts.corruptions > 0 {
         "the member has found corrupt data on its disk".to_owned()
     } else if facts.repaired_at_ms > 0 && (0..RECENT_REPAIR_MS).contains(&since_repair) {
-        format!(
-            "the member replaced corrupt files with its peers' data {} ago",
-            millis(since_repair.cast_unsigned())
-        )
+        let age = millis(since_repair.cast_unsigned());
+        format!("the member replaced corrupt files with its peers' data {age} ago")
     } else {
         return None;
     };
@@ -45,20 +43,15 @@ fn corrupt(facts: &MemberFacts) -> Option<Problem> {
 
 fn full(facts: &MemberFacts) -> Option<Problem> {
     let (free, size) = (facts.disk_free_bytes, facts.disk_bytes);
-    let remedy = remedy("disk-full");
-    let space = format!("{} of {} are free", byte_size(free), byte_size(size));
-    if facts.is_disk_full {
-        let cause = format!("the disk is full, so requests that add data are rejected: {space}");
-        return Some(Problem::new(Critical, "disk-full", cause, remedy));
-    }
-    if size > 0 && free < FULL_BYTES {
-        let cause =
-            format!("the disk is full, and writes use up the space within the member's files: {space}");
-        return Some(Problem::new(Warning, "disk-full", cause, remedy));
-    }
-    (free < NEARLY_FULL_BYTES.min(size / 10)).then(|| {
-        Problem::new(Warning, "disk-nearly-full", format!("the disk is nearly full: {space}"), remedy)
-    })
+    let (severity, code, state) = if facts.is_disk_full {
+        (Critical, "disk-full", "full, so requests that add data are rejected")
+    } else if size > 0 && free < FULL_BYTES {
+        (Warning, "disk-full", "full, and writes use up the space within the member's files")
+    } else {
+        (free < NEARLY_FULL_BYTES.min(size / 10)).then_some((Warning, "disk-nearly-full", "nearly full"))?
+    };
+    let cause = format!("the disk is {state}: {} of {} are free", byte_size(free), byte_size(size));
+    Some(Problem::new(severity, code, cause, remedy("disk-full")))
 }
 
 fn stalled(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
@@ -69,10 +62,7 @@ fn stalled(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
         (Critical, format!("the disk does not respond: a write has hung for {}", millis(facts.stall_ms)))
     } else if recent.stalled_syncs > 0 && paused_ms < 1000 {
         let (count, window) = (recent.stalled_syncs, millis(recent.window_ms));
-        (
-            Warning,
-            format!("the disk stalls: {count} of the log's writes in the last {window} took over a second"),
-        )
+        (Warning, format!("{count} of the log's writes to the disk in the last {window} took over a second"))
     } else {
         return None;
     };
@@ -83,8 +73,7 @@ fn slow(facts: &MemberFacts) -> Option<Problem> {
     let recent = recent(facts);
     (recent.syncs >= MIN_SYNCS && recent.sync_p50_us > SLOW_MEDIAN_MICROS).then(|| {
         let (median, p99) = (duration(recent.sync_p50_us), duration(recent.sync_p99_us));
-        let cause =
-            format!("the disk is slow: durable writes of the log take {median} (median), and {p99} at p99");
+        let cause = format!("durable writes to the disk take {median} (median), and {p99} at p99");
         Problem::of_symptom(Warning, "disk-slow", cause)
     })
 }

@@ -25,6 +25,8 @@ const STUCK_WATCHER_MS: u64 = 5000;
 const STUCK_WATCHER_REVISIONS: u64 = 100;
 const MAX_GROWTH_PER_WRITTEN_BYTE: u64 = 100;
 const MAX_OPEN_FILES_PERCENT: u64 = 80;
+/// Graven keeps these from its clients, or half of a low limit.
+const RESERVED_FILES: u64 = 64;
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     let loads = summarize_loads(cluster.examined().flat_map(|(_, facts)| &facts.loads));
@@ -40,10 +42,8 @@ fn time_to_fill(facts: &MemberFacts) -> Option<(u64, u64)> {
     let recent = recent(facts);
     let growth = u64::try_from(recent.growth_bytes).ok()?;
     let min_growth = if facts.graven_version.is_empty() { ETCD_FILE_STEP_BYTES } else { 0 };
-    if recent.window_ms < MIN_GROWTH_WINDOW_MS
-        || recent.revisions < MIN_GROWTH_REVISIONS
-        || growth <= min_growth
-    {
+    let is_brief = recent.window_ms < MIN_GROWTH_WINDOW_MS || recent.revisions < MIN_GROWTH_REVISIONS;
+    if is_brief || growth <= min_growth {
         return None;
     }
     let per_second = growth.saturating_mul(1000) / recent.window_ms;
@@ -79,11 +79,8 @@ fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
         }
         Some((left_ms, per_second)) if left_ms <= FILL_HORIZON_MS => {
             writer = writer.filter(|load| explains_growth(facts, load, per_second));
-            format!(
-                "the data grows by {}/s, and reaches the quota in about {}",
-                byte_size(per_second),
-                millis(left_ms)
-            )
+            let (rate, left) = (byte_size(per_second), millis(left_ms));
+            format!("the data grows by {rate}/s, and would reach the quota in about {left}")
         }
         _ => return,
     };
@@ -141,8 +138,9 @@ fn stuck_watcher(facts: &MemberFacts) -> Option<Problem> {
 
 fn open_files(facts: &MemberFacts) -> Option<Problem> {
     let (open, max) = (facts.open_files, facts.max_open_files);
-    (max > 0 && open.saturating_mul(100) / max >= MAX_OPEN_FILES_PERCENT).then(|| {
-        let cause = format!("{open} of {max} file descriptors are in use. At the limit, new connections fail");
+    let usable = max - if facts.graven_version.is_empty() { 0 } else { RESERVED_FILES.min(max / 2) };
+    (open.saturating_mul(100).checked_div(usable)? >= MAX_OPEN_FILES_PERCENT).then(|| {
+        let cause = format!("{open} of {max} file descriptors are in use. Near that, new connections fail");
         let remedy = "Look for a client that leaks connections with `gravenctl top`, or raise the limit (LimitNOFILE).";
         Problem::new(Warning, "too-many-connections", cause, remedy)
     })

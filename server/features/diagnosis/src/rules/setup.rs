@@ -81,11 +81,8 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
             "users-file" => "--users-file",
             _ => "its configuration",
         };
-        Problem::of_symptom(
-            Warning,
-            "next-start-fails",
-            format!("the next start will fail on {subject}{error}"),
-        )
+        let cause = format!("the next start will fail on {subject}{error}");
+        Problem::of_symptom(Warning, "next-start-fails", cause)
     });
     let unsaved = (!record.save_error.is_empty() && !cluster.observations.since.is_zero()).then(|| {
         let cause = format!("the newest part of the record is only in memory ({})", record.save_error);
@@ -94,18 +91,11 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
     let unchecked = record.start_checks.iter().find(|check| check.name == "timeout").map(|check| {
         let cause =
             format!("the member could not check in time what its next start needs{}", error_of(check));
-        Problem::new(
-            Note,
-            "not-examined",
-            cause,
-            "If this repeats, check its disks, and the store of --backup-url.",
-        )
+        let remedy = "If this repeats, check its CPU, its disks, and the store of --backup-url.";
+        Problem::new(Note, "not-examined", cause, remedy)
     });
-    problems
-        .chain(long.map(|long| unread(long, "the last half hour")))
-        .chain(unsaved)
-        .chain(unchecked)
-        .collect()
+    let long = long.map(|long| unread(long, "the last half hour"));
+    problems.chain(long).chain(unsaved).chain(unchecked).collect()
 }
 
 /// Only the root role gets it.
@@ -196,11 +186,8 @@ fn differences(cluster: &Cluster, findings: &mut Findings) {
         let cause = format!("the members run different versions ({versions})");
         findings.add(&[], Problem::new(Note, "versions-differ", cause, "Complete the upgrade or migration."));
     }
-    let (learners, voters): (Vec<_>, Vec<_>) = cluster
-        .members()
-        .iter()
-        .filter(|member| !may_be_replica(member))
-        .partition(|member| member.is_learner);
+    let members = cluster.members().iter().filter(|member| !may_be_replica(member));
+    let (learners, voters): (Vec<_>, Vec<_>) = members.partition(|member| member.is_learner);
     if !voters.is_empty() && voters.len().is_multiple_of(2) && !cluster.has_witness() {
         let cause = format!("{} voters survive no more failures than {}", voters.len(), voters.len() - 1);
         let remedy = match learners.as_slice() {
@@ -209,7 +196,7 @@ fn differences(cluster: &Cluster, findings: &mut Findings) {
             {
                 "Add a third member, or a witness with `gravenctl witness add URL`.".to_owned()
             }
-            [] => "Add or remove a member.".to_owned(),
+            [] => "Once all members are healthy, add or remove one.".to_owned(),
             learners => format!("Promote {} with `gravenctl member promote`.", names(learners)),
         };
         findings.add(&[], Problem::new(Note, "even-voters", cause, remedy));

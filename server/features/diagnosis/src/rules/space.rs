@@ -30,13 +30,9 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
         findings.add(&members, Problem::new(Critical, "data-corrupt", cause, remedy));
     }
     // A replica's quota does not limit the cluster.
-    let fullest = cluster
-        .examined()
-        .map(|(_, facts)| facts)
-        .max_by_key(|facts| (!is_replica(facts), quota_percent(facts)));
-    let Some(fullest) = fullest else { return };
-    let history =
-        cluster.examined().map(|(_, facts)| facts).all(is_history_unbounded).then(|| history(fullest));
+    let all = || cluster.examined().map(|(_, facts)| facts);
+    let Some(fullest) = all().max_by_key(|facts| (!is_replica(facts), quota_percent(facts))) else { return };
+    let history = all().all(is_history_unbounded).then(|| history(fullest));
     for problem in [history, quota(fullest, with_alarm(cluster, "NOSPACE").is_some())].into_iter().flatten() {
         findings.add(&[], problem);
     }
@@ -89,13 +85,9 @@ fn is_history_unbounded(facts: &MemberFacts) -> bool {
 }
 
 fn history(facts: &MemberFacts) -> Problem {
-    let when = if facts.compact_revision <= 0 {
-        "was never compacted"
-    } else {
-        "has not been compacted for over an hour"
-    };
+    let when = if facts.compact_revision <= 0 { "never compacted" } else { "not compacted in the last hour" };
     let (revisions, keys, size) = (kept_revisions(facts), facts.keys, byte_size(facts.quota_used_bytes));
-    let cause = format!("history {when}: {revisions} revisions of {keys} keys take {size}");
+    let cause = format!("history was {when}: {revisions} revisions of {keys} keys take {size}");
     let remedy = format!(
         "Set --auto-compaction-retention, or under Kubernetes check kube-apiserver's --etcd-compaction-interval. \
          `gravenctl compact {}` discards all history now.",

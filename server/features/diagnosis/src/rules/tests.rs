@@ -114,8 +114,9 @@ fn thresholds() {
         ("", |f, r| (f.slow_watchers, r.slow_watchers_ms) = (behind(5000), 4999)),
         ("", |f, r| (f.slow_watchers, r.slow_watchers_ms) = (behind(99), 5000)),
         ("stuck-watcher", |f, r| (f.slow_watchers, r.slow_watchers_ms) = (behind(100), 5000)),
-        ("", |f, _| (f.open_files, f.max_open_files) = (79, 100)),
-        ("too-many-connections", |f, _| (f.open_files, f.max_open_files) = (80, 100)),
+        ("", |f, _| (f.open_files, f.max_open_files) = (268, 400)),
+        ("too-many-connections", |f, _| (f.open_files, f.max_open_files) = (269, 400)),
+        ("", |f, _| (f.open_files, f.max_open_files, f.graven_version) = (319, 400, String::new())),
         ("", |f, _| f.quota_used_bytes = 1600 << 20),
         ("quota-near", |f, _| f.quota_used_bytes = 1700 << 20),
         ("", |f, r| (f.quota_bytes, r.growth_bytes) = (0, 1 << 40)),
@@ -197,4 +198,15 @@ fn the_clock_that_disagrees_with_the_majority_is_blamed() {
     let causes: Vec<_> =
         Cluster::new(members, Vec::new()).diagnose().into_iter().map(|found| found.cause).collect();
     assert_eq!(causes, ["m2: the clock is 5.0 s behind the other members'."]);
+}
+
+#[test]
+fn an_endpoint_that_closes_connections_points_to_the_limit_of_files() {
+    let found = |members| Cluster::new(members, vec![Endpoint::Closing("a".into())]).troubles(None, &[]);
+    let brief = found(Vec::new())[0].brief();
+    assert!(brief.cause.contains("limit of open files") && brief.remedy.contains("leaks"), "{brief:?}");
+    let full = changed(|f, _| (f.open_files, f.max_open_files) = (305, 400));
+    for (members, code) in [(full, "too-many-connections"), (third(false, false), "member-down")] {
+        assert_eq!(Vec::from_iter(found(members).into_iter().map(|one| one.finding.code)), [code]);
+    }
 }

@@ -24,15 +24,12 @@ fn member_in(cluster: &Cluster, state: WitnessState) -> Option<(&MemberReport, &
 /// Explains why no member leads while the voters `down` do not respond.
 pub(super) fn without_leader(cluster: &Cluster, down: &[&MemberReport], findings: &mut Findings) {
     if let Some((member, facts)) = member_in(cluster, Refused) {
-        let cause = format!(
-            "{}. It has the data up to revision {}; its log gives the time",
-            Refused.summary(),
-            facts.revision
-        );
+        let (summary, revision) = (Refused.summary(), facts.revision);
+        let cause = format!("{summary}. It has the data up to revision {revision}; its log gives the time");
         findings.add(&[member], Problem::new(Critical, "witness-refused", cause, Refused.general_remedy()));
     } else if member_in(cluster, Unreachable).or(member_in(cluster, Changed)).is_some() {
-        let cause = "there is no quorum: a member is down, and the witness gives no vote. Writes and linearizable \
-                     reads fail";
+        let cause = "there is no quorum: a member does not respond, and the witness gives no vote. Writes and \
+                     linearizable reads fail";
         let remedy = format!(
             "Start or reconnect {}, or make the witness reachable. Only if neither is possible, run \
              `gravenutl witness force --data-dir DIR` on the remaining member's machine. With --dry-run it shows \

@@ -287,11 +287,27 @@ fn a_later_start_explains_no_change_of_users() {
 
 #[test]
 fn a_pause_explains_slow_round_trips() {
-    let found = lines(|record, _| {
-        record.set("peer_round_trip/2", NOW, |_| 400_000);
-        record.set("cpu_wait", NOW, |_| 800_000);
+    let found = lines(|record, id| match id {
+        2 => record.set("paused", NOW, |_| 700_000),
+        _ => record.set("peer_round_trip/2", NOW, |_| 400_000),
     });
-    assert!(found[0].starts_with("member-paused") && found[0].contains("a round trip"), "{found:?}");
+    assert!(matches!(&found[..], [one] if one.starts_with("member-paused m2")), "{found:?}");
+}
+
+#[test]
+fn a_busy_host_explains_only_slightly_slower_round_trips() {
+    for series in ["cpu_wait", "paused"] {
+        for (micros, code) in
+            [(30_000, "member-paused"), (120_000, "slow-network"), (400_000, "slow-network")]
+        {
+            let found = lines(|record, id| {
+                record.set(series, NOW, |_| 600_000 + id * 100_000);
+                record.set(if id == 2 { "peer_round_trip/1" } else { "peer_round_trip/2" }, NOW, |_| micros);
+                record.set("write_latency", NOW, |_| micros);
+            });
+            assert!(found[0].starts_with(code), "{series} {micros}: {found:?}");
+        }
+    }
 }
 
 #[test]
@@ -334,4 +350,89 @@ fn no_client_is_named_for_keys_that_expired() {
         call(record, 100..100, "DeleteRange OK", "bystander");
     });
     assert!(found[0].contains("expired") && !found[0].contains("bystander"), "{found:?}");
+}
+
+#[test]
+fn a_client_is_named_for_deletions_only_if_nothing_else_has_deleted() {
+    type Plant = fn(&mut Record);
+    let cases: [(bool, Plant); 4] = [
+        (true, |_| {}),
+        (false, |r| r.set("deletes", 100..101, |_| 2)),
+        (false, |r| r.set("leases_expired", 101..102, |_| 1)),
+        (false, |r| call(r, START..STEPS, "LeaseRevoke OK", "other")),
+    ];
+    for (is_named, plant) in cases {
+        let found = lines(|record, id| {
+            record.set("keys", 100..STEPS, |_| 10);
+            record.set("requests/Txn", START..STEPS, |_| 5);
+            record.set("deletes", 100..101, |_| 1);
+            if id == 1 {
+                record.set("requests/DeleteRange", 100..101, |_| 1);
+                record.writes(100..101, "admin", "/tmp/", 1, 30);
+                call(record, 100..100, "DeleteRange OK", "admin");
+            }
+            plant(record);
+        });
+        assert_eq!(found.concat().contains("admin"), is_named, "{found:?}");
+    }
+}
+
+#[test]
+fn a_slow_disk_names_only_heavy_new_writes() {
+    for (steps, micros, reads, writes, is_named) in [
+        (PAST, 90_000, 0, 500, true),
+        (PAST, 90_000, 500, 0, false),
+        (PAST, 90_000, 0, 20, false),
+        (PAST, 12_000, 0, 500, false),
+        (START..START + 12, 90_000, 0, 500, false),
+    ] {
+        let found = lines(|record, _| {
+            record.set("sync_latency", steps.clone(), |_| micros);
+            record.0.loads.clear();
+            record.writes(steps.clone(), "ci", "/ci/", writes, 0);
+            record.0.loads.iter_mut().for_each(|load| load.sums.as_mut().unwrap().reads = reads);
+        });
+        assert_eq!(found[0].contains("client ci"), is_named, "{found:?}");
+    }
+}
+
+#[test]
+fn the_whole_cause_has_one_limit_and_keeps_a_crash() {
+    for (words, code, end) in [
+        (20, "load-changed", "word; also it happened"),
+        (35, "load-changed", "word word"),
+        (60, "member-crashed", "word...; also it happened"),
+    ] {
+        let cause = format!("m1:{}.", " word".repeat(words));
+        let mut trouble =
+            Trouble::from(Finding { code: "slow-requests".into(), cause, ..Finding::default() });
+        let related = format!("m1: it happened, from the client {}", "x".repeat(150));
+        trouble.related.push((code.into(), related.clone()));
+        let brief = trouble.brief();
+        assert!(brief.cause.len() <= 180 && brief.cause.ends_with(end), "{brief:?}");
+        assert!(brief.evidence.contains(&related));
+    }
+}
+
+#[test]
+fn a_member_that_sends_its_record_is_not_down() {
+    let mut members = healthy();
+    (members[2].facts, members[2].error) = (None, "timeout".into());
+    let seen = &mut members[0].facts.as_mut().unwrap().peers[1];
+    (seen.is_active, seen.url_error) = (false, "timeout".into());
+    assert_eq!(summary(&diagnose(members, DEFAULT_SINCE, |_| {})), "Note not-examined");
+}
+
+#[test]
+fn bursts_and_rare_failures_are_stated_as_such() {
+    for (series, count, text) in [
+        ("requests/Range", 500, "at 100/s at times"),
+        ("requests/Snapshot", 1, ": 4 Snapshot requests arrived @"),
+        ("leases_expired", 1, "leases expired at 0.2/s at times"),
+        ("unsuccessful/Watch Compacted", 2, "compacted revision at 0.4/s at times"),
+        ("puts", 5000, "keys were written at 1000/s at times"),
+    ] {
+        let found = lines(|record, _| record.set(series, NOW, |n| if n % 3 == 0 { count } else { 0 }));
+        assert!(matches!(&found[..], [one] if one.contains(text)), "{found:?}");
+    }
 }

@@ -171,7 +171,7 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
                 r.writes(steps, "ci", "/jobs/`/", 4950, 50_000);
             },
         ),
-        ("Note load-changed", "Note load-changed", "Defragment requests arrived at 0.4/s", |r, steps| {
+        ("Note load-changed", "Note load-changed", "24 Defragment requests arrived.", |r, steps| {
             r.set("requests/Defragment", steps, |_| 2)
         }),
         ("Note load-changed", "Note load-changed", "Authenticate requests arrived at 8/s", |r, steps| {

@@ -1,8 +1,10 @@
 //! `GET` on a client endpoint, over HTTP/1.1 and with the command's TLS settings.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use discovery::{Address, Stream, Target};
+use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsConnector;
 
 use super::super::super::client::Client;
@@ -30,14 +32,17 @@ pub(crate) async fn get(client: &Client, path: &str) -> Result<Page, Error> {
     if head.status != 200 {
         return Err(format!("HTTP status {}", head.status).into());
     }
-    let date = head
-        .headers
-        .get("date")
-        .and_then(|date| chrono::DateTime::parse_from_rfc2822(date.to_str().ok()?).ok());
-    Ok(Page {
-        text: String::from_utf8_lossy(&body).into_owned(),
-        date_ms: date.map(|date| date.timestamp_millis()),
-    })
+    let date = head.headers.get("date").and_then(|date| date.to_str().ok());
+    let date = date.and_then(|date| chrono::DateTime::parse_from_rfc2822(date).ok());
+    let text = String::from_utf8_lossy(&body).into_owned();
+    Ok(Page { text, date_ms: date.map(|date| date.timestamp_millis()) })
+}
+
+/// Whether the endpoint closes a connection on which nothing was sent, which wrong TLS flags cannot cause.
+pub(super) async fn closes_at_once(endpoint: &str) -> bool {
+    let Ok(address) = Address::parse(endpoint) else { return false };
+    let read = async { address.place.connect().await.ok()?.read_u8().await.err() };
+    matches!(tokio::time::timeout(Duration::from_secs(1), read).await, Ok(Some(_)))
 }
 
 async fn connect(client: &Client, address: &Address) -> Result<Box<dyn Stream>, Error> {

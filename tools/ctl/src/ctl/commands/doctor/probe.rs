@@ -19,6 +19,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{Member, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
 use diagnosis::{Endpoint, EtcdSettings, Scrape};
+use futures_util::future::join;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -75,18 +76,13 @@ pub(super) struct Probe {
     /// The term in the previous status.
     earlier_term: u64,
     pub(super) view: Result<View, String>,
+    pub(super) is_closing: bool,
 }
 
 impl Probe {
     pub(super) fn new(client: Client, timeout: Duration) -> Probe {
-        Probe {
-            client,
-            timeout,
-            login_error: None,
-            earlier: None,
-            earlier_term: 0,
-            view: Err("not asked".to_owned()),
-        }
+        let view = Err("not asked".to_owned());
+        Probe { client, timeout, login_error: None, earlier: None, earlier_term: 0, view, is_closing: false }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -110,14 +106,21 @@ impl Probe {
 
     pub(super) async fn ask(&mut self) {
         self.view = self.try_ask().await;
+        self.is_closing = self.view.is_err() && http::closes_at_once(self.address()).await;
     }
 
     async fn try_ask(&mut self) -> Result<View, String> {
         let connection = self.client.dial().await?;
         let channel = &connection.channel;
-        let rejection = match self.diagnose(channel).await? {
+        let (mut examined, status) = join(self.diagnose(channel), self.status(channel)).await;
+        // A member that is short of CPU time still responds to cheap requests. It is not down, so it gets more time.
+        if examined.is_err() && status.is_ok() {
+            self.timeout = self.timeout.saturating_mul(3);
+            examined = self.diagnose(channel).await;
+        }
+        let rejection = match examined? {
             Ok(view) => return Ok(view),
-            Err(status) if status.code() == Code::Unimplemented => match self.status(channel).await? {
+            Err(error) if error.code() == Code::Unimplemented => match status? {
                 // A proxy lists itself without an id, and passes each call to another member.
                 Ok((_, members)) if members.iter().any(|member| member.id == 0) => {
                     return Err("it is a gRPC proxy: give the address of a member".to_owned());

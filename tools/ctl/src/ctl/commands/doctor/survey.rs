@@ -56,6 +56,7 @@ impl Survey {
         for probe in &self.probes[..self.given] {
             let address = probe.address().to_owned();
             endpoints.extend(match &probe.view {
+                Err(_) if probe.is_closing => Some(Endpoint::Closing(address)),
                 Err(error) => Some(Endpoint::Unreachable { address, error: error.clone() }),
                 Ok(view) if self.is_foreign(view) => {
                     Some(Endpoint::Foreign { address, cluster_id: view.cluster_id })
@@ -67,11 +68,7 @@ impl Survey {
     }
 
     pub(super) async fn etcd_settings(&self) -> Vec<EtcdSettings> {
-        let mut settings = Vec::new();
-        for probe in self.responding() {
-            settings.extend(probe.etcd_settings().await);
-        }
-        settings
+        join_all(self.responding().map(Probe::etcd_settings)).await.into_iter().flatten().collect()
     }
 
     /// Each member collects the records of its peers, so a second one is asked only for those that are missing.
@@ -170,17 +167,13 @@ impl Survey {
     }
 
     fn facts(&self, id: u64) -> Option<MemberFacts> {
-        let view = self
-            .views()
-            .filter(|view| view.facts(id).is_some())
-            .min_by_key(|view| (view.source, view.member_id != id))?;
+        let views = self.views().filter(|view| view.facts(id).is_some());
+        let view = views.min_by_key(|view| (view.source, view.member_id != id))?;
         let mut facts = view.facts(id)?.clone();
         // etcd does not export the drift between its members, but it dates its responses.
         for peer in facts.peers.iter_mut().filter(|peer| peer.clock_drift_ms == 0) {
-            let other = self
-                .views()
-                .find(|view| view.member_id == peer.id)
-                .and_then(|view| view.clock_offset.as_ref());
+            let other = self.views().find(|view| view.member_id == peer.id);
+            let other = other.and_then(|view| view.clock_offset.as_ref());
             if let Some((own, other)) = view.clock_offset.as_ref().zip(other) {
                 peer.clock_drift_ms = least_drift(own, other);
             }
