@@ -57,6 +57,20 @@ async fn client_without_permission() -> Result<()> {
     Ok(())
 }
 
+/// The listener does what a member does at its limit of connections.
+#[tokio::test]
+async fn endpoint_that_closes_new_connections() -> Result<()> {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let flag = format!("--endpoints={}", listener.local_addr()?);
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    eventually("doctor names the limit", async || {
+        let output = Command::for_test(binary("gravenctl")).env_reset().args(["doctor", &flag]).output()?;
+        ensure!(String::from_utf8_lossy(&output.stdout).contains("limit of open files"), "{output:?}");
+        Ok(())
+    })
+    .await
+}
+
 mod long {
     use super::*;
 

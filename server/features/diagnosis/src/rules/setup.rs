@@ -196,7 +196,7 @@ fn differences(cluster: &Cluster, findings: &mut Findings) {
             {
                 "Add a third member, or a witness with `gravenctl witness add URL`.".to_owned()
             }
-            [] => "Once all members are healthy, add or remove one.".to_owned(),
+            [] => "Add or remove a member.".to_owned(),
             learners => format!("Promote {} with `gravenctl member promote`.", names(learners)),
         };
         findings.add(&[], Problem::new(Note, "even-voters", cause, remedy));
