@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use admin_api::gravenpb::{DeletionSummary, DeletionsRequest, DeletionsResponse, TimeBounds};
-use engine::{ChangeKind, ChangeRef, Contents, Error, KeyRange};
+use engine::{ChangeKind, ChangeRef, Contents, Error, Head, KeyRange};
 use front::Pacer;
 use front::grpc::Status;
 use kubernetes::{Change, DEFAULT_ROOT, Deletion, Detail, Finder, Previous};
@@ -107,7 +107,7 @@ struct CopiedChange {
     key: Vec<u8>,
     value: Option<Vec<u8>>,
     /// The value, the lease, the revision and the version.
-    previous: Option<(Vec<u8>, i64, i64, i64)>,
+    previous: Option<(Vec<u8>, Head)>,
 }
 
 impl CopiedChange {
@@ -117,41 +117,31 @@ impl CopiedChange {
         change: &ChangeRef<'_>,
         buffer: &mut Vec<u8>,
     ) -> Result<Option<Self>, Error> {
-        let revision = change.revision.main;
+        let (key, revision) = (change.key.to_vec(), change.revision.main);
         let mut value = None;
         if change.kind == ChangeKind::Put {
             let Some(item) = contents.get(change.key, revision)? else { return Ok(None) };
             let new = item.read_key_value(buffer)?;
             if !Change::is_relevant(Some(new.value), new.head.version) {
                 // It tells the finder only that the key exists.
-                return Ok(Some(CopiedChange {
-                    key: change.key.to_vec(),
-                    value: Some(Vec::new()),
-                    previous: None,
-                }));
+                return Ok(Some(CopiedChange { key, value: Some(Vec::new()), previous: None }));
             }
             value = Some(new.value.to_vec());
         }
         let mut previous = None;
         if let Some(item) = contents.get(change.key, revision - 1)? {
             let old = item.read_key_value(buffer)?;
-            previous = Some((old.value.to_vec(), old.head.lease, old.head.modified, old.head.version));
+            previous = Some((old.value.to_vec(), old.head));
         }
-        Ok(Some(CopiedChange { key: change.key.to_vec(), value, previous }))
+        Ok(Some(CopiedChange { key, value, previous }))
     }
 
     fn as_change(&self) -> Change<'_> {
-        let previous = self.previous.as_ref();
-        Change {
-            key: &self.key,
-            value: self.value.as_deref(),
-            previous: previous.map(|(value, lease, modified, version)| Previous {
-                value,
-                lease: *lease,
-                mod_revision: *modified,
-                version: *version,
-            }),
-        }
+        let previous = self.previous.as_ref().map(|(value, head)| {
+            let Head { lease, create, modified, version, .. } = *head;
+            Previous { value, lease, create_revision: create, mod_revision: modified, version }
+        });
+        Change { key: &self.key, value: self.value.as_deref(), previous }
     }
 }
 

@@ -308,6 +308,82 @@ fn the_advice_for_a_replaced_default_service_account_works() {
     assert_eq!(cluster.read(paths[1])["metadata"]["uid"], paths[1]);
 }
 
+#[test]
+fn the_advice_for_a_replaced_claim_works() {
+    let (cluster, pod) = (Fixture::start(&[]).with_database(), "pods/shop/db-0");
+    let old = cluster.read(CLAIM);
+    cluster.remove(CLAIM);
+    let undo = format!("{} --yes", cluster.undo_of("data-db-0"));
+    cluster.object(CLAIM, json!({ "metadata": { "uid": "empty" } }));
+    cluster.object(pod, json!({ "spec": { "claimName": "data-db-0" } }));
+    cluster.expect(&undo, INCOMPLETE, &["delete it with its pods", "--cascade=orphan"]);
+    cluster.remove_all(&[SET, pod, CLAIM]);
+    cluster.expect(&undo, 0, &["1 created", "left_out  shop/statefulsets/db"]);
+    assert_eq!(cluster.read(CLAIM), old);
+}
+
+/// Its child is deleted first, which looks routine.
+fn with_encrypted_owner_of_deleted_child() -> Fixture {
+    let cluster = Fixture::start(&[]).with_shop();
+    cluster.store(DATABASE, "k8s:enc:kms:v2:one:first");
+    let owners = json!([{ "kind": "Database", "name": "pg", "uid": "unreadable", "controller": true }]);
+    cluster.object("secrets/shop/login", json!({ "metadata": { "ownerReferences": owners } }));
+    cluster.remove("secrets/shop/login");
+    cluster
+}
+
+#[test]
+fn no_run_vouches_for_an_encrypted_custom_resource_with_a_readable_child() {
+    let cluster = with_encrypted_owner_of_deleted_child();
+    cluster.remove(DATABASE);
+    let parts = ["left_out  shop/secrets/login", "unchecked databases.x.io: encrypted"];
+    let plan = cluster.expect(&cluster.undo_of("x.io/pg"), INCOMPLETE, &parts);
+    assert_eq!([paste(&plan).1, paste(&plan).1], [INCOMPLETE; 2]);
+    cluster.apply("x.io/pg", INCOMPLETE, &parts);
+    cluster.store(DATABASE, "k8s:enc:kms:v2:one:updated by its operator");
+    assert_eq!(paste(&plan).1, INCOMPLETE);
+    cluster.apply("x.io/pg", INCOMPLETE, &[]);
+}
+
+#[test]
+fn an_encrypted_custom_resource_stays_unchecked_after_it_has_changed_in_a_restored_namespace() {
+    let cluster = with_encrypted_owner_of_deleted_child();
+    cluster.delete_shop();
+    let plan = cluster.expect(UNDO, INCOMPLETE, &["left_out  shop/secrets/login"]);
+    assert_eq!([paste(&plan).1, paste(&plan).1], [INCOMPLETE; 2]);
+    cluster.store(DATABASE, "k8s:enc:kms:v2:one:updated by its operator");
+    let (text, code) = paste(&plan);
+    assert!(code == INCOMPLETE && text.contains("unchecked databases.x.io: encrypted"), "{text}");
+}
+
+#[test]
+fn newer_objects_beyond_the_memory_limit_are_listed_and_never_written() {
+    let cluster = Fixture::start(&[]);
+    let [older, newer, child, back] =
+        ["configmaps/shop/older", "secrets/shop/newer", "secrets/shop/child", "secrets/other/back"];
+    cluster.separate(older, json!({}));
+    cluster.separate(SET, json!({ "configMapName": "older", "secretName": "newer" }));
+    cluster.remove(SET);
+    let undo = format!("{} --yes", cluster.undo_of("statefulsets/db"));
+    let large = format!("k8s:enc:kms:v2:one:{}", "x".repeat(1 << 20));
+    cluster.separate(older, json!({ "updated": true }));
+    cluster.separate(newer, json!({}));
+    cluster.owned(child, "ConfigMap", older);
+    let before = [older, newer].map(|path| cluster.read(path));
+    for _ in 0..17 {
+        cluster.store(back, large.clone());
+        cluster.remove(back);
+    }
+    cluster.store(back, large);
+    cluster.remove_all(&[older, child, newer]);
+    let parts =
+        ["2 created", "2 left out", "secrets/newer, which is missing", "Also deleted: shop/secrets/newer"];
+    cluster.expect(&undo, INCOMPLETE, &parts);
+    cluster.apply("secrets/newer", 0, &["1 created"]);
+    cluster.expect(&undo, 0, &["1 left out", "left_out  shop/secrets/child"]);
+    assert_eq!([older, newer].map(|path| cluster.read(path)), before);
+}
+
 mod long {
     use super::*;
 

@@ -59,6 +59,8 @@ pub struct Previous<'a> {
     pub value: &'a [u8],
     /// 0 for none.
     pub lease: i64,
+    /// When it was created.
+    pub create_revision: i64,
     /// When it was written.
     pub mod_revision: i64,
     /// 1 if it was never updated.
@@ -79,6 +81,10 @@ pub struct Finder {
     overwritten: HashMap<Vec<u8>, KeyValue>,
     found: Found,
     skips_routine: bool,
+    /// The first revision of the deletion to undo.
+    pub own: Option<i64>,
+    /// The size of the removed objects that were created after `own`.
+    newer_bytes: usize,
     /// Only the routine deletions after this revision are counted; by default none.
     pub counted_after: i64,
     tracked: usize,
@@ -252,8 +258,8 @@ impl Finder {
         self.parents.extend(identities.iter().map(|identity| (identity.clone(), (at, root_revision))));
         self.keys.insert(change.key.to_vec(), Tracked { group: at, is_root, identities });
         self.tracked += 1;
-        let (keeps_value, elapsed_ms) = (self.detail == Detail::Full && !has_begun, self.elapsed_ms);
-        let overwritten = self.overwritten.remove(change.key);
+        let keeps_value = self.detail == Detail::Full && !has_begun && !self.summarizes(change.key, previous);
+        let (overwritten, elapsed_ms) = (self.overwritten.remove(change.key), self.elapsed_ms);
         let kv = keeps_value.then(|| overwritten.unwrap_or_else(|| previous.to_kv(change.key)));
         let group = self.touch(at);
         group.has_release_record |= key.helm_release().is_some();

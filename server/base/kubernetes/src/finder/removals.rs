@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, HashMap};
 
 use api::mvccpb::KeyValue;
+use serde_json::json;
 
 use super::{Deletion, DeletionId, Detail, Finder, Previous};
 use crate::keys::ObjectKey;
 
 const SETTLED_MS: i64 = 3_600_000;
+const MAX_NEWER_BYTES: usize = 16 << 20;
 
 /// All that a [`Finder`] has found.
 #[derive(Default)]
@@ -29,6 +31,8 @@ pub struct Found {
 pub struct Removal {
     /// The last state before its deletion. It is terminating if that began before the history.
     pub kv: KeyValue,
+    /// The value is only enough to list the object, and must not be restored.
+    pub is_summary: bool,
     /// When its deletion began.
     pub revision: i64,
     /// When its key was removed. `i64::MAX` while it is terminating.
@@ -43,10 +47,10 @@ pub struct Removal {
 }
 
 impl Finder {
-    /// Keeps no further routine removals if the deletion that began at this revision has been complete for an hour.
-    pub fn skip_routine_if_settled(&mut self, began: i64) {
+    /// Keeps no further routine removals if the deletion to undo has been complete for an hour.
+    pub fn skip_routine_if_settled(&mut self) {
         let terminating = self.found.removals.iter().filter(|one| one.last_revision == i64::MAX);
-        let own = self.groups.iter().position(|group| group.deletion.id.revision == began);
+        let own = self.groups.iter().position(|group| Some(group.deletion.id.revision) == self.own);
         self.skips_routine = own.is_some_and(|at| {
             self.elapsed_ms - self.groups[at].changed_ms > SETTLED_MS
                 && terminating.filter_map(|one| one.group).all(|group| self.resolve(group) != at)
@@ -65,8 +69,11 @@ impl Finder {
         let is_kept = self.detail == Detail::Full && (place.is_some() || !self.skips_routine);
         if is_kept && !self.found.last_removals.contains_key(key) {
             self.found.last_removals.insert(key.to_vec(), self.found.removals.len());
+            let summary = self.summarizes(key, previous).then(|| summary(previous.value));
+            self.newer_bytes = self.newer_bytes.saturating_add(self.size_if_newer(previous).unwrap_or(0));
             self.found.removals.push(Removal {
-                kv: previous.to_kv(key),
+                kv: Previous { value: summary.as_deref().unwrap_or(previous.value), ..previous }.to_kv(key),
+                is_summary: summary.is_some(),
                 revision: self.revision,
                 last_revision: i64::MAX,
                 root_revision: place.map_or(0, |(_, root_revision)| root_revision),
@@ -74,6 +81,17 @@ impl Finder {
                 ..Removal::default()
             });
         }
+    }
+
+    /// The restored state lacks newer objects. A claim stays whole, or else an empty one could replace it.
+    pub(super) fn summarizes(&self, key: &[u8], previous: Previous<'_>) -> bool {
+        let key = ObjectKey::parse(&self.root, key).filter(|key| key.path != "persistentvolumeclaims");
+        let is_over_limit = self.size_if_newer(previous).is_some() && self.newer_bytes >= MAX_NEWER_BYTES;
+        is_over_limit && key.is_some_and(|key| !key.namespace.is_empty())
+    }
+
+    fn size_if_newer(&self, previous: Previous<'_>) -> Option<usize> {
+        (previous.create_revision > self.own?).then_some(previous.value.len())
     }
 
     pub(super) fn end_removal(&mut self, key: &[u8]) {
@@ -89,4 +107,13 @@ impl Finder {
             self.found.removals[at].is_written_again = true;
         }
     }
+}
+
+/// The UID, owners and phase of an object, or the beginning of ciphertext, which differs for each write.
+fn summary(value: &[u8]) -> Vec<u8> {
+    let Ok(object) = crate::decode(value) else { return value[..value.len().min(256)].to_vec() };
+    let (old, status) = (&object.tree()["metadata"], json!({ "phase": object.tree()["status"]["phase"] }));
+    let metadata = json!({ "uid": old["uid"], "ownerReferences": old["ownerReferences"] });
+    let tree = json!({ "apiVersion": "v1", "kind": "Summary", "metadata": metadata, "status": status });
+    tree.to_string().into()
 }

@@ -26,6 +26,7 @@ impl History {
             previous: previous.as_ref().map(|(value, mod_revision)| Previous {
                 value,
                 lease: key.contains("/events/").into(),
+                create_revision: *mod_revision,
                 mod_revision: *mod_revision,
                 version: 1,
             }),
@@ -77,10 +78,11 @@ fn the_deletion_of_a_pod_whose_owner_is_no_controller_is_listed() {
 #[test]
 fn only_routine_removals_are_skipped_an_hour_after_a_deletion_has_ended() {
     let mut history = History::new();
+    history.finder.own = Some(3);
     let remove_after = |history: &mut History, minutes: i64, path: &str| {
         history.time_ms += minutes * 60_000;
         history.put(path, json!({}));
-        history.finder.skip_routine_if_settled(3);
+        history.finder.skip_routine_if_settled();
         history.remove(&[path]);
     };
     history.put("deployments/shop/web", json!({}));
@@ -273,4 +275,31 @@ fn every_deleted_key_belongs_to_a_deletion_or_is_counted() {
     let has_id = Vec::from_iter(removals.iter().map(|one| one.deletion.is_some()));
     assert_eq!(has_id, [true, false, false, true, true, true]);
     assert!(!is_terminating(&removals[0].kv.value));
+}
+
+#[test]
+fn the_values_of_newer_objects_have_a_limit() {
+    let (mut history, large) = (History::new(), [&b"k8s:enc:"[..], &vec![0; 1 << 20]].concat());
+    let whole = ["secrets/a/older", "persistentvolumeclaims/a/data", "persistentvolumes/data"];
+    history.write(&whole[..1], Some(large.clone()));
+    history.finder.own = Some(history.revision);
+    let newer = Vec::from_iter((0..20).map(|number| format!("secrets/a/{number}")));
+    for path in newer.iter().map(String::as_str).chain([whole[1], whole[2]]) {
+        history.write(&[path], Some(large.clone()));
+        history.remove(&[path]);
+    }
+    history.put("pods/a/new", json!({ "ownerReferences": [{ "uid": "owner" }], "labels": { "a": "b" } }));
+    history.remove(&[whole[0], "pods/a/new"]);
+    let objects = history.finder.groups.iter().flat_map(|group| &group.deletion.objects);
+    assert_eq!(objects.filter(|object| object.kv.is_some()).count(), 16 + whole.len());
+
+    let mut removals = history.finder.finish().removals;
+    let pod = crate::decode(&removals.pop().unwrap().kv.value).unwrap();
+    assert_eq!(
+        pod.tree()["metadata"],
+        json!({ "uid": "pods/a/new", "ownerReferences": [{ "uid": "owner" }] })
+    );
+    let sizes = Vec::from_iter(removals.iter().map(|one| (one.is_summary, one.kv.value.len())));
+    let kept = (false, large.len());
+    assert_eq!(sizes, [&[kept; 16][..], &[(true, 256); 4], &[kept; 3]].concat());
 }

@@ -181,8 +181,8 @@ impl<'a> Search<'a, '_> {
         Source::open(self.invocation, self.keys, target, self.progress)
     }
 
-    /// `base` is the backup's state at revision `after`. `own` is the first revision of a deletion to undo: all details
-    /// are kept then, but those of routine deletions only until it is settled.
+    /// `base` is the backup's state at revision `after`. `own` is the first revision of a deletion to undo: the details
+    /// that its plan needs are kept then.
     fn read(
         &mut self,
         base: Option<&Source>,
@@ -192,12 +192,12 @@ impl<'a> Search<'a, '_> {
         counted_after: i64,
     ) -> Result<Reader<'a>, Exit> {
         let mut finder = Finder::new(self.root.as_bytes(), own.map_or(Detail::Summary, |_| Detail::Full));
-        finder.counted_after = counted_after;
+        (finder.own, finder.counted_after) = (own, counted_after);
         let mut reader = Reader { keys: self.keys, root: self.root, finder, gaps: Vec::new() };
         let mut written = HashMap::new();
         // The cluster may be compacted again meanwhile.
         while after < until {
-            reader.finder.skip_routine_if_settled(own.unwrap_or(i64::MAX));
+            reader.finder.skip_routine_if_settled();
             let compacted = compact_revision(self.keys, after)?.min(until);
             let end = match base {
                 _ if compacted <= after => until.min(after + CHUNK_REVISIONS),
@@ -280,8 +280,8 @@ impl Reader<'_> {
         let changes = events.iter().filter_map(|event| {
             let kv = event.kv.as_ref()?;
             let previous = event.prev_kv.as_ref().map(|old| {
-                let KeyValue { lease, mod_revision, version, .. } = *old;
-                Previous { value: &old.value, lease, mod_revision, version }
+                let KeyValue { lease, create_revision, mod_revision, version, .. } = *old;
+                Previous { value: &old.value, lease, create_revision, mod_revision, version }
             });
             Some(Change {
                 key: &kv.key,

@@ -71,9 +71,9 @@ pub(super) fn list(plan: &mut Plan, objects: &Objects, current: &Registry<'_>) -
             others.extend(removal.deletion.filter(|_| plan.items[at].object.uid() != object.uid()));
             continue;
         }
-        if removal.is_written_again
-            && current.get_key(&removal.kv.key)?.is_some_and(|now| object.is_present_as(&now.kv.value))
-        {
+        let (key, kept) = (&removal.kv.key, &removal.kv.value);
+        let is_back = |now: &[u8]| object.is_present_as(now) || (removal.is_summary && now.starts_with(kept));
+        if removal.is_written_again && current.get_key(key)?.is_some_and(|now| is_back(&now.kv.value)) {
             continue;
         }
         let reason = match removal.deletion {

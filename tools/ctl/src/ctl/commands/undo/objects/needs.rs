@@ -26,7 +26,7 @@ struct Resolver<'a> {
     states: States<'a>,
     /// By their plural names: the resources' paths, and whether they are namespaced.
     resources: HashMap<String, BTreeMap<String, bool>>,
-    /// By the objects' namespaces and names, oldest first.
+    /// By the objects' namespaces and names, oldest first. It has no summaries.
     removals: HashMap<(&'a str, &'a str), Vec<&'a Removal>>,
     /// The keys of all claims in the earlier state and in `removals`.
     claims: HashSet<Bytes>,
@@ -99,7 +99,8 @@ impl<'a> Resolver<'a> {
         for removal in &objects.nearby.found.removals {
             let Some(key) = objects.parse_key(&removal.kv.key) else { continue };
             paths.insert(key.path.to_owned(), !key.namespace.is_empty());
-            resolver.removals.entry((key.namespace, key.name)).or_default().push(removal);
+            let whole = Some(removal).filter(|one| !one.is_summary);
+            resolver.removals.entry((key.namespace, key.name)).or_default().extend(whole);
             resolver.claims.extend((key.path == CLAIMS).then(|| removal.kv.key.clone()));
             if removal.last_revision > objects.nearby.after
                 && removal.revision <= earlier.revision
@@ -229,7 +230,7 @@ impl<'a> Resolver<'a> {
         if needed.is_terminating() {
             needed.edit(kubernetes::without_deletion);
         }
-        let all = objects.nearby.found.removals.iter();
+        let all = objects.nearby.found.removals.iter().filter(|one| !one.is_summary);
         let others = all.filter(|one| Some(one.root_revision) == root && one.kv.key != key);
         let mut keys = others.clone().filter_map(|one| objects.parse_key(&one.kv.key));
         let has_container = keys.any(|key| CONTAINERS.contains(&key.path));

@@ -19,6 +19,8 @@ use crate::cli::output::{note, printable};
 
 const NAME_TAKEN: &str =
     "another object has its name now. If that one is not needed, delete it and repeat the undo";
+const CLAIM_TAKEN: &str = "another claim has its name now. If its data is not needed, delete it with its pods and repeat \
+    the undo. If a StatefulSet would create it again, first delete that with --cascade=orphan, and apply it afterwards";
 
 /// What happens to an object.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -373,6 +375,7 @@ impl Plan {
                         let reason = format!("Kubernetes has created a new one. Overwrite it with `{undo}`");
                         item.leave_out(Action::Lost, reason);
                     }
+                    _ if item.object.path == CLAIMS => item.leave_out(Action::Lost, CLAIM_TAKEN),
                     _ => item.leave_out(Action::Lost, NAME_TAKEN),
                 }
             } else if item.is_storage() || objects.are_controllers_stopped {

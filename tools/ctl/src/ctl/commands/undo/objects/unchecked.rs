@@ -25,7 +25,9 @@ pub(super) fn find(
     let listed = all.iter().filter(|item| item.is_restored() || item.action == Action::Lost);
     let mut seen: HashSet<_> = listed.map(|item| &item.object.kv.key).collect();
     let omitted: HashSet<_> = all.iter().map(|item| &item.object.kv.key).collect();
-    for item in all.iter().filter(|item| item.is_restored() && item.object.kv.lease == 0) {
+    // An earlier run has written it, and could not check it either.
+    let has_changed = |item: &Item| item.action == Action::Obsolete && item.object.metadata.is_none();
+    for item in all.iter().filter(|one| (one.is_restored() || has_changed(one)) && one.object.kv.lease == 0) {
         found.extend(unreadable(item, objects));
         for (key, is_required) in &item.needs {
             if (*is_required || omitted.contains(key))
