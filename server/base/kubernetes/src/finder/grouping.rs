@@ -23,11 +23,8 @@ impl Finder {
     pub(super) fn group_of_parent(&self, object: &Deleted<'_>) -> Option<(usize, i64)> {
         let containers =
             [format!("{NAMESPACES} {}", object.key.namespace), format!("{DEFINITIONS} {}", object.resource)];
-        let (at, root_revision) = object
-            .parents()
-            .iter()
-            .chain(&containers)
-            .find_map(|parent| self.parents.get(parent).copied())?;
+        let mut parents = object.parents().into_iter().chain(containers);
+        let (at, root_revision) = parents.find_map(|parent| self.parents.get(&parent).copied())?;
         (object.resource != NAMESPACES).then(|| (self.resolve(at), root_revision))
     }
 
@@ -47,11 +44,9 @@ impl Finder {
             self.groups[*at].deletion.namespace.is_none() || !std::mem::replace(&mut has_namespace, true)
         });
         let at = joined.pop_first().unwrap_or_else(|| self.begin(key));
-        for other in joined {
-            let other = std::mem::replace(
-                &mut self.groups[other],
-                Group { merged_into: Some(at), ..Group::default() },
-            );
+        for index in joined {
+            let other = std::mem::take(&mut self.groups[index]);
+            self.groups[index].merged_into = Some(at);
             self.groups[at].take_in(other);
         }
         let group = &mut self.groups[at];
@@ -88,16 +83,13 @@ impl Finder {
             let is_of_manifest = |at: i64| {
                 group.created.range(at - CREATION_GAP_SECONDS..=at + CREATION_GAP_SECONDS).next().is_some()
             };
+            let shares_namespace = !namespace.is_empty() && group.namespaces.contains(namespace);
             (releases.is_empty() || !object.is_readable())
-                && ((gap_ms <= NAMESPACE_GAP_MS
-                    && !namespace.is_empty()
-                    && group.namespaces.contains(namespace))
+                && ((gap_ms <= NAMESPACE_GAP_MS && shares_namespace)
                     || (gap_ms <= MANIFEST_GAP_MS && created.is_some_and(is_of_manifest)))
         };
-        self.candidates()
-            .filter(|(_, group)| group.deletion.prefix.is_none() && fits(group))
-            .map(|(at, _)| at)
-            .collect()
+        let of_objects = self.candidates().filter(|(_, group)| group.deletion.prefix.is_none());
+        of_objects.filter_map(|(at, group)| fits(group).then_some(at)).collect()
     }
 
     /// The keys that one revision has removed.
@@ -151,11 +143,8 @@ impl Finder {
     }
 
     fn begin(&mut self, key: &[u8]) -> usize {
-        let deletion = Deletion {
-            id: DeletionId::new(self.revision, key),
-            time_ms: self.time_ms,
-            ..Deletion::default()
-        };
+        let id = DeletionId::new(self.revision, key);
+        let deletion = Deletion { id, time_ms: self.time_ms, ..Deletion::default() };
         self.groups.push(Group { deletion, ..Group::default() });
         self.tracked += 1;
         self.groups.len() - 1

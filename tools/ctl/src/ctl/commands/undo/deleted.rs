@@ -128,12 +128,8 @@ fn as_text(mut deletions: Vec<Deletion>, listed: usize, prefix: &[u8]) -> String
             (_, true) => (one.id.to_string(), " (written again)"),
             _ => (one.id.to_string(), ""),
         };
-        out += &row(
-            &id,
-            date(one).as_deref().unwrap_or("-"),
-            &one.keys.to_string(),
-            &printable(one.title() + state),
-        );
+        let what = printable(one.title() + state);
+        out += &row(&id, date(one).as_deref().unwrap_or("-"), &one.keys.to_string(), &what);
     }
     if omitted > 0 {
         out += &format!("... and {omitted} more; --all lists them\n");

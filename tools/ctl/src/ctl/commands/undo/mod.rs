@@ -210,14 +210,11 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         let key = Prefix::new(&session, objects.key().as_bytes(), Extent::One);
         return objects.undo(&key, &source, &scope.exclusions, &command, &mut report);
     }
+    let recreates = flags.bool("recreate-deleted");
     let rules = Rules {
         as_of,
         expired_leases,
-        later_deletions: if flags.bool("recreate-deleted") {
-            LaterDeletions::Undo
-        } else {
-            LaterDeletions::Keep
-        },
+        later_deletions: if recreates { LaterDeletions::Undo } else { LaterDeletions::Keep },
         exclusions: &scope.exclusions,
         checks_exclusions: !(flags.is_changed("as-of") && report.is_applying),
         only: only.as_ref(),

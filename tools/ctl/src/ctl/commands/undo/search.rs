@@ -283,11 +283,8 @@ impl Reader<'_> {
                 let KeyValue { lease, create_revision, mod_revision, version, .. } = *old;
                 Previous { value: &old.value, lease, create_revision, mod_revision, version }
             });
-            Some(Change {
-                key: &kv.key,
-                value: (event.r#type() == EventType::Put).then_some(&kv.value[..]),
-                previous,
-            })
+            let value = (event.r#type() == EventType::Put).then_some(&kv.value[..]);
+            Some(Change { key: &kv.key, value, previous })
         });
         if let Some(first) = events.first() {
             self.finder.add(revision_of(first), time_ms, &changes.collect::<Vec<_>>());

@@ -141,13 +141,8 @@ impl Source {
     /// A prefix that was deleted has no keys left to compare.
     fn check_sample(&self, prefix: &Prefix<'_>) -> Result<(), Exit> {
         let Some(view) = self.view.as_ref().filter(|_| self.is_strict) else { return Ok(()) };
-        let request = pb::RangeRequest {
-            key: ZERO,
-            range_end: ZERO,
-            limit: SAMPLE_KEYS,
-            keys_only: true,
-            ..Default::default()
-        };
+        let all = pb::RangeRequest { key: ZERO, range_end: ZERO, ..Default::default() };
+        let request = pb::RangeRequest { limit: SAMPLE_KEYS, keys_only: true, ..all };
         let sample = match prefix.range(&request) {
             Err(CallError::Status(StatusText { code: tonic::Code::PermissionDenied, .. })) => return Ok(()),
             response => response.map_err(Exit::error)?.kvs,
@@ -189,9 +184,8 @@ fn later_revision(
     of_backup: i64,
     is_applying: bool,
 ) -> Result<Option<i64>, Exit> {
-    let has_time = prefix
-        .times(RevisionTimesRequest::default())?
-        .is_some_and(|own| own.now_ms >= time.0.div_euclid(1000));
+    let times = prefix.times(RevisionTimesRequest::default())?;
+    let has_time = times.is_some_and(|own| own.now_ms >= time.0.div_euclid(1000));
     let bounds = has_time.then(|| prefix.revisions_at(time)).transpose()?;
     let Some(bounds) = bounds.filter(|bounds| bounds.at_least > 0) else {
         note(&format!(

@@ -77,9 +77,7 @@ impl<'a> Registry<'a> {
 
     pub(super) fn for_each(&self, path: &str, mut each: impl FnMut(Object)) -> Result<(), Exit> {
         self.scan(path, |kv| {
-            if let Some(object) = self.object(kv) {
-                each(object);
-            }
+            self.object(kv).into_iter().for_each(&mut each);
             true
         })
     }

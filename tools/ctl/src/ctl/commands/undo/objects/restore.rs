@@ -132,10 +132,8 @@ impl<'a> Writer<'a> {
                     // Kubernetes' other controllers do not expect an update that changes a UID or removes a
                     // deletionTimestamp.
                     let is_updated = item.is_storage() && item.object.has_uid_of(&now.value);
-                    let value = is_updated
-                        .then(|| kubernetes::without_deletion(&now.value))
-                        .flatten()
-                        .map(Bytes::from);
+                    let active = is_updated.then(|| kubernetes::without_deletion(&now.value));
+                    let value = active.flatten().map(Bytes::from);
                     let step = Step { key: now.key.clone(), guard: now.mod_revision, value, lease: 0 };
                     self.send(&self.request(item, &step))?;
                 }
@@ -270,10 +268,8 @@ impl<'a> Writer<'a> {
 /// The value with which an object is created.
 fn first_value(item: &Item) -> Bytes {
     let value = &item.object.kv.value;
-    item.is_written_without_owners
-        .then(|| kubernetes::without_owners(value))
-        .flatten()
-        .map_or_else(|| value.clone(), Bytes::from)
+    let edited = item.is_written_without_owners.then(|| kubernetes::without_owners(value));
+    edited.flatten().map_or_else(|| value.clone(), Bytes::from)
 }
 
 /// What a write whose guard has failed found under its key.
