@@ -106,7 +106,6 @@ fn summarize(mut found: Vec<Deletion>, request: &DeletionsRequest, whole_from: i
 struct CopiedChange {
     key: Vec<u8>,
     value: Option<Vec<u8>>,
-    /// The value, the lease, the revision and the version.
     previous: Option<(Vec<u8>, Head)>,
 }
 

@@ -366,7 +366,9 @@ fn newer_objects_beyond_the_memory_limit_are_listed_and_never_written() {
     cluster.remove(SET);
     let undo = format!("{} --yes", cluster.undo_of("statefulsets/db"));
     let large = format!("k8s:enc:kms:v2:one:{}", "x".repeat(1 << 20));
-    cluster.separate(older, json!({ "updated": true }));
+    let owner = "secrets/shop/owner";
+    cluster.separate(owner, json!({}));
+    cluster.owned(older, "Secret", owner);
     cluster.separate(newer, json!({}));
     cluster.owned(child, "ConfigMap", older);
     let before = [older, newer].map(|path| cluster.read(path));
@@ -375,13 +377,31 @@ fn newer_objects_beyond_the_memory_limit_are_listed_and_never_written() {
         cluster.remove(back);
     }
     cluster.store(back, large);
-    cluster.remove_all(&[older, child, newer]);
-    let parts =
-        ["2 created", "2 left out", "secrets/newer, which is missing", "Also deleted: shop/secrets/newer"];
+    cluster.remove_all(&[older, child, newer, owner]);
+    let parts = [
+        "2 created",
+        "3 left out",
+        "older refers to secrets/owner, which is missing",
+        "secrets/newer, which is missing",
+        "Also deleted: shop/secrets/newer",
+    ];
     cluster.expect(&undo, INCOMPLETE, &parts);
     cluster.apply("secrets/newer", 0, &["1 created"]);
+    cluster.apply("secrets/owner", 0, &["1 created"]);
     cluster.expect(&undo, 0, &["1 left out", "left_out  shop/secrets/child"]);
     assert_eq!([older, newer].map(|path| cluster.read(path)), before);
+}
+
+#[test]
+fn names_with_control_characters_stay_on_one_line() {
+    let (cluster, odd) = (Fixture::start(&[]).with_database(), "secrets/shop/begin\n\u{1b}end");
+    cluster.separate(odd, json!({}));
+    cluster.remove_all(&[SET, odd]);
+    for text in [cluster.ctl("deleted"), cluster.apply("statefulsets/db", 0, &[])] {
+        let rests = Vec::from_iter(text.lines().filter_map(|line| Some(line.split_once("/begin")?.1)));
+        assert!(!rests.is_empty() && rests.iter().all(|rest| rest.contains("end")), "{text}");
+        assert!(!text.contains('\u{1b}'), "{text}");
+    }
 }
 
 mod long {

@@ -26,7 +26,7 @@ struct Resolver<'a> {
     states: States<'a>,
     /// By their plural names: the resources' paths, and whether they are namespaced.
     resources: HashMap<String, BTreeMap<String, bool>>,
-    /// By the objects' namespaces and names, oldest first. It has no summaries.
+    /// By the objects' namespaces and names, oldest first.
     removals: HashMap<(&'a str, &'a str), Vec<&'a Removal>>,
     /// The keys of all claims in the earlier state and in `removals`.
     claims: HashSet<Bytes>,
@@ -71,6 +71,9 @@ pub(super) fn add(plan: &mut Plan, states: States<'_>) -> Result<(), Exit> {
             }
         }
         plan.items[at].needs = needs;
+        // Such an owner cannot join the plan, and must be reported as missing.
+        let is_summary = |key: &&Bytes| states.objects.nearby.removal(key).is_some_and(|one| one.is_summary);
+        plan.items[at].needs.extend(owners.iter().filter(is_summary).map(|key| (key.clone(), true)));
         plan.items[at].brings.extend(owners);
     }
     Ok(())
@@ -99,8 +102,7 @@ impl<'a> Resolver<'a> {
         for removal in &objects.nearby.found.removals {
             let Some(key) = objects.parse_key(&removal.kv.key) else { continue };
             paths.insert(key.path.to_owned(), !key.namespace.is_empty());
-            let whole = Some(removal).filter(|one| !one.is_summary);
-            resolver.removals.entry((key.namespace, key.name)).or_default().extend(whole);
+            resolver.removals.entry((key.namespace, key.name)).or_default().push(removal);
             resolver.claims.extend((key.path == CLAIMS).then(|| removal.kv.key.clone()));
             if removal.last_revision > objects.nearby.after
                 && removal.revision <= earlier.revision
@@ -121,11 +123,11 @@ impl<'a> Resolver<'a> {
         Ok(resolver)
     }
 
-    /// Oldest first.
+    /// Oldest first, without the summaries.
     fn removals_of(&self, key: &[u8]) -> Vec<&'a Removal> {
         let Some(parts) = self.states.objects.parse_key(key) else { return Vec::new() };
         let named = self.removals.get(&(parts.namespace, parts.name));
-        named.into_iter().flatten().copied().filter(|removal| removal.kv.key == key).collect()
+        named.into_iter().flatten().copied().filter(|one| one.kv.key == key && !one.is_summary).collect()
     }
 
     /// See [`Item::needs`] and [`Plan::stale`].
