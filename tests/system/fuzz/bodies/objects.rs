@@ -18,7 +18,7 @@ pub(super) fn print(bytes: &[u8]) {
     }
     kubernetes::without_status(bytes);
     let mut finder = Finder::new(b"/", Detail::Full);
-    let previous = Some(Previous { value: bytes, lease: 0, version: 1, mod_revision: 2 });
+    let previous = Some(Previous { value: bytes, lease: 0, version: 1, create_revision: 1, mod_revision: 2 });
     finder.add(3, None, &[Change { key: b"/pods/shop/web", value: None, previous }]);
     assert!(finder.finish().deletions.iter().all(|deletion| !deletion.title().is_empty()));
     let text = match kubernetes::decode(bytes) {
