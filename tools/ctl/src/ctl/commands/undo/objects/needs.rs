@@ -71,6 +71,9 @@ pub(super) fn add(plan: &mut Plan, states: States<'_>) -> Result<(), Exit> {
             }
         }
         plan.items[at].needs = needs;
+        // Such an owner cannot join the plan, and must be reported as missing.
+        let is_summary = |key: &&Bytes| states.objects.nearby.removal(key).is_some_and(|one| one.is_summary);
+        plan.items[at].needs.extend(owners.iter().filter(is_summary).map(|key| (key.clone(), true)));
         plan.items[at].brings.extend(owners);
     }
     Ok(())
@@ -120,11 +123,11 @@ impl<'a> Resolver<'a> {
         Ok(resolver)
     }
 
-    /// Oldest first.
+    /// Oldest first, without the summaries.
     fn removals_of(&self, key: &[u8]) -> Vec<&'a Removal> {
         let Some(parts) = self.states.objects.parse_key(key) else { return Vec::new() };
         let named = self.removals.get(&(parts.namespace, parts.name));
-        named.into_iter().flatten().copied().filter(|removal| removal.kv.key == key).collect()
+        named.into_iter().flatten().copied().filter(|one| one.kv.key == key && !one.is_summary).collect()
     }
 
     /// See [`Item::needs`] and [`Plan::stale`].
@@ -229,7 +232,7 @@ impl<'a> Resolver<'a> {
         if needed.is_terminating() {
             needed.edit(kubernetes::without_deletion);
         }
-        let all = objects.nearby.found.removals.iter();
+        let all = objects.nearby.found.removals.iter().filter(|one| !one.is_summary);
         let others = all.filter(|one| Some(one.root_revision) == root && one.kv.key != key);
         let mut keys = others.clone().filter_map(|one| objects.parse_key(&one.kv.key));
         let has_container = keys.any(|key| CONTAINERS.contains(&key.path));
