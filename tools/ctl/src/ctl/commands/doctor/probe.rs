@@ -70,6 +70,8 @@ pub(super) struct Probe {
     pub(super) client: Client,
     /// Of each request.
     timeout: Duration,
+    /// Replaces `timeout` for a slow member.
+    long_timeout: Duration,
     login_error: Option<String>,
     /// The previous reading of the metrics, with the commit index.
     earlier: Option<(Instant, Scrape, u64)>,
@@ -81,8 +83,9 @@ pub(super) struct Probe {
 
 impl Probe {
     pub(super) fn new(client: Client, timeout: Duration) -> Probe {
-        let view = Err("not asked".to_owned());
-        Probe { client, timeout, login_error: None, earlier: None, earlier_term: 0, view, is_closing: false }
+        let (view, long_timeout) = (Err("not asked".to_owned()), timeout.saturating_mul(3));
+        let (login_error, earlier, earlier_term, is_closing) = Default::default();
+        Probe { client, timeout, long_timeout, login_error, earlier, earlier_term, view, is_closing }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -115,7 +118,7 @@ impl Probe {
         let (mut examined, status) = join(self.diagnose(channel), self.status(channel)).await;
         // A member that is short of CPU time still responds to cheap requests. It is not down, so it gets more time.
         if examined.is_err() && status.is_ok() {
-            self.timeout = self.timeout.saturating_mul(3);
+            self.timeout = self.long_timeout;
             examined = self.diagnose(channel).await;
         }
         let rejection = match examined? {
