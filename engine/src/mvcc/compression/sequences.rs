@@ -27,8 +27,6 @@ const LONG_LITERALS: usize = 63;
 const LONG_COPY: usize = 255;
 /// The decoder copies this many bytes at once where they fit, and then overwrites the excess.
 const WIDE_BYTES: usize = 32;
-/// The same for copies from the dictionary, which are longer.
-const WIDE_DICTIONARY_BYTES: usize = 64;
 
 // The kinds of source, by the length of the field.
 const ALIGNED: usize = 0;
@@ -124,7 +122,7 @@ pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start
             let (long, rest) = input.split_first_chunk()?;
             (len, input) = (u16::from_le_bytes(*long).into(), rest);
         }
-        copy::<WIDE_BYTES>(text.get_mut(at..)?, input, literals)?;
+        copy(text.get_mut(at..)?, input, literals)?;
         input = input.get(literals..)?;
         at += literals;
         if kind == BACK {
@@ -133,8 +131,7 @@ pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start
             // A table, because a branch on the kind would often be mispredicted.
             let shifted = alignment.wrapping_add_signed((field as i8).into());
             alignment = [alignment, shifted, 0, (field & 0xff_ffff).wrapping_sub(at)][kind];
-            let source = dictionary.get(at.wrapping_add(alignment)..)?;
-            copy::<WIDE_DICTIONARY_BYTES>(text.get_mut(at..)?, source, len)?;
+            copy(text.get_mut(at..)?, dictionary.get(at.wrapping_add(alignment)..)?, len)?;
         }
         at += len;
     }
@@ -152,9 +149,9 @@ fn first_word(bytes: &[u8]) -> u64 {
 
 /// Copies `len` bytes. It may also overwrite the bytes after them.
 #[inline(always)]
-fn copy<const WIDTH: usize>(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
-    match (to.first_chunk_mut::<WIDTH>(), from.first_chunk()) {
-        (Some(to), Some(from)) if len <= WIDTH => *to = *from,
+fn copy(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
+    match (to.first_chunk_mut::<WIDE_BYTES>(), from.first_chunk()) {
+        (Some(to), Some(from)) if len <= WIDE_BYTES => *to = *from,
         _ => to.get_mut(..len)?.copy_from_slice(from.get(..len)?),
     }
     Some(())
@@ -168,7 +165,7 @@ fn copy_back(text: &mut [u8], mut at: usize, distance: usize, len: usize) -> Opt
     }
     if len <= distance {
         let (earlier, rest) = text.split_at_mut(at);
-        return copy::<WIDE_BYTES>(rest, &earlier[from..], len);
+        return copy(rest, &earlier[from..], len);
     }
     // The bytes from `from` on repeat, so each step can copy twice as many.
     while at < end {
