@@ -189,6 +189,14 @@ mod tests {
     }
 
     #[test]
+    fn a_response_with_several_events_is_allocated_once() {
+        let (events, mut arena) = (vec![event(3000).1; 5], BytesMut::new());
+        let frame = encode_fragment(&WatchResponse::default(), false, &events, &mut arena);
+        assert!(frame.len() > 5 * 3000);
+        assert_eq!(arena.capacity(), 0, "a buffer that doubles would have room for three more events");
+    }
+
+    #[test]
     fn fragments_hold_every_event_once_and_stay_below_the_limit() {
         let (parsed, encoded): (Vec<_>, Vec<_>) = [100, 100, 500, 40, 40, 100].map(event).into_iter().unzip();
         for limit in [1, 120, 250, 300, 600, 900, 5000] {

@@ -9,6 +9,7 @@ mod erasure;
 mod failover;
 mod leases;
 mod limits;
+mod long_reads;
 mod membership;
 mod monitoring;
 mod outages;
