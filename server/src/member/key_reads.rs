@@ -34,8 +34,10 @@ const LOOP_VALUE_BYTES: usize = 2 << 20;
 const PARKED_RESPONSE_BYTES: usize = 4 << 10;
 /// One pass takes a few milliseconds at most.
 const ONE_PASS_BYTES: usize = 4 << 20;
-/// The limit in a store with compressed values. With two passes, decompressing overlaps with sending.
-const DECOMPRESSING_PASS_BYTES: usize = 256 << 10;
+/// The limit for large or compressed values. Measuring them costs little beside copying them, and pieces are sent
+/// while they are still in the processor's cache.
+const SHORT_PASS_BYTES: usize = 256 << 10;
+const LARGE_RECORD_BYTES: usize = 2 << 10;
 const ONE_PASS_KEYS: usize = 16 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -291,9 +293,9 @@ impl Member {
             return self.respond(&read, Err(status), started);
         }
         let budget = &self.budget;
-        let decompresses = self.reader.view().contents().has_compressed_values();
-        let bytes =
-            if decompresses { DECOMPRESSING_PASS_BYTES } else { ONE_PASS_BYTES }.min(budget.limit() / 8);
+        let prefers_pieces = bytes_per_key.is_some_and(|bytes| bytes >= LARGE_RECORD_BYTES)
+            || self.reader.view().contents().has_compressed_values();
+        let bytes = if prefers_pieces { SHORT_PASS_BYTES } else { ONE_PASS_BYTES }.min(budget.limit() / 8);
         let reservation = budget.reserve(bytes).await;
         let started = self.now();
         let keys = || read.request.expected_keys(self.reader.view().for_random_reads().contents());

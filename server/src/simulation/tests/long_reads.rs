@@ -108,3 +108,9 @@ fn a_large_range_discards_only_the_pass_on_its_loop() {
     assert_eq!(read(40, 3000, 2 << 20), (1, false));
     assert_eq!(read(120, 3000, 2 << 20), (1, true));
 }
+
+#[test]
+fn large_records_come_in_pieces_earlier_than_small_ones() {
+    assert_eq!(read(100, 3000, 256 << 20), (1, true));
+    assert_eq!(read(200, 1500, 256 << 20), (1, false));
+}
