@@ -332,4 +332,11 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn a_slice_yields_to_requests() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let calls = threads::PaceCalls::during(|| runtime.block_on(Slice::default().visit(0)));
+        assert_eq!(calls.sites_in(file!()), 1);
+    }
 }

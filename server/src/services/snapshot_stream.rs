@@ -312,4 +312,13 @@ mod tests {
         client.enter(fixture.now, |out| end = fixture.sending.advance(out));
         assert_eq!(end.unwrap().message, "etcdserver: the snapshot's thread has failed");
     }
+
+    #[test]
+    fn writing_yields_to_requests() {
+        let fixture = Fixture::new();
+        let chunks = ChunkSender { out: fixture.out, waker: fixture.client.waker(), waiting: Weak::new() };
+        let mut file = ChunkWriter { chunks: &chunks, version: "", left: 1, chunk: Vec::new() };
+        let calls = threads::PaceCalls::during(|| file.write_all(&[0]).unwrap());
+        assert_eq!(calls.sites_in(file!()), 1);
+    }
 }

@@ -13,6 +13,8 @@ mod call;
 mod cores;
 mod job_queue;
 mod kind;
+#[cfg(feature = "testing")]
+mod pace_calls;
 mod pacing;
 mod pool;
 mod priority;
@@ -27,6 +29,8 @@ pub use call::Call;
 pub use cores::CoreCount;
 pub use job_queue::JobQueue;
 pub use kind::Kind;
+#[cfg(feature = "testing")]
+pub use pace_calls::PaceCalls;
 pub use pacing::{pace, pace_item, record_request, set_paced};
 pub use pool::{Hold, Pool};
 pub use priority::lower_priorities_if;

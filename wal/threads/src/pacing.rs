@@ -36,7 +36,10 @@ pub fn record_request() {
 
 /// Long work calls this for each `bytes` that it handles. It has no effect on a thread that is not paced.
 #[inline]
+#[cfg_attr(feature = "testing", track_caller)]
 pub fn pace(bytes: usize) {
+    #[cfg(feature = "testing")]
+    crate::pace_calls::record(std::panic::Location::caller());
     match BYTES_LEFT.get().checked_sub(bytes) {
         Some(left) => BYTES_LEFT.set(left),
         None => yield_if_due(),
@@ -45,6 +48,7 @@ pub fn pace(bytes: usize) {
 
 /// Like [`pace`], for one key or record of this size.
 #[inline]
+#[cfg_attr(feature = "testing", track_caller)]
 pub fn pace_item(bytes: usize) {
     pace(ITEM_BYTES + bytes);
 }

@@ -107,6 +107,41 @@ impl Fixture {
 }
 
 #[test]
+fn maintenance_and_exports_yield_to_requests() {
+    let mut fixture = Fixture::new(settings());
+    let calls = threads::PaceCalls::during(|| {
+        for kind in [1, 2] {
+            fixture.put_all("pod/", |number| similar(kind, number));
+            fixture.settle();
+        }
+        // A compaction of one revision needs no list of old records.
+        for revision in [300, 301] {
+            fixture.store.compact(revision).unwrap();
+            fixture.settle();
+        }
+        fixture.maintainer.defragment();
+        fixture.settle();
+        let view = fixture.store.reader().view();
+        view.hash_kv(0).unwrap();
+        view.export_records().unwrap().try_next().unwrap();
+    });
+    let expected = [
+        ("btree/shared.rs", 1),
+        ("cache/read_ahead.rs", 1),
+        ("checkpoint/mod.rs", 1),
+        ("compaction/old_records.rs", 2),
+        ("compaction/prepared.rs", 1),
+        ("compaction/read_ahead.rs", 1),
+        ("compaction/repack.rs", 1),
+        ("compression/job.rs", 1),
+        ("export/copied_records.rs", 1),
+        ("export/etcd_records.rs", 1),
+        ("search/copying_cursor.rs", 1),
+    ];
+    assert_eq!(expected.map(|(file, _)| (file, calls.sites_in(file))), expected);
+}
+
+#[test]
 fn similar_values_shrink_and_count_as_before() {
     let [compressed, plain] = [settings(), None].map(|settings| {
         let mut fixture = Fixture::new(settings);

@@ -130,6 +130,8 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     use super::*;
+    use crate::catalog::Name;
+    use crate::point::Point;
 
     /// Also checks that the body is one frame, which declares its length.
     fn compressed_bytes(contents: &[u8], secrets: &[Range<usize>]) -> usize {
@@ -173,5 +175,15 @@ mod tests {
             contents[at..at + 100].copy_from_slice(&masked[secrets[0].clone()]);
         }
         assert!(compressed_bytes(&contents, &secrets) > plain_bytes);
+    }
+
+    #[test]
+    fn compression_and_the_search_for_secrets_yield_to_requests() {
+        let path = Name::Part { at: Point::default(), number: 0, is_last: true }.path("history");
+        let calls = threads::PaceCalls::during(|| {
+            crate::secrets::find(&path, &[0], &[]);
+            compress(&[0], &[]).unwrap();
+        });
+        assert_eq!([file!(), "secrets.rs"].map(|file| calls.sites_in(file)), [1, 1]);
     }
 }

@@ -198,3 +198,32 @@ pub fn append_one(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use engine::{Options, OsFile, Store};
+
+    use super::*;
+
+    #[test]
+    fn ranges_in_any_order_yield_to_requests() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap();
+        let mut store = Store::open(Arc::new(file), Options::default()).unwrap();
+        let mut write = store.begin();
+        write.put(b"k1", b"v", 0).unwrap();
+        write.put(b"k2", b"v", 0).unwrap();
+        write.finish().unwrap();
+        let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
+        let sorted = RangeRequest { sort_target: 3, sort_order: 2, ..all.clone() };
+        for (request, sites) in [(all, 2), (sorted, 1)] {
+            let calls = threads::PaceCalls::during(|| {
+                append_response(store.contents(), &request, &ResponseHeader::default(), &mut BytesMut::new())
+                    .unwrap();
+            });
+            assert_eq!(calls.sites_in(file!()), sites);
+        }
+    }
+}
