@@ -166,6 +166,12 @@ impl Maintainer {
         Arc::clone(&self.rate)
     }
 
+    /// The argument for [`BackgroundWriter::share_device`](super::BackgroundWriter::share_device) after a step.
+    #[doc(hidden)]
+    pub fn should_share_device(&self, store: &Store) -> bool {
+        self.inflow.is_light() && !self.is_compaction_overdue(store) && store.tree.disk_state().can_grow()
+    }
+
     /// Replaces [`CheckpointPolicy::dirty_bytes`].
     #[doc(hidden)]
     pub fn set_dirty_bytes(&mut self, bytes: usize) {

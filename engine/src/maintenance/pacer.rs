@@ -16,6 +16,12 @@ const MAX_BURST: Duration = Duration::from_millis(50);
 const INFLOW_FACTOR: u64 = 4;
 const INFLOW_PERIOD: Duration = Duration::from_millis(250);
 
+/// Up to this many bytes of new records in a second, latency matters more than the speed of background writes.
+const MAX_LIGHT_INFLOW: u64 = 2 << 20;
+
+/// The longest pause of a [`DeviceShare`], because the write may become urgent meanwhile.
+const MAX_SHARE_PAUSE: Duration = Duration::from_millis(10);
+
 /// Measures how fast new records arrive.
 #[derive(Debug, Default)]
 pub(super) struct Inflow {
@@ -34,6 +40,33 @@ impl Inflow {
             self.start = Some((now, appended));
         }
         self.bytes_a_second.saturating_mul(INFLOW_FACTOR)
+    }
+
+    /// Whether the last period had new records, but few.
+    pub(super) fn is_light(&self) -> bool {
+        (1..=MAX_LIGHT_INFLOW).contains(&self.bytes_a_second)
+    }
+}
+
+/// Leaves the device to the log for half of the time. A rate in bytes does not: scattered pages keep a device busy far
+/// below it.
+#[derive(Debug, Default)]
+pub(super) struct DeviceShare {
+    /// Delays that later pauses are shortened by, so that the write takes at most twice as long.
+    credit: Duration,
+}
+
+impl DeviceShare {
+    /// How long to sleep after a chunk that `took` this time, of which the thread has `yielded` a part.
+    pub(super) fn pause(&mut self, took: Duration, yielded: Duration) -> Duration {
+        let (worked, credit) = (took.saturating_sub(yielded), self.credit + yielded);
+        self.credit = credit.saturating_sub(worked);
+        worked.saturating_sub(credit).min(MAX_SHARE_PAUSE)
+    }
+
+    /// A sleep has ended late by this time.
+    pub(super) fn overslept(&mut self, time: Duration) {
+        self.credit += time;
     }
 }
 
@@ -81,6 +114,24 @@ mod tests {
             assert_eq!(inflow.needed_rate(appended, now), INFLOW_FACTOR * bytes);
             assert_eq!(inflow.needed_rate(appended, now + INFLOW_PERIOD / 2), INFLOW_FACTOR * bytes);
         }
+    }
+
+    #[test]
+    fn sharing_the_device_doubles_the_time_including_yields_and_late_wake_ups() {
+        for micros in
+            [[100, 0, 0], [100, 0, 60], [100, 0, 4_000], [100, 70, 60], [100, 100, 0], [5_000, 0, 60]]
+        {
+            let [worked, yielded, late] = micros.map(Duration::from_micros);
+            let (mut share, mut took) = (DeviceShare::default(), Duration::ZERO);
+            for _ in 0..1000 {
+                let pause = share.pause(worked + yielded, yielded);
+                let late = if pause.is_zero() { Duration::ZERO } else { late };
+                share.overslept(late);
+                took += worked + yielded + pause + late;
+            }
+            assert!((worked * 2000..=worked * 2000 + late).contains(&took), "{micros:?}: {took:?}");
+        }
+        assert_eq!(DeviceShare::default().pause(Duration::from_secs(1), Duration::ZERO), MAX_SHARE_PAUSE);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use threads::{Kind, Pool};
 
-use super::pacer::{CHECKPOINT_RATE, Pacer};
+use super::pacer::{CHECKPOINT_RATE, DeviceShare, Pacer};
 use crate::error::Error;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone};
 
@@ -46,6 +46,7 @@ struct Shared {
     lacks_thread: AtomicBool,
     /// Bytes per second.
     rate: Arc<AtomicU64>,
+    shares_device: AtomicBool,
     notify: Mutex<Box<dyn Fn(WriterEvent) + Send>>,
     on_done: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
@@ -57,7 +58,7 @@ impl Shared {
         let notify = self.notify.lock().unwrap_or_else(PoisonError::into_inner);
         writing.allow_threads();
         let (begun, is_checkpoint) = (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
-        let result = write(writing, rate, &**notify);
+        let result = write(writing, rate, &self.shares_device, &**notify);
         if is_checkpoint {
             notify(WriterEvent::Checkpoint(begun.elapsed()));
         }
@@ -99,8 +100,15 @@ impl BackgroundWriter {
         rate: Arc<AtomicU64>,
         notify: impl Fn(WriterEvent) + Send + 'static,
     ) -> BackgroundWriter {
-        let (queued, lacks_thread, on_done) = Default::default();
-        let shared = Shared { queued, lacks_thread, rate, notify: Mutex::new(Box::new(notify)), on_done };
+        let (queued, lacks_thread, shares_device, on_done) = Default::default();
+        let shared = Shared {
+            queued,
+            lacks_thread,
+            rate,
+            shares_device,
+            notify: Mutex::new(Box::new(notify)),
+            on_done,
+        };
         BackgroundWriter {
             thread: Pool::new(Kind::Writer, 1),
             is_kept: false,
@@ -127,6 +135,12 @@ impl BackgroundWriter {
     #[doc(hidden)]
     pub fn on_done(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.shared.on_done.get_or_init(|| Box::new(wake));
+    }
+
+    /// While this is set and the rate is the normal one, the thread pauses for as long as each chunk took.
+    #[doc(hidden)]
+    pub fn share_device(&self, is_shared: bool) {
+        self.shared.shares_device.store(is_shared, Ordering::Relaxed);
     }
 
     /// Starts a write that a maintenance step has returned.
@@ -170,12 +184,14 @@ impl Drop for BackgroundWriter {
 fn write(
     writing: BackgroundWrite,
     rate: &AtomicU64,
+    shares_device: &AtomicBool,
     notify: &dyn Fn(WriterEvent),
 ) -> Result<BackgroundWriteDone, Error> {
     let mut since = Instant::now();
     // At a higher rate, writes may soon wait for this thread.
     threads::set_paced(rate.load(Ordering::Relaxed) <= CHECKPOINT_RATE);
     let (mut pace, factor) = (Pacer::new(CHECKPOINT_RATE, since), writing.rate(1));
+    let mut share = DeviceShare::default();
     notify(WriterEvent::Waits(since));
     let written = writing.run(&mut |bytes| {
         let now = Instant::now();
@@ -183,9 +199,14 @@ fn write(
         let rate = rate.load(Ordering::Relaxed);
         threads::set_paced(rate <= CHECKPOINT_RATE);
         pace.set_rate(rate.saturating_mul(factor));
-        let pause = pace.pause(bytes, now);
+        let mut pause = pace.pause(bytes, now);
+        let for_log = share.pause(now - since, threads::take_yield_time());
+        if rate <= CHECKPOINT_RATE && shares_device.load(Ordering::Relaxed) {
+            pause = pause.max(for_log);
+        }
         if !pause.is_zero() {
             thread::sleep(pause);
+            share.overslept(now.elapsed().saturating_sub(pause));
         }
         since = Instant::now();
         notify(WriterEvent::Waits(since));

@@ -60,6 +60,13 @@ pub fn set_paced(is_paced: bool) {
     });
 }
 
+/// The time that the calling thread has spent in yields since the last call, while it was paced.
+pub fn take_yield_time() -> Duration {
+    PACING.with_borrow_mut(|pacing| {
+        pacing.as_mut().map_or(Duration::ZERO, |it| std::mem::take(&mut it.yield_time))
+    })
+}
+
 #[cold]
 fn yield_if_due() {
     BYTES_LEFT.set(CHECK_BYTES);
@@ -103,11 +110,18 @@ struct Pacing {
     slice_ends: Instant,
     /// The yields so far are the share of the time up to here.
     share_used_until: Instant,
+    yield_time: Duration,
 }
 
 impl Pacing {
     fn new(now: Instant) -> Pacing {
-        Pacing { seen: 0, has_requests_until: now, slice_ends: now, share_used_until: now }
+        Pacing {
+            seen: 0,
+            has_requests_until: now,
+            slice_ends: now,
+            share_used_until: now,
+            yield_time: Duration::ZERO,
+        }
     }
 
     fn has_requests(&mut self, requests: &Requests, now: Instant) -> bool {
@@ -125,6 +139,7 @@ impl Pacing {
 
     fn yielded(&mut self, began: Instant, ended: Instant) {
         self.slice_ends = ended + SLICE;
+        self.yield_time += ended - began;
         self.share_used_until = self.share_used_until.max(began) + (ended - began) * SHARE_DIVISOR;
     }
 }
@@ -149,6 +164,7 @@ mod tests {
                 assert!(!pacing.is_due(&requests, now + SLICE / 2));
             }
         }
+        assert_eq!(pacing.yield_time, yield_time * yields);
         (yields, now - began)
     }
 

@@ -115,6 +115,18 @@ impl Fixture {
 }
 
 #[test]
+fn the_writer_shares_the_device_only_under_a_light_load() {
+    let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::ZERO);
+    fixture.step();
+    for (puts, expected) in [(0, false), (500, true), (2000, false), (1, true), (0, false)] {
+        fixture.put_all(0..puts);
+        fixture.now += Duration::from_millis(250);
+        fixture.step();
+        assert_eq!(fixture.maintainer.should_share_device(&fixture.store), expected, "{puts} puts");
+    }
+}
+
+#[test]
 fn steps_checkpoint_compact_and_defragment_a_store() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     let changed = fixture.store.memory_bytes();

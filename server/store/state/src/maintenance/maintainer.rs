@@ -328,6 +328,7 @@ impl Maintainer {
         let given = self.inline.give(given, store)?;
         let mut turn = self.engine.step(store, given, &mut || (self.clock)())?;
         self.observer.stepped(&turn);
+        self.writer.share_device(self.engine.should_share_device(store));
         if let Some(checkpoint) = turn.write.take_if(|write| matches!(write, BackgroundWrite::Checkpoint(_)))
         {
             self.held_checkpoint = Some((store.applied().index, checkpoint));
