@@ -36,7 +36,10 @@ pub fn record_request() {
 
 /// Long work calls this for each `bytes` that it handles. It has no effect on a thread that is not paced.
 #[inline]
+#[cfg_attr(feature = "testing", track_caller)]
 pub fn pace(bytes: usize) {
+    #[cfg(feature = "testing")]
+    crate::pace_calls::record(std::panic::Location::caller());
     match BYTES_LEFT.get().checked_sub(bytes) {
         Some(left) => BYTES_LEFT.set(left),
         None => yield_if_due(),
@@ -45,6 +48,7 @@ pub fn pace(bytes: usize) {
 
 /// Like [`pace`], for one key or record of this size.
 #[inline]
+#[cfg_attr(feature = "testing", track_caller)]
 pub fn pace_item(bytes: usize) {
     pace(ITEM_BYTES + bytes);
 }
@@ -54,6 +58,13 @@ pub fn set_paced(is_paced: bool) {
     PACING.with_borrow_mut(|pacing| {
         *pacing = is_paced.then(|| pacing.take().unwrap_or_else(|| Pacing::new(Instant::now())));
     });
+}
+
+/// The time that the calling thread has spent in yields since the last call, while it was paced.
+pub fn take_yield_time() -> Duration {
+    PACING.with_borrow_mut(|pacing| {
+        pacing.as_mut().map_or(Duration::ZERO, |it| std::mem::take(&mut it.yield_time))
+    })
 }
 
 #[cold]
@@ -99,11 +110,18 @@ struct Pacing {
     slice_ends: Instant,
     /// The yields so far are the share of the time up to here.
     share_used_until: Instant,
+    yield_time: Duration,
 }
 
 impl Pacing {
     fn new(now: Instant) -> Pacing {
-        Pacing { seen: 0, has_requests_until: now, slice_ends: now, share_used_until: now }
+        Pacing {
+            seen: 0,
+            has_requests_until: now,
+            slice_ends: now,
+            share_used_until: now,
+            yield_time: Duration::ZERO,
+        }
     }
 
     fn has_requests(&mut self, requests: &Requests, now: Instant) -> bool {
@@ -121,6 +139,7 @@ impl Pacing {
 
     fn yielded(&mut self, began: Instant, ended: Instant) {
         self.slice_ends = ended + SLICE;
+        self.yield_time += ended - began;
         self.share_used_until = self.share_used_until.max(began) + (ended - began) * SHARE_DIVISOR;
     }
 }
@@ -145,6 +164,7 @@ mod tests {
                 assert!(!pacing.is_due(&requests, now + SLICE / 2));
             }
         }
+        assert_eq!(pacing.yield_time, yield_time * yields);
         (yields, now - began)
     }
 
