@@ -476,6 +476,10 @@ impl Epochs {
         self.allocated_pages = space.pages() - space.free_pages();
         self.space = Some(space);
         self.end_checkpoint();
+        // Early writes are frequent, and `awaiting` can have megabytes.
+        if self.freed_by_checkpoint.is_empty() {
+            return;
+        }
         let since = std::mem::replace(&mut self.awaiting, std::mem::take(&mut self.freed_by_checkpoint));
         self.awaiting.extend(since);
         self.count_awaiting();
@@ -495,5 +499,36 @@ impl Epochs {
         // A checkpoint follows the last write, so an idle store lends nothing.
         self.empty_pool();
         self.to_reclaim.push(std::mem::take(&mut self.freed_by_checkpoint));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use crate::tests::memory_file;
+    use crate::{Options, Store};
+
+    fn put_large(store: &mut Store) {
+        let mut write = store.begin();
+        write.put(b"k", &vec![7; 100_000], 0).unwrap();
+        write.finish().unwrap();
+        store.publish();
+    }
+
+    #[test]
+    fn an_early_write_does_not_copy_the_list_of_retired_pages() {
+        let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+        put_large(&mut store);
+        store.checkpoint_now().unwrap();
+        put_large(&mut store);
+        put_large(&mut store);
+        let list = |store: &Store| (store.tree.pages.awaiting.as_ptr(), store.tree.pages.awaiting_pages());
+        let before = list(&store);
+        assert!(before.1 > 0);
+
+        let done = store.begin_extents_as_they_are(1 << 20).unwrap().run(&mut |_| ()).unwrap();
+        store.end_extents(done).unwrap();
+        assert_eq!(list(&store), before);
     }
 }
