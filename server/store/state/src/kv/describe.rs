@@ -1,7 +1,9 @@
 //! Formats requests for log messages as etcd does, with the size of each value in place of the value.
 
+use api::etcdserverpb::compare::TargetUnion;
 use api::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
+    CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
+    RangeRequest,
 };
 use bytes::Bytes;
 use prost::Message;
@@ -35,18 +37,18 @@ impl Describe for PutRequest {
 
 impl Describe for RangeRequest {
     fn describe(&self) -> String {
-        format!(
-            "{}{}{}",
-            span(&self.key, &self.range_end),
-            number("limit", self.limit),
-            number("revision", self.revision)
-        )
+        span(&self.key, &self.range_end)
+            + &number("limit", self.limit)
+            + &number("revision", self.revision)
+            + if self.serializable { " serializable:true" } else { "" }
+            + if self.keys_only { " keys_only:true" } else { "" }
+            + if self.count_only { " count_only:true" } else { "" }
     }
 }
 
 impl Describe for DeleteRangeRequest {
     fn describe(&self) -> String {
-        span(&self.key, &self.range_end)
+        span(&self.key, &self.range_end) + if self.prev_kv { " prev_kv:true" } else { "" }
     }
 }
 
@@ -54,14 +56,9 @@ impl Describe for DeleteRangeRequest {
 impl Describe for Txn {
     fn describe(&self) -> String {
         let part = self.outermost();
-        let compared =
-            part.compare.iter().take(OPERATIONS).map(|compare| span(&compare.key, &compare.range_end));
-        let compared = compared.collect::<Vec<_>>().join(" ");
-        format!(
-            "compare:<{compared}> success:<{}> failure:<{}>",
-            operations(&part.success),
-            operations(&part.failure)
-        )
+        let compared = part.compare.iter().take(OPERATIONS).map(comparison).collect::<Vec<_>>().join(" ");
+        let (success, failure) = (operations(&part.success), operations(&part.failure));
+        format!("compare:<{compared}> success:<{success}> failure:<{failure}>")
     }
 }
 
@@ -95,6 +92,20 @@ fn decoded<M: Message + Default>(body: Bytes) -> M {
     M::decode(body).unwrap_or_default()
 }
 
+fn comparison(compare: &Compare) -> String {
+    let result = (compare.result != 0).then(|| format!("result:{}", compare.result().as_str_name()));
+    let target = (compare.target != 0).then(|| format!("target:{}", compare.target().as_str_name()));
+    let operand = compare.target_union.as_ref().map(|operand| match operand {
+        TargetUnion::Version(version) => format!("version:{version}"),
+        TargetUnion::CreateRevision(revision) => format!("create_revision:{revision}"),
+        TargetUnion::ModRevision(revision) => format!("mod_revision:{revision}"),
+        TargetUnion::Value(value) => format!("value_size:{}", value.len()),
+        TargetUnion::Lease(id) => format!("lease:{id}"),
+    });
+    let fields = [result, target, Some(span(&compare.key, &compare.range_end)), operand];
+    fields.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
 fn operations(list: &[Op]) -> String {
     let shown = list.iter().take(OPERATIONS).map(|op| match op {
         Op::Range(range) => format!("request_range:<{}>", range.describe()),
@@ -126,9 +137,28 @@ fn key(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use api::etcdserverpb::{Compare, RequestOp, TxnRequest, request_op};
+    use api::etcdserverpb::{RequestOp, TxnRequest, request_op};
 
     use super::*;
+
+    #[test]
+    fn comparisons_and_options_are_shown_as_by_etcd() {
+        for (result, target, operand, expected) in [
+            (1, 2, TargetUnion::ModRevision(0), r#"result:GREATER target:MOD key:"a" mod_revision:0"#),
+            (0, 3, TargetUnion::Value("secret".into()), r#"target:VALUE key:"a" value_size:6"#),
+        ] {
+            let compare = Compare {
+                result,
+                target,
+                key: "a".into(),
+                target_union: Some(operand),
+                ..Compare::default()
+            };
+            assert_eq!(comparison(&compare), expected);
+        }
+        let count = RangeRequest { key: "a".into(), count_only: true, ..RangeRequest::default() };
+        assert_eq!(count.describe(), r#"key:"a" count_only:true"#);
+    }
 
     #[test]
     fn values_are_not_shown() {
