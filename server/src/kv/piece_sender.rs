@@ -52,7 +52,7 @@ pub(crate) struct PieceSender {
 struct Channel {
     budget: Arc<MemoryBudget>,
     state: Mutex<State>,
-    /// The connection has taken all pieces, or the call has ended.
+    /// The connection has taken a piece, or the call has ended.
     changed: Notify,
 }
 
@@ -224,11 +224,8 @@ impl PieceSource for Receiver {
             return Poll::Pending;
         };
         state.taken += 1;
-        // The sender then builds several pieces for one wake-up, and starts while the connection writes this one.
-        if state.pieces.is_empty() {
-            drop(state);
-            self.0.changed.notify_one();
-        }
+        drop(state);
+        self.0.changed.notify_one();
         Poll::Ready(Ok(piece))
     }
 }
@@ -277,19 +274,6 @@ mod tests {
             frame.collect().await
         };
         assert_eq!(tokio::join!(sending, read_late).1.unwrap(), vec![7; LENGTH]);
-    }
-
-    #[test]
-    fn a_sender_continues_only_when_all_its_pieces_are_taken() {
-        let (mut sender, _frame) = PieceSender::new(&Arc::default(), PieceMemory::Reserved, LENGTH);
-        let (receiver, message) = (Receiver(Arc::clone(&sender.channel)), vec![7; LENGTH]);
-        let mut writing = std::pin::pin!(sender.write(&message));
-        let cx = &mut Context::from_waker(Waker::noop());
-        for queued in [3, 2, 1, 3, 2, 1] {
-            assert!(writing.as_mut().poll(cx).is_pending());
-            assert_eq!(lock(&receiver.0.state).pieces.len(), queued);
-            assert!(matches!(receiver.poll_next(cx), Poll::Ready(Ok(_))));
-        }
     }
 
     #[tokio::test]
