@@ -119,7 +119,10 @@ fn http_health(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
 }
 
 fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
-    let Some(checks) = check_path(&request.path) else { return HttpResponse::not_found().into() };
+    let Some(checks) = check_path(&request.path) else {
+        member.metrics.statistics.record_unknown_path(&request.path);
+        return HttpResponse::not_found().into();
+    };
     let whole = !request.path[1..].contains('/');
     let excluded = if whole { request.query_values("exclude") } else { Vec::new() };
     let mut kept = checks.to_vec();

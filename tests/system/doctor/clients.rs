@@ -1,5 +1,6 @@
 //! Clients that are rejected, or that the member list sends to a wrong address.
 
+use std::io::{Read, Write};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
@@ -54,6 +55,33 @@ async fn client_without_permission() -> Result<()> {
     expect_first(&cluster, &[0], &["--user=root:root"], "requests-rejected", &texts).await?;
     let report = expect_first(&cluster, &[0], &["--user=alice:alice"], "requests-rejected", &[]).await?;
     assert!(!report["findings"].to_string().contains("alice"), "{report:#}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn refusals_below_grpc() -> Result<()> {
+    let cluster = Plan::of(1).flags(&["--max-concurrent-streams=20"]).start().await?;
+    let exchange = |request: &[u8]| -> Result<()> {
+        let mut socket = std::net::TcpStream::connect(cluster[0].endpoint())?;
+        socket.write_all(request)?;
+        // The member closes the connection, perhaps with a reset.
+        _ = socket.read_to_end(&mut Vec::new());
+        Ok(())
+    };
+    // SETTINGS, the HEADERS of 20 watches, and PINGs.
+    let mut frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
+    let head = b"\x83\x86\x01\x01a\x04\x19/etcdserverpb.Watch/Watch\x0f\x10\x10application/grpc";
+    for stream in (1..40).step_by(2) {
+        frames.extend([0, 0, head.len() as u8, 1, 4, 0, 0, 0, stream].iter().chain(head));
+    }
+    frames.extend(b"\0\0\x08\x06\0\0\0\0\0pingping".repeat(50));
+    for _ in 0..10 {
+        exchange(&frames)?;
+        exchange(b"GET /v2/secret/a HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    }
+    let found = super::report(&cluster, &[0], &[]).await?.0["findings"].to_string();
+    let texts = ["127.0.0.1 (too_many_pings)", "--max-concurrent-streams was reached", "starts with /v2)"];
+    assert!(texts.iter().all(|text| found.contains(text)) && !found.contains("secret"), "{found}");
     Ok(())
 }
 

@@ -25,13 +25,17 @@ const COMPLETED_BY: [(&str, &str); 9] = [
     ("setting-changed cluster-changed", "setting-changed cluster-changed"),
     (
         "setting-changed cluster-changed member-restarted",
-        "requests-rejected requests-unsuccessful handshakes-failed network-partition keys-deleted slow-requests",
+        "requests-rejected requests-unsuccessful handshakes-failed network-partition keys-deleted slow-requests \
+         clients-disconnected stream-limit",
     ),
-    ("load-changed usage-changed resource-leak slow-clients disk-slow member-paused", "new-load"),
+    (
+        "load-changed usage-changed resource-leak slow-clients stuck-watcher disk-slow member-paused",
+        "new-load",
+    ),
     ("member-paused slow-network", "slow-network member-paused new-load"),
     ("network-partition leader-contact-lost leader-changes slow-network", "connections-lost"),
     ("load-changed", "keys-deleted usage-changed"),
-    ("leader-changes usage-changed", "load-changed"),
+    ("leader-changes usage-changed stuck-watcher slow-clients", "load-changed"),
 ];
 
 impl Trouble {
@@ -42,13 +46,16 @@ impl Trouble {
         let mut cause = shortened(facts.first().copied().unwrap_or_default());
         let codes =
             COMPLETED_BY.iter().filter(|row| is_among(&finding.code, row.0)).flat_map(|row| row.1.split(' '));
-        let codes = NOTABLE.split(' ').filter(|code| *code != finding.code).chain(codes);
+        let codes = NOTABLE.split(' ').filter(|code| *code != finding.code).chain(["trigger"]).chain(codes);
         let mut related = codes.filter_map(|code| self.related.iter().find(|one| one.0 == code));
         if self.causes.len() > 1 {
             cause += &format!(", and {} more of this kind", self.causes.len() - 1);
         }
         if let Some((code, text)) = related.next() {
             cause = with_related(&cause, text, is_among(code, NOTABLE));
+            if let Some((_, second)) = related.find(|other| other.0 != *code) {
+                cause = with_related(&cause, second, false);
+            }
         }
         let cause = cut(&cause, MAX_CAUSE_CHARS);
         let mut advice = split_after(&finding.remedy, ". ");
@@ -76,8 +83,12 @@ fn with_related(cause: &str, text: &str, is_notable: bool) -> String {
     let ends = [", from ", ", some from ", ", with ", ", and ", "; ", " ("];
     let main = &text[..ends.iter().filter_map(|end| text.find(end)).min().unwrap_or(text.len())];
     // A sender is named once.
-    let is_named = text.find("from the client").is_some_and(|at| cause.ends_with(&text[at..]));
-    let lines = [if is_named { main } else { &text }, main].map(|text| format!("{cause}; also {text}"));
+    let is_named = text.find("from the client").is_some_and(|at| cause.contains(&text[at..]));
+    // An error says more than its code and its sender.
+    let error = main.split_once(" failed with ").zip(text.rsplit_once(" ("));
+    let short = error.map_or(main.to_owned(), |((what, _), (_, error))| format!("{what} failed ({error}"));
+    let lines =
+        [if is_named { main } else { &text }, &short, main].map(|text| format!("{cause}; also {text}"));
     let end = if is_notable { format!("; also {}", cut(main, MAX_CAUSE_CHARS / 3)) } else { String::new() };
     let fitting = lines.into_iter().find(|line| line.chars().count() <= MAX_CAUSE_CHARS);
     fitting.unwrap_or_else(|| cut(cause, MAX_CAUSE_CHARS - end.chars().count()) + &end)

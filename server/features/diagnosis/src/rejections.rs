@@ -16,9 +16,7 @@ pub(crate) fn remedy_for_rejection(method: &str, code: &str) -> Option<&'static 
             "Read the client's error: it may name the request's size, the quota, the disk, overload or a limit."
         }
         "OutOfRange" if method == "LeaseGrant" => "Find the client that asks for too long a TTL.",
-        "OutOfRange" => {
-            "Find the client that asks for a compacted or future revision, or what compacts too early."
-        }
+        "OutOfRange" => "Look for early compactions or, if the revision is a future one, for a restore.",
         "NotFound" if !method.starts_with("Member") => "Find the client whose lease has ended.",
         _ => return None,
     })

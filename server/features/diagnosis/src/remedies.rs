@@ -37,6 +37,9 @@ pub(crate) fn remedy(code: &str) -> &'static str {
             "Check that client for an old revision or login, late renewals or a hot key."
         }
         "stuck-watcher" => "Check that client and its network. A compaction may cancel its watch.",
+        "clients-disconnected" => "Check that client's network, and its pings (--grpc-keepalive-min-time).",
+        "stream-limit" => "Further calls wait in the client, so raise the flag or use more connections.",
+        "unknown-path" => "Correct that client's URL or version; the v2 API is not served.",
         "wrong-passwords" => "Find the user in the log: its password is outdated, or being guessed.",
         "quota-exceeded" => "Find what filled the quota with `gravenctl du`.",
         "slow-requests" | "requests-failed" => "Check the load with `gravenctl top`, then disks and network.",

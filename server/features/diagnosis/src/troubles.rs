@@ -15,6 +15,7 @@ use crate::words::{display_name, is_among, moment, names, time_of_day};
 const MAX_NOTES: usize = 10;
 const MAX_RELATED: usize = 6;
 const REPEATED: &str = ", and less at other times";
+const TIMEOUT_REMEDY: &str = "Check whether the client's timeout is too short for that request.";
 /// The rules count what has happened for about this long.
 const PRESENT_MS: i64 = 60_000;
 /// A smaller new load, in requests a second, is not named.
@@ -35,8 +36,8 @@ const SLOW: &str = "disk-slow disk-stalled member-paused slow-network slow-reque
                     connections-lost";
 /// Changes whose effects last.
 const CHANGES: &str = "setting-changed cluster-changed quota-exceeded keys-deleted disk-full resource-leak";
-const REJECTIONS: &str =
-    "requests-rejected requests-unsuccessful lock-contended handshakes-failed wrong-passwords limit-rejects";
+const REJECTIONS: &str = "requests-rejected requests-unsuccessful lock-contended handshakes-failed wrong-passwords \
+                          limit-rejects clients-disconnected stream-limit";
 
 /// Codes of findings, and the codes that they take in: their effects, or the change behind them. None leads back.
 const EFFECTS: [(&str, &str); 21] = [
@@ -238,6 +239,8 @@ fn belongs_to(symptom: &Symptom, first: &Symptom) -> bool {
         is_effect && first.rank <= Rank::Clients && (first.since_ms..=end_ms).contains(&symptom.since_ms);
     (is_during || (symptom.since_ms - first.since_ms).abs() <= GAP_MS)
         && !(is_harm && (outlasts || is_among(first.code, "backup-failing audit-failing")))
+        && first.code != "unknown-path"
+        && symptom.code != "unknown-path"
         && !(is_among(first.code, SLOW) && is_of_clients)
         && !(first.weight < MILD && symptom.rank == Rank::Complaint)
 }
@@ -250,7 +253,12 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     };
     // Backticks mark commands, so the text of a client or of a log line must have none.
     let plain = |text: &str| with_names(cluster, text).replace('`', "'");
-    let remedy = if first.remedy.is_empty() { remedy(first.code) } else { first.remedy };
+    let is_benign = |one: &Symptom| matches!(one.rank, Rank::Change | Rank::Context);
+    let remedy = match first.remedy {
+        "" if first.calls.ends_with("DeadlineExceeded") && group[1..].iter().all(is_benign) => TIMEOUT_REMEDY,
+        "" => remedy(first.code),
+        own => own,
+    };
     let mut finding = Findings::default();
     finding.add(&members(first), Problem::new(first.severity, first.code, plain(&first.text), remedy));
     let counted = if is_among(first.series, OF_WRITES) { Counted::Writes } else { Counted::All };
@@ -267,7 +275,8 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
         _ => *rate >= MIN_NEW_LOAD,
     });
     let others = group[1..].iter().map(|one| (one.code, format!("{}: {}", names(&members(one)), one.text)));
-    let related = load.map(|(_, text)| ("new-load", text)).into_iter().chain(others);
+    let trigger = timelines.iter().find_map(|own| Some(("trigger", diagnostic_record::trigger(own, first)?)));
+    let related = load.map(|(_, text)| ("new-load", text)).into_iter().chain(trigger).chain(others);
     Trouble {
         since_ms: Some(first.since_ms),
         until_ms: Some(first.last_ms).filter(|_| !first.is_ongoing),

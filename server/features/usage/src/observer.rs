@@ -15,6 +15,7 @@ use crate::statistics::Statistics;
 use crate::traffic::{Sample, Sampler, Sums};
 
 const LARGE_REQUEST_BYTES: usize = 16 << 10;
+const SLOW_RANGE: Duration = Duration::from_millis(50);
 
 /// Each class is sampled on its own, so that many cheap requests do not hide a few expensive ones.
 #[derive(Clone, Copy)]
@@ -84,7 +85,14 @@ impl Observer {
     }
 
     #[cold]
-    fn sample(&self, method: Method, class: Class, message: &[u8], weight: u32) -> OnResponse {
+    fn sample(
+        &self,
+        method: Method,
+        class: Class,
+        message: &[u8],
+        weight: u32,
+        start: Instant,
+    ) -> OnResponse {
         let ((key, is_write), request_bytes) = (RequestKey::parse(method, message), message.len());
         let (statistics, connection) = (Arc::clone(&self.statistics), Arc::clone(&self.connection));
         let failure = Rc::clone(&self.failure);
@@ -92,8 +100,11 @@ impl Observer {
             let (failure, client) = (failure.take(), connection.name());
             let is_traffic = !matches!(class, Class::Other);
             let is_notable = failure.is_some() || !is_traffic || method == Method::DeleteRange;
-            if let Some(on_call) = statistics.on_call.get().filter(|_| is_notable) {
-                on_call(method, failure, &client, &key.bytes, weight);
+            let is_slow = matches!(class, Class::Range) && start.elapsed() >= SLOW_RANGE;
+            match statistics.record.get() {
+                Some(record) if is_notable => record.add_call(method, failure, &client, &key.bytes, weight),
+                Some(record) if is_slow => record.add_sender("Range Slow", &client, &key.bytes, ""),
+                _ => {}
             }
             // A write that a limit or the quota has rejected has stored nothing.
             if is_traffic && !(is_write && matches!(failure, Some(("ResourceExhausted", _)))) {
@@ -106,11 +117,11 @@ impl Observer {
     /// A stream's responses may come late and in any number, so requests and failures are sampled separately.
     fn sample_stream(&self, method: Method, message: &[u8], failure: Option<(&str, &str)>) {
         let class = if failure.is_some() { Class::StreamFailure } else { Class::Stream };
-        if let Some(on_call) = self.statistics.on_call.get()
+        if let Some(record) = self.statistics.record.get()
             && let Some(weight) = SAMPLERS.with(|samplers| samplers[class as usize].sample(Instant::now()))
         {
             let (key, _) = RequestKey::parse(method, message);
-            on_call(method, failure, &self.connection.name(), &key.bytes, weight);
+            record.add_call(method, failure, &self.connection.name(), &key.bytes, weight);
         }
     }
 }
@@ -136,7 +147,7 @@ impl ConnectionObserver for Observer {
             return None;
         }
         let weight = SAMPLERS.with(|samplers| samplers[class as usize].sample(call_started))?;
-        Some(self.sample(method, class, message, weight))
+        Some(self.sample(method, class, message, weight, call_started))
     }
 
     fn response(&self, method: Method, bytes: usize) {
@@ -169,6 +180,11 @@ impl ConnectionObserver for Observer {
             true => self.sample_stream(method, &[], Some((code, error))),
             false => self.failure.set(Some((code, error))),
         }
+    }
+
+    fn refused(&self, code: &'static str, error: &'static str) {
+        let (source, client) = (format!("Connection {code}"), self.connection.name());
+        self.statistics.record.get().inspect(|record| record.add_sender(&source, &client, b"", error));
     }
 
     fn depart(&self) -> Option<MovedObserver> {

@@ -4,16 +4,17 @@ use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::Reader;
-use front::grpc::{CallId, Method};
+use front::grpc::CallId;
 use threads::lock;
 
 use crate::clients::{Clients, ConnectionId, Watchers};
+use crate::diagnostic_record::DiagnosticRecord;
 use crate::limits::{MAX_SLOW_REQUESTS, or_default};
 use crate::request_key::RequestKey;
 use crate::scope::Scope;
@@ -34,13 +35,10 @@ pub struct Statistics {
     pub(crate) times: Mutex<RevisionTimes>,
     /// Set while a `StatisticsUpdater` exists.
     pub(crate) sampler: Mutex<Option<(Sampler, LastIdle)>>,
-    pub(crate) on_call: OnceLock<OnCall>,
+    pub(crate) record: OnceLock<Arc<DiagnosticRecord>>,
     /// Newest first.
     slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
 }
-
-/// Receives a sampled call: its method, the code and error of its failure, its sender, its key and its weight.
-type OnCall = Box<dyn Fn(Method, Option<(&str, &str)>, &pb::ClientName, &[u8], u32) + Send + Sync>;
 
 // Released types that hold it are unwind safe. The record changes only under locks.
 impl std::panic::RefUnwindSafe for Statistics {}
@@ -55,7 +53,7 @@ impl Default for Statistics {
             traffic: Traffic::default(),
             times: Mutex::default(),
             sampler: Mutex::default(),
-            on_call: OnceLock::new(),
+            record: OnceLock::new(),
             slow: Mutex::default(),
         }
     }
@@ -90,6 +88,14 @@ impl Statistics {
         let mut slow = lock(&self.slow);
         slow.truncate(MAX_SLOW_REQUESTS - 1);
         slow.push_front((key, request));
+    }
+
+    /// Records an HTTP request for a path that is not served. Only its start is kept: the rest may be secret.
+    #[doc(hidden)]
+    pub fn record_unknown_path(&self, path: &str) {
+        let top = String::from_iter(path.chars().skip(1).take_while(char::is_ascii_alphanumeric).take(12));
+        let text = format!("a client (the path starts with /{top})");
+        self.record.get().inspect(|record| record.add_event("call", "HTTP NotFound", &text, String::new));
     }
 
     /// The newest slow requests that the caller may see.

@@ -5,7 +5,7 @@ use admin_api::gravenpb::finding::Severity::Warning;
 
 use super::{MILD, Rank, Symptom, Timeline};
 use crate::LogCode;
-use crate::words::{millis, time_of_day};
+use crate::words::{is_among, millis, time_of_day};
 
 /// A member that starts finds its peers and a leader within this time.
 const START_MS: i64 = 20_000;
@@ -22,6 +22,12 @@ const ENDS: [(&str, &str); 5] = [
     ("failed-start", "failed to start"),
     ("stop", "was stopped"),
     ("end", "ended for an unknown reason"),
+];
+/// What fails below gRPC: the source of the event, the count from which it is a symptom, its code and its text.
+const REFUSALS: [(&str, u64, &str, &str); 3] = [
+    ("Connection Closed", 4, "clients-disconnected", "the member closed a connection"),
+    ("Connection Full", 1, "stream-limit", "--max-concurrent-streams was reached by a connection"),
+    ("HTTP NotFound", 10, "unknown-path", "HTTP 404 was the response to a request"),
 ];
 
 pub(super) fn starts(timeline: &Timeline<'_>) -> Vec<i64> {
@@ -133,7 +139,8 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
     };
     let is_log_line = ["warning", "error"].contains(&kind.as_str());
     let shown = if is_log_line { error_among(detail) } else { detail.replace(": ", " ") };
-    let is_shown = !shown.is_empty() && (kind != "change" || source == "auth" || source == "limits");
+    let is_shown =
+        !shown.is_empty() && (!is_among(kind, "change call") || source == "auth" || source == "limits");
     let shown = if is_shown { format!(" ({shown})") } else { String::new() };
     let times = times(timeline, event);
     let (rank, code, words) = match kind.as_str() {
@@ -150,6 +157,10 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
             (Rank::Event, "cluster-changed", format!("users, roles or authentication changed; {text}"))
         }
         "change" => (Rank::Event, "cluster-changed", format!("the cluster's {source} changed: {text}")),
+        "call" => {
+            let (.., code, words) = REFUSALS.iter().find(|row| row.0 == source && *count >= row.1)?;
+            (Rank::Clients, *code, format!("{words} from {detail}"))
+        }
         "clock" => (Rank::Event, "clock-jumped", text.clone()),
         "election" if source.is_empty() => (Rank::Complaint, "leader-lost", "the leader was lost".to_owned()),
         "election" => {
@@ -184,7 +195,7 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
     let is_detail_omitted = is_log_line || (kind == "change" && source == "members");
     symptom.evidence = (is_detail_omitted && !detail.is_empty()).then(|| format!("{text}: {detail}"));
     symptom.subject = if is_log_line { words } else { words + &shown };
-    symptom.calls.clone_from(source);
+    symptom.calls = if kind == "call" { String::new() } else { source.clone() };
     symptom.is_usual_at_starts = match (kind.as_str(), source.as_str()) {
         // A new cluster gets its users and limits, but a restart does not change them.
         ("change", "auth" | "limits") => is_first_run(timeline, event),
@@ -195,8 +206,8 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
     let is_recent = timeline.now_ms - times.1 <= REPEAT_MS;
     // A line that has missed two of its repeats has ended.
     let interval_ms = times.1.abs_diff(times.0).checked_div(count.saturating_sub(1));
-    symptom.is_ongoing =
-        is_log_line && interval_ms.is_some_and(|ms| timeline.now_ms.abs_diff(times.1) <= 2 * ms);
+    symptom.is_ongoing = (is_log_line || kind == "call")
+        && interval_ms.is_some_and(|ms| timeline.now_ms.abs_diff(times.1) <= 2 * ms);
     if kind == "error" && is_recent {
         symptom.severity = Warning;
     }
@@ -209,6 +220,6 @@ fn error_among(fields: &str) -> String {
     rest.split('"').next().unwrap_or_default().to_owned()
 }
 
-fn how_often(count: u64) -> String {
+pub(super) fn how_often(count: u64) -> String {
     if count > 1 { format!(" {count} times") } else { String::new() }
 }

@@ -237,12 +237,17 @@ impl Reading<'_> {
     }
 
     fn rises(&self, points: &[Point], harm: f64, found: &mut Vec<Symptom>) {
-        let Figure { floor, min_seconds, .. } = *self.figure;
+        let Figure { floor, min_seconds, rank, .. } = *self.figure;
         for period in self.periods(points, |value, usual| value >= harm || value >= floor.max(FACTOR * usual))
         {
             let within = &points[period.indexes.clone()];
             if self.length_ms(period.unusual.len()) >= min_seconds * 1000 {
-                found.push(self.rise(within, period));
+                // A load that dips just below its floor has not ended.
+                let (first, last) = period.indexes.clone().into_inner();
+                let goes_on = |next: &&Point| rank == Change && next.value >= points[last].value / 2.0;
+                let more =
+                    points[last + 1..].iter().take_while(goes_on).take_while(|next| next.value < floor);
+                found.push(self.rise(&points[first..=last + more.count()], period));
             }
             // A trouble can be a rise within a milder one, such as a young cluster's ordinary load.
             if !self.is_total() && within.len() < points.len() {
@@ -310,6 +315,7 @@ impl Reading<'_> {
         symptom.calls = match figure.series {
             "errors" | "unsuccessful" => series.label.clone(),
             "requests" => format!("{} OK", series.label),
+            "read_latency" => "Range Slow".to_owned(),
             name => name.to_owned(),
         };
         let counts = points.iter().filter_map(|point| series.counts.get(point.step));

@@ -17,7 +17,7 @@ use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{RecordRequest, RecordedMember};
 
 use crate::Observations;
-pub(crate) use senders::sender;
+pub(crate) use senders::{sender, trigger};
 pub use timeline::client_name;
 pub(crate) use timeline::{Counted, Timeline, new_load};
 

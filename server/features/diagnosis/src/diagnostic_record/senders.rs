@@ -1,6 +1,7 @@
 //! The client behind a symptom, from the calls that the members have sampled at that time.
 
-use super::Timeline;
+use super::events::how_often;
+use super::{GAP_MS, Symptom, Timeline};
 use crate::words::is_among;
 
 /// A member records a change up to one step after the call that made it.
@@ -24,6 +25,27 @@ const CAUSED_BY: [(&str, &str); 9] = [
 ];
 /// These also result from calls that are not sampled.
 const WITH_OTHER_CAUSES: &str = "keys-deleted sent_bytes";
+/// Words in a symptom, and the methods or kinds of events that can lead to it.
+const TRIGGERS: [(&str, &str); 5] = [
+    ("compacted", "Compact"),
+    ("lease not found", "LeaseRevoke"),
+    ("missing leases", "LeaseRevoke"),
+    ("future revision", "start"),
+    ("with Unavailable", "Defragment MoveLeader"),
+];
+
+/// A call or a start that can lead to the symptom, and first happened when that began.
+pub(crate) fn trigger(timeline: &Timeline<'_>, symptom: &Symptom) -> Option<String> {
+    let (_, names) = TRIGGERS.iter().find(|row| symptom.text.contains(row.0))?;
+    timeline.record.events.iter().rev().find_map(|event| {
+        let name = event.source.strip_suffix(" OK").unwrap_or(&event.kind);
+        let is_near = (-GAP_MS..=LEAD_MS).contains(&(timeline.time(event.time_ms) - symptom.since_ms));
+        (is_near && is_among(name, names)).then(|| match name {
+            "start" => "a member started".to_owned(),
+            _ => format!("{name} was called{}, from {}", how_often(event.count), event.detail),
+        })
+    })
+}
 
 /// Words to append to a symptom, or none. `subject` is a method and its result, or is in [`CAUSED_BY`].
 pub(crate) fn sender(timelines: &[Timeline<'_>], subject: &str, (since_ms, last_ms): (i64, i64)) -> String {
@@ -56,6 +78,8 @@ pub(crate) fn sender(timelines: &[Timeline<'_>], subject: &str, (since_ms, last_
     let text = text.replace('`', "'");
     match method {
         _ if subject == "keys-deleted" && (have_others_deleted || !is_only_one) => String::new(),
+        _ if subject == "Range Slow" && is_only_one => format!(", with slow ranges from {text}"),
+        _ if subject == "Range Slow" => String::new(),
         // Of several clients that were there before, any may be a bystander.
         _ if !is_new && !is_alone && (method.is_some() || subject.ends_with(" OK")) => String::new(),
         Some(method) => format!(", with {method} from {text}"),

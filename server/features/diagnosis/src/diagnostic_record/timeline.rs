@@ -139,7 +139,8 @@ pub(crate) fn new_load(
     let growth = |[before, read, written]: [f64; 3]| read + written - before;
     let ((prefix, name), rates) = new.max_by(|one, other| growth(one.1).total_cmp(&growth(other.1)))?;
     let (name, verb) = (name.unwrap_or_default(), if rates[1] > rates[2] { "reads" } else { "writes" });
-    let text = format!("new {verb} by {}{}", client(&name), under(prefix));
+    let change = if rates[0] > 0.0 { "heavier" } else { "new" };
+    let text = format!("{change} {verb} by {}{}", client(&name), under(prefix));
     (!name.is_empty() || !prefix.is_empty()).then(|| (growth(rates), text))
 }
 

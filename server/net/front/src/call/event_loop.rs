@@ -56,7 +56,7 @@ pub(crate) struct Mailbox {
     pub(crate) wakes: RefCell<Vec<CallId>>,
     pub(crate) waker: ConnectionWaker,
     /// Set by the first call.
-    pub(super) observer: OnceCell<Option<Rc<dyn ConnectionObserver>>>,
+    pub(crate) observer: OnceCell<Option<Rc<dyn ConnectionObserver>>>,
     pub(super) work: ConnectionWork,
     /// The loop to which the connection should move, and since when.
     pub(super) destination: Cell<Option<(LoopId, Instant)>>,

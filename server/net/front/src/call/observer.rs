@@ -43,6 +43,10 @@ pub trait ConnectionObserver {
     #[doc(hidden)]
     fn failed(&self, _method: Method, _code: &'static str, _error: &'static str) {}
 
+    /// The server closes the connection for an error, or accepts no further stream on it.
+    #[doc(hidden)]
+    fn refused(&self, _code: &'static str, _error: &'static str) {}
+
     /// The connection moves to another loop. With `None` that loop observes it as a new one.
     #[doc(hidden)]
     fn depart(&self) -> Option<MovedObserver> {

@@ -102,6 +102,9 @@ impl Connection {
         {
             return self.dispatch(key, request, input.slice_ref(message));
         }
+        if can_start && self.slots.occupied() + 1 == self.event_loop.options.max_concurrent_streams as usize {
+            self.report_refusal("Full", "");
+        }
         let reading = Reading { request, body: None, has_ended: end_stream, is_waiting: false };
         if can_start { self.start_or_wait(key, reading) } else { self.put(key, State::Reading(reading)) }
     }

@@ -242,6 +242,7 @@ impl Connection {
                     Ok(None) => self.socket.put_back_incomplete(std::mem::take(&mut rest)),
                     Err(error) => {
                         tracing::debug!(%error, "closing the connection with GOAWAY");
+                        self.report_refusal("Closed", error.reason);
                         return Err(End::Orderly);
                     }
                 }
@@ -263,6 +264,10 @@ impl Connection {
             self.turn.timed_until = None;
             self.event_loop.services.work_alone(here);
         }
+    }
+
+    pub(super) fn report_refusal(&self, code: &'static str, error: &'static str) {
+        self.mailbox.observer.get().into_iter().flatten().for_each(|observer| observer.refused(code, error));
     }
 
     /// Must follow everything that adds response bytes.

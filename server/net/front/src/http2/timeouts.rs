@@ -123,6 +123,7 @@ impl Connection {
         }
         if self.protocol.on_deadline(now).is_err() {
             tracing::debug!("keepalive ping timed out");
+            self.report_refusal("Closed", "keepalive ping timed out");
             return Err(End::Abrupt);
         }
         // After a pause of this thread, a result that has arrived takes precedence over its timeout.

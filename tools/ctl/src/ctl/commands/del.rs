@@ -7,6 +7,7 @@ use super::super::print::{Output, write_err};
 use super::super::range::{Extent, bounds};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
+use super::get::{check_exclusive, extent};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use std::time::Duration;
@@ -45,27 +46,14 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 pub(super) fn request(flags: &Flags, args: &[Vec<u8>]) -> Result<pb::DeleteRangeRequest, Exit> {
     let (key, end) = match args {
         [key] => (key, None),
-        [key, end] => (key, Some(end)),
+        [key, end] => (key, Some(&end[..])),
         _ => {
             let message = "del command needs one argument as key and an optional argument as range_end";
             return Err(Exit::bad_args(message));
         }
     };
-    let (prefix, from_key) = (flags.bool("prefix"), flags.bool("from-key"));
-    if prefix && from_key {
-        let message = "`--prefix` and `--from-key` cannot be set at the same time, choose one";
-        return Err(Exit::bad_args(message));
-    }
-    if end.is_some() && (prefix || from_key) {
-        let message = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
-        return Err(Exit::bad_args(message));
-    }
-    let extent = match end {
-        Some(end) => Extent::Until(end),
-        None if prefix => Extent::Prefix,
-        None if from_key => Extent::From,
-        None => Extent::One,
-    };
+    check_exclusive(flags, "prefix", "from-key")?;
+    let extent = extent(flags, end)?;
     if let Extent::Until(end) = extent
         && !flags.bool("range")
     {

@@ -136,32 +136,16 @@ pub(super) fn request(flags: &Flags, args: &[Vec<u8>], mode: Mode) -> Result<pb:
         [_, _, _, ..] if mode == Mode::Native => return Err(Exit::bad_args(USAGE_ERROR)),
         [] => return Err(Exit::bad_args(USAGE_ERROR)),
         [key] => (key, None),
-        [key, end, ..] => (key, Some(end)),
+        [key, end, ..] => (key, Some(&end[..])),
     };
-    let (prefix, from_key) = (flags.bool("prefix"), flags.bool("from-key"));
-    if prefix && from_key {
-        let message = "`--prefix` and `--from-key` cannot be set at the same time, choose one";
-        return Err(Exit::bad_args(message));
-    }
-    if flags.bool("keys-only") && flags.bool("count-only") {
-        let message = "`--keys-only` and `--count-only` cannot be set at the same time, choose one";
-        return Err(Exit::bad_args(message));
-    }
+    check_exclusive(flags, "prefix", "from-key")?;
+    check_exclusive(flags, "keys-only", "count-only")?;
     let serializable = is_serializable(flags.text("consistency"))?;
-    if end.is_some() && (prefix || from_key) {
-        let message = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
-        return Err(Exit::bad_args(message));
-    }
+    let extent = extent(flags, end)?;
     let order = sort_order(flags.text("order"))?;
     let target = sort_target(flags.text("sort-by"))?;
     // Keys are in ascending order anyway. Requesting that order would make the server sort the whole range.
     let order = if target == SortTarget::Key && order == SortOrder::Ascend { SortOrder::None } else { order };
-    let extent = match end {
-        Some(end) => Extent::Until(end),
-        None if prefix => Extent::Prefix,
-        None if from_key => Extent::From,
-        None => Extent::One,
-    };
     let (key, range_end) = bounds(key, extent);
     let bound = |name| flags.int(name).max(0);
     for (min, max, shown) in [
@@ -188,6 +172,21 @@ pub(super) fn request(flags: &Flags, args: &[Vec<u8>], mode: Mode) -> Result<pb:
         min_mod_revision: bound("min-mod-rev"),
         max_mod_revision: bound("max-mod-rev"),
     })
+}
+
+pub(super) fn check_exclusive(flags: &Flags, one: &str, other: &str) -> Result<(), Exit> {
+    let message = format!("`--{one}` and `--{other}` cannot be set at the same time, choose one");
+    if flags.bool(one) && flags.bool(other) { Err(Exit::bad_args(message)) } else { Ok(()) }
+}
+
+pub(super) fn extent<'a>(flags: &Flags, end: Option<&'a [u8]>) -> Result<Extent<'a>, Exit> {
+    let message = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
+    match (end, flags.bool("prefix"), flags.bool("from-key")) {
+        (_, false, false) => Ok(end.map_or(Extent::One, Extent::Until)),
+        (Some(_), ..) => Err(Exit::bad_args(message)),
+        (None, true, _) => Ok(Extent::Prefix),
+        (None, false, true) => Ok(Extent::From),
+    }
 }
 
 pub(super) fn is_serializable(consistency: &str) -> Result<bool, Exit> {

@@ -436,3 +436,94 @@ fn bursts_and_rare_failures_are_stated_as_such() {
         assert!(matches!(&found[..], [one] if one.contains(text)), "{found:?}");
     }
 }
+
+#[test]
+fn failures_name_the_call_that_can_have_led_to_them() {
+    for (step, source, is_named) in
+        [(188, "LeaseRevoke OK", true), (100, "LeaseRevoke OK", false), (188, "Compact OK", false)]
+    {
+        let found = lines(|record, _| {
+            record.set("errors/Put NotFound", NOW, |_| 10);
+            call(record, NOW, "Put NotFound", "app (requested lease not found)");
+            call(record, step..190, source, "admin");
+        });
+        assert_eq!(found[0].contains("was called, from admin"), is_named, "{found:?}");
+    }
+    let found = lines(|record, _| {
+        record.set("errors/Range OutOfRange", START..STEPS, |_| 10);
+        call(record, START..STEPS, "Range OutOfRange", "app (a future revision)");
+    });
+    assert!(found[0].contains("also a member started"), "{found:?}");
+}
+
+#[test]
+fn refusals_below_grpc_are_reported_unless_they_are_few() {
+    for (source, min, code) in [
+        ("Connection Closed", 4, "clients-disconnected"),
+        ("Connection Full", 1, "stream-limit"),
+        ("HTTP NotFound", 10, "unknown-path"),
+    ] {
+        let found = |count| {
+            lines(|record, _| {
+                call(record, NOW, source, "app (why)");
+                record.0.events.last_mut().unwrap().count = count;
+            })
+            .concat()
+        };
+        assert!(found(min).starts_with(code) && found(min).matches("app (why)").count() == 1);
+        assert_eq!(found(min - 1), "");
+    }
+}
+
+#[test]
+fn slow_ranges_are_named_if_they_have_one_sender() {
+    for other in ["panel", "app"] {
+        let found = lines(|record, _| {
+            record.set("read_latency", NOW, |_| 200_000);
+            call(record, NOW, "Range Slow", "panel");
+            call(record, NOW, "Range Slow", other);
+        });
+        assert_eq!(found[0].contains("from"), other == "panel", "{found:?}");
+    }
+}
+
+#[test]
+fn late_watchers_name_the_traffic_and_the_larger_values() {
+    let found = lines(|record, _| {
+        record.set("slow_watchers", NOW, |_| 70);
+        record.set("sent_bytes", NOW, |_| 130_000_000);
+        record.writes(START..NOW.start, "ci", "/mesh/", 2, 400);
+        record.writes(NOW, "ci", "/mesh/", 2, 400_000);
+    });
+    assert!(["26 MB/s", "heavier writes", "/mesh/"].iter().all(|text| found[0].contains(text)), "{found:?}");
+}
+
+#[test]
+fn deadlines_point_at_the_client_only_without_slowness() {
+    for micros in [2000, 60_000] {
+        let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+            record.set("errors/Range DeadlineExceeded", NOW, |_| 10);
+            record.set("write_latency", NOW, |_| micros);
+        });
+        assert_eq!(troubles[0].finding.remedy.contains("client's timeout"), micros == 2000);
+    }
+}
+
+#[test]
+fn a_long_line_keeps_the_error_rather_than_its_code() {
+    let cause = "m1: the cluster's members changed: the members are m1, m2 (learner), with MemberAdd from the client 127.0.0.1.";
+    let mut trouble =
+        Trouble::from(Finding { code: "cluster-changed".into(), cause: cause.into(), ..Finding::default() });
+    let text =
+        "m2: 300 Put requests failed with FailedPrecondition, from app (rpc not supported for learner)";
+    trouble.related.push(("requests-rejected".into(), text.into()));
+    assert!(trouble.brief().cause.ends_with("failed (rpc not supported for learner)"));
+}
+
+#[test]
+fn a_load_just_below_its_floor_has_not_ended() {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        record.set("requests/Watch", 180..STEPS, |n| if n < 10 { 16 } else { 13 });
+    });
+    assert_eq!(troubles[0].until_ms, None);
+}

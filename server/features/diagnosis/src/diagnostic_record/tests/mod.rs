@@ -33,7 +33,7 @@ impl Record {
             let (kind, unit) = match name {
                 _ if name.ends_with("latency") || name == "peer_round_trip" => (Kind::Latency, "us"),
                 "keys" | "leases" | "watchers" | "connections" => (Kind::Level, ""),
-                "peer_unreachable" | "no_leader" | "lock_waiters" => (Kind::Peak, ""),
+                "peer_unreachable" | "no_leader" | "lock_waiters" | "slow_watchers" => (Kind::Peak, ""),
                 "disk_stall" => (Kind::Peak, "us"),
                 "paused" | "cpu_wait" => (Kind::Count, "us"),
                 "data_bytes" | "disk_free_bytes" => (Kind::Level, "bytes"),

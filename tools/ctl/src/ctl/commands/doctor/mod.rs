@@ -17,7 +17,7 @@ use diagnosis::{DEFAULT_SINCE, MAX_SINCE, Observations, Trouble};
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
-use super::super::print::{Format, write_out};
+use super::super::print::write_out;
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use observe::ClientPorts;
@@ -84,11 +84,7 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
     let with_evidence = invocation.flags.bool("evidence");
     let ignored = invocation.flags.list("ignore").to_vec();
     let session = Session::unauthenticated(invocation)?;
-    let is_json = match session.style.format {
-        Format::Simple | Format::Table => false,
-        Format::Json => true,
-        format => return Err(format.unsupported()),
-    };
+    let is_json = super::du::is_json(&session)?;
     let timeout = session.command_timeout;
     let (cluster, troubles) = session.run(async {
         let survey = Survey::run(&session.client, timeout, Duration::from_nanos(sample)).await?;
