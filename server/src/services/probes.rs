@@ -65,7 +65,10 @@ pub(super) fn respond(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcom
         "/version" => |member, _| http_version(member).into(),
         _ => match check_path(path) {
             Some(_) => http_checks,
-            None => return HttpResponse::not_found().into(),
+            None => {
+                member.metrics.statistics.record_unknown_path(path);
+                return HttpResponse::not_found().into();
+            }
         },
     };
     if request.method != "GET" {
@@ -119,10 +122,7 @@ fn http_health(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
 }
 
 fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
-    let Some(checks) = check_path(&request.path) else {
-        member.metrics.statistics.record_unknown_path(&request.path);
-        return HttpResponse::not_found().into();
-    };
+    let Some(checks) = check_path(&request.path) else { return HttpResponse::not_found().into() };
     let whole = !request.path[1..].contains('/');
     let excluded = if whole { request.query_values("exclude") } else { Vec::new() };
     let mut kept = checks.to_vec();

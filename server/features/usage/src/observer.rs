@@ -85,14 +85,7 @@ impl Observer {
     }
 
     #[cold]
-    fn sample(
-        &self,
-        method: Method,
-        class: Class,
-        message: &[u8],
-        weight: u32,
-        start: Instant,
-    ) -> OnResponse {
+    fn sample(&self, method: Method, class: Class, message: &[u8], weight: u32, at: Instant) -> OnResponse {
         let ((key, is_write), request_bytes) = (RequestKey::parse(method, message), message.len());
         let (statistics, connection) = (Arc::clone(&self.statistics), Arc::clone(&self.connection));
         let failure = Rc::clone(&self.failure);
@@ -100,10 +93,10 @@ impl Observer {
             let (failure, client) = (failure.take(), connection.name());
             let is_traffic = !matches!(class, Class::Other);
             let is_notable = failure.is_some() || !is_traffic || method == Method::DeleteRange;
-            let is_slow = matches!(class, Class::Range) && start.elapsed() >= SLOW_RANGE;
-            match statistics.record.get() {
-                Some(record) if is_notable => record.add_call(method, failure, &client, &key.bytes, weight),
-                Some(record) if is_slow => record.add_sender("Range Slow", &client, &key.bytes, ""),
+            let is_slow = matches!(class, Class::Range) && at.elapsed() >= SLOW_RANGE;
+            match statistics.on_call.get() {
+                Some(on_call) if is_notable => on_call(method.name(), failure, &client, &key.bytes, weight),
+                Some(on_call) if is_slow => on_call("Range", Some(("Slow", "")), &client, &key.bytes, 0),
                 _ => {}
             }
             // A write that a limit or the quota has rejected has stored nothing.
@@ -117,11 +110,11 @@ impl Observer {
     /// A stream's responses may come late and in any number, so requests and failures are sampled separately.
     fn sample_stream(&self, method: Method, message: &[u8], failure: Option<(&str, &str)>) {
         let class = if failure.is_some() { Class::StreamFailure } else { Class::Stream };
-        if let Some(record) = self.statistics.record.get()
+        if let Some(on_call) = self.statistics.on_call.get()
             && let Some(weight) = SAMPLERS.with(|samplers| samplers[class as usize].sample(Instant::now()))
         {
             let (key, _) = RequestKey::parse(method, message);
-            record.add_call(method, failure, &self.connection.name(), &key.bytes, weight);
+            on_call(method.name(), failure, &self.connection.name(), &key.bytes, weight);
         }
     }
 }
@@ -183,8 +176,8 @@ impl ConnectionObserver for Observer {
     }
 
     fn refused(&self, code: &'static str, error: &'static str) {
-        let (source, client) = (format!("Connection {code}"), self.connection.name());
-        self.statistics.record.get().inspect(|record| record.add_sender(&source, &client, b"", error));
+        let Some(on_call) = self.statistics.on_call.get() else { return };
+        on_call("Connection", Some((code, error)), &self.connection.name(), b"", 0);
     }
 
     fn depart(&self) -> Option<MovedObserver> {

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use admin_api::gravenpb as pb;
@@ -14,7 +14,6 @@ use front::grpc::CallId;
 use threads::lock;
 
 use crate::clients::{Clients, ConnectionId, Watchers};
-use crate::diagnostic_record::DiagnosticRecord;
 use crate::limits::{MAX_SLOW_REQUESTS, or_default};
 use crate::request_key::RequestKey;
 use crate::scope::Scope;
@@ -35,10 +34,13 @@ pub struct Statistics {
     pub(crate) times: Mutex<RevisionTimes>,
     /// Set while a `StatisticsUpdater` exists.
     pub(crate) sampler: Mutex<Option<(Sampler, LastIdle)>>,
-    pub(crate) record: OnceLock<Arc<DiagnosticRecord>>,
+    pub(crate) on_call: OnceLock<OnCall>,
     /// Newest first.
     slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
 }
+
+/// Receives a sampled call: its method, the code and error of its failure, its sender, its key and its weight.
+type OnCall = Box<dyn Fn(&str, Option<(&str, &str)>, &pb::ClientName, &[u8], u32) + Send + Sync>;
 
 // Released types that hold it are unwind safe. The record changes only under locks.
 impl std::panic::RefUnwindSafe for Statistics {}
@@ -53,7 +55,7 @@ impl Default for Statistics {
             traffic: Traffic::default(),
             times: Mutex::default(),
             sampler: Mutex::default(),
-            record: OnceLock::new(),
+            on_call: OnceLock::new(),
             slow: Mutex::default(),
         }
     }
@@ -94,8 +96,8 @@ impl Statistics {
     #[doc(hidden)]
     pub fn record_unknown_path(&self, path: &str) {
         let top = String::from_iter(path.chars().skip(1).take_while(char::is_ascii_alphanumeric).take(12));
-        let text = format!("a client (the path starts with /{top})");
-        self.record.get().inspect(|record| record.add_event("call", "HTTP NotFound", &text, String::new));
+        let (error, client) = (format!("the path starts with /{top}"), pb::ClientName::default());
+        self.on_call.get().inspect(|on_call| on_call("HTTP", Some(("NotFound", &error)), &client, b"", 0));
     }
 
     /// The newest slow requests that the caller may see.

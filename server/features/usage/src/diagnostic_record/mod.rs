@@ -215,31 +215,29 @@ impl DiagnosticRecord {
 
     /// Records the senders of the calls that `statistics` samples from now on.
     pub fn record_calls(self: Arc<Self>, statistics: &Statistics) {
-        _ = statistics.record.set(self);
+        _ = statistics.on_call.set(Box::new(move |method, failure, client, key, weight| {
+            self.add_call(method, failure, client, key, weight);
+        }));
     }
 
     /// Adds the sender of a sample that stands for `weight` requests. `failure` is a code and an error.
-    pub(crate) fn add_call(
+    fn add_call(
         &self,
-        method: Method,
+        method: &str,
         failure: Option<(&str, &str)>,
         client: &ClientName,
         key: &[u8],
         weight: u32,
     ) {
         // `Status` also stands for Graven's own methods.
-        if method == Method::EXTENSION {
+        if method == Method::EXTENSION.name() {
             return;
         }
         let (code, error) = failure.unwrap_or((Code::Ok.name(), ""));
-        let source = format!("{} {code}", method.name());
+        let source = format!("{method} {code}");
         if Code::ALL.iter().all(|known| known.name() != code) {
             lock(&self.totals).add(Figure::Unsuccessful, &source, weight.into());
         }
-        self.add_sender(&source, client, key, error);
-    }
-
-    pub(crate) fn add_sender(&self, source: &str, client: &ClientName, key: &[u8], error: &str) {
         let (ClientName { user, address }, prefix) = (client, loads::parent(key).escape_ascii().to_string());
         let error = error.trim_start_matches("etcdserver: ");
         let part = |before, text: &str, after| (!text.is_empty()).then(|| format!("{before}{text}{after}"));
@@ -250,7 +248,7 @@ impl DiagnosticRecord {
             part(" (", error, ")"),
         ];
         let text = format!("the client{}", String::from_iter(parts.into_iter().flatten()));
-        self.add_event(CALL, source, &text, String::new);
+        self.add_event(CALL, &source, &text, String::new);
     }
 
     /// Whether to call [`Self::add_frame`]: every 5 s while the member is active or has events, and when it becomes idle.

@@ -349,7 +349,7 @@ fn a_call_makes_no_idle_member_write_and_only_its_detail_has_the_sender() {
     let record = machine.start(&[]);
     record.store_frame(reading(0), &[], true);
     let client = ClientName { address: "10.0.0.1".into(), user: "probe".into() };
-    (0..2).for_each(|_| record.add_call(Method::HealthList, None, &client, b"", 1));
+    (0..2).for_each(|_| record.add_call(Method::HealthList.name(), None, &client, b"", 1));
     machine.wait(2 * STEP_MS);
     assert!(!record.is_frame_due(true));
     let call = read(&record, 60, 5).events.pop().unwrap();
@@ -362,8 +362,18 @@ fn the_calls_of_too_many_clients_are_counted_without_a_name() {
     let record = machine.start(&[]);
     for number in 0..MAX_TEXTS_PER_SOURCE + 3 {
         let client = ClientName { address: format!("10.0.0.{number}"), user: String::new() };
-        record.add_call(Method::LeaseGrant, None, &client, b"", 1);
+        record.add_call(Method::LeaseGrant.name(), None, &client, b"", 1);
     }
     let last = read(&record, 60, 5).events.pop().unwrap();
     assert_eq!((last.count, &*last.detail), (3, FURTHER_CLIENTS));
+}
+
+#[test]
+fn only_the_start_of_an_unknown_path_is_recorded() {
+    let (machine, statistics) = (Machine::new(), Statistics::default());
+    let record = Arc::new(machine.start(&[]));
+    Arc::clone(&record).record_calls(&statistics);
+    statistics.record_unknown_path("/v2/secret/a");
+    let last = read(&record, 60, 5).events.pop().unwrap();
+    assert_eq!((&*last.source, &*last.detail), ("HTTP NotFound", "the client (the path starts with /v2)"));
 }
