@@ -4,10 +4,10 @@
 //! single pages uses `View::for_random_reads`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use front::grpc::CallId;
-use threads::JobQueue;
+use threads::{JobQueue, lock};
 
 const MAX_THREADS: usize = 64;
 /// Stands for a connection in the jobs that belong to no call.
@@ -85,10 +85,6 @@ impl FetchThreads {
         drop(state);
         self.turns.join();
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// First in, first out for each connection, and round-robin between connections.

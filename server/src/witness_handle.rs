@@ -1,12 +1,13 @@
 //! What raft and the state machine share with the witness's task (`tasks/witness_requests.rs`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use replication::PeerInbox;
 use replication::witness::{Operation, Request, Response};
 use state::apply::Received;
+use threads::lock;
 use tokio::sync::Notify;
 use witness::Problem;
 
@@ -72,7 +73,7 @@ impl WitnessHandle {
 
     /// Queues a request of raft, in place of one that has not started. Does not block.
     pub(crate) fn ask(&self, request: Request) {
-        *self.next() = Some(request);
+        *lock(&self.next) = Some(request);
         self.wake();
     }
 
@@ -83,11 +84,7 @@ impl WitnessHandle {
     }
 
     pub(crate) fn take_request(&self) -> Option<Request> {
-        self.next().take()
-    }
-
-    fn next(&self) -> MutexGuard<'_, Option<Request>> {
-        self.next.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.next).take()
     }
 
     pub(crate) fn wake(&self) {
@@ -108,7 +105,7 @@ impl WitnessHandle {
 
     /// Whether an election or a commit depends on the next request.
     pub(crate) fn has_urgent_request(&self) -> bool {
-        self.next().is_some_and(|request| request.operation != Operation::Read)
+        lock(&self.next).is_some_and(|request| request.operation != Operation::Read)
     }
 
     pub(crate) fn request_checkpoint(&self, index: u64) {
@@ -131,6 +128,6 @@ impl WitnessHandle {
     }
 
     pub(crate) fn report(&self) -> MutexGuard<'_, WitnessReport> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.report)
     }
 }

@@ -3,7 +3,7 @@
 //! The engine (`engine::Maintainer`) does the work, in slices and checkpoints beside normal traffic. A call that arrives
 //! during a run waits for that run. A call succeeds only when deleted data is erased from the database and the log.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use api::etcdserverpb::DefragmentResponse;
@@ -11,6 +11,7 @@ use bytes::BytesMut;
 use engine::DefragmentFinished;
 use front::grpc::{CallId, Code, Frame, Method, STOPPED, Status};
 use front::loops::Completions;
+use threads::lock;
 
 use state::maintenance::{ErasureFailure, Event, Events, Maintainer};
 
@@ -36,13 +37,9 @@ impl DefragmentRequests {
         DefragmentRequests { completions, queued: Mutex::default() }
     }
 
-    fn queued(&self) -> MutexGuard<'_, Queued> {
-        self.queued.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Queues a call, which completes when the file is defragmented.
     pub(crate) fn enqueue(&self, call: CallId, received_at: Instant) -> Result<(), Status> {
-        let mut queued = self.queued();
+        let mut queued = lock(&self.queued);
         if queued.closed {
             return Err(STOPPED);
         }
@@ -53,7 +50,7 @@ impl DefragmentRequests {
     /// For shutdown: fails all waiting calls, and stops a run in progress.
     pub fn close(&self) {
         let calls = {
-            let mut queued = self.queued();
+            let mut queued = lock(&self.queued);
             queued.closed = true;
             std::mem::take(&mut queued.calls)
         };
@@ -85,7 +82,7 @@ impl DefragmentCalls {
 
     pub(crate) fn poll(&mut self, maintainer: &mut Maintainer) {
         let (calls, closed) = {
-            let mut queued = self.queued.queued();
+            let mut queued = lock(&self.queued.queued);
             (std::mem::take(&mut queued.calls), queued.closed)
         };
         if closed {

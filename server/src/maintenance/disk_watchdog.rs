@@ -54,7 +54,7 @@ const CHECKS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_
 /// The watchdog thread. Dropping this stops it.
 pub struct Watchdog {
     stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+    pub(crate) thread: Option<JoinHandle<()>>,
 }
 
 impl Watchdog {
@@ -65,9 +65,7 @@ impl Watchdog {
         clock: Clock,
         on_stall: OnStall,
     ) -> io::Result<Watchdog> {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        let thread = threads::spawn(threads::Kind::Watchdog, move || {
+        Watchdog::spawn(move |stopped| {
             let mut watched: Vec<_> = watched.into_iter().map(|one| (one, Detector::new(limit))).collect();
             let (interval, mut quiet_for) = (limit.clamp(CHECKS.0, CHECKS.1), Duration::ZERO);
             while !stopped.load(Ordering::Acquire) {
@@ -96,7 +94,14 @@ impl Watchdog {
                     }
                 }
             }
-        })?;
+        })
+    }
+
+    /// Starts a thread that is unparked when the flag that `run` gets is set.
+    pub(crate) fn spawn(run: impl FnOnce(&AtomicBool) + Send + 'static) -> io::Result<Watchdog> {
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&stop);
+        let thread = threads::spawn(threads::Kind::Watchdog, move || run(&stopped))?;
         Ok(Watchdog { stop, thread: Some(thread) })
     }
 }

@@ -14,7 +14,7 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use allocator::Trimmer;
@@ -29,6 +29,7 @@ use super::required_threads::FailedStarts;
 use crate::Member;
 use crate::apply::FailStop;
 use crate::logging::events::witness::WitnessLog;
+use crate::maintenance::Watchdog;
 
 const INTERVAL: Duration = StatisticsUpdater::TICK;
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,9 +43,8 @@ pub(super) struct DirectoryGone(pub(super) io::Error);
 
 /// Dropping it ends the thread.
 pub(super) struct PeriodicThread {
-    is_stopped: Arc<AtomicBool>,
+    watchdog: Watchdog,
     attach: mpsc::Sender<Attached>,
-    thread: Option<JoinHandle<()>>,
 }
 
 /// What the thread gets once the log is replayed.
@@ -62,9 +62,8 @@ struct Attached {
 impl PeriodicThread {
     pub(super) fn start(data_dir: Arc<DataDir>, fail_stop: FailStop) -> Result<PeriodicThread> {
         data_dir.check()?;
-        let (is_stopped, (attach, inbox)) = (Arc::new(AtomicBool::new(false)), mpsc::channel());
-        let stopped = Arc::clone(&is_stopped);
-        let run = move || {
+        let (attach, inbox) = mpsc::channel();
+        let watchdog = Watchdog::spawn(move |stopped| {
             let mut attached: Option<Attached> = None;
             while !stopped.load(Ordering::Acquire) {
                 if let Err(error) = data_dir.check() {
@@ -72,14 +71,13 @@ impl PeriodicThread {
                 }
                 attached = attached.or_else(|| inbox.try_recv().ok());
                 match &mut attached {
-                    Some(attached) => attached.step_and_sleep(&stopped),
+                    Some(attached) => attached.step_and_sleep(stopped),
                     None => thread::park_timeout(INTERVAL),
                 }
             }
-        };
-        let thread = threads::spawn(threads::Kind::Watchdog, run);
-        let thread = thread.context("cannot start the thread that checks the data directory")?;
-        Ok(PeriodicThread { is_stopped, attach, thread: Some(thread) })
+        });
+        let watchdog = watchdog.context("cannot start the thread that checks the data directory")?;
+        Ok(PeriodicThread { watchdog, attach })
     }
 
     /// From now on the thread advances the statistics, and wakes less often while `member` is idle.
@@ -91,7 +89,7 @@ impl PeriodicThread {
         replica_file: ReplicaFile,
         cpu_monitor: CpuMonitor,
     ) {
-        self.thread.iter().for_each(|thread| member.activity.register(thread.thread().clone()));
+        self.watchdog.thread.iter().for_each(|thread| member.activity.register(thread.thread().clone()));
         // The thread may have ended already, and has then reported why.
         let _ = self.attach.send(Attached {
             updater,
@@ -133,17 +131,6 @@ impl Attached {
             let started = Instant::now();
             thread::park_timeout(time);
             self.member.record_delay(started.elapsed().saturating_sub(time));
-        }
-    }
-}
-
-impl Drop for PeriodicThread {
-    fn drop(&mut self) {
-        self.is_stopped.store(true, Ordering::Release);
-        if let Some(thread) = self.thread.take() {
-            thread.thread().unpark();
-            // The thread has already reported its panic.
-            let _ = thread.join();
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Stops a member that was removed from its cluster.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
+use threads::lock;
 use tracing::warn;
 
 use super::hosting::Hosting;
@@ -39,12 +40,8 @@ type Observer = Box<dyn FnOnce() + Send>;
 struct Observers(Mutex<Vec<Observer>>);
 
 impl Observers {
-    fn lock(&self) -> MutexGuard<'_, Vec<Observer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn call(&self) {
-        let observers = std::mem::take(&mut *self.lock());
+        let observers = std::mem::take(&mut *lock(&self.0));
         observers.into_iter().for_each(|observer| observer());
     }
 }
@@ -73,7 +70,7 @@ impl Removal {
     /// Calls `observer` once the member is removed, at once if it already is. The observer must not block.
     #[doc(hidden)]
     pub fn on_removed(&self, observer: impl FnOnce() + Send + 'static) {
-        self.observers.lock().push(Box::new(observer));
+        lock(&self.observers.0).push(Box::new(observer));
         if self.check().is_err() {
             self.observers.call();
         }

@@ -1,11 +1,12 @@
 //! A background thread that loads the indexes and then the newest values into the page cache after a start.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::thread::JoinHandle;
 use std::time::Instant;
 
 use engine::{Reader, WarmUp};
 use tracing::info;
+
+use crate::tasks::StopOnDrop;
 
 /// It fills at most this fraction of the member's memory.
 const MEMORY_DIVISOR: u64 = 3;
@@ -14,7 +15,7 @@ const INDEX_PAUSE: u32 = 1;
 const VALUE_PAUSE: u32 = 3;
 
 /// Stops the thread when dropped.
-pub(super) struct WarmUpThread(Option<(Sender<()>, JoinHandle<Option<()>>)>);
+pub(super) type WarmUpThread = StopOnDrop<Sender<()>, Option<()>>;
 
 impl WarmUpThread {
     /// A member works without the thread, so a failure to start it is ignored.
@@ -22,17 +23,7 @@ impl WarmUpThread {
         let (stop, stopped) = channel();
         // A thread with a result does not take the reserved one of its kind.
         let thread = threads::spawn(threads::Kind::Background, move || run(&reader, &stopped));
-        WarmUpThread(thread.ok().map(|thread| (stop, thread)))
-    }
-}
-
-impl Drop for WarmUpThread {
-    fn drop(&mut self) {
-        if let Some((stop, thread)) = self.0.take() {
-            drop(stop);
-            // The thread has already reported its panic.
-            let _ = thread.join();
-        }
+        StopOnDrop(thread.ok().map(|thread| (stop, thread)))
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) fn range(
 ) -> Outcome {
     let limits = read_limits::of_read(member, call, admitted);
     let Admitted { request, caller, .. } = admitted;
-    tracing_spans::begin(call.metadata, "range", || tracing_spans::range(request));
+    tracing_spans::begin(call.metadata.span(), "range", || tracing_spans::range(request));
     if member.is_plain_learner() && !request.serializable {
         return grpc::NOT_SUPPORTED_FOR_LEARNER.into();
     }
@@ -37,7 +37,7 @@ pub(super) fn range(
 #[inline]
 pub(super) fn put(member: &Arc<Member>, call: &mut Call<'_>, admitted: &mut Admitted<PutRequest>) -> Outcome {
     let Admitted { request, bytes, caller, .. } = &*admitted;
-    tracing_spans::begin(call.metadata, "put", || tracing_spans::put(request));
+    tracing_spans::begin(call.metadata.span(), "put", || tracing_spans::put(request));
     if let Err(status) = member.admit_write(call, caller, request) {
         return status.into();
     }
@@ -56,7 +56,9 @@ pub(super) fn delete_range(
     call: Call<'_>,
     admitted: Admitted<DeleteRangeRequest>,
 ) -> Outcome {
-    tracing_spans::begin(call.metadata, "delete_range", || tracing_spans::delete_range(&admitted.request));
+    tracing_spans::begin(call.metadata.span(), "delete_range", || {
+        tracing_spans::delete_range(&admitted.request)
+    });
     let Admitted { request, bytes, caller, .. } = admitted;
     if let Err(failure) = request.check_room(|| member.reader.view()) {
         return member.status_of(failure).into();
@@ -69,7 +71,7 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
     let limits =
         if admitted.request.is_read_only() { read_limits::of_read(member, &call, &admitted) } else { None };
     let Admitted { request, bytes, caller, .. } = admitted;
-    tracing_spans::begin(call.metadata, "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
+    tracing_spans::begin(call.metadata.span(), "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
     if !request.is_read_only() {
         if let Err(status) = check_kept_keys(&request)
             && member.members.may_have_etcd(member.member_id)
@@ -102,7 +104,7 @@ pub(super) fn compact(
     call: Call<'_>,
     admitted: Admitted<CompactionRequest>,
 ) -> Outcome {
-    tracing_spans::begin(call.metadata, "compact", || tracing_spans::compact(&admitted.request));
+    tracing_spans::begin(call.metadata.span(), "compact", || tracing_spans::compact(&admitted.request));
     match member.propose(call, &admitted.caller, Operation::Compaction, &admitted.request.encode_to_vec()) {
         Outcome::Pending(timeout) if admitted.request.physical => {
             Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, ..timeout })

@@ -26,7 +26,7 @@ pub(super) fn grant(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Lea
     if request.id == 0 {
         request.id = member.ids.next_lease();
     }
-    tracing_spans::begin(call.metadata, "lease_grant", || tracing_spans::lease_grant(&request));
+    tracing_spans::begin(call.metadata.span(), "lease_grant", || tracing_spans::lease_grant(&request));
     let grant = Grant { ttl: request.ttl.max(member.limits.min_lease_ttl), id: request.id, is_final: true };
     member.propose(call, &admitted.caller, Operation::LeaseGrant, &grant.encode_to_vec())
 }
@@ -36,7 +36,7 @@ pub(super) fn revoke(
     call: Call<'_>,
     admitted: Admitted<LeaseRevokeRequest>,
 ) -> Outcome {
-    tracing_spans::begin(call.metadata, "lease_revoke", || tracing_spans::lease(admitted.request.id));
+    tracing_spans::begin(call.metadata.span(), "lease_revoke", || tracing_spans::lease(admitted.request.id));
     member.propose(call, &admitted.caller, Operation::LeaseRevoke, &admitted.request.encode_to_vec())
 }
 

@@ -158,9 +158,7 @@ impl Handler<RangeRequest> for RangeStream {
         if !matches!(self.state, State::Idle) {
             return;
         }
-        tracing_spans::begin_stream(self.span.as_ref(), "range_streaming", || {
-            tracing_spans::range_stream(&request)
-        });
+        tracing_spans::begin(self.span.as_ref(), "range_streaming", || tracing_spans::range_stream(&request));
         if self.member.limiter.is_active() {
             let read = Read {
                 client: self.member.client_limit(&self.caller, self.common_name.as_deref()),

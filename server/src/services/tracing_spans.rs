@@ -5,18 +5,10 @@ use api::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp,
     TxnRequest,
 };
-use front::grpc::Metadata;
 use prost::Message;
 use spans::{Attributes, Span, Value};
 
-pub(super) fn begin(caller: &Metadata, name: &str, describe: impl FnOnce() -> Attributes) {
-    if let Some(span) = caller.span() {
-        span.begin_operation(name, describe());
-    }
-}
-
-/// Like `begin`, for a stream with a single request.
-pub(super) fn begin_stream(span: Option<&Span>, name: &str, describe: impl FnOnce() -> Attributes) {
+pub(super) fn begin(span: Option<&Span>, name: &str, describe: impl FnOnce() -> Attributes) {
     if let Some(span) = span {
         span.begin_operation(name, describe());
     }

@@ -133,7 +133,7 @@ impl LocalTasks {
 }
 
 /// The thread `graven-cluster`. Dropping this cancels all its tasks.
-struct ClusterThread(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
+type ClusterThread = StopOnDrop<oneshot::Sender<()>, ()>;
 
 impl ClusterThread {
     fn start(
@@ -162,7 +162,7 @@ impl ClusterThread {
             drop(runtime);
             lease_thread.join();
         })?;
-        Ok(ClusterThread(Some((stop, thread))))
+        Ok(StopOnDrop(Some((stop, thread))))
     }
 }
 
@@ -203,7 +203,10 @@ pub(crate) async fn run_cluster_tasks(member: &Arc<Member>, attributes: Attribut
     );
 }
 
-impl Drop for ClusterThread {
+/// A thread that ends when the sender `S` is dropped.
+pub(crate) struct StopOnDrop<S, T>(pub(crate) Option<(S, JoinHandle<T>)>);
+
+impl<S, T> Drop for StopOnDrop<S, T> {
     fn drop(&mut self) {
         if let Some((stop, thread)) = self.0.take() {
             drop(stop);

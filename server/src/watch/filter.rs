@@ -6,11 +6,12 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
 use engine::{End, KeyRange};
 use mutants::fault;
 use state::watch_index::FoldedMultiply;
+use threads::lock;
 
 /// The bits of a bucket.
 pub(super) const MAX_LOOPS: usize = u64::BITS as usize;
@@ -41,14 +42,14 @@ impl Filter {
     pub(super) fn add(&self, at: usize, range: &KeyRange) {
         let (length, bucket) = place(range);
         self.lengths.fetch_or(1 << length, Ordering::Relaxed);
-        let mut counts = self.counts(at);
+        let mut counts = lock(&self.counts[at]);
         *counts.entry(bucket).or_default() += 1;
         self.buckets()[bucket].fetch_or(1 << at, Ordering::Relaxed);
     }
 
     pub(super) fn remove(&self, at: usize, range: &KeyRange) {
         let (_, bucket) = place(range);
-        let mut counts = self.counts(at);
+        let mut counts = lock(&self.counts[at]);
         let count = counts.get_mut(&bucket).expect("the watcher was added");
         *count -= 1;
         let is_last = *count == 0;
@@ -80,10 +81,6 @@ impl Filter {
 
     fn buckets(&self) -> &[AtomicU64] {
         self.buckets.get_or_init(|| (0..BUCKETS).map(|_| AtomicU64::new(0)).collect())
-    }
-
-    fn counts(&self, at: usize) -> MutexGuard<'_, HashMap<usize, u32>> {
-        self.counts[at].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

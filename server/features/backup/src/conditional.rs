@@ -4,13 +4,14 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Either, select};
 use object_store::client::HttpConnector;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
+use threads::lock;
 
 use crate::backoff::{RetryPolicy, Transient, causes};
 use crate::clock::Clock;
@@ -161,7 +162,7 @@ impl ConditionalObject {
             Either::Left((Err(error), _)) => {
                 // The keys may have been rotated. S3 reports an expired token with status 400.
                 if !causes(&error).any(|cause| cause.is::<Transient>()) {
-                    *self.cached() = None;
+                    *lock(&self.connection) = None;
                 }
                 let why = connection.settings.describe(&error).replace("--backup-ca-file", self.ca_flag);
                 match error {
@@ -179,7 +180,7 @@ impl ConditionalObject {
     }
 
     fn connection(&self) -> Result<Arc<Connection>, ObjectError> {
-        let mut cached = self.cached();
+        let mut cached = lock(&self.connection);
         if let Some(connection) = &*cached {
             return Ok(Arc::clone(connection));
         }
@@ -202,10 +203,6 @@ impl ConditionalObject {
         let (cloud, path) = (*cloud, prefix.clone());
         let connection = Connection { store, cloud, path, settings, generation, served_generation };
         Ok(Arc::clone(cached.insert(Arc::new(connection))))
-    }
-
-    fn cached(&self) -> MutexGuard<'_, Option<Arc<Connection>>> {
-        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,6 +8,16 @@ use time::OffsetDateTime;
 
 use crate::rejection::Rejection;
 
+/// Formats an error of a TLS connection as Go does.
+#[doc(hidden)]
+pub fn io_error_text(error: &std::io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+        Some(error) => error_text(error),
+        None if error.kind() == std::io::ErrorKind::UnexpectedEof => "EOF".to_owned(),
+        None => error.to_string(),
+    }
+}
+
 /// Formats a handshake error with Go's text, or with rustls's if Go has no equivalent.
 pub fn error_text(error: &Error) -> String {
     match error {

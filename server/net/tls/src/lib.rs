@@ -44,7 +44,7 @@ pub use certificate::ParsedCertificate;
 pub use chain::{PresentedChain, Side, TrustAnchors};
 pub use crl::parse_crl_file;
 pub use deprecated::*;
-pub use error_text::error_text;
+pub use error_text::{error_text, io_error_text};
 pub use files::FileError;
 pub use key_pair::{KeyPairError, parse_key_pair};
 pub use keys::{PrivateKey, PublicKey, RsaPrivateKey, RsaPublicKey, RsaScheme};

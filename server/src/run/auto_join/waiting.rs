@@ -1,6 +1,6 @@
 //! A process without a usable log waits until a cluster admits it, or until it may found one.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -11,6 +11,7 @@ use replication::Identity;
 use ring::rand::{self, SystemRandom};
 use serde::{Deserialize, Serialize};
 use state::data_dir::{DataDir, DataDirError, has_wal};
+use threads::lock;
 use tokio::runtime::{self, Runtime};
 use tracing::{info, warn};
 
@@ -255,10 +256,6 @@ impl Published {
             _ => HttpResponse::text(503, format!("waiting to join a cluster: {}\n", self.reason)),
         }
     }
-}
-
-fn lock(published: &Mutex<Published>) -> MutexGuard<'_, Published> {
-    published.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn random_id() -> u64 {

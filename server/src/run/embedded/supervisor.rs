@@ -2,11 +2,12 @@
 //!
 //! Runtimes are created and dropped only there, so the program may call from inside a runtime of its own.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use threads::lock;
 
 use super::EmbeddedError;
 use super::setup::Setup;
@@ -39,13 +40,9 @@ struct Progress {
 }
 
 impl Progress {
-    fn lock(&self) -> MutexGuard<'_, Phase> {
-        self.phase.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// `Ended` is final.
     fn advance(&self, next: Phase) {
-        let mut phase = self.lock();
+        let mut phase = lock(&self.phase);
         if !matches!(*phase, Phase::Ended(_)) {
             *phase = next;
         }
@@ -102,7 +99,7 @@ impl Supervisor {
     }
 
     pub(super) fn phase(&self) -> Phase {
-        self.phase_after_fork().unwrap_or_else(|| self.progress.lock().clone())
+        self.phase_after_fork().unwrap_or_else(|| lock(&self.progress.phase).clone())
     }
 
     /// Returns the phase once `is_waiting` is false for it, or after `timeout`.
@@ -110,8 +107,8 @@ impl Supervisor {
         if let Some(phase) = self.phase_after_fork() {
             return phase;
         }
-        let waited =
-            self.progress.changed.wait_timeout_while(self.progress.lock(), timeout, |at| is_waiting(at));
+        let phase = lock(&self.progress.phase);
+        let waited = self.progress.changed.wait_timeout_while(phase, timeout, |at| is_waiting(at));
         waited.unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 

@@ -15,6 +15,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use tls::io_error_text;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -140,18 +141,9 @@ async fn handshake(
 ) -> io::Result<PrefaceStream<TlsStream<Box<dyn Stream>>>> {
     let stream = place.connect().await?;
     let stream = TlsConnector::from(config).connect(name, stream).await.map_err(|error| {
-        io::Error::other(format!("transport: authentication handshake failed: {}", words(&error)))
+        io::Error::other(format!("transport: authentication handshake failed: {}", io_error_text(&error)))
     })?;
     Ok(PrefaceStream { stream, preface })
-}
-
-/// Formats a TLS error as Go does.
-fn words(error: &io::Error) -> String {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(error) => tls::error_text(error),
-        None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_owned(),
-        None => error.to_string(),
-    }
 }
 
 /// Records the outcome of the first read.
@@ -187,7 +179,7 @@ impl<S: Stream> AsyncRead for PrefaceStream<S> {
         self.preface.get_or_init(|| match &read {
             Ok(()) if buffer.filled().len() > before => Ok(()),
             Ok(()) => Err("EOF".to_owned()),
-            Err(error) => Err(words(error)),
+            Err(error) => Err(io_error_text(error)),
         });
         Poll::Ready(read)
     }

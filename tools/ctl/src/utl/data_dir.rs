@@ -1,7 +1,9 @@
 //! Opens the data directory of a stopped member: checks the marker file, takes its lock and locates the files.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -173,6 +175,10 @@ pub(crate) fn opened(call: &str, path: &Path) -> Result<File, String> {
 
 pub(crate) fn path_error(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.display())
+}
+
+pub(crate) fn path_of(argument: &[u8]) -> PathBuf {
+    OsStr::from_bytes(argument).into()
 }
 
 fn read_marker(file: &File, path: &Path) -> Option<Finding> {

@@ -2,8 +2,10 @@
 //! once for each connection, and read only for a log line.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Instant;
+
+use threads::lock;
 
 /// A slow call may outlive its connection, and later connections reuse the index. This many are remembered.
 const KEPT_PER_INDEX: usize = 4;
@@ -23,7 +25,7 @@ pub(crate) struct ClientAddresses(Mutex<Table>);
 impl ClientAddresses {
     /// `address` is `None` on a Unix socket.
     pub(crate) fn record(&self, index: u32, address: Option<SocketAddr>, connected: Instant) {
-        let (mut table, index) = (self.table(), index as usize);
+        let (mut table, index) = (lock(&self.0), index as usize);
         if table.len() <= index {
             table.resize(index + 1, [None; KEPT_PER_INDEX]);
         }
@@ -33,11 +35,7 @@ impl ClientAddresses {
 
     /// The address of the client that had the index at that time.
     pub(crate) fn find(&self, index: u32, at: Instant) -> Option<SocketAddr> {
-        self.table().get(index as usize)?.iter().flatten().find(|client| client.connected <= at)?.address
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).get(index as usize)?.iter().flatten().find(|client| client.connected <= at)?.address
     }
 }
 

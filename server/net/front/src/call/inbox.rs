@@ -6,10 +6,10 @@ mod relay;
 
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use threads::WakeBatch;
+use threads::{WakeBatch, lock};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
@@ -126,7 +126,7 @@ impl Inbox {
     /// Moves the completions out of `list`, which keeps an allocation for reuse.
     pub(crate) fn complete(&self, list: &mut Vec<Completion>) {
         {
-            let mut contents = self.lock();
+            let mut contents = lock(&self.contents);
             if contents.completions.is_empty() {
                 std::mem::swap(&mut contents.completions, list);
             } else {
@@ -139,7 +139,7 @@ impl Inbox {
 
     pub(crate) fn complete_one(&self, completion: Completion) {
         {
-            let mut contents = self.lock();
+            let mut contents = lock(&self.contents);
             contents.completions.push(completion);
             self.non_empty.store(true, Ordering::SeqCst);
         }
@@ -148,7 +148,7 @@ impl Inbox {
 
     pub(crate) fn send(&self, item: InboxItem) {
         {
-            let mut contents = self.lock();
+            let mut contents = lock(&self.contents);
             contents.items.push(item);
             self.non_empty.store(true, Ordering::SeqCst);
         }
@@ -186,7 +186,7 @@ impl Inbox {
     /// Swaps the contents with `spare`, which must be empty.
     pub(crate) fn take(&self, spare: &mut InboxContents) {
         debug_assert!(spare.completions.is_empty() && spare.items.is_empty());
-        let mut contents = self.lock();
+        let mut contents = lock(&self.contents);
         self.non_empty.store(false, Ordering::SeqCst);
         std::mem::swap(&mut *contents, spare);
     }
@@ -198,13 +198,13 @@ impl Inbox {
 
     /// Frees the capacity of a burst.
     pub(super) fn shrink(&self) {
-        let mut contents = self.lock();
+        let mut contents = lock(&self.contents);
         contents.completions.shrink_to_fit();
         contents.items.shrink_to_fit();
     }
 
     pub(crate) fn runtime(&self) -> MutexGuard<'_, Option<Handle>> {
-        self.runtime.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.runtime)
     }
 
     /// Assigns a connection to the loop if it has a thread, which then does not end.
@@ -225,10 +225,6 @@ impl Inbox {
         if self.connections.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.parking.wake_loop();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, InboxContents> {
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Typed messages from any thread to the services on a loop.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use threads::lock;
 
 use crate::call::{Inbox, Inboxes, LoopId};
 
@@ -51,7 +53,7 @@ impl<P> PostQueue<P> {
     /// Queues `item` for one loop, and wakes the loop if it is parked. Drops the item if there is no such loop.
     pub fn post(&self, to: LoopId, item: P) {
         if let Some(queue) = self.queues.get(to.index()) {
-            queue.lock().queued.push(item);
+            lock(&queue.buffers).queued.push(item);
             queue.inbox.signal_posts();
         }
     }
@@ -67,7 +69,7 @@ impl<P> PostQueue<P> {
     pub fn drain(&self, id: LoopId, handle: impl FnMut(P)) {
         let Some(queue) = self.queues.get(id.index()) else { return };
         let mut items = {
-            let Buffers { queued, spare } = &mut *queue.lock();
+            let Buffers { queued, spare } = &mut *lock(&queue.buffers);
             if queued.is_empty() {
                 return;
             }
@@ -76,18 +78,12 @@ impl<P> PostQueue<P> {
         let used = items.len();
         items.drain(..).for_each(handle);
         super::shrink_after_burst(&mut items, used);
-        queue.lock().spare = items;
+        lock(&queue.buffers).spare = items;
     }
 }
 
 impl<P> Clone for PostQueue<P> {
     fn clone(&self) -> PostQueue<P> {
         PostQueue { queues: self.queues.clone() }
-    }
-}
-
-impl<P> LoopQueue<P> {
-    fn lock(&self) -> MutexGuard<'_, Buffers<P>> {
-        self.buffers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use text::LogRateLimiter;
+use threads::lock;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::balancer::Command;
@@ -55,9 +56,9 @@ impl LoopThreads {
         listeners: Option<UnboundedReceiver<Listener>>,
     ) -> io::Result<()> {
         let (commands, receiver) = unbounded_channel();
-        self.state().commands.insert(index, commands);
+        lock(&self.state).commands.insert(index, commands);
         let thread = worker::start(LoopId(index as u16), self.clone(), listeners, receiver)?;
-        let ended = self.state().threads.insert(index, thread);
+        let ended = lock(&self.state).threads.insert(index, thread);
         // It only frees its memory. It has already reported a panic.
         ended.into_iter().for_each(|ended| _ = ended.join());
         Ok(())
@@ -69,17 +70,17 @@ impl LoopThreads {
         if inbox.try_assign().is_some() {
             return true;
         }
-        if self.state().is_stopping {
+        if lock(&self.state).is_stopping {
             return false;
         }
-        let is_first = !self.state().commands.contains_key(&index);
+        let is_first = !lock(&self.state).commands.contains_key(&index);
         if is_first {
             tokio::task::spawn_local(self.clone().deliver_late_items(index));
         }
         inbox.connection_assigned();
         let Err(error) = self.start_loop(index, None) else { return true };
         inbox.connection_ended();
-        if !std::mem::replace(&mut self.state().has_warned, true) {
+        if !std::mem::replace(&mut lock(&self.state).has_warned, true) {
             tracing::warn!(%error, "cannot start another event loop");
         }
         false
@@ -90,7 +91,7 @@ impl LoopThreads {
         let inboxes = &self.inboxes[..self.inboxes.in_use()];
         let unused = inboxes.iter().position(|inbox| !inbox.has_connections());
         let unused = unused.filter(|unused| self.start_and_assign(*unused));
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let mut in_turn = (state.next..inboxes.len()).chain([0]);
         let Some(chosen) = unused.or_else(|| in_turn.find(|index| inboxes[*index].try_assign().is_some()))
         else {
@@ -106,7 +107,7 @@ impl LoopThreads {
 
     /// Drops the command if the loop has no thread.
     pub(super) fn send(&self, index: usize, command: Command) {
-        if let Some(commands) = self.state().commands.get(&index) {
+        if let Some(commands) = lock(&self.state).commands.get(&index) {
             let _ = commands.send(command);
         }
     }
@@ -134,15 +135,11 @@ impl LoopThreads {
 
     /// No further loop starts. Returns false if that was already so.
     pub(super) fn close(&self) -> bool {
-        !std::mem::replace(&mut self.state().is_stopping, true)
+        !std::mem::replace(&mut lock(&self.state).is_stopping, true)
     }
 
     /// Loop 0 is the first, because it may just be starting another.
     pub(super) fn next_to_join(&self) -> Option<JoinHandle<()>> {
-        Some(self.state().threads.pop_first()?.1)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        Some(lock(&self.state).threads.pop_first()?.1)
     }
 }

@@ -8,7 +8,7 @@ use tokio_rustls::TlsConnector;
 
 use super::certificate_file::Purpose;
 use super::reload::Reloadable;
-use super::{AllowedNames, Suite, TlsError, Version, rejections, suites};
+use super::{AllowedNames, Suite, TlsError, Version, suites};
 use crate::net::NetStream;
 
 /// Makes TLS connections. The files are reloaded when they change. While they are invalid, for example during a
@@ -39,7 +39,7 @@ impl Connector {
         let read = threads::io().call(move || self.config()).await;
         let config = read.ok_or_else(|| TlsError("tls: reading the certificates failed".to_owned()))??;
         let result = TlsConnector::from(config).connect(::tls::server_name(host), socket).await;
-        let stream = result.map_err(|error| TlsError(rejections::reason(&error)))?;
+        let stream = result.map_err(|error| TlsError(::tls::io_error_text(&error)))?;
         let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let presented =
             presented.ok_or_else(|| TlsError("tls: the server presented no certificate".to_owned()))?;

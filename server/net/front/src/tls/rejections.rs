@@ -6,8 +6,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use rustls::Error;
-
 use super::Endpoint;
 use text::LogRateLimiter;
 
@@ -46,7 +44,7 @@ impl Rejections {
         if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe | TimedOut) {
             return;
         }
-        let error = reason(error).chars().take(MAX_ERROR_CHARS).collect();
+        let error = ::tls::io_error_text(error).chars().take(MAX_ERROR_CHARS).collect();
         let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         failed.total += 1;
         if failed.last.len() == MAX_KEPT {
@@ -63,7 +61,7 @@ impl Rejections {
             Endpoint::Client => "rejected connection on client endpoint",
             Endpoint::Peer => "rejected connection on peer endpoint",
         };
-        let error = reason(error);
+        let error = ::tls::io_error_text(error);
         // Health checks of load balancers connect and close immediately.
         if error == "EOF" {
             tracing::debug!(remote_addr = peer, server_name, error, "{message}");
@@ -75,13 +73,5 @@ impl Rejections {
                 }
             }
         }
-    }
-}
-
-pub(super) fn reason(error: &io::Error) -> String {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        None if error.kind() == ErrorKind::UnexpectedEof => "EOF".to_owned(),
-        None => error.to_string(),
-        Some(error) => ::tls::error_text(error),
     }
 }

@@ -29,11 +29,11 @@ fn enable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("auth enable command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
     let deadline = session.deadline();
-    let enable =
-        || call_auth(&session, Retry::No, deadline, pb::AuthEnableRequest {}, AuthClient::auth_enable);
+    let request = pb::AuthEnableRequest {};
+    let enable = || session.run(session.client.unary(Retry::No, deadline, AuthClient::auth_enable, &request));
     let role_exists = Exit::error("etcdserver: role name already exists");
     // The root user must exist already. The root role is created here.
-    if let Err(failure) = enable() {
+    if let Err(failure) = enable().map_err(Exit::from) {
         if failure != Exit::error("etcdserver: root user does not have root role") {
             return Err(failure);
         }
@@ -52,7 +52,7 @@ fn enable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 fn disable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("auth disable command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
-    call_auth(&session, Retry::No, session.deadline(), pb::AuthDisableRequest {}, AuthClient::auth_disable)?;
+    session.unary(Retry::No, AuthClient::auth_disable, &pb::AuthDisableRequest {})?;
     write_out(b"Authentication Disabled\n");
     Ok(())
 }
@@ -61,7 +61,7 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("auth status command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthStatusRequest {};
-    let response = call_auth(&session, Retry::Yes, session.deadline(), request, AuthClient::auth_status)?;
+    let response = session.unary(Retry::Yes, AuthClient::auth_status, &request)?;
     session.print(&Output::Access(Access::Status(response)))
 }
 
@@ -76,11 +76,10 @@ pub(super) fn auth_deadline(session: &Session) -> Deadline {
 pub(super) fn call_auth<M: Clone, T>(
     session: &Session,
     retry: Retry,
-    deadline: Deadline,
     request: M,
     send: impl AsyncFn(&mut AuthClient<Channel>, Request<M>) -> Result<Response<T>, Status>,
 ) -> Result<T, Exit> {
-    Ok(session.run(session.client.unary(retry, deadline, send, &request))?)
+    Ok(session.run(session.client.unary(retry, auth_deadline(session), send, &request))?)
 }
 
 /// Converts a user or role name, which the API requires to be UTF-8.

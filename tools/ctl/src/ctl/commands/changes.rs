@@ -109,9 +109,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 impl Printer {
     fn new(format: Format, flags: &Flags) -> Result<Printer, Exit> {
-        if !matches!(format, Format::Simple | Format::Json) {
-            return Err(format.unsupported());
-        }
+        format.check_simple_or_json()?;
         let decode = match (flags.bool("decode"), flags.bool("show-managed-fields")) {
             (false, true) => return Err(Exit::bad_args("--show-managed-fields needs --decode")),
             (false, false) => None,

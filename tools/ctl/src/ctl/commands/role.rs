@@ -72,14 +72,14 @@ pub(super) fn add(
     name: &str,
 ) -> Result<Option<pb::ResponseHeader>, Exit> {
     let request = pb::AuthRoleAddRequest { name: name.to_owned() };
-    Ok(call_auth(session, Retry::No, deadline, request, AuthClient::role_add)?.header)
+    Ok(session.run(session.client.unary(Retry::No, deadline, AuthClient::role_add, &request))?.header)
 }
 
 fn delete(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let role = single_name(&invocation, "role delete command requires role name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthRoleDeleteRequest { role: role.clone() };
-    let response = call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::role_delete)?;
+    let response = call_auth(&session, Retry::No, request, AuthClient::role_delete)?;
     print_changed(&session, format!("Role {role} deleted"), response.header)
 }
 
@@ -91,7 +91,7 @@ fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 pub(super) fn show(session: &Session, name: String) -> Result<(), Exit> {
     let request = pb::AuthRoleGetRequest { role: name.clone() };
-    let response = call_auth(session, Retry::Yes, auth_deadline(session), request, AuthClient::role_get)?;
+    let response = call_auth(session, Retry::Yes, request, AuthClient::role_get)?;
     session.print(&Output::Access(Access::Role { name, response }))
 }
 
@@ -99,7 +99,7 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("role list command requires no arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthRoleListRequest {};
-    let response = call_auth(&session, Retry::Yes, auth_deadline(&session), request, AuthClient::role_list)?;
+    let response = call_auth(&session, Retry::Yes, request, AuthClient::role_list)?;
     session.print(&Output::Access(Access::Roles(response)))
 }
 
@@ -118,8 +118,7 @@ fn grant_permission(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let permission = Permission { perm_type: perm_type.into(), key, range_end };
     let request = pb::AuthRoleGrantPermissionRequest { name: name.clone(), perm: Some(permission) };
-    let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::role_grant_permission)?;
+    let response = call_auth(&session, Retry::No, request, AuthClient::role_grant_permission)?;
     print_changed(&session, format!("Role {name} updated"), response.header)
 }
 
@@ -135,8 +134,7 @@ fn revoke_permission(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let request =
         pb::AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end: range_end.clone() };
-    let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::role_revoke_permission)?;
+    let response = call_auth(&session, Retry::No, request, AuthClient::role_revoke_permission)?;
     let keys = match &range_end[..] {
         b"" => [b"key ", &typed[..]].concat(),
         b"\0" => [b"range [", &typed[..], b", <open ended>"].concat(),

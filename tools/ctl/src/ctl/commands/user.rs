@@ -87,7 +87,7 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         options: Some(UserAddOptions { no_password }),
         ..Default::default()
     };
-    let response = call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::user_add)?;
+    let response = call_auth(&session, Retry::No, request, AuthClient::user_add)?;
     print_changed(&session, format!("User {user} created"), response.header)
 }
 
@@ -95,7 +95,7 @@ fn delete(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let name = single_name(&invocation, "user delete command requires user name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserDeleteRequest { name: name.clone() };
-    let response = call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::user_delete)?;
+    let response = call_auth(&session, Retry::No, request, AuthClient::user_delete)?;
     print_changed(&session, format!("User {name} deleted"), response.header)
 }
 
@@ -103,7 +103,7 @@ fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let name = single_name(&invocation, "user get command requires user name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserGetRequest { name: name.clone() };
-    let response = call_auth(&session, Retry::Yes, auth_deadline(&session), request, AuthClient::user_get)?;
+    let response = call_auth(&session, Retry::Yes, request, AuthClient::user_get)?;
     if !invocation.flags.bool("detail") {
         return session.print(&Output::Access(Access::User { name, response }));
     }
@@ -125,7 +125,7 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("user list command requires no arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserListRequest {};
-    let response = call_auth(&session, Retry::Yes, auth_deadline(&session), request, AuthClient::user_list)?;
+    let response = call_auth(&session, Retry::Yes, request, AuthClient::user_list)?;
     session.print(&Output::Access(Access::Users(response)))
 }
 
@@ -134,8 +134,7 @@ fn passwd(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let password = new_password(&invocation, &name)?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::user_change_password)?;
+    let response = call_auth(&session, Retry::No, request, AuthClient::user_change_password)?;
     print_changed(&session, "Password updated".to_owned(), response.header)
 }
 
@@ -154,7 +153,7 @@ pub(super) fn grant_role(
     role: &str,
 ) -> Result<Option<pb::ResponseHeader>, Exit> {
     let request = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
-    Ok(call_auth(session, Retry::No, deadline, request, AuthClient::user_grant_role)?.header)
+    Ok(session.run(session.client.unary(Retry::No, deadline, AuthClient::user_grant_role, &request))?.header)
 }
 
 fn revoke(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -162,8 +161,7 @@ fn revoke(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         two_names(&invocation, "user revoke-role requires user name and role name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
-    let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::user_revoke_role)?;
+    let response = call_auth(&session, Retry::No, request, AuthClient::user_revoke_role)?;
     print_changed(&session, format!("Role {role} is revoked from user {name}"), response.header)
 }
 

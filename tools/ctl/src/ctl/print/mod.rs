@@ -42,6 +42,11 @@ impl Format {
         let name = format!("{self:?}").to_lowercase();
         Exit::new(Code::BadFeature, format!("{name} not supported as output format"))
     }
+
+    /// For a command that has only the simple format and JSON.
+    pub(crate) fn check_simple_or_json(self) -> Result<(), Exit> {
+        if matches!(self, Format::Simple | Format::Json) { Ok(()) } else { Err(self.unsupported()) }
+    }
 }
 
 /// The parts of a key-value pair that the simple format prints.

@@ -1,11 +1,9 @@
 //! The `hashkv` command.
 
 use std::collections::HashMap;
-use std::ffi::OsString;
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
-use std::os::unix::ffi::OsStringExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
@@ -20,7 +18,7 @@ use crate::cli::output::write_out;
 use crate::cli::table::draw;
 use crate::cli::tree::{Action, Command, Invocation, Mode};
 use crate::cli::usage_error;
-use crate::utl::data_dir::{ExclusiveDataDir, opened, path_error};
+use crate::utl::data_dir::{ExclusiveDataDir, opened, path_error, path_of};
 use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, SHARED};
 
@@ -50,7 +48,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         return Err(usage_error(invocation.path, &format!("accepts 1 arg(s), received {count}")));
     };
     let print = printer(invocation.flags.text("write-out"))?;
-    let path = PathBuf::from(OsString::from_vec(path.clone()));
+    let path = path_of(path);
     let (at, timeout) = (invocation.flags.int("rev"), LockTimeout::of(&invocation));
     let hash = match path
         .ancestors()

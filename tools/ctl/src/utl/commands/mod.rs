@@ -10,8 +10,6 @@ mod restore;
 mod verify;
 mod version;
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use super::examine::examine;
@@ -128,7 +126,7 @@ fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> 
         return Err(undecided(format!("{name} command needs 1 argument: a data directory or a file of one")));
     };
     let wal_dir = Some(invocation.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let path = PathBuf::from(OsString::from_vec(path.clone()));
+    let path = super::data_dir::path_of(path);
     let report = examine(&path, wal_dir.as_deref()).map_err(undecided)?;
     write_out(render(&report, format).as_bytes());
     match report.verdict {

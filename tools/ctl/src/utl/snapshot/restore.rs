@@ -1,11 +1,9 @@
 //! The `snapshot restore` command.
 
 use std::cell::RefCell;
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::BufWriter;
-use std::os::unix::ffi::OsStringExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
@@ -24,7 +22,7 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
-use crate::utl::data_dir::{lock_database, opened, path_error};
+use crate::utl::data_dir::{lock_database, opened, path_error, path_of};
 use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::LockTimeout;
 use crate::utl::log;
@@ -65,7 +63,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let destination = Destination::of(&invocation)?;
     let (data_dir, compacted) = (destination.data_dir.clone(), destination.compacted);
     let Destination { wal_dir, beginning, .. } = &destination;
-    let snapshot = PathBuf::from(OsString::from_vec(snapshot.clone()));
+    let snapshot = path_of(snapshot);
     // A running member overwrites the pages of its older checkpoints.
     let _locks = lock_database(&snapshot, LockTimeout::of(&invocation)).map_err(Exit::error)?;
     let text = |path: &Path| Value::from(path.to_string_lossy());

@@ -1,9 +1,5 @@
 //! The `snapshot status` command.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt as _;
-use std::path::PathBuf;
-
 use text::byte_size;
 
 use super::summary::{Summary, summary};
@@ -12,7 +8,7 @@ use crate::cli::exit::{Code, Exit};
 use crate::cli::output::write_out;
 use crate::cli::table::draw;
 use crate::cli::tree::{Action, Command, Invocation, Mode};
-use crate::utl::data_dir::opened;
+use crate::utl::data_dir::{opened, path_of};
 use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, SHARED};
 
@@ -33,7 +29,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         return Err(Exit::bad_args("snapshot status requires exactly one argument"));
     };
 
-    let path = PathBuf::from(OsString::from_vec(path.clone()));
+    let path = path_of(path);
     let file = opened("stat", &path).map_err(Exit::error)?;
     let print = printer(invocation.flags.text("write-out"))?;
     LockTimeout::of(&invocation).lock(&path, &file, &path, SHARED).map_err(Exit::error)?;

@@ -15,9 +15,8 @@ use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use prost::Message as _;
-use tonic::transport::Channel;
 
-use super::super::super::client::CallError;
+use super::super::super::client::{CallError, Retry};
 use super::super::super::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
 use super::super::super::exit::Exit;
 use super::super::super::range::Extent;
@@ -267,7 +266,5 @@ pub(super) fn send_all(prefix: &Prefix<'_>, requests: Vec<pb::TxnRequest>) -> Ve
 
 pub(super) fn send(prefix: &Prefix<'_>, request: &pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
     prefix.session.client.check_size(request)?;
-    let kv =
-        |channel: Channel| KvClient::new(channel).max_decoding_message_size(prefix.session.client.limits().1);
-    retry_rate_limited(|| prefix.session.retried(kv, KvClient::txn, request))
+    retry_rate_limited(|| prefix.session.unary(Retry::Yes, KvClient::txn, request))
 }

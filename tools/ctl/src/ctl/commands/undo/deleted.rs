@@ -61,9 +61,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     check_backup_flags(&invocation.flags)?;
     let session = Session::open(&mut invocation)?;
     let (flags, format) = (&invocation.flags, session.style.format);
-    if !matches!(format, Format::Simple | Format::Json) {
-        return Err(format.unsupported());
-    }
+    format.check_simple_or_json()?;
     let (has_since, lists_all) = (flags.is_changed("since"), flags.bool("all"));
     let (keys, root) = (Prefix::new(&session, &prefix, Extent::Prefix), objects::root(flags));
     let until = keys.header()?.revision;

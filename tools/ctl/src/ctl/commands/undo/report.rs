@@ -70,9 +70,7 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(format: Format, flags: &Flags) -> Result<Report, Exit> {
-        if !matches!(format, Format::Simple | Format::Json) {
-            return Err(format.unsupported());
-        }
+        format.check_simple_or_json()?;
         Ok(Report {
             progress: Progress::new(),
             is_applying: flags.bool("yes"),
