@@ -65,7 +65,10 @@ pub(super) fn respond(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcom
         "/version" => |member, _| http_version(member).into(),
         _ => match check_path(path) {
             Some(_) => http_checks,
-            None => return HttpResponse::not_found().into(),
+            None => {
+                member.metrics.statistics.record_unknown_path(path);
+                return HttpResponse::not_found().into();
+            }
         },
     };
     if request.method != "GET" {

@@ -15,6 +15,7 @@ use crate::statistics::Statistics;
 use crate::traffic::{Sample, Sampler, Sums};
 
 const LARGE_REQUEST_BYTES: usize = 16 << 10;
+const SLOW_RANGE: Duration = Duration::from_millis(50);
 
 /// Each class is sampled on its own, so that many cheap requests do not hide a few expensive ones.
 #[derive(Clone, Copy)]
@@ -84,7 +85,7 @@ impl Observer {
     }
 
     #[cold]
-    fn sample(&self, method: Method, class: Class, message: &[u8], weight: u32) -> OnResponse {
+    fn sample(&self, method: Method, class: Class, message: &[u8], weight: u32, at: Instant) -> OnResponse {
         let ((key, is_write), request_bytes) = (RequestKey::parse(method, message), message.len());
         let (statistics, connection) = (Arc::clone(&self.statistics), Arc::clone(&self.connection));
         let failure = Rc::clone(&self.failure);
@@ -92,8 +93,11 @@ impl Observer {
             let (failure, client) = (failure.take(), connection.name());
             let is_traffic = !matches!(class, Class::Other);
             let is_notable = failure.is_some() || !is_traffic || method == Method::DeleteRange;
-            if let Some(on_call) = statistics.on_call.get().filter(|_| is_notable) {
-                on_call(method, failure, &client, &key.bytes, weight);
+            let is_slow = matches!(class, Class::Range) && at.elapsed() >= SLOW_RANGE;
+            match statistics.on_call.get() {
+                Some(on_call) if is_notable => on_call(method.name(), failure, &client, &key.bytes, weight),
+                Some(on_call) if is_slow => on_call("Range", Some(("Slow", "")), &client, &key.bytes, 0),
+                _ => {}
             }
             // A write that a limit or the quota has rejected has stored nothing.
             if is_traffic && !(is_write && matches!(failure, Some(("ResourceExhausted", _)))) {
@@ -110,7 +114,7 @@ impl Observer {
             && let Some(weight) = SAMPLERS.with(|samplers| samplers[class as usize].sample(Instant::now()))
         {
             let (key, _) = RequestKey::parse(method, message);
-            on_call(method, failure, &self.connection.name(), &key.bytes, weight);
+            on_call(method.name(), failure, &self.connection.name(), &key.bytes, weight);
         }
     }
 }
@@ -136,7 +140,7 @@ impl ConnectionObserver for Observer {
             return None;
         }
         let weight = SAMPLERS.with(|samplers| samplers[class as usize].sample(call_started))?;
-        Some(self.sample(method, class, message, weight))
+        Some(self.sample(method, class, message, weight, call_started))
     }
 
     fn response(&self, method: Method, bytes: usize) {
@@ -169,6 +173,11 @@ impl ConnectionObserver for Observer {
             true => self.sample_stream(method, &[], Some((code, error))),
             false => self.failure.set(Some((code, error))),
         }
+    }
+
+    fn refused(&self, code: &'static str, error: &'static str) {
+        let Some(on_call) = self.statistics.on_call.get() else { return };
+        on_call("Connection", Some((code, error)), &self.connection.name(), b"", 0);
     }
 
     fn depart(&self) -> Option<MovedObserver> {

@@ -10,7 +10,7 @@ use std::time::Instant;
 use admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::Reader;
-use front::grpc::{CallId, Method};
+use front::grpc::CallId;
 use threads::lock;
 
 use crate::clients::{Clients, ConnectionId, Watchers};
@@ -40,7 +40,7 @@ pub struct Statistics {
 }
 
 /// Receives a sampled call: its method, the code and error of its failure, its sender, its key and its weight.
-type OnCall = Box<dyn Fn(Method, Option<(&str, &str)>, &pb::ClientName, &[u8], u32) + Send + Sync>;
+type OnCall = Box<dyn Fn(&str, Option<(&str, &str)>, &pb::ClientName, &[u8], u32) + Send + Sync>;
 
 // Released types that hold it are unwind safe. The record changes only under locks.
 impl std::panic::RefUnwindSafe for Statistics {}
@@ -90,6 +90,14 @@ impl Statistics {
         let mut slow = lock(&self.slow);
         slow.truncate(MAX_SLOW_REQUESTS - 1);
         slow.push_front((key, request));
+    }
+
+    /// Records an HTTP request for a path that is not served. Only its start is kept: the rest may be secret.
+    #[doc(hidden)]
+    pub fn record_unknown_path(&self, path: &str) {
+        let top = String::from_iter(path.chars().skip(1).take_while(char::is_ascii_alphanumeric).take(12));
+        let (error, client) = (format!("the path starts with /{top}"), pb::ClientName::default());
+        self.on_call.get().inspect(|on_call| on_call("HTTP", Some(("NotFound", &error)), &client, b"", 0));
     }
 
     /// The newest slow requests that the caller may see.

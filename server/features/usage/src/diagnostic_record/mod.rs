@@ -223,18 +223,18 @@ impl DiagnosticRecord {
     /// Adds the sender of a sample that stands for `weight` requests. `failure` is a code and an error.
     fn add_call(
         &self,
-        method: Method,
+        method: &str,
         failure: Option<(&str, &str)>,
         client: &ClientName,
         key: &[u8],
         weight: u32,
     ) {
         // `Status` also stands for Graven's own methods.
-        if method == Method::EXTENSION {
+        if method == Method::EXTENSION.name() {
             return;
         }
         let (code, error) = failure.unwrap_or((Code::Ok.name(), ""));
-        let source = format!("{} {code}", method.name());
+        let source = format!("{method} {code}");
         if Code::ALL.iter().all(|known| known.name() != code) {
             lock(&self.totals).add(Figure::Unsuccessful, &source, weight.into());
         }
