@@ -154,7 +154,7 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
             (Rank::Context, "cluster-changed", "the alarms were disarmed".to_owned())
         }
         "change" if source == "auth" => {
-            (Rank::Event, "cluster-changed", format!("users, roles or authentication changed; {text}"))
+            (Rank::Event, "cluster-changed", format!("users, roles or authentication changed ({text})"))
         }
         "change" => (Rank::Event, "cluster-changed", format!("the cluster's {source} changed: {text}")),
         "call" => {

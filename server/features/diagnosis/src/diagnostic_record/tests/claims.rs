@@ -282,7 +282,7 @@ fn a_later_start_explains_no_change_of_users() {
         record.event(100, "change", "auth");
         ["stop", "start"].into_iter().for_each(|kind| record.event(102, kind, ""));
     });
-    assert!(found.concat().contains("authentication changed"), "{found:?}");
+    assert!(found.concat().contains("authentication changed (auth)"), "{found:?}");
 }
 
 #[test]
