@@ -58,7 +58,7 @@ impl Shared {
         let notify = self.notify.lock().unwrap_or_else(PoisonError::into_inner);
         writing.allow_threads();
         let (begun, is_checkpoint) = (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
-        let result = write(writing, rate, &self.shares_device, &**notify);
+        let result = write(writing, rate, &self.shares_device, &**notify, Instant::now, thread::sleep);
         if is_checkpoint {
             notify(WriterEvent::Checkpoint(begun.elapsed()));
         }
@@ -143,6 +143,13 @@ impl BackgroundWriter {
         self.shared.shares_device.store(is_shared, Ordering::Relaxed);
     }
 
+    /// The last argument of [`BackgroundWriter::share_device`].
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn shares_device(&self) -> bool {
+        self.shared.shares_device.load(Ordering::Relaxed)
+    }
+
     /// Starts a write that a maintenance step has returned.
     pub fn begin(&mut self, writing: BackgroundWrite) {
         let ((report, done), shared) = (channel(), Arc::clone(&self.shared));
@@ -186,15 +193,17 @@ fn write(
     rate: &AtomicU64,
     shares_device: &AtomicBool,
     notify: &dyn Fn(WriterEvent),
+    clock: impl Fn() -> Instant,
+    mut sleep: impl FnMut(Duration),
 ) -> Result<BackgroundWriteDone, Error> {
-    let mut since = Instant::now();
+    let mut since = clock();
     // At a higher rate, writes may soon wait for this thread.
     threads::set_paced(rate.load(Ordering::Relaxed) <= CHECKPOINT_RATE);
     let (mut pace, factor) = (Pacer::new(CHECKPOINT_RATE, since), writing.rate(1));
     let mut share = DeviceShare::default();
     notify(WriterEvent::Waits(since));
     let written = writing.run(&mut |bytes| {
-        let now = Instant::now();
+        let now = clock();
         notify(WriterEvent::Waited(now - since));
         let rate = rate.load(Ordering::Relaxed);
         threads::set_paced(rate <= CHECKPOINT_RATE);
@@ -205,19 +214,51 @@ fn write(
             pause = pause.max(for_log);
         }
         if !pause.is_zero() {
-            thread::sleep(pause);
-            share.overslept(now.elapsed().saturating_sub(pause));
+            sleep(pause);
+            share.overslept((clock() - now).saturating_sub(pause));
         }
-        since = Instant::now();
+        since = clock();
         notify(WriterEvent::Waits(since));
     });
-    notify(WriterEvent::Waited(since.elapsed()));
+    notify(WriterEvent::Waited(clock() - since));
     written
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::memory_file;
+    use crate::{Options, Store};
+
+    /// The pauses of a checkpoint in milliseconds, if each chunk takes 10 and each sleep ends 1 late.
+    fn pauses(rate: u64, is_shared: bool) -> Vec<u128> {
+        let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+        let mut change = store.begin();
+        change.put(b"key", b"value", 0).unwrap();
+        change.finish().unwrap();
+        store.publish();
+        let checkpoint = BackgroundWrite::Checkpoint(Box::new(store.begin_checkpoint().unwrap()));
+        let (now, mut pauses) = (Cell::new(Instant::now()), Vec::new());
+        let notify = |event: WriterEvent| {
+            if let WriterEvent::Waits(since) = event {
+                now.set(since + Duration::from_millis(10));
+            }
+        };
+        let sleep = |pause: Duration| {
+            pauses.push(pause.as_millis());
+            now.set(now.get() + pause + Duration::from_millis(1));
+        };
+        let (rate, is_shared) = (AtomicU64::new(rate), AtomicBool::new(is_shared));
+        write(checkpoint, &rate, &is_shared, &notify, || now.get(), sleep).unwrap();
+        pauses
+    }
+
+    #[test]
+    fn pauses_for_the_log_only_on_a_shared_device_at_the_normal_rate() {
+        assert_eq!(pauses(CHECKPOINT_RATE, true)[..2], [10, 9]);
+        assert_eq!(pauses(CHECKPOINT_RATE, false).first(), None);
+        assert_eq!(pauses(CHECKPOINT_RATE + 1, true).first(), None);
+    }
 
     #[test]
     fn an_unused_thread_is_not_prepared() {

@@ -558,3 +558,35 @@ impl Maintainer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::maintenance::LONG_VIEW_THRESHOLD;
+
+    #[test]
+    fn the_writer_shares_the_device_while_a_light_load_lasts() {
+        let file = engine::OsFile::new(fake_disk::memory_file());
+        let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        let options = Options {
+            checkpoints: CheckpointPolicy::default(),
+            auto_defragment: false,
+            scrub: None,
+            long_view: LONG_VIEW_THRESHOLD,
+        };
+        let start = Instant::now();
+        let (mut maintainer, _worker) =
+            Maintainer::with_worker(options, Arc::new(move || start), Arc::new(()), || ());
+        for (second, has_put) in [(0, false), (1, true), (2, false)] {
+            if has_put {
+                let mut write = store.begin();
+                write.put(b"key", b"value", 0).unwrap();
+                write.finish().unwrap();
+                store.publish();
+            }
+            maintainer.clock = Arc::new(move || start + Duration::from_secs(second));
+            maintainer.turn(&mut store, &StoreSizes::default(), false).unwrap();
+            assert_eq!(maintainer.writer.shares_device(), has_put, "second {second}");
+        }
+    }
+}
