@@ -39,7 +39,8 @@ impl Wal {
         self.set_spare_limit(0);
     }
 
-    /// Releases the entries before `stored`, and takes the steps that are possible. Waits only for new segments.
+    /// Releases the entries before `stored`, and takes the steps that are possible. Waits for a new segment only after
+    /// its preallocation has failed.
     #[doc(hidden)]
     pub fn continue_erasure(&mut self, stored: u64) -> Result<Erasure, Error> {
         self.check_idle()?;
@@ -59,12 +60,12 @@ impl Wal {
     }
 
     /// Whether the erasure waits for a segment with entries from `stored` on, which may have been replaced. If the
-    /// caller cannot store them, [`Wal::reset`] ends the wait.
+    /// caller cannot store them, [`Wal::reset`] ends the wait. False while that would wait for the next segment.
     #[doc(hidden)]
     pub fn is_erasure_blocked(&self, stored: u64) -> bool {
         let Some(first_clean) = self.first_clean else { return false };
         let mut older = self.segments.iter().filter(|segment| segment.id < first_clean.min(self.tail.id));
-        older.any(|segment| segment.highest >= stored)
+        older.any(|segment| segment.highest >= stored) && !self.is_next_segment_pending()
     }
 
     /// Erases everything but `later`, which are all entries after the index `stored`, and waits for that. Never returns
@@ -115,11 +116,16 @@ impl Wal {
     fn leave_old_segments(&mut self, first_clean: u64, stored: u64) -> Result<(), Error> {
         loop {
             self.release_now(stored)?;
-            if self.tail.id >= first_clean {
+            if self.tail.id >= first_clean || self.is_next_segment_pending() {
                 return Ok(());
             }
             self.in_next_segment(|wal| wal.write(&Content::seal(wal.last)))?;
         }
+    }
+
+    /// A rotation would stop all appends until maintenance has the segment. It may first remove a file, with pauses.
+    fn is_next_segment_pending(&self) -> bool {
+        !self.maintainer.is_ready() && !self.maintainer.is_idle()
     }
 
     /// Maintenance only counts its failures, so the directory must show that the files are gone.

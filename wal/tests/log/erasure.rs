@@ -1,13 +1,15 @@
 //! After an erasure the files have only the entries that were kept, and a crash during it loses none of these.
 
-use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use fake_disk::{Disk, Image, Sampling, crash_points};
+use fake_disk::{Disk, Hooked, Image, Operation, Outcome, Sampling, crash_points};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use wal::{Entry, Erasure, Maintenance, Options, SegmentContent, Wal};
+use wal::{Access, Entry, Erasure, Maintenance, Options, SegmentContent, Start, Wal};
 
-use crate::support::{append, compress, contents, create, dir, entry, open, options};
+use crate::support::{append, compress, contents, create, dir, entry, metadata, open, options};
 
 const SEGMENT_BYTES: u64 = 32 << 10;
 const MARK: &[u8] = b"gonegone";
@@ -87,4 +89,38 @@ fn a_log_without_space_for_a_second_segment_says_so_and_continues() {
     let (mut wal, _) = open(&disk, &options).unwrap();
     assert!(matches!(wal.erase(0, &[]).unwrap(), Erasure::Failed(_)));
     append(&mut wal, &[entry(1, 1, 100)]).unwrap();
+}
+
+#[test]
+fn appends_continue_while_an_erasure_waits_for_a_segment() {
+    let pause = Arc::new(Mutex::new(None::<Receiver<()>>));
+    let next_pause = Arc::clone(&pause);
+    let io = Hooked::around(Disk::default(), move |operation, _| {
+        let resumed = next_pause.lock().unwrap().take_if(|_| operation == Operation::Open(Access::Create));
+        if let Some(resumed) = resumed {
+            // The timeout only ends a test that fails.
+            let _ = resumed.recv_timeout(Duration::from_secs(100));
+        }
+        Ok(Outcome::Proceed)
+    });
+    let options = Options { upkeep: Maintenance::Thread, ..options(SEGMENT_BYTES) };
+    let mut wal = Wal::create(dir(), Arc::new(io), metadata(), Start::default(), options).unwrap();
+    append(&mut wal, &[entry(1, 1, 100)]).unwrap();
+    wal.await_idle().unwrap();
+    let ((resume, resumed), waits) = (channel(), wal.stats().waits);
+    *pause.lock().unwrap() = Some(resumed);
+
+    wal.begin_erasure();
+    assert_eq!(wal.continue_erasure(1).unwrap(), Erasure::Pending);
+    append(&mut wal, &[entry(2, 1, 100)]).unwrap();
+    assert_eq!(wal.stats().waits, waits);
+    assert!(!wal.is_erasure_blocked(1), "a reset would wait too");
+
+    drop(resume);
+    wal.await_idle().unwrap();
+    assert!(wal.is_erasure_blocked(1));
+    wal.continue_erasure(3).unwrap();
+    wal.await_idle().unwrap();
+    assert_eq!(wal.continue_erasure(3).unwrap(), Erasure::Done);
+    assert_eq!(wal.first_index(), 3);
 }
