@@ -355,11 +355,13 @@ impl Cursor {
                 more = true;
                 break;
             }
+            let before = out.len();
             if self.request.keys_only {
                 append_key(out, KVS, item.key, &item.head);
             } else {
                 append_record(out, KVS, item.read_record(&mut buffer)?);
             }
+            threads::pace_item(out.len() - before);
             sent += 1;
             if sent == chunk || out.len() >= max_bytes {
                 chunk = sent;
@@ -390,7 +392,9 @@ impl Cursor {
     ) -> Result<Option<End>, Failure> {
         let (sorted, _) = self.sorted.as_mut().expect("the keys are sorted before the first chunk");
         for key in sorted.keys.by_ref().take(self.chunk) {
+            let before = out.len();
             append_one(view, &self.request, &key, at, out)?;
+            threads::pace_item(out.len() - before);
             if out.len() >= max_bytes {
                 break;
             }
@@ -405,5 +409,32 @@ impl Cursor {
         } else if size > target_bytes.saturating_mul(2) {
             self.chunk = (self.chunk / 2).max(1);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::{OsFile, Store};
+    use front::grpc::MemoryBudget;
+
+    use super::*;
+
+    #[test]
+    fn chunks_in_any_order_yield_to_requests() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap();
+        let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        let mut write = store.begin();
+        write.put(b"k", b"v", 0).unwrap();
+        write.finish().unwrap();
+        let (view, at, mut out) = (store.contents(), store.revision(), BytesMut::new());
+        let mut cursor = Cursor::new(RangeRequest { key: "k".into(), ..RangeRequest::default() });
+        let keys = SortedKeys { keys: vec![b"k".to_vec()].into_iter(), more: false, count: 1 };
+        cursor.sorted = Some((keys, Arc::new(MemoryBudget::default()).charge(0)));
+        let calls = threads::PaceCalls::during(|| {
+            cursor.append(view, at, usize::MAX, &mut out).unwrap();
+            cursor.append_sorted(view, at, usize::MAX, &mut out).unwrap();
+        });
+        assert_eq!(calls.sites_in(file!()), 2);
     }
 }
