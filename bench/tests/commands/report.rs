@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use test_support::memory_dir;
 
 use crate::fake::{Fake, Faults};
@@ -59,6 +59,23 @@ fn documents_keep_their_fields_and_are_shown_again() {
         let page = fs::read_to_string(page).unwrap();
         assert!(page.contains("<svg") && !page.contains("<script"), "{name}");
     }
+}
+
+#[test]
+fn shows_an_older_report_of_the_latency_beside_maintenance() {
+    let (dir, mut document) = (memory_dir(), golden::document("compare-1"));
+    let puts = |p99_us: u32| json!([{"name": "put", "requests": 100, "p50_us": 1, "p99_us": p99_us}]);
+    for turn in document["turns"].as_array_mut().unwrap() {
+        turn["samples"][0]["kinds"] = puts(100);
+        turn["samples"][0]["beside"] = json!({
+            "name": "beside-lists", "seconds": 1, "client_cpu_seconds": 0, "kinds": puts(725),
+            "put_p99_us_before": [], "put_p99_us": [],
+        });
+    }
+    let file = dir.path().join("older.json");
+    fs::write(&file, document.to_string()).unwrap();
+    let output = report(&file, &[]);
+    assert!(text(&output.stdout).contains(" 7.25 |"), "{}", text(&output.stderr));
 }
 
 /// The JSON file is enough to reproduce the printed output, the HTML page and the histogram log.
@@ -134,7 +151,7 @@ fn rejects_files_that_it_cannot_show() {
         (
             written(
                 "storage",
-                &serde_json::json!({
+                &json!({
                     "format": 1, "version": "0.1.0", "quick": true, "rows": [],
                     "machine": golden::document("load-1")["machine"],
                 })
@@ -200,7 +217,7 @@ mod long {
             document["ending"] = "interrupted".into()
         });
         both("lost", "the load ended early: gone", &|document| {
-            document["ending"] = serde_json::json!({ "lost": "gone" });
+            document["ending"] = json!({ "lost": "gone" });
         });
         both(
             "behind",

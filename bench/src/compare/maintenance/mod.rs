@@ -22,7 +22,9 @@ pub(super) struct Beside {
     seconds: f64,
     /// Of the client that has caused the task.
     client_cpu_seconds: f64,
-    kinds_before: Vec<KindSample>,
+    /// Older reports lack it, and use the kinds of their sample.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    kinds_before: Option<Vec<KindSample>>,
     kinds: Vec<KindSample>,
     /// The p99 of the puts in each second.
     put_p99_us_before: Vec<f64>,
@@ -49,7 +51,7 @@ impl Beside {
             name: name.to_owned(),
             seconds: (task.period.end - task.period.start).as_secs_f64(),
             client_cpu_seconds: task.client_cpu.as_secs_f64(),
-            kinds_before: kinds(&before),
+            kinds_before: Some(kinds(&before)),
             kinds: kinds(&during),
             put_p99_us_before: by_second(&before("put")),
             put_p99_us: by_second(&during("put")),

@@ -9,10 +9,16 @@ use super::Beside;
 /// Fewer requests have no p99.
 const MIN_REQUESTS: u64 = 100;
 
-/// The turns of the load at this position.
-fn turns<'a>(document: &'a Document, server: &'a Server, at: usize) -> Vec<&'a Beside> {
+/// The turns of the load at this position, each with its undisturbed requests.
+fn turns<'a>(document: &'a Document, server: &'a Server, at: usize) -> Vec<(&'a [KindSample], &'a Beside)> {
     let counted = document.turns_of(server).filter(|turn| server.is_disturbed || !turn.moved);
-    counted.filter_map(|turn| turn.samples.get(at)).filter_map(|sample| sample.beside.as_ref()).collect()
+    counted
+        .filter_map(|turn| turn.samples.get(at))
+        .filter_map(|sample| {
+            let beside = sample.beside.as_ref()?;
+            Some((beside.kinds_before.as_ref().unwrap_or(&sample.kinds).as_slice(), beside))
+        })
+        .collect()
 }
 
 fn positions(document: &Document) -> std::ops::Range<usize> {
@@ -41,25 +47,24 @@ pub(in crate::compare) fn table(document: &Document) -> Option<Table> {
     for at in positions(document) {
         for server in &document.servers {
             let turns = turns(document, server, at);
-            let Some(first) = turns.first() else { continue };
-            let cell = |of: &dyn Fn(&Beside) -> Option<f64>, format: fn(f64) -> String| {
-                let values = Vec::from_iter(turns.iter().filter_map(|beside| of(beside)));
+            let Some((_, first)) = turns.first() else { continue };
+            let cell = |of: &dyn Fn(&[KindSample], &Beside) -> Option<f64>, format: fn(f64) -> String| {
+                let values = Vec::from_iter(turns.iter().filter_map(|&(alone, beside)| of(alone, beside)));
                 median(&values).map_or_else(|| "too short".to_owned(), format)
             };
             let mut cells = vec![
                 first.name.clone(),
                 server.name.clone(),
-                cell(&|beside| Some(beside.seconds * 1e6), units::micros),
-                cell(&|beside| Some(beside.client_cpu_seconds / beside.seconds), units::percent),
+                cell(&|_, beside| Some(beside.seconds * 1e6), units::micros),
+                cell(&|_, beside| Some(beside.client_cpu_seconds / beside.seconds), units::percent),
             ];
             for kind in KINDS {
                 cells.extend([
-                    cell(&|beside| p99(&beside.kinds_before, kind), units::micros),
-                    cell(&|beside| p99(&beside.kinds, kind), units::micros),
-                    cell(
-                        &|beside| Some(p99(&beside.kinds, kind)? / p99(&beside.kinds_before, kind)?),
-                        |ratio| format!("{ratio:.2}"),
-                    ),
+                    cell(&|alone, _| p99(alone, kind), units::micros),
+                    cell(&|_, beside| p99(&beside.kinds, kind), units::micros),
+                    cell(&|alone, beside| Some(p99(&beside.kinds, kind)? / p99(alone, kind)?), |ratio| {
+                        format!("{ratio:.2}")
+                    }),
                 ]);
             }
             table.row(cells);
@@ -82,7 +87,7 @@ fn over_time(document: &Document) -> Lines {
     for at in positions(document) {
         let (start, mut span) = (spans.last().map_or(0.0, |last| last.to), None::<Span>);
         for (server, line) in document.servers.iter().zip(&mut lines) {
-            let Some(&beside) = turns(document, server, at).first() else { continue };
+            let Some(&(_, beside)) = turns(document, server, at).first() else { continue };
             let values = beside.put_p99_us_before.iter().chain(&beside.put_p99_us).chain(&[f64::NAN]);
             let points = values.enumerate().map(|(second, p99)| (start + second as f64 + 0.5, *p99));
             // A second without puts has a p99 of zero.
