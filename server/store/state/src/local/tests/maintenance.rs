@@ -9,8 +9,9 @@ use fake_disk::{Hooked, Operation};
 use super::*;
 use crate::local::AutoCompaction;
 
-fn durable_index(dir: &Path) -> u64 {
-    engine::applied(&engine::OsFile::open_read_only(&files::database(dir)).unwrap()).unwrap().index
+/// `None` if a checkpoint grows the file between the reads of its length and of its meta pages.
+fn durable_index(dir: &Path) -> Option<u64> {
+    Some(engine::applied(&engine::OsFile::open_read_only(&files::database(dir)).unwrap()).ok()?.index)
 }
 
 /// Writes 16 MiB of history, and returns the revision.
@@ -28,7 +29,7 @@ fn calls_wait_for_their_work_without_a_tick() {
     let member = try_open(dir.path(), options).unwrap();
     let revision = overwrite(&member);
     member.checkpoint().unwrap();
-    assert_eq!(durable_index(dir.path()), member.reader().view().applied().index);
+    assert_eq!(durable_index(dir.path()), Some(member.reader().view().applied().index));
 
     assert!(matches!(member.compact(revision + 1), Err(Error::FutureRevision)));
     member.compact(revision).unwrap();
@@ -54,7 +55,7 @@ fn an_idle_member_checkpoints_and_compacts_by_itself() {
     advance(300);
     wait_until("a compaction", || member.reader().view().compact_revision() == revision - 3);
     advance(300);
-    wait_until("a checkpoint", || durable_index(dir.path()) >= applied);
+    wait_until("a checkpoint", || durable_index(dir.path()) >= Some(applied));
 }
 
 #[test]
@@ -78,7 +79,7 @@ fn an_idle_member_finishes_its_work_and_then_sets_no_timer() {
     let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();
     member.compact(revision).unwrap();
     let applied = member.reader().view().applied().index;
-    wait_until("a checkpoint", || durable_index(dir.path()) == applied);
+    wait_until("a checkpoint", || durable_index(dir.path()) == Some(applied));
     wait_until("the thread sleeps without a timer", || member.shared.timer.is_asleep());
     assert_eq!(member.maintenance().compacted_revision, revision);
 }
