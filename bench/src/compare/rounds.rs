@@ -276,8 +276,9 @@ impl Rounds<'_> {
         let finished =
             finished.map_err(|error| Error::Runtime(format!("{}, {name}: {error}", server.first().name)))?;
         if finished.is_none() {
+            let hint = if task == Task::Backup { "; Graven needs --backup-url" } else { "" };
             measure::note(format_args!(
-                "{}: {name} is left out, because this server has no such task",
+                "{}: {name} is left out, because this server has no such task{hint}",
                 server.first().name
             ));
         }

@@ -42,6 +42,7 @@ mod long {
             assert_eq!(beside["kinds_before"][0]["requests"].as_u64() > Some(0), is_measured, "{beside}");
         }
         assert!(text(&output.stderr).contains("beside-backup is left out"));
+        assert!(text(&output.stderr).contains("needs --backup-url"));
     }
 
     #[test]

@@ -75,7 +75,10 @@ fn shows_an_older_report_of_the_latency_beside_maintenance() {
     let file = dir.path().join("older.json");
     fs::write(&file, document.to_string()).unwrap();
     let output = report(&file, &[]);
-    assert!(text(&output.stdout).contains(" 7.25 |"), "{}", text(&output.stderr));
+    // The first server had no stable turn.
+    for ratio in [" 7.25 (?) |", " 7.25 |"] {
+        assert!(text(&output.stdout).contains(ratio), "{}", text(&output.stderr));
+    }
 }
 
 /// The JSON file is enough to reproduce the printed output, the HTML page and the histogram log.

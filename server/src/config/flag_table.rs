@@ -262,7 +262,7 @@ pub const FLAGS: &[Flag] = &[
         Duration,
         "300ms",
         Used,
-        "Duration above which a write is logged.",
+        "Duration above which a request is logged.",
     ),
     // Features and tuning
     flag("corrupt-check-time", Duration, "0s", Used, "Interval of cluster-wide corruption checks."),

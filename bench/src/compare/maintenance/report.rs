@@ -48,22 +48,23 @@ pub(in crate::compare) fn table(document: &Document) -> Option<Table> {
         for server in &document.servers {
             let turns = turns(document, server, at);
             let Some((_, first)) = turns.first() else { continue };
-            let cell = |of: &dyn Fn(&[KindSample], &Beside) -> Option<f64>, format: fn(f64) -> String| {
+            let cell = |of: &dyn Fn(&[KindSample], &Beside) -> Option<f64>,
+                        format: &dyn Fn(f64) -> String| {
                 let values = Vec::from_iter(turns.iter().filter_map(|&(alone, beside)| of(alone, beside)));
                 median(&values).map_or_else(|| "too short".to_owned(), format)
             };
             let mut cells = vec![
                 first.name.clone(),
                 server.name.clone(),
-                cell(&|_, beside| Some(beside.seconds * 1e6), units::micros),
-                cell(&|_, beside| Some(beside.client_cpu_seconds / beside.seconds), units::percent),
+                cell(&|_, beside| Some(beside.seconds * 1e6), &units::micros),
+                cell(&|_, beside| Some(beside.client_cpu_seconds / beside.seconds), &units::percent),
             ];
             for kind in KINDS {
                 cells.extend([
-                    cell(&|alone, _| p99(alone, kind), units::micros),
-                    cell(&|_, beside| p99(&beside.kinds, kind), units::micros),
-                    cell(&|alone, beside| Some(p99(&beside.kinds, kind)? / p99(alone, kind)?), |ratio| {
-                        format!("{ratio:.2}")
+                    cell(&|alone, _| p99(alone, kind), &units::micros),
+                    cell(&|_, beside| p99(&beside.kinds, kind), &units::micros),
+                    cell(&|alone, beside| Some(p99(&beside.kinds, kind)? / p99(alone, kind)?), &|ratio| {
+                        format!("{ratio:.2}{}", if server.is_disturbed { " (?)" } else { "" })
                     }),
                 ]);
             }
