@@ -125,7 +125,10 @@ pub(super) fn headline(document: &Document) -> String {
         return text;
     }
     let Some(first) = document.servers.first().and_then(|server| server.loads.first()) else {
-        return "nothing was measured".to_owned();
+        return match document.turns.iter().map(|turn| turn.failovers.len()).sum::<usize>() {
+            0 => "nothing was measured".to_owned(),
+            count => format!("measured failures of a leader: {count}"),
+        };
     };
     if first.rate.is_some() {
         return open_headline(document);
