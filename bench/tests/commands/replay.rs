@@ -222,6 +222,5 @@ mod long {
             "{failover}"
         );
         assert!(stdout.contains("time without a write"), "{stdout}");
-        assert!(stdout.contains("measured failures of a leader"), "{stdout}");
     }
 }

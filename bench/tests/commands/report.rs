@@ -81,6 +81,21 @@ fn shows_an_older_report_of_the_latency_beside_maintenance() {
     }
 }
 
+#[test]
+fn a_report_with_only_failures_of_the_leader_counts_them() {
+    let (dir, mut document) = (memory_dir(), golden::document("compare-1"));
+    for server in document["servers"].as_array_mut().unwrap() {
+        server["loads"] = json!([]);
+        server["is_disturbed"] = json!(false);
+    }
+    document["turns"][0]["failovers"] =
+        json!([{"name": "leader-killed", "clients": 1, "gap_us": 1, "longest_us": 1, "failed": 0}]);
+    let file = dir.path().join("failures.json");
+    fs::write(&file, document.to_string()).unwrap();
+    let output = report(&file, &[]);
+    assert!(text(&output.stdout).contains("measured failures of a leader: 1"), "{}", text(&output.stdout));
+}
+
 /// The JSON file is enough to reproduce the printed output, the HTML page and the histogram log.
 #[test]
 fn reproduces_the_output_of_a_load() {
