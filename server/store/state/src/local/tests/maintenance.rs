@@ -118,12 +118,13 @@ mod timed {
             DeleteRangeRequest { key: "key".to_owned().into(), ..Default::default() }.encode_to_vec();
         // The thread of the tasks may finish a compaction before the next write.
         wait_until("records are removed during a write", || {
+            // Not last: it would end in the pause between two polls.
+            member.compact(member.reader().view().revision()).unwrap();
             for _ in 0..500 {
                 member.propose(Request::DeleteRange(&deletion)).unwrap();
                 let revision = put(&member, "key", &value).unwrap();
                 assert_eq!(write_end.lock().unwrap().1, revision - 1);
             }
-            member.compact(member.reader().view().revision()).unwrap();
             has_overlapped.load(Ordering::SeqCst)
         });
         assert_eq!(get(&member, "key").unwrap(), value);
