@@ -53,6 +53,8 @@ pub(crate) struct Server {
     reaper: Rc<Reaper>,
     /// Kills the group after a panic.
     _cleanup: PanicCleanup,
+    /// The data from before each [`Server::rejoin_empty`].
+    old_dirs: Vec<ScratchDir>,
     /// Declared last, so that the directory is removed after the processes have stopped.
     dir: ScratchDir,
 }
@@ -86,6 +88,7 @@ impl Server {
             log_tail,
             reaper,
             _cleanup,
+            old_dirs: Vec::new(),
             dir,
         })
     }
@@ -102,13 +105,16 @@ impl Server {
         Ok(())
     }
 
-    /// Starts the same command on an empty directory, as a member that was added to its cluster.
+    /// Starts the same command on an empty directory, as a member that was added to its cluster. The old files stay
+    /// until the server is dropped, because deleting them would delay the other members on the same disk.
     pub(crate) fn rejoin_empty(&mut self) -> Result<()> {
         self.stop();
         let dir = self.dir();
-        std::fs::remove_dir_all(dir)
+        let old = ScratchDir::create(dir.with_extension(format!("old-{}", self.old_dirs.len())))?;
+        std::fs::rename(dir, old.path().join("data"))
             .and_then(|()| std::fs::create_dir(dir))
             .map_err(|error| Error::Runtime(format!("cannot empty {}: {error}", dir.display())))?;
+        self.old_dirs.push(old);
         self.command.env("ETCD_INITIAL_CLUSTER_STATE", "existing");
         self.restart()
     }

@@ -43,6 +43,25 @@ mod long {
         }
         assert!(text(&output.stderr).contains("beside-backup is left out"));
         assert!(text(&output.stderr).contains("needs --backup-url"));
+        assert!(text(&output.stderr).contains("depends on --backup-checkpoint-interval"));
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn the_files_of_a_replaced_follower_stay_until_the_turn_ends() {
+        let (dir, out) = (memory_dir(), memory_dir());
+        // Counts the data directories when a new follower starts.
+        let (script, counts) = (out.path().join("start"), out.path().join("counts"));
+        let count = format!("find {} -name member | wc -l >>{}", dir.path().display(), counts.display());
+        std::fs::write(
+            &script,
+            format!("[ \"$ETCD_INITIAL_CLUSTER_STATE\" = existing ] && {count}\nexec \"$@\""),
+        )
+        .unwrap();
+        let graven = format!("sh {} {}", script.display(), graven_member());
+        let flags = "--rounds 1 --retries 0 --members 3 --rate 200 --loads beside-new-follower";
+        measured(compare(dir.path(), &graven, &graven, &Vec::from_iter(flags.split(' '))), 0);
+        assert_eq!(std::fs::read_to_string(counts).unwrap(), "3\n3\n");
     }
 
     #[test]

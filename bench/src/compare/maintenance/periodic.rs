@@ -61,6 +61,11 @@ fn wait_for(
     stop: &Stop,
     mut period_of: impl FnMut(Instant, &str) -> Option<Range<Instant>>,
 ) -> Result<Finished> {
+    measure::note(format_args!(
+        "{}: waiting up to {} s for the log line \"{message}\", which depends on {flag}",
+        server.name,
+        TIMEOUT.as_secs()
+    ));
     let (lines, began) = (server.log_lines_with(message), Instant::now());
     let mut quiet_since = began;
     while began.elapsed() < TIMEOUT {
