@@ -10,8 +10,9 @@ use front::loops::MachineMeter;
 use rustix::time::{ClockId, clock_gettime};
 use threads::CoreCount;
 
-/// The compression of fewer bytes takes a few percent of a core.
-const MIN_BYTES_PER_SECOND: f64 = 16e6;
+/// The compression of fewer bytes takes a few percent of a core. A saturated machine must reach this rate while it
+/// compresses, or it never skips: three members that share two slow cores reach 13 MB a second.
+const MIN_BYTES_PER_SECOND: f64 = 10e6;
 /// The kernel counts idle time in steps of 10 ms.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -90,6 +91,7 @@ mod tests {
     fn a_member_lacks_cpu_only_at_a_high_rate_without_a_free_core() {
         for (cores, rate, used, idle, expected) in [
             (2.0, 50e6, 0.6, Some(0.4), true),
+            (2.0, 13e6, 0.6, Some(0.0), true),
             (2.0, 7e6, 0.6, Some(0.0), false),
             (64.0, 300e6, 9.0, Some(55.0), false),
             // A quota on a large machine.
@@ -105,7 +107,7 @@ mod tests {
     #[test]
     fn one_burst_or_stall_decides_nothing() {
         let mut load = Load { cores: 2.0, bytes_per_second: 0.0 };
-        let results = [40e6, 0.0, 60e6, 60e6, 0.0, 0.0].map(|rate| load.lacks_cpu(rate, 2.0, || Some(0.0)));
+        let results = [25e6, 0.0, 40e6, 40e6, 0.0, 0.0].map(|rate| load.lacks_cpu(rate, 2.0, || Some(0.0)));
         assert_eq!(results, [false, false, false, true, true, false]);
     }
 }
