@@ -43,7 +43,7 @@ mod long {
         }
         assert!(text(&output.stderr).contains("beside-backup is left out"));
         assert!(text(&output.stderr).contains("needs --backup-url"));
-        assert!(text(&output.stderr).contains("depends on --backup-checkpoint-interval"));
+        assert!(text(&output.stderr).contains("--backup-checkpoint-interval sets how often"));
     }
 
     #[test]

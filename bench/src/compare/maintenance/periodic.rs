@@ -62,7 +62,7 @@ fn wait_for(
     mut period_of: impl FnMut(Instant, &str) -> Option<Range<Instant>>,
 ) -> Result<Finished> {
     measure::note(format_args!(
-        "{}: waiting up to {} s for the log line \"{message}\", which depends on {flag}",
+        "{}: waiting up to {} s for the log line \"{message}\"; {flag} sets how often it appears",
         server.name,
         TIMEOUT.as_secs()
     ));
