@@ -394,7 +394,7 @@ fn unread_responses_do_not_count_as_long_reads_of_their_connection() {
             body.send_data(bytes::Bytes::from(request.clone()), true).unwrap();
             unread.push(response.await.unwrap().into_body());
         }
-        // The member ends an unread response after a minute. If the last had waited for that, the first would be cut.
+        // All responses have begun, and the first was not ended to make room for the last.
         let mut bytes = 0;
         while let Some(data) = unread[0].data().await {
             let length = data.unwrap().len();
