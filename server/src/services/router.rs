@@ -1,6 +1,6 @@
 //! The tables of all RPCs: for each method its validation, its permission and its handler.
 //!
-//! A new RPC also needs its messages in `server/base/api/proto/` and its name in `server/net/front/src/call/method.rs`.
+//! A new RPC also needs its messages in `engine/base/api/proto/` and its name in `server/net/front/src/call/method.rs`.
 //! The RPCs that only Graven has are in `admin.rs`.
 
 use std::num::NonZeroU64;

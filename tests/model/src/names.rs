@@ -58,7 +58,7 @@ fn the_code_and_the_models_name_the_same_rules() {
         "replication/src",
         "server/features/witness/src",
         "server/net/peers/src",
-        "server/store/state/src/maintenance",
+        "engine/state/src/maintenance",
     ] {
         collect(&root.join(dir), &mut in_code);
     }

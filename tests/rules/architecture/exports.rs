@@ -8,7 +8,7 @@ use crate::{code_lines, product, relative, root, words};
 const NO_FILES: [&str; 0] = [];
 
 /// The library's users cannot name the crate that defines these items, and this file has their documentation.
-const ONLY_REEXPORTING: [&str; 1] = ["server/library/src/server.rs"];
+const ONLY_REEXPORTING: [&str; 1] = ["engine/library/src/server.rs"];
 
 fn is_deprecated(path: &Path) -> bool {
     relative(path).split('/').any(|part| part == "deprecated" || part == "deprecated.rs")

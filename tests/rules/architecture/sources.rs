@@ -37,7 +37,7 @@ fn state_and_rules_do_not_depend_on_rpcs() {
     let is_rpc = |word: &str| ["Outcome", "Services", "Method", "HttpRequest"].contains(&word);
     let in_server = ["apply", "auth", "kv", "watch"].map(|module| format!("server/src/{module}"));
     let in_state =
-        ["apply", "auth", "cluster", "kv", "lease"].map(|module| format!("server/store/state/src/{module}"));
+        ["apply", "auth", "cluster", "kv", "lease"].map(|module| format!("engine/state/src/{module}"));
     for module in in_server.iter().chain(&in_state) {
         let sources = with_tests(module);
         assert!(!sources.is_empty(), "{module}");
@@ -50,7 +50,7 @@ fn state_and_rules_do_not_depend_on_rpcs() {
 #[test]
 fn apply_reads_no_clock_and_never_waits() {
     let sources =
-        ["server/src/apply", "server/store/state/src/apply"].map(|dir| production_sources(&root().join(dir)));
+        ["server/src/apply", "engine/state/src/apply"].map(|dir| production_sources(&root().join(dir)));
     let sources = sources.concat();
     for forbidden in [".await", "Instant::now", "SystemTime::now", "use rand", "thread::sleep"] {
         assert_eq!(files_with(&sources, |line| line.contains(forbidden)), NO_FILES, "{forbidden}");

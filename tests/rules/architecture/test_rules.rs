@@ -23,8 +23,8 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "replication/src/simulation/canaries.rs",
             "replication/src/simulation/witness.rs",
             "replication/src/startup/replay/tests.rs",
-            "server/library/tests/library/model/transactions.rs",
-            "server/library/tests/library/workload.rs",
+            "engine/library/tests/library/model/transactions.rs",
+            "engine/library/tests/library/workload.rs",
             "server/net/front/tests/front/schedules.rs",
             "server/src/simulation/tests/failover.rs",
             "server/src/simulation/tests/replicas.rs",
@@ -39,7 +39,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
         &[
             "engine/src/btree/tests/forged.rs",
             "engine/tests/store/campaign.rs",
-            "server/store/bolt/tests/bolt/corruption.rs",
+            "engine/formats/bolt/tests/bolt/corruption.rs",
             "server/src/simulation/mistakes/mod.rs",
             "server/src/simulation/mod.rs",
             "tests/system/parsers.rs",
@@ -47,12 +47,12 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
     ),
     (
         "the panic poisons the library's store, so that no other thread waits forever",
-        &["server/store/state/src/local/queue.rs", "server/store/state/src/local/tasks.rs"],
+        &["engine/state/src/local/queue.rs", "engine/state/src/local/tasks.rs"],
     ),
     ("later jobs still need the thread", &["wal/threads/src/job_queue.rs", "wal/threads/src/pool.rs"]),
     (
         "the panic is the behavior under test",
-        &["server/src/apply/tests.rs", "server/store/state/src/local/tests/faults.rs"],
+        &["server/src/apply/tests.rs", "engine/state/src/local/tests/faults.rs"],
     ),
     (
         "`h2`, the reference, fails its own debug assertions on some input",

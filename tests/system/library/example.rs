@@ -1,6 +1,6 @@
 //! The example "from embedded to three members".
 
-#[path = "../../../server/library/examples/three_members.rs"]
+#[path = "../../../engine/library/examples/three_members.rs"]
 #[expect(dead_code, reason = "`main` only chooses the directory")]
 mod three_members;
 
