@@ -9,20 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use entries::format_v1::BatchV1;
+use entries::{
+    ConcurrentWork, Entry, EntryKind, Error, Leadership, Maintenance, MembershipChange, PREFETCH_ENTRIES,
+    Position, Progress, RejectReason, ReplicatedState, Status, prefetch,
+};
 use mutants::fault;
 
-use crate::entry::{Entry, EntryKind, Position};
-use crate::error::Error;
-use crate::format_v1::BatchV1;
-use crate::membership::MembershipChange;
 use crate::policy::MIN_PREPARED_ENTRIES;
 use crate::preparation::{Preparation, position, prepare_next};
 use crate::queue::Queue;
-use crate::startup::replay::{PREFETCH_ENTRIES, prefetch};
-use crate::state_machine::{
-    ConcurrentWork, Leadership, Maintenance, Progress, RejectReason, ReplicatedState,
-};
-use crate::status::Status;
 
 /// Entries between two calls of `poll`.
 const POLL_ENTRIES: usize = 16;

@@ -57,62 +57,28 @@
 //!
 //! This crate does not know keys, requests or sockets, and no peer protobuf except the membership change. raft-rs types
 //! appear only in `node` and `membership`. Only `driver` reads the clock.
-//!
-//! Without the feature `raft`, which is on by default, the crate has only the log's contents and their replay. That is
-//! enough for a member without peers (`startup/sole_member.rs`).
 
-#![cfg_attr(
-    not(feature = "raft"),
-    allow(dead_code, reason = "the driver uses the rest of the shared modules")
-)]
-
-#[cfg(feature = "raft")]
 mod apply_stage;
-mod config;
-mod consistency;
 #[rustfmt::skip]
 mod deprecated;
-#[cfg(feature = "raft")]
 mod driver;
-#[cfg(feature = "raft")]
 mod due;
-mod entry;
-mod error;
-mod format_v1;
-#[cfg(feature = "raft")]
 mod hints;
-#[cfg(not(feature = "raft"))]
-mod storage {
-    pub(crate) mod markers;
-}
 mod membership;
-#[cfg(feature = "raft")]
 mod node;
-#[cfg(feature = "raft")]
 mod policy;
-#[cfg(feature = "raft")]
 mod preparation;
-#[cfg(feature = "raft")]
 mod proposals;
-#[cfg(feature = "raft")]
 mod queue;
-#[cfg(feature = "raft")]
 mod raft_core;
-#[cfg(feature = "raft")]
 mod read_index;
 #[cfg(test)]
 mod simulation;
 mod startup;
-mod state_machine;
-mod status;
-#[cfg(feature = "raft")]
 mod stepper;
-#[cfg(feature = "raft")]
 mod storage;
-#[cfg(feature = "raft")]
 #[cfg(not(test))]
 mod sync;
-#[cfg(feature = "raft")]
 mod transport;
 #[doc(hidden)]
 pub mod witness;
@@ -120,59 +86,35 @@ pub mod witness;
 #[cfg(test)]
 use {driver::tests::scheduler as sync, threads::Kind};
 
-pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, LARGE_PROPOSAL_BYTES, Limits};
-pub use consistency::{LogRange, check_entry};
 #[doc(hidden)]
 pub use deprecated::*;
-#[cfg(feature = "raft")]
 #[doc(hidden)]
 pub use driver::start_with_cores;
-#[cfg(feature = "raft")]
 pub use driver::{Driver, start, start_with};
-pub use entry::{Entry, EntryKind, HardState, Position};
-pub use error::Error;
-pub use membership::{Membership, MembershipChange, MembershipKind};
-#[cfg(feature = "raft")]
-pub use node::ready::{Output, Persist};
-#[cfg(feature = "raft")]
-pub use node::validate::DropReason;
-#[cfg(feature = "raft")]
-pub use node::{InitialState, Node, NodeConfig, Placement};
-#[cfg(feature = "raft")]
-#[doc(hidden)]
-pub use policy::WritePolicy;
-#[cfg(feature = "raft")]
-#[doc(hidden)]
-pub use queue::buffer::ProposalBuffer;
-#[cfg(feature = "raft")]
-pub use queue::peer_inbox::PeerInbox;
-#[cfg(feature = "raft")]
-pub use queue::proposer::{Proposer, Rejected};
-#[cfg(feature = "raft")]
-#[doc(hidden)]
-pub use raft_core::concurrent::ConcurrentJob;
-#[cfg(feature = "raft")]
-pub use read_index::ReadIndexResult;
-#[cfg(feature = "raft")]
-pub use read_index::gate::{ReadGate, ReadWaiter, Reads};
-pub use startup::logged_changes::LoggedChange;
-#[doc(hidden)]
-pub use startup::sole_member::SoleLog;
-pub use startup::{Log, LogOpener, decode_identity, encode_identity};
-pub use state_machine::{
-    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState,
-    Snapshot, Snapshots, SpaceEffect,
+pub use entries::{
+    Apply, Bootstrap, Config, Detached, Entry, EntryKind, Error, FailStop, HardState, Identity,
+    InitialMember, Inspect, LARGE_PROPOSAL_BYTES, Lag, Leadership, Limits, Log, LogOpener, LogRange,
+    LoggedChange, Maintain, Maintenance, MarkerFile, Membership, MembershipChange, MembershipKind,
+    PeerProgress, Position, Progress, RejectReason, ReplicatedState, Snapshot, Snapshots, SpaceEffect,
+    Status, check_entry, decode_identity, encode_identity,
 };
 #[doc(hidden)]
-pub use state_machine::{ConcurrentWork, Prepared};
-pub use status::{Lag, PeerProgress, Status};
-#[cfg(feature = "raft")]
+pub use entries::{ConcurrentWork, Prepared, SoleLog};
+pub use node::ready::{Output, Persist};
+pub use node::validate::DropReason;
+pub use node::{InitialState, Node, NodeConfig, Placement};
+#[doc(hidden)]
+pub use policy::WritePolicy;
+#[doc(hidden)]
+pub use queue::buffer::ProposalBuffer;
+pub use queue::peer_inbox::PeerInbox;
+pub use queue::proposer::{Proposer, Rejected};
+#[doc(hidden)]
+pub use raft_core::concurrent::ConcurrentJob;
+pub use read_index::ReadIndexResult;
+pub use read_index::gate::{ReadGate, ReadWaiter, Reads};
 pub use stepper::Stepper;
-#[cfg(feature = "raft")]
 pub use storage::job::LogWrite;
-pub use storage::markers::MarkerFile;
-#[cfg(feature = "raft")]
 #[doc(hidden)]
 pub use transport::{DiskCatchUp, Flush};
-#[cfg(feature = "raft")]
 pub use transport::{Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 
+use entries::{ConcurrentWork, Entry, Position, Prepared};
 use mutants::fault;
 
-use crate::entry::{Entry, Position};
-use crate::state_machine::{ConcurrentWork, Prepared};
 use crate::sync::{Mutex, MutexGuard};
 
 /// The pages of this many entries are still in the CPU's cache when they are applied.

@@ -5,10 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use entries::{Config, Error, Log, ReplicatedState, Status};
+
 use crate::apply_stage::ApplyStage;
-use crate::config::Config;
 use crate::due::Due;
-use crate::error::Error;
 use crate::policy::WritePolicy;
 use crate::queue::Inputs;
 use crate::queue::peer_inbox::PeerInbox;
@@ -16,9 +16,6 @@ use crate::queue::proposer::Proposer;
 use crate::raft_core::RaftCore;
 use crate::raft_core::concurrent::ConcurrentJob;
 use crate::read_index::gate::Reads;
-use crate::startup::Log;
-use crate::state_machine::ReplicatedState;
-use crate::status::Status;
 use crate::storage::job::LogWrite;
 use crate::transport::Transport;
 

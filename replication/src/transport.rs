@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use entries::{Entry, Snapshot};
 
-use crate::entry::Entry;
-use crate::state_machine::Snapshot;
 use crate::witness::Request;
 
 /// Bytes of entries.

@@ -33,25 +33,9 @@
 //!
 //! While a leader is alone, nobody can be elected without its vote. So its reads need neither a clock nor the record.
 
+use entries::Position;
+pub use entries::witness::{FORCED_REMOVAL, WitnessStatus, is_witness, witness_id};
 use mutants::fault;
-
-use crate::entry::Position;
-
-const ID_PREFIX: u64 = 0xffff_ffff_ffff;
-
-/// The context with which `--force-new-cluster` removes a witness. The peer may have committed entries that are lost.
-pub const FORCED_REMOVAL: &[u8] = b"forced";
-
-/// Whether this raft ID is reserved for a witness.
-#[inline]
-pub const fn is_witness(id: u64) -> bool {
-    id >> 16 == ID_PREFIX
-}
-
-/// The raft ID of a witness. Its number must differ from those of the cluster's earlier witnesses.
-pub const fn witness_id(number: u16) -> u64 {
-    (ID_PREFIX << 16) | number as u64
-}
 
 /// The part of the stored record that raft uses. The member ID 0 means nobody.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -193,28 +177,4 @@ pub struct Response {
     pub id: u64,
     /// How it has ended.
     pub outcome: Outcome,
-}
-
-/// This member's view of the witness.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct WitnessStatus {
-    /// The raft ID of the witness; 0 if there is none.
-    pub witness: u64,
-    /// This member leads and commits without its peer, or has done so and the peer still lacks those entries.
-    pub is_alone: bool,
-    /// While `is_alone`, the first index that the peer may lack, or 1 if that is unknown; otherwise 0.
-    pub alone_from_index: u64,
-    /// How often this process has gone alone.
-    pub times_alone: u64,
-    /// This member has no leader, and the witness refuses its vote because the other member may have later entries.
-    pub is_locked_out: bool,
-    /// This member reaches its peer, and the witness refuses both.
-    pub refuses_both: bool,
-    /// This member leads, and its peer may be unable to take over.
-    pub is_unsettled: bool,
-    /// This leader's peer lacks nothing, and the record does not say so yet.
-    pub can_return: bool,
-    /// This member follows and reaches the witness, but has not seen that it could take over.
-    pub awaits_return: bool,
 }

@@ -11,13 +11,12 @@
 
 pub(crate) mod unsynced;
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, io};
 
 use engine::{OsFile, Store, SystemBucket};
-use replication::{LogOpener, Position};
+use entries::{LogOpener, Position};
 use tracing::{info, warn};
 
 use crate::compression::Compression;
@@ -32,9 +31,9 @@ pub enum StorageError {
     /// The database cannot be opened.
     Database { path: PathBuf, source: engine::Error },
     /// The log cannot be opened.
-    Log(replication::Error),
+    Log(entries::Error),
     /// The database and the log do not fit together.
-    Mismatch { database: PathBuf, log: PathBuf, source: replication::Error },
+    Mismatch { database: PathBuf, log: PathBuf, source: entries::Error },
     /// The data directory cannot be used.
     DataDir(DataDirError),
     /// The database lacks restored data that the log does not have.
@@ -99,8 +98,8 @@ impl From<DataDirError> for StorageError {
 
 impl StorageError {
     /// Adds both paths if the log and the database do not match, or one of them is malformed.
-    pub fn of_log(error: replication::Error, data_dir: &DataDir) -> StorageError {
-        use replication::Error::{LogBehindCommit, LogBehindState, Malformed, StateBehindLog, TermMismatch};
+    pub fn of_log(error: entries::Error, data_dir: &DataDir) -> StorageError {
+        use entries::Error::{LogBehindCommit, LogBehindState, Malformed, StateBehindLog, TermMismatch};
         match error {
             LogBehindCommit { .. }
             | LogBehindState { .. }
@@ -208,7 +207,7 @@ impl<'d> Stored<'d> {
     }
 
     /// Reads the headers of the log, or creates it.
-    pub fn begin_log(&self, config: &replication::Config) -> Result<LogOpener, StorageError> {
+    pub fn begin_log(&self, config: &entries::Config) -> Result<LogOpener, StorageError> {
         LogOpener::begin(config, Arc::clone(&self.io), self.applied).map_err(StorageError::Log)
     }
 

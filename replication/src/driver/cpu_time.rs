@@ -8,7 +8,8 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::status::StageTime;
+use entries::StageTime;
+
 use crate::sync;
 
 /// A stage is measured about once in this much of its CPU time, so the clock costs it less than one percent.

@@ -1,14 +1,13 @@
 //! The work that a thread takes under raft's lock, and does after it has unlocked.
 
+use entries::{Cells, Error, ReplicatedState};
+
 use super::cpu_time::Sample;
 use super::workers::LogWorkers;
 use crate::apply_stage::{ApplyStage, StageThread};
-use crate::error::Error;
 use crate::policy::{SHORT_WRITE, WritePolicy};
 use crate::raft_core::RaftCore;
 use crate::raft_core::concurrent::ConcurrentJob;
-use crate::state_machine::ReplicatedState;
-use crate::status::Cells;
 use crate::storage::job::LogWrite;
 
 /// The jobs of one thread. With a write and the apply stage, that runs while the disk is busy.

@@ -14,22 +14,19 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
+use entries::{Config, Error, FailStop, Log, LogOpener, RejectReason, ReplicatedState, Status};
+use threads::{CoreCount, Kind};
+
 use self::pool::Pool;
 use self::ticker::Ticker;
 use self::workers::{MAX_WORKERS, MIN_WORKERS};
-use crate::config::{Config, FailStop};
-use crate::error::Error;
 use crate::policy::WritePolicy;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
 use crate::read_index::gate::Reads;
-use crate::startup::{Log, LogOpener};
-use crate::state_machine::{RejectReason, ReplicatedState};
-use crate::status::Status;
 use crate::stepper::Stepper;
 use crate::sync::{self, JoinHandle, ThreadPool};
 use crate::transport::Transport;
-use threads::{CoreCount, Kind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {

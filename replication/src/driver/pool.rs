@@ -8,25 +8,22 @@
 //! stop the thread that delivers peer messages. The exception is one small proposal on a single member, which its caller
 //! may write and apply.
 
-use std::mem;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{mem, thread};
 
+use entries::{Error, RejectReason, ReplicatedState, Status};
 use mutants::fault;
 
 use super::cpu_time::Sample;
 use super::jobs::Jobs;
 use super::workers::LogWorkers;
 use crate::due::Due;
-use crate::error::Error;
 use crate::policy::WritePolicy;
 use crate::queue::handoff::{Request, Runner};
 use crate::queue::{Inputs, Queue};
 use crate::raft_core::RaftCore;
-use crate::state_machine::{RejectReason, ReplicatedState};
-use crate::status::Status;
 use crate::sync::{self, Mutex, MutexGuard, Thread, ThreadPool};
 use crate::transport::Flush;
 

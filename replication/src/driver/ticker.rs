@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use entries::Status;
+
 use crate::node::logger;
-use crate::status::Status;
 use crate::sync;
 
 /// Schedules ticks. Missed ones are skipped, or a stalled member would see a false election timeout.
@@ -41,8 +42,9 @@ impl Ticker {
 
 #[cfg(test)]
 mod tests {
+    use entries::PeerProgress;
+
     use super::*;
-    use crate::status::PeerProgress;
 
     #[test]
     fn late_ticks_are_counted_and_skipped() {

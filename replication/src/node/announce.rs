@@ -17,11 +17,11 @@
 //!
 //! The follower commits exactly what the leader would commit on receiving its acknowledgment.
 
+use entries::Position;
 use mutants::fault;
 
 use super::Node;
 use super::raft_rs::ProgressState;
-use crate::entry::Position;
 use crate::transport::Message;
 
 impl Node {

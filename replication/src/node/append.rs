@@ -4,15 +4,13 @@
 //! decides everything else: what is sent, acknowledged and committed.
 
 use bytes::Bytes;
+use entries::{Entry, EntryKind, Leadership, MembershipChange, Position, RejectReason};
 use mutants::fault;
 
 use super::log::to_raft;
 use super::raft_rs::{MessageType, RaftEntry, RaftMessage, StateRole};
 use super::{Node, Placement};
-use crate::entry::{Entry, EntryKind, Position};
 use crate::hints::Hints;
-use crate::membership::MembershipChange;
-use crate::state_machine::{Leadership, RejectReason};
 use crate::transport::{Message, MessageKind};
 
 /// The list of staged proposals keeps at most this capacity between steps.
@@ -147,10 +145,10 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
+    use entries::Membership;
     use mutants::{DriverFault, plant_fault};
 
     use super::*;
-    use crate::membership::Membership;
     use crate::node::ready::HardState;
     use crate::node::{InitialState, NodeConfig};
 

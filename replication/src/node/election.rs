@@ -15,11 +15,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use entries::Position;
 use mutants::fault;
 
 use super::Node;
 use super::raft_rs::{RaftError, RaftMessage, StateRole};
-use crate::entry::Position;
 use crate::hints::Hints;
 use crate::transport::{Message, MessageKind};
 use crate::witness::is_witness;

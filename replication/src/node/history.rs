@@ -1,8 +1,9 @@
 //! What `raft_core/divergence.rs` needs to know about this member's log.
 
+use entries::{EntryKind, Position};
+
 use super::Node;
 use super::raft_rs::ProgressState;
-use crate::entry::{EntryKind, Position};
 use crate::transport::Message;
 
 impl Node {

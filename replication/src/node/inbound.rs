@@ -1,11 +1,10 @@
 //! Steps messages and snapshots from peers into raft.
 
 use bytes::Bytes;
+use entries::{Membership, Position};
 
 use super::Node;
-use crate::entry::Position;
 use crate::hints::Hints;
-use crate::membership::Membership;
 use crate::node::ready::{message_to_raft, snapshot_to_raft};
 use crate::node::recovery::Recovery;
 use crate::node::validate::{DropReason, LogView, validate, validate_snapshot};

@@ -3,12 +3,12 @@
 
 mod retransmission;
 
+use entries::{Limits, PeerProgress};
+
 use self::retransmission::LargeProbe;
 use super::raft_rs::{Progress, ProgressState, SnapshotStatus};
 use super::{MAX_INFLIGHT_MESSAGES, Node};
-use crate::config::Limits;
 use crate::node::outbox::MAX_MESSAGE_BYTES;
-use crate::status::PeerProgress;
 use crate::transport::SnapshotDelivery;
 use crate::witness::is_witness;
 

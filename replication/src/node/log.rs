@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
+use entries::{ConfChange, ENTRY_OVERHEAD, Entry, EntryKind, HardState, Position};
 use memmap2::MmapMut;
 use mutants::fault;
 use prost::Message as _;
@@ -22,8 +23,6 @@ use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState as RaftH
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::stored::StoredLog;
-use crate::entry::{ENTRY_OVERHEAD, Entry, EntryKind, HardState, Position};
-use crate::membership::ConfChange;
 
 /// Memory charged per entry besides its data.
 const ENTRY_MEMORY_BYTES: u64 = 128;
@@ -345,7 +344,8 @@ pub(crate) fn to_raft(entry: Entry) -> RaftEntry {
     let (entry_type, data) = match entry.kind {
         EntryKind::Proposal | EntryKind::FormerProposals => (EntryType::EntryNormal, entry.data),
         EntryKind::Membership | EntryKind::FormerMembership => {
-            let wrapped = ConfChange { context: Some(entry.data), ..ConfChange::default() };
+            let mut wrapped = ConfChange::default();
+            wrapped.context = Some(entry.data);
             (EntryType::EntryConfChange, wrapped.encode_to_vec().into())
         }
     };

@@ -6,11 +6,11 @@
 use std::fmt;
 use std::time::Duration;
 
+use entries::Leadership;
 use slog::{Drain, KV, Level, Logger, Never, OwnedKVList, Record, Serializer};
 use tracing::{Level as Tracing, debug, enabled, error, info, warn};
 
 use super::etcd_lines::RaftRecord;
-use crate::state_machine::Leadership;
 
 pub(crate) fn logger() -> Logger {
     Logger::root(ToTracing, slog::o!())

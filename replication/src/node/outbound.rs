@@ -2,11 +2,11 @@
 
 use std::mem;
 
+use entries::{Entry, Position};
 use mutants::fault;
 
 use super::Node;
 use super::raft_rs::MessageType;
-use crate::entry::{Entry, Position};
 use crate::hints::Hints;
 use crate::node::log::from_raft;
 use crate::node::ready::{Output, Persist, hard_state, message_from_raft};

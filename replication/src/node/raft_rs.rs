@@ -6,6 +6,7 @@
 
 use std::mem;
 
+use entries::{Entry, Error, Leadership, Membership, Position};
 use raft::eraftpb::ConfChangeV2;
 pub(super) use raft::eraftpb::{Entry as RaftEntry, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
@@ -16,10 +17,6 @@ use super::log::MemoryLog;
 use super::outbox::MAX_MESSAGE_BYTES;
 use super::ready::{HardState, hard_state};
 use super::{MAX_INFLIGHT_MESSAGES, NodeConfig, logger};
-use crate::entry::{Entry, Position};
-use crate::error::Error;
-use crate::membership::Membership;
-use crate::state_machine::Leadership;
 
 pub(super) struct Raft {
     raw: RawNode<MemoryLog>,
@@ -100,7 +97,7 @@ impl Raft {
     }
 
     pub(super) fn apply_conf_change(&mut self, change: &ConfChangeV2) -> Result<Membership, RaftError> {
-        self.raw.apply_conf_change(change).map(|conf_state| Membership::from_raft(&conf_state))
+        self.raw.apply_conf_change(change).map(|conf_state| crate::membership::from_conf_state(&conf_state))
     }
 
     pub(super) fn transfer_leader(&mut self, to: u64) {

@@ -1,13 +1,11 @@
 //! Raft's `Ready` and messages, translated to plain values.
 
+pub(crate) use entries::HardState;
+use entries::{Entry, EntryKind, Leadership, Membership, Position};
 use raft::eraftpb::{HardState as RaftHardState, Message as RaftMessage, MessageType};
 
-pub(crate) use crate::entry::HardState;
-use crate::entry::{Entry, EntryKind, Position};
-use crate::membership::Membership;
 use crate::node::log::{MemoryLog, to_raft};
 use crate::read_index::ReadIndexResult;
-use crate::state_machine::Leadership;
 use crate::transport::{Message, MessageKind};
 
 /// The data that must be durable before `Node::persisted` is called.
@@ -60,7 +58,7 @@ pub(crate) fn snapshot_to_raft(
         RaftMessage { msg_type: MessageType::MsgSnapshot, from, to, term, ..RaftMessage::default() };
     let metadata = message.mut_snapshot().mut_metadata();
     (metadata.index, metadata.term) = (at.index, at.term);
-    metadata.set_conf_state(membership.to_raft());
+    metadata.set_conf_state(crate::membership::to_conf_state(&membership));
     message
 }
 

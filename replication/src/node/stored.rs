@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use entries::{Entry, Position};
+
 use super::Node;
 use super::log::size_of_entry;
 use super::raft_rs::ProgressState;
-use crate::entry::{Entry, Position};
 use crate::transport::{Message, MessageKind};
 
 /// The term of each index: the first position of each run of equal terms, oldest first.

@@ -6,11 +6,10 @@
 
 use std::fmt;
 
+use entries::{Entry, EntryKind, Membership, MembershipChange, Position};
 use mutants::fault;
 
-use crate::entry::{Entry, EntryKind, Position};
 use crate::hints::Hints;
-use crate::membership::{Membership, MembershipChange};
 use crate::transport::Message;
 use crate::transport::MessageKind::*;
 use crate::witness::is_witness;

@@ -16,6 +16,7 @@ mod removal;
 mod requests;
 mod votes;
 
+use entries::Position;
 use mutants::fault;
 
 use self::copies::Evidence;
@@ -25,7 +26,6 @@ use super::Node;
 use super::raft_rs::{MessageType, RaftMessage};
 use super::ready::message_to_raft;
 use super::validate::MAX_TERM_OR_INDEX;
-use crate::entry::Position;
 use crate::transport::{Message, MessageKind};
 use crate::witness::{Operation, Outcome, Request, Response, WitnessRecord, WitnessStatus, is_witness};
 
@@ -129,17 +129,17 @@ impl Node {
         let refuses_both = self.witness.evidence.refuses_both && leader == 0 && !self.is_accepted();
         let may_take_over = || self.witness.refusing_reads.is_some() && self.is_accepted();
         fault!(WitnessFault::ReadyAfterReturn, let is_reachable = false);
-        WitnessStatus {
-            witness: id,
-            is_alone,
-            alone_from_index: if is_alone { lacked() } else { 0 },
-            times_alone,
-            is_locked_out: refuses_both || (leader == 0 && self.is_locked_out()),
-            refuses_both,
-            is_unsettled: self.is_leader() && (self.witness.may_be_named || !self.peer_has_all()),
-            can_return: self.can_return(),
-            awaits_return: is_reachable && ![0, self.id].contains(&leader) && !may_take_over(),
-        }
+        let mut status = WitnessStatus::default();
+        status.witness = id;
+        status.is_alone = is_alone;
+        status.alone_from_index = if is_alone { lacked() } else { 0 };
+        status.times_alone = times_alone;
+        status.is_locked_out = refuses_both || (leader == 0 && self.is_locked_out());
+        status.refuses_both = refuses_both;
+        status.is_unsettled = self.is_leader() && (self.witness.may_be_named || !self.peer_has_all());
+        status.can_return = self.can_return();
+        status.awaits_return = is_reachable && ![0, self.id].contains(&leader) && !may_take_over();
+        status
     }
 
     /// The next request to the witness, if one is due. Call it after the outputs of each step.

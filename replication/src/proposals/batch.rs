@@ -3,9 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
-
-use crate::entry::ENTRY_OVERHEAD;
-use crate::state_machine::SpaceEffect;
+use entries::{ENTRY_OVERHEAD, SpaceEffect};
 
 /// A waiting caller's ticket, and the length of its proposal.
 pub(crate) struct Caller<T> {

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use entries::Position;
 
-use crate::entry::Position;
 use crate::proposals::batch::Caller;
 
 /// What is needed to propose requests again.
@@ -161,9 +161,10 @@ impl<T> PendingProposals<T> {
 
 #[cfg(test)]
 mod tests {
+    use entries::SpaceEffect;
+
     use super::*;
     use crate::proposals::batch::ProposalBatch;
-    use crate::state_machine::SpaceEffect;
 
     fn at(index: u64, term: u64) -> Position {
         Position { index, term }

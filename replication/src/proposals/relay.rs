@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::entry::{Entry, EntryKind};
+use entries::{Entry, EntryKind};
 
 pub(crate) struct Relayed {
     pub(crate) from: u64,

@@ -5,14 +5,13 @@ use std::sync::atomic::Ordering;
 use std::{fmt, mem};
 
 use bytes::Buf;
+use entries::{ENTRY_OVERHEAD, RejectReason, SpaceEffect};
 use mutants::fault;
 
 use super::handoff::Wake;
 use super::proposer::Rejected;
 use super::{INITIAL_BATCH_BYTES, Queue};
-use crate::entry::ENTRY_OVERHEAD;
 use crate::proposals::batch::{Caller, ProposalBatch};
-use crate::state_machine::{RejectReason, SpaceEffect};
 
 /// The size of a batch, unless one proposal is larger. The allocator maps much larger buffers anew each time.
 const MAX_BUFFER_BYTES: usize = 96 << 10;
@@ -154,8 +153,9 @@ impl<T> Queue<T> {
 
 #[cfg(test)]
 mod tests {
+    use entries::Limits;
+
     use super::*;
-    use crate::config::Limits;
     use crate::driver::tests::scheduler;
     use crate::queue::Inputs;
 

@@ -12,11 +12,11 @@ use std::mem;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use entries::RejectReason;
 use mutants::fault;
 
 use super::{Hold, Inputs};
 use crate::due::Due;
-use crate::state_machine::RejectReason;
 use crate::sync::{Mutex, MutexGuard, Thread, current};
 
 /// The driver, for a thread that has become active. All methods leave the handoff again.

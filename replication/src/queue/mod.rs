@@ -13,18 +13,16 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Buf;
+use entries::{
+    ENTRY_OVERHEAD, LARGE_PROPOSAL_BYTES, Limits, MembershipChange, RejectReason, SpaceEffect, set_flag,
+};
 
-use crate::config::{LARGE_PROPOSAL_BYTES, Limits};
 use crate::due::Due;
-use crate::entry::ENTRY_OVERHEAD;
-use crate::membership::MembershipChange;
 use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::queue::handoff::{Handoff, Wake};
 use crate::queue::peer_inbox::{Inbox, InboxSink};
 use crate::queue::proposer::Rejected;
 use crate::read_index::gate::{ReadCallback, ReadQueue};
-use crate::state_machine::{RejectReason, SpaceEffect};
-use crate::status::set_flag;
 
 /// Inputs queued since the last step.
 pub(crate) struct Inputs<T> {

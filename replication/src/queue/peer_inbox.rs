@@ -3,8 +3,9 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 
+use entries::Snapshot;
+
 use crate::queue::handoff::Wake;
-use crate::state_machine::Snapshot;
 use crate::transport::{Message, SnapshotDelivery};
 use crate::witness::Response;
 

@@ -4,12 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Buf;
+use entries::{MembershipChange, RejectReason, SpaceEffect};
 
-use crate::membership::MembershipChange;
 use crate::queue::buffer::ProposalBuffer;
 use crate::queue::handoff::Wake;
 use crate::queue::{Admission, LARGE_PROPOSAL_BYTES, Queue};
-use crate::state_machine::{RejectReason, SpaceEffect};
 
 /// A proposal that was not queued.
 #[derive(Debug)]

@@ -4,18 +4,16 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::atomic::Ordering;
 
+use entries::{
+    Entry, EntryKind, Error, Inspect, Leadership, Maintenance, MembershipChange, Position, Progress,
+    ReplicatedState, format_v1, set_flag,
+};
 use mutants::fault;
 
 use super::RaftCore;
 use crate::apply_stage::{AppliedChange, ApplyBatch, ApplyStage, Entries, Notices};
-use crate::entry::{Entry, EntryKind, Position};
-use crate::error::Error;
-use crate::format_v1;
-use crate::membership::MembershipChange;
 use crate::policy::{MAX_SHORT_ENTRIES, MIN_EARLY_APPLY_BYTES};
 use crate::preparation::position;
-use crate::state_machine::{Inspect, Leadership, Maintenance, Progress, ReplicatedState};
-use crate::status::set_flag;
 use crate::storage::job::NewLog;
 
 /// The work that waits for the apply stage.

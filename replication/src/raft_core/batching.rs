@@ -1,12 +1,13 @@
 //! Decides when proposals wait for others. No timer makes a batch: proposals wait only while earlier ones keep the log
 //! or the leader busy, and the end of that work takes them all.
 
+use entries::ReplicatedState;
+
 use super::RaftCore;
 use crate::due::Due;
 use crate::policy::{MAX_HOLD, MAX_LOADED_HOLD, MIN_UNCOMMITTED_TO_HOLD};
 use crate::queue::Hold;
 use crate::queue::handoff::Request;
-use crate::state_machine::ReplicatedState;
 
 /// Proposals wait this far below the limit for uncommitted entries, at which raft would reject them.
 const STEP_RESERVE_BYTES: usize = 32 << 20;

@@ -6,10 +6,11 @@
 
 use std::mem;
 
+use entries::{RejectReason, ReplicatedState};
+
 use super::proposals::Proposals;
 use super::state::State;
 use crate::proposals::batch::ProposalBatch;
-use crate::state_machine::{RejectReason, ReplicatedState};
 
 impl<S: ReplicatedState> Proposals<S> {
     /// Call this after the new proposals and membership changes have joined the waiting ones.

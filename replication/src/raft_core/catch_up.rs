@@ -4,9 +4,9 @@
 //! which receives a snapshot, within the limits of [`DiskCatchUp`]. A follower that exceeds them is given up at once: a
 //! part of its entries would not spare it the snapshot.
 
+use entries::{Error, ReplicatedState};
+
 use super::RaftCore;
-use crate::error::Error;
-use crate::state_machine::ReplicatedState;
 use crate::storage::job::LogWrite;
 use crate::storage::reads::{LogRead, Readers};
 use crate::transport::DiskCatchUp;

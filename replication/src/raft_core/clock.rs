@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::Config;
+use entries::Config;
 
 /// etcd's request timeout is this plus two election timeouts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::entry::Entry;
+use entries::{ConcurrentWork, Entry};
+
 use crate::policy::{MIN_PREPARED_ENTRIES, WritePolicy};
 use crate::preparation::{MAX_PREPARED_ENTRIES, Preparation};
-use crate::state_machine::ConcurrentWork;
 
 /// Workers that prepare entries at once.
 pub(crate) const MAX_PREPARING: usize = 4;

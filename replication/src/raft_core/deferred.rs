@@ -231,8 +231,9 @@ impl Follower {
 
 #[cfg(test)]
 mod tests {
+    use entries::{Entry, EntryKind};
+
     use super::*;
-    use crate::entry::{Entry, EntryKind};
 
     fn at(micros: u64) -> Duration {
         Duration::from_micros(micros)

@@ -14,17 +14,13 @@
 //! The member then writes a marker and stops. Without the marker, a later start could accept a snapshot, which would
 //! replace what may be the only copy of acknowledged writes.
 
+use entries::{EntryKind, Error, Inspect, Markers, Membership, Position};
 use mutants::fault;
 
-use crate::entry::{EntryKind, Position};
-use crate::error::Error;
 use crate::hints::{Hints, History};
-use crate::membership::Membership;
 use crate::node::Node;
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::ReceivedSnapshot;
-use crate::state_machine::Inspect;
-use crate::storage::markers::Markers;
 use crate::transport::{Message, MessageKind};
 
 /// Peers drop a message that has a number above 2^62.

@@ -14,14 +14,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use entries::{EntryKind, MembershipChange, ReplicatedState, SpaceEffect};
+
 use super::RaftCore;
 use super::quorum_space::Allowed;
-use crate::entry::EntryKind;
 use crate::hints::Hints;
-use crate::membership::MembershipChange;
 use crate::node::validate::DropReason;
 use crate::proposals::relay::Relayed;
-use crate::state_machine::{ReplicatedState, SpaceEffect};
 use crate::transport::Message;
 
 impl<S: ReplicatedState> RaftCore<S> {

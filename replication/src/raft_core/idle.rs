@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use entries::{Error, ReplicatedState};
+
 use super::RaftCore;
-use crate::error::Error;
-use crate::state_machine::ReplicatedState;
 use crate::storage::space::UNLIMITED;
 
 /// A minute by default.

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use entries::Status;
+
 use super::clock::Clock;
 use crate::hints::Hints;
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::{MAX_INBOX_BYTES, ReceivedSnapshot, SnapshotSlot};
-use crate::status::Status;
 use crate::transport::{Message, MessageKind};
 
 /// Maximum number of senders logged at warning level per minute.

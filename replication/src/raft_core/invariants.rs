@@ -1,9 +1,9 @@
 //! What must hold at the end of every step, and before a batch is applied.
 
+use entries::{Error, ReplicatedState};
+
 use super::RaftCore;
-use crate::error::Error;
 use crate::queue::Inputs;
-use crate::state_machine::ReplicatedState;
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// The rules without which a client could see a write that is lost later. Only early apply passes the commit index.

@@ -8,11 +8,12 @@
 //! batches and has not reached that entry 2 s later, it lags. If one large transaction takes 5 s meanwhile, it lags after
 //! about 7 s. If its apply stage hangs, it lags after 12 s.
 
+use entries::{Lag, Status};
+
 use super::apply::ApplyQueue;
 use super::clock::Clock;
 use super::leader_transfer::STALL_ELECTIONS;
 use crate::node::Node;
-use crate::status::{Lag, Status};
 use crate::storage::Storage;
 use crate::storage::space::UNLIMITED;
 

@@ -1,9 +1,8 @@
 //! Leader transfer: on request, before the leader's removal, or because the leader holds up the cluster.
 
+use entries::{MembershipChange, MembershipKind, PeerProgress, ReplicatedState};
+
 use super::RaftCore;
-use crate::membership::{MembershipChange, MembershipKind};
-use crate::state_machine::ReplicatedState;
-use crate::status::PeerProgress;
 use crate::storage::space::{self, UNLIMITED};
 
 /// Election timeouts for which a leader with full memory stays while a follower catches up, which competes for its disk.

@@ -2,15 +2,13 @@
 
 use std::mem;
 
+use entries::{Entry, EntryKind, Error, MarkerFile, ReplicatedState, SpaceEffect};
+
 use super::RaftCore;
 use super::leader_transfer::STALL_ELECTIONS;
-use crate::entry::{Entry, EntryKind};
-use crate::error::Error;
 use crate::hints::Hints;
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::Inbox;
-use crate::state_machine::{ReplicatedState, SpaceEffect};
-use crate::storage::markers::MarkerFile;
 use crate::storage::space::{self, Priority, UNLIMITED};
 use crate::transport::{Message, MessageKind};
 

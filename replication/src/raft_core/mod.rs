@@ -36,6 +36,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use entries::{
+    Config, Error, Limits, Log, MarkerFile, Markers, RejectReason, ReplicatedState, Status, set_flag,
+    set_number,
+};
+
 use self::apply::ApplyQueue;
 use self::catch_up::CatchUp;
 use self::clock::Clock;
@@ -50,20 +55,14 @@ use self::proposals::Proposals;
 use self::quorum_space::QuorumSpace;
 use self::resend::KnownLeader;
 use self::state::State;
-use crate::config::{Config, Limits};
 use crate::due::Due;
-use crate::error::Error;
 use crate::node::{Node, NodeConfig};
 use crate::policy::WritePolicy;
 use crate::proposals::relay::Relay;
 use crate::queue::{Inputs, Queue};
 use crate::read_index::gate::LocalReads;
 use crate::read_index::pending::PendingReads;
-use crate::startup::Log;
-use crate::state_machine::{RejectReason, ReplicatedState};
-use crate::status::{Status, set_flag, set_number};
 use crate::storage::Storage;
-use crate::storage::markers::{MarkerFile, Markers};
 use crate::storage::space::SpaceBudget;
 use crate::transport::Transport;
 use crate::witness::WitnessStatus;
@@ -140,6 +139,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         transport: Box<dyn Transport<S::View>>,
     ) -> Result<RaftCore<S>, Error> {
         let limits = config.limits.clone();
+        let replayed = log.replayed();
+        let log = log.into_parts();
         let (identity, is_replica) = (log.identity, log.is_replica);
         config.check()?;
         let node_config = NodeConfig {
@@ -151,8 +152,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             committed_bytes: limits.committed_bytes_per_turn,
         };
         let applied = state.last_applied();
-        let replayed = log.replayed();
-        let (restored, storage, markers) = log.restore(config, &state)?;
+        let (restored, storage, markers) = crate::startup::restore(log, config, &state)?;
         markers.check_diverged(config)?;
         let mut node = Node::new(&node_config, restored)?;
         node.set_ticks_per_second(config.ticks_in(Duration::from_secs(1)));

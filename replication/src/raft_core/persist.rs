@@ -2,12 +2,12 @@
 
 use std::mem;
 
+use entries::{Error, ReplicatedState};
+
 use super::RaftCore;
-use crate::error::Error;
 use crate::hints::Hints;
 use crate::node::ready::Output;
 use crate::node::witness::WitnessInputs;
-use crate::state_machine::ReplicatedState;
 use crate::storage::job::LogWrite;
 use crate::storage::space::UNLIMITED;
 use crate::transport::{Message, MessageKind};

@@ -5,18 +5,16 @@ use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
+use entries::{Entry, Inspect, MembershipChange, RejectReason, ReplicatedState};
 use mutants::fault;
 
 use super::clock::Clock;
 use crate::apply_stage::Outcomes;
-use crate::entry::Entry;
-use crate::membership::MembershipChange;
 use crate::node::{Node, Placement};
 use crate::preparation::position;
 use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::proposals::pending::{Forwarded, Original, PendingProposals, SentAt};
 use crate::queue::{Inputs, MAX_SPARE_CALLERS};
-use crate::state_machine::{Inspect, RejectReason, ReplicatedState};
 
 pub(super) struct Proposals<S: ReplicatedState> {
     /// Those that wait for a leader or for earlier ones, with their arrival tick.

@@ -1,15 +1,14 @@
 //! Turns local proposals and membership changes into entries, if there is a leader and space in the log.
 
+use entries::{ENTRY_OVERHEAD, RejectReason, ReplicatedState, SpaceEffect};
 use mutants::fault;
 
 use super::RaftCore;
 use super::quorum_space::Allowed;
 use crate::due::Due;
-use crate::entry::ENTRY_OVERHEAD;
 use crate::node::Placement;
 use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::proposals::pending::{Forwarded, SentAt};
-use crate::state_machine::{RejectReason, ReplicatedState, SpaceEffect};
 use crate::storage::space::Priority;
 
 impl<S: ReplicatedState> RaftCore<S> {

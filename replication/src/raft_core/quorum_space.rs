@@ -14,11 +14,10 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use entries::{Error, PeerProgress, ReplicatedState};
+
 use super::RaftCore;
-use crate::error::Error;
 use crate::proposals::batch::ProposalBatch;
-use crate::state_machine::ReplicatedState;
-use crate::status::PeerProgress;
 use crate::storage::space::{self, Priority, UNLIMITED};
 
 /// Election timeouts for which proposals wait for the space that an earlier one may free.

@@ -1,10 +1,11 @@
 //! Rejects proposals that time out or cannot be completed.
 
+use entries::{Inspect, RejectReason, ReplicatedState};
+
 use super::clock::Clock;
 use super::proposals::Proposals;
 use crate::proposals::batch::ProposalBatch;
 use crate::proposals::pending::{AppendedBatch, SentAt};
-use crate::state_machine::{Inspect, RejectReason, ReplicatedState};
 
 impl<S: ReplicatedState> Proposals<S> {
     /// Rejects those that have waited too long. `term` is that of the last published entry. Runs every tick.

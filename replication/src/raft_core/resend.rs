@@ -17,12 +17,13 @@
 
 use std::collections::VecDeque;
 
+use entries::{Inspect, Leadership, RejectReason, ReplicatedState};
+
 use super::clock::Clock;
 use super::proposals::Proposals;
 use crate::proposals::batch::ProposalBatch;
 use crate::proposals::pending::{AppendedBatch, Forwarded, Original};
 use crate::read_index::pending::PendingReads;
-use crate::state_machine::{Inspect, Leadership, RejectReason, ReplicatedState};
 
 impl<S: ReplicatedState> Proposals<S> {
     /// Call this when all committed entries before the first one of `term` have been matched to their callers.

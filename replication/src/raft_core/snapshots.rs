@@ -11,18 +11,14 @@
 //!
 //! These steps run under raft's lock. The member is silent meanwhile, but it is too far behind to be part of a quorum.
 
+use entries::{Error, MarkerFile, Membership, Position, RejectReason, ReplicatedState, Snapshot};
 use mutants::fault;
 
 use super::RaftCore;
-use crate::entry::Position;
-use crate::error::Error;
-use crate::membership::Membership;
 use crate::node::ready::{Output, Persist};
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::ReceivedSnapshot;
-use crate::state_machine::{RejectReason, ReplicatedState, Snapshot};
 use crate::storage::job::NewLog;
-use crate::storage::markers::MarkerFile;
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// Whether a snapshot waits, and the log and the apply stage have finished everything before it.

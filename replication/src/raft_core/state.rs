@@ -6,11 +6,10 @@
 
 use std::sync::Arc;
 
+use entries::{ConcurrentWork, Detached, Entry, EntryKind, Inspect, Leadership, ReplicatedState, Status};
+
 use crate::apply_stage::{ApplyBatch, ApplyStage};
-use crate::entry::{Entry, EntryKind};
 use crate::queue::Queue;
-use crate::state_machine::{ConcurrentWork, Detached, Inspect, Leadership, ReplicatedState};
-use crate::status::Status;
 
 pub(crate) struct State<S: ReplicatedState> {
     /// `None` while a worker has it.

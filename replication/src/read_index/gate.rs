@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::state_machine::RejectReason;
+use entries::RejectReason;
 
 /// Called by the thread that steps raft, with the applied index, or with the reason for a rejection.
 pub(crate) type ReadCallback = Box<dyn FnOnce(Result<u64, RejectReason>) + Send>;

@@ -14,7 +14,7 @@ mod pacing;
 pub(crate) mod pending;
 pub(crate) mod tracker;
 
-use crate::state_machine::RejectReason;
+use entries::RejectReason;
 
 /// The result of a ReadIndex request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
+use entries::RejectReason;
+
 use crate::due::Due;
 use crate::read_index::ReadIndexResult;
 use crate::read_index::gate::ReadCallback;
 use crate::read_index::pacing::Pacing;
-use crate::state_machine::RejectReason;
 
 /// A ReadIndex request in flight.
 struct Request {
@@ -142,7 +143,8 @@ mod tests {
     #[test]
     fn the_reads_of_a_request_share_their_wake_ups() {
         use std::sync::Arc;
-        use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+        use std::sync::atomic::AtomicUsize;
+        use std::sync::atomic::Ordering::SeqCst;
 
         use threads::{WakeBatch, WakeRelay};
 

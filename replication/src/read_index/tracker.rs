@@ -9,12 +9,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
 use bytes::{Buf, BufMut, Bytes};
+use entries::{Entry, EntryKind, Leadership, RejectReason};
 use mutants::fault;
 
-use crate::entry::{Entry, EntryKind};
 use crate::hints::Hints;
 use crate::read_index::ReadIndexResult;
-use crate::state_machine::{Leadership, RejectReason};
 use crate::transport::{Message, MessageKind};
 
 /// Limits a leader's confirmations in flight, and the requests in each. Peers retry dropped requests.

@@ -1,8 +1,8 @@
 //! Messages that no correct member sends. A member may drop or accept them, but must never panic.
 
-use super::*;
-use crate::config::Limits;
+use entries::Limits;
 
+use super::*;
 use crate::transport::SnapshotDelivery;
 
 fn number(rng: &mut ChaCha8Rng, near: u64) -> u64 {

@@ -12,20 +12,18 @@ mod witness;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use entries::{
+    Entry, EntryKind, InitialMember, Leadership, Membership, MembershipChange, MembershipKind, Position,
+    RejectReason, bootstrap_entries, format_v1,
+};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use crate::config::InitialMember;
-use crate::entry::{Entry, EntryKind, Position};
-use crate::format_v1;
-use crate::membership::{Membership, MembershipChange, MembershipKind};
 use crate::node::ready::{HardState, Output, Persist};
 use crate::node::validate::DropReason;
 use crate::node::{InitialState, Node, NodeConfig, Placement};
 use crate::proposals::batch::Caller;
 use crate::proposals::pending::{Forwarded, PendingProposals, SentAt};
-use crate::startup::bootstrap_entries;
-use crate::state_machine::{Leadership, RejectReason};
 use crate::transport::{Message, MessageKind};
 
 type CheckResult = Result<(), String>;

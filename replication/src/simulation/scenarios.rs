@@ -1,7 +1,8 @@
 //! Scenarios that a cluster must survive.
 
+use entries::format_v1::writer;
+
 use super::*;
-use crate::format_v1::writer;
 
 pub(super) fn seeds() -> u64 {
     test_size::variable("GRAVEN_SIM_SEEDS").unwrap_or(test_size::sized(4, 40))

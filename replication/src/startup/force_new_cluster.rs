@@ -8,12 +8,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use entries::{Entry, EntryKind, Error, MembershipChange, MembershipKind, decode_change_in};
 use mutants::fault;
 
-use super::logged_changes::decode_change_in;
-use crate::entry::{Entry, EntryKind};
-use crate::error::Error;
-use crate::membership::{MembershipChange, MembershipKind};
 use crate::node::InitialState;
 use crate::node::ready::{HardState, Persist};
 use crate::witness::{FORCED_REMOVAL, is_witness, witness_id};
@@ -88,8 +85,9 @@ pub(crate) fn remove_other_members(
 
 #[cfg(test)]
 mod tests {
+    use entries::Membership;
+
     use super::*;
-    use crate::membership::Membership;
 
     #[test]
     fn forcing_again_before_a_checkpoint_removes_the_witness_once() {

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use entries::to_wal;
 use mutants::fault;
 
 use super::hard_state_to_wal;
-use crate::entry::to_wal;
 use crate::node::ready::{HardState, Persist};
 
 pub(crate) struct Batch {

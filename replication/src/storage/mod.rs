@@ -7,7 +7,6 @@
 pub(crate) mod batches;
 mod erasure;
 pub(crate) mod job;
-pub(crate) mod markers;
 pub(crate) mod reads;
 pub(crate) mod space;
 #[cfg(test)]
@@ -16,11 +15,11 @@ mod tests;
 use std::mem;
 use std::time::Duration;
 
+use entries::{Error, hard_state_to_wal};
+
 use self::batches::{Batch, Batches};
 use self::erasure::Erasure;
 use self::job::{Job, LogWrite, NewLog, Task};
-use crate::entry::hard_state_to_wal;
-use crate::error::Error;
 use crate::node::ready::Persist;
 
 pub(crate) struct Storage {

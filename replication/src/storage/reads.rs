@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use entries::{Entry, Error, from_wal};
+
 use super::Storage;
 use super::job::{Job, LogWrite};
-use crate::entry::{Entry, from_wal};
-use crate::error::Error;
 use crate::node::stored::Terms;
 use crate::transport::FreeBytes;
 

@@ -5,7 +5,8 @@
 //!
 //! The member waits only for lack of space. Any other device error stops it when it needs the next segment.
 
-use crate::entry::ENTRY_OVERHEAD;
+use entries::ENTRY_OVERHEAD;
+
 use crate::node::Node;
 use crate::storage::Storage;
 
@@ -131,9 +132,9 @@ pub(crate) fn unwritten_cost(node: &Node) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use entries::{Entry, EntryKind, Membership};
+
     use super::*;
-    use crate::entry::{Entry, EntryKind};
-    use crate::membership::Membership;
     use crate::node::{InitialState, NodeConfig, Placement};
     use crate::transport::{Message, MessageKind};
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use entries::{Entry, EntryKind, HardState};
 use fake_disk::{Hooked, Operation};
 
 use super::*;
-use crate::entry::{Entry, EntryKind, HardState};
 
 fn small_segments() -> wal::Options {
     wal::Options {

@@ -25,6 +25,9 @@ const LAYERS: &[&str] = &[
     "tests",
 ];
 
+/// The one dependency that points upward: the library's optional feature `server`.
+const LIBRARY_FEATURE: (&str, &str) = ("engine/library", "server");
+
 fn layer(member: &str) -> usize {
     let folders = LAYERS.iter().enumerate().filter(|(_, folder)| Path::new(member).starts_with(folder));
     let (layer, folder) = folders.max_by_key(|(_, folder)| folder.len()).expect("each top folder is a layer");
@@ -53,11 +56,43 @@ fn crates_use_only_their_own_layer_and_those_below() {
     let mut checked = 0;
     for member in product_members() {
         for used in dependencies(&member).iter().filter_map(|name| folder_of(name)) {
-            assert!(layer(&used) <= layer(&member), "{member} depends on {used}, which is above it");
+            let is_below = layer(&used) <= layer(&member) || (&*member, &*used) == LIBRARY_FEATURE;
+            assert!(is_below, "{member} depends on {used}, which is above it");
             checked += 1;
         }
     }
     assert!(checked > product_members().len(), "the check does not find the dependencies");
+}
+
+/// The lines of a manifest that name a package of `replication/` or `server/`. Tests count too.
+fn lines_with_add_ons(manifest: &str) -> Vec<&str> {
+    let is_add_on = |folder: String| folder.starts_with("replication") || folder.starts_with("server");
+    let lines = manifest.lines().filter(|line| !line.starts_with('#'));
+    lines.filter(|line| line.split(['.', ' ']).next().and_then(folder_of).is_some_and(is_add_on)).collect()
+}
+
+#[test]
+fn the_log_and_the_engine_need_neither_replication_nor_the_server() {
+    for member in members().iter().filter(|member| member.starts_with("wal") || member.starts_with("engine"))
+    {
+        let allowed: &[&str] = match member == LIBRARY_FEATURE.0 {
+            true => &["graven-server = { workspace = true, optional = true }"],
+            false => &[],
+        };
+        assert_eq!(lines_with_add_ons(&read(format!("{member}/Cargo.toml"))), allowed, "{member}");
+    }
+    let planted = "[dev-dependencies]\ngraven-wal.workspace = true\ngraven-replication.workspace = true\n";
+    assert_eq!(lines_with_add_ons(planted), ["graven-replication.workspace = true"]);
+}
+
+/// The test harnesses that the library's tests use count too.
+#[test]
+fn the_tests_of_the_library_build_nothing_of_replication_or_the_server() {
+    let crates = features(&["--package=graven", "--edges=dev"]);
+    assert!(crates.keys().any(|name| name.starts_with("graven-fake-disk ")), "the tests' crates are missing");
+    let folders = crates.keys().filter_map(|name| folder_of(name.split(' ').next()?));
+    let add_ons = folders.filter(|folder| folder.starts_with("replication") || folder.starts_with("server"));
+    assert_eq!(Vec::from_iter(add_ons), [""; 0]);
 }
 
 #[test]
@@ -67,6 +102,7 @@ fn crates_do_not_use_what_they_must_not_know() {
         ("engine", storage),
         ("engine", "graven-wal"),
         ("wal", storage),
+        ("engine/entries", "raft tokio prometheus tonic graven-engine"),
         ("replication", "tokio prometheus tonic graven-engine"),
         ("engine/state", "tokio prometheus tonic h2 rustls ring"),
         ("engine/base/api", "tokio raft h2 tracing"),

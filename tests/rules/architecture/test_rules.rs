@@ -13,6 +13,8 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
     (
         "a planted fault must be found, and a failed assertion finds it",
         &[
+            "engine/library/tests/library/model/transactions.rs",
+            "engine/library/tests/library/workload.rs",
             "engine/src/btree/tests/readers.rs",
             "engine/src/btree/tests/swap.rs",
             "engine/src/mvcc/compression/tests.rs",
@@ -22,9 +24,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "replication/src/driver/tests/scheduler.rs",
             "replication/src/simulation/canaries.rs",
             "replication/src/simulation/witness.rs",
-            "replication/src/startup/replay/tests.rs",
-            "engine/library/tests/library/model/transactions.rs",
-            "engine/library/tests/library/workload.rs",
+            "replication/src/startup/tests.rs",
             "server/net/front/tests/front/schedules.rs",
             "server/src/simulation/tests/failover.rs",
             "server/src/simulation/tests/replicas.rs",
@@ -37,9 +37,9 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
     (
         "the test fails with the seed or the input that caused the panic",
         &[
+            "engine/formats/bolt/tests/bolt/corruption.rs",
             "engine/src/btree/tests/forged.rs",
             "engine/tests/store/campaign.rs",
-            "engine/formats/bolt/tests/bolt/corruption.rs",
             "server/src/simulation/mistakes/mod.rs",
             "server/src/simulation/mod.rs",
             "tests/system/parsers.rs",

@@ -12,7 +12,7 @@ pub enum Error {
     /// A write to the sink or the spool file failed.
     Write(std::io::Error),
     /// Creating the new member's log failed.
-    Log(replication::Error),
+    Log(entries::Error),
     /// The target directory or revision is unusable.
     Target(String),
     /// A valid bbolt file, but not an etcd snapshot.
@@ -62,8 +62,8 @@ impl From<std::io::Error> for Error {
     }
 }
 
-impl From<replication::Error> for Error {
-    fn from(error: replication::Error) -> Error {
+impl From<entries::Error> for Error {
+    fn from(error: entries::Error) -> Error {
         Error::Log(error)
     }
 }

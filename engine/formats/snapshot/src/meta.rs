@@ -2,8 +2,8 @@
 
 use api::graven::MemberRecord;
 use engine::{Applied, SystemBucket, View};
+use entries::witness::is_witness;
 use prost::Message as _;
-use replication::witness::is_witness;
 
 use crate::{Error, LeaseTimes, VERSION_KEY};
 

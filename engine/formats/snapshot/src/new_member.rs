@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{Options, OsFile, Store};
-use replication::{Bootstrap, Config, FailStop, Identity, InitialMember, LogOpener, Position};
+use entries::{Bootstrap, Config, FailStop, Identity, InitialMember, LogOpener, Position};
 
 use crate::new_directory::{NewDirectory, at};
 use crate::{Error, leases};

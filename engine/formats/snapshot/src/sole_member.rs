@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use api::graven::MemberRecord;
-use replication::{Identity, InitialMember};
+use entries::{Identity, InitialMember};
 use sha2::{Digest as _, Sha256};
 
 use crate::{Compacted, Error, InitialLog, NewMember, cluster_id, encode_member, member_id, restore};

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use bytes::Bytes;
+use entries::RejectReason;
 use grpc::{Code, Status};
 use prost::Message;
-use replication::RejectReason;
 
 use crate::kv::{Failure, ProposalDecodeError};
 

@@ -1,7 +1,7 @@
 //! What raft may ask about a proposal without applying it.
 
 use bytes::Bytes;
-use replication::{Inspect, SpaceEffect};
+use entries::{Inspect, SpaceEffect};
 
 use crate::cluster::{Members, Version};
 use crate::kv::{Operation, Proposal, SimpleWrite, Txn};

@@ -9,9 +9,9 @@ use api::etcdserverpb::{
 };
 use bytes::{Bytes, BytesMut};
 use engine::{Applied, Change, CompactError, DeferredChanges, Store, View, WriteHints};
+use entries::{Leadership, Maintenance, MembershipChange, Position, Snapshot};
 use grpc::{Code, framing};
 use mutants::fault;
-use replication::{Leadership, Maintenance, MembershipChange, Position, Snapshot};
 
 use super::alarm::AlarmApplier;
 use super::auth::{AuthApplier, Entry, is_auth_operation};

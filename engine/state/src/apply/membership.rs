@@ -3,9 +3,9 @@
 use api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest, DowngradeInfoSetRequest};
 use bytes::Bytes;
 use engine::Store;
+use entries::MembershipChange;
+use entries::witness::{FORCED_REMOVAL, is_witness};
 use grpc::Status;
-use replication::MembershipChange;
-use replication::witness::{FORCED_REMOVAL, is_witness};
 
 use super::errors::{decode, undecodable};
 use crate::cluster::{self, Effect, LearnerLimits, Members, Membership, Witness};

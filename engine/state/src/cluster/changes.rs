@@ -4,9 +4,9 @@
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use engine::{Store, SystemBucket};
+use entries::{MembershipChange, MembershipKind};
 use grpc::Status;
 use mutants::fault;
-use replication::{MembershipChange, MembershipKind};
 use snapshot::decode_member;
 
 use super::members::{Membership, store_member};

@@ -11,7 +11,7 @@ use std::{fs, io};
 
 use api::graven::MemberRecord;
 use bytes::Bytes;
-use replication::{MembershipChange, MembershipKind};
+use entries::{MembershipChange, MembershipKind};
 
 /// The context of an entry that adds `learner`. etcd ignores the additional field.
 pub fn learner_context(learner: &MemberRecord, max_learners: usize) -> Bytes {

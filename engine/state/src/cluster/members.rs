@@ -8,8 +8,8 @@ use api::etcdserverpb;
 use api::graven::MemberRecord;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use engine::{Contents, Store, SystemBucket};
+use entries::witness::is_witness;
 use prost::Message;
-use replication::witness::is_witness;
 use snapshot::{CONF_STATE_KEY, DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
 
 use super::{ClusterOptions, EtcdRelease, Witness, json};

@@ -7,10 +7,10 @@
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use engine::{Contents, SystemBucket};
+use entries::witness::{is_witness, witness_id};
+use entries::{MembershipChange, MembershipKind};
 use grpc::{Code, Status};
 use prost::Message as _;
-use replication::witness::{is_witness, witness_id};
-use replication::{MembershipChange, MembershipKind};
 use snapshot::{decode_member, encode_member};
 
 use super::changes::{Effect, is_promotion, validate};

@@ -58,8 +58,8 @@ fn peer_urls(member: &MemberRecord) -> Box<[u8]> {
 }
 
 /// A membership change that this member proposed was applied.
-pub fn change_applied(kind: replication::MembershipKind, member: u64) {
-    use replication::MembershipKind::{AddLearner, AddVoter, Remove, Update};
+pub fn change_applied(kind: entries::MembershipKind, member: u64) {
+    use entries::MembershipKind::{AddLearner, AddVoter, Remove, Update};
     let raft_conf_change = match kind {
         AddVoter => "ConfChangeAddNode",
         AddLearner => "ConfChangeAddLearnerNode",
@@ -172,7 +172,7 @@ pub fn transfer_failed(error: &str) {
 }
 
 /// A member stops without a leader transfer.
-pub fn transfer_skipped(status: &replication::Status, voters: usize) {
+pub fn transfer_skipped(status: &entries::Status, voters: usize) {
     let reason = match voters {
         _ if !status.is_leader() => "; local server is not leader",
         1 => " for single voting member cluster",

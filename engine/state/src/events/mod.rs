@@ -11,7 +11,7 @@ pub mod storage;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use replication::Identity;
+use entries::Identity;
 
 /// The fields that many lines share. Like the logger, they are the same for the whole process.
 static MEMBER: OnceLock<MemberFields> = OnceLock::new();

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use replication::Position;
+use entries::Position;
 use text::{ProgressReport, byte_size};
 use tracing::{info, warn};
 

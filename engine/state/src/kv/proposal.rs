@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use api::Fields;
 use bytes::{Buf, Bytes};
+use entries::SpaceEffect;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use replication::SpaceEffect;
 
 use super::Txn;
 use super::v2::V2Request;
@@ -401,12 +401,13 @@ impl RequestIds {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use api::etcdserverpb::{
         DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest, RequestHeader,
     };
     use prost::Message;
     use prost::encoding::{encode_key, encode_varint};
+
+    use super::*;
 
     fn wrapped<'a>(header: impl Into<Header<'a>>, operation: Operation, request: &'a [u8]) -> Bytes {
         let mut wrapped = Proposal::wrap(header, operation, request);

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use replication::{Position, SpaceEffect};
+use entries::{Position, SpaceEffect};
 
 use super::failures::io_error;
 use super::log::Log;

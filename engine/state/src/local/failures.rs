@@ -26,7 +26,7 @@ impl Paths {
         self.of_engine_cause(&error).with(Arc::new(error))
     }
 
-    pub(super) fn of_log(&self, error: replication::Error) -> Error {
+    pub(super) fn of_log(&self, error: entries::Error) -> Error {
         self.of_log_cause(&error).with(Arc::new(error))
     }
 
@@ -64,14 +64,14 @@ impl Paths {
         }
     }
 
-    fn of_log_cause(&self, error: &replication::Error) -> Kind {
+    fn of_log_cause(&self, error: &entries::Error) -> Kind {
         match error {
-            replication::Error::Wal(error) => self.of_wal_cause(error),
-            replication::Error::Wiped { .. } | replication::Error::NotMember { .. } => {
+            entries::Error::Wal(error) => self.of_wal_cause(error),
+            entries::Error::Wiped { .. } | entries::Error::NotMember { .. } => {
                 Kind::Unusable(self.log.clone())
             }
-            replication::Error::StateBehindLog { .. } => Kind::Corrupt(self.database.clone()),
-            replication::Error::Config(_) => Kind::Io(self.dir.clone()),
+            entries::Error::StateBehindLog { .. } => Kind::Corrupt(self.database.clone()),
+            entries::Error::Config(_) => Kind::Io(self.dir.clone()),
             _ => Kind::Corrupt(self.log.clone()),
         }
     }

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
+use entries::SpaceEffect;
 use prost::Message;
-use replication::SpaceEffect;
 
 use super::propose::Proposals;
 use super::request::{EncodedRequest, Origin};

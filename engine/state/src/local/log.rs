@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use replication::{EntryKind, Position, SoleLog, SpaceEffect};
+use entries::{EntryKind, Position, SoleLog, SpaceEffect};
 
 use super::Error;
 use super::shared::Shared;

@@ -4,11 +4,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use grpc::framing::PREFIX_BYTES;
-use replication::{
+use entries::{
     Apply, Identity, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, RejectReason,
     Snapshot, Snapshots,
 };
+use grpc::framing::PREFIX_BYTES;
 
 use super::failures::io_error;
 use super::progress::{LastStep, Progress};
@@ -235,7 +235,7 @@ impl Apply for Machine {
         self.state.leadership_changed(leadership);
     }
 
-    fn publish_batch(&mut self, _progress: replication::Progress) {
+    fn publish_batch(&mut self, _progress: entries::Progress) {
         self.replay(Machine::publish);
     }
 }
@@ -282,7 +282,7 @@ impl Maintain for Machine {
         !self.is_read_only && !self.is_poisoned() && self.state.maintainer().is_full(self.state.store())
     }
 
-    fn storage_failed(&mut self, error: &replication::Error) {
+    fn storage_failed(&mut self, error: &entries::Error) {
         unreachable!("only the driver reports a failure, and the replay returns it: {error}");
     }
 }

@@ -1,14 +1,13 @@
 //! The handle of an open member.
 
-use std::fmt;
-use std::mem;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::{fmt, mem};
 
 use engine::ForkDetector;
-use replication::Identity;
+use entries::Identity;
 
 use super::leases::Leases;
 use super::propose::Proposals;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use api::graven::MemberRecord;
-use replication::LoggedChange;
+use entries::LoggedChange;
 
 use super::Error;
 use super::failures::Paths;

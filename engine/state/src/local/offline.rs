@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use replication::Identity;
+use entries::Identity;
 
 use super::failures::Paths;
 use super::machine::Machine;
@@ -31,7 +31,7 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     // An existing log has its own identity.
     let mut config =
         replication_config(&paths, &data_dir, &options, Identity { cluster_id: 1, member_id: 1 });
-    config.bootstrap = replication::Bootstrap::Join;
+    config.bootstrap = entries::Bootstrap::Join;
     config.wal.segment_bytes = segment_bytes(&paths.log);
     config.wal.upkeep = wal::Maintenance::Inline;
     config.wal.fill = wal::Fill::Allocate;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::graven::MemberRecord;
 use engine::{ForkDetector, OsFile, Store};
-use replication::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
+use entries::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
 use text::since_epoch;
 
 use super::commit::Committer;
@@ -151,7 +151,7 @@ fn open_files(
     paths: &Paths,
     data_dir: &DataDir,
     options: &Options,
-) -> Result<(replication::Config, Store, LogOpener), Error> {
+) -> Result<(entries::Config, Store, LogOpener), Error> {
     let failed = |error| paths.of_storage(error);
     let file = match options.mode {
         OpenMode::ReadOnly => Some(read_only::database(paths, data_dir, options)?),
@@ -217,13 +217,13 @@ pub(super) fn replication_config(
     data_dir: &DataDir,
     options: &Options,
     identity: Identity,
-) -> replication::Config {
+) -> entries::Config {
     let peer_urls = vec![PEER_URL.to_owned()];
     let own =
         MemberRecord { id: identity.member_id, name: NAME.to_owned(), peer_urls, ..MemberRecord::default() };
     let bootstrap = Bootstrap::New(vec![InitialMember { id: own.id, context: cluster::encode_member(&own) }]);
     let seed = since_epoch().as_nanos() as u64;
-    let mut config = replication::Config::new(identity, bootstrap, paths.log.clone(), seed, Arc::new(|_| {}));
+    let mut config = entries::Config::new(identity, bootstrap, paths.log.clone(), seed, Arc::new(|_| {}));
     // The segments grow from this length once the log is open.
     config.wal = wal::Options { segment_bytes: wal::SMALL_SEGMENT_BYTES, spares: 0, ..options.wal.clone() };
     // A measurement would take a quarter of a second. `Method::Ring` aborts the process if io_uring is denied later.
@@ -242,7 +242,7 @@ pub(super) fn replication_config(
 
 /// Applies the whole log.
 fn replay(
-    config: &replication::Config,
+    config: &entries::Config,
     mut opener: LogOpener,
     machine: &mut Machine,
     shared: &Shared,

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, TimedSlice};
-use replication::Maintenance;
+use entries::Maintenance;
 
 use super::shared::Shared;
 use super::{MaintenanceStatus, MaintenanceStep, Observer, Options};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use api::etcdserverpb::DeleteRangeRequest;
 use bytes::{Buf, BufMut};
+use entries::SpaceEffect;
 use prost::Message;
-use replication::SpaceEffect;
 
 use super::commit::{NewEntry, Queued};
 use super::queue::Queue;

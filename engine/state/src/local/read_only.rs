@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use engine::{File, Map, OsFile};
-use replication::{Apply as _, LogOpener, Position};
+use entries::{Apply as _, LogOpener, Position};
 
 use super::failures::{Paths, io_error};
 use super::machine::Machine;

@@ -1,7 +1,7 @@
 //! Requests and responses, in the encoding of etcd's API.
 
 use bytes::Bytes;
-use replication::SpaceEffect;
+use entries::SpaceEffect;
 
 use crate::kv::Operation;
 

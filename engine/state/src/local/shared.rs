@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use replication::SpaceEffect;
+use entries::SpaceEffect;
 
 use super::expiry::Expiry;
 use super::failures::Paths;

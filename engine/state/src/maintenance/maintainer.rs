@@ -8,8 +8,8 @@ use engine::{
     AutoDefragment, BackgroundWrite, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy,
     DefragmentFinished, MaintenanceInput, MaintenanceOutput, Reader, Slice, SliceKind, Store, TimedSlice,
 };
+use entries::Maintenance;
 use mutants::fault;
-use replication::Maintenance;
 
 use super::background::{Background, Completion, Worker};
 use super::erasure::{Erasure, ErasureFailure};
@@ -181,13 +181,13 @@ impl Maintainer {
         self.defragmented.take_if(|_| !self.erasure.is_running() && !self.engine.is_erasing())
     }
 
-    /// See [`replication::Maintain::take_log_erasure_request`].
+    /// See [`entries::Maintain::take_log_erasure_request`].
     #[doc(hidden)]
     pub fn take_log_erasure_request(&mut self) -> bool {
         self.erasure.take_log_request()
     }
 
-    /// See [`replication::Maintain::log_erased`].
+    /// See [`entries::Maintain::log_erased`].
     #[doc(hidden)]
     pub fn log_erased(&mut self, result: Result<(), String>) {
         self.erasure.log_erased(result);

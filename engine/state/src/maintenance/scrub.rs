@@ -8,7 +8,7 @@
 //!   restart rejects a corrupt log, so new entries would not be safe either. The driver therefore rejects all proposals
 //!   (reads continue) until a checkpoint covers the whole log. The log then starts a new segment whose first frames
 //!   mark everything earlier as obsolete, recovery skips that part, and writes resume
-//!   (`replication::Maintenance::log_damaged`, `wal::Wal::release_all`). A member that is killed between the corruption
+//!   (`entries::Maintenance::log_damaged`, `wal::Wal::release_all`). A member that is killed between the corruption
 //!   and the new segment cannot open its log; scrubbing shortens that window but cannot close it. The log output and
 //!   `graven_scrub_damage_total` alert the operator to the faulty disk.
 //!

@@ -2,9 +2,9 @@
 //!
 //! While the disks are intact, W would vote for one of the members, and every later leader has the entry at the mark.
 
+use entries::Position;
 use mutants::fault;
 
-use crate::entry::Position;
 use crate::node::Node;
 use crate::transport::{Message, MessageKind};
 use crate::witness::WitnessRecord;

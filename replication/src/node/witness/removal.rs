@@ -1,10 +1,9 @@
 //! A leader's own removal. If the record named a leader that has left, W would never vote for the remaining member.
 
+use entries::{EntryKind, MembershipChange, MembershipKind};
 use mutants::fault;
 
 use super::Mode;
-use crate::entry::EntryKind;
-use crate::membership::{MembershipChange, MembershipKind};
 use crate::node::Node;
 
 impl Node {

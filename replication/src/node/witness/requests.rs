@@ -1,7 +1,8 @@
 //! The requests to the witness: at most one counts at a time, and failures are retried with a backoff. Times are in
 //! ticks.
 
-use crate::state_machine::Leadership;
+use entries::Leadership;
+
 use crate::witness::{Operation, Request};
 
 /// Election timeouts between two reads of the record. This is also the longest backoff.

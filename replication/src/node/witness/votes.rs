@@ -1,8 +1,8 @@
 //! A candidate's requests for the witness's vote and pre-vote, and the wait for a store that is slower than raft's timer.
 
+use entries::Position;
 use mutants::fault;
 
-use crate::entry::Position;
 use crate::hints::Hints;
 use crate::node::Node;
 use crate::node::raft_rs::StateRole;

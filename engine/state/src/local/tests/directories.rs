@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
 use api::graven::MemberRecord;
-use replication::MembershipKind::{self, AddLearner, AddVoter, Remove, Update};
-use replication::{EntryKind, Identity};
+use entries::MembershipKind::{self, AddLearner, AddVoter, Remove, Update};
+use entries::{EntryKind, Identity};
 
 use super::*;
 use crate::cluster::Membership;

@@ -91,7 +91,7 @@ fn unsynced_writes_are_stored_before_the_log_is_erased() {
 fn the_log_of_another_member_is_not_erased() {
     let dir = tempfile::tempdir().unwrap();
     let member = compact_marks(dir.path());
-    let replication::Identity { cluster_id, member_id } = member.identity();
+    let entries::Identity { cluster_id, member_id } = member.identity();
     kill(member);
     for (own_id, is_erased) in [(member_id + 1, false), (member_id, true)] {
         let peers = format!(r#"{{"cluster_id":{cluster_id},"member_id":{own_id},"members":[]}}"#);

@@ -1,12 +1,11 @@
 //! Backpressure, a full disk and storage errors.
 
-use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::channel;
-use std::thread;
+use std::{io, thread};
 
+use entries::SpaceEffect;
 use fake_disk::{FailingFile, Hooked, Operation};
-use replication::SpaceEffect;
 
 use super::*;
 

@@ -6,23 +6,19 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use entries::format_v1::{BatchV1, writer};
+use entries::{
+    Apply, Bootstrap, Config, EntryKind, Error, Identity, InitialMember, Inspect, Leadership, LogOpener,
+    Maintain, Maintenance, Membership, MembershipChange, MembershipKind, PUBLISH_INTERVAL_BYTES, Position,
+    Progress, RejectReason, Replay, Snapshot, Snapshots, bootstrap_entries, to_wal,
+};
 use mutants::{ReplayFault, plant_fault};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;
 
-use super::{PUBLISH_INTERVAL_BYTES, Replay};
-use crate::config::{Bootstrap, Config, Identity, InitialMember};
 use crate::driver::tests::scheduler;
-use crate::entry::{EntryKind, Position, to_wal};
-use crate::error::Error;
-use crate::format_v1::{BatchV1, writer};
-use crate::membership::{Membership, MembershipChange, MembershipKind};
 use crate::simulation::check;
-use crate::startup::{LogOpener, bootstrap_entries};
-use crate::state_machine::{
-    Apply, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, Snapshot, Snapshots,
-};
 use crate::transport::NoPeers;
 
 const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x8e9e };
@@ -507,7 +503,7 @@ fn entries_that_were_written_one_by_one_are_announced_together() {
     let mut state = State::default();
     let mut replay = Replay::new(&mut state);
     for index in 1..=150 {
-        let entry = crate::entry::Entry { index, term: 1, kind: EntryKind::Proposal, data: "put".into() };
+        let entry = entries::Entry { index, term: 1, kind: EntryKind::Proposal, data: "put".into() };
         replay.on_batch(wal::RecoveredBatch {
             before: wal::Position { index: index - 1, term: u64::from(index > 1) },
             entries: vec![to_wal(entry)],

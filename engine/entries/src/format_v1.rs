@@ -37,13 +37,13 @@ fn skip_header(data: &mut Bytes, what: &'static str) -> Result<(), Error> {
 
 /// An iterator over the proposals of one entry, sharing its memory. `decode` validates all lengths first.
 #[derive(Debug)]
-pub(crate) struct BatchV1 {
+pub struct BatchV1 {
     rest: Bytes,
     left: u32,
 }
 
 impl BatchV1 {
-    pub(crate) fn decode(mut data: Bytes) -> Result<BatchV1, Error> {
+    pub fn decode(mut data: Bytes) -> Result<BatchV1, Error> {
         skip_header(&mut data, BATCH)?;
         let count = data.try_get_u32_le().map_err(|_| malformed(BATCH, "too short"))?;
         let mut rest: &[u8] = &data;
@@ -78,7 +78,7 @@ impl Iterator for BatchV1 {
 impl ExactSizeIterator for BatchV1 {}
 
 /// Decodes a membership entry. The fields outside the context repeat the same information for raft.
-pub(crate) fn decode_change(data: &[u8]) -> Result<MembershipChange, Error> {
+pub fn decode_change(data: &[u8]) -> Result<MembershipChange, Error> {
     let mut context = ConfChange::read(data)?.context.unwrap_or_default();
     skip_header(&mut context, CHANGE)?;
     if context.len() < 1 + 8 {
@@ -99,8 +99,8 @@ pub(crate) fn decode_change(data: &[u8]) -> Result<MembershipChange, Error> {
 }
 
 /// The encoder of format 1, for tests.
-#[cfg(test)]
-pub(crate) mod writer {
+#[cfg(any(test, feature = "testing"))]
+pub mod writer {
     use bytes::{BufMut, BytesMut};
     use prost::Message;
 
@@ -113,9 +113,7 @@ pub(crate) mod writer {
         out
     }
 
-    pub(crate) fn batch<'a>(
-        proposals: impl IntoIterator<Item = &'a [u8], IntoIter: ExactSizeIterator>,
-    ) -> Bytes {
+    pub fn batch<'a>(proposals: impl IntoIterator<Item = &'a [u8], IntoIter: ExactSizeIterator>) -> Bytes {
         let proposals = proposals.into_iter();
         let mut out = header();
         out.put_u32_le(proposals.len() as u32);
@@ -126,7 +124,7 @@ pub(crate) mod writer {
         out.freeze()
     }
 
-    pub(crate) fn change(change: &MembershipChange) -> Bytes {
+    pub fn change(change: &MembershipChange) -> Bytes {
         let (number, raft_type) = match change.kind {
             MembershipKind::AddVoter => (0, 0),
             MembershipKind::Remove => (1, 1),

@@ -68,7 +68,8 @@ fn decode<'a>(
     entries.filter(|entry| entry.index > applied).map(logged).collect()
 }
 
-pub(super) fn decode_change_in(entry: &Entry) -> Result<Option<MembershipChange>, Error> {
+/// The membership change in an entry of either format, if it has one.
+pub fn decode_change_in(entry: &Entry) -> Result<Option<MembershipChange>, Error> {
     match entry.kind {
         EntryKind::Membership => MembershipChange::decode(&entry.data).map(Some),
         EntryKind::FormerMembership => format_v1::decode_change(&entry.data).map(Some),

@@ -1,44 +1,40 @@
-//! The old items that need the feature `raft`.
+//! Items of earlier releases, kept so that programs that use them still compile.
+#![expect(missing_docs, reason = "each item is documented under its new name")]
+#![expect(deprecated, reason = "old items refer to each other")]
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 
 use crate::*;
 
-#[deprecated(note = "use `SnapshotDelivery`")] pub type Delivery = SnapshotDelivery;
-#[deprecated(note = "use `DropReason`")] pub type Dropped = DropReason;
-#[deprecated(note = "use `MarkerFile`")] pub type Mark = Marker;
-#[deprecated(note = "use `LogOpener`")] pub type Opening = LogOpener;
-#[deprecated(note = "use `PeerInbox`")] pub type Peers<R> = PeerInbox<R>;
-#[deprecated(note = "use `Placement`")] pub type Placed = Placement;
-#[deprecated(note = "use `ReadIndexResult`")] pub type ReadOutcome = ReadIndexResult;
-#[deprecated(note = "use `RejectReason`")] pub type Refused = RejectReason;
-#[deprecated(note = "use `InitialState`")] pub type Restored = InitialState;
-#[deprecated(note = "use `SpaceEffect`")] pub type Room = SpaceEffect;
-#[deprecated(note = "use `decode_identity`")] pub fn identity_of(metadata: &[u8]) -> Result<Identity, Error> { decode_identity(metadata) }
+#[deprecated(note = "use `MarkerFile::Diverged`")] pub const DIVERGED_MARKER: &str = "diverged";
+
+#[deprecated(note = "use `MarkerFile`")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Marker { Installing(Position), Recovering, Wiped }
+
+impl Marker {
+    pub fn name(self) -> String {
+        match self {
+            Marker::Installing(at) => MarkerFile::Installing(at).name(),
+            Marker::Recovering => MarkerFile::Recovering.name(),
+            Marker::Wiped => MarkerFile::Wiped.name(),
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Marker> {
+        match MarkerFile::from_name(name)? {
+            MarkerFile::Installing(at) => Some(Marker::Installing(at)),
+            MarkerFile::Recovering => Some(Marker::Recovering),
+            MarkerFile::Wiped => Some(Marker::Wiped),
+            MarkerFile::Diverged => None,
+        }
+    }
+}
 
 impl EntryKind { #[doc(hidden)] #[deprecated(note = "use `is_format_v1`")] pub fn is_former(self) -> bool { self.is_format_v1() } }
 impl LogOpener { #[doc(hidden)] #[deprecated(note = "use `check_identity`")] pub fn expect(&self, expected: Identity) -> Result<(), Error> { self.check_identity(expected) } }
 impl Marker { #[doc(hidden)] #[deprecated(note = "use `from_name`")] pub fn of(name: &str) -> Option<Marker> { Marker::from_name(name) } }
-impl MessageKind { #[doc(hidden)] #[deprecated(note = "use `from_number`")] pub fn of(number: u64) -> Option<MessageKind> { MessageKind::from_number(number) } }
-impl Node { #[doc(hidden)] #[deprecated(note = "use `campaign_if_sole_voter`")] pub fn campaign_if_alone(&mut self) { self.campaign_if_sole_voter() } }
-impl Node { #[doc(hidden)] #[deprecated(note = "use `can_campaign_as_sole_voter`")] pub fn could_campaign_alone(&self) -> bool { self.can_campaign_as_sole_voter() } }
-impl Node { #[doc(hidden)] #[deprecated(note = "use `is_only_member`")] pub fn is_alone(&self) -> bool { self.is_only_member() } }
-impl Node { #[doc(hidden)] #[deprecated(note = "use `log_in_memory`")] pub fn kept(&self) -> (u64, u64) { self.log_in_memory() } }
-impl Node { #[doc(hidden)] #[deprecated(note = "use `read_index`")] pub fn read_round(&mut self, round: u64) { self.read_index(round) } }
-impl<T> Proposer<T> { #[doc(hidden)] #[deprecated(note = "use `propose_without_wake`")] pub fn propose_alone(&self, proposal: impl Buf, ticket: T, room: SpaceEffect) -> Result<(), Rejected<T>> { self.propose_without_wake(proposal, ticket, room) } }
-impl<T> Proposer<T> { #[doc(hidden)] #[deprecated(note = "use `run_inline_or_wake`")] pub fn settle(&self, here: bool) -> bool { self.run_inline_or_wake(here) } }
 impl Status { #[doc(hidden)] #[deprecated(note = "use `inline_iterations`")] pub fn turns_by_callers(&self) -> u64 { self.inline_iterations() } }
-impl<S: ReplicatedState> Stepper<S> { #[doc(hidden)] #[deprecated(note = "use `step`")] pub fn turn(&mut self) -> Result<bool, Error> { self.step() } }
-
-impl<T> Proposer<T> {
-    #[doc(hidden)]
-    #[deprecated(note = "use `propose_without_wake`, then `run_inline_or_wake`")]
-    pub fn propose_and_work(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
-        self.propose_without_wake(proposal, ticket, effect)?;
-        self.run_inline_or_wake(true);
-        Ok(())
-    }
-}
 
 #[deprecated(note = "implement `Apply`, `Inspect`, `Snapshots` and `Maintain`")]
 pub trait StateMachine: Send + 'static {
@@ -100,4 +96,18 @@ impl<S: StateMachine> Maintain for S {
     fn log_write_finished(&mut self) { self.log_written() }
     fn log_restarted(&mut self) { self.log_renewed() }
     fn storage_failed(&mut self, error: &Error) { self.failed(error) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_old_marker_has_the_same_names_and_does_not_parse_diverged() {
+        for name in ["installing-7-2", "recovering", "wiped"] {
+            assert_eq!(Marker::from_name(name).map(Marker::name).as_deref(), Some(name));
+        }
+        assert_eq!(MarkerFile::from_name(DIVERGED_MARKER), Some(MarkerFile::Diverged));
+        assert_eq!(Marker::from_name(DIVERGED_MARKER), None);
+    }
 }

@@ -52,49 +52,51 @@ impl std::error::Error for Lag {}
 /// The CPU time of a serial stage; see `driver/cpu_time.rs`.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-pub(crate) struct StageTime {
-    pub(crate) total_nanos: AtomicU64,
+#[expect(missing_docs, reason = "the methods of `Status` describe these values")]
+pub struct StageTime {
+    pub total_nanos: AtomicU64,
     /// Of the recent sections; 0 before the first.
-    pub(crate) mean_nanos: AtomicU64,
+    pub mean_nanos: AtomicU64,
 }
 
 /// The aligned times separate the cells that each request reads from those that each batch writes.
 #[derive(Debug, Default)]
 #[repr(C)]
-pub(crate) struct Cells {
-    pub(crate) member_id: AtomicU64,
-    pub(crate) cluster_id: AtomicU64,
-    pub(crate) term: AtomicU64,
-    pub(crate) leader: AtomicU64,
-    pub(crate) apply_backlog: AtomicU64,
-    pub(crate) last_index_at_start: AtomicU64,
-    pub(crate) expects_leader: AtomicBool,
-    pub(crate) is_learner: AtomicBool,
-    pub(crate) is_recovering: AtomicBool,
-    pub(crate) is_out_of_space: AtomicBool,
+#[expect(missing_docs, reason = "the methods of `Status` describe these values")]
+pub struct Cells {
+    pub member_id: AtomicU64,
+    pub cluster_id: AtomicU64,
+    pub term: AtomicU64,
+    pub leader: AtomicU64,
+    pub apply_backlog: AtomicU64,
+    pub last_index_at_start: AtomicU64,
+    pub expects_leader: AtomicBool,
+    pub is_learner: AtomicBool,
+    pub is_recovering: AtomicBool,
+    pub is_out_of_space: AtomicBool,
     /// A `Lag`, or 0.
     lag: AtomicU8,
-    pub(crate) raft_time: StageTime,
-    pub(crate) log_time: StageTime,
-    pub(crate) apply_time: StageTime,
-    pub(crate) finish_time: StageTime,
-    pub(crate) send_time: StageTime,
-    pub(crate) commit: AtomicU64,
-    pub(crate) applied: AtomicU64,
-    pub(crate) applied_term: AtomicU64,
-    pub(crate) leader_changes: AtomicU64,
-    pub(crate) proposals_applied: AtomicU64,
-    pub(crate) proposals_pending: AtomicU64,
-    pub(crate) proposals_failed: AtomicU64,
-    pub(crate) proposals_resent: AtomicU64,
-    pub(crate) inline_iterations: AtomicU64,
-    #[cfg(test)]
-    pub(crate) steps: AtomicU64,
-    pub(crate) late_heartbeats: AtomicU64,
-    pub(crate) reads_pending: AtomicU64,
-    pub(crate) messages_dropped: AtomicU64,
-    pub(crate) last_index: AtomicU64,
-    pub(crate) successor: AtomicU64,
+    pub raft_time: StageTime,
+    pub log_time: StageTime,
+    pub apply_time: StageTime,
+    pub finish_time: StageTime,
+    pub send_time: StageTime,
+    pub commit: AtomicU64,
+    pub applied: AtomicU64,
+    pub applied_term: AtomicU64,
+    pub leader_changes: AtomicU64,
+    pub proposals_applied: AtomicU64,
+    pub proposals_pending: AtomicU64,
+    pub proposals_failed: AtomicU64,
+    pub proposals_resent: AtomicU64,
+    pub inline_iterations: AtomicU64,
+    #[cfg(feature = "testing")]
+    pub steps: AtomicU64,
+    pub late_heartbeats: AtomicU64,
+    pub reads_pending: AtomicU64,
+    pub messages_dropped: AtomicU64,
+    pub last_index: AtomicU64,
+    pub successor: AtomicU64,
     peers: Mutex<Vec<PeerProgress>>,
     wal: Mutex<Option<wal::Stats>>,
     witness: Mutex<WitnessStatus>,
@@ -102,7 +104,7 @@ pub(crate) struct Cells {
 
 /// Writes only a new value, so that the readers keep the cell in their caches.
 #[inline]
-pub(crate) fn set_flag(cell: &AtomicBool, value: bool) {
+pub fn set_flag(cell: &AtomicBool, value: bool) {
     if cell.load(Ordering::Relaxed) != value {
         cell.store(value, Ordering::Release);
     }
@@ -110,38 +112,46 @@ pub(crate) fn set_flag(cell: &AtomicBool, value: bool) {
 
 /// Like `set_flag`.
 #[inline]
-pub(crate) fn set_number(cell: &AtomicU64, value: u64) {
+pub fn set_number(cell: &AtomicU64, value: u64) {
     if cell.load(Ordering::Relaxed) != value {
         cell.store(value, Ordering::Release);
     }
 }
 
 impl Status {
-    pub(crate) fn cells(&self) -> &Cells {
+    #[doc(hidden)]
+    #[inline]
+    pub fn cells(&self) -> &Cells {
         &self.cells
     }
 
-    pub(crate) fn wal_cell(&self) -> MutexGuard<'_, Option<wal::Stats>> {
+    #[doc(hidden)]
+    pub fn wal_cell(&self) -> MutexGuard<'_, Option<wal::Stats>> {
         self.cells.wal.lock().expect("no thread panics under this lock")
     }
 
-    pub(crate) fn peers_cell(&self) -> MutexGuard<'_, Vec<PeerProgress>> {
+    #[doc(hidden)]
+    pub fn peers_cell(&self) -> MutexGuard<'_, Vec<PeerProgress>> {
         self.cells.peers.lock().expect("no thread panics under this lock")
     }
 
-    pub(crate) fn witness_cell(&self) -> MutexGuard<'_, WitnessStatus> {
+    #[doc(hidden)]
+    pub fn witness_cell(&self) -> MutexGuard<'_, WitnessStatus> {
         self.cells.witness.lock().expect("no thread panics under this lock")
     }
 
-    pub(crate) fn record_late_tick(&self) {
+    #[doc(hidden)]
+    pub fn record_late_tick(&self) {
         self.cells.late_heartbeats.fetch_add(self.peers_cell().len() as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn record_inline_iteration(&self) {
+    #[doc(hidden)]
+    pub fn record_inline_iteration(&self) {
         self.cells.inline_iterations.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_lag(&self, lag: Option<Lag>) {
+    #[doc(hidden)]
+    pub fn set_lag(&self, lag: Option<Lag>) {
         self.cells.lag.store(lag.map_or(0, |lag| lag as u8), Ordering::Relaxed);
     }
 
@@ -313,7 +323,7 @@ impl Status {
     }
 
     /// Proposals that were written and applied on their caller's thread; see
-    /// [`Proposer::run_inline_or_wake`](crate::Proposer::run_inline_or_wake).
+    /// `Proposer::run_inline_or_wake`.
     pub fn inline_iterations(&self) -> u64 {
         self.cells.inline_iterations.load(Ordering::Relaxed)
     }

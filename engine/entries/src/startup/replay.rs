@@ -6,9 +6,6 @@
 //!
 //! The driver applies the rest: uncommitted entries, and all from the first membership change or full memory on.
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::VecDeque;
 
 use mutants::fault;
@@ -19,14 +16,15 @@ use crate::format_v1::BatchV1;
 use crate::state_machine::{Progress, ReplicatedState};
 
 /// Bytes of entries between two published views. Each view causes pages to be copied when they change again.
-const PUBLISH_INTERVAL_BYTES: usize = if cfg!(test) { 1 << 10 } else { 32 << 20 };
+pub const PUBLISH_INTERVAL_BYTES: usize = if cfg!(test) { 1 << 10 } else { 32 << 20 };
 
 /// Entries between two calls of [`prefetch`].
-pub(crate) const PREFETCH_ENTRIES: usize = 64;
+pub const PREFETCH_ENTRIES: usize = 64;
 /// Appends wait for further ones only up to this size.
 const MAX_WAITING_BYTES: usize = 4 << 20;
 
-pub(crate) struct Replay<'a, S> {
+/// Applies committed entries to a state while the log is still being read.
+pub struct Replay<'a, S> {
     state: &'a mut S,
     /// The applied position when the log was opened.
     initial: Position,
@@ -61,7 +59,8 @@ enum Phase {
 }
 
 impl<'a, S: ReplicatedState> Replay<'a, S> {
-    pub(crate) fn new(state: &'a mut S) -> Self {
+    /// Begins after the last entry that `state` has applied.
+    pub fn new(state: &'a mut S) -> Self {
         let initial = state.last_applied();
         Self {
             state,
@@ -77,7 +76,8 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         }
     }
 
-    pub(crate) fn on_batch(&mut self, batch: wal::RecoveredBatch) {
+    /// Takes the next append of the log.
+    pub fn on_batch(&mut self, batch: wal::RecoveredBatch) {
         self.waiting.entries += batch.entries.len().max(1);
         self.waiting.bytes += batch.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
         self.waiting.batches.push(batch);
@@ -208,7 +208,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
 
     /// Returns the number of proposals applied, or an error if the log replaced a committed entry. `term_at` reads the
     /// complete log, whose last append was not replayed and may also replace entries.
-    pub(crate) fn finish(mut self, term_at: impl FnOnce(u64) -> Option<u64>) -> Result<u64, Error> {
+    pub fn finish(mut self, term_at: impl FnOnce(u64) -> Option<u64>) -> Result<u64, Error> {
         self.replay_waiting();
         let replayed = self.applied != self.initial;
         let contradicted = match self.phase {
@@ -230,10 +230,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
 }
 
 /// Announces the first of `entries`, each with whether it has a ticket.
-pub(crate) fn prefetch<'e, S: ReplicatedState>(
-    state: &mut S,
-    entries: impl Iterator<Item = (&'e Entry, bool)>,
-) {
+pub fn prefetch<'e, S: ReplicatedState>(state: &mut S, entries: impl Iterator<Item = (&'e Entry, bool)>) {
     let proposals = entries.take(PREFETCH_ENTRIES).filter(|(entry, _)| entry.kind == EntryKind::Proposal);
     state.prefetch(&mut proposals.map(|(entry, has_ticket)| (&entry.data, has_ticket)));
 }

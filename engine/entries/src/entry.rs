@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::error::Error;
 
 /// Bytes that the log stores per entry besides its data.
-pub(crate) const ENTRY_OVERHEAD: usize = 16;
+pub const ENTRY_OVERHEAD: usize = 16;
 
 /// The index and term of a log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -31,7 +31,8 @@ pub enum EntryKind {
 }
 
 impl EntryKind {
-    pub(crate) const ALL: [Self; 4] =
+    #[doc(hidden)]
+    pub const ALL: [Self; 4] =
         [Self::FormerProposals, Self::FormerMembership, Self::Proposal, Self::Membership];
 
     /// Whether this kind belongs to log format 1, and so is never sent.
@@ -55,27 +56,33 @@ pub struct Entry {
 
 impl Entry {
     #[inline]
-    pub(crate) fn size(&self) -> usize {
+    #[doc(hidden)]
+    pub fn size(&self) -> usize {
         self.data.len() + ENTRY_OVERHEAD
     }
 
     /// Whether it holds one request for the state machine.
     #[inline]
-    pub(crate) fn is_request(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_request(&self) -> bool {
         self.kind == EntryKind::Proposal && !self.data.is_empty()
     }
 
     #[inline]
-    pub(crate) fn is_membership_change(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_membership_change(&self) -> bool {
         matches!(self.kind, EntryKind::Membership | EntryKind::FormerMembership)
     }
 }
 
-pub(crate) fn to_wal(entry: Entry) -> wal::Entry {
+/// The entry as the log stores it.
+#[inline]
+pub fn to_wal(entry: Entry) -> wal::Entry {
     wal::Entry { index: entry.index, term: entry.term, kind: entry.kind as u8, data: entry.data }
 }
 
-pub(crate) fn from_wal(entry: wal::Entry) -> Result<Entry, Error> {
+/// Fails if the entry is of an unknown kind.
+pub fn from_wal(entry: wal::Entry) -> Result<Entry, Error> {
     let kind = match EntryKind::ALL.into_iter().find(|kind| *kind as u8 == entry.kind) {
         // An empty entry is the same in both formats.
         Some(EntryKind::FormerProposals) if entry.data.is_empty() => EntryKind::Proposal,
@@ -99,6 +106,7 @@ pub struct HardState {
     pub commit: u64,
 }
 
-pub(crate) fn hard_state_to_wal(hard_state: HardState) -> wal::HardState {
+/// The hard state as the log stores it.
+pub fn hard_state_to_wal(hard_state: HardState) -> wal::HardState {
     wal::HardState { term: hard_state.term, vote: hard_state.vote, commit: hard_state.commit }
 }

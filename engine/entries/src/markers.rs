@@ -48,26 +48,28 @@ impl MarkerFile {
 }
 
 /// The markers of one log. Changes are durable on return.
-pub(crate) struct Markers {
+pub struct Markers {
     dir: PathBuf,
     io: Arc<dyn wal::Io>,
     set: Vec<MarkerFile>,
 }
 
 impl Markers {
-    pub(crate) fn read(config: &Config, io: &Arc<dyn wal::Io>) -> Result<Markers, Error> {
+    /// Lists the markers in the log's directory.
+    pub fn read(config: &Config, io: &Arc<dyn wal::Io>) -> Result<Markers, Error> {
         let dir = config.wal_dir.clone();
         let names = io.list(&dir).map_err(|source| failed("list", dir.clone(), source))?;
         let set = names.iter().filter_map(|name| MarkerFile::from_name(name)).collect();
         Ok(Markers { set, dir, io: Arc::clone(io) })
     }
 
-    pub(crate) fn has(&self, marker: MarkerFile) -> bool {
+    /// Whether the marker exists.
+    pub fn has(&self, marker: MarkerFile) -> bool {
         self.set.contains(&marker)
     }
 
     /// The highest term in the markers of an installation at this index; see `raft_core/snapshots.rs`.
-    pub(crate) fn term_of_installation(&self, index: u64) -> Option<u64> {
+    pub fn term_of_installation(&self, index: u64) -> Option<u64> {
         let term = |marker: &MarkerFile| match marker {
             MarkerFile::Installing(at) if at.index == index => Some(at.term),
             _ => None,
@@ -75,7 +77,8 @@ impl Markers {
         self.set.iter().filter_map(term).max()
     }
 
-    pub(crate) fn set(&mut self, marker: MarkerFile) -> Result<(), Error> {
+    /// Creates the marker durably.
+    pub fn set(&mut self, marker: MarkerFile) -> Result<(), Error> {
         self.create(marker)?;
         if !self.has(marker) {
             self.set.push(marker);
@@ -84,7 +87,7 @@ impl Markers {
     }
 
     /// Like `set`, but returns false if the disk is full.
-    pub(crate) fn try_set(&mut self, marker: MarkerFile) -> Result<bool, Error> {
+    pub fn try_set(&mut self, marker: MarkerFile) -> Result<bool, Error> {
         match self.set(marker) {
             Err(Error::Wal(wal::Error::Io { source, .. }))
                 if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
@@ -95,18 +98,19 @@ impl Markers {
         }
     }
 
-    pub(crate) fn clear(&mut self, which: impl Fn(MarkerFile) -> bool) -> Result<(), Error> {
+    /// Removes the markers that `which` selects.
+    pub fn clear(&mut self, which: impl Fn(MarkerFile) -> bool) -> Result<(), Error> {
         let cleared: Vec<_> = self.set.extract_if(.., |marker| which(*marker)).collect();
         cleared.into_iter().try_for_each(|marker| self.remove(marker))
     }
 
     /// Writes only the file, because the member stops next.
-    pub(crate) fn set_diverged(&self) -> Result<(), Error> {
+    pub fn set_diverged(&self) -> Result<(), Error> {
         self.create(MarkerFile::Diverged)
     }
 
     /// Fails if an earlier run has called `set_diverged`. A forced cluster takes this member's history instead.
-    pub(crate) fn check_diverged(&self, config: &Config) -> Result<(), Error> {
+    pub fn check_diverged(&self, config: &Config) -> Result<(), Error> {
         match (self.has(MarkerFile::Diverged), &config.force_new_cluster) {
             (false, _) => Ok(()),
             (true, Some(_)) => self.remove(MarkerFile::Diverged),
@@ -128,7 +132,7 @@ impl Markers {
     }
 
     /// Records that the state and the log are consistent again.
-    pub(crate) fn end_installing(&mut self) -> Result<(), Error> {
+    pub fn end_installing(&mut self) -> Result<(), Error> {
         self.clear(|marker| matches!(marker, MarkerFile::Installing(_)))
     }
 }

@@ -102,7 +102,8 @@ impl Limits {
     }
 
     /// These limits, as far as `memory` bytes allow them.
-    pub(crate) fn within_memory(&self, memory: u64) -> Limits {
+    #[doc(hidden)]
+    pub fn within_memory(&self, memory: u64) -> Limits {
         let allowed = Limits::for_memory(memory).with_proposal_bytes(self.proposal_bytes);
         Limits {
             pending_bytes: self.pending_bytes.min(allowed.pending_bytes),
@@ -122,7 +123,8 @@ impl Limits {
 
     /// The pending bytes up to which a proposal of `bytes` is accepted, when `waiting` bytes are pending already. Large
     /// proposals leave an eighth to small ones.
-    pub(crate) fn pending_bytes_for(&self, bytes: usize, waiting: usize) -> usize {
+    #[doc(hidden)]
+    pub fn pending_bytes_for(&self, bytes: usize, waiting: usize) -> usize {
         let is_limited = bytes > LARGE_PROPOSAL_BYTES && waiting > 0;
         self.pending_bytes - if is_limited { self.pending_bytes / 8 } else { 0 }
     }
@@ -133,12 +135,14 @@ impl Limits {
     }
 
     /// Maximum bytes of entries in flight to one follower.
-    pub(crate) fn inflight_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn inflight_bytes(&self) -> u64 {
         (self.lag_bytes / 8).min(MAX_INFLIGHT_BYTES)
     }
 
     /// Replaces `catch_up_bytes` while the log is idle and no follower is known to need its entries.
-    pub(crate) fn idle_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn idle_bytes(&self) -> u64 {
         self.catch_up_bytes / 16
     }
 }
@@ -154,7 +158,7 @@ const MAX_INFLIGHT_BYTES: u64 = 16 << 20;
 /// Upper bound on the log's framing around an entry.
 const MAX_FRAMING_BYTES: usize = 4096;
 
-/// The configuration for [`start`](crate::start).
+/// The configuration of the log, and of the raft driver if there is one.
 #[derive(Clone)]
 pub struct Config {
     /// The member that owns the log.
@@ -206,7 +210,8 @@ impl Config {
     }
 
     /// Rejects invalid values. Runs before the log is opened.
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), Error> {
         if self.election_ticks < 2 || self.tick.is_zero() {
             return Err(Error::Config("the election timeout must be at least two non-zero ticks".to_owned()));
         }
@@ -224,12 +229,14 @@ impl Config {
     }
 
     /// Converts a duration to ticks, rounding up.
-    pub(crate) fn ticks_in(&self, time: Duration) -> u64 {
+    #[doc(hidden)]
+    pub fn ticks_in(&self, time: Duration) -> u64 {
         time.as_millis().div_ceil(self.tick.as_millis().max(1)) as u64
     }
 
     /// Maximum bytes of entries in one append: half a segment.
-    pub(crate) fn append_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn append_bytes(&self) -> usize {
         usize::try_from(self.wal.segment_bytes / 2).unwrap_or(usize::MAX)
     }
 }

@@ -181,7 +181,7 @@ impl<'a, S: ReplicatedState> Window<'a, S> {
 }
 
 /// What raft makes of a change. One that leaves no voter has no effect.
-fn after_change(before: Membership, change: &MembershipChange) -> Membership {
+pub fn after_change(before: Membership, change: &MembershipChange) -> Membership {
     let (mut after, id) = (before.clone(), change.member_id);
     after.voters.retain(|voter| *voter != id);
     after.learners.retain(|learner| *learner != id);
@@ -194,35 +194,4 @@ fn after_change(before: Membership, change: &MembershipChange) -> Membership {
     after.voters.sort_unstable();
     after.learners.sort_unstable();
     if id == 0 || after.voters.is_empty() { before } else { after }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::node::{InitialState, Node, NodeConfig};
-
-    #[test]
-    fn changes_have_the_same_effect_as_in_raft() {
-        use MembershipKind::{AddLearner, AddVoter, Remove, Update};
-        let config = NodeConfig {
-            id: 1,
-            election_ticks: 10,
-            seed: 1,
-            uncommitted_bytes: 1 << 20,
-            committed_bytes: 1 << 20,
-        };
-        let memberships = [(vec![], vec![]), (vec![1], vec![]), (vec![2], vec![1]), (vec![1, 3], vec![2])];
-        for (voters, learners) in memberships {
-            let membership = Membership { voters, learners };
-            for (kind, member_id) in [AddVoter, AddLearner, Remove, Update]
-                .into_iter()
-                .flat_map(|kind| (0..5).map(move |id| (kind, id)))
-            {
-                let change = MembershipChange { id: 0, kind, member_id, context: Default::default() };
-                let state = InitialState { membership: membership.clone(), ..InitialState::default() };
-                let expected = Node::new(&config, state).unwrap().apply_membership(&change).clone();
-                assert_eq!(after_change(membership.clone(), &change), expected, "{membership:?} {change:?}");
-            }
-        }
-    }
 }

@@ -170,7 +170,7 @@ pub trait Apply {
     /// Fails the proposal of this ticket.
     fn reject(&mut self, ticket: Self::Ticket, why: RejectReason);
 
-    /// Identifies the ticket's caller for [`Proposer::cancel`](crate::Proposer::cancel). With `None` the proposal cannot
+    /// Identifies the ticket's caller for `Proposer::cancel`. With `None` the proposal cannot
     /// be canceled.
     fn caller_id(&self, _ticket: &Self::Ticket) -> Option<u128> {
         None
@@ -290,7 +290,7 @@ pub trait Maintain {
     fn run_maintenance(&mut self) -> Maintenance;
 
     /// For how long `run_maintenance` has nothing to do, unless entries are applied or
-    /// [`Proposer::request_maintenance`](crate::Proposer::request_maintenance) is called. Called after it. An idle member
+    /// `Proposer::request_maintenance` is called. Called after it. An idle member
     /// skips the maintenance of the ticks in this time.
     #[doc(hidden)]
     fn maintenance_delay(&self) -> Duration {
