@@ -6,7 +6,6 @@ mod cli;
 mod client;
 mod cold;
 mod compare;
-#[rustfmt::skip]
 mod deprecated;
 mod document;
 mod error;

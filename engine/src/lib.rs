@@ -4,7 +4,6 @@
 compile_error!("Graven needs a 64-bit target, because it maps its whole database into the address space");
 
 mod btree;
-#[rustfmt::skip]
 mod deprecated;
 mod error;
 mod file;

@@ -59,7 +59,6 @@
 //! appear only in `node` and `membership`. Only `driver` reads the clock.
 
 mod apply_stage;
-#[rustfmt::skip]
 mod deprecated;
 mod driver;
 mod due;

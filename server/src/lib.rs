@@ -26,12 +26,11 @@ pub mod services;
 pub mod tasks;
 pub mod watch;
 
-mod config;
-#[doc(hidden)]
-#[rustfmt::skip]
-mod deprecated;
 mod activity;
 mod arch;
+mod config;
+#[doc(hidden)]
+mod deprecated;
 mod descriptors;
 mod fetch;
 mod limits;

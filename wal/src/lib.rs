@@ -158,7 +158,6 @@
 mod batch;
 mod compression;
 mod compression_policy;
-#[rustfmt::skip]
 mod deprecated;
 mod depth;
 mod encoding;

@@ -3,14 +3,13 @@
 
 mod aligned;
 mod arrivals;
-mod buckets;
-pub mod cpu;
-pub mod disks;
-#[rustfmt::skip]
-mod deprecated;
 mod baseline;
+mod buckets;
 mod cgroups;
 mod cleanup;
+pub mod cpu;
+mod deprecated;
+pub mod disks;
 mod duration;
 mod error;
 pub mod fio;

@@ -12,7 +12,6 @@
 
 mod config;
 mod consistency;
-#[rustfmt::skip]
 mod deprecated;
 mod entry;
 mod error;

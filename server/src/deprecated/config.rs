@@ -77,11 +77,15 @@ area! {
 }
 
 impl Clients {
-    pub fn all_listeners(&self) -> Vec<Listener> { self.clone().current(StartOptions::default()).all_listeners() }
+    pub fn all_listeners(&self) -> Vec<Listener> {
+        self.clone().current(StartOptions::default()).all_listeners()
+    }
 }
 
 impl Cluster {
-    pub fn request_timeout(&self) -> Duration { self.clone().current(StartOptions::default()).request_timeout() }
+    pub fn request_timeout(&self) -> Duration {
+        self.clone().current(StartOptions::default()).request_timeout()
+    }
 }
 
 #[deprecated(note = "use `MemberConfig`")]
@@ -110,31 +114,95 @@ pub struct Config {
 impl Config {
     pub fn from_flags(flags: &Flags) -> Result<Config, ConfigError> {
         let MemberConfig {
-            name, auth, clients, cluster, membership, client_tls, peer_tls, storage, backup, auto_compaction, logging,
-            slow, traces, extensive_metrics, reuse_port, gates, warnings, notes, ..
+            name,
+            auth,
+            clients,
+            cluster,
+            membership,
+            client_tls,
+            peer_tls,
+            storage,
+            backup,
+            auto_compaction,
+            logging,
+            slow,
+            traces,
+            extensive_metrics,
+            reuse_port,
+            gates,
+            warnings,
+            notes,
+            ..
         } = MemberConfig::from_flags(flags)?;
         Ok(Config {
-            clients: Clients::of(clients), cluster: Cluster::of(cluster), storage: Storage::of(storage),
-            notices: warnings, remarks: notes,
-            name, auth, membership, client_tls, peer_tls, backup, auto_compaction, logging, slow, traces,
-            extensive_metrics, reuse_port, gates,
+            clients: Clients::of(clients),
+            cluster: Cluster::of(cluster),
+            storage: Storage::of(storage),
+            notices: warnings,
+            remarks: notes,
+            name,
+            auth,
+            membership,
+            client_tls,
+            peer_tls,
+            backup,
+            auto_compaction,
+            logging,
+            slow,
+            traces,
+            extensive_metrics,
+            reuse_port,
+            gates,
         })
     }
 
     pub(super) fn current(&self, options: StartOptions) -> MemberConfig {
         let Config {
-            name, auth, clients, cluster, membership, client_tls, peer_tls, storage, backup, auto_compaction, logging,
-            slow, traces, extensive_metrics, reuse_port, gates, notices, remarks,
+            name,
+            auth,
+            clients,
+            cluster,
+            membership,
+            client_tls,
+            peer_tls,
+            storage,
+            backup,
+            auto_compaction,
+            logging,
+            slow,
+            traces,
+            extensive_metrics,
+            reuse_port,
+            gates,
+            notices,
+            remarks,
         } = self.clone();
         MemberConfig {
-            clients: clients.current(options), cluster: cluster.current(options), storage: storage.current(options),
+            clients: clients.current(options),
+            cluster: cluster.current(options),
+            storage: storage.current(options),
             root_password: options.root_password.cloned(),
-            users_file: options.users_file.map(PathBuf::from), warnings: notices, notes: remarks,
-            compact_before_quota: options.compact_before_quota, witness: Default::default(),
-            cores: options.cores.unwrap_or_else(CoreCount::detected), is_replica: options.is_replica,
+            users_file: options.users_file.map(PathBuf::from),
+            warnings: notices,
+            notes: remarks,
+            compact_before_quota: options.compact_before_quota,
+            witness: Default::default(),
+            cores: options.cores.unwrap_or_else(CoreCount::detected),
+            is_replica: options.is_replica,
             audit: options.audit.cloned(),
-            name, auth, membership, client_tls, peer_tls, backup, auto_compaction, logging, slow, traces,
-            extensive_metrics, reuse_port, gates,
+            name,
+            auth,
+            membership,
+            client_tls,
+            peer_tls,
+            backup,
+            auto_compaction,
+            logging,
+            slow,
+            traces,
+            extensive_metrics,
+            reuse_port,
+            gates,
         }
     }
 }
@@ -164,7 +232,8 @@ pub struct StartOptions {
 
 impl StartOptions {
     pub fn from_flags(flags: &Flags) -> StartOptions {
-        let auto_join = Some(AutoJoinFlags::from_flags(flags)).filter(|given| *given != AutoJoinFlags::default());
+        let auto_join =
+            Some(AutoJoinFlags::from_flags(flags)).filter(|given| *given != AutoJoinFlags::default());
         StartOptions {
             allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
             adopt_etcd_data: flags.bool("adopt-etcd-data"),
@@ -178,7 +247,9 @@ impl StartOptions {
             cores: flags.cores(),
             audit: AuditSettings::from_flags(flags).ok().flatten().map(|given| &*Box::leak(Box::new(given))),
             has_forced_loops: flags.uint("loops") > 0,
-            uncompressed_prefixes: flags.nonempty_text("uncompressed-prefixes").map(|list| &*list.to_owned().leak()),
+            uncompressed_prefixes: flags
+                .nonempty_text("uncompressed-prefixes")
+                .map(|list| &*list.to_owned().leak()),
             auto_join: auto_join.map(|given| &*Box::leak(Box::new(given))),
             root_password: flags.root_password.clone().map(|given| &*Box::leak(Box::new(given))),
             users_file: flags.nonempty_text("users-file").map(|path| &*path.to_owned().leak()),
@@ -188,20 +259,30 @@ impl StartOptions {
 
 impl Server {
     #[deprecated(note = "use `Server::open`")]
-    pub fn start(config: &Config) -> anyhow::Result<Server> { Server::start_with(config, StartOptions::default()) }
+    pub fn start(config: &Config) -> anyhow::Result<Server> {
+        Server::start_with(config, StartOptions::default())
+    }
 
     #[deprecated(note = "use `Server::open`")]
-    pub fn start_with(config: &Config, options: StartOptions) -> anyhow::Result<Server> { Server::open(&config.current(options)) }
+    pub fn start_with(config: &Config, options: StartOptions) -> anyhow::Result<Server> {
+        Server::open(&config.current(options))
+    }
 }
 
 #[deprecated(note = "only the program `graven` needs this")]
-pub fn log_settings(flags: &Flags, config: &Config) { run::log_settings(flags, &config.current(StartOptions::default())) }
+pub fn log_settings(flags: &Flags, config: &Config) {
+    run::log_settings(flags, &config.current(StartOptions::default()))
+}
 
 #[deprecated(note = "only the program `graven` needs this")]
-pub fn allow_repair(config: &Config) { run::allow_repair(&config.current(StartOptions::default())) }
+pub fn allow_repair(config: &Config) {
+    run::allow_repair(&config.current(StartOptions::default()))
+}
 
 #[deprecated(note = "only the program `graven` needs this")]
-pub fn is_failed_start_fatal(config: &Config, error: &str) -> bool { run::is_failed_start_fatal(&config.current(StartOptions::default()), error) }
+pub fn is_failed_start_fatal(config: &Config, error: &str) -> bool {
+    run::is_failed_start_fatal(&config.current(StartOptions::default()), error)
+}
 
 #[cfg(test)]
 mod tests {
@@ -217,11 +298,25 @@ mod tests {
     #[test]
     fn the_two_values_convert_to_the_configuration_of_the_same_flags() {
         let lines = [
-            "", "--allow-outdated-etcd", "--adopt-etcd-data", "--reported-version 3.6.0", "--console", "--auto-join",
-            "--founding-record f", "--statefulset s", "--users-file u", "--response-memory-bytes 33554432",
-            "--count-requests=false", "--cors http://a:1 --snapshot-count 7 --election-timeout 900",
-            "--compression=false", "--uncompressed-prefixes /a/,/b/", "--auto-compaction-before-quota", "--cores 7",
-            "--loops 3", "--audit-log-path a", "--root-password-file p",
+            "",
+            "--allow-outdated-etcd",
+            "--adopt-etcd-data",
+            "--reported-version 3.6.0",
+            "--console",
+            "--auto-join",
+            "--founding-record f",
+            "--statefulset s",
+            "--users-file u",
+            "--response-memory-bytes 33554432",
+            "--count-requests=false",
+            "--cors http://a:1 --snapshot-count 7 --election-timeout 900",
+            "--compression=false",
+            "--uncompressed-prefixes /a/,/b/",
+            "--auto-compaction-before-quota",
+            "--cores 7",
+            "--loops 3",
+            "--audit-log-path a",
+            "--root-password-file p",
         ];
         for line in lines {
             let flags = flags(line);

@@ -171,7 +171,8 @@ async fn a_member_of_struct_literals_serves_puts_ranges_and_watches() {
     assert_eq!(watch.message().await.unwrap().unwrap().events[0].kv.as_ref(), found.kvs.first());
     assert!(member.metrics.render().contains("\netcd_debugging_mvcc_keys_total 1\n"));
     let (resumed, has_resumed) = std::sync::mpsc::channel();
-    let running = member.hub.released_member.get().unwrap().upgrade().unwrap().downcast::<crate::Member>().unwrap();
+    let running =
+        member.hub.released_member.get().unwrap().upgrade().unwrap().downcast::<crate::Member>().unwrap();
     member.check_version().unwrap();
     assert!(!member.check_initial_hashes(test_support::TIMEOUT).unwrap(), "there is no peer to compare with");
 

@@ -1,11 +1,10 @@
 //! Text formats: file encodings, Prometheus' metrics, and Go's syntax for strings, numbers and durations, which etcd's
 //! flags and output use.
 
-#[rustfmt::skip]
-mod log_limit;
 mod deprecated;
 mod duration;
 mod encoding;
+mod log_limit;
 mod metrics;
 mod number;
 mod progress;

@@ -54,8 +54,6 @@
 //! [`Writer`] stores a bucket's pages contiguously and its leaves in order, so [`BucketStream`] can read one from a
 //! stream.
 
-mod stream;
-#[rustfmt::skip]
 mod deprecated;
 mod error;
 mod layout;
@@ -64,6 +62,7 @@ mod node;
 mod page;
 mod reader;
 mod source;
+mod stream;
 mod writer;
 
 pub use deprecated::*;

@@ -14,15 +14,13 @@
 //! also derives ids and encodes members as JSON, because a restore creates a new cluster from them.
 
 mod auth;
-mod meta;
-mod stream;
-#[rustfmt::skip]
 mod deprecated;
 mod error;
 mod identity;
 mod leases;
 mod member;
 mod membership;
+mod meta;
 mod name_key;
 mod new_directory;
 mod new_member;
@@ -32,6 +30,7 @@ mod secrets;
 mod sole_member;
 mod spill;
 mod stored;
+mod stream;
 
 pub use deprecated::*;
 pub use error::Error;

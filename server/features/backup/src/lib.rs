@@ -34,7 +34,6 @@ mod clock;
 mod compress;
 mod conditional;
 mod continuity;
-#[rustfmt::skip]
 mod deprecated;
 mod descent;
 mod digest;

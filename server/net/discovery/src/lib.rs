@@ -3,7 +3,6 @@
 //! Both kinds of member discovery return a value for `--initial-cluster`. They block, and run before the member starts.
 
 mod address;
-#[rustfmt::skip]
 mod deprecated;
 mod dns;
 mod error;

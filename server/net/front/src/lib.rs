@@ -11,7 +11,6 @@
 //! [`grpc`] and [`http`] export the public part of `call`.
 
 mod call;
-#[rustfmt::skip]
 mod deprecated;
 mod http1;
 mod http2;

@@ -28,7 +28,6 @@ mod admission;
 mod body;
 mod client;
 mod codec;
-#[rustfmt::skip]
 mod deprecated;
 mod dial;
 mod duplicate;

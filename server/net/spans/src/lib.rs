@@ -9,7 +9,6 @@
 
 mod collector;
 mod context;
-#[rustfmt::skip]
 mod deprecated;
 mod exporter;
 mod otlp;

@@ -11,8 +11,10 @@ mod bundle;
 mod certificate;
 mod chain;
 mod crl;
+mod deprecated;
 mod der;
 mod distinguished_name;
+mod error_text;
 mod files;
 mod general_name;
 mod key_pair;
@@ -27,9 +29,6 @@ pub mod testing;
 mod trust;
 mod verify;
 mod x509;
-#[rustfmt::skip]
-mod deprecated;
-mod error_text;
 
 use std::path::PathBuf;
 use std::sync::Arc;

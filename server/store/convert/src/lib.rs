@@ -11,7 +11,6 @@
 //!
 //! `swap` explains why a conversion in place survives a crash at any point.
 
-#[rustfmt::skip]
 mod deprecated;
 mod error;
 mod export;

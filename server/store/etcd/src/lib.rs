@@ -11,9 +11,8 @@
 //! Any other inconsistency is an error that names the file, the offset and the reason.
 
 mod database;
-mod directory;
-#[rustfmt::skip]
 mod deprecated;
+mod directory;
 mod error;
 mod log;
 mod members;
