@@ -419,7 +419,11 @@ mod tests {
 
     #[test]
     fn writes_are_buffered_where_the_map_could_miss_direct_ones() {
-        let (nfs, smb, ceph, fuse, ext4) = (0x6969, 0xfe53_4d42, 0x00c3_6400, 0x6573_5546, 0xef53);
+        let nfs = 0x6969;
+        let smb = 0xfe53_4d42;
+        let ceph = 0x00c3_6400;
+        let fuse = 0x6573_5546;
+        let ext4 = 0xef53;
         assert!(is_coherent(Some(ext4)));
         for file_system in [Some(nfs), Some(smb), Some(ceph), Some(fuse), None] {
             let dir = tempfile::tempdir().unwrap();
@@ -445,7 +449,8 @@ mod tests {
             assert_eq!(file.is_file_direct, file.is_direct());
             file.write_at(0, page(7).filled()).unwrap();
             file.write_at(1, &[8]).unwrap();
-            let (mut found, mut bytes) = (page(0), [0; 3]);
+            let mut found = page(0);
+            let mut bytes = [0; 3];
             file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
             file.read_device_at(0, &mut bytes).unwrap();
             let map = file.map(1 << 20).unwrap();

@@ -236,9 +236,11 @@ impl<S: ReplicatedState> ApplyStage<S> {
         lists: &mut Entries<S::Ticket>,
         thread: &mut dyn StageThread,
     ) -> Result<(), Error> {
-        let (mut done, mut proposals) = (0usize, 0);
+        let mut done = 0usize;
+        let mut proposals = 0;
         while done < lists.entries.len() {
-            let (entries, tickets) = (&mut lists.entries[done..], &mut lists.tickets[done..]);
+            let entries = &mut lists.entries[done..];
+            let tickets = &mut lists.tickets[done..];
             if done.is_multiple_of(PREFETCH_ENTRIES) {
                 prefetch(&mut self.state, entries.iter().zip(tickets.iter().map(Option::is_some)));
             }
@@ -273,7 +275,8 @@ impl<S: ReplicatedState> ApplyStage<S> {
 
     /// `entries` are the next ones to apply.
     fn offer_prepared(&mut self, entries: &[Entry], thread: &mut dyn StageThread) {
-        let (preparations, min_prepared) = (&mut self.batch.preparations, self.batch.min_prepared);
+        let preparations = &mut self.batch.preparations;
+        let min_prepared = self.batch.min_prepared;
         let mut next = (None, entries.len());
         if let Some(work) = self.work.as_deref()
             && (entries.len() >= min_prepared || !preparations.is_empty())

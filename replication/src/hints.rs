@@ -187,13 +187,15 @@ impl Message {
             Hints::EarlyPreVote => self.context = Bytes::from_static(EARLY_PRE_VOTE),
             Hints::BoundProposal { term } => self.term = term,
             Hints::ReadRequest { reader_term, accepts_announced_index } => {
-                (self.log_term, self.reject) = (reader_term, accepts_announced_index);
+                self.log_term = reader_term;
+                self.reject = accepts_announced_index;
             }
             Hints::Notice { durable_index } => {
                 (self.reject, self.log_term, self.index) = (true, self.term, durable_index);
             }
             Hints::Rejection { ids } => {
-                (self.reject, self.context) = (true, ids.iter().flat_map(|id| id.to_le_bytes()).collect());
+                self.reject = true;
+                self.context = ids.iter().flat_map(|id| id.to_le_bytes()).collect();
             }
         }
     }

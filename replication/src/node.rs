@@ -333,7 +333,8 @@ impl Node {
 
     /// Whether `applied` has yet to report a committed membership change. Raft does not campaign until then.
     pub(crate) fn has_unapplied_change(&self) -> bool {
-        let (applied, store) = (self.raft.applied_index(), self.raft.store());
+        let applied = self.raft.applied_index();
+        let store = self.raft.store();
         let count = self.commit().min(store.last()).saturating_sub(applied);
         self.commit() > store.last()
             || store.range(applied + 1, count as usize).any(Entry::is_membership_change)

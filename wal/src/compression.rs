@@ -80,7 +80,8 @@ impl Compressor {
     pub fn compress<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>) -> Option<CompressedBlock<'_>> {
         let mut before = std::mem::take(&mut self.context_bytes);
         if before == 0 || self.stream_bytes > before.saturating_mul(MIN_SHARE_DIVISOR).max(MIN_STREAM_BYTES) {
-            (before, self.stream_bytes) = (0, 0);
+            before = 0;
+            self.stream_bytes = 0;
         }
         let bytes = self.run(parts, before == 0)?;
         self.context_bytes = before + bytes;
@@ -102,7 +103,8 @@ impl Compressor {
             context.set_parameter(CParameter::HashLog(HASH_LOG)).ok()?;
             self.context = Some(context);
         }
-        let (context, output) = (self.context.as_mut()?, &mut self.output);
+        let context = self.context.as_mut()?;
+        let output = &mut self.output;
         if begins_context {
             context.reset(ResetDirective::SessionOnly).ok()?;
         }
@@ -154,7 +156,8 @@ impl Decompressor {
         }
         // The extra byte shows a block that is longer than declared.
         let mut data = Vec::with_capacity(length + 1);
-        let (mut input, mut output) = (InBuffer::around(block), OutBuffer::around(&mut data));
+        let mut input = InBuffer::around(block);
+        let mut output = OutBuffer::around(&mut data);
         while input.pos() < block.len() && output.pos() <= length {
             // zstd fails if it is called repeatedly without progress.
             let step = context.decompress_stream(&mut output, &mut input);
@@ -179,8 +182,10 @@ mod tests {
 
     #[test]
     fn incompressible_data_is_mostly_skipped_until_it_compresses_again() {
-        let (mut rng, mut compressor) = (ChaCha8Rng::seed_from_u64(1), Compressor::default());
-        let (mut block, mut tried) = (vec![0; 4096], 0);
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let mut compressor = Compressor::default();
+        let mut block = vec![0; 4096];
+        let mut tried = 0;
         for _ in 0..2000 {
             if !compressor.skips(block.len()) {
                 rng.fill_bytes(&mut block);
@@ -197,8 +202,10 @@ mod tests {
     #[test]
     fn rare_blocks_use_only_the_start_of_the_window() {
         for (plain_bytes, expected) in [(4_000, 2_000_000), (100_000, 6_000)] {
-            let (mut compressor, mut decompressor) = (Compressor::default(), Decompressor::default());
-            let (data, mut largest) = ([7; 1000], 0);
+            let mut compressor = Compressor::default();
+            let mut decompressor = Decompressor::default();
+            let data = [7; 1000];
+            let mut largest = 0;
             for _ in 0..2000 {
                 assert!(!compressor.skips(plain_bytes + data.len()));
                 let block = compressor.compress(once(&data[..])).unwrap();
@@ -211,8 +218,10 @@ mod tests {
 
     #[test]
     fn random_values_with_plain_headers_are_mostly_skipped() {
-        let (mut rng, mut compressor) = (ChaCha8Rng::seed_from_u64(1), Compressor::default());
-        let (mut records, mut tried) = ([[b'k'; 56 + 256]; 32], 0);
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let mut compressor = Compressor::default();
+        let mut records = [[b'k'; 56 + 256]; 32];
+        let mut tried = 0;
         for _ in 0..2000 {
             if !compressor.skips(size_of_val(&records)) {
                 records.iter_mut().for_each(|record| rng.fill_bytes(&mut record[56..]));
@@ -225,7 +234,8 @@ mod tests {
 
     #[test]
     fn the_output_of_a_burst_is_freed() {
-        let (mut compressor, mut burst) = (Compressor::default(), vec![0; 1 << 20]);
+        let mut compressor = Compressor::default();
+        let mut burst = vec![0; 1 << 20];
         ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut burst);
         for block in [&burst[..], b"small", b"small"] {
             compressor.compress(once(block)).unwrap();
@@ -235,7 +245,8 @@ mod tests {
 
     #[test]
     fn new_base64_text_starts_no_backoff() {
-        let (mut rng, mut compressor) = (ChaCha8Rng::seed_from_u64(1), Compressor::default());
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let mut compressor = Compressor::default();
         for _ in 0..8 {
             let text: Vec<u8> = (0..8000).map(|_| b'0' + rng.random_range(0..64)).collect();
             compressor.compress(once(&text[..])).unwrap();
@@ -264,7 +275,8 @@ mod tests {
         let text: String = (0..300).map(|number| format!("key {number} has {}, ", number % 7)).collect();
         let block = Compressor::default().compress(once(text.as_bytes())).unwrap().bytes.to_vec();
         for seed in 0..2000 {
-            let (mut rng, mut block) = (ChaCha8Rng::seed_from_u64(seed), block.clone());
+            let mut rng = ChaCha8Rng::seed_from_u64(seed);
+            let mut block = block.clone();
             let at = rng.random_range(0..block.len());
             block[at] = rng.random();
             if seed % 4 == 0 {

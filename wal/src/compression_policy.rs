@@ -111,7 +111,8 @@ impl CompressionPolicy {
 
     /// Records a transfer with its `bytes` before compression, and the time of its compression, if it had any.
     pub fn record(&mut self, bytes: u64, compression: Option<Duration>, transfer: Duration) {
-        let (bytes, transfer) = (bytes.max(1) as f64, transfer.as_secs_f64());
+        let bytes = bytes.max(1) as f64;
+        let transfer = transfer.as_secs_f64();
         let saved = compression.map_or(0.0, |time| time.as_secs_f64().min(MAX_SECONDS_PER_BYTE * bytes));
         let is_fast = transfer <= MAX_FAST_TRANSFER_SECONDS + saved;
         self.slow_transfers = if is_fast { 0 } else { self.slow_transfers.saturating_add(1) };
@@ -267,7 +268,8 @@ mod tests {
     fn a_fast_link_between_busy_members_stays_plain() {
         let mut policy = CompressionPolicy::new(0.01);
         let is_skipped = |number: &u32| {
-            let (skips, micros) = (policy.skips(), Duration::from_micros);
+            let skips = policy.skips();
+            let micros = Duration::from_micros;
             let transfer = match number % 100 {
                 0 => 1500,
                 50 | 51 => 20_000,

@@ -135,7 +135,8 @@ impl DepthPolicy {
     }
 
     fn set_baseline(&mut self, baseline: Duration) {
-        (self.baseline, self.baseline_age) = (baseline, 0);
+        self.baseline = baseline;
+        self.baseline_age = 0;
         let suspended_depth = self.suspended_depth.take();
         if baseline < MIN_BASELINE {
             self.set_depth(1);

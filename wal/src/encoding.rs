@@ -112,7 +112,8 @@ impl FrameEncoder {
         usage: Usage,
         buffer: &mut AlignedBuffer,
     ) -> Encoded {
-        let (mut header, plain) = (plan.header, Payload::plain(plan.hard_state, entries));
+        let mut header = plan.header;
+        let plain = Payload::plain(plan.hard_state, entries);
         let mut payloads = lock(&self.payloads);
         let started = (plan.may_compress && payloads.filter.is_some()).then(self.clock);
         let mut payload = if plan.may_compress { payloads.encode(plain) } else { plain };
@@ -142,7 +143,8 @@ fn write_frame(
     usage: Usage,
     buffer: &mut AlignedBuffer,
 ) -> Encoded {
-    let (previous_end, offset) = (usage.end, block_offset(usage.end));
+    let previous_end = usage.end;
+    let offset = block_offset(usage.end);
     let position = frame::start_at(previous_end);
     let end = position + header.frame_bytes();
     assert!(end <= usage.capacity, "the log checked that the frame fits");

@@ -147,7 +147,10 @@ pub fn inspect(dir: &Path, io: Arc<dyn Io>) -> Result<Inspection, Error> {
 pub fn walk(dir: &Path, io: Arc<dyn Io>, each: &mut dyn FnMut(SegmentReport)) -> Result<WalkResult, Error> {
     let recovery = Recovery { dir, io: &io, access: Access::Read };
     let names = io.list(dir).map_err(|source| recovery.failed("list", dir.to_path_buf(), 0, source))?;
-    let (mut ids, mut spares, mut unfinished, mut others) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut spares = Vec::new();
+    let mut unfinished = Vec::new();
+    let mut others = Vec::new();
     for name in names {
         match Name::parse(&name) {
             Name::Segment(id) => ids.push(id),
@@ -193,8 +196,10 @@ fn content(recovery: &Recovery<'_>, id: u64, next: Option<u64>) -> Result<Segmen
         foreign: ForeignSectors::Keep,
     };
     let ReadSegment { path, lanes, .. } = read(recovery, request)?;
-    let (start, oldest, hard_state, file_bytes) =
-        (header.start, header.oldest, header.hard_state, header.file_bytes);
+    let start = header.start;
+    let oldest = header.oldest;
+    let hard_state = header.hard_state;
+    let file_bytes = header.file_bytes;
     let scanned = valid_frames(&path, header, lanes);
     let end = offset_of(scanned.end);
     let frames = scanned.frames.into_iter().map(FrameReport::from).collect();

@@ -68,7 +68,9 @@ impl EntryReader {
         term_at: &dyn Fn(u64) -> u64,
     ) -> Result<Vec<Entry>, Error> {
         let recovery = Recovery { dir: &self.dir, io: &self.io, access: Access::Read };
-        let (mut next, mut bytes, mut entries) = (indexes.start, 0, Vec::new());
+        let mut next = indexes.start;
+        let mut bytes = 0;
+        let mut entries = Vec::new();
         let open = |id: u64, index: u64| {
             let header = recovery.read_header(id, None)?;
             header.map(Cursor::new).ok_or_else(|| missing(&self.dir, index, "a segment without a header"))
@@ -135,7 +137,9 @@ impl Cursor {
         let bytes = file.get(recovery, position, header.frame_bytes())?;
         Ok(header.checksum_of(bytes).and_then(|checksum| {
             self.entries = self.payloads.decode(&header, bytes)?.entries.into();
-            (self.end, self.sequence, self.checksum) = (end, header.sequence, checksum);
+            self.end = end;
+            self.sequence = header.sequence;
+            self.checksum = checksum;
             Ok(())
         }))
     }

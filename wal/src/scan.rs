@@ -256,7 +256,8 @@ impl Scanned {
         }
         let bytes = if is_last_write { header.frame_bytes() } else { self.bytes_after(position) };
         self.tail = Tail::Torn { bytes };
-        (self.sequence, self.checksum) = (header.sequence - 1, header.previous);
+        self.sequence = header.sequence - 1;
+        self.checksum = header.previous;
         self.frames.truncate(at);
         self.end =
             self.frames.last().map_or(LANE as u64, |frame| frame.position + frame.header.frame_bytes());

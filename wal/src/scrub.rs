@@ -177,7 +177,8 @@ impl Scrub {
             Err(error) => return Err(error),
         };
         let (path, file) = recovery.open(id, Access::Read)?;
-        let (sequence, checksum) = (header.sequence - 1, header.previous_checksum);
+        let sequence = header.sequence - 1;
+        let checksum = header.previous_checksum;
         Ok(Some(Cursor {
             path,
             file,

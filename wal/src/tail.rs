@@ -60,8 +60,11 @@ impl Tail {
 
     /// Switches to another file, and keeps the buffers. No write may be in flight.
     pub(crate) fn replace(&mut self, id: u64, path: PathBuf, file: Box<dyn File>, file_bytes: u64) {
-        (self.method, self.is_method_tentative) = (file.chosen(), true);
-        (self.id, self.path, self.files) = (id, path, vec![file]);
+        self.method = file.chosen();
+        self.is_method_tentative = true;
+        self.id = id;
+        self.path = path;
+        self.files = vec![file];
         self.usage = Usage { end: 0, saved_bytes: 0, capacity: lane_bytes(file_bytes) };
     }
 
@@ -85,7 +88,8 @@ impl Tail {
     /// The file bytes that a segment with frames like these leaves unwritten, if they grow by half. `None` until a
     /// sixteenth of this segment is used.
     pub(crate) fn expected_unused_bytes(&self, segment_bytes: u64) -> Option<u64> {
-        let (used, end) = (self.usage.used_bytes(), self.usage.end);
+        let used = self.usage.used_bytes();
+        let end = self.usage.end;
         (used > self.usage.capacity / 16).then(|| {
             let written = u128::from(segment_bytes) * u128::from(end + end / 2) / u128::from(used);
             segment_bytes.saturating_sub(written as u64)
@@ -137,7 +141,8 @@ impl Tail {
     /// Frees the memory of an earlier burst. Call it for each frame, with the bytes that the frame needs.
     fn trim_buffers(&mut self, needed: usize) {
         let (frames, most) = &mut self.recent_frames;
-        (*frames, *most) = (*frames + 1, needed.max(*most));
+        *frames = *frames + 1;
+        *most = needed.max(*most);
         if *frames == FRAMES_PER_TRIM {
             let limit = BUFFER_BYTES.max(4 * *most);
             self.recent_frames = (0, 0);

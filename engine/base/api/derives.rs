@@ -4,7 +4,8 @@
 
 /// Rewrites one generated file.
 pub(crate) fn replace(code: &str) -> String {
-    let (mut out, mut lines) = (String::new(), code.lines());
+    let mut out = String::new();
+    let mut lines = code.lines();
     while let Some(line) = lines.next() {
         if !line.trim_start().starts_with("#[derive(") {
             out += &format!("{line}\n");
@@ -50,7 +51,8 @@ struct Item<'a> {
 
 impl<'a> Item<'a> {
     fn parse(lines: &mut impl Iterator<Item = &'a str>, indent: &str) -> Item<'a> {
-        let (mut item, mut attribute) = (Item::default(), None);
+        let mut item = Item::default();
+        let mut attribute = None;
         for line in lines {
             let text = line.trim_start();
             if let Some(arguments) = text.strip_prefix("#[prost(") {

@@ -24,7 +24,8 @@ pub(crate) fn generate(
         for service in &file.service {
             for method in &service.method {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                let (request, response) = (method.input_type(), method.output_type());
+                let request = method.input_type();
+                let response = method.output_type();
                 writeln!(
                     calls,
                     "Call {{ path: {path:?}, request: &{}, response: &{} }},",

@@ -114,7 +114,8 @@ impl MembershipChange {
             MembershipKind::AddLearner => 3,
         };
         let context = (!self.context.is_empty()).then(|| self.context.clone());
-        let (id, node_id) = (Some(self.id), Some(self.member_id));
+        let id = Some(self.id);
+        let node_id = Some(self.member_id);
         ConfChange { id, change_type: Some(number), node_id, context }.encode_to_vec().into()
     }
 
@@ -130,7 +131,8 @@ impl MembershipChange {
             other => return Err(malformed_change(format!("type {other}"))),
         };
         let member_id = node_id.unwrap_or_default();
-        let (id, context) = (id.unwrap_or_default(), context.unwrap_or_default());
+        let id = id.unwrap_or_default();
+        let context = context.unwrap_or_default();
         Ok(MembershipChange { id, kind, member_id, context })
     }
 }

@@ -96,7 +96,8 @@ impl OwnedIter {
     /// The entry that [`OwnedIter::pop`] returns next.
     pub(crate) fn peek(&mut self, side: Side) -> Result<Option<&OwnedEntry>> {
         if let Err(error) = self.fill(side) {
-            (self.unread, self.copies) = (None, Default::default());
+            self.unread = None;
+            self.copies = Default::default();
             return Err(error);
         }
         Ok(self.copies[side as usize].front().or(self.copies[1 - side as usize].back()))
@@ -128,7 +129,9 @@ impl OwnedIter {
     ) -> Result<Option<engine::KeyRange>, engine::Error> {
         let keys = self.view.range(&range, self.revision);
         let mut keys = if side == Side::Back { keys.descending() } else { keys };
-        let (copies, mut buffer, mut bytes) = (&mut self.copies[side as usize], Vec::new(), 0);
+        let copies = &mut self.copies[side as usize];
+        let mut buffer = Vec::new();
+        let mut bytes = 0;
         while let Some(item) = keys.try_next()? {
             let entry = Entry::from_stored(item.read_key_value(&mut buffer)?);
             bytes += entry.key.len() + entry.value.len();

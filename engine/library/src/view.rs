@@ -94,7 +94,8 @@ impl View {
     ) -> Result<ControlFlow<B>> {
         self.member.expire_verifications();
         let failed = |error| Error::from_read(&self.member, error);
-        let (mut keys, mut buffer) = (self.view.range(&range.into().0, self.revision), Vec::new());
+        let mut keys = self.view.range(&range.into().0, self.revision);
+        let mut buffer = Vec::new();
         loop {
             self.member.check_process().map_err(Error::from_member)?;
             let Some(item) = keys.try_next().map_err(failed)? else { return Ok(ControlFlow::Continue(())) };

@@ -101,7 +101,8 @@ impl Tree {
         ];
         let built = build(self.pages.page_mut(slot), Shape::at(bucket.0, root.level + 1), &both, 0);
         assert!(built, "two children fit in a page");
-        let (page, level) = (Ref::arena(slot), root.level + 1);
+        let page = Ref::arena(slot);
+        let level = root.level + 1;
         self.roots[usize::from(bucket.0)] = Root { page, checksum: 0, level, count: root.count };
         Ok(())
     }
@@ -143,9 +144,11 @@ impl Tree {
         let children = self.arena_page(parent).len();
         let neighbors = [Some(index + 1), index.checked_sub(1)];
         for neighbor in neighbors.into_iter().flatten().filter(|neighbor| *neighbor < children) {
-            let (above, own) = (self.arena_page(parent), self.arena_page(slot));
+            let above = self.arena_page(parent);
+            let own = self.arena_page(slot);
             let child = above.child(neighbor);
-            let (bucket, level) = (own.bucket(), own.level());
+            let bucket = own.bucket();
+            let level = own.level();
             let mut copy = [0; PAGE_BYTES];
             self.shared.copy_page(
                 ExpectedPage { page: child.page, checksum: child.checksum, bucket, level },
@@ -167,8 +170,8 @@ impl Tree {
             if !build(&mut merged, Shape::at(bucket, level), &all, MERGE_SLACK_BYTES) {
                 continue;
             }
-            let (count, generation) =
-                (child.count.wrapping_add(above.child(index).count), other.generation());
+            let count = child.count.wrapping_add(above.child(index).count);
+            let generation = other.generation();
             self.pages.page_mut(slot).copy_from_slice(&merged);
             match child.page.slot() {
                 Some(slot) => self.pages.retire_slots(slot, 1),

@@ -122,7 +122,8 @@ fn check_named(file: &dyn File, name: &str, entry: CheckEntry<'_>) -> Result<Rep
         }
         buckets.insert(bucket.name(), report);
     }
-    let (mut free_pages, mut holes) = (0, Holes::default());
+    let mut free_pages = 0;
+    let mut holes = Holes::default();
     if meta.generation > 0 {
         match read_map(&shared, meta.free_map, meta.pages) {
             Ok((space, stored_in)) => {
@@ -142,7 +143,9 @@ fn check_named(file: &dyn File, name: &str, entry: CheckEntry<'_>) -> Result<Rep
             Err(e) => walk.error(e),
         }
     }
-    let (generation, pages, findings) = (meta.generation, meta.pages, walk.findings);
+    let generation = meta.generation;
+    let pages = meta.pages;
+    let findings = walk.findings;
     Ok(Report { generation, pages, free_pages, holes, buckets, findings, other_meta: other })
 }
 
@@ -242,7 +245,8 @@ impl<'a> Walk<'a> {
                 Err(e) => self.error(e),
             }
             if report.live - before != child.count && self.findings.len() == found {
-                let (live, expected) = (report.live - before, child.count);
+                let live = report.live - before;
+                let expected = child.count;
                 self.add_finding(
                     number.into(),
                     format!("child {index} has {live} live keys, but its parent stores {expected}"),

@@ -180,7 +180,8 @@ fn push_cell(bytes: &mut PageBytes, index: usize, tail: (&[u8], &[u8]), fixed: &
     let page = Page::new(bytes);
     let key_len = tail.0.len() + tail.1.len();
     let len = 2 + fixed.len() + key_len + value.len();
-    let (slots_end, count) = (page.slots_end(), page.len());
+    let slots_end = page.slots_end();
+    let count = page.len();
     let cell = page.heap_start() - len;
     assert!(slots_end + SLOT_BYTES <= cell, "the caller has checked the space");
     let slot = slots_end - (count - index) * SLOT_BYTES;
@@ -225,7 +226,8 @@ fn compact(bytes: &mut PageBytes) {
 
 /// Writes the cells of `page` without gaps into a page that has a copy of its header. Returns their offset.
 fn pack_cells(page: Page<'_>, into: &mut PageBytes) -> usize {
-    let (slots, mut at) = (HEADER_BYTES + page.prefix_len(), PAGE_BYTES);
+    let slots = HEADER_BYTES + page.prefix_len();
+    let mut at = PAGE_BYTES;
     // The lengths come first, because a load that follows a store may have to wait for the address of that store.
     let mut cells = [(0_u16, 0_u16); MAX_CELLS];
     let cells = &mut cells[..page.len()];
@@ -245,7 +247,8 @@ fn pack_cells(page: Page<'_>, into: &mut PageBytes) -> usize {
 
 /// Copies a page in the arena without reading its free bytes. The copy has its header at offset 0.
 pub(crate) fn copy(page: Page<'_>, into: &mut PageBytes) {
-    let (header, mut cells) = (page.header_bytes(), page.heap_start());
+    let header = page.header_bytes();
+    let mut cells = page.heap_start();
     into[..header.len()].copy_from_slice(header);
     if page.dead() < MIN_PACKED_BYTES {
         into[cells..].copy_from_slice(page.slice(cells, PAGE_BYTES - cells));
@@ -257,8 +260,12 @@ pub(crate) fn copy(page: Page<'_>, into: &mut PageBytes) {
 
 pub(crate) fn remove(bytes: &mut PageBytes, index: usize) {
     let page = Page::new(bytes);
-    let (cell, len) = (page.cell_at(index), page.cell_len(index));
-    let (slots_end, count, heap, dead) = (page.slots_end(), page.len(), page.heap_start(), page.dead());
+    let cell = page.cell_at(index);
+    let len = page.cell_len(index);
+    let slots_end = page.slots_end();
+    let count = page.len();
+    let heap = page.heap_start();
+    let dead = page.dead();
     let slot = slots_end - (count - index) * SLOT_BYTES;
     bytes.copy_within(slot + SLOT_BYTES..slots_end, slot);
     put_u16(bytes, 16, count - 1);
@@ -322,7 +329,8 @@ pub(crate) fn put(
         return None;
     }
     let page = Page::new(bytes);
-    let (slots_end, cell) = (page.slots_end(), page.cell_at(index));
+    let slots_end = page.slots_end();
+    let cell = page.cell_at(index);
     let moved_slots = slots_end - (page.len() - index) * SLOT_BYTES..slots_end;
     let lines = Lines::NONE.with(0..HEADER_BYTES).with(moved_slots).with(cell..cell + page.cell_len(index));
     Some(if may_compact { Lines::ALL } else { lines })

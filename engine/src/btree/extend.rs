@@ -29,8 +29,10 @@ const CELL_HEAD_BYTES: usize = 4;
 /// The offset for the next header of a leaf, if that and a cell of `cell_bytes` fit.
 #[inline]
 pub(super) fn next_header(leaf: Page<'_>, cell_bytes: usize) -> Option<usize> {
-    let (header, end) = (leaf.header(), leaf.slots_end());
-    let (bytes, cell) = (end - header + SLOT_BYTES, leaf.heap_start().checked_sub(cell_bytes)?);
+    let header = leaf.header();
+    let end = leaf.slots_end();
+    let bytes = end - header + SLOT_BYTES;
+    let cell = leaf.heap_start().checked_sub(cell_bytes)?;
     if header > 0 {
         return (bytes <= header && end <= cell).then_some(0);
     }
@@ -53,7 +55,8 @@ impl Tree {
         let suffix = strip_prefix(key, leaf.prefix())?;
         let cell_bytes = CELL_HEAD_BYTES + suffix.len() + value.len();
         let next = next_header(leaf, cell_bytes)?;
-        let (old, at) = (leaf.header_bytes(), leaf.heap_start() - cell_bytes);
+        let old = leaf.header_bytes();
+        let at = leaf.heap_start() - cell_bytes;
         let bytes = old.len() + if found.is_ok() { 0 } else { SLOT_BYTES };
         let (header, cell) = self.pages.extend(slot, next..next + bytes, at..at + cell_bytes)?;
 

@@ -346,11 +346,14 @@ impl<'a> Page<'a> {
     #[inline(always)]
     pub(crate) fn value(self, index: usize) -> Value<'a> {
         let at = self.cell_at(index);
-        let (word, value) = (self.u16(at + 2), at + LEAF_KEY_OFFSET + usize::from(self.u16(at)));
+        let word = self.u16(at + 2);
+        let value = at + LEAF_KEY_OFFSET + usize::from(self.u16(at));
         if word & VALUE_IN_RUN == 0 {
             return Value::Inline(self.slice(value, value_bytes(word)));
         }
-        let (page, len, checksum) = (Ref(self.u32(value)), self.u32(value + 4), self.u32(value + 8));
+        let page = Ref(self.u32(value));
+        let len = self.u32(value + 4);
+        let checksum = self.u32(value + 8);
         Value::Run(RunRef { page, len, checksum })
     }
 
@@ -371,7 +374,8 @@ impl<'a> Page<'a> {
     #[inline]
     pub(crate) fn child(self, index: usize) -> Child {
         let at = self.cell_at(index) + 2;
-        let (page, checksum) = (Ref(self.u32(at)), self.u32(at + 4));
+        let page = Ref(self.u32(at));
+        let checksum = self.u32(at + 4);
         Child { page, checksum, count: u64::from_le_bytes(self.field(at + 8)) }
     }
 
@@ -428,7 +432,8 @@ impl<'a> Page<'a> {
     /// starts at an interpolated position, because the keys of `revisions` are nearly evenly distributed.
     #[inline]
     pub(crate) fn floor_number(self, key: u128, from: usize) -> Option<usize> {
-        let (prefix_len, len) = (self.prefix_len(), self.len());
+        let prefix_len = self.prefix_len();
+        let len = self.len();
         if prefix_len > NUMBER_BYTES {
             return None;
         }
@@ -445,9 +450,11 @@ impl<'a> Page<'a> {
             Ordering::Equal => self.suffix(index) > &key.to_be_bytes()[prefix_len..],
             other => other == Ordering::Greater,
         };
-        let (mut low, mut high) = (from, len);
+        let mut low = from;
+        let mut high = len;
         let last = high.checked_sub(1).filter(|last| *last >= low)?;
-        let (min, max) = (self.hint_at(slots, low), self.hint_at(slots, last));
+        let min = self.hint_at(slots, low);
+        let max = self.hint_at(slots, last);
         let guess = match wanted {
             wanted if wanted <= min => low,
             wanted if wanted >= max => last,
@@ -517,7 +524,8 @@ impl<'a> Page<'a> {
         if let Some(guess) = guess
             && (from..=self.len()).contains(&guess)
         {
-            let (wanted, slots) = (hint(suffix), self.slots_start());
+            let wanted = hint(suffix);
+            let slots = self.slots_start();
             let above = |index: usize| match self.hint_at(slots, index).cmp(&wanted) {
                 Ordering::Equal => self.suffix(index) > suffix,
                 other => other == Ordering::Greater,
@@ -553,8 +561,11 @@ impl<'a> Page<'a> {
     /// predict.
     #[inline(always)]
     pub(super) fn same_hint(self, suffix: &[u8], from: usize) -> (usize, usize) {
-        let (wanted, slots) = (hint(suffix), self.slots_start());
-        let (mut low, mut high, mut size) = (from, from, self.len().saturating_sub(from));
+        let wanted = hint(suffix);
+        let slots = self.slots_start();
+        let mut low = from;
+        let mut high = from;
+        let mut size = self.len().saturating_sub(from);
         while size > 0 {
             let step = size.div_ceil(2);
             size /= 2;

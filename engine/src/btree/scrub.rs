@@ -177,7 +177,8 @@ impl Scrub<'_> {
         let shared = self.shared;
         shared.check_len(run)?;
         let bytes = self.read(run.page.0, run.pages())?;
-        let (sum, stored) = (page::checksum(bytes, run.page.0), u32_at(bytes, 0));
+        let sum = page::checksum(bytes, run.page.0);
+        let stored = u32_at(bytes, 0);
         let len = u32_at(bytes, 4);
         if stored != run.checksum || sum != stored || len != run.len {
             let pages = run.pages();

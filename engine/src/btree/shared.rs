@@ -71,8 +71,10 @@ impl Shared {
         let max_pages = (map.reserved() / PAGE_BYTES as u64).min(MAX_PAGES);
         let verified = Verified::new(max_pages);
         let file_pages = AtomicU64::new(file_pages);
-        let (poisoned, metas) = (AtomicBool::new(false), Default::default());
-        let (corruption, growth) = (OnceLock::new(), Growth::default());
+        let poisoned = AtomicBool::new(false);
+        let metas = Default::default();
+        let corruption = OnceLock::new();
+        let growth = Growth::default();
         let reads = Box::new(DeviceReads::new());
         Shared {
             map,
@@ -117,7 +119,8 @@ impl Shared {
     }
 
     pub(crate) fn read_device(&self, first: u32, into: &mut [u8]) -> Result<(), Error> {
-        let (offset, pages) = (u64::from(first) * PAGE_BYTES as u64, into.len() / PAGE_BYTES);
+        let offset = u64::from(first) * PAGE_BYTES as u64;
+        let pages = into.len() / PAGE_BYTES;
         let end = u64::from(first) + pages as u64;
         if end > self.file_pages() {
             let reason = format!("reference to {pages} pages here, the file has {}", self.file_pages());
@@ -425,7 +428,8 @@ impl Shared {
         bytes: &'p PageBytes,
         expect: ExpectedPage,
     ) -> Result<Page<'p>, Error> {
-        let (page, number) = (Page::new(bytes), expect.page.0);
+        let page = Page::new(bytes);
+        let number = expect.page.0;
         if page.checksum() != expect.checksum {
             return Err(self.stale(number, expect.checksum, page.checksum()));
         }
@@ -502,7 +506,8 @@ impl Shared {
         if part.start > part.end || part.end > len || len > crate::limits::MAX_VALUE_BYTES {
             return None;
         }
-        let (start, end) = (RUN_HEADER_BYTES + part.start, RUN_HEADER_BYTES + part.end);
+        let start = RUN_HEADER_BYTES + part.start;
+        let end = RUN_HEADER_BYTES + part.end;
         if let Some(slot) = run.page.slot_with(run.checksum) {
             return Some(self.arena.part(slot, start..end));
         }
@@ -621,7 +626,8 @@ impl Shared {
         #[cfg(any(test, feature = "testing"))]
         crate::page_counts::on_verification(number, bytes);
         threads::pace(bytes.len());
-        let (computed, stored) = (page::checksum(bytes, number), u32_at(bytes, 0));
+        let computed = page::checksum(bytes, number);
+        let stored = u32_at(bytes, 0);
         fault!(EngineFault::ChecksumUnchecked, return Ok(()));
         if computed == stored {
             return Ok(());

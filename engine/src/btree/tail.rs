@@ -37,7 +37,8 @@ pub(crate) struct OpenValue {
 impl OpenValue {
     pub(crate) fn view(&self) -> OpenView {
         let gap = self.run.gap();
-        let (start, end) = (RUN_HEADER_BYTES + self.head, self.run.pages() as usize * PAGE_BYTES);
+        let start = RUN_HEADER_BYTES + self.head;
+        let end = self.run.pages() as usize * PAGE_BYTES;
         let offset = |at: usize| u32::try_from(at).expect("a run is shorter than 4 GiB");
         let offsets = [start, gap.start, gap.end, end].map(offset);
         OpenView { key: self.key, weight: self.weight, slot: self.run.slot(), offsets }
@@ -57,7 +58,8 @@ impl OpenView {
     pub(crate) fn bytes(self, shared: &Shared) -> OpenBytes<'_> {
         let [start, front, back, end] = self.offsets.map(|offset| offset as usize);
         let part = |bytes| shared.arena().part(self.slot, bytes);
-        let (front, back) = (part(start..front), part(back..end));
+        let front = part(start..front);
+        let back = part(back..end);
         OpenBytes { key: self.key, weight: self.weight, front, back }
     }
 }
@@ -116,7 +118,8 @@ impl Tree {
             return Ok(());
         };
         assert_eq!(head.len(), reserved, "the head has the reserved length");
-        let (slot, pages) = (run.slot(), run.pages());
+        let slot = run.slot();
+        let pages = run.pages();
         let back = self.shared.arena().part(slot, run.gap().end..pages as usize * PAGE_BYTES);
         self.pages.arena().append(&mut run, [back]);
         let len = u32::try_from(run.gap().start - RUN_HEADER_BYTES).expect("a run is shorter than 4 GiB");

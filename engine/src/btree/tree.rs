@@ -126,8 +126,10 @@ impl Tree {
             0 => (Space::new(2), Vec::new()),
             _ => read_map(&shared, durable.free_map, durable.pages)?,
         };
-        let (roots, meta) = (durable.roots, durable.user);
-        let (run_tables, is_expired) = (RunTables::default(), false.into());
+        let roots = durable.roots;
+        let meta = durable.user;
+        let run_tables = RunTables::default();
+        let is_expired = false.into();
         let view = Arc::new(View {
             shared: Arc::clone(&shared),
             epoch: 0,
@@ -244,7 +246,8 @@ impl Tree {
         let Descent { bucket, key, .. } = *descent;
         self.changes[usize::from(bucket.0)] += 1;
         let page = self.arena_page(leaf);
-        let (found, last) = (descent.index_in(page), page.len());
+        let found = descent.index_in(page);
+        let last = page.len();
         let (Ok(index) | Err(index)) = found;
         let was_live = found.is_ok() && page.weight(index) == Weight::Live;
         let delta = i64::from(weight == Weight::Live) - i64::from(was_live);
@@ -298,7 +301,8 @@ impl Tree {
     /// A bucket of the working state. The writer verifies every file page that it visits, because its decisions last.
     #[inline]
     pub(crate) fn bucket(&self, bucket: Bucket) -> BucketView<'_> {
-        let (root, trust) = (self.roots[usize::from(bucket.0)], self.shared.fresh_trust());
+        let root = self.roots[usize::from(bucket.0)];
+        let trust = self.shared.fresh_trust();
         BucketView { shared: &self.shared, bucket, root, trust, context: self.shared.context() }
     }
 

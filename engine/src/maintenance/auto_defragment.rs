@@ -204,7 +204,8 @@ mod tests {
             let begun = Instant::now();
             let mut auto = AutoDefragment::new(begun);
             let start = (0..1000).find(|second| {
-                let (now, busy) = (begun + Duration::from_secs(*second), (*second).min(100));
+                let now = begun + Duration::from_secs(*second);
+                let busy = (*second).min(100);
                 auto.is_due_under_load(now, sizes(1600, 800), busy as i64, busy * mib_a_second * MIB)
             });
             assert_eq!(start, Some(expected), "{mib_a_second} MiB/s");

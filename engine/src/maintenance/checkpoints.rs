@@ -111,14 +111,16 @@ impl CheckpointPolicy {
     /// pressure the rate rises linearly with the dirty bytes, so it converges on the lowest rate that keeps up. That
     /// delays commits as little as possible without rejecting writes.
     pub fn rate(&self, dirty_bytes: usize) -> u64 {
-        let (pressed, urgent) = (self.pressed(), self.full() / 4 * 3);
+        let pressed = self.pressed();
+        let urgent = self.full() / 4 * 3;
         if dirty_bytes < pressed {
             return CHECKPOINT_RATE;
         }
         if dirty_bytes >= urgent {
             return u64::MAX;
         }
-        let (above, span) = ((dirty_bytes - pressed) as u128, (urgent - pressed) as u128);
+        let above = (dirty_bytes - pressed) as u128;
+        let span = (urgent - pressed) as u128;
         CHECKPOINT_RATE + (u128::from(CHECKPOINT_RATE * (MAX_RATE_FACTOR - 1)) * above / span) as u64
     }
 
@@ -308,7 +310,8 @@ impl Schedule {
     pub(super) fn completed(&mut self, now: Instant) -> bool {
         let took = now.saturating_duration_since(self.last);
         self.spacing = (took * SPACING_FACTOR).max(self.policy.spacing);
-        (self.is_running, self.extents_out_of_space) = (false, false);
+        self.is_running = false;
+        self.extents_out_of_space = false;
         self.retry.take().is_some()
     }
 
@@ -351,7 +354,9 @@ mod tests {
     fn per_minute(policy: CheckpointPolicy, bytes_a_second: usize, entries_a_second: u64) -> usize {
         let mut now = Instant::now();
         let mut schedule = Schedule::new(policy, now);
-        let (mut dirty, mut entries, mut begun) = (0, 0, 0);
+        let mut dirty = 0;
+        let mut entries = 0;
+        let mut begun = 0;
         for step in 1..=6000 {
             now += STEP;
             schedule.observe_applied(step * entries_a_second / 100, now);
@@ -360,7 +365,9 @@ mod tests {
             if schedule.is_due(now, backlog(dirty, entries), Urgency::No) {
                 schedule.begun(now);
                 schedule.completed(now);
-                (dirty, entries, begun) = (0, 0, begun + 1);
+                dirty = 0;
+                entries = 0;
+                begun = begun + 1;
             }
         }
         begun
@@ -632,8 +639,12 @@ mod tests {
             let policy = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() };
             let begun = Instant::now();
             let mut schedule = Schedule::new(policy, begun);
-            let (mut fresh, mut new, mut left, mut frozen) = (0.0_f64, 0.0_f64, 0.0_f64, 0.0_f64);
-            let (mut fastest, mut written) = (0, 0.0);
+            let mut fresh = 0.0_f64;
+            let mut new = 0.0_f64;
+            let mut left = 0.0_f64;
+            let mut frozen = 0.0_f64;
+            let mut fastest = 0;
+            let mut written = 0.0;
             for step in 0..6_000_u32 {
                 let now = begun + STEP * step;
                 fresh += (PAGES - fresh) * 0.04;
@@ -646,8 +657,10 @@ mod tests {
                     written += rate as f64 / 100.0;
                 } else if schedule.is_due(now, backlog(dirty, 1), Urgency::No) {
                     schedule.begun(now);
-                    (frozen, left) = (fresh + new, fresh + new);
-                    (fresh, new) = (0.0, 0.0);
+                    frozen = fresh + new;
+                    left = fresh + new;
+                    fresh = 0.0;
+                    new = 0.0;
                 }
                 if left <= 0.0 {
                     frozen = 0.0;

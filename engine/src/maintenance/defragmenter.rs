@@ -67,7 +67,8 @@ impl Defragmenter {
 
     /// Aborts the current run and disables automatic runs. Returns the duration of the aborted run.
     pub(super) fn stop(&mut self, now: Instant) -> Option<Duration> {
-        (self.auto, self.requested) = (None, false);
+        self.auto = None;
+        self.requested = false;
         self.run.take().map(|run| now.saturating_duration_since(run.begun))
     }
 

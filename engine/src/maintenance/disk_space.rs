@@ -41,7 +41,8 @@ impl GrowthSchedule {
         if tree.is_reclaiming() {
             return None;
         }
-        let (state, has_new_checkpoint) = (tree.disk_state(), std::mem::take(&mut self.has_new_checkpoint));
+        let state = tree.disk_state();
+        let has_new_checkpoint = std::mem::take(&mut self.has_new_checkpoint);
         let is_due = match state {
             DiskState::Available => {
                 tree.lacks_reserve()
@@ -50,7 +51,8 @@ impl GrowthSchedule {
             DiskState::Low | DiskState::Full => has_new_checkpoint || now >= self.retry_at,
         };
         let write = is_due.then(|| store.begin_growth())??;
-        (self.retry_at, self.running) = (now + RETRY_INTERVAL, Some(state));
+        self.retry_at = now + RETRY_INTERVAL;
+        self.running = Some(state);
         Some(write)
     }
 

@@ -59,7 +59,8 @@ pub(super) struct DeviceShare {
 impl DeviceShare {
     /// How long to sleep after a chunk that `took` this time, of which the thread has `yielded` a part.
     pub(super) fn pause(&mut self, took: Duration, yielded: Duration) -> Duration {
-        let (worked, credit) = (took.saturating_sub(yielded), self.credit + yielded);
+        let worked = took.saturating_sub(yielded);
+        let credit = self.credit + yielded;
         self.credit = credit.saturating_sub(worked);
         worked.saturating_sub(credit).min(MAX_SHARE_PAUSE)
     }
@@ -106,7 +107,9 @@ mod tests {
 
     #[test]
     fn the_needed_rate_follows_the_new_records() {
-        let (mut inflow, mut now, mut appended) = (Inflow::default(), Instant::now(), 1 << 40);
+        let mut inflow = Inflow::default();
+        let mut now = Instant::now();
+        let mut appended = 1 << 40;
         assert_eq!(inflow.needed_rate(appended, now), 0);
         for bytes in [1 << 20, 300 << 20, 0] {
             now += Duration::from_secs(1);
@@ -122,7 +125,8 @@ mod tests {
             [[100, 0, 0], [100, 0, 60], [100, 0, 4_000], [100, 70, 60], [100, 100, 0], [5_000, 0, 60]]
         {
             let [worked, yielded, late] = micros.map(Duration::from_micros);
-            let (mut share, mut took) = (DeviceShare::default(), Duration::ZERO);
+            let mut share = DeviceShare::default();
+            let mut took = Duration::ZERO;
             for _ in 0..1000 {
                 let pause = share.pause(worked + yielded, yielded);
                 let late = if pause.is_zero() { Duration::ZERO } else { late };

@@ -163,7 +163,9 @@ mod tests {
     #[test]
     fn compaction_during_waits_keeps_to_its_share() {
         let begun = Instant::now();
-        let (mut slices, mut worked, mut now) = (SliceScheduler::new(begun), Duration::ZERO, begun);
+        let mut slices = SliceScheduler::new(begun);
+        let mut worked = Duration::ZERO;
+        let mut now = begun;
         for applied in 1..=10_000 {
             if slices.size_while_waiting(now).is_some() {
                 slices.took_while_waiting(now, WAITING_BUDGET, true);
@@ -183,10 +185,14 @@ mod tests {
         let begun = Instant::now();
         let mut now = begun;
         let mut slices = SliceScheduler::new(now);
-        let (mut worked, mut longest, mut batch, mut applied) = (Duration::ZERO, Duration::ZERO, begun, 0);
+        let mut worked = Duration::ZERO;
+        let mut longest = Duration::ZERO;
+        let mut batch = begun;
+        let mut applied = 0;
         while now - begun < time {
             if now >= batch {
-                (batch, applied) = (now + batches, applied + 1);
+                batch = now + batches;
+                applied = applied + 1;
             }
             slices.observe_applied(applied, now);
             let Some(budget) = slices.budget(now, false) else {

@@ -57,7 +57,8 @@ impl Shared {
         let Some((mut writing, report)) = queued else { return };
         let notify = self.notify.lock().unwrap_or_else(PoisonError::into_inner);
         writing.allow_threads();
-        let (begun, is_checkpoint) = (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
+        let begun = Instant::now();
+        let is_checkpoint = matches!(writing, BackgroundWrite::Checkpoint(_));
         let result = write(writing, rate, &self.shares_device, &**notify, Instant::now, thread::sleep);
         if is_checkpoint {
             notify(WriterEvent::Checkpoint(begun.elapsed()));
@@ -199,7 +200,8 @@ fn write(
     let mut since = clock();
     // At a higher rate, writes may soon wait for this thread.
     threads::set_paced(rate.load(Ordering::Relaxed) <= CHECKPOINT_RATE);
-    let (mut pace, factor) = (Pacer::new(CHECKPOINT_RATE, since), writing.rate(1));
+    let mut pace = Pacer::new(CHECKPOINT_RATE, since);
+    let factor = writing.rate(1);
     let mut share = DeviceShare::default();
     notify(WriterEvent::Waits(since));
     let written = writing.run(&mut |bytes| {
@@ -238,7 +240,8 @@ mod tests {
         change.finish().unwrap();
         store.publish();
         let checkpoint = BackgroundWrite::Checkpoint(Box::new(store.begin_checkpoint().unwrap()));
-        let (now, mut pauses) = (Cell::new(Instant::now()), Vec::new());
+        let now = Cell::new(Instant::now());
+        let mut pauses = Vec::new();
         let notify = |event: WriterEvent| {
             if let WriterEvent::Waits(since) = event {
                 now.set(since + Duration::from_millis(10));
@@ -248,7 +251,8 @@ mod tests {
             pauses.push(pause.as_millis());
             now.set(now.get() + pause + Duration::from_millis(1));
         };
-        let (rate, is_shared) = (AtomicU64::new(rate), AtomicBool::new(is_shared));
+        let rate = AtomicU64::new(rate);
+        let is_shared = AtomicBool::new(is_shared);
         write(checkpoint, &rate, &is_shared, &notify, || now.get(), sleep).unwrap();
         pauses
     }

@@ -115,7 +115,8 @@ impl Arena {
     /// The address of `slot`, if `bytes` bytes from there on lie in one segment.
     #[inline]
     pub(super) fn find(&self, slot: u32, bytes: usize) -> Option<*mut u8> {
-        let (segment, offset) = (self.table.get((slot / GROUP_SLOTS) as usize)?, slot as usize * PAGE_BYTES);
+        let segment = self.table.get((slot / GROUP_SLOTS) as usize)?;
+        let offset = slot as usize * PAGE_BYTES;
         (offset.checked_add(bytes)? <= segment.end.load(Ordering::Acquire))
             .then(|| segment.origin.load(Ordering::Relaxed).wrapping_add(offset))
     }
@@ -181,8 +182,8 @@ impl Arena {
     /// so they may be in use. This is only a hint, and needs Linux 5.14.
     #[cfg(all(target_os = "linux", not(feature = "portable")))]
     pub(crate) fn populate(&self, slots: Range<u32>) {
-        let (bytes, before) =
-            (slots.len() * PAGE_BYTES, slots.start as usize * PAGE_BYTES % self.system_page);
+        let bytes = slots.len() * PAGE_BYTES;
+        let before = slots.start as usize * PAGE_BYTES % self.system_page;
         if let Some(address) = self.find(slots.start, bytes).filter(|_| bytes > 0) {
             let start = address.wrapping_sub(before).cast();
             // SAFETY: the range lies in one segment, and the advice does not change its contents.

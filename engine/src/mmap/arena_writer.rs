@@ -112,7 +112,8 @@ impl ArenaWriter {
 
     /// Marks free slots as allocated in the epoch being built.
     pub(crate) fn take(&mut self, slot: u32, pages: u32) {
-        let (start, end) = (slot as usize, slot as usize + pages as usize);
+        let start = slot as usize;
+        let end = slot as usize + pages as usize;
         if self.births.len() < end {
             self.births.resize(end, FREE);
         }
@@ -172,7 +173,8 @@ impl ArenaWriter {
     /// Like [`ArenaWriter::page_mut`], for consecutive slots.
     #[inline]
     pub(crate) fn run_mut(&mut self, slot: u32, pages: u32) -> &mut [u8] {
-        let (start, end) = (slot as usize, slot as usize + pages as usize);
+        let start = slot as usize;
+        let end = slot as usize + pages as usize;
         let bytes = pages as usize * PAGE_BYTES;
         let address = self.arena.address(slot, bytes.max(1));
         let unpublished = self.births[start..end].iter().all(|birth| *birth == self.epoch);
@@ -204,7 +206,8 @@ impl ArenaWriter {
     /// Returns the memory of free slots to the OS; their contents are lost. If OS pages are larger than slots, a page
     /// that also holds a slot in use is kept.
     pub(crate) fn release(&mut self, slot: u32, pages: u32) -> io::Result<()> {
-        let (start, end) = (slot as usize, slot as usize + pages as usize);
+        let start = slot as usize;
+        let end = slot as usize + pages as usize;
         let is_free = |slot: &usize| self.births.get(*slot).is_none_or(|birth| *birth == FREE);
         assert!((start..end).all(|slot| is_free(&slot)));
         // An earlier call may have kept the OS pages at both ends.

@@ -65,11 +65,13 @@ extern "C" fn on_bus_error(signal: libc::c_int, info: *mut libc::siginfo_t, _con
     // SAFETY: the kernel passes a valid siginfo for a SIGBUS.
     let address = unsafe { (*info).si_addr() } as usize;
     for map in &WATCHED {
-        let (start, len) = (map.start.load(Ordering::Acquire), map.len.load(Ordering::Acquire));
+        let start = map.start.load(Ordering::Acquire);
+        let len = map.len.load(Ordering::Acquire);
         if address < start || address - start >= len {
             continue;
         }
-        let (name, name_len) = (map.name.load(Ordering::Acquire), map.name_len.load(Ordering::Acquire));
+        let name = map.name.load(Ordering::Acquire);
+        let name_len = map.name_len.load(Ordering::Acquire);
         // SAFETY: leaked by `Map::watched` with this length.
         let name = unsafe { std::slice::from_raw_parts(name, name_len) };
         let byte = (address - start) / PAGE_BYTES * PAGE_BYTES;
@@ -108,7 +110,8 @@ impl Line {
 
     fn number(&mut self, number: usize) {
         let mut digits = [0; 20];
-        let (mut at, mut rest) = (digits.len(), number);
+        let mut at = digits.len();
+        let mut rest = number;
         loop {
             at -= 1;
             digits[at] = b'0' + (rest % 10) as u8;

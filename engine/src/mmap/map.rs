@@ -197,11 +197,14 @@ impl Map {
 
     /// Whether the bytes can be read without waiting for the device. Also true if that is unknown.
     pub(crate) fn is_cached(&self, offset: u64, bytes: usize) -> bool {
-        let (page, mut states) = (rustix::param::page_size(), [0_u8; 64]);
-        let (end, step) = ((offset as usize + bytes).min(self.map.len()), states.len() * page);
+        let page = rustix::param::page_size();
+        let mut states = [0_u8; 64];
+        let end = (offset as usize + bytes).min(self.map.len());
+        let step = states.len() * page;
         !self.checks_cache()
             || (offset as usize / page * page..end).step_by(step).all(|start| {
-                let (address, len) = (self.map.as_mut_ptr().wrapping_add(start), step.min(end - start));
+                let address = self.map.as_mut_ptr().wrapping_add(start);
+                let len = step.min(end - start);
                 // SAFETY: the call does not access the range. It writes one byte for each page, and `states` has room.
                 let failed = unsafe { libc::mincore(address.cast(), len, states.as_mut_ptr().cast()) } != 0;
                 failed || states[..len.div_ceil(page)].iter().all(|state| state & 1 == 1)

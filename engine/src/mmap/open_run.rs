@@ -50,7 +50,8 @@ impl ArenaWriter {
     /// Writes the first bytes of the gap.
     #[inline]
     pub(crate) fn append<const N: usize>(&mut self, run: &mut OpenRun, parts: [&[u8]; N]) {
-        let (at, len) = (run.gap.start, parts.iter().map(|part| part.len()).sum::<usize>());
+        let at = run.gap.start;
+        let len = parts.iter().map(|part| part.len()).sum::<usize>();
         assert!(len <= run.gap.len(), "the gap of the run at slot {} is too small", run.slot);
         run.gap.start += len;
         let mut rest = self.unwritten(run, at..at + len);
@@ -85,7 +86,8 @@ impl ArenaWriter {
     /// The head, or bytes that were just removed from the gap.
     #[inline]
     fn unwritten(&mut self, run: &OpenRun, bytes: Range<usize>) -> &mut [u8] {
-        let (taken, end) = (self.births[run.slot as usize] != FREE, run.pages as usize * PAGE_BYTES);
+        let taken = self.births[run.slot as usize] != FREE;
+        let end = run.pages as usize * PAGE_BYTES;
         assert!(taken && bytes.start <= bytes.end && bytes.end <= end, "slot {} is open", run.slot);
         // SAFETY: in bounds (asserted; `open` checked the run against the arena). The bytes were in the gap or are the
         // head, so no state includes them, and readers access only the ranges of their state ([`Arena::part`]). The

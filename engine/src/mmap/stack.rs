@@ -13,7 +13,9 @@ pub fn remaining_stack_bytes() -> Option<usize> {
 
 #[cfg(target_os = "linux")]
 fn bounds() -> Range<usize> {
-    let (mut attributes, mut start, mut bytes) = (std::mem::MaybeUninit::uninit(), std::ptr::null_mut(), 0);
+    let mut attributes = std::mem::MaybeUninit::uninit();
+    let mut start = std::ptr::null_mut();
+    let mut bytes = 0;
     // SAFETY: the attributes are used only after the first call has initialized them.
     unsafe {
         if libc::pthread_getattr_np(libc::pthread_self(), attributes.as_mut_ptr()) == 0 {

@@ -62,7 +62,8 @@ fn committed(arena: &Arena) -> usize {
         let (range, rest) = line.split_once(' ')?;
         let (from, to) = range.split_once('-')?;
         let address = |text| usize::from_str_radix(text, 16).ok();
-        let (from, to) = (address(from)?.max(start), address(to)?.min(end));
+        let from = address(from)?.max(start);
+        let to = address(to)?.min(end);
         (rest.as_bytes()[1] == b'w').then(|| to.saturating_sub(from))
     });
     lines.sum()
@@ -90,7 +91,8 @@ fn strict_accounting_commits_memory_on_demand() {
 fn an_arena_grows_by_segments_and_its_pages_do_not_move() {
     for accounting in [Accounting::Written, Accounting::Writable] {
         let mut writer = ArenaWriter::new(Arena::unmapped(accounting, 100 << 20));
-        let (arena, mut pages) = (Arc::clone(&writer.arena), Vec::new());
+        let arena = Arc::clone(&writer.arena);
+        let mut pages = Vec::new();
         while writer.mapped_slots() < arena.slots() {
             let first = writer.mapped_slots();
             assert!(!arena.is_mapped(first));

@@ -99,7 +99,8 @@ impl Store {
         if found.value().len() >= if length == Length::Short { PAGE_BYTES } else { EXTENT_MIN_BYTES } {
             return Ok(None);
         }
-        let (first, weight) = (records::first_of(found)?, found.weight());
+        let first = records::first_of(found)?;
+        let weight = found.weight();
         let mut copy = CopyingCursor::new(bucket);
         copy.seek(&first.to_key())?;
         copy.load()?;
@@ -118,7 +119,8 @@ impl Store {
         if known || awaits_rewrite || !tail.accepts(revision, bytes, length) {
             return Ok(None);
         }
-        let (records, directory) = (records.to_vec(), directory.to_vec());
+        let records = records.to_vec();
+        let directory = directory.to_vec();
         fault!(EngineFault::ContinuedAsAppended, let weight = AS_APPENDED);
         self.extent_changed(first);
         // The old records keep their offsets, so the extent keeps its weight.

@@ -53,11 +53,13 @@ impl DeferredChanges {
     pub fn read(self) -> Result<Vec<Change>, Error> {
         let contents = self.view.contents();
         let mut history = contents.changes(self.summaries[0].revision.main);
-        let (mut changes, mut decompressed) = (Vec::with_capacity(self.summaries.len()), Vec::new());
+        let mut changes = Vec::with_capacity(self.summaries.len());
+        let mut decompressed = Vec::new();
         let mut rest = &self.summaries[..];
         while !rest.is_empty() {
             let (count, bytes) = next_group(rest);
-            let (mut events, mut keys) = (Vec::with_capacity(bytes), Vec::with_capacity(count));
+            let mut events = Vec::with_capacity(bytes);
+            let mut keys = Vec::with_capacity(count);
             for &ChangeSummary { revision, .. } in &rest[..count] {
                 let change = history.try_next()?.filter(|change| change.revision == revision);
                 let change = change.ok_or_else(|| inconsistent(format_args!("{revision:?} is missing")))?;
@@ -86,7 +88,8 @@ impl ChangeSummary {
 
 /// The number and the bytes of the first events, which share an allocation.
 fn next_group(summaries: &[ChangeSummary]) -> (usize, usize) {
-    let (mut count, mut bytes) = (1, summaries[0].bytes);
+    let mut count = 1;
+    let mut bytes = summaries[0].bytes;
     while let Some(next) = summaries.get(count).filter(|next| bytes + next.bytes <= SHARED_BYTES) {
         count += 1;
         bytes += next.bytes;
@@ -118,7 +121,8 @@ mod tests {
     #[test]
     fn deferred_changes_equal_the_reported_ones_also_after_later_compactions() {
         let open = || Store::open(Arc::new(memory_file()), Options::default()).unwrap();
-        let (mut reporting, mut deferring) = (open(), open());
+        let mut reporting = open();
+        let mut deferring = open();
         deferring.defer_changes();
         for batch in 0..3 {
             let expected = write_batch(&mut reporting, batch);

@@ -324,7 +324,8 @@ impl Store {
         if !self.tree.has_begun(&done.tree) {
             return Ok(());
         }
-        (self.durable, self.durable_appended) = (done.applied, done.appended);
+        self.durable = done.applied;
+        self.durable_appended = done.appended;
         self.tree.end_checkpoint(done.tree)
     }
 
@@ -337,7 +338,8 @@ impl Store {
         if !is_own {
             return;
         }
-        (self.durable, self.durable_appended) = (done.applied, done.appended);
+        self.durable = done.applied;
+        self.durable_appended = done.appended;
         self.tree.swap_begin(done.tree);
     }
 

@@ -124,7 +124,8 @@ impl<'s> Write<'s> {
         next: impl FnOnce(Option<Head>, Revision) -> Head,
     ) -> Result<Head, Error> {
         if key.len() + value.len() > MAX_PUT_BYTES {
-            let (found, limit) = ((key.len() + value.len()) as u64, MAX_PUT_BYTES as u64);
+            let found = (key.len() + value.len()) as u64;
+            let limit = MAX_PUT_BYTES as u64;
             return Err(Error::Limit { what: "length of key and value", found, limit });
         }
         let entry = self.entry(key)?;
@@ -144,7 +145,8 @@ impl<'s> Write<'s> {
         value: &[u8],
     ) -> Result<Head, Error> {
         self.begin_change()?;
-        let (prev, lease) = (existing(stored).unwrap_or_default(), head.lease);
+        let prev = existing(stored).unwrap_or_default();
+        let lease = head.lease;
         // The lease entry of a long key names its newest record, so every put replaces it.
         let reattach = prev.lease != lease || (lease != 0 && is_long(key));
         fault!(EngineFault::StaleLongKeyLease, let reattach = prev.lease != lease);
@@ -241,7 +243,8 @@ impl<'s> Write<'s> {
 
         let record = NewRecord::new(&links, &head, key, value);
 
-        let (store, revision) = (&mut *self.store, next.revision());
+        let store = &mut *self.store;
+        let revision = next.revision();
         next.location = store.append_record(revision, &record)?;
         store.scratch.clear();
         next.encode(&mut store.scratch);

@@ -155,7 +155,8 @@ fn counts_and_pages_do_not_cost_more_in_a_larger_store() {
             }),
         ]
     };
-    let (small, large) = (cost(KEYS / 10), cost(KEYS));
+    let small = cost(KEYS / 10);
+    let large = cost(KEYS);
     println!("pages verified: {small:?} of {} keys, {large:?} of {KEYS}", KEYS / 10);
     let [count, page, older_count, older_page, walk] = large;
     assert!(walk > 500 && walk > 8 * small[4], "a walk sees every leaf: {walk}");
@@ -186,7 +187,8 @@ fn a_count_at_an_older_revision_reads_no_later_values() {
     for (name, existed, changes) in cases {
         let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
         put(&mut store, (0..RANGE_KEYS).filter(|number| existed || number % 10 != 0), b"value");
-        let (at, range) = (store.revision(), KeyRange::from_etcd(key(0).into(), key(RANGE_KEYS).into()));
+        let at = store.revision();
+        let range = KeyRange::from_etcd(key(0).into(), key(RANGE_KEYS).into());
         let expected = store.contents().count(&range, 0).unwrap();
         for change in changes {
             let mut write = store.begin();
@@ -261,7 +263,9 @@ fn writes_and_truncates_in_small_paced_chunks() {
             run.checkpoint_completed();
         }
     }
-    let (mut written, mut length, mut truncations) = (0, 0, 0);
+    let mut written = 0;
+    let mut length = 0;
+    let mut truncations = 0;
     for op in disk.journal() {
         match op {
             Op::Write { bytes, .. } => {
@@ -314,7 +318,8 @@ fn a_light_early_write_reaches_the_device_in_small_chunks() {
         let before = disk.journal().len();
         let done = store.begin_extents(4 << 20).unwrap().run(&mut |_| ()).unwrap();
         store.end_extents(done).unwrap();
-        let (mut unsynced, mut most) = (0, 0);
+        let mut unsynced = 0;
+        let mut most = 0;
         for op in &disk.journal()[before..] {
             match op {
                 Op::Write { bytes, .. } => unsynced += bytes.len(),

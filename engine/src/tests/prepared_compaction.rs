@@ -29,7 +29,8 @@ fn read_ahead(store: &mut Store, max_bytes: usize) {
 #[test]
 fn slices_read_few_extents_and_the_file_levels_off() {
     const KEYS: u32 = 10_000;
-    let (mut store, rng) = (open(), &mut ChaCha8Rng::seed_from_u64(1));
+    let mut store = open();
+    let rng = &mut ChaCha8Rng::seed_from_u64(1);
     store.require_read_ahead();
     (0..KEYS).for_each(|key| put(&mut store, key, 256));
     let mut in_use = Vec::new();
@@ -37,7 +38,8 @@ fn slices_read_few_extents_and_the_file_levels_off() {
         (0..KEYS / 2).for_each(|_| put(&mut store, rng.random_range(0..KEYS), 256));
         store.compact(store.revision()).unwrap();
         store.checkpoint_now().unwrap();
-        let (mut removed, mut verified) = (0, 0);
+        let mut removed = 0;
+        let mut verified = 0;
         while store.compaction_pending() {
             store.publish();
             read_ahead(&mut store, 1 << 20);
@@ -59,7 +61,8 @@ fn slices_read_few_extents_and_the_file_levels_off() {
 #[test]
 fn compactions_read_old_extents_only_once() {
     const KEYS: u32 = 20_000;
-    let (mut store, rng) = (open(), &mut ChaCha8Rng::seed_from_u64(1));
+    let mut store = open();
+    let rng = &mut ChaCha8Rng::seed_from_u64(1);
     store.require_read_ahead();
     (0..KEYS).for_each(|key| put(&mut store, key, 256));
     for round in 0..4 {
@@ -85,7 +88,8 @@ fn compactions_read_old_extents_only_once() {
 /// Changes keys and compacts, while other work changes the extents that the read-ahead has seen. The changes depend
 /// only on the seed. Returns the records dropped, the hash and the bytes of the data.
 fn compact_beside_changes(seed: u64, uses_read_ahead: bool) -> (usize, u32, u64) {
-    let (mut store, mut removed) = (open(), 0);
+    let mut store = open();
+    let mut removed = 0;
     let [changes, order] = &mut [seed, !seed].map(ChaCha8Rng::seed_from_u64);
     store.set_compression(Some(Compression { min_batch_bytes: 20_000, ..Compression::except([""; 0]) }));
     if uses_read_ahead {

@@ -215,7 +215,8 @@ mod long {
             run.compact(run.store.revision()).unwrap();
             put(&mut run.store, &mut (0..200).filter(|number| number % 8 > 1));
             run.reopen();
-            let (view, mut slices) = (run.store.reader().view(), 0);
+            let view = run.store.reader().view();
+            let mut slices = 0;
             let dropped_before = view.contents().dropped_bytes();
             let pages = verifying(|| {
                 let mut walk = view.contents().hash_begin_changes(view.revision()).unwrap();
@@ -232,7 +233,8 @@ mod long {
             assert!(run.store.contents().dropped_bytes() < dropped_before, "the sparse extents are repacked");
             (pages, slices)
         };
-        let (small, large) = (cost(400), cost(4000));
+        let small = cost(400);
+        let large = cost(4000);
         assert!(large.0 <= small.0 + 8 && large.1 <= small.1 + 2, "pages and slices: {small:?}, {large:?}");
     }
 }

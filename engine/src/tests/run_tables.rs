@@ -72,10 +72,13 @@ fn has_table(view: &View) -> bool {
 
 #[test]
 fn a_table_serves_later_views_until_a_run_is_retired() {
-    let (mut store, mut model, mut rng) = (open(), Model::new(), ChaCha8Rng::seed_from_u64(1));
+    let mut store = open();
+    let mut model = Model::new();
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
     put(&mut store, &mut model, 1500, 3000, &mut rng);
     checkpoint(&mut store);
-    let (older, older_model) = (store.reader().view(), model.clone());
+    let older = store.reader().view();
+    let older_model = model.clone();
     put(&mut store, &mut model, 1500, 100, &mut rng);
     let view = store.reader().view();
     assert!(!has_table(&view), "only reads build a table");
@@ -96,7 +99,9 @@ fn held_and_new_views_agree_with_a_model() {
     let mut with_table = 0;
     for seed in 0..sized(1, 4) {
         println!("seed {seed}");
-        let (mut store, mut model, mut rng) = (open(), Model::new(), ChaCha8Rng::seed_from_u64(seed));
+        let mut store = open();
+        let mut model = Model::new();
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut held = Vec::new();
         for _ in 0..60 {
             match rng.random_range(0..10) {

@@ -149,7 +149,8 @@ fn one_schedule_with_hints() {
         write.finish().unwrap();
         store.publish();
     };
-    let (reader, all) = (store.reader(), Arc::clone(&keys));
+    let reader = store.reader();
+    let all = Arc::clone(&keys);
     let prepare = move || reader.prepare_writes(all.iter().map(|key| &key[..]));
     put_all(&mut store, 1);
     // The writer lends slots only after a request.
@@ -158,7 +159,8 @@ fn one_schedule_with_hints() {
     let mut preparers: VecDeque<_> = (1..PREPARERS).map(|_| thread::spawn(prepare.clone())).collect();
     for round in 1..=PREPARERS {
         // The new thread is the next one in every other round, so its hints are recent.
-        let (preparer, is_next) = (thread::spawn(prepare.clone()), round % 2 == 0);
+        let preparer = thread::spawn(prepare.clone());
+        let is_next = round % 2 == 0;
         if is_next {
             preparers.push_front(preparer)
         } else {

@@ -154,7 +154,8 @@ impl<'d> Stored<'d> {
         io: Arc<dyn wal::Io>,
         file: DatabaseFile,
     ) -> Result<Stored<'d>, StorageError> {
-        let (path, log) = (data_dir.engine_file(), data_dir.wal_dir());
+        let path = data_dir.engine_file();
+        let log = data_dir.wal_dir();
         let has_log = wal::exists(log, &*io).map_err(failed("list", log))?;
         let restored = files::restored(log).map_err(failed("read", &log.join(files::RESTORED)))?;
         let has_database = match &file {
@@ -182,7 +183,8 @@ impl<'d> Stored<'d> {
         };
         let engine::Applied { index, term } = applied.map_err(unreadable(&path))?;
         let compression = Compression::default().enabled(false);
-        let (applied, options) = (Position { index, term }, engine::Options::default());
+        let applied = Position { index, term };
+        let options = engine::Options::default();
         Ok(Stored { data_dir, io, file, has_log, applied, restored, compression, options })
     }
 
@@ -221,7 +223,8 @@ impl<'d> Stored<'d> {
 
     /// Does not open the log first, so the database must have a state or be read-only.
     pub(crate) fn open_database_unverified(self) -> Result<Store, StorageError> {
-        let (data_dir, path) = (self.data_dir, self.data_dir.engine_file());
+        let data_dir = self.data_dir;
+        let path = self.data_dir.engine_file();
         let file = match self.file {
             DatabaseFile::Given(file) => file,
             DatabaseFile::InDirectory(configure) => {
@@ -277,7 +280,8 @@ pub fn reject_foreign_database(
     opener: LogOpener,
     data_dir: &DataDir,
 ) -> Result<LogOpener, StorageError> {
-    let (member_id, database) = (opener.identity().member_id, data_dir.engine_file());
+    let member_id = opener.identity().member_id;
+    let database = data_dir.engine_file();
     if store.applied().index == 0 || lists_member(store, member_id).map_err(unreadable(&database))? {
         return Ok(opener);
     }

@@ -130,7 +130,8 @@ mod tests {
             [1, 16].into_iter().flat_map(|tag| (0..2 * STACK_BYTES).map(move |size| (tag, size)))
         {
             let record = api::mvccpb::KeyValue { key: vec![7; size].into(), ..Default::default() };
-            let (mut out, mut expected) = (BytesMut::new(), BytesMut::new());
+            let mut out = BytesMut::new();
+            let mut expected = BytesMut::new();
             message(&mut out, tag, &record);
             prost::encoding::message::encode(tag, &record, &mut expected);
             assert_eq!(out, expected, "field {tag}, {size} bytes");

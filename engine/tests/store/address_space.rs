@@ -23,7 +23,8 @@ fn reserved() -> u64 {
 fn child() {
     let Ok(what) = std::env::var(CHILD) else { return };
     let (more, path) = what.split_once(' ').unwrap();
-    let (before, maximum) = (reserved(), getrlimit(Resource::As).maximum);
+    let before = reserved();
+    let maximum = getrlimit(Resource::As).maximum;
     let limit = before + more.parse::<u64>().unwrap();
     setrlimit(Resource::As, Rlimit { current: Some(limit), maximum }).unwrap();
     let file = Arc::new(OsFile::open(Path::new(path)).unwrap());
@@ -43,13 +44,15 @@ fn child() {
 fn overloaded_child() {
     let Ok(what) = std::env::var(CHILD) else { return };
     let (more, path) = what.split_once(' ').unwrap();
-    let (limit, maximum) = (reserved() + more.parse::<u64>().unwrap(), getrlimit(Resource::As).maximum);
+    let limit = reserved() + more.parse::<u64>().unwrap();
+    let maximum = getrlimit(Resource::As).maximum;
     setrlimit(Resource::As, Rlimit { current: Some(limit), maximum }).unwrap();
     let mut store =
         Store::open(Arc::new(OsFile::open(Path::new(path)).unwrap()), Options::default()).unwrap();
-    let (policy, now) =
-        (CheckpointPolicy { dirty_bytes: 256 << 20, ..Default::default() }, std::time::Instant::now());
-    let (mut maintainer, mut writes) = (Maintainer::new(policy, None, now), Vec::new());
+    let policy = CheckpointPolicy { dirty_bytes: 256 << 20, ..Default::default() };
+    let now = std::time::Instant::now();
+    let mut maintainer = Maintainer::new(policy, None, now);
+    let mut writes = Vec::new();
     loop {
         let mut write = store.begin();
         write.put(b"key", &vec![1; 1 << 20], 0).unwrap();

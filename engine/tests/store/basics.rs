@@ -151,7 +151,8 @@ fn keys_of_every_length_are_kept_in_order() {
 #[test]
 fn an_oversized_put_changes_nothing() {
     let (_dir, mut store) = store();
-    let (key, value) = (vec![b'k'; 2000], vec![0; engine::MAX_PUT_BYTES - 2000]);
+    let key = vec![b'k'; 2000];
+    let value = vec![0; engine::MAX_PUT_BYTES - 2000];
     let mut write = store.begin();
     assert!(matches!(write.put(&[&key[..], b"k"].concat(), &value, 0), Err(engine::Error::Limit { .. })));
     assert_eq!(write.current_revision(), 1);
@@ -258,7 +259,8 @@ fn lists_older_views_while_they_are_held() {
     let first = view(&mut store);
     assert_eq!(store.held_views().count(), 0, "the newest view is not listed");
     put(&mut store, "a", "1", 0);
-    let (second, again) = (view(&mut store), first.clone());
+    let second = view(&mut store);
+    let again = first.clone();
     put(&mut store, "a", "2", 0);
     store.publish();
     let revisions = |store: &Store| store.held_views().map(|held| held.revision).collect::<Vec<_>>();
@@ -280,7 +282,8 @@ fn a_hash_walk_continues_in_newer_views() {
     store.compact(8).unwrap();
     while !store.compact_slice(100).unwrap().done {}
     let first = view(&mut store);
-    let (whole, at_compaction) = (first.hash_kv(15).unwrap(), first.hash_at_compaction(15).unwrap());
+    let whole = first.hash_kv(15).unwrap();
+    let at_compaction = first.hash_at_compaction(15).unwrap();
     let mut walk = first.hash_begin(15).unwrap();
     let mut held = first.hash_begin_at_compaction(15).unwrap();
     drop(first);

@@ -67,7 +67,8 @@ pub(crate) fn crash<L: Subject>(
     crash_points(run.start.clone(), &run.journal, |point| {
         let allowed = point.checkpoints();
         let survives = random.random_range(0..sampling.samples / 2);
-        let (mut at, mut survivor) = (0, None);
+        let mut at = 0;
+        let mut survivor = None;
         let mut chances = random.clone();
         tried[depth] += point
             .images(&mut chances, sampling, |image| {

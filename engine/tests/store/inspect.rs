@@ -28,7 +28,8 @@ fn inspection_matches_the_store() {
         }
         checkpoint(&mut store);
     }
-    let (revision, sizes) = (store.revision(), store.sizes());
+    let revision = store.revision();
+    let sizes = store.sizes();
     drop(store);
     let before = fs::read(&path).unwrap();
 

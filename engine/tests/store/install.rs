@@ -28,7 +28,8 @@ fn checkpoint(store: &mut Store) {
 
 /// Reads all values. Returns the number of keys, and how many have `value`.
 fn values(view: &View, value: &[u8]) -> (usize, usize) {
-    let (mut all, mut same) = (0, 0);
+    let mut all = 0;
+    let mut same = 0;
     let mut range = view.range(&KeyRange::all(), 0);
     while let Some(item) = range.try_next().unwrap() {
         all += 1;
@@ -40,7 +41,8 @@ fn values(view: &View, value: &[u8]) -> (usize, usize) {
 #[test]
 fn readers_see_the_new_state_and_views_keep_the_old_one() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, received) = (dir.path().join("db"), dir.path().join("received"));
+    let path = dir.path().join("db");
+    let received = dir.path().join("received");
     let mut store = open(&path);
     fill(&mut store, "stored", 500, b"old");
     checkpoint(&mut store);
@@ -82,8 +84,8 @@ fn ignores_background_writes_of_the_old_store() {
     let dir = tempfile::tempdir().unwrap();
     let new = dir.path().join("new");
     for extents in [false, true] {
-        let (old, new_file) =
-            (dir.path().join(format!("old{extents}")), new.with_extension(extents.to_string()));
+        let old = dir.path().join(format!("old{extents}"));
+        let new_file = new.with_extension(extents.to_string());
         let mut store = open(&old);
         fill(&mut store, "a", 200, &[1; 20_000]);
         let mut other = open(&new_file);

@@ -42,7 +42,8 @@ fn create(dir: &Path, changes: u64) -> PathBuf {
     let path = dir.join("db");
     let mut store = open(&path, LARGE_MEMORY);
     let change = |store: &mut Store, number: u64, is_deletion: bool| {
-        let (mut write, key) = (store.begin(), number.to_be_bytes());
+        let mut write = store.begin();
+        let key = number.to_be_bytes();
         match is_deletion {
             true => _ = write.delete(&key).unwrap(),
             false => _ = write.put(&key, &[number as u8; 400], 0).unwrap(),
@@ -86,7 +87,8 @@ mod long {
     #[ignore = "long: run by .ci/run full"]
     fn the_result_does_not_depend_on_memory_crashes_or_further_compactions() {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let (path, copy) = (create(dir.path(), 100_000), dir.path().join("copy"));
+        let path = create(dir.path(), 100_000);
+        let copy = dir.path().join("copy");
         let result = |store: &Store, removed: usize| {
             let view = store.reader().view();
             assert_eq!(view.audit().unwrap(), [""; 0]);
@@ -100,7 +102,8 @@ mod long {
         let expected = result(&store, removed);
         drop(store);
 
-        let (mut store, mut removed) = (open(&path, SMALL_MEMORY), 0);
+        let mut store = open(&path, SMALL_MEMORY);
+        let mut removed = 0;
         // The growing intervals interrupt each of the three steps of a range.
         for (steps, revision) in (3..).step_by(11).zip(last - 14..last) {
             store.compact(revision).unwrap();

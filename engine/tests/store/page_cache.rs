@@ -107,7 +107,8 @@ fn a_scan_of_evicted_history_does_not_make_single_keys_cold() {
 fn a_read_names_its_missing_pages_until_it_has_all() {
     let (view, _dir) = uncached_store();
     assert_eq!(view.contents().if_cached(|view| view.count(&KeyRange::all(), 0).unwrap()), Ok(KEYS as u64));
-    let (number, mut fetches) = (uncached_keys(&view)[0], 0);
+    let number = uncached_keys(&view)[0];
+    let mut fetches = 0;
     while let Err(not_cached) = view.contents().if_cached(|view| get(view, number)) {
         let mut pages = not_cached.pages();
         while view.warm_up(&mut pages) {}

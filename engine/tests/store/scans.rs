@@ -195,7 +195,8 @@ mod long {
             }),
             ("scrub", |view| assert!(view.scrub_slice(&mut ScrubCursor::default(), 1 << 30).unwrap().done)),
         ];
-        let (database, hot) = (Database::new(), Vec::from_iter((0..KEYS).step_by(20)));
+        let database = Database::new();
+        let hot = Vec::from_iter((0..KEYS).step_by(20));
         for (name, scan) in scans {
             let store = database.open_uncached(MEMORY_BYTES);
             let view = store.reader().view();

@@ -79,14 +79,16 @@ impl Session {
             }
             "hash" => {
                 let hash = self.store().reader().view().hash_kv(number(0)?).unwrap();
-                let (revision, compact) = (hash.revision, hash.compact_revision);
+                let revision = hash.revision;
+                let compact = hash.compact_revision;
                 writeln!(out, "{} at {revision}, compacted {compact}", hash.hash).unwrap();
             }
             "history" => {
                 for change in self.store().reader().view().changes(number(0)?) {
                     let change = change.unwrap();
                     let revision = format!("{}.{}", change.revision.main, change.revision.sub);
-                    let (key, record) = (text(change.key), change.record.escape_ascii());
+                    let key = text(change.key);
+                    let record = change.record.escape_ascii();
                     writeln!(out, "{revision} {:?} {key} {record}", change.kind).unwrap();
                 }
             }
@@ -104,7 +106,8 @@ impl Session {
                 self.store = None;
                 self.store = Some(open(&self.path));
                 self.applied = self.store().applied().index;
-                let (revision, compact) = (self.store().revision(), self.store().compact_revision());
+                let revision = self.store().revision();
+                let compact = self.store().compact_revision();
                 writeln!(out, "applied {}, revision {revision}, compacted {compact}", self.applied).unwrap();
             }
             // Panic, because an error would be recorded as the expected output.

@@ -7,7 +7,8 @@ use std::process::Command;
 
 #[test]
 fn the_generated_code_is_current() -> Result<(), Box<dyn Error>> {
-    let (source, fresh) = (source_of_raft_proto()?, tempfile::tempdir()?);
+    let source = source_of_raft_proto()?;
+    let fresh = tempfile::tempdir()?;
     let mut codegen = protobuf_codegen_pure::Codegen::new();
     codegen.out_dir(fresh.path()).input(source.join("proto/eraftpb.proto"));
     codegen.include(source.join("include")).include(source.join("proto")).run()?;

@@ -41,7 +41,8 @@ impl Sample<'_> {
         // Knuth's linear congruential generator, whose high bits are the good ones.
         RANDOM.set(RANDOM.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
         ((RANDOM.get() >> 32) * weight < 1 << 32).then(|| {
-            let (before, now) = (sync::thread_cpu_time(), sync::thread_cpu_time());
+            let before = sync::thread_cpu_time();
+            let now = sync::thread_cpu_time();
             Sample { stage, weight, start: now + now.saturating_sub(before) }
         })
     }
@@ -63,7 +64,9 @@ mod tests {
     /// The estimate divided by the true time, and the share of the sections that were measured.
     fn estimate(section_nanos: &[u64]) -> (f64, f64) {
         let stage = StageTime::default();
-        let (sections, mut total, mut samples) = (200_000, 0, 0);
+        let sections = 200_000;
+        let mut total = 0;
+        let mut samples = 0;
         for nanos in section_nanos.iter().cycle().take(sections) {
             let sample = Sample::start(&stage);
             sync::spend_cpu_time(Duration::from_nanos(*nanos));

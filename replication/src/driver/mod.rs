@@ -200,7 +200,8 @@ impl<S: ReplicatedState> Timer<S> {
     fn run_until_stopped(&mut self, tick: Duration) -> Result<(), Error> {
         let pool = Arc::clone(&self.pool);
         let mut clock = Ticker::new(tick);
-        let (mut skipped, mut must_step) = (0, true);
+        let mut skipped = 0;
+        let mut must_step = true;
         loop {
             // Under load, most deadlines have moved on by the time the timer wakes up.
             if (must_step || self.stop.get().is_some() || pool.queue.needs_timer(pool.elapsed()))

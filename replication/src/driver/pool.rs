@@ -88,7 +88,8 @@ impl<S: ReplicatedState> Drop for HaltOnPanic<'_, S> {
 impl<S: ReplicatedState> Slot<S> {
     fn request(&self, postpones_apply: bool) -> Request {
         let Some(core) = self.core.as_ref().filter(|_| !self.is_halted) else { return Request::default() };
-        let (request, has_job) = (core.request(), Jobs::exist(core, &self.log_workers, postpones_apply));
+        let request = core.request();
+        let has_job = Jobs::exist(core, &self.log_workers, postpones_apply);
         fault!(DriverFault::OverlooksJob, let has_job = false);
         if has_job { Request { due: Due::Now, ..request } } else { request }
     }

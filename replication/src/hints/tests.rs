@@ -28,7 +28,9 @@ fn decode(message: Message) -> Hints {
 
 /// What a follower in term 7 does with the message.
 fn validated(message: Message) -> Result<(), DropReason> {
-    let (is_leader, sender_is_member, is_sole_voter) = (false, true, false);
+    let is_leader = false;
+    let sender_is_member = true;
+    let is_sole_voter = false;
     let view = LogView { id: 1, term: 7, last: 9, persisted: 9, is_leader, sender_is_member, is_sole_voter };
     let (message, hints) = message.decode_hints();
     validate(&message, &hints, &view)
@@ -68,7 +70,8 @@ fn every_hint_has_its_released_encoding() {
 
 #[test]
 fn a_bound_term_is_sent_as_the_term_and_does_not_reach_raft() {
-    let (unbound, hints) = (Message { term: 0, ..plain(Propose) }, Hints::BoundProposal { term: 6 });
+    let unbound = Message { term: 0, ..plain(Propose) };
+    let hints = Hints::BoundProposal { term: 6 };
     let on_wire = Message { term: 6, ..plain(Propose) };
     assert_eq!(unbound.clone().with_hints(hints.clone()), on_wire);
     assert_eq!(on_wire.decode_hints(), (unbound, hints));

@@ -45,7 +45,8 @@ impl Node {
                 && self.membership.voters.contains(&to)
                 && gets_entries()
             {
-                (follower.announced, self.announced) = (Some(index), index);
+                follower.announced = Some(index);
+                self.announced = index;
                 self.messages.push(Message::notice(self.id, to, term, index));
             }
         }

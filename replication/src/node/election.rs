@@ -123,7 +123,8 @@ impl Node {
     }
 
     fn early_pre_vote(&self, to: u64) -> Message {
-        let (index, log_term) = (self.last_index(), self.raft.last_term());
+        let index = self.last_index();
+        let log_term = self.raft.last_term();
         let term = self.term() + 1;
         Message { from: self.id, to, term, index, log_term, ..Message::empty(MessageKind::PreVote) }
             .with_hints(Hints::EarlyPreVote)
@@ -134,7 +135,8 @@ impl Node {
         if self.loss.is_none() {
             return true;
         }
-        let (now, is_next_term) = (self.ticks, message.term == self.term() + 1);
+        let now = self.ticks;
+        let is_next_term = message.term == self.term() + 1;
         match message.kind {
             MessageKind::Append | MessageKind::Heartbeat if message.term == self.term() => self.loss = None,
             MessageKind::PreVoteResponse if is_next_term && !message.reject => {

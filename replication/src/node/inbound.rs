@@ -18,7 +18,8 @@ impl Node {
     }
 
     pub(crate) fn step_decoded(&mut self, mut message: Message, hints: &Hints) -> Result<(), DropReason> {
-        let (validated, own_term) = (self.validate(&message, hints), self.term());
+        let validated = self.validate(&message, hints);
+        let own_term = self.term();
         if let (Some(recovery), Ok(()) | Err(DropReason::CommitBeyondLog)) = (&mut self.recovery, validated)
             && !recovery.admits(&message, own_term, &mut self.reads)
         {

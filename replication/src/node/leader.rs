@@ -123,15 +123,20 @@ impl Node {
         if follower.unreachable || now - follower.last_response > RESPONSE_TICKS {
             follower.last_progress = now;
         }
-        (follower.last_response, follower.unreachable) = (now, false);
+        follower.last_response = now;
+        follower.unreachable = false;
     }
 
     pub(super) fn tick_followers(&mut self) {
-        let (now, last, first_kept) = (self.ticks, self.last_index(), self.raft.store().first_kept());
+        let now = self.ticks;
+        let last = self.last_index();
+        let first_kept = self.raft.store().first_kept();
         self.followers.retain(|id, follower| {
             let Some(progress) = self.raft.progress(*id) else { return false };
             if progress.matched > follower.matched || progress.matched == last {
-                (follower.matched, follower.last_progress, follower.attempts) = (progress.matched, now, 0);
+                follower.matched = progress.matched;
+                follower.last_progress = now;
+                follower.attempts = 0;
                 let catches_up = follower.last_catch_up.is_some() || progress.matched + 1 < first_kept;
                 follower.last_catch_up = (catches_up && progress.matched < last).then_some(now);
             } else if progress.state == ProgressState::Snapshot {
@@ -284,7 +289,8 @@ impl Node {
         if !self.is_leader() || !self.is_only_member() || self.has_unapplied_change() {
             return;
         }
-        let (commit, term) = (self.commit(), self.term());
+        let commit = self.commit();
+        let term = self.term();
         let durable =
             self.raft.store().range(commit + 1, self.durable_index().saturating_sub(commit) as usize);
         let count = durable.take_while(|entry| entry.term < term && !entry.is_membership_change()).count();

@@ -75,7 +75,9 @@ impl MemoryLog {
 
     /// Drops all entries, because a snapshot replaces them.
     pub(crate) fn reset_to(&mut self, before: Position) {
-        (self.entries, self.totals, self.before) = (VecDeque::new(), [0].into(), before);
+        self.entries = VecDeque::new();
+        self.totals = [0].into();
+        self.before = before;
         self.stored = StoredLog::new(before);
         self.first_unwritten = before.index + 1;
     }
@@ -104,7 +106,8 @@ impl MemoryLog {
 
     /// The number and data bytes of the entries with these indexes, as far as they are in memory.
     pub(crate) fn measure(&self, indexes: Range<u64>) -> (usize, usize) {
-        let (first, end) = (indexes.start.max(self.first_kept()), indexes.end.min(self.last() + 1));
+        let first = indexes.start.max(self.first_kept());
+        let end = indexes.end.min(self.last() + 1);
         if first >= end {
             return (0, 0);
         }
@@ -218,7 +221,8 @@ impl MemoryLog {
     pub(crate) fn pack(&mut self, applied: u64, unpacked_bytes: u64) {
         // These count entries from the first one kept, and so are positions in `totals`.
         let position = |index: u64| index.min(self.last()).saturating_sub(self.before.index) as usize;
-        let (mut start, applied) = (position(self.packed), position(applied));
+        let mut start = position(self.packed);
+        let applied = position(applied);
         let by_count = applied.saturating_sub(MAX_UNPACKED_ENTRIES as usize);
         let older_bytes = self.totals[applied].saturating_sub(unpacked_bytes);
         if self.totals[by_count].max(older_bytes) < self.totals[start] + BLOCK_BYTES {
@@ -275,11 +279,13 @@ impl Storage for MemoryLog {
             return Err(StorageError::Compacted.into());
         }
         assert!(low <= high && high <= self.last() + 1, "raft reads {low}..{high} of ..={}", self.last());
-        let (count, limit) = ((high - low) as usize, max_size.into());
+        let count = (high - low) as usize;
+        let limit = max_size.into();
         // A step's new entries fit into one message.
         let overhead =
             if for_peer && low >= self.first_unwritten { ENTRY_OVERHEAD as u64 } else { ENTRY_MEMORY_BYTES };
-        let (mut size, mut has_format_v1) = (0, false);
+        let mut size = 0;
+        let mut has_format_v1 = false;
         let is_within = |entry: &&Entry| {
             let is_first = size == 0;
             size += entry.data.len() as u64 + overhead;

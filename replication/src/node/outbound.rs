@@ -109,7 +109,8 @@ impl Node {
         // A member stops when it learns of its removal. Persist the commit index first: after a crash, this member
         // could otherwise still need the removed member's vote.
         if self.membership.voters.len() > 1 && output.changes_membership() {
-            (output.persist.hard_state, output.persist.can_wait) = (Some(self.hard_state()), false);
+            output.persist.hard_state = Some(self.hard_state());
+            output.persist.can_wait = false;
             self.barrier = output.number;
         }
         if leads.is_none() || self.barrier > self.durable_output {

@@ -312,7 +312,8 @@ impl Raft {
     /// Steps a `PreVote` or a `Vote` as if the leader were silent. Assumes that raft ignores these only while its timer
     /// is below the configured timeout, and that a new term resets the timer.
     pub(super) fn step_as_if_leader_silent(&mut self, request: RaftMessage) -> Result<(), RaftError> {
-        let (term, elapsed) = (self.raw.raft.term, self.raw.raft.election_elapsed);
+        let term = self.raw.raft.term;
+        let elapsed = self.raw.raft.election_elapsed;
         self.raw.raft.election_elapsed = self.raw.raft.election_timeout();
         let stepped = self.raw.step(request);
         if self.raw.raft.term == term {

@@ -57,7 +57,8 @@ pub(crate) fn snapshot_to_raft(
     let mut message =
         RaftMessage { msg_type: MessageType::MsgSnapshot, from, to, term, ..RaftMessage::default() };
     let metadata = message.mut_snapshot().mut_metadata();
-    (metadata.index, metadata.term) = (at.index, at.term);
+    metadata.index = at.index;
+    metadata.term = at.term;
     metadata.set_conf_state(crate::membership::to_conf_state(&membership));
     message
 }

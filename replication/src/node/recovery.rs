@@ -68,7 +68,8 @@ impl Recovery {
     }
 
     fn reply(&mut self, message: &Message, reads: &mut ReadIndexTracker) {
-        let (from, to) = (message.to, message.from);
+        let from = message.to;
+        let to = message.from;
         self.contacted.push(to);
         self.messages.push(match self.fence {
             Some(term) => Message { from, to, term, ..Message::empty(TimeoutNow) },

@@ -197,7 +197,8 @@ fn validate_append(message: &Message) -> Result<(), DropReason> {
             return Err(DropReason::Entries);
         }
         validate_entry(entry)?;
-        (index, term) = (entry.index, entry.term);
+        index = entry.index;
+        term = entry.term;
     }
     Ok(())
 }

@@ -125,7 +125,8 @@ impl Node {
         let Witness { id, alone_from, times_alone, .. } = self.witness;
         let is_alone = alone_from != 0 && self.is_leader();
         let lacked = || alone_from.max(self.peer_matched().unwrap_or(0) + 1);
-        let (leader, is_reachable) = (self.leadership.leader, id != 0 && !self.witness.requests.has_failed());
+        let leader = self.leadership.leader;
+        let is_reachable = id != 0 && !self.witness.requests.has_failed();
         let refuses_both = self.witness.evidence.refuses_both && leader == 0 && !self.is_accepted();
         let may_take_over = || self.witness.refusing_reads.is_some() && self.is_accepted();
         fault!(WitnessFault::ReadyAfterReturn, let is_reachable = false);
@@ -152,7 +153,8 @@ impl Node {
         } else {
             self.next_vote()
         };
-        let (now, witness) = (self.ticks, &mut self.witness);
+        let now = self.ticks;
+        let witness = &mut self.witness;
         let operation = operation.or(witness.requests.is_read_due(now).then_some(Operation::Read))?;
         Some(witness.requests.start(now, witness.id, operation))
     }
@@ -206,7 +208,8 @@ impl Node {
             // Rule alone-after-write.
             Operation::GoAlone { .. } if is_granted && self.witness.mode != Mode::Alone => self.go_alone(),
             Operation::Return { .. } if is_granted => {
-                (self.witness.mode, self.witness.may_be_named) = (Mode::Together, false);
+                self.witness.mode = Mode::Together;
+                self.witness.may_be_named = false;
                 tracing::info!("the witness has recorded that either member may take over");
             }
             Operation::PreVote { term, .. } if is_granted => {
@@ -237,13 +240,20 @@ impl Node {
         witness.monitor.on_heard(self.ticks);
         witness.monitor.reset_progress(self.ticks);
         if id != witness.id {
-            (witness.id, witness.record, witness.vote) = (id, WitnessRecord::default(), None);
-            (witness.mode, witness.acked, witness.alone_from, witness.removal) = (Mode::Together, 0, 0, 0);
+            witness.id = id;
+            witness.record = WitnessRecord::default();
+            witness.vote = None;
+            witness.mode = Mode::Together;
+            witness.acked = 0;
+            witness.alone_from = 0;
+            witness.removal = 0;
             witness.requests.on_new_witness();
-            (witness.evidence, witness.may_be_named) = (Evidence::default(), false);
+            witness.evidence = Evidence::default();
+            witness.may_be_named = false;
             witness.requested_mark = 0;
             if self.leadership.leader != 0 {
-                (witness.evidence.record, witness.evidence.may_elect) = (Some(witness.record), true);
+                witness.evidence.record = Some(witness.record);
+                witness.evidence.may_elect = true;
                 witness.refusing_reads = Some(0);
             }
             self.raft.stop_appends_to(id);
@@ -255,13 +265,17 @@ impl Node {
             return;
         }
         let witness = &mut self.witness;
-        (witness.may_be_named, witness.wants_return) = (false, false);
+        witness.may_be_named = false;
+        witness.wants_return = false;
         witness.evidence.may_elect |= self.leadership.leader != 0;
         witness.evidence.refuses_both &= self.leadership.leader == 0;
         // Rule alone-ends-with-term.
         let mode = Mode::Together;
         fault!(WitnessFault::AloneEndsWithTerm, let mode = witness.mode);
-        (witness.mode, witness.acked, witness.requested_mark, witness.vote) = (mode, 0, 0, None);
+        witness.mode = mode;
+        witness.acked = 0;
+        witness.requested_mark = 0;
+        witness.vote = None;
         witness.requests.on_leadership_change(self.leadership);
         if self.leadership.is_leader {
             if witness.record.alone == self.id {
@@ -274,7 +288,8 @@ impl Node {
             self.witness.removal = self.find_own_removal();
         } else if self.leadership.leader != 0 {
             // That leader has all committed entries, and will change the record.
-            (witness.alone_from, witness.record) = (0, WitnessRecord::default());
+            witness.alone_from = 0;
+            witness.record = WitnessRecord::default();
             if witness.refusing_reads.is_none() || !self.is_accepted() {
                 self.witness.requests.read_at(self.ticks + FIRST_READ_TICKS);
             }
@@ -387,7 +402,9 @@ impl Node {
 
 impl Node {
     fn next_write(&mut self, inputs: WitnessInputs) -> Option<Operation> {
-        let (now, term, matched) = (self.ticks, self.term(), self.peer_matched());
+        let now = self.ticks;
+        let term = self.term();
+        let matched = self.peer_matched();
         // Rule return-before-stop.
         if inputs.is_stopping && self.can_return() {
             self.stop_acking_for_witness();
@@ -463,14 +480,16 @@ impl Node {
             tracing::warn!(cause = cause.text(), "asking the witness to continue alone");
         }
         self.witness.monitor.on_alone(self.ticks, cause);
-        (self.witness.mode, self.witness.may_be_named) = (Mode::Unsettled, true);
+        self.witness.mode = Mode::Unsettled;
+        self.witness.may_be_named = true;
         self.witness.requested_mark = self.durable_index();
         fault!(WitnessFault::AloneAfterWrite, self.go_alone());
         Operation::GoAlone { term: self.term(), mark: self.position_at(self.durable_index()) }
     }
 
     fn go_alone(&mut self) {
-        let (first, witness) = (self.commit() + 1, &mut self.witness);
+        let first = self.commit() + 1;
+        let witness = &mut self.witness;
         witness.mode = Mode::Alone;
         witness.times_alone += 1;
         if witness.alone_from == 0 {

@@ -117,7 +117,8 @@ impl<T> ProposalBatch<T> {
         mut keep: impl FnMut(&[u8], SpaceEffect, &T) -> bool,
     ) -> (Option<ProposalBatch<T>>, Vec<T>, usize) {
         let mut kept = ProposalBatch::new(0, VecDeque::new(), self.term);
-        let (mut removed, mut removed_bytes) = (Vec::new(), 0);
+        let mut removed = Vec::new();
+        let mut removed_bytes = 0;
         let mut frees = self.frees.iter().copied().peekable();
         let mut rest = &self.data[..];
         for (number, Caller { ticket, length, .. }) in (0u32..).zip(self.callers) {

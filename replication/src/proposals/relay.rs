@@ -37,12 +37,14 @@ impl Relay {
 
     /// The number and size of the oldest proposals up to `max_bytes` (at least one).
     pub(crate) fn next_proposals(&self, max_bytes: usize) -> (usize, usize) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for size in self.proposals.iter().map(|next| next.entry.size()) {
             if count > 0 && bytes + size > max_bytes {
                 break;
             }
-            (count, bytes) = (count + 1, bytes + size);
+            count = count + 1;
+            bytes = bytes + size;
         }
         (count, bytes)
     }

@@ -99,8 +99,10 @@ impl<T> Queue<T> {
             return;
         }
         buffer.previous_bytes = mem::take(&mut buffer.bytes);
-        let (count, largest) = (mem::take(&mut buffer.count), mem::take(&mut buffer.largest));
-        let (batches, spare_callers) = (&mut buffer.batches, &mut buffer.spare_callers);
+        let count = mem::take(&mut buffer.count);
+        let largest = mem::take(&mut buffer.largest);
+        let batches = &mut buffer.batches;
+        let spare_callers = &mut buffer.spare_callers;
         if !self.reserve_all(count, buffer.previous_bytes, largest) {
             let admit = |batch| self.reserve_each(batch, &mut reject);
             *batches = mem::take(batches).into_iter().filter_map(admit).collect();
@@ -168,7 +170,8 @@ mod tests {
         for (ticket, size) in sizes.iter().enumerate() {
             buffer.push(&vec![1; *size][..], ticket, SpaceEffect::Needs);
         }
-        let (mut rejections, mut taken) = (Vec::new(), Inputs::default());
+        let mut rejections = Vec::new();
+        let mut taken = Inputs::default();
         queue.propose_all(buffer, |Rejected { ticket, why }, _| rejections.push((ticket, why)));
         queue.take(&mut taken);
         assert!(buffer.is_empty());
@@ -191,7 +194,8 @@ mod tests {
     #[test]
     fn the_lists_of_applied_batches_are_reused_or_freed() {
         let test = || {
-            let (queue, mut inputs) = (Queue::new(Limits::default()), Inputs::default());
+            let queue = Queue::new(Limits::default());
+            let mut inputs = Inputs::default();
             for _ in 0..100 {
                 inputs.add_spare_callers(&mut vec![VecDeque::with_capacity(1000)]);
             }

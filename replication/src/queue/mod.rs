@@ -206,7 +206,8 @@ impl<T> Queue<T> {
         admission: impl Into<Admission>,
         wake: Wake,
     ) -> Result<(), Rejected<T>> {
-        let (bytes, admission) = (proposal.remaining(), admission.into());
+        let bytes = proposal.remaining();
+        let admission = admission.into();
         if let Err(why) = self.reserve(bytes, admission.effect) {
             return Err(Rejected { ticket, why });
         }

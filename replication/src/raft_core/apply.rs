@@ -218,7 +218,8 @@ impl<S: ReplicatedState> RaftCore<S> {
             let at = self.apply.started;
             let progress = Progress { commit: self.node.commit(), applied: at.index, term: self.node.term() };
             set_flag(&self.status.cells().is_learner, self.node.membership().learners.contains(&self.id));
-            (batch.publish, self.apply.publishing) = (Some((progress, at.term)), Some(at));
+            batch.publish = Some((progress, at.term));
+            self.apply.publishing = Some(at);
         }
         if may_maintain
             && !self.shutdown.is_stopping
@@ -266,7 +267,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         (self.apply.members_changed, self.apply.commit_at_change) = (true, self.node.commit());
         let ticket = self.take_ticket(&entry, Some(change.id));
-        let (at, conf_state) = (self.apply.started, self.node.membership().encode());
+        let at = self.apply.started;
+        let conf_state = self.node.membership().encode();
         Ok(Some(AppliedChange { at, change, conf_state, ticket }))
     }
 
@@ -294,7 +296,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         if at.term > self.apply.started.term {
             self.proposals.resend_forwarded(at.term, self.state.inspect(), &self.clock);
         }
-        (self.apply.started, self.apply.needs_publish) = (at, true);
+        self.apply.started = at;
+        self.apply.needs_publish = true;
         self.proposals.take_ticket(entry, change_id, self.state.inspect(), &self.clock)
     }
 
@@ -309,7 +312,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.state.put_back(stage);
         self.concurrent.skip_up_to(self.apply.started.index);
-        (self.apply.stalled_ticks, self.apply.is_running_short) = (0, false);
+        self.apply.stalled_ticks = 0;
+        self.apply.is_running_short = false;
         let maintenance = result?;
         self.apply.published = self.apply.publishing.take().unwrap_or(self.apply.published);
         if mem::take(&mut self.apply.members_changed) {
@@ -345,7 +349,8 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Restarts a log that is corrupt or being erased. Applied entries are in the stored state, and the others are
     /// rewritten from memory. If there is no space, the next maintenance retries.
     fn restart_log(&mut self) {
-        let (after, hard_state) = (self.apply.published, self.node.hard_state());
+        let after = self.apply.published;
+        let hard_state = self.node.hard_state();
         let rest = (self.node.last_index() - after.index) as usize;
         let entries = || self.node.read_entries(after.index + 1, rest).collect();
         self.storage.restart((rest > 0).then(|| NewLog { after, entries: entries(), hard_state }));

@@ -116,7 +116,8 @@ impl<S: ReplicatedState> RaftCore<S> {
             catch_up.measure_at = self.clock.tick + self.clock.election_ticks;
             return Some(self.storage.start_measuring(&catch_up.limits.free_bytes));
         }
-        let (max_bytes, terms) = (self.node.read_bytes(), self.node.stored_terms());
+        let max_bytes = self.node.read_bytes();
+        let terms = self.node.stored_terms();
         Some(self.storage.start_read(&mut catch_up.readers, self.node.next_read()?, max_bytes, terms))
     }
 

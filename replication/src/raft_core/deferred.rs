@@ -267,7 +267,8 @@ mod tests {
 
     #[test]
     fn a_commit_index_waits_for_the_next_append_or_its_deadline() {
-        let (mut deferred, mut out) = (busy(), Vec::new());
+        let mut deferred = busy();
+        let mut out = Vec::new();
         assert_eq!(route(&mut deferred, append(2, 0, 2), 500), 0);
         assert_eq!(route(&mut deferred, append(2, 1, 2), 600), 1);
         assert_eq!(route(&mut deferred, append(3, 0, 3), 800), 0);
@@ -292,7 +293,8 @@ mod tests {
     /// Routes 40 appends to member 2 at this interval, after `first` has acknowledged before the other follower. Returns
     /// the number of messages, which have all entries in order.
     fn appends_sent(first: u64, durable: u64, micros: u64) -> usize {
-        let (mut deferred, mut out) = (DeferredMessages::default(), Vec::new());
+        let mut deferred = DeferredMessages::default();
+        let mut out = Vec::new();
         [first, 5 - first].into_iter().for_each(|member| deferred.on_ack(member, 1, durable, 2));
         for index in 1..=40 {
             deferred.route(append(index, 1, index), at(index * micros), 2, &mut out);
@@ -315,7 +317,8 @@ mod tests {
 
     #[test]
     fn appends_that_wait_for_slow_commits_are_close() {
-        let (mut follower, mut now) = (Follower::default(), 0);
+        let mut follower = Follower::default();
+        let mut now = 0;
         let mut is_steady_after = |appends, commit_micros, pause_micros| {
             for _ in 0..appends {
                 now += commit_micros + pause_micros;
@@ -342,7 +345,8 @@ mod tests {
     #[test]
     fn a_read_asks_the_other_follower_only_if_the_first_is_late() {
         let heartbeat = |to| Message { to, context: "c".into(), ..Message::empty(MessageKind::Heartbeat) };
-        let (mut deferred, mut out) = (DeferredMessages::default(), Vec::new());
+        let mut deferred = DeferredMessages::default();
+        let mut out = Vec::new();
         for (now, expected) in [(0, [1, 1]), (200, [0, 1]), (5000, [1, 1])] {
             assert_eq!([2, 3].map(|to| route(&mut deferred, heartbeat(to), now)), expected);
             deferred.on_response(3, 2);

@@ -90,7 +90,8 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     pub(super) fn relay_change(&mut self) {
         let Some(entry) = self.relay.next_change() else { return };
-        let (change, bytes) = (MembershipChange::decode(&entry.data).ok(), entry.size());
+        let change = MembershipChange::decode(&entry.data).ok();
+        let bytes = entry.size();
         if change.is_some_and(|change| self.transfer_before_removal(&change)) {
             return;
         }

@@ -9,8 +9,8 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// The rules without which a client could see a write that is lost later. Only early apply passes the commit index.
     pub(super) fn check_apply(&self) -> Result<(), Error> {
         let RaftCore { node, apply, .. } = self;
-        let (published, last_queued) =
-            (apply.publishing.unwrap_or(apply.published).index, apply.next_index() - 1);
+        let published = apply.publishing.unwrap_or(apply.published).index;
+        let last_queued = apply.next_index() - 1;
         require(published <= apply.started.index, "only applied entries are published")?;
         require(published <= node.commit(), "only committed entries are published")?;
         require(last_queued <= node.commit() || node.is_only_member(), "only a sole member applies early")?;

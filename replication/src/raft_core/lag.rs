@@ -49,7 +49,9 @@ impl LagTracker {
         if applied >= self.target.min(self.leader_commit) {
             // A member that catches up serves again only when it is close to the leader.
             self.is_lagging &= applied < self.leader_commit && waited > clock.election_ticks / 2;
-            (self.target, self.target_tick, self.excused_ticks) = (self.leader_commit, clock.tick, 0);
+            self.target = self.leader_commit;
+            self.target_tick = clock.tick;
+            self.excused_ticks = 0;
         } else if waited >= MAX_LAG_ELECTIONS * clock.election_ticks {
             self.is_lagging = true;
         }

@@ -124,7 +124,8 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// later ones. Only another leader can remove them, so this one steps down in favor of a follower that lacks them
     /// and can win the election. Runs every tick.
     pub(super) fn step_down_if_commit_is_blocked(&mut self) {
-        let (commit, last) = (self.node.commit(), self.node.last_index());
+        let commit = self.node.commit();
+        let last = self.node.last_index();
         if !self.node.is_leader() || commit == last || commit != self.transfers.last_commit.0 {
             self.transfers.last_commit = (commit, self.clock.tick);
         }

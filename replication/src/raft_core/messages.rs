@@ -112,7 +112,9 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     fn step_node(&mut self, message: Message, hints: &Hints) -> Result<(), DropReason> {
-        let (from, term, commit) = (message.from, message.term, hints.leader_commit(&message));
+        let from = message.from;
+        let term = message.term;
+        let commit = hints.leader_commit(&message);
         let confirms_read = message.kind == MessageKind::HeartbeatResponse && !message.context.is_empty();
         let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
         let acked = message.is_ack().then_some(message.index);

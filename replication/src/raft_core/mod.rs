@@ -141,7 +141,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         let limits = config.limits.clone();
         let replayed = log.replayed();
         let log = log.into_parts();
-        let (identity, is_replica) = (log.identity, log.is_replica);
+        let identity = log.identity;
+        let is_replica = log.is_replica;
         config.check()?;
         let node_config = NodeConfig {
             id: identity.member_id,
@@ -161,7 +162,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else if config.advance_election {
             node.advance_election();
         }
-        let (queue, status) = (Arc::new(Queue::new(limits.clone())), Status::default());
+        let queue = Arc::new(Queue::new(limits.clone()));
+        let status = Status::default();
         let state = State::new(state, Arc::clone(&queue), status.clone());
         let concurrent = ConcurrentJobs::new(state.concurrent_work().filter(|_| state.is_detached()));
         let mut core = RaftCore {

@@ -86,7 +86,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         let had_entries = write.last_index.is_some();
         self.storage.complete(write)?;
         if self.storage.take_restarted() {
-            (self.log_corrupt, self.apply.notices.log_restarted) = (false, true);
+            self.log_corrupt = false;
+            self.apply.notices.log_restarted = true;
         }
         if let Some(result) = self.storage.take_erased() {
             self.apply.notices.log_erased = Some(result);

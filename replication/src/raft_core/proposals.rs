@@ -104,7 +104,8 @@ impl<S: ReplicatedState> Proposals<S> {
             return;
         }
         let mut placed = node.propose();
-        (self.last_proposed, self.awaits_append) = (clock.now, placed == Ok(Placement::Forwarded));
+        self.last_proposed = clock.now;
+        self.awaits_append = placed == Ok(Placement::Forwarded);
         let sent = SentAt { tick: clock.tick, term: node.term() };
         let mut staged = mem::take(&mut self.staged);
         for Staged { callers, bytes, ids, mut original } in staged.drain(..) {
@@ -120,7 +121,8 @@ impl<S: ReplicatedState> Proposals<S> {
                             data: data.split_to(caller.length()),
                             arrival_tick: *arrival_tick,
                         });
-                        let (bytes, ticket) = (caller.length(), caller.ticket);
+                        let bytes = caller.length();
+                        let ticket = caller.ticket;
                         self.forwarded(id, Forwarded { ticket, bytes, sent, original: own });
                     }
                 }

@@ -87,7 +87,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.markers.end_installing()?;
         let applied = at;
         fault!(Mutant::OldIndexAfterSnapshot, let applied = self.apply.published);
-        (self.apply.started, self.apply.needs_publish, self.apply.members_changed) = (applied, true, true);
+        self.apply.started = applied;
+        self.apply.needs_publish = true;
+        self.apply.members_changed = true;
         self.handle_output(Output { persist: Persist { can_wait: true, ..Persist::default() }, ..output });
         self.apply_now(Some(0))?;
         self.node.applied(at.index);

@@ -156,7 +156,8 @@ mod tests {
             }
         }
 
-        let (mut reads, wakes) = (PendingReads::default(), Arc::new(Wakes(0.into())));
+        let mut reads = PendingReads::default();
+        let wakes = Arc::new(Wakes(0.into()));
         let read = |wakes: Arc<Wakes>| -> ReadCallback {
             Box::new(move |_| _ = wakes.0.fetch_add(usize::from(!WakeBatch::defers_to(&wakes)), SeqCst))
         };

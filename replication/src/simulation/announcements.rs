@@ -95,7 +95,10 @@ fn a_follower_does_not_commit_its_entry_of_an_older_term() {
         cluster.propose(old);
         cluster.flush(old).unwrap();
         let node = cluster.node(old);
-        let (from, to, term, commit) = (new as u64 + 1, old as u64 + 1, node.term() + 1, node.commit());
+        let from = new as u64 + 1;
+        let to = old as u64 + 1;
+        let term = node.term() + 1;
+        let commit = node.commit();
         node.step(Message { from, to, term, ..Message::empty(MessageKind::Heartbeat) }).unwrap();
         node.step(Message::notice(from, to, term, commit + 1)).unwrap();
         node.commit() == commit

@@ -156,7 +156,8 @@ fn a_leader_that_sends_no_notices_is_replaced_only_after_the_timeout() {
     let (term, survivors) = cluster.kill_leader().unwrap();
     let etcd = cluster.node(survivors[0]).leadership().leader;
     for &at in &survivors {
-        let (to, term) = (at as u64 + 1, term + 1);
+        let to = at as u64 + 1;
+        let term = term + 1;
         let heartbeat = Message { from: etcd, to, term, ..Message::empty(MessageKind::Heartbeat) };
         cluster.deliver_message(heartbeat).unwrap();
         cluster.flush(at).unwrap();
@@ -178,10 +179,12 @@ fn a_voter_that_has_lost_the_leader_grants_ordinary_requests_whatever_their_rank
         let mut cluster = Cluster::stable(1, 3);
         let leader = cluster.leader().unwrap();
         let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
-        let (to, from) = (others[0] as u64 + 1, others[1] as u64 + 1);
+        let to = others[0] as u64 + 1;
+        let from = others[1] as u64 + 1;
         cluster.report_gone(others[0]);
         let node = cluster.node(others[0]);
-        let (term, index) = (node.term(), node.last_index());
+        let term = node.term();
+        let index = node.last_index();
         node.step(Message { from, to, term: term + 1, log_term: term, index, ..Message::empty(request) })
             .unwrap();
         cluster.flush(others[0]).unwrap();

@@ -28,7 +28,8 @@ fn entries(rng: &mut ChaCha8Rng, index: u64, log_term: u64, term: u64) -> Vec<En
             2 => {
                 let kinds = [MembershipKind::AddVoter, MembershipKind::AddLearner, MembershipKind::Remove];
                 let kind = kinds[rng.random_range(0..3)];
-                let (id, member_id) = (rng.random_range(0..9), rng.random_range(1..6));
+                let id = rng.random_range(0..9);
+                let member_id = rng.random_range(1..6);
                 let change = MembershipChange { id, kind, member_id, context: Bytes::new() };
                 (EntryKind::Membership, change.encode())
             }
@@ -73,7 +74,8 @@ fn snapshot(rng: &mut ChaCha8Rng, node: &mut Node) {
     let at = Position { index: number(rng, node.last_index()), term: number(rng, node.term()) };
     let members: Vec<u64> = (1..5).filter(|_| rng.random_ratio(3, 4)).collect();
     let (voters, learners) = members.into_iter().partition(|_| rng.random_ratio(3, 4));
-    let (from, term) = (rng.random_range(0..5), number(rng, node.term()));
+    let from = rng.random_range(0..5);
+    let term = number(rng, node.term());
     let _ = node.step_snapshot(from, term, at, Membership { voters, learners });
 }
 
@@ -148,9 +150,11 @@ fn messages_that_would_panic_raft_are_dropped_with_a_reason() {
     cluster.run_without_faults(400).unwrap();
     let leader = cluster.leader().unwrap();
     let follower = (leader + 1) % 3;
-    let (leader_id, follower_id) = (cluster.members[leader].id, cluster.members[follower].id);
+    let leader_id = cluster.members[leader].id;
+    let follower_id = cluster.members[follower].id;
     let node = cluster.members[follower].node.as_mut().unwrap();
-    let (term, last) = (node.term(), node.last_index());
+    let term = node.term();
+    let last = node.last_index();
     let from_leader = |kind| Message { to: follower_id, from: leader_id, term, ..Message::empty(kind) };
 
     let lost_tail = Message { commit: last + 1, ..from_leader(MessageKind::Heartbeat) };

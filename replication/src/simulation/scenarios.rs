@@ -109,7 +109,8 @@ fn a_leader_sends_before_its_write_and_a_follower_responds_after_its_write() {
 #[test]
 fn concurrent_reads_share_one_round_of_heartbeats() {
     let mut cluster = stable_cluster(3);
-    let (leader, done) = (cluster.leader().unwrap(), cluster.checks.reads_done);
+    let leader = cluster.leader().unwrap();
+    let done = cluster.checks.reads_done;
     cluster.network.clear();
     (0..20).for_each(|_| cluster.read(leader));
     cluster.take_output(leader);

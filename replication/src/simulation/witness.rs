@@ -59,7 +59,8 @@ impl Pair {
     }
 
     fn step_client(&mut self, at: usize) {
-        let (member, client) = (&mut self.cluster.members[at], &mut self.clients[at]);
+        let member = &mut self.cluster.members[at];
+        let client = &mut self.clients[at];
         if member.node.is_none() || client.starts != member.starts {
             let ended = std::mem::replace(client, Client { starts: member.starts, ..Client::default() });
             self.abandoned.extend(ended.writing.map(|(_, swap)| swap));

@@ -72,7 +72,8 @@ pub(crate) fn remove_other_members(
             false => (entry.kind, entry.data.clone()),
         });
     let changes = promoted.into_iter().chain(removed).map(|change| (EntryKind::Membership, change.encode()));
-    let (first, term) = (log.before.index + kept as u64 + 1, log.hard_state.term + 1);
+    let first = log.before.index + kept as u64 + 1;
+    let term = log.hard_state.term + 1;
     let entries: Vec<Entry> = (first..)
         .zip(rewritten.chain(changes))
         .map(|(index, (kind, data))| Entry { index, term, kind, data })

@@ -247,7 +247,8 @@ fn is_change(entry: &wal::Entry) -> bool {
 fn entry(random: &mut ChaCha8Rng, index: u64, term: u64, is_v1: bool) -> wal::Entry {
     let (kind, data) = match random.random_range(0..24) {
         0 => {
-            let (kind, member_id) = (MembershipKind::Update, IDENTITY.member_id);
+            let kind = MembershipKind::Update;
+            let member_id = IDENTITY.member_id;
             let change = MembershipChange { id: index, kind, member_id, context: Bytes::new() };
             match is_v1 {
                 true => (EntryKind::FormerMembership, writer::change(&change)),
@@ -422,7 +423,8 @@ fn write(dir: &Path, history: &History, end: End) {
         End::Closed => log.close().unwrap(),
         End::Killed => {}
         End::TornWrite => {
-            let (index, kind) = (log.last_index() + 1, EntryKind::Proposal as u8);
+            let index = log.last_index() + 1;
+            let kind = EntryKind::Proposal as u8;
             // This entry must not be applied.
             let entry = wal::Entry { index, term: 100, kind, data: vec![b'.'; MAX_ENTRY_BYTES].into() };
             log.append(&wal::Batch { entries: &[entry], hard_state: None }).unwrap();

@@ -51,7 +51,8 @@ impl Batches {
     pub(super) fn push(&mut self, output: u64, persist: Persist, max_bytes: usize) {
         self.last_output = output;
         if let Some(hard_state) = persist.hard_state {
-            (self.hard_state, self.is_hard_state_new) = (hard_state, true);
+            self.hard_state = hard_state;
+            self.is_hard_state_new = true;
         }
         if persist.can_wait {
             return;
@@ -59,7 +60,8 @@ impl Batches {
         let hard_state = self.take_hard_state();
         let mut entries = persist.entries.into_iter().peekable();
         while let Some(first) = entries.next() {
-            let (first_index, first_bytes) = (first.index, first.size());
+            let first_index = first.index;
+            let first_bytes = first.size();
             let truncates = first_index <= self.last_index;
             let continues = |batch: &Batch| {
                 batch
@@ -69,7 +71,8 @@ impl Batches {
             let batch = self.open_batch(output, continues, entries.len() + 1);
             let list = Arc::make_mut(&mut batch.entries);
             list.push(to_wal(first));
-            let (mut index, mut bytes) = (first_index, first_bytes);
+            let mut index = first_index;
+            let mut bytes = first_bytes;
             while let Some(entry) = entries
                 .next_if(|entry| entry.index == index + 1 && batch.bytes + bytes + entry.size() <= max_bytes)
             {

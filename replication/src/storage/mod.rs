@@ -326,7 +326,8 @@ impl Storage {
         let (wanted, released) = &mut self.release_before;
         *wanted = index.max(*wanted);
         if let Some(wal) = self.wal.as_mut().filter(|_| wanted > released) {
-            (*released, self.needs_seal) = (*wanted, true);
+            *released = *wanted;
+            self.needs_seal = true;
             wal.release_before(*wanted)?;
             self.retry_erasure();
         }
@@ -346,7 +347,8 @@ impl Storage {
 
     /// Replaces an idle log, on this thread.
     pub(crate) fn replace(&mut self, contents: NewLog) -> Result<(), Error> {
-        (self.written_since_tick, self.needs_seal) = (true, true);
+        self.written_since_tick = true;
+        self.needs_seal = true;
         self.batches.is_hard_state_new = false;
         Ok(Task::Replace(contents).run(self.wal())?)
     }

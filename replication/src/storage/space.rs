@@ -90,7 +90,8 @@ impl SpaceBudget {
         priority: Priority,
     ) -> Option<bool> {
         let pending = unwritten_cost(node) + storage.queued_cost();
-        let (needed, floor) = (pending + cost(bytes), self.floor(priority));
+        let needed = pending + cost(bytes);
+        let floor = self.floor(priority);
         if storage.is_blocked() {
             return Some(false);
         }

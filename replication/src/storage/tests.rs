@@ -42,8 +42,10 @@ fn restart(storage: &mut Storage) -> bool {
 fn an_idle_log_releases_its_extra_spare_segments() {
     let dir = tempfile::tempdir().unwrap();
     let options = small_segments();
-    let (io, kept) = (Arc::new(wal::OsIo::new()), options.spares);
-    let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
+    let io = Arc::new(wal::OsIo::new());
+    let kept = options.spares;
+    let metadata = wal::Metadata::default();
+    let start = wal::Start::default();
     let wal = wal::Wal::create(dir.path(), io, metadata, start, options).unwrap();
     let mut storage = Storage::new(wal, 4096);
     for _ in 0..40 {
@@ -69,7 +71,8 @@ fn an_idle_log_releases_its_extra_spare_segments() {
 /// Neither a failed seal nor a failed restart may stop the member. Both are retried.
 #[test]
 fn seal_and_restart_tolerate_a_full_disk() {
-    let (dir, full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+    let dir = tempfile::tempdir().unwrap();
+    let full = Arc::new(AtomicBool::new(false));
     let is_full = Arc::clone(&full);
     let disk = Arc::new(Hooked::new(move |operation| match operation {
         Operation::Open(wal::Access::Create) if is_full.load(Ordering::Relaxed) => {
@@ -78,7 +81,8 @@ fn seal_and_restart_tolerate_a_full_disk() {
         _ => Ok(()),
     }));
     let options = small_segments();
-    let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
+    let metadata = wal::Metadata::default();
+    let start = wal::Start::default();
     let open = || wal::Wal::open(dir.path(), disk.clone(), options.clone()).unwrap();
     drop(wal::Wal::create(dir.path(), disk.clone(), metadata, start, options.clone()).unwrap());
     let mut storage = Storage::new(open().0, 4096);

@@ -26,13 +26,15 @@ const ENOSPC: i32 = 28;
 fn config(dir: &Path) -> Config {
     let mut config = peers::config(dir);
     config.wal.segment_bytes = SEGMENT as u64;
-    (config.limits.proposal_bytes, config.limits.batch_bytes) = (16 << 10, 16 << 10);
+    config.limits.proposal_bytes = 16 << 10;
+    config.limits.batch_bytes = 16 << 10;
     config
 }
 
 /// Runs `test` on a follower of member 2, whose log ends at index 3.
 fn with_follower(test: impl FnOnce(Member, &Disk)) {
-    let (dir, disk) = (tempfile::tempdir().unwrap(), Disk::default());
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Disk::default();
     let mut member = Member::open(&config(dir.path()), Arc::new(disk.clone()), Recorder::default());
     member.step_with([message(Heartbeat)]);
     test(member, &disk);
@@ -40,7 +42,8 @@ fn with_follower(test: impl FnOnce(Member, &Disk)) {
 
 /// Runs `test` on a leader whose log ends at index 4.
 fn with_leader(test: impl FnOnce(Member, &Disk)) {
-    let (dir, disk) = (tempfile::tempdir().unwrap(), Disk::default());
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Disk::default();
     let mut member = Member::open(&config(dir.path()), Arc::new(disk.clone()), Recorder::default());
     member.win_election();
     test(member, &disk);
@@ -105,7 +108,8 @@ fn a_leader_appends_a_forwarded_proposal_that_exceeds_its_own_limits() {
 fn a_full_follower_keeps_a_reserve_and_rejects_its_callers_once_it_lags() {
     with_follower(|mut follower, disk| {
         disk.configure(|disk| disk.full = true);
-        let (status, callers) = (follower.stepper.status.clone(), Callers::new());
+        let status = follower.stepper.status.clone();
+        let callers = Callers::new();
         let mut next = 4;
         while status.last_index() + 1 == next {
             follower.step_with([append_of(next, next - 1, vec![7; 4000])]);
@@ -183,7 +187,8 @@ fn a_leader_with_full_memory_transfers_after_an_election_timeout() {
 #[test]
 fn a_leader_accepts_only_what_a_quorum_has_room_for_and_tells_the_proposer() {
     with_leader(|mut leader, _| {
-        let (status, callers) = (leader.stepper.status.clone(), Callers::new());
+        let status = leader.stepper.status.clone();
+        let callers = Callers::new();
         leader.step_with(rooms([Some(0), Some(3000)]));
         propose(&leader, &callers, 1, &[7; 4000], SpaceEffect::Needs);
         leader.step_with([]);
@@ -255,7 +260,8 @@ fn a_leader_steps_down_if_no_quorum_can_store_its_uncommitted_entries() {
 fn a_leader_forgets_the_full_disk_of_a_removed_member() {
     for (kind, appended) in [(MembershipKind::Update, 0), (MembershipKind::Remove, 1)] {
         with_leader(|mut leader, _| {
-            let (status, callers) = (leader.stepper.status.clone(), Callers::new());
+            let status = leader.stepper.status.clone();
+            let callers = Callers::new();
             leader.step_with(rooms([None, Some(0)]));
             leader.stepper.proposer.propose_membership(support::change(kind, 3), callers.ticket(0)).unwrap();
             leader.step_with([]);
@@ -275,7 +281,8 @@ fn the_only_voter_neither_lags_nor_has_a_successor_while_its_write_is_blocked() 
     for (kind, successor, lag) in
         [(MembershipKind::AddLearner, None, None), (MembershipKind::AddVoter, Some(2), Some(Lag::DiskFull))]
     {
-        let (dir, is_full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+        let dir = tempfile::tempdir().unwrap();
+        let is_full = Arc::new(AtomicBool::new(false));
         let fails = Arc::clone(&is_full);
         let io = Hooked::new(move |operation| match operation {
             Operation::WriteDurable if fails.load(Ordering::SeqCst) => {
@@ -286,7 +293,8 @@ fn the_only_voter_neither_lags_nor_has_a_successor_while_its_write_is_blocked() 
         let mut config = config(dir.path());
         config.bootstrap = Bootstrap::New(vec![InitialMember { id: 1, context: Bytes::new() }]);
         let mut leader = Member::open(&config, Arc::new(io), Recorder::default());
-        let (status, callers) = (leader.stepper.status.clone(), Callers::new());
+        let status = leader.stepper.status.clone();
+        let callers = Callers::new();
         leader.stepper.proposer.propose_membership(support::change(kind, 2), callers.ticket(0)).unwrap();
         leader.step_with([]);
         let (_, Position { index, term }) = callers.applied();
@@ -309,7 +317,8 @@ fn the_only_voter_neither_lags_nor_has_a_successor_while_its_write_is_blocked() 
 #[test]
 fn canceled_proposals_are_not_forwarded() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut member, callers) = (Member::start(&config(dir.path())), Callers::new());
+    let mut member = Member::start(&config(dir.path()));
+    let callers = Callers::new();
     let proposer = member.stepper.proposer.clone();
     // Callers 1 to 3 wait for a leader in the driver. The others are still queued, in several batches.
     for caller in 1..=6 {
@@ -377,14 +386,16 @@ fn a_removed_member_rejects_waiting_and_new_callers() {
 
 #[test]
 fn a_leader_holds_proposals_while_too_much_is_uncommitted() {
-    let (dir, callers) = (tempfile::tempdir().unwrap(), Callers::new());
+    let dir = tempfile::tempdir().unwrap();
+    let callers = Callers::new();
     let mut config = peers::config(dir.path());
     config.wal.segment_bytes = 16 << 20;
     config.limits.proposal_bytes = 2 << 20;
     config.limits.pending_bytes = 2 << 20;
     let mut leader = Member::open(&config, Arc::new(Disk::default()), Recorder::default());
     leader.win_election();
-    let (status, data) = (leader.stepper.status.clone(), Bytes::from(vec![7; 1 << 20]));
+    let status = leader.stepper.status.clone();
+    let data = Bytes::from(vec![7; 1 << 20]);
     let mut forward = |step: u64| {
         let before = status.last_index();
         leader.step_with([proposal(data.clone())]);

@@ -45,10 +45,13 @@ impl Leader {
         let dir = tempfile::tempdir().unwrap();
         let mut config = config(dir.path());
         config.wal.segment_bytes = SEGMENT_BYTES;
-        (config.limits.proposal_bytes, config.limits.batch_bytes) = (2000, 20_000);
+        config.limits.proposal_bytes = 2000;
+        config.limits.batch_bytes = 20_000;
         config.limits.lag_bytes = 18_000;
-        let (free_bytes, reads) = (Arc::new(AtomicU64::new(1 << 30)), Arc::new(AtomicU64::new(0)));
-        let (measured, counted) = (Arc::clone(&free_bytes), Arc::clone(&reads));
+        let free_bytes = Arc::new(AtomicU64::new(1 << 30));
+        let reads = Arc::new(AtomicU64::new(0));
+        let measured = Arc::clone(&free_bytes);
+        let counted = Arc::clone(&reads);
         let limits = DiskCatchUp {
             max_bytes: 20 * SEGMENT_BYTES,
             max_bytes_if_down: 5 * SEGMENT_BYTES,
@@ -78,7 +81,8 @@ impl Leader {
     fn write(&mut self, count: u64) {
         let end = self.last() + count;
         while self.last() < end {
-            let (first, index) = (self.last() + 1, end.min(self.last() + 10));
+            let first = self.last() + 1;
+            let index = end.min(self.last() + 10);
             self.member.step_with((first..=index).map(|index| proposal(data(index))));
             self.member.step_with([Message { index, ..message(AppendResponse) }]);
         }
@@ -197,7 +201,8 @@ fn raft_goes_on_while_the_log_is_read() {
     let mut leader = Leader::new(true);
     leader.stop_third();
     leader.write(100);
-    let (reads, stepper) = (leader.reads.load(Ordering::Relaxed), &mut leader.member.stepper);
+    let reads = leader.reads.load(Ordering::Relaxed);
+    let stepper = &mut leader.member.stepper;
     stepper.peers.deliver(vec![from_third(message(HeartbeatResponse))]);
     stepper.step_raft().unwrap();
     let mut read = stepper.start_write().unwrap().expect("a read");

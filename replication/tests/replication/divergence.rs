@@ -118,7 +118,8 @@ fn other_keys_stop_a_follower_only_in_a_valid_snapshot_of_a_current_leader() {
 fn a_follower_that_stopped_at_a_snapshot_starts_only_as_a_forced_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = follower(dir.path());
-    let (at, conf_state) = (Position { index: 7, term: 3 }, member.stepper.state().conf_state.clone());
+    let at = Position { index: 7, term: 3 };
+    let conf_state = member.stepper.state().conf_state.clone();
     member.stepper.peers.snapshot_received(2, 3, Snapshot { at, conf_state, state: Vec::new() });
     assert_eq!(difference(&mut member, Vec::new()), Some(7));
     drop(member);
@@ -135,7 +136,8 @@ fn after_a_crash_in_an_installation_a_deposed_leader_causes_no_divergence() {
     let dir = tempfile::tempdir().unwrap();
     let Config { identity, bootstrap, .. } = config(dir.path());
     let config = Config { identity, bootstrap, ..support::fake_disk_config(1) };
-    let (at, mut crashes_with_new_state) = (Position { index: 20, term: 3 }, 0);
+    let at = Position { index: 20, term: 3 };
+    let mut crashes_with_new_state = 0;
     for operation in 0.. {
         let disk = Disk::default();
         let mut member = Member::open(&config, Arc::new(disk.clone()), Recorder::default());

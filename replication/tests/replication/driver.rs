@@ -157,7 +157,8 @@ fn a_restart_with_nothing_new_replays_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let state = fill(config(dir.path(), 4), Recorder::new().0, 5);
     let (mut again, journal) = Recorder::new();
-    (again.at, again.conf_state) = (state.at, state.conf_state);
+    again.at = state.at;
+    again.conf_state = state.conf_state;
     start(config(dir.path(), 5), again).unwrap().stop().unwrap();
     let journal = journal.lock().unwrap();
     assert!(journal.applied.is_empty() && journal.changes.is_empty());
@@ -249,7 +250,8 @@ fn large_pending_proposals_leave_room_for_small_ones() {
     let driver = start(config, state).unwrap();
     let callers = Callers::new();
     let try_propose = |bytes: usize| {
-        let (data, ticket) = (Bytes::from(vec![0; bytes]), callers.ticket(0));
+        let data = Bytes::from(vec![0; bytes]);
+        let ticket = callers.ticket(0);
         driver.proposer().propose(data, ticket, SpaceEffect::Needs).map_err(|rejected| rejected.why)
     };
     // Responses need the journal's lock, so holding it keeps proposals pending.
@@ -270,7 +272,8 @@ fn proposals_beyond_the_limits_are_rejected_at_once() {
     let driver = start(config, state).unwrap();
     let callers = Callers::new();
     let try_propose = |bytes: usize| {
-        let (data, ticket) = (Bytes::from(vec![0; bytes]), callers.ticket(0));
+        let data = Bytes::from(vec![0; bytes]);
+        let ticket = callers.ticket(0);
         driver.proposer().propose(data, ticket, SpaceEffect::Needs).map_err(|rejected| rejected.why)
     };
     assert_eq!(try_propose(1001), Err(RejectReason::TooLarge));
@@ -327,7 +330,8 @@ fn a_term_bound_proposal_is_applied_only_in_that_term() {
     propose(&driver, 0, &callers);
     let term = callers.applied().1.term;
     for (caller, term) in [(1, term - 1), (2, term), (3, term + 1)] {
-        let (proposal, ticket) = (Bytes::from(format!("proposal {caller}")), callers.ticket(caller));
+        let proposal = Bytes::from(format!("proposal {caller}"));
+        let ticket = callers.ticket(caller);
         driver.proposer().propose_in_term(proposal, ticket, SpaceEffect::Frees, term).unwrap();
         match callers.next() {
             (_, Response::Applied(at)) => assert_eq!((caller, at.term), (2, term)),
@@ -448,7 +452,8 @@ fn released_entries_are_neither_replayed_nor_needed() {
     let behind = start(small(51), Recorder::new().0).map(drop).unwrap_err();
     assert!(matches!(behind, Error::StateBehindLog { applied: 0, first } if first > 50), "{behind}");
     let (mut state, journal) = Recorder::new();
-    (state.at, state.conf_state) = (end.at, end.conf_state);
+    state.at = end.at;
+    state.conf_state = end.conf_state;
     let again = fill(small(52), state, 1);
     assert_eq!(proposals(&journal), ["proposal 0"]);
     assert!(again.at > end.at);

@@ -16,7 +16,8 @@ const LAG_BYTES: u64 = 400_000;
 fn config(dir: &Path, seed: u64) -> Config {
     let mut config = support::config(dir, seed);
     config.wal.segment_bytes = 256 << 10;
-    (config.limits.batch_bytes, config.limits.committed_bytes_per_turn) = (32 << 10, 100_000);
+    config.limits.batch_bytes = 32 << 10;
+    config.limits.committed_bytes_per_turn = 100_000;
     config.limits.lag_bytes = LAG_BYTES;
     config
 }
@@ -24,7 +25,8 @@ fn config(dir: &Path, seed: u64) -> Config {
 /// Returns the membership, and the journal of all entries.
 fn write_log(dir: &Path) -> (Vec<u8>, Journal) {
     let (state, journal) = Recorder::new();
-    let (driver, callers) = (support::start(config(dir, 1), state).unwrap(), Callers::new());
+    let driver = support::start(config(dir, 1), state).unwrap();
+    let callers = Callers::new();
     for caller in 0..PROPOSALS {
         callers.propose(&driver, caller as u64, vec![caller as u8; PROPOSAL_BYTES]);
         callers.applied();
@@ -39,7 +41,8 @@ fn restart(
     mut state: Recorder,
     verifies_first: bool,
 ) -> (usize, Vec<(Position, Bytes)>, Recorder) {
-    let (config, journal) = (config(dir, 2), Arc::clone(&state.journal));
+    let config = config(dir, 2);
+    let journal = Arc::clone(&state.journal);
     let mut opener = LogOpener::begin(&config, support::io(), state.at).unwrap();
     if verifies_first {
         opener = opener.verify().unwrap();
@@ -95,7 +98,8 @@ fn entries_that_the_replay_has_stored_are_released_without_another_checkpoint() 
 fn replaced_entries_are_not_applied() {
     let dir = tempfile::tempdir().unwrap();
     let (conf_state, whole) = write_log(dir.path());
-    let (config, last) = (config(dir.path(), 2), whole.applied[PROPOSALS - 1].0);
+    let config = config(dir.path(), 2);
+    let last = whole.applied[PROPOSALS - 1].0;
     let (mut log, recovered) = wal::Wal::open(&config.wal_dir, support::io(), config.wal).unwrap();
     let proposal = recovered.entries.last().unwrap().clone();
     // The second leader replaces all but two of the entries that the first has left uncommitted.

@@ -23,7 +23,8 @@ pub(crate) fn config(dir: &Path) -> Config {
     config.identity.member_id = 1;
     config.bootstrap =
         Bootstrap::New((1..=3).map(|id| InitialMember { id, context: Bytes::new() }).collect());
-    (config.wal.upkeep, config.limits.catch_up_entries) = (wal::Maintenance::Inline, 5);
+    config.wal.upkeep = wal::Maintenance::Inline;
+    config.limits.catch_up_entries = 5;
     config
 }
 
@@ -101,7 +102,8 @@ fn the_inbox_is_bounded() {
 #[test]
 fn a_follower_that_lags_gets_a_bounded_amount_and_then_the_rest() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut leader, large) = (Member::leader(&config(dir.path())), proposal(vec![7; 1 << 20]));
+    let mut leader = Member::leader(&config(dir.path()));
+    let large = proposal(vec![7; 1 << 20]);
     let to_third =
         |sent: Vec<Message>| sent.iter().filter(|it| it.to == 3).map(|it| it.entries.len()).sum::<usize>();
     let mut sent = 0;
@@ -186,10 +188,13 @@ fn a_crash_during_snapshot_installation_leaves_the_old_or_the_new_state() {
 }
 
 fn installs_within(operations: i64, at: Position) -> bool {
-    let (dir, left) = (tempfile::tempdir().unwrap(), Arc::new(AtomicI64::new(i64::MAX)));
-    let (mut config, counted) = (config(dir.path()), Arc::clone(&left));
-    (config.wal.segment_bytes, config.limits.proposal_bytes, config.limits.batch_bytes) =
-        (64 << 10, 1000, 1000);
+    let dir = tempfile::tempdir().unwrap();
+    let left = Arc::new(AtomicI64::new(i64::MAX));
+    let mut config = config(dir.path());
+    let counted = Arc::clone(&left);
+    config.wal.segment_bytes = 64 << 10;
+    config.limits.proposal_bytes = 1000;
+    config.limits.batch_bytes = 1000;
     let io = Hooked::new(move |_| match counted.fetch_sub(1, Ordering::Relaxed) {
         1.. => Ok(()),
         _ => Err(std::io::Error::other("no power")),
@@ -227,8 +232,8 @@ fn a_recovering_member_trusts_only_a_leader_elected_without_it() {
     let fence = member.step_with([Message { entries: requests.remove(0).entries, ..message(ReadResponse) }]);
     assert_eq!(kinds_and_indexes(&fence), [(TimeoutNow, 0)]);
 
-    let (term, conf_state) =
-        (fence[0].term + 1, Membership { voters: vec![1, 2, 3], learners: Vec::new() }.encode());
+    let term = fence[0].term + 1;
+    let conf_state = Membership { voters: vec![1, 2, 3], learners: Vec::new() }.encode();
     let snapshot = Snapshot { at: Position { index: 7, term: 2 }, conf_state, state: Vec::new() };
     member.stepper.peers.snapshot_received(2, term, snapshot);
     assert_eq!(kinds_and_indexes(&member.step_with([vote.clone()])), [(AppendResponse, 7)]);
@@ -261,7 +266,8 @@ fn the_last_member_skips_read_index_only_after_applying_all_committed_entries() 
     config.limits.committed_bytes_per_turn = 1;
     let mut leader = Member::leader(&config);
     let callers = Callers::new();
-    let (ticket, removal) = (|| callers.ticket(0), |id| support::change(MembershipKind::Remove, id));
+    let ticket = || callers.ticket(0);
+    let removal = |id| support::change(MembershipKind::Remove, id);
     leader.stepper.proposer.propose_membership(removal(3), ticket()).unwrap();
     leader.step_with([]);
     leader.step_with([Message { index: 5, ..message(AppendResponse) }]);

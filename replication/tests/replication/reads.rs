@@ -24,8 +24,10 @@ fn response_to(request: Message) -> Option<Message> {
 
 /// Starts a read at each of these times. Returns their latencies, and the number of ReadIndex requests.
 fn read_at(member: &mut Member, starts: &[u32]) -> (Vec<u32>, usize) {
-    let (mut responses, mut reads) = (VecDeque::new(), Vec::new());
-    let (mut latencies, mut requests) = (Vec::new(), 0);
+    let mut responses = VecDeque::new();
+    let mut reads = Vec::new();
+    let mut latencies = Vec::new();
+    let mut requests = 0;
     for now in 1..starts.last().unwrap() + 3 * ROUND_TRIP {
         member.stepper.advance_clock(UNIT * now);
         if starts.contains(&now) {

@@ -136,7 +136,8 @@ fn replay_applies_committed_entries_and_the_driver_continues_after_them() {
 fn replay_continues_after_an_installed_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let (state, whole) = write_log(dir.path());
-    let (mut ahead, mut saved) = (ReplayOnly(state), None);
+    let mut ahead = ReplayOnly(state);
+    let mut saved = None;
     for (at, proposal) in &whole.applied[1..] {
         ahead.apply_proposal(*at, proposal.clone(), None);
         if saved.is_none() && ahead.last_applied().index > whole.applied[PROPOSALS as usize / 2].0.index {

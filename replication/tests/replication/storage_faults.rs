@@ -158,7 +158,8 @@ fn force_a_learner_with_power_cuts() -> Vec<usize> {
     };
     let mut counts = Vec::new();
     loop {
-        let (disk, operation) = (Disk::new(before.durable_image()), counts.len() as u64);
+        let disk = Disk::new(before.durable_image());
+        let operation = counts.len() as u64;
         disk.stop_at(operation, Fault::Eio);
         let _ = force(&disk);
         counts.push(force(&disk.power_cut(operation)).unwrap());

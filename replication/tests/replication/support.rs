@@ -196,7 +196,8 @@ impl Snapshots for Recorder {
     fn install_snapshot(&mut self, snapshot: Snapshot<Self::Received>) {
         let Snapshot { at, conf_state, state } = snapshot;
         assert!(at.index > self.at.index, "{at:?} after {:?}", self.at);
-        (self.at, self.conf_state) = (at, conf_state);
+        self.at = at;
+        self.conf_state = conf_state;
         self.journal.lock().unwrap().applied = state;
     }
 }

@@ -132,7 +132,8 @@ fn check_unknown_forwarded_proposals_are_dropped(members: &[Running]) {
     let follower = members.iter().find(|member| member.id != leader.id).unwrap();
     let data = Bytes::from_static(b"unknown x");
     let entry = Entry { index: 0, term: 0, kind: EntryKind::Proposal, data };
-    let (from, to) = (follower.id, leader.id);
+    let from = follower.id;
+    let to = leader.id;
     let message = Message { from, to, entries: vec![entry], ..Message::empty(MessageKind::Propose) };
     leader.driver.peers().deliver(vec![message]);
     propose_until_applied(leader, "after it");

@@ -49,7 +49,9 @@ struct Pair {
 impl Pair {
     /// `LEADER` leads, and is not alone.
     fn new() -> Pair {
-        let (machines, record, callers) = (Default::default(), WitnessRecord::default(), Callers::new());
+        let machines = Default::default();
+        let record = WitnessRecord::default();
+        let callers = Callers::new();
         let mut pair = Pair {
             machines,
             is_link_cut: false,
@@ -76,7 +78,8 @@ impl Pair {
         let machine = &mut self.machines[at];
         machine.starts += 1;
         let mut config = support::fake_disk_config(2 * machine.starts + at as u64);
-        (config.identity.member_id, config.tick) = (at as u64 + 1, std::time::Duration::from_millis(100));
+        config.identity.member_id = at as u64 + 1;
+        config.tick = std::time::Duration::from_millis(100);
         config.bootstrap =
             Bootstrap::New([1, 2, WITNESS].map(|id| InitialMember { id, context: Bytes::new() }).into());
         machine.member = Some(Member::open(&config, Arc::new(machine.disk.clone()), Recorder::default()));
@@ -158,8 +161,8 @@ impl Pair {
 
     fn propose(&mut self, at: usize, bytes: usize) {
         self.puts += 1;
-        let (data, ticket) =
-            ([&self.puts.to_le_bytes()[..], &vec![7; bytes]].concat(), self.callers.ticket(0));
+        let data = [&self.puts.to_le_bytes()[..], &vec![7; bytes]].concat();
+        let ticket = self.callers.ticket(0);
         self.member(at).stepper.proposer.propose(&data[..], ticket, SpaceEffect::Needs).unwrap();
     }
 
@@ -251,7 +254,9 @@ fn requests_in_flight_at_the_survivor_succeed_once() {
             assert_eq!(pair.put(survivor), 0, "{name} {failed}");
 
             let machine = &mut pair.machines[failed];
-            (machine.is_frozen, machine.is_cut_from_witness, machine.is_disk_stalled) = (false, false, false);
+            machine.is_frozen = false;
+            machine.is_cut_from_witness = false;
+            machine.is_disk_stalled = false;
             pair.is_link_cut = false;
             if pair.machines[failed].member.is_none() {
                 pair.start(failed);
@@ -326,7 +331,8 @@ fn a_leader_repairs_a_late_write_and_steps_down_for_a_later_term() {
     pair.record.alone = 1;
     pair.ticks(5 * ELECTION_TICKS);
     assert_eq!((pair.record.alone, pair.writes), (0, 1));
-    (pair.record.term, pair.record.vote) = (9, 7);
+    pair.record.term = 9;
+    pair.record.vote = 7;
     pair.ticks(8 * ELECTION_TICKS);
     assert!(pair.status(LEADER).term() > 9 && pair.put(LEADER) == 0);
 }
@@ -478,7 +484,8 @@ fn a_leader_that_stops_or_is_removed_does_not_lock_out_its_peer() {
 fn a_return_does_not_lower_the_mark_of_a_write_with_an_unknown_outcome() {
     for (is_peer_behind, returns) in [(false, 1), (true, 0)] {
         let mut pair = Pair::new();
-        (pair.is_link_cut, pair.is_read_only) = (is_peer_behind, true);
+        pair.is_link_cut = is_peer_behind;
+        pair.is_read_only = true;
         pair.propose(LEADER, 0);
         pair.settle();
         pair.kill(FOLLOWER);

@@ -38,7 +38,8 @@ impl Directory {
         let own = file.metadata()?;
         let link = system::path_of(&file)
             .filter(|link| fs::metadata(link).is_ok_and(|found| identity(&found) == identity(&own)));
-        let (absolute, has_awaited_writes) = (path::absolute(path)?, AtomicBool::new(false));
+        let absolute = path::absolute(path)?;
+        let has_awaited_writes = AtomicBool::new(false);
         Ok(Directory {
             file: Arc::new(file),
             identity: None,

@@ -251,7 +251,8 @@ impl OsFile {
 
     fn write_once(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
         write_all(bytes.len(), |from| {
-            let (offset, bytes) = (offset + from as u64, &bytes[from..]);
+            let offset = offset + from as u64;
+            let bytes = &bytes[from..];
             match self.method {
                 Method::Ring => {
                     let ring = self.ring.as_ref().expect("a file with Method::Ring has the ring");
@@ -446,7 +447,8 @@ mod tests {
     #[test]
     fn truncates_a_large_file_before_removing_it() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, other) = (dir.path().join("large"), dir.path().join("other"));
+        let path = dir.path().join("large");
+        let other = dir.path().join("other");
         fs::write(&path, vec![1; 5 * REMOVE_STEP as usize + 1]).unwrap();
         fs::hard_link(&path, &other).unwrap();
         OsIo::new().remove(&path).unwrap();
@@ -534,7 +536,8 @@ mod tests {
     #[test]
     fn caches_a_directory_until_it_is_renamed() {
         let parent = tempfile::tempdir().unwrap();
-        let (dir, other) = (parent.path().join("log"), parent.path().join("other"));
+        let dir = parent.path().join("log");
+        let other = parent.path().join("other");
         let io = OsIo::new();
         fs::create_dir(&dir).unwrap();
         io.sync_dir(&dir).unwrap();

@@ -419,7 +419,8 @@ mod tests {
         let mut buffer = AlignedBuffer::new(8192);
         buffer.as_mut()[..8192].fill(7);
         let file = Arc::new(Descriptor::new(File::create(&path).unwrap().into()));
-        let (result, idle_ring) = (Some(Ok(4096)), IdleRing::default());
+        let result = Some(Ok(4096));
+        let idle_ring = IdleRing::default();
         let begun = RingWrite { ring: None, file, buffer, offset: 4096, bytes: 8192, result, idle_ring };
         assert_eq!(Box::new(begun).finish().1.unwrap(), 8192);
         let found = std::fs::read(&path).unwrap();
@@ -432,7 +433,8 @@ mod tests {
         use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
         const IO_URING_ENTER: i64 = 426;
         let dir = tempfile::tempdir().unwrap();
-        let (path, idle_ring) = (dir.path().join("file"), IdleRing::default());
+        let path = dir.path().join("file");
+        let idle_ring = IdleRing::default();
         let file = Arc::new(Descriptor::new(File::create(&path).unwrap().into()));
         let begin = |block: u8| {
             let mut buffer = AlignedBuffer::new(4096);
@@ -442,8 +444,8 @@ mod tests {
         // The filter holds only for the thread that installs it.
         let run = || {
             let Some(submitted) = begin(0) else { return test_size::skip("no io_uring") };
-            let (rules, arch) =
-                ([(IO_URING_ENTER, Vec::new())], TargetArch::try_from(std::env::consts::ARCH));
+            let rules = [(IO_URING_ENTER, Vec::new())];
+            let arch = TargetArch::try_from(std::env::consts::ARCH);
             let filter = SeccompFilter::new(
                 rules.into(),
                 SeccompAction::Allow,
@@ -506,8 +508,9 @@ mod tests {
             (Errno::IO, None),
         ] {
             let file = Arc::new(Descriptor::new(tempfile::tempfile().unwrap().into()));
-            let (result, buffer, idle_ring) =
-                (Some(Err(errno.into())), AlignedBuffer::new(4096), IdleRing::default());
+            let result = Some(Err(errno.into()));
+            let buffer = AlignedBuffer::new(4096);
+            let idle_ring = IdleRing::default();
             let begun = RingWrite {
                 ring: None,
                 file: Arc::clone(&file),

@@ -85,7 +85,8 @@ impl Wal {
         if !write.result.as_ref().is_err_and(is_out_of_space) {
             return self.complete_finished(write).map(drop);
         }
-        let (header, hard_state) = (self.in_flight[0].header, self.in_flight[0].hard_state);
+        let header = self.in_flight[0].header;
+        let hard_state = self.in_flight[0].hard_state;
         match self.complete_finished(write) {
             Err(Error::NoSegment { .. }) => {
                 self.write(&Content { before: header.before, entries: &entries, hard_state, seal: false })

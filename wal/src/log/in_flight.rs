@@ -128,8 +128,10 @@ impl Wal {
         let frame = self.in_flight.iter_mut().find(|frame| frame.encoded() == Some(write.encoded));
         let frame = frame.expect("this log prepared the write");
         frame.returned = true;
-        let (latency, overlap) = (write.latency, frame.overlap);
-        let (plain_bytes, compression_time) = (frame.header.frame_bytes(), write.encoded.compression_time);
+        let latency = write.latency;
+        let overlap = frame.overlap;
+        let plain_bytes = frame.header.frame_bytes();
+        let compression_time = write.encoded.compression_time;
         let mut result = self.failed.as_ref().map_or(Ok(()), |failed| Err(failed.repeat()));
         match self.tail.take_back(write) {
             _ if result.is_err() => {}
@@ -182,9 +184,12 @@ impl Wal {
     }
 
     fn record_durable(&mut self, frame: InFlight) {
-        let (last, encoded) = (frame.last(), frame.encoded().expect("a durable frame was encoded"));
+        let last = frame.last();
+        let encoded = frame.encoded().expect("a durable frame was encoded");
         let InFlight { header, hard_state, runs, previous_segment, .. } = frame;
-        (self.sequence, self.checksum, self.sealed) = (header.sequence, encoded.checksum, header.seal);
+        self.sequence = header.sequence;
+        self.checksum = encoded.checksum;
+        self.sealed = header.seal;
         self.hard_state = hard_state.or(self.hard_state);
         if let Some(last) = last {
             self.last = last;

@@ -307,7 +307,8 @@ impl Wal {
         fault!(WalFault::OverwritesFailedFrame, self.tail_closed = previous_segment.is_some());
         if let Some(SegmentEnd { id, path, position }) = previous_segment {
             let unstarted = mem::replace(&mut self.tail.id, id);
-            (self.tail.path, self.tail.usage.end) = (path, position);
+            self.tail.path = path;
+            self.tail.usage.end = position;
             self.segments.pop_back();
             self.maintainer.release([unstarted]);
             self.maintainer.request(unstarted);
@@ -339,7 +340,8 @@ impl Wal {
         self.tail.replace(id, preallocated.path, file, file_bytes);
         self.tail.begin(&header);
         self.reset_compression();
-        (self.tail_closed, self.tail_has_space) = (false, true);
+        self.tail_closed = false;
+        self.tail_has_space = true;
         self.segments.push_back(SegmentInfo::new(id, self.last));
         Ok(before)
     }

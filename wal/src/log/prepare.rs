@@ -76,9 +76,11 @@ impl Wal {
         if previous.is_none() && bytes <= MAX_SHORT_FRAME_BYTES {
             return Ok(Some(self.encode_now(&plan, &content, previous_segment)));
         }
-        let (header, max_used_bytes, pads_for_overlap) =
-            (plan.header, plan.max_used_bytes(), plan.pads_for_overlap);
-        let (encoder, entries) = (Arc::clone(&self.encoder), Arc::clone(entries));
+        let header = plan.header;
+        let max_used_bytes = plan.max_used_bytes();
+        let pads_for_overlap = plan.pads_for_overlap;
+        let encoder = Arc::clone(&self.encoder);
+        let entries = Arc::clone(entries);
         let input = DeferredInput { encoder, plan, entries, usage: self.tail.usage, previous };
         let frame = DeferredFrame::new(input, self.tail.take_buffer(bytes));
         self.tail.deferred_bytes += max_used_bytes;
@@ -99,7 +101,8 @@ impl Wal {
     pub(super) fn content_of<'a>(&self, batch: &Batch<'a>) -> Result<Content<'a>, Error> {
         let mut before = self.in_flight.iter().rev().find_map(InFlight::last).unwrap_or(self.last);
         if let Some(first) = batch.entries.first() {
-            let (lowest, highest) = (self.lowest_replaceable_index(), before.index + 1);
+            let lowest = self.lowest_replaceable_index();
+            let highest = before.index + 1;
             if first.index < lowest || first.index > highest {
                 return Err(Error::Order { found: first.index, lowest, highest });
             }

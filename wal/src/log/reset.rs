@@ -47,8 +47,8 @@ impl Wal {
         &mut self,
         write: impl FnOnce(&mut Wal) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let (closed, skipped_frames) =
-            (mem::replace(&mut self.tail_closed, true), self.counters.skipped_frames);
+        let closed = mem::replace(&mut self.tail_closed, true);
+        let skipped_frames = self.counters.skipped_frames;
         write(self)
             .inspect_err(|_| self.tail_closed = closed || self.counters.skipped_frames != skipped_frames)
     }

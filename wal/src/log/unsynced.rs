@@ -42,9 +42,12 @@ impl UnsyncedEntries {
         let mut found = UnsyncedEntries::default();
         while let Some(header) = file.get(..HEADER_BYTES) {
             let mut fields = Fields(header);
-            let (checksum, end) = (fields.u32(), HEADER_BYTES + fields.u32() as usize);
+            let checksum = fields.u32();
+            let end = HEADER_BYTES + fields.u32() as usize;
             let before = Position { index: fields.u64(), term: fields.u64() };
-            let (term, vote, kind) = (fields.u64(), fields.u64(), fields.u8());
+            let term = fields.u64();
+            let vote = fields.u64();
+            let kind = fields.u8();
             if before != last
                 || term < last.term
                 || file.get(CHECKSUM_BYTES..end).map(crc32fast::hash) != Some(checksum)
@@ -117,7 +120,8 @@ mod tests {
         wal.encode_unsynced(&entries, 1, 7, &mut file);
         let decode = |file: &[u8]| UnsyncedEntries::decode(file.to_vec().into(), Position::default()).entries;
         for at in 0..file.len() {
-            let (intact, mut flipped) = (&entries[..at / (HEADER_BYTES + 4)], file.clone());
+            let intact = &entries[..at / (HEADER_BYTES + 4)];
+            let mut flipped = file.clone();
             flipped[at] ^= 0x80;
             assert!(decode(&file[..at]) == intact && decode(&flipped) == intact, "byte {at}");
         }

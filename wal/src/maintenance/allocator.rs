@@ -338,7 +338,8 @@ impl SegmentAllocator {
         let is_short = file_bytes < self.shared.max_bytes() || file_bytes <= SMALL_SEGMENT_BYTES;
         let pace = if is_short { 0 } else { pace };
         let zeros = AlignedBuffer::new(FILL_BYTES.min(file_bytes as usize));
-        let (mut offset, mut last_used) = (0, self.shared.used.load(Ordering::Relaxed));
+        let mut offset = 0;
+        let mut last_used = self.shared.used.load(Ordering::Relaxed);
         while offset < file_bytes {
             let began = Instant::now();
             let bytes = (file_bytes - offset).min(zeros.len() as u64) as usize;
@@ -471,7 +472,8 @@ fn publish(io: &dyn Io, dir: &Path, from: &Path, id: u64) -> Result<PathBuf, Fai
 
 /// Makes the name of a preallocated file durable, also if an earlier sync of the directory has failed.
 pub(crate) fn republish(io: &dyn Io, dir: &Path, id: u64) -> Result<(), Failure> {
-    let (path, temporary) = (Name::Segment(id).in_dir(dir), Name::New(id).in_dir(dir));
+    let path = Name::Segment(id).in_dir(dir);
+    let temporary = Name::New(id).in_dir(dir);
     fault!(WalFault::TrustsNames, return Ok(()));
     step("rename", &path, io.rename(&path, &temporary))?;
     publish(io, dir, &temporary, id).map(drop)

@@ -80,7 +80,9 @@ impl<W: Worker> Handoff<W> {
     pub(crate) fn start(worker: W) -> io::Result<Self> {
         let handoff = Self::on_demand(worker);
         let mut state = lock(&handoff.shared.state);
-        (state.is_required, state.is_running, state.idle) = (true, true, false);
+        state.is_required = true;
+        state.is_running = true;
+        state.idle = false;
         drop(state);
         let thread = Shared::spawn(&handoff.shared)?;
         lock(&handoff.shared.state).thread = Some(thread);
@@ -124,7 +126,8 @@ impl<W: Worker> Handoff<W> {
         let mut state = lock(&self.shared.state);
         state.thread = thread;
         if !is_started {
-            (state.is_running, state.idle) = (false, true);
+            state.is_running = false;
+            state.idle = true;
         }
         is_started
     }
@@ -332,7 +335,8 @@ impl<W: Worker> Shared<W> {
                     self.done.notify_one();
                     let backoff = backoff.filter(|_| requested.is_some());
                     if runner == Runner::Caller || (!state.is_required && backoff.is_none()) {
-                        (state.worker, state.is_running) = (running.worker.take(), false);
+                        state.worker = running.worker.take();
+                        state.is_running = false;
                         return None;
                     }
                     match backoff {

@@ -512,7 +512,9 @@ impl Replay {
 
     fn begin_at(&mut self, start: Position) {
         self.entries.clear();
-        (self.start, self.last, self.terms) = (start, start, Terms::new(start));
+        self.start = start;
+        self.last = start;
+        self.terms = Terms::new(start);
     }
 
     fn frame(&mut self, frame: &mut Frame) -> Result<(), String> {

@@ -308,7 +308,8 @@ mod tests {
         assert_eq!(written, expected.collect::<Vec<_>>());
         assert_eq!(all.written(), written.last().unwrap() + 1);
         assert_eq!(all.is_blank(), fewer.is_blank());
-        let (mut missed, mut same) = (0, 0);
+        let mut missed = 0;
+        let mut same = 0;
         for (sector, content) in file.chunks(SECTOR).enumerate() {
             let lane = (sector * LANE) as u64;
             let mut expected = content[..content.len().min(LANE)].to_vec();

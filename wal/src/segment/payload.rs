@@ -179,7 +179,8 @@ impl PayloadDecoder {
         let mut compressed = Vec::new();
         for index in (header.before.index + 1..).take(header.entries as usize) {
             let mut fields = Fields(take(ENTRY_HEADER)?);
-            let (length, kind) = (fields.u32() as usize, fields.u8());
+            let length = fields.u32() as usize;
+            let kind = fields.u8();
             let data = if fields.bytes(3)[0] != 0 && header.is_compressed {
                 compressed.push((entries.len(), length));
                 Bytes::new()

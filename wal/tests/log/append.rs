@@ -204,7 +204,8 @@ fn keeps_extra_spares_until_they_are_trimmed() {
     };
     let all = |dir: &Path| files(dir, "");
     grow(&mut wal);
-    let (spares, long) = (files(dir.path(), ".spare"), all(dir.path()));
+    let spares = files(dir.path(), ".spare");
+    let long = all(dir.path());
     assert!(spares > kept + 2, "{spares} spares");
     for _ in 0..3 {
         grow(&mut wal);

@@ -16,7 +16,8 @@ fn similar(index: u64, bytes: usize) -> Entry {
 
 #[test]
 fn entries_are_compressed_across_frames_contexts_and_restarts() {
-    let (disk, options) = (Disk::default(), options(16 << 20));
+    let disk = Disk::default();
+    let options = options(16 << 20);
     let entries: Vec<Entry> = (1..=1200).map(|index| similar(index, 8000)).collect();
     let mut wal = create(&disk, &options).unwrap();
     for half in entries.chunks(600) {
@@ -38,7 +39,8 @@ fn entries_are_compressed_across_frames_contexts_and_restarts() {
 
 #[test]
 fn the_length_of_the_segments_bounds_their_entries() {
-    let (disk, options) = (Disk::default(), options(64 << 10));
+    let disk = Disk::default();
+    let options = options(64 << 10);
     let mut wal = create(&disk, &options).unwrap();
     for index in 1..=100 {
         if index % 3 == 0 {
@@ -56,7 +58,8 @@ fn the_length_of_the_segments_bounds_their_entries() {
 #[test]
 fn incompressible_entries_of_any_length_fit_as_without_compression() {
     for bytes in 7400..7480 {
-        let (disk, options) = (Disk::default(), options(8192));
+        let disk = Disk::default();
+        let options = options(8192);
         let mut wal = create(&disk, &options).unwrap();
         compress(&mut wal);
         let entries = [entry(1, 1, bytes), similar(2, 2000)];
@@ -73,7 +76,8 @@ fn incompressible_entries_of_any_length_fit_as_without_compression() {
 
 /// Appends a secret between two guesses of it, and returns the stored bytes.
 fn stored_bytes(secret: &[u8], guess: &[u8]) -> u64 {
-    let (disk, options) = (Disk::default(), options(64 << 10));
+    let disk = Disk::default();
+    let options = options(64 << 10);
     let mut wal = create(&disk, &options).unwrap();
     wal.compress(Arc::new(|data| !data.starts_with(b"secret")));
     let guess = [&[b'.'; 2000][..], guess].concat();

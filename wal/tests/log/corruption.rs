@@ -152,7 +152,8 @@ impl LastWrite {
                 let mut with = log.model.clone();
                 with.append(&last, None);
                 log.io = before;
-                let (before, after) = (log.io.bytes(&segment), after[&segment].clone());
+                let before = log.io.bytes(&segment);
+                let after = after[&segment].clone();
                 return Self { log, segment, before, after, with };
             }
             drop(wal);
@@ -377,7 +378,8 @@ fn rejects_swapped_and_duplicated_segments() {
             for b in log.oldest..=log.newest + 2 {
                 let io = log.io.fork();
                 if a < b && b <= log.newest + 1 {
-                    let (one, two) = (io.bytes(&name(a)), io.bytes(&name(b)));
+                    let one = io.bytes(&name(a));
+                    let two = io.bytes(&name(b));
                     io.put_file(&name(a), two);
                     io.put_file(&name(b), one);
                     let error = rejected(&io, &log.options, "swapped");
@@ -494,7 +496,8 @@ fn ignores_stale_frames_in_a_recycled_segment() {
 /// for that corruption; after it, the log opens empty.
 #[test]
 fn rejects_a_corrupt_log_until_release_all_completes() {
-    let (mut rejected, mut replaced) = (0, 0);
+    let mut rejected = 0;
+    let mut replaced = 0;
     for number in 1.. {
         let log = build(Files::Fresh, 60, true);
         let (mut wal, _) = open(&log.io, &log.options).unwrap();

@@ -50,7 +50,8 @@ fn only_the_later_entries_remain_also_on_a_full_disk() {
     for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         for (later, is_full) in [(0, false), (3, false), (0, true), (3, true)] {
             println!("{upkeep:?}, {later} later entries, full: {is_full}");
-            let (disk, options) = (Disk::new(Image::default()), Options { upkeep, ..options(SEGMENT_BYTES) });
+            let disk = Disk::new(Image::default());
+            let options = Options { upkeep, ..options(SEGMENT_BYTES) };
             let (mut wal, mut later) = with_marks(&disk, &options, later);
             assert!(files_with_old_bytes(&disk).len() > 2);
             disk.configure(|behavior| behavior.full = is_full);
@@ -66,9 +67,11 @@ fn only_the_later_entries_remain_also_on_a_full_disk() {
 
 #[test]
 fn a_crash_during_an_erasure_loses_no_later_entry() {
-    let (before, options) = (Disk::new(Image::default()), options(SEGMENT_BYTES));
+    let before = Disk::new(Image::default());
+    let options = options(SEGMENT_BYTES);
     let (_, later) = with_marks(&before, &options, 3);
-    let (disk, mut rng) = (Disk::recording(before.image()), ChaCha8Rng::seed_from_u64(1));
+    let disk = Disk::recording(before.image());
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
     assert_eq!(open(&disk, &options).unwrap().0.erase(MARKED, &later).unwrap(), Erasure::Done);
     crash_points(before.image(), &disk.journal(), |point| {
         let check = |image: &Image| {
@@ -82,7 +85,8 @@ fn a_crash_during_an_erasure_loses_no_later_entry() {
 
 #[test]
 fn a_log_without_space_for_a_second_segment_says_so_and_continues() {
-    let (disk, options) = (Disk::new(Image::default()), options(SEGMENT_BYTES));
+    let disk = Disk::new(Image::default());
+    let options = options(SEGMENT_BYTES);
     drop(create(&disk, &options).unwrap());
     disk.remove_files(|name| name.ends_with("2.wal"));
     disk.configure(|behavior| behavior.full = true);

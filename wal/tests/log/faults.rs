@@ -268,7 +268,8 @@ fn rejects_appends_until_there_is_space() {
 /// succeed.
 #[test]
 fn other_preallocation_failures_stop_the_log() {
-    let (mut stopped, mut syncs) = (0, 0);
+    let mut stopped = 0;
+    let mut syncs = 0;
     for number in 0..39 {
         for (fault, is_transient) in [(Fault::Enospc, true), (Fault::Eio, false)] {
             let io = Disk::default();

@@ -30,7 +30,8 @@ fn put(wal: &mut Wal, model: &mut Model, bytes: usize, reserve: u64) -> Result<(
 
 /// A log with 2 MiB of entries.
 fn grown(disk: &Disk, upkeep: Maintenance) -> (Wal, Model) {
-    let (mut wal, mut model) = (create(disk, &small(upkeep)).unwrap(), Model::default());
+    let mut wal = create(disk, &small(upkeep)).unwrap();
+    let mut model = Model::default();
     wal.grow_segments(LARGE);
     (0..256).for_each(|_| put(&mut wal, &mut model, 8 << 10, 0).unwrap());
     wal.await_idle().unwrap();
@@ -130,7 +131,8 @@ fn on_a_full_disk_the_reserve_is_left_and_released_segments_serve_again() {
 #[test]
 fn on_a_full_disk_a_released_segment_serves_even_if_no_spare_is_kept() {
     let disk = Disk::default();
-    let (mut wal, mut model) = (create(&disk, &small(Maintenance::Inline)).unwrap(), Model::default());
+    let mut wal = create(&disk, &small(Maintenance::Inline)).unwrap();
+    let mut model = Model::default();
     wal.grow_segments(LARGE);
     disk.configure(|disk| disk.full = true);
     for _ in 0..4 {
@@ -151,7 +153,8 @@ fn a_small_log_renames_its_next_segment_only_when_it_needs_it() {
         disk
     };
     let fill = |disk: &Disk| {
-        let (mut wal, mut acknowledged) = (open(disk, &options).ok()?.0, 0);
+        let mut wal = open(disk, &options).ok()?.0;
+        let mut acknowledged = 0;
         for _ in 0..11 {
             let entries = [entry(wal.last_index() + 1, 1, 8 << 10)];
             if append(&mut wal, &entries).is_ok() {
@@ -161,7 +164,8 @@ fn a_small_log_renames_its_next_segment_only_when_it_needs_it() {
         Some(acknowledged)
     };
     let disk = created();
-    let (first, journaled) = (disk.operations(), disk.journal().len());
+    let first = disk.operations();
+    let journaled = disk.journal().len();
     let renames = || {
         let is_second = |op: &&Op| matches!(op, Op::Rename { to, .. } if to.ends_with("2.wal"));
         disk.journal()[journaled..].iter().filter(is_second).count()
@@ -187,8 +191,10 @@ fn a_small_log_renames_its_next_segment_only_when_it_needs_it() {
 fn opening_on_a_full_disk_keeps_the_next_segment() {
     // The next segment is longer than the tail, or as long.
     for entries in [20, 256] {
-        let (disk, options) = (Disk::default(), small(Maintenance::Inline));
-        let (mut wal, mut model) = (create(&disk, &options).unwrap(), Model::default());
+        let disk = Disk::default();
+        let options = small(Maintenance::Inline);
+        let mut wal = create(&disk, &options).unwrap();
+        let mut model = Model::default();
         wal.grow_segments(LARGE);
         (0..entries).for_each(|_| put(&mut wal, &mut model, 8 << 10, 0).unwrap());
         drop(wal);

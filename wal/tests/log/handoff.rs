@@ -240,13 +240,15 @@ fn nothing_hangs_and_nothing_is_lost() {
     let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     let failures = Arc::new(AtomicU64::new(0));
     let waits = Arc::new(AtomicU64::new(0));
-    let (count_failures, count_waits) = (Arc::clone(&failures), Arc::clone(&waits));
+    let count_failures = Arc::clone(&failures);
+    let count_waits = Arc::clone(&waits);
     let half = schedules() / 2;
     let run = move || run_random(&count_failures, &count_waits);
     shuttle::check_random_with_seed(run.clone(), 1, half);
     // This scheduler panics if its first schedule starts no thread, which some seeds cause.
     Runner::new(PctScheduler::new_from_seed(1, 4, half), Config::new()).run(run);
-    let (failures, waits) = (failures.load(Ordering::Relaxed), waits.load(Ordering::Relaxed));
+    let failures = failures.load(Ordering::Relaxed);
+    let waits = waits.load(Ordering::Relaxed);
     println!("{} schedules, {failures} failed attempts, {waits} waits", 2 * half);
     assert!(failures.min(waits) > sized(100, 1000));
 }

@@ -74,7 +74,8 @@ fn reports_batches_in_order() {
 
 #[test]
 fn a_batch_replaces_entries_in_flight() {
-    let (disk, options) = (Disk::default(), options(SEGMENT));
+    let disk = Disk::default();
+    let options = options(SEGMENT);
     let mut wal = log(&disk, &options);
     let old = try_prepare(&mut wal, &[entry(1, 1, 9), entry(2, 2, 9), entry(3, 3, 9), entry(4, 3, 9)]);
     let new = try_prepare(&mut wal, &[entry(3, 4, 9)]);
@@ -88,7 +89,8 @@ fn a_batch_replaces_entries_in_flight() {
 /// Each of four writes is whole, missing, or lacks its first, second or an all-zero sector.
 #[test]
 fn recovers_the_longest_prefix_and_never_the_rest() {
-    let (disk, options) = (Disk::default(), options(SEGMENT));
+    let disk = Disk::default();
+    let options = options(SEGMENT);
     let mut wal = log(&disk, &options);
     let [durable] = prepare(&mut wal, 1);
     wal.complete(durable).unwrap();
@@ -96,7 +98,8 @@ fn recovers_the_longest_prefix_and_never_the_rest() {
     let losses = [0..0, 0..8, 0..1, 1..2, 4..5];
     for case in (0..losses.len().pow(4)).step_by(sized(7, 1)) {
         let lost = [0, 1, 2, 3].map(|write| &losses[case / losses.len().pow(write) % losses.len()]);
-        let (crashed, mut bytes) = (disk.fork(), disk.bytes(FIRST));
+        let crashed = disk.fork();
+        let mut bytes = disk.bytes(FIRST);
         for (block, sectors) in bytes.chunks_mut(BLOCK).skip(1).zip(lost) {
             block[sectors.start * SECTOR..sectors.end * SECTOR].fill(0);
         }
@@ -122,7 +125,8 @@ fn recovers_the_longest_prefix_and_never_the_rest() {
 
 #[test]
 fn a_frame_from_before_a_release_retires_no_segment() {
-    let (disk, options) = (Disk::default(), options(4 * BLOCK as u64));
+    let disk = Disk::default();
+    let options = options(4 * BLOCK as u64);
     let mut wal = log(&disk, &options);
     while wal.stats().segments < 2 {
         let next = wal.last_index() + 1;
@@ -164,7 +168,8 @@ fn similar_entries() -> Vec<Entry> {
 
 #[test]
 fn a_long_frame_is_encoded_by_its_write() {
-    let (mut wal, filtered) = (log(&Disk::default(), &options(SEGMENT)), Arc::new(AtomicUsize::new(0)));
+    let mut wal = log(&Disk::default(), &options(SEGMENT));
+    let filtered = Arc::new(AtomicUsize::new(0));
     let calls = Arc::clone(&filtered);
     wal.compress(Arc::new(move |_| calls.fetch_add(1, Ordering::Relaxed) < usize::MAX));
     let mut write = try_prepare(&mut wal, &similar_entries()).unwrap();
@@ -179,7 +184,8 @@ fn a_long_frame_is_encoded_by_its_write() {
 #[test]
 fn the_files_do_not_depend_on_when_and_where_frames_are_encoded() {
     let files = |encode: &dyn Fn(&mut Write), run: &dyn Fn(&mut Vec<Write>)| {
-        let (disk, options) = (Disk::default(), options(4 * SEGMENT));
+        let disk = Disk::default();
+        let options = options(4 * SEGMENT);
         let mut wal = log(&disk, &options);
         compress(&mut wal);
         let mut writes = Vec::new();
@@ -224,7 +230,8 @@ fn partly_proven_log() -> Disk {
 /// The recovered entries after each loss of one sector; `None` if the log is rejected.
 fn after_each_lost_sector(disk: &Disk) -> Vec<Option<usize>> {
     let lose = |sector: usize| {
-        let (damaged, mut bytes) = (disk.fork(), disk.bytes(FIRST));
+        let damaged = disk.fork();
+        let mut bytes = disk.bytes(FIRST);
         bytes[sector * SECTOR..][..SECTOR].fill(0);
         damaged.put_file(FIRST, bytes);
         let opened = open(&damaged, &options(SEGMENT)).ok();
@@ -256,7 +263,8 @@ fn detects_a_flipped_bit_also_beyond_the_watermark() {
 
 #[test]
 fn a_full_disk_forgets_every_unreported_batch() {
-    let (disk, options) = (Disk::default(), options(SEGMENT));
+    let disk = Disk::default();
+    let options = options(SEGMENT);
     let mut wal = log(&disk, &options);
     let [first, second, third, fourth, fifth] = prepare(&mut wal, 1);
     assert_eq!(wal.complete(first).unwrap(), 1);
@@ -292,7 +300,8 @@ fn a_failed_write_poisons_the_others() {
 
 #[test]
 fn the_first_write_of_a_segment_runs_alone() {
-    let (disk, options) = (Disk::default(), options(2 * BLOCK as u64));
+    let disk = Disk::default();
+    let options = options(2 * BLOCK as u64);
     let mut wal = log(&disk, &options);
     let [first, second] = prepare(&mut wal, 1);
     assert!(try_prepare(&mut wal, &[entry(3, 1, 700)]).is_none());
@@ -351,7 +360,8 @@ fn the_latency_counts_from_the_encoding() {
 
 #[test]
 fn a_poll_ends_the_measurement_of_a_started_write() {
-    let (disk, options) = (Disk::default(), Options { clock, ..options(SEGMENT) });
+    let disk = Disk::default();
+    let options = Options { clock, ..options(SEGMENT) };
     disk.configure(|behavior| behavior.polls_per_write = Some(1));
     let mut wal = log(&disk, &options);
     let [mut write] = prepare(&mut wal, 1);
@@ -368,7 +378,8 @@ fn adapts_to_a_slow_device_and_pads_only_on_demand() {
     let mut wal = log(&Disk::default(), &Options { clock, ..options(1 << 20) });
     wal.set_write_depth(WriteDepth::Adaptive);
     let mut write_at_once = |batches: u64| {
-        let (first, headroom) = (wal.last_index() + 1, wal.headroom());
+        let first = wal.last_index() + 1;
+        let headroom = wal.headroom();
         let prepared = (first..first + batches).map_while(|at| try_prepare(&mut wal, &[entry(at, 1, 10)]));
         let writes: Vec<Write> = prepared.collect();
         advance_clock(5);
@@ -388,7 +399,8 @@ fn compression_is_skipped_while_the_device_is_faster_and_no_core_is_free() {
         NOW.set(NOW.get() + Duration::from_micros(micros));
     }
     let compressed_frames = |depth, plain_write_micros, lacks_cpu| {
-        let (disk, options) = (Disk::default(), Options { clock, ..options(1 << 20) });
+        let disk = Disk::default();
+        let options = Options { clock, ..options(1 << 20) };
         let mut wal = log(&disk, &options);
         wal.set_write_depth(depth);
         options.watch.cpu_shortage().set(lacks_cpu);
@@ -398,7 +410,8 @@ fn compression_is_skipped_while_the_device_is_faster_and_no_core_is_free() {
         }));
         let entries = Vec::from_iter((1..=100).map(|index| Entry { index, ..entry(3, 1, 2000) }));
         let is_compressed = |batch: &&[Entry]| {
-            let (mut write, before) = (try_prepare(&mut wal, batch).unwrap(), clock());
+            let mut write = try_prepare(&mut wal, batch).unwrap();
+            let before = clock();
             write.encode();
             let is_compressed = clock() > before;
             advance_micros(if is_compressed { 10 } else { plain_write_micros });
@@ -418,7 +431,8 @@ fn compression_is_skipped_while_the_device_is_faster_and_no_core_is_free() {
 #[test]
 fn threads_write_real_files_with_every_method() {
     for (_, method) in Method::NAMES {
-        let (dir, io) = (tempfile::tempdir().unwrap(), Arc::new(OsIo::new()));
+        let dir = tempfile::tempdir().unwrap();
+        let io = Arc::new(OsIo::new());
         let options = Options { method, ..options(SEGMENT) };
         let mut wal =
             Wal::create(dir.path(), io.clone(), metadata(), Start::default(), options.clone()).unwrap();

@@ -27,8 +27,10 @@ fn in_two_passes(io: Arc<dyn Io>, options: Options) -> Result<(Wal, Recovered), 
 
 /// Whether the log has every acknowledged entry after a history of kills. `io` is the disk as the log sees it.
 fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>, reopen: Reopen) -> Result<(), String> {
-    let (mut rng, options) = (ChaCha8Rng::seed_from_u64(seed), options(32 << 10));
-    let (mut disk, mut model) = (Disk::default(), Model::default());
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let options = options(32 << 10);
+    let mut disk = Disk::default();
+    let mut model = Model::default();
     let mut wal = create(&disk, &options).unwrap();
     for term in 1..=5 {
         let unacknowledged = [entry(wal.last_index() + 1, term, rng.random_range(1..12_000))];

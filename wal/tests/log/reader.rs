@@ -10,10 +10,16 @@ use crate::support::{Model, append, compress, create, dir, entry, open, options,
 #[test]
 fn returns_the_current_entries_across_truncations_restarts_and_releases() {
     for seed in 0..10 {
-        let (disk, options, mut rng) = (Disk::default(), options(64 << 10), ChaCha8Rng::seed_from_u64(seed));
-        let (mut wal, mut model) = (create(&disk, &options).unwrap(), Model::default());
+        let disk = Disk::default();
+        let options = options(64 << 10);
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let mut wal = create(&disk, &options).unwrap();
+        let mut model = Model::default();
         // Like a leader, the test reads only entries that are never replaced.
-        let (mut reader, mut term, mut committed, mut next) = (wal.entry_reader(dir()), 1, 0, 1);
+        let mut reader = wal.entry_reader(dir());
+        let mut term = 1;
+        let mut committed = 0;
+        let mut next = 1;
         for _ in 0..200 {
             let mut first = wal.last_index() + 1;
             match rng.random_range(0..20) {
@@ -56,7 +62,8 @@ fn reads_a_frame_of_many_chunks_and_fails_on_a_released_segment() {
     let mut wal = create(&disk, &options(1 << 20)).unwrap();
     let entries: Vec<Entry> = (1..=4).map(|index| entry(index, 1, 700_000)).collect();
     entries.chunks(1).for_each(|batch| append(&mut wal, batch).unwrap());
-    let (mut reader, segment) = (wal.entry_reader(dir()), wal.segment_of(1));
+    let mut reader = wal.entry_reader(dir());
+    let segment = wal.segment_of(1);
     assert!(reader.read(segment, 1..5, u64::MAX, &|_| 1).unwrap() == entries);
     assert_eq!(wal.bytes_between(1..4), 3 << 20);
     wal.release_before(4).unwrap();

@@ -27,7 +27,8 @@ fn put(wal: &mut Wal, model: &mut Model) -> Result<(), Error> {
 /// Waits until the next segment's file appears without being requested, and then until the log has it.
 fn await_next(io: &Disk, wal: &mut Wal) {
     // The first segment is 1.
-    let (name, started) = (format!("{:016x}.wal", wal.stats().rotations + 2), Instant::now());
+    let name = format!("{:016x}.wal", wal.stats().rotations + 2);
+    let started = Instant::now();
     while !io.names().contains(&name) {
         assert!(started.elapsed() < Duration::from_secs(60), "{name} does not appear");
         std::thread::sleep(Duration::from_millis(1));
@@ -38,7 +39,8 @@ fn await_next(io: &Disk, wal: &mut Wal) {
 
 #[test]
 fn a_segment_that_was_released_before_a_crash_is_reused_on_a_full_disk() {
-    let (disk, options) = (Disk::default(), Options { spares: 0, ..options(SEGMENT) });
+    let disk = Disk::default();
+    let options = Options { spares: 0, ..options(SEGMENT) };
     let fails_renames = Arc::new(AtomicBool::new(false));
     let fails = Arc::clone(&fails_renames);
     let io = Hooked::around(disk.clone(), move |operation, _| {
@@ -65,8 +67,10 @@ fn a_segment_that_was_released_before_a_crash_is_reused_on_a_full_disk() {
 #[test]
 fn a_segment_whose_first_write_was_torn_is_cleared_and_reused_on_a_full_disk() {
     for upkeep in [Maintenance::Inline, Maintenance::Thread] {
-        let (disk, options) = (Disk::default(), Options { spares: 0, ..options(SEGMENT) });
-        let (mut wal, mut model) = (create(&disk, &options).unwrap(), Model::default());
+        let disk = Disk::default();
+        let options = Options { spares: 0, ..options(SEGMENT) };
+        let mut wal = create(&disk, &options).unwrap();
+        let mut model = Model::default();
         disk.configure(|disk| disk.full = true);
         while wal.stats().rotations == 0 {
             put(&mut wal, &mut model).unwrap();
@@ -240,7 +244,9 @@ fn continue_with_fault(number: u64, fault: Fault) -> (Result<(), Error>, Wal, Ve
 /// A failing spare is dropped and a new file is built. Only a failed append or sync stops the log.
 #[test]
 fn skips_an_unusable_spare() {
-    let (mut dropped, mut skipped, mut stopped) = (0, 0, 0);
+    let mut dropped = 0;
+    let mut skipped = 0;
+    let mut stopped = 0;
     for number in 1.. {
         let (result, wal, trace) = continue_with_fault(number, Fault::Eio);
         let Some(failed) = trace.get(number as usize - 1) else { break };
@@ -273,7 +279,8 @@ fn skips_an_unusable_spare() {
 /// After a failed sync the directory's state is unknown, and a second sync would hide that.
 #[test]
 fn never_retries_a_failed_directory_sync() {
-    let (mut met, mut stopped) = (0, 0);
+    let mut met = 0;
+    let mut stopped = 0;
     for number in 1.. {
         let (result, wal, trace) = continue_with_fault(number, Fault::Eio);
         let Some(failed) = trace.get(number as usize - 1) else { break };
@@ -313,7 +320,8 @@ fn an_adopted_segment_keeps_its_name() {
     put(&mut wal, &mut Model::default()).unwrap();
     drop(wal);
     let preallocated = "0000000000000002.wal";
-    let (temporary, path) = (dir().join("0000000000000002.new"), dir().join(preallocated));
+    let temporary = dir().join("0000000000000002.new");
+    let path = dir().join(preallocated);
     io.rename(&path, &temporary).unwrap();
     io.sync_dir(dir()).unwrap();
     io.rename(&temporary, &path).unwrap();
@@ -384,7 +392,8 @@ fn fills_completely_if_allocation_is_sparse() {
         drop(wal);
         fills.load(Ordering::Relaxed)
     };
-    let (taken, sparse) = (fills(false), fills(true));
+    let taken = fills(false);
+    let sparse = fills(true);
     assert!(taken < sparse, "{taken} fill writes, {sparse} with sparse allocation");
 }
 
@@ -459,7 +468,8 @@ fn rotations_on_a_full_disk(fault: Option<u64>) -> (u64, Vec<String>) {
 fn no_spare_is_lost_on_a_full_disk() {
     let (expected, operations) = rotations_on_a_full_disk(None);
     assert!(expected > 2, "the preallocated segment and the spares: {expected}");
-    let (mut appends, mut others) = (0, 0);
+    let mut appends = 0;
+    let mut others = 0;
     for number in 1..=operations.len() {
         let (rotations, operations) = rotations_on_a_full_disk(Some(number as u64));
         let failed = &operations[number - 1];
@@ -478,7 +488,8 @@ fn no_spare_is_lost_on_a_full_disk() {
 /// disk. The log stays valid: while it is open, when it is reopened, and when there is space again.
 #[test]
 fn survives_a_full_copy_on_write_disk() {
-    let (mut rejected, mut found) = (0, 0);
+    let mut rejected = 0;
+    let mut found = 0;
     let seeds = sized(30, 200);
     for seed in 0..seeds {
         let mut io = Disk::default();
@@ -519,7 +530,8 @@ fn survives_a_full_copy_on_write_disk() {
                 let recovered;
                 (wal, recovered) = open(&io, &options).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
                 if with.check(&recovered, 0).is_ok() {
-                    (model, found) = (with, found + 1);
+                    model = with;
+                    found = found + 1;
                 } else {
                     model.check(&recovered, 0).unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
                 }

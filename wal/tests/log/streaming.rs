@@ -102,7 +102,8 @@ fn all_but_the_last_append(open: impl Fn(u64) -> (Streamed, Result<(Wal, Recover
         assert!(streamed.entries == expected, "after {after}");
         assert_eq!(wal.last_index(), recovered.entries.last().unwrap().index);
     }
-    let (all, some) = (open(0).0.batches, open(300).0.batches);
+    let all = open(0).0.batches;
+    let some = open(300).0.batches;
     assert!(all == 72 && some < all, "unneeded batches are skipped: {some} of {all}");
 }
 
@@ -125,7 +126,8 @@ fn outcome(opened: Result<(Wal, Recovered), Error>) -> Result<(Vec<Entry>, Strin
 #[test]
 fn streaming_rejects_the_same_corruption() {
     let (io, options) = small();
-    let (mut rejected, mut streamed_before_error) = (0, 0);
+    let mut rejected = 0;
+    let mut streamed_before_error = 0;
     let mut compare = |corrupt: &Disk, what: &str| {
         let plain = outcome(Wal::open(dir(), Arc::new(corrupt.fork()), options.clone()));
         for after in [0, 200] {

@@ -75,7 +75,8 @@ mod tests {
         let (pool, (release, held), (ran, runs)) = (Pool::new(Kind::Job, 1), channel(), channel());
         let mut first = pool.call(move || held.recv().unwrap());
         drop(pool.call(move || ran.send(())));
-        let (mut panicking, mut last) = (pool.call(|| panic!("expected")), pool.call(|| 2));
+        let mut panicking = pool.call(|| panic!("expected"));
+        let mut last = pool.call(|| 2);
         assert_eq!(poll(&mut first), Poll::Pending);
         release.send(1).unwrap();
         pool.join();

@@ -151,8 +151,11 @@ mod tests {
 
     /// A second of work, with a request in each of its first `busy_slices`. Returns the yields and the total time.
     fn simulate(busy_slices: u32, yield_time: Duration) -> (u32, Duration) {
-        let (requests, began) = (Requests(AtomicU64::new(0)), Instant::now());
-        let (mut pacing, mut now, mut yields) = (Pacing::new(began), began, 0);
+        let requests = Requests(AtomicU64::new(0));
+        let began = Instant::now();
+        let mut pacing = Pacing::new(began);
+        let mut now = began;
+        let mut yields = 0;
         for slice in 0..40_000 {
             if slice < busy_slices {
                 requests.record();
@@ -160,7 +163,8 @@ mod tests {
             now += SLICE;
             if pacing.is_due(&requests, now) {
                 pacing.yielded(now, now + yield_time);
-                (now, yields) = (now + yield_time, yields + 1);
+                now = now + yield_time;
+                yields = yields + 1;
                 assert!(!pacing.is_due(&requests, now + SLICE / 2));
             }
         }
@@ -176,14 +180,16 @@ mod tests {
     #[test]
     fn beside_busy_threads_work_takes_at_most_twice_as_long() {
         for yield_time in [100, 4_000, 100_000].map(Duration::from_micros) {
-            let (took, twice) = (simulate(u32::MAX, yield_time).1, Duration::from_secs(2));
+            let took = simulate(u32::MAX, yield_time).1;
+            let twice = Duration::from_secs(2);
             assert!((twice..=twice + MAX_ADVANCE + yield_time).contains(&took), "{took:?}");
         }
     }
 
     #[test]
     fn each_thread_sees_a_request_once() {
-        let (requests, mut seen) = (Requests(AtomicU64::new(0)), [0, 0]);
+        let requests = Requests(AtomicU64::new(0));
+        let mut seen = [0, 0];
         for has_request in [false, true, true, false] {
             if has_request {
                 requests.record();

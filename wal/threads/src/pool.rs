@@ -204,10 +204,12 @@ impl Shared {
 
     fn work(&self) {
         let wake = Arc::new(Condvar::new());
-        let (mut state, mut is_idle) = (self.state(), false);
+        let mut state = self.state();
+        let mut is_idle = false;
         loop {
             if !state.queue.is_empty() {
-                (state, is_idle) = (self.run_next(state), false);
+                state = self.run_next(state);
+                is_idle = false;
                 continue;
             }
             let is_extra = state.threads > state.required;

@@ -117,7 +117,8 @@ fn a_failed_start_is_retried_only_after_a_backoff_or_for_a_required_thread() {
 #[test]
 fn one_thread_keeps_the_order_and_a_join_waits_for_all_jobs() {
     explore(|| {
-        let (pool, order) = (pool::Pool::new(Kind::Job, 1), Arc::new(Mutex::new(Vec::new())));
+        let pool = pool::Pool::new(Kind::Job, 1);
+        let order = Arc::new(Mutex::new(Vec::new()));
         for job in 0..4 {
             let order = Arc::clone(&order);
             pool.run(move || order.lock().unwrap().push(job));

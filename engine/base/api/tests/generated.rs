@@ -48,7 +48,8 @@ fn the_code_of_the_admin_api_is_current() -> Result<(), Box<dyn Error>> {
 }
 
 fn check(checked_in: &str, generate: Generator) -> Result<(), Box<dyn Error>> {
-    let (checked_in, fresh) = (Path::new(checked_in), tempfile::tempdir()?);
+    let checked_in = Path::new(checked_in);
+    let fresh = tempfile::tempdir()?;
     if std::env::var_os("GRAVEN_BLESS").is_some() {
         generate(checked_in)?;
     }
@@ -85,7 +86,8 @@ fn generate(out: &Path) -> Result<(), Box<dyn Error>> {
         for service in &file.service {
             for method in &service.method {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                let (client, server) = (method.client_streaming(), method.server_streaming());
+                let client = method.client_streaming();
+                let server = method.server_streaming();
                 writeln!(
                     methods,
                     "Rpc {{ path: {path:?}, client_streaming: {client}, server_streaming: {server} }},"

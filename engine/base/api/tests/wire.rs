@@ -242,7 +242,8 @@ fn strict_varints_of_every_length_equal_those_of_prost() {
     for (count, last) in (0..=10).flat_map(|count| (0..=u8::MAX).map(move |last| (count, last))) {
         for (filler, after) in [(0x80, &[][..]), (0xff, &[]), (0xd5, &[1, 7])] {
             let bytes = [&vec![filler; count][..], &[last], after].concat();
-            let (mut ours, mut theirs) = (&bytes[..], &bytes[..]);
+            let mut ours = &bytes[..];
+            let mut theirs = &bytes[..];
             let expected = prost::encoding::decode_varint(&mut theirs).ok().map(|value| (value, theirs));
             assert_eq!(
                 api::varint::take_strict(&mut ours).map(|value| (value, ours)),

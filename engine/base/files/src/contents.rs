@@ -88,7 +88,8 @@ impl Contents {
     /// # Errors
     /// If `member/` exists and can't be listed. That includes a symbolic link to a disk that is not mounted.
     pub fn of(data_dir: &Path, wal_dir: Option<&Path>) -> io::Result<Contents> {
-        let (member, database) = (crate::member(data_dir), crate::database(data_dir));
+        let member = crate::member(data_dir);
+        let database = crate::database(data_dir);
         let wal = wal_dir.map_or_else(|| crate::wal(data_dir), Path::to_owned);
         let found = match first_file(&member, MAX_DEPTH) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !exists(&member) => None,

@@ -145,7 +145,8 @@ mod tests {
     #[test]
     fn a_marker_is_created_once_and_locked() {
         let dir = tempfile::tempdir().unwrap();
-        let (marker, member) = (crate::marker(dir.path()), crate::member(dir.path()));
+        let marker = crate::marker(dir.path());
+        let member = crate::member(dir.path());
         fs::create_dir(&member).unwrap();
         let other = lock_or_create(&member.join(NEW_MARKER)).unwrap();
         assert!(

@@ -28,11 +28,13 @@ pub struct TemporaryDir {
 impl TemporaryDir {
     /// Creates a directory in `parent`, and removes the abandoned ones of the same user there.
     pub fn new_in(parent: &Path) -> io::Result<TemporaryDir> {
-        let (process, parent) = (std::process::id(), std::path::absolute(parent)?);
+        let process = std::process::id();
+        let parent = std::path::absolute(parent)?;
         let path = parent.join(format!("{PREFIX}{:016x}", RandomState::new().hash_one(process)));
         DirBuilder::new().mode(0o700).create(&path)?;
         let lock = File::open(&path).inspect_err(|_| _ = fs::remove_dir(&path))?;
-        let (user, is_locked) = (lock.metadata().map(|own| own.uid()), lock.try_lock().is_ok());
+        let user = lock.metadata().map(|own| own.uid());
+        let is_locked = lock.try_lock().is_ok();
         let dir = TemporaryDir { path, lock: Some(lock), process };
         // On a file system that cannot lock a directory, only dropping removes it.
         if is_locked {
@@ -100,12 +102,15 @@ mod tests {
     fn removes_its_own_directory_and_abandoned_ones_and_nothing_else() {
         let parent = tempfile::tempdir().unwrap();
         let new = || TemporaryDir::new_in(parent.path()).unwrap();
-        let (used, mut abandoned, mut renamed) = (new(), new(), new());
+        let used = new();
+        let mut abandoned = new();
+        let mut renamed = new();
         let paths = [&used, &abandoned, &renamed].map(|dir| dir.path().to_owned());
         let kept = parent.path().join(format!("{PREFIX}kept"));
         fs::rename(renamed.path(), &kept).unwrap();
         fs::write(abandoned.path().join("data"), "").unwrap();
-        (abandoned.process, renamed.process) = (0, 0);
+        abandoned.process = 0;
+        renamed.process = 0;
         drop((abandoned, renamed));
         assert!(paths[1].exists(), "the child of a fork has removed it");
 

@@ -83,7 +83,8 @@ pub fn format_duration(nanos: i64) -> String {
         1_000..1_000_000 => format!("{}\u{b5}s", decimal(n, 3)),
         1_000_000..1_000_000_000 => format!("{}ms", decimal(n, 6)),
         _ => {
-            let (hours, minutes) = (n / 3_600_000_000_000, n / 60_000_000_000 % 60);
+            let hours = n / 3_600_000_000_000;
+            let minutes = n / 60_000_000_000 % 60;
             let seconds = decimal(n % 60_000_000_000, 9);
             match (hours, minutes) {
                 (0, 0) => format!("{seconds}s"),

@@ -22,7 +22,8 @@ impl LogRateLimiter {
     pub fn allow_line(&self, now: Instant) -> Option<u32> {
         let period = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if period.started_at.is_none_or(|started_at| now.duration_since(started_at) >= PERIOD) {
-            (period.started_at, period.lines) = (Some(now), 0);
+            period.started_at = Some(now);
+            period.lines = 0;
         }
         if period.lines == MAX_LINES_PER_PERIOD {
             period.suppressed += 1;
@@ -39,7 +40,8 @@ mod tests {
 
     #[test]
     fn suppresses_and_counts_excess_lines() {
-        let (limit, begin) = (LogRateLimiter::default(), Instant::now());
+        let limit = LogRateLimiter::default();
+        let begin = Instant::now();
         let logged = (0..100).filter_map(|_| limit.allow_line(begin)).collect::<Vec<_>>();
         assert_eq!(logged, [0; MAX_LINES_PER_PERIOD as usize]);
         assert_eq!(limit.allow_line(begin + PERIOD), Some(100 - MAX_LINES_PER_PERIOD));

@@ -41,7 +41,8 @@ impl Series {
 
 /// Reads a label's value up to its closing quote. Also returns the text after that.
 fn unquote(text: &str) -> Option<(String, &str)> {
-    let (mut value, mut letters) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut letters = text.chars();
     loop {
         match letters.next()? {
             '"' => return Some((value, letters.as_str())),

@@ -58,7 +58,8 @@ impl Log {
         let index = initial.index.saturating_sub(config.limits.catch_up_entries).max(self.before.index);
         let before = Position { index, term: self.term_at(index).expect("the log reaches the state") };
         let mut window = Window::new(state, config, self.hard_state.commit, before);
-        let (summary, mut result) = (self.unread.take().expect("it was checked above"), Ok(()));
+        let summary = self.unread.take().expect("it was checked above");
+        let mut result = Ok(());
         self.wal.read_entries(&config.wal_dir, &summary, index, &mut |entry| {
             if result.is_ok() {
                 result = from_wal(entry).and_then(|entry| window.push(entry));
@@ -100,7 +101,8 @@ impl<'a, S: ReplicatedState> Window<'a, S> {
     /// Applies and publishes the entries that the state lacks, and returns the number of their proposals and membership
     /// changes. The state is stored whenever its memory is full.
     pub(super) fn apply_all(mut self, entries: Vec<Entry>) -> Result<u64, Error> {
-        let (applied, mut changes) = (self.initial.index, 0);
+        let applied = self.initial.index;
+        let mut changes = 0;
         for entry in entries.into_iter().filter(|entry| entry.index > applied) {
             self.before = Position { index: entry.index, term: entry.term };
             changes += u64::from(entry.is_membership_change());
@@ -182,7 +184,8 @@ impl<'a, S: ReplicatedState> Window<'a, S> {
 
 /// What raft makes of a change. One that leaves no voter has no effect.
 pub fn after_change(before: Membership, change: &MembershipChange) -> Membership {
-    let (mut after, id) = (before.clone(), change.member_id);
+    let mut after = before.clone();
+    let id = change.member_id;
     after.voters.retain(|voter| *voter != id);
     after.learners.retain(|learner| *learner != id);
     match change.kind {

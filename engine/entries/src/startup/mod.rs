@@ -134,7 +134,9 @@ impl LogOpener {
     /// Verifies the whole log and checks it against the applied position, without applying anything. For callers that
     /// modify files before they have a state machine.
     pub fn verify(self) -> Result<LogOpener, Error> {
-        let (config, io, applied) = (self.config.clone(), Arc::clone(&self.io), self.applied);
+        let config = self.config.clone();
+        let io = Arc::clone(&self.io);
+        let applied = self.applied;
         let log = self.finish()?;
         log.check_state(applied)?;
         Ok(LogOpener { config, io, identity: log.identity, applied, open: Some(log), unopened_bytes: 0 })
@@ -147,7 +149,8 @@ impl LogOpener {
         if let Some(log) = open {
             return Ok(log);
         }
-        let (dir, options) = (&config.wal_dir, config.wal.clone());
+        let dir = &config.wal_dir;
+        let options = config.wal.clone();
         let (wal, recovered, unread) = if is_long {
             let (wal, recovered, summary) = wal::Wal::open_without_entries(dir, Arc::clone(&io), options)?;
             (wal, recovered, Some(summary).filter(|summary| summary.last_index > summary.start.index))
@@ -272,7 +275,9 @@ impl Log {
         let leader_term = self.markers.term_of_installation(at.index).unwrap_or(at.term);
         let (term, vote) = if term < leader_term { (leader_term, 0) } else { (term, vote) };
         self.hard_state = HardState { term, vote, commit: at.index };
-        (self.before, self.entries, self.unread) = (at, Vec::new(), None);
+        self.before = at;
+        self.entries = Vec::new();
+        self.unread = None;
         let start = wal::Start { index: at.index, term: at.term };
         Ok(self.wal.reset(start, &[], hard_state_to_wal(self.hard_state))?)
     }
@@ -367,7 +372,8 @@ impl std::fmt::Debug for LogOpener {
 /// All members write the same bytes. No caller waits for these changes, so their IDs are 0.
 pub fn bootstrap_entries(members: &[InitialMember]) -> Vec<Entry> {
     let entry = |(index, member): (u64, &InitialMember)| {
-        let (kind, context) = (MembershipKind::AddVoter, member.context.clone());
+        let kind = MembershipKind::AddVoter;
+        let context = member.context.clone();
         let change = MembershipChange { id: 0, kind, member_id: member.id, context };
         Entry { index, term: 1, kind: EntryKind::Membership, data: change.encode() }
     };

@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn order_of_urls_and_members_does_not_matter() {
-        let (a, b) = ("http://a:2380".to_string(), "http://b:2380".to_string());
+        let a = "http://a:2380".to_string();
+        let b = "http://b:2380".to_string();
         assert_eq!(member_id(&[a.clone(), b.clone()], "t", None), member_id(&[b, a.clone()], "t", None));
         let a = [a];
         assert_ne!(member_id(&a, "t", None), member_id(&a, "u", None));

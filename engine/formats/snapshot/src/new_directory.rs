@@ -64,7 +64,8 @@ impl NewDirectory {
 
     /// Makes the names of all files durable, and then lets a member start.
     pub(crate) fn complete(mut self, revision: i64) -> Result<(), Error> {
-        let (restored, unfinished) = (self.wal_dir.join(RESTORED), self.unfinished());
+        let restored = self.wal_dir.join(RESTORED);
+        let unfinished = self.unfinished();
         files::create_synced(&restored, 0o666, format!("{revision}\n").as_bytes())
             .map_err(|error| at(&restored, error))?;
         // The list includes `unfinished`, so this also syncs the name of the database.
@@ -92,7 +93,8 @@ impl NewDirectory {
     }
 
     fn lock_markers(&mut self) -> Result<(), Error> {
-        let (existing, own) = (files::markers(&self.data_dir), files::marker(&self.data_dir));
+        let existing = files::markers(&self.data_dir);
+        let own = files::marker(&self.data_dir);
         for marker in &existing {
             let file = files::lock_existing(marker).map_err(not_locked)?;
             if *marker == own {

@@ -123,7 +123,8 @@ pub(crate) fn restore_history<T>(
     store: &mut Store,
     records: impl FnOnce(Each<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let (mut before, mut spill) = (None, Spill::start()?);
+    let mut before = None;
+    let mut spill = Spill::start()?;
     let found = records(&mut |key, stored| {
         let (revision, tombstone) = revision_of(key)
             .filter(|(revision, _)| Some(*revision) > before)

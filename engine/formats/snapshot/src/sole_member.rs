@@ -41,7 +41,9 @@ fn check_hash(mut file: &File) -> Result<(), Error> {
     if length % MIN_PAGE_BYTES != HASH_BYTES as u64 {
         return Err(Error::Foreign("it does not end with a hash, so it may be truncated".into()));
     }
-    let (end, mut hash, mut chunk) = (length - HASH_BYTES as u64, Sha256::new(), vec![0; 1 << 20]);
+    let end = length - HASH_BYTES as u64;
+    let mut hash = Sha256::new();
+    let mut chunk = vec![0; 1 << 20];
     for offset in (0..end).step_by(chunk.len()) {
         chunk.truncate(usize::try_from(end - offset).unwrap_or(usize::MAX));
         file.read_exact(&mut chunk).map_err(failed(offset))?;

@@ -51,8 +51,8 @@ impl Spill {
 
     /// Starts the next write if one is due.
     pub fn after_change(&mut self, store: &mut Store) -> Result<(), Error> {
-        let (due, max_dirty_bytes) =
-            (store.checkpoint_backlog(), self.max_dirty_bytes.min(store.max_dirty_bytes()));
+        let due = store.checkpoint_backlog();
+        let max_dirty_bytes = self.max_dirty_bytes.min(store.max_dirty_bytes());
         self.held_bytes = self.held_bytes.min(due.whole_bytes);
         if due.whole_bytes - self.held_bytes < BATCH_BYTES && due.dirty_bytes < max_dirty_bytes {
             return Ok(());

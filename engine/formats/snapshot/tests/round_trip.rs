@@ -142,7 +142,8 @@ fn a_restored_store_equals_the_original() {
     for seed in 0..sized(2, 5) {
         println!("seed {seed}");
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let (mut stores, mut restored) = (Stores::new(), Vec::new());
+        let mut stores = Stores::new();
+        let mut restored = Vec::new();
         let mut store = stores.store();
         write_history(&mut store, &mut random);
         write_the_rest(&mut store);
@@ -260,7 +261,8 @@ impl bolt::Source for TrackedSource<'_> {
 fn s28_a_slow_reader_pins_only_its_own_view() {
     let mut store = Stores::new().store();
     (0..4).for_each(|round| rewrite(&mut store, 8, round));
-    let (before, expected) = (store.sizes().file_bytes, save(store.reader().view()));
+    let before = store.sizes().file_bytes;
+    let expected = save(store.reader().view());
     let slow = SnapshotWriter::begin(store.reader().view()).unwrap();
     (4..16).for_each(|round| rewrite(&mut store, 8, round));
     let after = store.sizes().file_bytes;
@@ -288,7 +290,8 @@ fn leases_get_their_full_ttl_in_a_backup_and_in_a_new_member() {
         leasepb::Lease::decode(stored).unwrap().remaining_ttl
     };
     let mut stores = Stores::new();
-    let (mut store, mut restored) = (stores.store(), stores.store());
+    let mut store = stores.store();
+    let mut restored = stores.store();
     write_the_rest(&mut store);
     store.publish();
     let backup =
@@ -296,7 +299,8 @@ fn leases_get_their_full_ttl_in_a_backup_and_in_a_new_member() {
     restore(&Reader::open(backup.as_slice()).unwrap(), &mut restored, Compacted::AsSaved).unwrap();
     assert_eq!(remaining(&restored), 0);
 
-    let (data_dir, file) = (stores.dir.path().join("new"), save(store.reader().view()));
+    let data_dir = stores.dir.path().join("new");
+    let file = save(store.reader().view());
     let mut new = snapshot::NewMember::begin(&data_dir, None).unwrap();
     restore(&Reader::open(file.as_slice()).unwrap(), new.store(), Compacted::AsSaved).unwrap();
     assert_eq!(remaining(new.store()), LEASES);
@@ -341,7 +345,8 @@ fn a_snapshot_of_an_unused_store_has_the_keys_of_a_new_etcd() {
 fn all_bytes_of_secrets_and_passwords_are_marked() {
     const SECRET: [u8; 4] = [0xfa; 4];
     for seed in 0..sized(2, 5) {
-        let (mut stores, mut random) = (Stores::new(), ChaCha8Rng::seed_from_u64(seed));
+        let mut stores = Stores::new();
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut store = stores.store();
         // One user is inline in the root bucket, and more have pages of their own.
         for user in 0..=seed as u8 {
@@ -355,7 +360,8 @@ fn all_bytes_of_secrets_and_passwords_are_marked() {
         }
         store.publish();
         let writer = SnapshotWriter::begin(store.reader().view()).unwrap();
-        let (mut all, mut public) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut public = Vec::new();
         let sink = |bytes: &[u8], is_secret: bool| {
             all.extend_from_slice(bytes);
             public.extend_from_slice(if is_secret { &[] } else { bytes });
@@ -377,9 +383,11 @@ mod long {
     #[ignore = "long: run by .ci/run full"]
     fn s27_history_goes_to_disk_while_it_is_read() {
         let mut stores = Stores::new();
-        let (mut store, mut restored) = (stores.store(), stores.store());
+        let mut store = stores.store();
+        let mut restored = stores.store();
         rewrite(&mut store, 70, 0);
-        let (file, ahead) = (save(store.reader().view()), Cell::new(0));
+        let file = save(store.reader().view());
+        let ahead = Cell::new(0);
         let tracked = TrackedSource { snapshot: &file, store: stores.dir.path().join("2"), ahead: &ahead };
         restore(&Reader::open(tracked).unwrap(), &mut restored, Compacted::AsSaved).unwrap();
         assert!((1..40 << 20).contains(&ahead.get()), "{} bytes were in memory only", ahead.get());

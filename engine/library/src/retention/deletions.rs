@@ -111,11 +111,13 @@ impl Deletions {
             }
         }
         history.counted = counted.max(view.revision());
-        let (mut total, mut target) = (history.groups.iter().map(|(_, bytes)| bytes).sum::<u64>(), None);
+        let mut total = history.groups.iter().map(|(_, bytes)| bytes).sum::<u64>();
+        let mut target = None;
         while total > self.keep
             && let Some((revision, bytes)) = history.groups.pop_front()
         {
-            (total, target) = (total - bytes, Some(revision));
+            total = total - bytes;
+            target = Some(revision);
         }
         Ok(target)
     }
@@ -142,7 +144,8 @@ impl DeletionPolicy for Deletions {
 
 /// The size of the records that a revision has deleted. It stops counting at `enough`.
 fn deleted_bytes(view: &engine::View, revision: Revision, enough: u64) -> Result<u64, engine::Error> {
-    let (mut changes, mut bytes) = (view.changes(revision), 0);
+    let mut changes = view.changes(revision);
+    let mut bytes = 0;
     while bytes < enough
         && let Some(change) = changes.try_next()?.filter(|change| change.revision.main == revision)
     {

@@ -64,7 +64,8 @@ impl Loader {
             return Err(Error::EmptyKey);
         }
         check_size(put.txn_len(), 1)?;
-        let (bytes, puts) = (self.batch.size_bytes() + put.txn_len(), self.batch.len() + 1);
+        let bytes = self.batch.size_bytes() + put.txn_len();
+        let puts = self.batch.len() + 1;
         if bytes > BATCH_BYTES || COPIES * bytes + LEAF_BYTES * puts > self.store.shared.load_bytes {
             self.flush()?;
         }

@@ -16,7 +16,8 @@ impl Store {
     /// [`Retention`](crate::Retention) does this without a call.
     pub fn compact(&self, revision: Revision) -> Result<()> {
         let view = self.newest()?;
-        let (oldest, current) = (oldest_revision(&view), view.revision());
+        let oldest = oldest_revision(&view);
+        let current = view.revision();
         drop(view);
         if revision > current {
             return Err(Error::FutureRevision { current });

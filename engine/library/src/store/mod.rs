@@ -72,7 +72,8 @@ impl Drop for Shared {
 impl Options {
     /// Like [`Store::open`], with these options.
     pub fn open(&self, dir: impl AsRef<Path>) -> Result<Store> {
-        let (mut options, dir) = (self.for_member()?, directories::absolute(dir.as_ref())?);
+        let mut options = self.for_member()?;
+        let dir = directories::absolute(dir.as_ref())?;
         options.wal_dir = options.wal_dir.as_deref().map(directories::absolute).transpose()?;
         directories::check_new(&dir, options.wal_dir.as_deref())?;
         let load_bytes = loader::batch_memory_bytes(&options);

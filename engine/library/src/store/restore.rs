@@ -14,10 +14,12 @@ impl Options {
     /// Like [`Store::restore`], with these options.
     pub fn restore(&self, snapshot: impl AsRef<Path>, dir: impl AsRef<Path>) -> Result<Store> {
         self.check_creates()?;
-        let (snapshot, dir) = (snapshot.as_ref(), directories::absolute(dir.as_ref())?);
+        let snapshot = snapshot.as_ref();
+        let dir = directories::absolute(dir.as_ref())?;
         let mut member = self.for_member()?;
         member.wal_dir = member.wal_dir.as_deref().map(directories::absolute).transpose()?;
-        let (wal_dir, modes) = (member.wal_dir.as_deref(), FileModes::plan(&dir, &member));
+        let wal_dir = member.wal_dir.as_deref();
+        let modes = FileModes::plan(&dir, &member);
         directories::check_new(&dir, wal_dir)?;
         for dir in wal_dir.into_iter().chain([&*dir]) {
             check_platform(dir, member.mode).map_err(Error::from_member)?;

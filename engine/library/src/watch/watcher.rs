@@ -77,7 +77,8 @@ impl Watcher {
         after: Option<Revision>,
     ) -> Result<Watcher> {
         let (id, unread) = hub.register(&range, after, member.reader().view().revision());
-        let (member, hub) = (Arc::clone(member), Arc::clone(hub));
+        let member = Arc::clone(member);
+        let hub = Arc::clone(hub);
         let mut watcher = Watcher {
             member,
             hub,
@@ -214,8 +215,11 @@ impl Watcher {
             return Err(Error::Compacted { oldest: oldest_revision(&view) });
         }
         let mut found = VecDeque::new();
-        let (mut bytes, mut current, mut reached) = (0, unread.first, unread.last);
-        let (mut changes, mut buffer) = (view.changes(unread.first), Vec::new());
+        let mut bytes = 0;
+        let mut current = unread.first;
+        let mut reached = unread.last;
+        let mut changes = view.changes(unread.first);
+        let mut buffer = Vec::new();
         for (records, change) in std::iter::from_fn(|| changes.try_next().transpose()).enumerate() {
             let change = change.map_err(|error| self.read_failed(error))?;
             let revision = change.revision.main;

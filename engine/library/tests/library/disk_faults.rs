@@ -61,11 +61,14 @@ fn a_failed_operation_poisons_the_store_and_loses_nothing() {
     let healthy = Disk::new(Image::default());
     assert!(!run_with_fault(&healthy, memory_dir().path(), &mut Vec::new()));
     let faults = [Fault::Eio, Fault::Torn, Fault::LosesData, Fault::Short, Fault::Interrupted, Fault::Enospc];
-    let (trials, mut poisoned) = (sized(12, 36) * workload::scale(), 0);
+    let trials = sized(12, 36) * workload::scale();
+    let mut poisoned = 0;
     for (seed, fault) in (0..trials).zip(faults.into_iter().cycle()) {
         let number = ChaCha8Rng::seed_from_u64(seed).random_range(0..healthy.operations());
         println!("seed {seed}: {fault:?} at operation {number}");
-        let (disk, dir, mut records) = (Disk::new(Image::default()), memory_dir(), Vec::new());
+        let disk = Disk::new(Image::default());
+        let dir = memory_dir();
+        let mut records = Vec::new();
         disk.fail_at(number, fault);
         poisoned += u64::from(run_with_fault(&disk, dir.path(), &mut records));
         println!("failed: {:?}", disk.trace().get(number as usize));
@@ -86,7 +89,9 @@ fn a_failed_operation_poisons_the_store_and_loses_nothing() {
 fn a_full_disk_rejects_writes_until_there_is_space() {
     for seed in 0..sized(1, 2) * workload::scale() {
         println!("seed {seed}");
-        let (disk, dir, mut records) = (Disk::new(Image::default()), memory_dir(), Vec::new());
+        let disk = Disk::new(Image::default());
+        let dir = memory_dir();
+        let mut records = Vec::new();
         let store = workload::options_on(&disk).open(&dir).unwrap();
         assert_eq!(run(&store, seed % 50 * 7, &mut records), []);
         disk.configure(|behavior| behavior.full = true);

@@ -50,7 +50,8 @@ fn assert_every_call_fails(store: &Store, expected: &Error) {
 #[test]
 fn a_second_open_is_rejected_until_the_store_its_views_and_its_watchers_are_dropped() {
     let (dir, store) = new_store(&small());
-    let (view, watcher) = (store.view().unwrap(), store.watch(..).unwrap());
+    let view = store.view().unwrap();
+    let watcher = store.watch(..).unwrap();
     let holders: [Box<dyn Send>; 3] = [Box::new(store), Box::new(watcher), Box::new(view)];
     for holder in holders {
         let error = small().open(&dir).unwrap_err();
@@ -118,7 +119,8 @@ fn a_failed_write_poisons_the_store_and_its_watchers() {
     });
     let (dir, store) = new_store(&small().member_options(|options| options.wal_io = Arc::new(io)));
     store.put("k", "before").unwrap();
-    let (view, mut watcher) = (store.view().unwrap(), store.watch(..).unwrap());
+    let view = store.view().unwrap();
+    let mut watcher = store.watch(..).unwrap();
     let waiting = std::thread::spawn(move || watcher.recv());
 
     is_failing.store(true, Ordering::SeqCst);
@@ -181,7 +183,8 @@ fn corruption_that_any_read_finds_poisons_the_store() {
 
 #[test]
 fn a_store_with_its_own_log_directory_does_not_open_without_it() {
-    let (dir, log) = (test_support::memory_dir(), test_support::memory_dir());
+    let dir = test_support::memory_dir();
+    let log = test_support::memory_dir();
     small().wal_dir(log.path()).open(&dir).unwrap().put("k", "v").unwrap();
     let message = small().open(&dir).unwrap_err().to_string();
     assert!(message.contains(dir.path().to_str().unwrap()) && message.contains("log"), "{message}");
@@ -190,8 +193,10 @@ fn a_store_with_its_own_log_directory_does_not_open_without_it() {
 
 #[test]
 fn a_new_store_neither_takes_the_log_of_another_nor_hides_in_it() {
-    let (dir, log) = (test_support::memory_dir(), test_support::memory_dir());
-    let (first, second) = (dir.path().join("first"), dir.path().join("second"));
+    let dir = test_support::memory_dir();
+    let log = test_support::memory_dir();
+    let first = dir.path().join("first");
+    let second = dir.path().join("second");
     small().wal_dir(log.path()).open(&first).unwrap().put("k", "v").unwrap();
     let message = small().wal_dir(log.path()).open(&second).unwrap_err().to_string();
     assert!(message.contains(&format!("{} holds the log", log.path().display())), "{message}");

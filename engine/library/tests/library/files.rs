@@ -53,7 +53,8 @@ fn a_store_with_one_key_is_small_while_open_and_after_many_runs() {
 
 #[test]
 fn a_power_cut_while_the_files_shrink_loses_nothing() {
-    let (dir, disk) = (test_support::memory_dir(), Disk::recording(Image::default()));
+    let dir = test_support::memory_dir();
+    let disk = Disk::recording(Image::default());
     let store = workload::options_on(&disk).open(&dir).unwrap();
     load(&store, 40, 30 * KIB);
     delete_and_compact(&store, "k000".."k036");
@@ -198,7 +199,8 @@ mod long {
         assert!(space(&dir.path().join("member/wal")) <= 140 * KIB);
         // A value fills whole pages (4 %), and 2 MiB are the reserve for a full disk.
         let database = dir.path().join("member/db");
-        let (data, found) = (400 * 100 * KIB, space(&database));
+        let data = 400 * 100 * KIB;
+        let found = space(&database);
         assert!((data + 3 * MIB..=data + data / 20 + 3 * MIB).contains(&found), "{found} bytes for {data}");
 
         let store = Store::open(&dir).unwrap();
@@ -221,7 +223,8 @@ mod long {
     fn deletions_beside_a_view_stop_before_the_free_pages_are_used_up() {
         let dir = test_support::memory_dir();
         let (store, _) = reopened_on_full_disk(dir.path(), 20_000);
-        let (view, numbers) = (store.view().unwrap(), Vec::from_iter((0..20_000).step_by(10)));
+        let view = store.view().unwrap();
+        let numbers = Vec::from_iter((0..20_000).step_by(10));
         let refused = numbers.chunks(16).find(|numbers| store.write(&deletion_of(numbers)).is_err()).unwrap();
         store.compact(store.revision().unwrap()).unwrap();
         store.write(&deletion_of(&numbers[numbers.len() - 200..])).unwrap_err();

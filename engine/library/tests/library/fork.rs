@@ -45,7 +45,8 @@ fn every_call_fails_in_the_child() {
     let dir = memory_dir();
     let store = small().open(&dir).unwrap();
     store.put("key", "before").unwrap();
-    let (view, mut watcher) = (store.view().unwrap(), store.watch(..).unwrap());
+    let view = store.view().unwrap();
+    let mut watcher = store.watch(..).unwrap();
     // SAFETY: the child only calls the library and allocates, which the C library allows after a fork.
     let child = unsafe { fork() };
     if child == 0 {

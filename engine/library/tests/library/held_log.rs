@@ -56,7 +56,8 @@ impl Log {
     /// Calls `write` on each of several threads, and holds the first one's sync until the others are queued. Returns
     /// the number of syncs.
     pub(crate) fn write_together(&self, store: &Store, threads: u8, write: impl Fn(u8) + Sync) -> usize {
-        let (before, write) = (self.writes(), &write);
+        let before = self.writes();
+        let write = &write;
         self.hold(true);
         thread::scope(|scope| {
             scope.spawn(|| write(0));

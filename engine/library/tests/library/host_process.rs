@@ -59,7 +59,8 @@ fn a_failed_write_is_returned() {
 #[test]
 fn corruption_is_returned() {
     assert_process_unchanged("host_process::corruption_is_returned", &[], || {
-        let (dir, text) = (memory_dir(), "the value ");
+        let dir = memory_dir();
+        let text = "the value ";
         let store = graven::Store::open(&dir).unwrap();
         store.put("key", text.repeat(2000)).unwrap();
         // Opening reads the newest records.
@@ -79,7 +80,8 @@ fn corruption_is_returned() {
 
 #[test]
 fn a_child_process_that_is_starting_does_not_keep_the_lock() {
-    let (dir, is_done) = (memory_dir(), AtomicBool::new(false));
+    let dir = memory_dir();
+    let is_done = AtomicBool::new(false);
     let reopened = std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {

@@ -63,7 +63,8 @@ fn batches_and_transactions_change_several_keyspaces_and_each_watcher_sees_its_o
 #[test]
 fn a_transaction_joins_an_index_with_its_table_and_writes_while_it_iterates() {
     fn join(txn: &Transaction, index: &Keyspace, table: &Keyspace) -> Result<Vec<Option<Vec<u8>>>> {
-        let (index, table) = (txn.keyspace(index), txn.keyspace(table));
+        let index = txn.keyspace(index);
+        let table = txn.keyspace(table);
         index.range(..).map(|pair| table.get(pair?.1)).collect()
     }
     let (_dir, store) = new_store(&small());
@@ -98,8 +99,11 @@ fn the_keyspaces_that_have_keys_are_listed() {
 #[test]
 fn a_keyspace_of_another_store_is_rejected() {
     let ((_dir, store), (other_dir, other)) = (new_store(&small()), new_store(&small()));
-    let (own, foreign) = (store.keyspace("users").unwrap(), other.keyspace("users").unwrap());
-    let (view, txn, mut batch) = (store.view().unwrap(), store.begin().unwrap(), Batch::new());
+    let own = store.keyspace("users").unwrap();
+    let foreign = other.keyspace("users").unwrap();
+    let view = store.view().unwrap();
+    let txn = store.begin().unwrap();
+    let mut batch = Batch::new();
     batch.keyspace(&own).put("a", "");
     batch.keyspace(&foreign).put("b", "");
     txn.keyspace(&own).put("a", "").unwrap();

@@ -33,7 +33,8 @@ mod timed {
         }
         for seed in 0..workload::scale() {
             println!("seed {seed}");
-            let (mut rng, dir) = (ChaCha8Rng::seed_from_u64(seed), tempfile::tempdir().unwrap());
+            let mut rng = ChaCha8Rng::seed_from_u64(seed);
+            let dir = tempfile::tempdir().unwrap();
             let mut records = Vec::new();
             for round in 0..12 {
                 let child = Process::spawn(&mut child_command(

@@ -14,7 +14,8 @@ fn a_lease_expires_unless_it_is_kept_alive() {
     let clock = Clock::default();
     let (_dir, store) = new_store(&clock.options());
     let ttl = Duration::from_secs(10 * HOUR);
-    let (kept, forgotten) = (store.grant_lease(ttl).unwrap(), store.grant_lease(ttl).unwrap());
+    let kept = store.grant_lease(ttl).unwrap();
+    let forgotten = store.grant_lease(ttl).unwrap();
     for (key, lease) in [("a", forgotten), ("b", kept), ("c", forgotten)] {
         store.put_with_lease(key, "", lease).unwrap();
     }

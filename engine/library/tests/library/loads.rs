@@ -10,7 +10,8 @@ use crate::setup::{new_store, small};
 #[test]
 fn a_load_exceeds_the_limit_of_a_write_and_continues_after_invalid_puts() {
     let (dir, store) = new_store(&small());
-    let (mut loader, keys) = (store.loader(), 3000_u32);
+    let mut loader = store.loader();
+    let keys = 3000_u32;
     let value = |key: u32| key.to_be_bytes().repeat(2000);
     assert!(value(0).len() * keys as usize > MAX_WRITE_BYTES);
     for key in (0..keys).rev() {
@@ -31,7 +32,8 @@ fn a_batch_of_a_load_fits_into_the_memory_limit() {
     const MEMORY_BYTES: usize = 4 << 20;
     for value_bytes in [0, 20_000] {
         let (_dir, store) = new_store(&small().memory_bytes(MEMORY_BYTES));
-        let (mut loader, keys) = (store.loader(), 2 * MEMORY_BYTES / (4096 + value_bytes));
+        let mut loader = store.loader();
+        let keys = 2 * MEMORY_BYTES / (4096 + value_bytes);
         let mut watcher = store.watch(..).unwrap();
         (0..keys).for_each(|key| loader.put(key.to_le_bytes(), vec![0; value_bytes]).unwrap());
         loader.finish().unwrap();
@@ -45,10 +47,13 @@ fn a_batch_of_a_load_fits_into_the_memory_limit() {
 
 #[test]
 fn a_temporary_store_is_private_and_removed_with_its_last_clone() {
-    let (store, other) = (Store::temporary().unwrap(), Store::temporary().unwrap());
+    let store = Store::temporary().unwrap();
+    let other = Store::temporary().unwrap();
     store.put("k", "v").unwrap();
     assert_eq!(other.get("k"), Ok(None));
-    let (dir, clone, view) = (store.path().to_owned(), store.clone(), store.view().unwrap());
+    let dir = store.path().to_owned();
+    let clone = store.clone();
+    let view = store.view().unwrap();
     drop(store);
     assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, 0o700);
     drop(clone);

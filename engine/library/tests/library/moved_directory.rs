@@ -28,7 +28,8 @@ fn a_store_leaves_another_one_at_its_path_alone() {
     second.close().unwrap();
     // Several segments.
     let puts: Vec<_> = (0..20).map(|_| first.put("large", vec![7; 200 << 10])).collect();
-    let (last, closed) = (&puts[19], first.close());
+    let last = &puts[19];
+    let closed = first.close();
     if FOLLOWS_MOVES {
         assert_eq!((last, closed), (&Ok(22), Ok(())));
     } else {

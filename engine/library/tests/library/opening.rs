@@ -104,8 +104,9 @@ fn a_read_only_store_rejects_writes_and_changes_no_file() {
 fn a_read_only_store_has_the_writes_that_a_crash_left_in_the_log() {
     for seed in 0..4 * workload::scale() {
         println!("seed {seed}");
-        let (disk, dir, records) =
-            (Disk::new(Image::default()), memory_dir(), std::sync::Mutex::new(Vec::new()));
+        let disk = Disk::new(Image::default());
+        let dir = memory_dir();
+        let records = std::sync::Mutex::new(Vec::new());
         let store = workload::options_on(&disk).open(&dir).unwrap();
         assert_eq!(
             workload::run(&store, 3 + seed % 4 * 8, &|record| records.lock().unwrap().push(record)),
@@ -147,7 +148,8 @@ fn a_store_fits_a_small_stack() {
 fn a_small_store_has_two_threads() {
     assert_process_unchanged("opening::a_small_store_has_two_threads", &[], || {
         let threads = || fs::read_dir("/proc/self/task").unwrap().count();
-        let (dir, before) = (memory_dir(), threads());
+        let dir = memory_dir();
+        let before = threads();
         let store = Store::open(&dir).unwrap();
         store.compact(store.put("key", "value").unwrap()).unwrap();
         store.defragment().unwrap();

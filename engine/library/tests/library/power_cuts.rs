@@ -28,11 +28,14 @@ fn record_life(dir: &std::path::Path, image: &Image, records: &Mutex<Vec<Record>
 fn nothing_acknowledged_is_lost() {
     let images_per_life = sized(8, 60);
     for seed in 0..workload::scale() {
-        let (mut rng, dir) = (ChaCha8Rng::seed_from_u64(seed), test_support::memory_dir());
-        let (mut image, mut records) = (Image::default(), Vec::new());
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let dir = test_support::memory_dir();
+        let mut image = Image::default();
+        let mut records = Vec::new();
         // Each life begins with what a power cut has left of the previous one.
         for life in 0..3 {
-            let (inherited, recorded) = (records.len(), Mutex::new(records));
+            let inherited = records.len();
+            let recorded = Mutex::new(records);
             let journal = record_life(dir.path(), &image, &recorded);
             records = recorded.into_inner().unwrap();
             let has = |wanted: fn(&Op) -> bool| journal.iter().any(wanted);

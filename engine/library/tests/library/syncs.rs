@@ -58,7 +58,8 @@ fn writes_without_a_sync_are_visible_and_share_the_next_one() {
 
 #[test]
 fn writes_without_a_sync_become_durable_by_themselves() {
-    let (disk, dir) = (Disk::new(Image::default()), memory_dir());
+    let disk = Disk::new(Image::default());
+    let dir = memory_dir();
     let store = workload::options_on(&disk).sync_writes(false).open(&dir).unwrap();
     store.put("key", "").unwrap();
     let other = memory_dir();
@@ -72,7 +73,8 @@ fn writes_without_a_sync_become_durable_by_themselves() {
 fn a_crash_loses_only_the_last_writes_after_a_sync() {
     const WRITES: u32 = 120;
     let value = |number: u32| vec![number as u8; number as usize * 97 % 6000];
-    let (disk, dir) = (Disk::recording(Image::default()), memory_dir());
+    let disk = Disk::recording(Image::default());
+    let dir = memory_dir();
     let without_timer =
         workload::options_on(&disk).member_options(|member| member.tick = Duration::from_secs(3600));
     let store = without_timer.sync_writes(false).open(&dir).unwrap();
@@ -97,7 +99,8 @@ fn a_crash_loses_only_the_last_writes_after_a_sync() {
         let sampling = Sampling { exhaustive_up_to: 0, samples: 2 * workload::scale() as usize };
         point.images(&mut rng, sampling, |image| {
             let store = workload::options_on(&Disk::new(image.clone())).open(&dir)?;
-            let (kept, view) = (store.revision()? - 1, store.view()?);
+            let kept = store.revision()? - 1;
+            let view = store.view()?;
             assert!(kept >= synced.min(WRITES.into()), "crash point {}: {kept} writes", point.number);
             for number in 0..WRITES {
                 let expected = (i64::from(number) < kept).then(|| value(number));

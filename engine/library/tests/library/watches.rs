@@ -39,7 +39,8 @@ impl Task {
     /// Polls again only after a wake, so a lost wake is a timeout.
     fn block_on<T>(future: impl Future<Output = T> + Send) -> T {
         let task = Arc::new(Task::default());
-        let (mut future, waker) = (pin!(future), Waker::from(Arc::clone(&task)));
+        let mut future = pin!(future);
+        let waker = Waker::from(Arc::clone(&task));
         loop {
             if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
                 return output;
@@ -130,7 +131,8 @@ fn a_write_wakes_only_the_watchers_of_its_key() {
 fn a_timeout_returns_nothing_and_the_watch_continues() {
     let (_dir, store) = new_store(&small());
     let mut watcher = store.watch(KeyRange::key("k")).unwrap();
-    let (start, timeout) = (Instant::now(), Duration::from_millis(20));
+    let start = Instant::now();
+    let timeout = Duration::from_millis(20);
     assert_eq!(watcher.recv_timeout(timeout), Ok(None));
     assert!(start.elapsed() >= timeout);
     for timeout in [Duration::ZERO, Duration::MAX] {
@@ -194,7 +196,8 @@ fn a_slow_watcher_has_a_bounded_queue_and_fails_when_the_rest_is_compacted() {
 fn a_compacted_previous_value_is_an_error_and_not_a_missing_one() {
     let (_dir, store) = new_store(&small());
     store.put("k", "old").unwrap();
-    let (mut plain, mut with_previous) = (store.watch(..).unwrap(), store.watch(..).unwrap().with_previous());
+    let mut plain = store.watch(..).unwrap();
+    let mut with_previous = store.watch(..).unwrap().with_previous();
     store.compact(store.put("k", "new").unwrap()).unwrap();
     assert_eq!(plain.recv().unwrap()[0].value(), Some(&b"new"[..]));
     assert!(matches!(with_previous.recv(), Err(Error::Compacted { oldest: 3, .. })));

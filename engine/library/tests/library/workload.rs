@@ -187,7 +187,8 @@ fn check_keys(view: &View, writer: u64, last: u64) {
 /// Asserts that the store has all that was acknowledged, and at most one more step of each writer. Returns the records
 /// for what it has found.
 pub(crate) fn check(store: &Store, records: &[Record]) -> Result<Vec<Record>, Error> {
-    let (view, oldest) = (store.view()?, store.oldest_revision()?);
+    let view = store.view()?;
+    let oldest = store.oldest_revision()?;
     let mut acknowledged = [0; WRITERS as usize];
     for record in records {
         match *record {
@@ -215,7 +216,9 @@ pub(crate) fn check(store: &Store, records: &[Record]) -> Result<Vec<Record>, Er
 }
 
 fn check_leases(store: &Store, records: &[Record]) -> Result<(), Error> {
-    let (mut existing, mut with_keys, mut keys) = (BTreeSet::new(), BTreeSet::new(), 0);
+    let mut existing = BTreeSet::new();
+    let mut with_keys = BTreeSet::new();
+    let mut keys = 0;
     for lease in store.leases()? {
         let attached = store.lease_keys(lease)?;
         existing.insert(lease.get());
@@ -242,7 +245,8 @@ fn check_leases(store: &Store, records: &[Record]) -> Result<(), Error> {
 #[test]
 fn the_check_finds_planted_losses() {
     let run_briefly = || {
-        let (dir, records) = (test_support::memory_dir(), std::sync::Mutex::new(Vec::new()));
+        let dir = test_support::memory_dir();
+        let records = std::sync::Mutex::new(Vec::new());
         let store = options().open(&dir).unwrap();
         assert_eq!(run(&store, 12, &|record| records.lock().unwrap().push(record)), []);
         (store, records.into_inner().unwrap(), dir)

@@ -313,7 +313,8 @@ impl ScanReadAhead {
 
     #[cold]
     fn read_ahead(&mut self, bucket: &BucketView<'_>, page: Page<'_>, index: usize, direction: Direction) {
-        let (shared, mode) = (bucket.shared, bucket.context.mode);
+        let shared = bucket.shared;
+        let mode = bucket.context.mode;
         self.steps += 1;
         let is_due = self.steps.is_power_of_two()
             || self.steps.is_multiple_of(SCAN_STEPS)
@@ -326,7 +327,8 @@ impl ScanReadAhead {
             Direction::Forward => Some(index + distance).filter(|index| *index < page.len()),
             Direction::Back => index.checked_sub(distance),
         });
-        let (mut missing, mut pages) = (Vec::new(), 0);
+        let mut missing = Vec::new();
+        let mut pages = 0;
         self.stopped_at = None;
         for (index, range) in indexes.filter_map(|index| Some((index, PageRange::of_entry(page, index)?))) {
             if self.stops_at_direct_reads

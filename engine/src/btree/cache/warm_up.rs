@@ -43,7 +43,8 @@ impl WarmUp {
 
     /// Returns false if nothing is left.
     pub(crate) fn step(&mut self, shared: &Shared) -> bool {
-        let (mut missing, mut bytes) = (Vec::new(), 0);
+        let mut missing = Vec::new();
+        let mut bytes = 0;
         while missing.len() < STEP_READS
             && bytes < STEP_BYTES
             && let Some(range) = self.ranges.pop()

@@ -157,7 +157,9 @@ impl Tree {
 
     /// Clears the queue, because the checkpoint that is starting writes these values.
     pub(in crate::btree) fn clear_early_queue(&mut self) {
-        (self.early.waiting, self.early.pages, self.early.longest_run) = (VecDeque::new(), 0, 0);
+        self.early.waiting = VecDeque::new();
+        self.early.pages = 0;
+        self.early.longest_run = 0;
     }
 
     #[cfg(test)]
@@ -179,7 +181,9 @@ impl Tree {
             return None;
         }
         self.check_usable().ok()?;
-        let (mut values, mut pages, mut held) = (Vec::new(), 0, Vec::new());
+        let mut values = Vec::new();
+        let mut pages = 0;
+        let mut held = Vec::new();
         while pages * PAGE_BYTES < bytes
             && let Some(candidate) = self.early.waiting.pop_front()
         {
@@ -256,7 +260,8 @@ impl Tree {
 
     /// The current value under the candidate's key, if it is a run in the arena.
     fn current_value(&self, candidate: &Candidate) -> Option<EarlyValue> {
-        let (bucket, key) = (candidate.bucket, candidate.key.clone());
+        let bucket = candidate.bucket;
+        let key = candidate.key.clone();
         // An error means a bad file page. The next read that needs the page reports it.
         let run = self.bucket(bucket).run(&key).ok()??;
         Some(EarlyValue { bucket, key, run, slot: run.page.slot()? })

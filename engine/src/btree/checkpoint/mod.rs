@@ -140,7 +140,8 @@ impl Checkpoint {
 
     fn write(mut self, pace: PaceFn<'_>) -> Result<CheckpointDone, Error> {
         let view = Arc::clone(&self.txn.view);
-        let (generation, grow_pages) = (self.generation, self.grow_pages);
+        let generation = self.generation;
+        let grow_pages = self.grow_pages;
         let mut writer = PageWriter::new(
             &*self.file,
             &view.shared,
@@ -183,7 +184,8 @@ impl Checkpoint {
         for page in &map {
             view.shared.read_back_page(*page, self.generation)?;
         }
-        let (generation, pages) = (self.generation, writer.space.pages());
+        let generation = self.generation;
+        let pages = writer.space.pages();
         let meta = Meta { generation, pages, free_map, roots, user: view.meta };
         let known = &view.shared.metas[meta.slot() as usize];
         known.store(0, Ordering::Release);
@@ -234,7 +236,8 @@ fn next_reads(by_page: &[Placement]) -> (usize, Vec<PageRange>) {
 
 /// The offsets of the blocks of 2 MiB that contain these pages, and for each whether it has a part of a long write.
 fn written_blocks(placed: &[Placement]) -> BTreeMap<u64, bool> {
-    let (mut writes, mut blocks) = (placed.iter().map(Placement::range).collect(), BTreeMap::new());
+    let mut writes = placed.iter().map(Placement::range).collect();
+    let mut blocks = BTreeMap::new();
     merge(&mut writes, u32::MAX);
     for write in writes {
         let end = write.offset() + write.bytes() as u64;
@@ -279,7 +282,8 @@ impl<'a> PageWriter<'a> {
         pace: PaceFn<'a>,
     ) -> Result<PageWriter<'a>, Error> {
         let buffer = PageBuffer::new(WRITE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
-        let (allocated, placed) = (Vec::new(), Vec::new());
+        let allocated = Vec::new();
+        let placed = Vec::new();
         let available_bytes = shared.available_bytes();
         shared.growth.set_disk_bytes(available_bytes);
         Ok(PageWriter {
@@ -337,7 +341,8 @@ impl<'a> PageWriter<'a> {
         let placed = std::mem::take(&mut self.placed);
         let mut unverified = placed.clone();
         if self.reads_back_directly() {
-            let (mut direct, mut ranges) = (DirectReader::default(), placed.iter().map(Placement::range));
+            let mut direct = DirectReader::default();
+            let mut ranges = placed.iter().map(Placement::range);
             unverified.retain(|run| {
                 ranges.next();
                 direct.read(self.shared, run.range(), run.checksum, ranges.clone()).is_none()
@@ -377,7 +382,8 @@ impl<'a> PageWriter<'a> {
     /// Writes the subtree in `slot`, children first. The recursion is as deep as the tree.
     fn write_subtree(&mut self, slot: u32, header: u32) -> Result<(Ref, u32), Error> {
         let shared = self.shared;
-        let (page, mut bytes) = (shared.arena_page(slot, header), [0; PAGE_BYTES]);
+        let page = shared.arena_page(slot, header);
+        let mut bytes = [0; PAGE_BYTES];
         edit::copy(page, &mut bytes);
         for index in 0..page.len() {
             if page.is_leaf() {

@@ -25,7 +25,8 @@ impl Tree {
         let newest = self.pages.newest();
         let outdated = newest.epoch < self.swapped_epoch;
         if outdated || !self.is_published() {
-            let (shared, epoch) = (Arc::clone(&self.shared), self.pages.epoch());
+            let shared = Arc::clone(&self.shared);
+            let epoch = self.pages.epoch();
             let open = self.open.as_ref().map(OpenValue::view);
             fault!(EngineFault::TailGrowsInView, let open = open.map(|mut open| {
                 open.offsets[1] += 40;
@@ -246,8 +247,8 @@ impl Tree {
     /// can spare.
     pub(crate) fn expire_views(&self, max_bytes: u64) {
         let retired_pages = self.pages.allocated_pages() - self.pages.pages_in_use();
-        let (max_slots, max_file_pages) =
-            (max_bytes / PAGE_BYTES as u64, self.max_pinned_pages(retired_pages));
+        let max_slots = max_bytes / PAGE_BYTES as u64;
+        let max_file_pages = self.max_pinned_pages(retired_pages);
         if self.pages.slots_in_use() > max_slots || retired_pages > max_file_pages {
             self.pages.expire_views(max_slots, max_file_pages);
         }

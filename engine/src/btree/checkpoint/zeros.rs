@@ -11,7 +11,8 @@ impl PageWriter<'_> {
     /// Durably overwrites runs of free pages. Pages that are zeros already, such as most of the reserve, are only read.
     pub(super) fn write_zeros(&mut self, runs: &[(u32, u32)]) -> Result<(), Error> {
         let mut found = PageBuffer::new(WRITE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
-        let (zeros, mut has_written) = ([0; PAGE_BYTES], false);
+        let zeros = [0; PAGE_BYTES];
+        let mut has_written = false;
         for &(first, pages) in runs {
             for from in (first..first + pages).step_by(CHUNK_PAGES as usize) {
                 let chunk = found.fill(CHUNK_PAGES.min(first + pages - from) as usize * PAGE_BYTES);

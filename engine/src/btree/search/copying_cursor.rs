@@ -92,7 +92,9 @@ impl<'t> CopyingCursor<'t> {
         };
         self.bucket.shared.check_len(run)?;
         self.copied_bytes += u64::from(run.len);
-        let (shared, context, page) = (self.bucket.shared, self.bucket.context, leaf.page());
+        let shared = self.bucket.shared;
+        let context = self.bucket.context;
+        let page = leaf.page();
         self.runs.stops_at_direct_reads = self.copied_bytes > LONG_SCAN_BYTES
             && !self.direct.has_failed
             && context.mode.may_wait()

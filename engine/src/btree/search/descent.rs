@@ -100,10 +100,12 @@ impl Tree {
         let bucket = view.bucket;
         let mut descent = Descent { bucket, key, hint: self.hint_for(bucket, key), path: None };
         let mut children = [0; MAX_LEVEL as usize];
-        let (mut found, mut value) = (Err(0), None);
+        let mut found = Err(0);
+        let mut value = None;
         if let Some(mut page) = view.root_page()? {
             while !page.is_leaf() {
-                let (index, below) = (descent.child_of(page), usize::from(page.level()) - 1);
+                let index = descent.child_of(page);
+                let below = usize::from(page.level()) - 1;
                 children[below] = u16::try_from(index).expect("a page has few children");
                 let hint = descent.hint.as_ref().filter(|_| below == 0);
                 page = match hint.and_then(|hint| self.prepared_copy(hint, view.expected_child(page, index)))
@@ -169,7 +171,8 @@ impl Tree {
         weight: Weight,
     ) -> Result<(), Error> {
         let view = self.bucket(bucket);
-        let (mut children, mut found) = ([0; MAX_LEVEL as usize], Err(0));
+        let mut children = [0; MAX_LEVEL as usize];
+        let mut found = Err(0);
         if let Some(mut page) = view.root_page()? {
             while !page.is_leaf() {
                 let last = page.len() - 1;

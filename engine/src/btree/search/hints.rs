@@ -137,7 +137,8 @@ impl ReadTxn {
     /// Hints for changes of `keys`, in this order. A key whose pages cannot be read gets a useless hint.
     pub(crate) fn prepare(&self, bucket: Bucket, keys: &[&[u8]], copies: Copies) -> TreeHints {
         assert!(keys.len() < usize::from(u16::MAX), "the index of a leaf has 16 bits");
-        let (shared, misses) = (&self.view.shared, Misses::default());
+        let shared = &self.view.shared;
+        let misses = Misses::default();
         let view = BucketView { context: context(shared, &misses), ..self.bucket(bucket) };
         let Ok(Some(root)) = view.root_page() else { return TreeHints::default() };
         if root.is_leaf() {
@@ -197,7 +198,8 @@ impl TreeHints {
                 }
                 for ((search, below), path) in searches.iter().zip(&mut below).zip(&mut *paths) {
                     let Some(search) = search else { continue };
-                    let (branch, index) = (search.branch, search.child());
+                    let branch = search.branch;
+                    let index = search.child();
                     *below = Some(view.expected_child(branch, index));
                     path.set_bound(level, index + 1);
                     if level == 1 {
@@ -244,7 +246,8 @@ impl TreeHints {
 
     /// Copies and searches each leaf while the next ones are prefetched.
     fn visit_leaves(&mut self, view: BucketView<'_>, keys: &[&[u8]]) {
-        let (shared, mut visited) = (view.shared, 0);
+        let shared = view.shared;
+        let mut visited = 0;
         self.leaves.iter().take(LEAVES_AHEAD).for_each(|leaf| leaf.prefetch(shared));
         for (key, path) in keys.iter().zip(&mut self.paths) {
             // The leaves are in the order of their first keys.
@@ -279,7 +282,8 @@ impl TreeHints {
     /// The index of the hint for `key`. It is usually the next one, or the last one again.
     #[inline]
     fn position(&self, key: &[u8]) -> Option<usize> {
-        let (wanted, next) = (fingerprint(key), self.next.load(Ordering::Relaxed));
+        let wanted = fingerprint(key);
+        let next = self.next.load(Ordering::Relaxed);
         let from = next.saturating_sub(1);
         let later = &self.fingerprints[from..];
         if later.get(1) == Some(&wanted) {
@@ -347,7 +351,8 @@ impl Tree {
         let mut addresses = [None; 3 * PREFETCH_GROUP];
         for (path, addresses) in self.hints.paths.iter().skip(first).zip(addresses.as_chunks_mut().0) {
             let Some(Leaf { source, copy }) = self.hints.leaves.get(usize::from(path.leaf)) else { continue };
-            let (source, parent) = (source.page.slot(), path.parent.slot());
+            let source = source.page.slot();
+            let parent = path.parent.slot();
             source.into_iter().chain(parent).for_each(|slot| self.pages.prefetch_slot_state(slot));
             *addresses = [
                 copy.as_ref().map(LentSlot::slot).or(source).and_then(|leaf| address(leaf, path.leaf_lines)),
@@ -421,7 +426,8 @@ fn context<'m>(shared: &Shared, misses: &'m Misses) -> ReadContext<'m> {
 fn lines_around(page: Page<'_>, bound: usize) -> Lines {
     // A mapped page may have become corrupt.
     let within = |at: usize, bytes: usize| at.min(PAGE_BYTES - 1)..(at + bytes).min(PAGE_BYTES);
-    let (slots, before) = (page.slots_start(), bound.saturating_sub(1));
+    let slots = page.slots_start();
+    let before = bound.saturating_sub(1);
     let lines = Lines::NONE
         .with(within(page.header(), slots - page.header()))
         .with(within(slots + before * SLOT_BYTES, 2 * SLOT_BYTES));
@@ -433,7 +439,8 @@ fn lines_around(page: Page<'_>, bound: usize) -> Lines {
 #[inline]
 fn lines_of_extension(leaf: Page<'_>) -> Lines {
     let Some(next) = next_header(leaf, CELL_BYTES) else { return Lines::NONE };
-    let (header, cells) = (leaf.header()..leaf.slots_end(), leaf.heap_start());
+    let header = leaf.header()..leaf.slots_end();
+    let cells = leaf.heap_start();
     Lines::NONE.with(next..next + header.len()).with(header).with(cells - CELL_BYTES..cells)
 }
 

@@ -61,7 +61,9 @@ impl<'t> InterleavedSearch<'t> {
         let Some(page) = shared.verified_page(self.leaf) else { return false };
         let Some(hint) = page.hint_of(self.key) else { return false };
         let index = (self.fraction as usize * page.len()) >> 16;
-        (self.page, self.hint, self.index) = (Some(page), hint, index);
+        self.page = Some(page);
+        self.hint = hint;
+        self.index = index;
         prefetch(page.slice(page.slot_at(index), 1));
         true
     }
@@ -95,7 +97,8 @@ impl Page<'_> {
         if prefix_len >= 8 {
             return None;
         }
-        let (high, low) = ((key >> 64) as u64, key as u64);
+        let high = (key >> 64) as u64;
+        let low = key as u64;
         // One less than the number of bits after the prefix, because a shift by 64 overflows.
         let suffix_bits = 63 - 8 * prefix_len as u32;
         let first = u64_at(self.slice(self.header() + HEADER_BYTES, 8), 0).swap_bytes();
@@ -114,12 +117,15 @@ impl Page<'_> {
     /// The interpolated index of `hint` in a branch.
     #[inline]
     fn interpolate(self, hint: u32) -> usize {
-        let (slots, last) = (self.slot_at(0), self.len() - 1);
-        let (min, max) = (self.hint_at(slots, last.min(1)), self.hint_at(slots, last));
+        let slots = self.slot_at(0);
+        let last = self.len() - 1;
+        let min = self.hint_at(slots, last.min(1));
+        let max = self.hint_at(slots, last);
         if hint <= min || max <= min {
             return 0;
         }
-        let (offset, span) = (u64::from(hint.min(max) - min), u64::from(max - min));
+        let offset = u64::from(hint.min(max) - min);
+        let span = u64::from(max - min);
         1 + (offset * (last as u64 - 1) / span) as usize
     }
 
@@ -130,7 +136,8 @@ impl Page<'_> {
             return 0;
         }
         let slots = self.slot_at(0);
-        let (min, next) = (self.hint_at(slots, index), self.hint_at(slots, index + 1));
+        let min = self.hint_at(slots, index);
+        let next = self.hint_at(slots, index + 1);
         ((u64::from(hint - min) << 16) / u64::from(next - min)) as u32
     }
 
@@ -138,7 +145,8 @@ impl Page<'_> {
     /// before `from` count as below everything.
     #[inline]
     fn near(self, hint: u32, from: usize, guess: usize) -> Option<usize> {
-        let (slots, last) = (self.slot_at(0), self.len() - 1);
+        let slots = self.slot_at(0);
+        let last = self.len() - 1;
         let mut index = guess.min(last);
         for _ in 0..NEAR {
             if index >= from && self.hint_at(slots, index) >= hint {

@@ -240,7 +240,8 @@ impl<'t> BucketView<'t> {
     ) -> Result<(), Error> {
         let Some(mut page) = self.root_page()? else { return Ok(()) };
         while !page.is_leaf() {
-            let (mut low, mut high) = (page.child_for(from), page.child_for(to));
+            let mut low = page.child_for(from);
+            let mut high = page.child_for(to);
             while low < high {
                 let middle = low + (high - low).div_ceil(2);
                 if below(self.first_in(page, middle)?)? {

@@ -85,11 +85,13 @@ mod tests {
 
     /// Each checkpoint rewrites random leaves. Returns the writes of the last one, and the length of the file.
     fn rewrite_leaves(preference: Preference, available_bytes: u64) -> (usize, u64) {
-        let (mut space, mut rng) = (Space::new(FILE_PAGES), ChaCha8Rng::seed_from_u64(1));
+        let mut space = Space::new(FILE_PAGES);
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
         let (mut leaves, mut writes): (Vec<u32>, _) = ((2..).take(LEAVES).collect(), 0);
         for _ in 0..200 {
             let mut allocator = Allocator::new(preference, &space, Some(available_bytes));
-            let (mut old, mut new) = (Vec::new(), Vec::new());
+            let mut old = Vec::new();
+            let mut new = Vec::new();
             for index in rand::seq::index::sample(&mut rng, LEAVES, CHANGED) {
                 if space.free_pages() == 0 || allocator.wants_growth(&mut space, 1) {
                     let end = space.pages();
@@ -124,7 +126,8 @@ mod tests {
     #[test]
     fn a_defragmentation_prefers_a_short_file_from_its_first_step() {
         let file = std::sync::Arc::new(crate::tests::memory_file());
-        let (mut store, now) = (Store::open(file, Options::default()).unwrap(), std::time::Instant::now());
+        let mut store = Store::open(file, Options::default()).unwrap();
+        let now = std::time::Instant::now();
         let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, now);
         maintainer.defragment();
         for expected in [Preference::ShortFile, Preference::FewWrites] {

@@ -233,7 +233,8 @@ impl Tree {
     pub(crate) fn defragment_begin_quick(&mut self) -> bool {
         while self.pages.sweep() {}
         let Some(space) = self.pages.space() else { return false };
-        let (in_use, file_pages) = (self.pages.pages_in_use(), self.shared.file_pages());
+        let in_use = self.pages.pages_in_use();
+        let file_pages = self.shared.file_pages();
         let ((min_pages, free_end), mapped_pages) = (self.kept_pages(in_use), space.pages());
         let moves = in_use <= MAX_QUICK_PAGES && gains_enough(2 * min_pages + MIN_GAIN_PAGES, file_pages);
         let end = min_pages.max(space.used_end() + free_end);
@@ -246,7 +247,8 @@ impl Tree {
             // The plan cuts off what lies beyond the free map.
             job.phase = if end < mapped_pages { Phase::Drain } else { Phase::Plan };
             job.target = in_use;
-            (job.drain_waits, job.rounds) = (MAX_DRAIN_WAITS, MAX_ROUNDS);
+            job.drain_waits = MAX_DRAIN_WAITS;
+            job.rounds = MAX_ROUNDS;
         }
         true
     }
@@ -347,9 +349,12 @@ impl Tree {
         job.refresh_holes(space);
         job.phase = Phase::Move;
         job.target = target;
-        (job.bucket, job.position) = (0, Vec::new());
-        (job.pinned_waits, job.drain_waits) = (0, 0);
-        (job.rounds, job.before) = (job.rounds + 1, pages);
+        job.bucket = 0;
+        job.position = Vec::new();
+        job.pinned_waits = 0;
+        job.drain_waits = 0;
+        job.rounds = job.rounds + 1;
+        job.before = pages;
         self.defragment_rounds += 1;
         job.read_ahead = self.requires_read_ahead.then(|| ReadAheadWindow::new(self.defragment_rounds));
         Defragment::More

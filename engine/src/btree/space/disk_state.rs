@@ -162,7 +162,8 @@ impl Tree {
     /// this thread, and records a failure. It does not wait for a background write that is using the file: that write
     /// grows the file next, and its disk may hang.
     pub(crate) fn secure_reserve(&self, more_pages: u64) -> Result<bool, Error> {
-        let (reserve, shared) = (self.reserve_pages(), &*self.shared);
+        let reserve = self.reserve_pages();
+        let shared = &*self.shared;
         let used = self.pages.allocated_pages() + self.pages.dirty() as u64 + more_pages;
         if reserve == 0 || used + reserve - reserve / 4 <= shared.file_pages() {
             return Ok(true);

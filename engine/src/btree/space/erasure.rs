@@ -122,7 +122,8 @@ impl Tree {
     pub(crate) fn note_unerased_pages(&mut self) {
         assert!(self.is_published(), "the pages that were retired last are not listed yet");
         let mut free = self.pages.space().expect("no background write is in progress").clone();
-        let (mapped, file_pages) = (free.pages(), self.shared.file_pages());
+        let mapped = free.pages();
+        let file_pages = self.shared.file_pages();
         free.extend(file_pages);
         free.free(mapped as u32, file_pages.saturating_sub(mapped) as u32);
         self.checkpoint_wanted = true;
@@ -148,7 +149,9 @@ impl Tree {
 
     /// The next runs to overwrite. No background write may be in progress.
     pub(in crate::btree) fn next_unerased_runs(&mut self) -> Vec<(u32, u32)> {
-        let (mut runs, mut total, mut from) = (Vec::<(u32, u32)>::new(), 0, 0);
+        let mut runs = Vec::<(u32, u32)>::new();
+        let mut total = 0;
+        let mut from = 0;
         while total < MAX_ZEROED_PAGES
             && let Some((page, _)) = self.pages.unerased.free.first_run(from, 1)
         {
@@ -187,7 +190,9 @@ impl Tree {
     fn examine_path(&self, bucket: Bucket, key: &[u8]) -> Result<LeafPath, Error> {
         let view = self.bucket(bucket);
         let Some(mut page) = view.root_page()? else { return Ok(LeafPath::default()) };
-        let (mut has_old, mut before, mut after) = (has_old_bytes(page), None, None);
+        let mut has_old = has_old_bytes(page);
+        let mut before = None;
+        let mut after = None;
         while !page.is_leaf() {
             let index = page.child_for(key);
             before = (index > 0).then(|| entry(page, index)).or(before);
@@ -198,7 +203,8 @@ impl Tree {
         // The keys of these buckets are only revisions.
         let has_names = ![schema::REVISIONS, schema::DROPPED].contains(&bucket);
         let separator = before.filter(|_| has_names).and_then(|before| {
-            let (old, first) = (before.key(), entry(page, 0).key());
+            let old = before.key();
+            let first = entry(page, 0).key();
             let common = old.iter().zip(&first).take_while(|(old, first)| old == first).count();
             first.get(..=common).filter(|_| common < old.len()).map(<[u8]>::to_vec)
         });
@@ -226,7 +232,8 @@ fn has_old_bytes(page: Page<'_>) -> bool {
 
 fn build_again(bytes: &mut PageBytes) {
     let old = *bytes;
-    let (page, mut all) = (Page::new(&old), Vec::new());
+    let page = Page::new(&old);
+    let mut all = Vec::new();
     entries(page, &mut all);
     let built = build(bytes, Shape::at(page.bucket(), page.level()), &all, 0);
     assert!(built, "the entries of a page fit in a page");

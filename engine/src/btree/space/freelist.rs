@@ -222,7 +222,8 @@ impl Space {
     fn run_start(&self, before: usize, limit: usize) -> usize {
         let mut at = before;
         while at > limit {
-            let (word, bit) = ((at - 1) / FANOUT, (at - 1) % FANOUT);
+            let word = (at - 1) / FANOUT;
+            let bit = (at - 1) % FANOUT;
             let free = (!(self.levels[0][word] << (FANOUT - 1 - bit))).leading_zeros() as usize;
             at -= free.min(bit + 1);
             if free < bit + 1 {
@@ -267,7 +268,8 @@ impl Space {
     }
 
     fn next_free(&self, from: usize) -> Option<usize> {
-        let (mut level, mut at) = (0, from);
+        let mut level = 0;
+        let mut at = from;
         loop {
             let words = self.levels.get(level)?;
             let word = words.get(at / FANOUT).copied().unwrap_or(0) & (u64::MAX << (at % FANOUT));
@@ -496,7 +498,8 @@ mod tests {
     fn agrees_with_a_plain_set() {
         let seed = 7;
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(seed);
-        let (mut space, mut model) = (Space::new(0), std::collections::BTreeSet::new());
+        let mut space = Space::new(0);
+        let mut model = std::collections::BTreeSet::new();
         let mut used = Vec::new();
         for step in 0..20_000 {
             match random.random_range(0..11) {

@@ -27,7 +27,8 @@ impl Lines {
     /// Adds the lines of a range of bytes, which is not empty.
     #[inline]
     pub(crate) fn with(self, bytes: Range<usize>) -> Lines {
-        let (first, last) = (bytes.start / LINE_BYTES, (bytes.end - 1) / LINE_BYTES);
+        let first = bytes.start / LINE_BYTES;
+        let last = (bytes.end - 1) / LINE_BYTES;
         Lines(self.0 | (u64::MAX << first & u64::MAX >> (63 - last)))
     }
 
@@ -155,7 +156,8 @@ mod tests {
 
     #[test]
     fn only_a_full_table_evicts() {
-        let (mut table, mut evicted) = (PreviousCopies::default(), Vec::new());
+        let mut table = PreviousCopies::default();
+        let mut evicted = Vec::new();
         let pages = || (0..3 * ENTRIES as u32).map(|number| 64 * number);
         for (before, current) in pages().enumerate() {
             evicted.extend(table.insert(current, current + 1));

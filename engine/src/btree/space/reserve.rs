@@ -40,7 +40,8 @@ fn closed_reserve_for(used: u64) -> u64 {
 
 /// How many of `pages` pages do not fit into the free pages as runs of `hole` pages.
 pub(in crate::btree) fn missing_in_holes(space: &Space, pages: u64, hole: u32) -> u64 {
-    let (mut missing, mut holes) = (pages, space.runs(0));
+    let mut missing = pages;
+    let mut holes = space.runs(0);
     while missing > 0
         && let Some((_, length)) = holes.next()
     {
@@ -71,8 +72,10 @@ impl Tree {
 
     /// Keeps only the reserve of a closed file, until [`Tree::restore_reserve`] or the first change.
     pub(crate) fn defer_reserve(&mut self) {
-        (self.keeps_reserve, self.defers_reserve) = (true, true);
-        let (pages, hole) = (self.reserve_pages() / 2, (EXTENT_MAX_BYTES / PAGE_BYTES) as u32);
+        self.keeps_reserve = true;
+        self.defers_reserve = true;
+        let pages = self.reserve_pages() / 2;
+        let hole = (EXTENT_MAX_BYTES / PAGE_BYTES) as u32;
         let is_fragmented = self.pages.space().is_some_and(|space| missing_in_holes(space, pages, hole) > 0);
         self.fragmented_generation = is_fragmented.then_some(self.durable.generation);
     }
@@ -176,7 +179,8 @@ impl Tree {
     /// How many pages of the file older views may pin: as many as are still free in the file and on its disk. So they
     /// end before writes are rejected. Asks the file system again before it returns fewer than `pinned`.
     pub(in crate::btree) fn max_pinned_pages(&self, pinned: u64) -> u64 {
-        let (reserve, growth) = (self.reserve_pages(), &self.shared.growth);
+        let reserve = self.reserve_pages();
+        let growth = &self.shared.growth;
         match self.disk_state() {
             _ if reserve == 0 => u64::MAX,
             DiskState::Available => {

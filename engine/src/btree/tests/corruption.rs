@@ -57,7 +57,8 @@ fn every_flipped_bit_is_found() {
         let map = file.map(1 << 30).unwrap();
         map.bytes(0, file.len().unwrap() as usize).to_vec()
     };
-    let (mut found, mut harmless) = (0, 0);
+    let mut found = 0;
+    let mut harmless = 0;
     let first = random.random_range(0..stride);
     for at in (first..image.len()).step_by(stride) {
         let page = at / PAGE_BYTES;

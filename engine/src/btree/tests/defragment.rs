@@ -107,7 +107,8 @@ fn run(seed: u64, load: u64) -> Result<(), String> {
         assert_eq!(dump(&txn).unwrap(), model, "a view must not change");
     }
     assert_eq!(dump(&tree.publish()).unwrap(), model);
-    let (after, in_use) = (tree.file_bytes(), tree.in_use_bytes());
+    let after = tree.file_bytes();
+    let in_use = tree.in_use_bytes();
     println!("{before} bytes, then {after}, {in_use} in use, {slices} slices");
     if load == 0 {
         assert!(after < in_use + in_use / 4 + 40 * PAGE_BYTES as u64);
@@ -276,7 +277,8 @@ fn moves_large_values_with_bounded_memory() {
         }
         tree.publish();
     }
-    let (after, in_use) = (tree.file_bytes(), tree.in_use_bytes());
+    let after = tree.file_bytes();
+    let in_use = tree.in_use_bytes();
     println!("{before} bytes, then {after}, {in_use} in use");
     assert!(after * 10 < in_use * 13);
     for number in (0..2000u64).filter(|number| number % 4 == 3) {
@@ -316,7 +318,8 @@ fn examines_too_small_holes_only_once() {
     }
     tree.publish();
     tree.defragment_begin();
-    let (mut max, mut checkpoints) = (0, 1);
+    let mut max = 0;
+    let mut checkpoints = 1;
     loop {
         let moved = tree.defragment_slice(64).unwrap();
         max = max.max(tree.defragmenter.as_ref().map_or(0, |run| run.holes_examined));
@@ -367,7 +370,8 @@ fn a_slice_examines_a_bounded_number_of_holes() {
     tree.publish();
     let before = tree.file_bytes();
     tree.defragment_begin();
-    let (mut holes_examined, mut slices) = (0, 0);
+    let mut holes_examined = 0;
+    let mut slices = 0;
     loop {
         slices += 1;
         assert!(slices < 20_000, "defragmentation ends");

@@ -145,7 +145,8 @@ pub(crate) fn full_script(seed: u64, number: u64) -> Result<bool, String> {
     let mut reopened = open(&file).unwrap();
     assert_eq!(dump(&reopened.publish()).unwrap(), model);
     // The writer has leaked no pages.
-    let (known, found) = (tree.in_use_bytes(), reopened.in_use_bytes());
+    let known = tree.in_use_bytes();
+    let found = reopened.in_use_bytes();
     if known != found { Err(format!("{known} bytes in use, {found} when opened")) } else { Ok(was_full) }
 }
 

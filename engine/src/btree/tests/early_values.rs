@@ -17,7 +17,8 @@ use crate::schema::Bucket;
 
 /// Sets one of a few keys to a value of several pages, so that arena slots are reused.
 fn put_large(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model) {
-    let (bucket, key) = (Bucket(random.random_range(0..2)), vec![b'k', random.random_range(0..6)]);
+    let bucket = Bucket(random.random_range(0..2));
+    let key = vec![b'k', random.random_range(0..6)];
     let value = vec![random.random(); random.random_range(2000..20_000)];
     tree.put(bucket, &key, &value, Weight::Live).unwrap();
     model.insert((bucket.0, key), (value, true));
@@ -26,7 +27,8 @@ fn put_large(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model) {
 fn run(seed: u64) -> usize {
     let random = &mut random(seed);
     let file: Arc<dyn File> = Arc::new(memory_file());
-    let (mut tree, mut model) = (open(&file).unwrap(), Model::new());
+    let mut tree = open(&file).unwrap();
+    let mut model = Model::new();
     let mut written = 0;
     for state in 0..60 {
         for _ in 0..random.random_range(0..8) {

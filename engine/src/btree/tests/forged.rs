@@ -128,7 +128,8 @@ fn forged_pages_are_errors_or_harmless() {
     let random = &mut random(11);
     let intact = image(random);
     let bucket = schema::KEYS;
-    let (mut rejected, mut harmless) = (0, 0);
+    let mut rejected = 0;
+    let mut harmless = 0;
     for round in 0..variable("GRAVEN_TREE_FORGED").unwrap_or(by_size(100, 600, 3000)) {
         let mut image = intact.clone();
         let path = random_path(random, &image, bucket);
@@ -186,7 +187,8 @@ fn a_forged_free_map_is_an_error_or_harmless() {
     let intact = image(random);
     let map = newest(&intact).free_map;
     assert_eq!(map.level, 0, "the map is one page");
-    let (mut rejected, mut harmless) = (0, 0);
+    let mut rejected = 0;
+    let mut harmless = 0;
     for round in 0..variable("GRAVEN_TREE_FORGED_MAPS").unwrap_or(sized(50, 300)) {
         let mut image = intact.clone();
         let mut meta = newest(&image);

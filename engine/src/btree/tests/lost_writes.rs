@@ -16,7 +16,8 @@ use crate::schema;
 fn detects_lost_write(number: usize) -> Option<bool> {
     let disk = Disk::default();
     let mut tree = Tree::open(Arc::new(disk.database()), small_options()).unwrap();
-    let (mut model, random) = (Model::new(), &mut random(1));
+    let mut model = Model::new();
+    let random = &mut random(1);
     for state in 1..3 {
         for _ in 0..300 {
             change(random, &mut tree, &mut model, 200).unwrap();

@@ -78,7 +78,8 @@ fn change(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64
         let was = tree.delete(bucket, &key)?;
         assert_eq!(was, model.remove(&(bucket.0, key)).is_some());
     } else {
-        let (value, live) = (random_value(random), random.random_range(0..4) > 0);
+        let value = random_value(random);
+        let live = random.random_range(0..4) > 0;
         tree.put(bucket, &key, &value, weight(live))?;
         model.insert((bucket.0, key), (value, live));
     }

@@ -81,8 +81,8 @@ fn run(seed: u64, steps: u64, keys: u64) {
             }
             997 if random.random_range(0..10) == 0 => {
                 // As large as the largest request.
-                let (key, value) =
-                    (random_key(random, keys), vec![step as u8; random.random_range(0..3 << 19)]);
+                let key = random_key(random, keys);
+                let value = vec![step as u8; random.random_range(0..3 << 19)];
                 tree.put(Bucket(1), &key, &value, Weight::Live).unwrap();
                 model.insert((1, key), (value, true));
             }
@@ -106,8 +106,10 @@ fn run(seed: u64, steps: u64, keys: u64) {
 
 /// A put that reuses the path of its lookup. Sometimes other changes come between the two.
 fn put_at(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64) {
-    let (bucket, key) = (Bucket(random.random_range(0..3)), random_key(random, keys));
-    let (value, live) = (random_value(random), random.random_range(0..4) > 0);
+    let bucket = Bucket(random.random_range(0..3));
+    let key = random_key(random, keys);
+    let value = random_value(random);
+    let live = random.random_range(0..4) > 0;
     let lookup = if random.random() { tree.find(bucket, &key) } else { tree.find_for_put(bucket, &key) };
     let (found, descent) = lookup.unwrap();
     let expected = model.get(&(bucket.0, key.clone())).map(|(value, _)| value.as_slice());
@@ -158,7 +160,8 @@ fn change_with_hints(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model
         if random.random_range(0..8) == 0 {
             assert_eq!(tree.delete(bucket, &key).unwrap(), model.remove(&entry).is_some());
         } else {
-            let (value, live) = (random_value(random), random.random_range(0..4) > 0);
+            let value = random_value(random);
+            let live = random.random_range(0..4) > 0;
             tree.put_at(descent, &value, weight(live)).unwrap();
             model.insert(entry, (value, live));
         }
@@ -166,7 +169,8 @@ fn change_with_hints(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model
 }
 
 fn point(random: &mut ChaCha8Rng, tree: &Tree, model: &Model, keys: u64) {
-    let (bucket, key) = (random.random_range(0..3), random_key(random, keys));
+    let bucket = random.random_range(0..3);
+    let key = random_key(random, keys);
     let expected = model.get(&(bucket, key.clone())).map(|(value, _)| value.as_slice());
     assert_eq!(tree.get(Bucket(bucket), &key).unwrap(), expected);
 }

@@ -11,7 +11,8 @@ use crate::limits::PAGE_BYTES;
 /// Ascending numbers, with both realistic and extreme distributions.
 fn numbers(rng: &mut ChaCha8Rng) -> Vec<u128> {
     let base: u64 = [0, 900, u64::from(u32::MAX) - 40, 1 << 62][rng.random_range(0..4)];
-    let (gap, subs) = ([1, 150, 1 << 20, 1 << 55][rng.random_range(0..4)], rng.random_range(0..4) == 0);
+    let gap = [1, 150, 1 << 20, 1 << 55][rng.random_range(0..4)];
+    let subs = rng.random_range(0..4) == 0;
     let mut all: Vec<u128> = (0..rng.random_range(1..90))
         .map(|_| {
             let main = base + rng.random_range(0..=gap) * rng.random_range(1..90);

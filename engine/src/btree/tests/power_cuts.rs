@@ -65,7 +65,8 @@ fn record(random: &mut ChaCha8Rng, start: Image, opened: u64, model: &Model) -> 
 }
 
 fn delete_range(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model) {
-    let (bucket, from) = (random.random_range(0..3u8), random_key(random, 200));
+    let bucket = random.random_range(0..3u8);
+    let from = random_key(random, 200);
     let range = (bucket, from)..(bucket + 1, Vec::new());
     for (_, key) in model.range(range).map(|(key, _)| key.clone()).take(80).collect::<Vec<_>>() {
         assert!(tree.delete(Bucket(bucket), &key).unwrap());

@@ -127,7 +127,8 @@ fn a_view_keeps_its_references_while_the_map_grows_and_then_gives_the_old_mappin
         tree.publish()
     };
     let view = store(&mut tree, 0);
-    let (borrowed, first_bytes) = (view.bucket(KEYS).get(&[0]).unwrap().unwrap(), tree.shared.map.reserved());
+    let borrowed = view.bucket(KEYS).get(&[0]).unwrap().unwrap();
+    let first_bytes = tree.shared.map.reserved();
     (1..24).for_each(|key| drop(store(&mut tree, key)));
     let shared = Arc::downgrade(&tree.shared);
     let lengths =

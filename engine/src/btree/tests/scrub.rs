@@ -27,7 +27,8 @@ fn round(txn: &ReadTxn, cursor: &mut ScrubCursor, max_bytes: usize) -> Result<u6
 
 fn filled(file: &Arc<dyn File>) -> (Tree, Model) {
     let random = &mut random(8);
-    let (mut tree, mut model) = (open(file).unwrap(), Model::new());
+    let mut tree = open(file).unwrap();
+    let mut model = Model::new();
     for number in 1..=4 {
         for _ in 0..300 {
             change(random, &mut tree, &mut model, 1500).unwrap();
@@ -59,7 +60,8 @@ fn every_page_in_use_is_read_again() {
     // Corrupt the file through a second descriptor, after the tree has verified its pages.
     let other_handle = std::fs::File::options().read(true).write(true).open(&path).unwrap();
     let bytes = std::fs::read(&path).unwrap();
-    let (mut found, mut harmless) = (0, 0);
+    let mut found = 0;
+    let mut harmless = 0;
     for page in 0..bytes.len() / PAGE_BYTES {
         let at = page * PAGE_BYTES + random.random_range(0..PAGE_BYTES);
         other_handle.write_all_at(&[bytes[at] ^ 1 << random.random_range(0..8)], at as u64).unwrap();
@@ -140,7 +142,8 @@ fn a_round_continues_in_newer_views() {
     let file: Arc<dyn File> = Arc::new(memory_file());
     let (mut tree, mut model) = filled(&file);
     let mut cursor = ScrubCursor::default();
-    let (mut rounds, mut slices) = (0, 0);
+    let mut rounds = 0;
+    let mut slices = 0;
     while rounds < 5 {
         for _ in 0..20 {
             change(random, &mut tree, &mut model, 1500).unwrap();

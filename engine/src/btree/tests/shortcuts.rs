@@ -55,7 +55,8 @@ fn a_put_during_a_checkpoint_stays() {
 fn the_copy_of_another_leaf_is_not_used() {
     let mut tree = half_full_leaves();
     checkpoint(&mut tree).unwrap();
-    let (key, other) = (KEY.to_be_bytes(), (KEY / 3).to_be_bytes());
+    let key = KEY.to_be_bytes();
+    let other = (KEY / 3).to_be_bytes();
     let txn = tree.publish();
     let prepare = || txn.prepare(KEYS, &[&key[..], &other[..]], Copies::AllLeaves);
     // The writer lends slots only after a request.

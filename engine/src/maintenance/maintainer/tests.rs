@@ -90,7 +90,8 @@ impl Fixture {
     /// Runs only the steps that the maintainer asks for, and one after each background write. Returns their outputs,
     /// each with the whole seconds since this call.
     fn until_idle(&mut self) -> Vec<(u64, MaintenanceOutput)> {
-        let (begun, mut steps) = (self.now, Vec::new());
+        let begun = self.now;
+        let mut steps = Vec::new();
         while steps.len() < 10_000 {
             let output = self.step();
             steps.push(((self.now - begun).as_secs(), output));
@@ -230,10 +231,12 @@ fn work_that_cannot_continue_is_polled_with_backoff() {
 fn compaction_during_a_wait_publishes_nothing_and_replaces_that_of_the_steps() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(100));
     fixture.compact();
-    let (mut removed, mut is_done) = (0, false);
+    let mut removed = 0;
+    let mut is_done = false;
     for index in 1..10_000 {
         let Fixture { store, maintainer, now, tick, .. } = &mut fixture;
-        let (published, may_run) = (store.revision(), !store.compaction_awaits_read_ahead());
+        let published = store.revision();
+        let may_run = !store.compaction_awaits_read_ahead();
         store.set_applied(Applied { index, ..store.applied() });
         let mut write = store.begin();
         write.put(b"new", &index.to_be_bytes(), 0).unwrap();
@@ -309,7 +312,9 @@ fn writes_that_outrun_compaction_are_stopped_and_resume() {
     let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
     fixture.maintainer.lag.min_growth_bytes = 512 << 10;
     fixture.maintainer.lag.min_rate = 0;
-    let (rng, mut peak, mut stops) = (&mut ChaCha8Rng::seed_from_u64(1), 0, 0);
+    let rng = &mut ChaCha8Rng::seed_from_u64(1);
+    let mut peak = 0;
+    let mut stops = 0;
     for batch in 1..=300 {
         fixture.put_all((0..BATCH).map(|_| rng.random_range(0..HOT_KEYS)));
         if batch % BATCHES_PER_COMPACTION == 0 {
@@ -454,12 +459,15 @@ mod long {
         let policy = CheckpointPolicy { dirty_bytes: 2 << 20, ..CheckpointPolicy::default() };
         let mut fixture = Fixture::empty(policy, Duration::from_micros(10));
         fixture.maintainer = Maintainer::new(policy, Some(AutoDefragment::new(fixture.now)), fixture.now);
-        let (rng, mut marked) = (&mut ChaCha8Rng::seed_from_u64(1), 1);
+        let rng = &mut ChaCha8Rng::seed_from_u64(1);
+        let mut marked = 1;
         // For each minute: the file, the peaks of the data, the memory and the summaries, and the bytes
         // written for a put.
         let mut minutes = Vec::new();
         for _ in 0..6 {
-            let (mut data, mut memory, mut summaries) = (0, 0, 0);
+            let mut data = 0;
+            let mut memory = 0;
+            let mut summaries = 0;
             for tenth in 1..=600 {
                 fixture.put_all((0..PUTS_A_SECOND / 10).map(|_| rng.random_range(0..3 * KEYS)));
                 let store = &mut fixture.store;

@@ -39,7 +39,9 @@ impl Contents<'_> {
             let long = if is_long(entry) { Some(self.long_key(entry, cursor.value()?)?) } else { None };
             let key = long.unwrap_or(entry);
             let stored = decode_head(key, cursor.value()?)?;
-            let (head, revision, name) = (stored.head, stored.revision(), display_key(key));
+            let head = stored.head;
+            let revision = stored.revision();
+            let name = display_key(key);
             if let Some(key) = long {
                 if key <= before {
                     findings.push(format!("label of \"{name}\" is not in the order of keys"));
@@ -106,7 +108,8 @@ impl Contents<'_> {
 
     /// Checks that every entry of `dropped` matches an extent that still has records, and that the totals agree.
     fn audit_dropped(&self, findings: &mut Vec<String>) -> Result<(), Error> {
-        let (mut bytes, mut fetched_to) = (0, Revision::default());
+        let mut bytes = 0;
+        let mut fetched_to = Revision::default();
         let mut cursor = self.cursor(schema::DROPPED);
         let mut found = cursor.first()?;
         while found && findings.len() < MAX_FINDINGS {

@@ -58,7 +58,8 @@ impl Contents<'_> {
     ) -> Result<(Option<ExtentDrop>, usize), Error> {
         let bucket = self.bucket(schema::REVISIONS);
         let Some(found) = bucket.floor(obsolete[0].to_number())? else { return Ok((None, 1)) };
-        let (first, extent_bytes) = (records::first_of(found)?, found.value().len());
+        let first = records::first_of(found)?;
+        let extent_bytes = found.value().len();
         let mut change = ExtentDrop {
             first,
             run: RunId::of(found),

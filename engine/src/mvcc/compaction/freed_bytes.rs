@@ -89,7 +89,8 @@ mod tests {
                 write.finish().unwrap();
             }
             let wanted = [1, 100_000, u64::MAX][round % 3];
-            let (freed, before) = (store.contents().freed_by_compaction(wanted).unwrap(), store.data_bytes());
+            let freed = store.contents().freed_by_compaction(wanted).unwrap();
+            let before = store.data_bytes();
             store.compact(freed.revision).unwrap();
             while !store.compact_slice(100).unwrap().done {}
             let dropped = before - store.data_bytes();

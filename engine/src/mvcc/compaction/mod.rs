@@ -147,14 +147,16 @@ impl Store {
         if self.read_ahead.old_records.next(self.state.scan).is_some() {
             return Ok(Slice { removed: self.drop_old_records(max_records)?, done: false });
         }
-        let (mut removed, mut left) = (0, max_records);
+        let mut removed = 0;
+        let mut left = max_records;
         if self.state.scan_pending() {
             let mut found = ScanResult::default();
             removed = self.scan(self.read_ahead.scan.end(), max_records, &mut found)?;
             left -= found.visited;
         }
         if left > 0 && !self.state.scan_pending() && self.state.sweep != Revision::END {
-            let (bytes, to) = ((left * RECORD_BYTES).min(MAX_SLICE_BYTES), self.read_ahead.sweep.end());
+            let bytes = (left * RECORD_BYTES).min(MAX_SLICE_BYTES);
+            let to = self.read_ahead.sweep.end();
             self.sweep(to, bytes)?;
         }
         Ok(Slice { removed, done: !self.compaction_pending() })
@@ -188,7 +190,9 @@ impl Store {
 
     /// Continues with the range of the list. A prepared extent counts as one record.
     fn drop_old_records(&mut self, max_records: usize) -> Result<usize, Error> {
-        let (mut removed, mut left, to) = (0, max_records, self.read_ahead.old.end());
+        let mut removed = 0;
+        let mut left = max_records;
+        let to = self.read_ahead.old.end();
         let mut bytes = 0;
         while left > 0
             && bytes < MAX_SCAN_BYTES
@@ -200,7 +204,8 @@ impl Store {
                 continue;
             }
             // Work on the working state, up to the next prepared extent.
-            let (old, prepared) = (&self.read_ahead.old_records, self.read_ahead.prepared.extents.front());
+            let old = &self.read_ahead.old_records;
+            let prepared = self.read_ahead.prepared.extents.front();
             let count = prepared.map_or(left, |prepared| left.min(prepared.listed.start - old.position()));
             let passed = old.remaining().iter().take(count).take_while(|old| **old < self.state.scan.min(to));
             let obsolete: Vec<_> = passed.copied().collect();

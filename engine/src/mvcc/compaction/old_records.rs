@@ -114,10 +114,13 @@ impl OldRecords {
         let Stage::Listing { parts, range_bytes } = &mut self.stage else { return Ok(()) };
         // The scan relies on the list, so the range must not cover records that this view lacks.
         let end = Revision::new(compact.min(view.revision() + 1), 0);
-        let (max_records, mut listed) = (max_records(view), parts.iter().map(|part| part.len() as u64).sum());
+        let max_records = max_records(view);
+        let mut listed = parts.iter().map(|part| part.len() as u64).sum();
         let contents = view.contents().verifying();
-        let (mut records, mut extent_end) = (contents.records(self.range.end), None);
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let mut records = contents.records(self.range.end);
+        let mut extent_end = None;
+        let mut part = Vec::new();
+        let mut bytes = 0;
         while bytes < max_bytes.max(1) && max_records > listed {
             let Some(record) = records.try_next()?.filter(|record| record.revision < end) else {
                 self.range.end = self.range.end.max(end);

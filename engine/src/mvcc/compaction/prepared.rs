@@ -100,7 +100,8 @@ pub(in crate::mvcc) struct PreparedWork {
 impl Store {
     /// Removes the result for the position of the list and of the scan, if there is one, and all earlier ones.
     pub(super) fn take_prepared_extent(&mut self) -> Option<PreparedExtent> {
-        let (position, scan) = (self.read_ahead.old_records.position(), self.state.scan);
+        let position = self.read_ahead.old_records.position();
+        let scan = self.state.scan;
         let recent_from = self.contents().recent().map(|recent| recent.from);
         let queue = &mut self.read_ahead.prepared.extents;
         while let Some(next) = queue.front() {
@@ -204,7 +205,8 @@ impl<'v> Preparation<'v> {
 
     /// Returns the revision at which it has stopped, or `None` at the range.
     fn before_range(&mut self) -> Result<Option<Revision>, Error> {
-        let (sorted, start) = (self.old.sorted(), self.old.range().start);
+        let sorted = self.old.sorted();
+        let start = self.old.range().start;
         let older = &sorted[..sorted.partition_point(|listed| *listed < start)];
         let mut fetched = 0;
         while let Some(rest @ [next, ..]) = older.get(self.position..) {
@@ -260,14 +262,16 @@ impl<'v> Preparation<'v> {
 
     /// Reads the records of the range from `from` to the end of an extent. Also returns the tombstones among them.
     fn scan_extent(&self, from: Revision) -> Result<Option<(ScannedRecords, Vec<Record<'v>>)>, Error> {
-        let (mut records, end) = (self.contents.records(from), self.old.range().end);
+        let mut records = self.contents.records(from);
+        let end = self.old.range().end;
         let mut next = records.try_next()?;
         let Some(first) = next.map(|record| record.revision).filter(|first| *first < end) else {
             return Ok(None);
         };
         let last =
             self.contents.extent_of(first)?.and_then(|extent| extent.last()).unwrap_or(first).max(first);
-        let (mut scanned, mut tombstones) = (ScannedRecords { range: from..from, bytes: 0 }, Vec::new());
+        let mut scanned = ScannedRecords { range: from..from, bytes: 0 };
+        let mut tombstones = Vec::new();
         while let Some(record) = next.filter(|record| record.revision <= last && record.revision < end) {
             scanned.range.end = Revision::new(record.revision.main, record.revision.sub + 1);
             scanned.bytes += Recent::NONE.bytes_of(&record)?;
@@ -365,7 +369,8 @@ mod tests {
         }
         store.compact(store.revision()).unwrap();
         store.checkpoint_now().unwrap();
-        let (bytes_before, mut read) = (store.extent_bytes(), 0);
+        let bytes_before = store.extent_bytes();
+        let mut read = 0;
         while store.compaction_pending() {
             store.publish();
             if let Some(ahead) = store.compaction_read_ahead() {

@@ -158,7 +158,9 @@ impl Store {
     /// Lets compaction wait for the device again.
     pub(in crate::mvcc) fn compact_without_read_ahead(&mut self) {
         let ReadAheadWindows { old, scan, sweep, .. } = &mut self.read_ahead;
-        (old.bounded, scan.bounded, sweep.bounded) = (false, false, false);
+        old.bounded = false;
+        scan.bounded = false;
+        sweep.bounded = false;
     }
 
     /// The next read-ahead for [`Store::compact_slice`], if one is due.
@@ -176,8 +178,11 @@ impl Store {
     }
 
     fn next_scan_target(&self) -> Option<Target> {
-        let (windows, scan, compact) = (&self.read_ahead, self.state.scan, self.state.compact);
-        let (old, summaries) = (&windows.old_records, || windows.summaries.clone());
+        let windows = &self.read_ahead;
+        let scan = self.state.scan;
+        let compact = self.state.compact;
+        let old = &windows.old_records;
+        let summaries = || windows.summaries.clone();
         if let Some(at) = old.next(scan) {
             let (round, next) = windows.old.ahead(at)?;
             return Some(Target::DropOld {
@@ -348,7 +353,9 @@ impl View {
         let contents = self.contents();
         let is_visited = |record: &Record<'_>| record.revision.main <= compact;
         let mut records = contents.records(from);
-        let (mut bytes, mut next, mut last) = (0, from, None);
+        let mut bytes = 0;
+        let mut next = from;
+        let mut last = None;
         loop {
             let mut batch = Vec::with_capacity(BATCH);
             let mut batch_bytes = bytes;
@@ -389,8 +396,10 @@ impl View {
         max_bytes: usize,
         prepared: &mut Vec<PreparedGroup>,
     ) -> Result<Revision, Error> {
-        let (contents, epoch) = (self.contents().verifying(), self.txn().view.epoch);
-        let (mut bytes, mut next) = (0, Revision::default());
+        let contents = self.contents().verifying();
+        let epoch = self.txn().view.epoch;
+        let mut bytes = 0;
+        let mut next = Revision::default();
         for batch in listed.chunks(BATCH) {
             if contents.is_cold() {
                 contents.fetch_each(batch.to_vec(), |contents, first| contents.extent_of(*first).map(drop));
@@ -402,7 +411,8 @@ impl View {
                 next = Revision::new(first.main, first.sub + 1);
                 if contents.next_dropped(*first, DEAD_PERCENT)? == Some((*first, true)) {
                     let group = contents.gather(*first, crate::mvcc::layout::extent::Length::Normal)?;
-                    (bytes, next) = (bytes + group.cost(), next.max(group.end()));
+                    bytes = bytes + group.cost();
+                    next = next.max(group.end());
                     if let Some(group) = group.finish() {
                         let runs = group.old_extents().map(|(first, _)| contents.run_of(first));
                         let runs = runs.collect::<Result<_, _>>()?;
@@ -421,7 +431,9 @@ impl View {
     /// neighbors that are repacked with them. Returns the start of the next range.
     fn read_ahead_repack(&self, from: Revision, percent: u8, max_bytes: usize) -> Result<Revision, Error> {
         let contents = self.contents();
-        let (mut bytes, mut next, mut fetched_to) = (0, from, from);
+        let mut bytes = 0;
+        let mut next = from;
+        let mut fetched_to = from;
         while bytes < max_bytes {
             if next >= fetched_to && contents.is_cold() {
                 fetched_to = contents.fetch_sparse_extents(next, percent)?;
@@ -433,7 +445,8 @@ impl View {
             next = Revision::new(first.main, first.sub + 1);
             if sparse {
                 let group = contents.gather(first, crate::mvcc::layout::extent::Length::Normal)?;
-                (bytes, next) = (bytes + group.cost(), group.end());
+                bytes = bytes + group.cost();
+                next = group.end();
             }
         }
         Ok(next)
@@ -447,7 +460,8 @@ impl Contents<'_> {
         from: Revision,
         percent: u8,
     ) -> Result<Revision, Error> {
-        let (mut extents, mut next) = (Vec::new(), from);
+        let mut extents = Vec::new();
+        let mut next = from;
         for _ in 0..BATCH {
             let Some((first, is_sparse)) = self.next_dropped(next, percent)? else { break };
             extents.extend(is_sparse.then_some(first));

@@ -176,7 +176,9 @@ impl Store {
         min_dead_percent: u8,
         max_bytes: usize,
     ) -> Result<(Revision, usize), Error> {
-        let (mut next, mut removed, mut spent) = (from, 0, 0);
+        let mut next = from;
+        let mut removed = 0;
+        let mut spent = 0;
         while spent < max_bytes && next < to {
             let Some((first, sparse)) = self.contents().next_dropped(next, min_dead_percent)? else {
                 return Ok((Revision::END, removed));
@@ -275,7 +277,8 @@ impl Contents<'_> {
     /// Collects the remaining records of the extent at `first` and of the neighbors that are repacked with it.
     pub(in crate::mvcc) fn gather(&self, first: Revision, length: Length) -> Result<Group, Error> {
         let open = self.open_extent();
-        let (mut group, mut saved_bytes) = (Group::default(), 0);
+        let mut group = Group::default();
+        let mut saved_bytes = 0;
         group.builder.length = length;
         let max_extents = if length == Length::Short { 1 } else { MAX_GROUP_EXTENTS };
         let mut cursor = self.copying_cursor(schema::REVISIONS);

@@ -75,8 +75,11 @@ pub(super) struct Summary {
 
 impl Summary {
     fn new(run: RunId, extent: &Extent<'_>, has_compressed: bool) -> Result<Summary, Error> {
-        let (first, count) = (extent.first, extent.len());
-        let (mut last, mut plain_bytes, mut has_tombstones) = (first, 0, false);
+        let first = extent.first;
+        let count = extent.len();
+        let mut last = first;
+        let mut plain_bytes = 0;
+        let mut has_tombstones = false;
         let mut encoded = Vec::with_capacity(4 * count);
         for index in 0..count {
             let ascends = |(revision, _): &(Revision, _)| index == 0 || *revision > last;
@@ -84,7 +87,8 @@ impl Summary {
                 extent.record(index).filter(ascends).ok_or_else(|| super::malformed(first))?;
             let record = parse_record(revision, bytes)?;
             let saved = if has_compressed { record.as_stored().saved_bytes()? } else { 0 };
-            let (stored, is_long) = (bytes.len() + DIR_ENTRY_BYTES, revision.sub != 0 || saved != 0);
+            let stored = bytes.len() + DIR_ENTRY_BYTES;
+            let is_long = revision.sub != 0 || saved != 0;
             varint::put(&mut encoded, ((revision.main - last.main) as u64) << 1 | u64::from(is_long));
             varint::put(&mut encoded, stored as u64);
             if is_long {
@@ -100,9 +104,11 @@ impl Summary {
 
     /// All records, in order.
     pub(super) fn records(&self) -> impl Iterator<Item = (Revision, RecordSize)> {
-        let (mut rest, mut main) = (&self.records[..], self.first.main);
+        let mut rest = &self.records[..];
+        let mut main = self.first.main;
         std::iter::from_fn(move || {
-            let (distance, stored) = (varint::take(&mut rest)?, varint::take(&mut rest)?);
+            let distance = varint::take(&mut rest)?;
+            let stored = varint::take(&mut rest)?;
             let (sub, saved) =
                 if distance & 1 == 1 { (varint::take(&mut rest)?, varint::take(&mut rest)?) } else { (0, 0) };
             main += (distance >> 1) as i64;

@@ -97,7 +97,9 @@ impl<'v> Contents<'v> {
 
     /// Checks that every compressed value decompresses, and that the reference counts and the byte counts are exact.
     pub(crate) fn audit_compression(&self, findings: &mut Vec<String>) -> Result<(), Error> {
-        let (mut usage, mut saved, mut buffer) = (Usage::default(), 0, Vec::new());
+        let mut usage = Usage::default();
+        let mut saved = 0;
+        let mut buffer = Vec::new();
         let open = self.open_extent();
         let mut cursor = self.cursor(schema::REVISIONS);
         let mut found = cursor.first()?;
@@ -108,7 +110,8 @@ impl<'v> Contents<'v> {
         }
         open.map_or(Ok(()), |open| usage.count_extent(&open, 1))?;
         let mut records = self.records(Revision::default());
-        let (recent, mut recent_bytes) = (self.recent(), 0);
+        let recent = self.recent();
+        let mut recent_bytes = 0;
         while let Some(record) = records.try_next()? {
             match self.read_record(record.as_stored(), &mut buffer) {
                 Ok(plain) => saved += plain.len().saturating_sub(record.event().len()) as u64,

@@ -129,7 +129,8 @@ impl Encoder {
         self.misses.dedup_by_key(|(hash, _)| *hash);
         let mut gain = 0;
         for &(hash, bytes) in &self.misses {
-            let (entry, tag) = (&mut self.miss_counts[slot(hash, MISS_BITS)], (hash >> 32) as u16);
+            let entry = &mut self.miss_counts[slot(hash, MISS_BITS)];
+            let tag = (hash >> 32) as u16;
             let count = if entry.0 == tag { entry.1 } else { 0 };
             gain += usize::from(count) * bytes;
             *entry = (tag, count.saturating_add(1));
@@ -144,7 +145,8 @@ impl Encoder {
             self.recent[slot(hash(word.first_chunk().expect("a window has a word")), RECENT_BITS)] =
                 at as u16;
         }
-        let (mut writer, mut at) = (Writer::new(text, start, out), start);
+        let mut writer = Writer::new(text, start, out);
+        let mut at = start;
         while let Some(word) = text.get(at..).and_then(<[u8]>::first_chunk) {
             let hash = hash(word);
             let best = self.best_match(text, at, hash, &writer);
@@ -165,8 +167,10 @@ impl Encoder {
     /// The best copy that includes the word at `at`. Its score is 0 if there is none.
     #[inline(always)]
     fn best_match(&mut self, text: &[u8], at: usize, hash: u64, writer: &Writer<'_>) -> Match {
-        let (dictionary, aligned) = (&self.dictionary[..], writer.aligned(at));
-        let (literals, rest) = (&text[writer.done()..at], &text[at..text.len().min(at + MAX_COPY_BYTES)]);
+        let dictionary = &self.dictionary[..];
+        let aligned = writer.aligned(at);
+        let literals = &text[writer.done()..at];
+        let rest = &text[at..text.len().min(at + MAX_COPY_BYTES)];
         let compare = |bytes, offset| compare(bytes, offset, literals, rest);
         let mut best = Match { at, len: 0, source: Source::Back(0), score: 0 };
         if let Some((back, len)) = compare(dictionary, aligned) {
@@ -255,13 +259,16 @@ mod tests {
     #[test]
     fn every_value_decodes_with_the_final_dictionary() {
         for seed in 0..8 {
-            let (mut rng, mut encoder) = (ChaCha8Rng::seed_from_u64(seed), Encoder::new());
-            let (mut text, mut encoded) = (vec![0], Vec::new());
+            let mut rng = ChaCha8Rng::seed_from_u64(seed);
+            let mut encoder = Encoder::new();
+            let mut text = vec![0];
+            let mut encoded = Vec::new();
             for _ in 0..100 {
                 let start = text.len();
                 for _ in 0..rng.random_range(0..12) {
                     let around = [2, 8, 32, 63, 128, 255, 3000, 1 << 16][rng.random_range(0..8)];
-                    let (len, end) = (around + rng.random_range(0..5) - 2, text.len());
+                    let len = around + rng.random_range(0..5) - 2;
+                    let end = text.len();
                     let from = rng.random_range(0..end.min(200_000));
                     match rng.random_range(0..4) {
                         0 => text.resize(end + len, rng.random()),
@@ -299,7 +306,9 @@ mod tests {
 
     #[test]
     fn only_what_repeats_joins_the_dictionary() {
-        let (mut rng, mut encoder, mut out) = (ChaCha8Rng::seed_from_u64(1), Encoder::new(), Vec::new());
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let mut encoder = Encoder::new();
+        let mut out = Vec::new();
         let mut value = vec![0; 5000];
         for _ in 0..1000 {
             rng.fill(&mut value[..]);

@@ -63,7 +63,8 @@ type Encoded = (Vec<Group>, Revision);
 
 impl Job {
     pub(crate) fn run(mut self, pace: &mut dyn FnMut(u64)) -> Result<JobDone, Error> {
-        let (contents, encoder) = (self.view.contents().verifying(), self.encoder.take());
+        let contents = self.view.contents().verifying();
+        let encoder = self.encoder.take();
         let last = *self.extents.last().expect("a job has extents");
         let mut done = JobDone { number: self.number, last, groups: Vec::new(), dictionary: 0, encoder };
         let pace = &mut |bytes: usize| {
@@ -126,7 +127,8 @@ impl Job {
         encoder: Option<(&mut Encoder, u64)>,
         pace: &mut dyn FnMut(usize),
     ) -> Result<Encoded, Error> {
-        let (contents, mut last) = (self.view.contents().verifying(), extents[0]);
+        let contents = self.view.contents().verifying();
+        let mut last = extents[0];
         let writer = encoder.map(|(encoder, id)| FieldWriter::new(encoder, id));
         let mut output = Output { compression: self.settings.as_ref().zip(writer), ..Output::default() };
         // The cursor returns verified copies.
@@ -245,7 +247,9 @@ impl Output<'_> {
     /// Adds the records that are not dropped, and returns the last revision. A plain extent in which nothing
     /// compresses stays as it is, and ends a group.
     fn add(&mut self, contents: &Contents<'_>, extent: &Extent<'_>) -> Result<Revision, Error> {
-        let (dropped, mut was_compressed, mut last) = (contents.dropped(extent.first)?, false, extent.first);
+        let dropped = contents.dropped(extent.first)?;
+        let mut was_compressed = false;
+        let mut last = extent.first;
         self.records.clear();
         self.bytes.clear();
         for index in 0..extent.len() {
@@ -269,7 +273,8 @@ impl Output<'_> {
         threads::pace_item(event.len());
         let KeyValue { key, value, .. } = key_value(&record.with_event(event))?;
         let (before, mut rest) = split_at_value(event).expect("the event was parsed");
-        let (start, mut is_compressed) = (self.bytes.len(), false);
+        let start = self.bytes.len();
+        let mut is_compressed = false;
         let value_at = before.len() + 1 + varint::length(value.len() as u64);
         record.put_links(&mut self.bytes);
         self.bytes.extend_from_slice(before);

@@ -173,7 +173,8 @@ impl Store {
             let min_dictionary = self.contents().newest_dictionary()? + 1;
             // The open extent may continue one with compressed records.
             self.close_tail()?;
-            let (next, settings) = (self.end_of_closed_extents(), self.compressor.settings.take());
+            let next = self.end_of_closed_extents();
+            let settings = self.compressor.settings.take();
             let rewrite = Some(Revision::default()..next);
             self.compressor = Compressor { settings, next, rewrite, min_dictionary, ..Compressor::default() };
             self.save_progress();
@@ -279,10 +280,13 @@ impl Store {
         max_bytes: usize,
     ) -> Result<(Vec<Revision>, usize), Error> {
         let end = self.tail.map_or(range.end, |tail| tail.first.min(range.end));
-        let (mut cursor, mut keys, mut bytes) = (self.tree.cursor(schema::REVISIONS), Vec::new(), 0);
+        let mut cursor = self.tree.cursor(schema::REVISIONS);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
         let mut found = cursor.seek(&range.start.to_key())?;
         while found && bytes < max_bytes {
-            let (first, len) = (revision_of(cursor.key())?, cursor.value_len());
+            let first = revision_of(cursor.key())?;
+            let len = cursor.value_len();
             found = cursor.next()?;
             // The next write continues a small last extent.
             let is_growing = !found && len < EXTENT_MIN_BYTES && range.end == Revision::END;
@@ -372,7 +376,9 @@ impl Store {
                 self.compressor.probes.filter(|_| groups.is_empty()).map(|jobs| jobs + 1);
         }
         let content = encoder.as_ref().map_or(&[][..], |encoder| encoder.dictionary());
-        let (mut is_complete, mut has_room, mut has_adopted) = (true, true, false);
+        let mut is_complete = true;
+        let mut has_room = true;
+        let mut has_adopted = false;
         for group in groups {
             let is_stale = running.changed.iter().any(|first| group.removes(*first));
             fault!(EngineFault::StaleCompressionAdopted, let is_stale = false);

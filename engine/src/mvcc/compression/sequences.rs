@@ -109,18 +109,22 @@ impl<'w> Writer<'w> {
 
 /// Fills `text` from `start` on. `None` if the sequences are malformed, leave the dictionary, or yield another length.
 pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start: usize) -> Option<()> {
-    let (mut at, mut alignment) = (start, 0_usize);
+    let mut at = start;
+    let mut alignment = 0_usize;
     while !input.is_empty() {
         let header = first_word(input) as usize;
-        let (kind, field) = (header & 3, header >> 16);
-        let (mut literals, mut len) = (header >> 2 & LONG_LITERALS, header >> 8 & LONG_COPY);
+        let kind = header & 3;
+        let field = header >> 16;
+        let mut literals = header >> 2 & LONG_LITERALS;
+        let mut len = header >> 8 & LONG_COPY;
         input = input.get(2 + kind..)?;
         if literals == LONG_LITERALS {
             literals = usize::try_from(varint::take(&mut input)?).ok()?;
         }
         if len == LONG_COPY {
             let (long, rest) = input.split_first_chunk()?;
-            (len, input) = (u16::from_le_bytes(*long).into(), rest);
+            len = u16::from_le_bytes(*long).into();
+            input = rest;
         }
         copy(text.get_mut(at..)?, input, literals)?;
         input = input.get(literals..)?;
@@ -159,7 +163,8 @@ fn copy(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
 
 #[inline(always)]
 fn copy_back(text: &mut [u8], mut at: usize, distance: usize, len: usize) -> Option<()> {
-    let (from, end) = (at.checked_sub(distance)?, at + len);
+    let from = at.checked_sub(distance)?;
+    let end = at + len;
     if distance == 0 || end > text.len() {
         return None;
     }

@@ -53,7 +53,8 @@ fn stored(event: &[u8]) -> StoredRecord<'_> {
 
 /// The compressed event, which must decompress to the plain one. `None` if the value stays plain.
 fn round_trip(value: &[u8]) -> Option<Vec<u8>> {
-    let (mut plain, mut event) = ([BEFORE_VALUE, &[VALUE]].concat(), BEFORE_VALUE.to_vec());
+    let mut plain = [BEFORE_VALUE, &[VALUE]].concat();
+    let mut event = BEFORE_VALUE.to_vec();
     varint::put(&mut plain, value.len() as u64);
     let start = plain.len();
     plain.extend_from_slice(value);
@@ -63,7 +64,8 @@ fn round_trip(value: &[u8]) -> Option<Vec<u8>> {
         return None;
     }
     [&mut plain, &mut event].into_iter().for_each(|bytes| bytes.extend_from_slice(LEASE));
-    let (parsed, mut out) = (CompressedEvent::of(stored(&event)).ok().flatten(), Vec::new());
+    let parsed = CompressedEvent::of(stored(&event)).ok().flatten();
+    let mut out = Vec::new();
     assert_eq!(parsed.map(|parsed| parsed.decompress(DICTIONARY, &mut out)), Some(Ok(())));
     assert!(out == plain, "the value has changed");
     Some(event)

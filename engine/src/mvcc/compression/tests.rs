@@ -158,7 +158,9 @@ fn similar_values_shrink_and_count_as_before() {
     assert_eq!((compressed.format(), plain.format(), plain.store.saved_bytes()), (6, 3, 0));
     let [one, other] = [&compressed, &plain].map(|fixture| {
         let view = fixture.store.reader().view();
-        let (mut records, mut exported, mut sizes) = (view.export_records().unwrap(), Vec::new(), Vec::new());
+        let mut records = view.export_records().unwrap();
+        let mut exported = Vec::new();
+        let mut sizes = Vec::new();
         while let Some(record) = records.try_next().unwrap() {
             exported.push((record.revision, record.stored.to_vec()));
         }
@@ -275,7 +277,8 @@ fn a_dictionary_goes_with_its_last_record_but_an_old_view_keeps_it() {
 /// Each round replaces another tenth of the shared bytes, so none of the first sample remains.
 #[test]
 fn the_dictionary_follows_values_that_drift() {
-    let (mut fixture, mut shared) = (Fixture::new(settings()), random(1, VALUE_BYTES));
+    let mut fixture = Fixture::new(settings());
+    let mut shared = random(1, VALUE_BYTES);
     for (round, at) in (0..VALUE_BYTES).step_by(VALUE_BYTES / 10).enumerate() {
         shared[at..][..VALUE_BYTES / 10].copy_from_slice(&random(2 + round as u64, VALUE_BYTES / 10));
         let before = fixture.store.saved_bytes();
@@ -302,7 +305,8 @@ fn repacking_merges_no_more_than_a_batch_of_compressed_values() {
     fixture.store.compact(fixture.store.revision()).unwrap();
     fixture.settle();
     let contents = fixture.store.contents();
-    let (mut records, mut bytes_by_extent) = (contents.changes(0), std::collections::BTreeMap::new());
+    let mut records = contents.changes(0);
+    let mut bytes_by_extent = std::collections::BTreeMap::new();
     while let Some(change) = records.try_next().unwrap() {
         let first = contents.extent_of(change.revision).unwrap().unwrap().first;
         *bytes_by_extent.entry(first).or_insert(0) += change.record.saved_bytes().unwrap();
@@ -318,7 +322,8 @@ fn an_existing_store_is_compressed_and_defragmentation_follows_the_settings() {
         fixture.put_all(prefix, |number| similar(prefix.as_bytes()[0].into(), number));
     }
     fixture.settle();
-    let (file, hash) = (Arc::clone(&fixture.file), fixture.store.contents().hash_all().unwrap());
+    let file = Arc::clone(&fixture.file);
+    let hash = fixture.store.contents().hash_all().unwrap();
     let plain_bytes = fixture.store.sizes().file_bytes;
     drop(fixture);
     let reopen = |settings, defragments| {
@@ -345,8 +350,10 @@ fn only_slices_of_the_view_keep_values_in_memory() {
     let mut fixture = Fixture::new(settings());
     fixture.put_all("pod/", |number| similar(1, number));
     fixture.settle();
-    let (view, mut buffer) = (fixture.store.reader().view(), Vec::new());
-    let (mut keys, mut lengths) = (view.range(&KeyRange::all(), 0), view.range(&KeyRange::all(), 0));
+    let view = fixture.store.reader().view();
+    let mut buffer = Vec::new();
+    let mut keys = view.range(&KeyRange::all(), 0);
+    let mut lengths = view.range(&KeyRange::all(), 0);
     let mut changes = view.changes(0);
     for number in 0..KEYS {
         let item = keys.try_next().unwrap().unwrap();
@@ -380,7 +387,8 @@ fn forged_values_and_dictionaries_are_errors() {
             view.contents().read_record(StoredRecord { event, ..record }, &mut buffer).map(<[u8]>::to_vec);
         (result, buffer.capacity())
     };
-    let (before, plain) = (split_at_value(record.event).unwrap().0, read(record.event).0.unwrap());
+    let before = split_at_value(record.event).unwrap().0;
+    let plain = read(record.event).0.unwrap();
     for bit in 8 * (before.len() + 1)..8 * record.event.len() {
         let mut forged = record.event.to_vec();
         forged[bit / 8] ^= 1 << (bit % 8);
@@ -390,7 +398,8 @@ fn forged_values_and_dictionaries_are_errors() {
         }
     }
     for (len, frame) in [(u64::MAX, 10), (65 << 20, 10_000), (1 << 20, 10), (0, 10)] {
-        let (mut field, mut forged) = (Vec::new(), [before, &[0x3a]].concat());
+        let mut field = Vec::new();
+        let mut forged = [before, &[0x3a]].concat();
         varint::put(&mut field, len);
         field.extend([&[1, 0][..], &vec![0; 4 + frame]].concat());
         varint::put(&mut forged, field.len() as u64);
@@ -536,7 +545,8 @@ fn retention_counts_bytes_before_compression() {
     for round in 0..4 {
         fixture.put_all("pod/", |number| similar(1, number));
         fixture.settle();
-        let (store, keep) = (&mut fixture.store, 150 * VALUE_BYTES as u64);
+        let store = &mut fixture.store;
+        let keep = 150 * VALUE_BYTES as u64;
         let revision = store.contents().revision_before_last_bytes(keep).unwrap().unwrap();
         assert!((145..=150).contains(&(store.revision() - revision)), "round {round}: {revision}");
         store.compact(revision).unwrap();

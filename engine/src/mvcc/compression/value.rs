@@ -152,14 +152,16 @@ impl<'e> FieldWriter<'e> {
     pub(super) fn append(&mut self, text: &[u8], start: usize, out: &mut Vec<u8>) -> bool {
         let value = &text[start..];
         self.encoder.encode(text, start, &mut self.sequences);
-        let (mut payload, mut sequences_len) = (&self.sequences, 0);
+        let mut payload = &self.sequences;
+        let mut sequences_len = 0;
         let len = payload.len();
         if !saves_enough(value.len(), len) || (len >= MIN_ZSTD_BYTES && len * 4 > value.len()) {
             self.frame.clear();
             self.frame.reserve(zstd_safe::compress_bound(len));
             let is_better = |packed| packed * 8 < len * 7 && are_plausible(value.len(), len, packed);
             if self.zstd.compress(&mut self.frame, payload, ZSTD_LEVEL).is_ok_and(is_better) {
-                (payload, sequences_len) = (&self.frame, len);
+                payload = &self.frame;
+                sequences_len = len;
             }
         }
         if !saves_enough(value.len(), payload.len()) {

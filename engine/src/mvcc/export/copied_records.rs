@@ -93,7 +93,8 @@ impl CopiedRecords<'_> {
         mut self,
         mut each: impl FnMut(&Record<'_>) -> Result<bool, Error>,
     ) -> Result<(), Error> {
-        let (may_be_compressed, mut plain) = (self.contents.has_compressed_values(), Vec::new());
+        let may_be_compressed = self.contents.has_compressed_values();
+        let mut plain = Vec::new();
         loop {
             self.advance()?;
             let Some(extent) = self.extent()? else { return Ok(()) };
@@ -129,7 +130,9 @@ impl CopiedRecords<'_> {
 
     /// Moves to the start of the cursor's extent if it has `found` one, and otherwise to the open extent.
     fn enter_extent(&mut self, found: bool) -> Result<(), Error> {
-        (self.position, self.dropped, self.index) = (Position::After, None, 0);
+        self.position = Position::After;
+        self.dropped = None;
+        self.index = 0;
         let open = self.contents.open_extent();
         let first = found.then(|| revision_of(self.cursor.key())).transpose()?;
         // The tree may hold an older version of the open extent under the same key.

@@ -17,7 +17,8 @@ pub(in crate::mvcc) fn append(crc: u32, bytes: &[u8]) -> u32 {
 /// The CRC of two concatenated byte strings, from their CRCs and the length of the second.
 pub(in crate::mvcc) fn combine(first: u32, second: u32, second_bytes: u64) -> u32 {
     // Each byte multiplies the first CRC by x^8. The highest bit stands for x^0.
-    let (mut shifted, mut power) = (first, 1 << (31 - 8));
+    let mut shifted = first;
+    let mut power = 1 << (31 - 8);
     for bit in 0..u64::BITS {
         if (second_bytes >> bit) & 1 == 1 {
             shifted = multiply(shifted, power);

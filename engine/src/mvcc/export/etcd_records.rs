@@ -65,7 +65,8 @@ impl ExportedRecords<'_> {
 }
 
 pub(crate) fn to_etcd<'r>(record: &Record<'r>) -> Result<EtcdRecord<'r>, Error> {
-    let (revision, tombstone) = (record.revision, record.is_tombstone());
+    let revision = record.revision;
+    let tombstone = record.is_tombstone();
     let stored = record.stored().ok_or_else(|| malformed(revision))?;
     Ok(EtcdRecord { revision, tombstone, stored })
 }

@@ -124,7 +124,8 @@ impl Contents<'_> {
     /// a slice of a later compaction.
     #[doc(hidden)]
     pub fn hash_begin_before_changes(&self, changes: HashKv, bytes: u64) -> Result<HashWalk, Error> {
-        let (walk, compact) = (self.walk(changes.revision, true)?, changes.compact_revision);
+        let walk = self.walk(changes.revision, true)?;
+        let compact = changes.compact_revision;
         let bump = walk.bump.filter(|bump| bump.main <= compact);
         Ok(HashWalk { compact, bump, nothing_dropped: true, changes: Some((changes.hash, bytes)), ..walk })
     }
@@ -141,7 +142,8 @@ impl Contents<'_> {
     }
 
     fn walk(&self, revision: i64, any_kept: bool) -> Result<HashWalk, Error> {
-        let (compact, next) = (self.compact_revision(), Revision::new(0, 0));
+        let compact = self.compact_revision();
+        let next = Revision::new(0, 0);
         let hash = crc32c::append(0, b"key");
         let bump = self.bump()?;
         let any_kept = any_kept || bump.is_some();
@@ -163,7 +165,9 @@ impl Contents<'_> {
         if self.compact_revision() != walk.compact && !walk.nothing_dropped {
             return Ok(HashProgress::Overtaken);
         }
-        let (mut contents, mut count, mut is_full) = (*self, 0_usize, false);
+        let mut contents = *self;
+        let mut count = 0_usize;
+        let mut is_full = false;
         let mut input = Vec::new();
         let visited = self.for_scan().copied_records(walk.next).visit(|record| {
             if record.revision.main > walk.end() {

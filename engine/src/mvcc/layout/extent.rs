@@ -155,7 +155,8 @@ impl<'v> Extent<'v> {
     }
 
     fn revision(&self, entry: u64) -> Option<Revision> {
-        let (delta, sub) = ((entry >> 32) as i64, i64::from((entry >> 16) as u16));
+        let delta = (entry >> 32) as i64;
+        let sub = i64::from((entry >> 16) as u16);
         let base = if delta == 0 { self.first.sub } else { 0 };
         Some(Revision::new(self.first.main.checked_add(delta)?, base.checked_add(sub)?))
     }
@@ -189,7 +190,8 @@ impl<'v> Extent<'v> {
     /// The interpolated index of `wanted`, assuming evenly distributed main revisions.
     #[inline]
     fn guess(&self, wanted: u64) -> usize {
-        let (delta, max) = (wanted >> 32, self.len() as u64 - 1);
+        let delta = wanted >> 32;
+        let max = self.len() as u64 - 1;
         let guess =
             if max == u64::from(self.span) { delta } else { delta * max / u64::from(self.span).max(1) };
         guess.min(max) as usize
@@ -201,7 +203,8 @@ impl<'v> Extent<'v> {
         let below = |index: usize| self.entry_at(index) < wanted;
         let guess = self.guess(wanted);
         // Exponential search from the guess, then binary search.
-        let (mut low, mut high) = (guess, guess);
+        let mut low = guess;
+        let mut high = guess;
         let mut step = 1;
         if below(guess) {
             loop {
@@ -295,7 +298,8 @@ pub(crate) fn run_bytes(count: usize, records: usize) -> usize {
 
 /// Whether an extent of `count` records and `bytes` bytes is closed before a record of `next` bytes.
 fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
-    let (before, after) = (run_bytes(count, bytes), run_bytes(count + 1, bytes + next));
+    let before = run_bytes(count, bytes);
+    let after = run_bytes(count + 1, bytes + next);
     if after > EXTENT_MAX_BYTES || count == EXTENT_MAX_RECORDS {
         return true;
     }
@@ -318,7 +322,8 @@ pub(crate) enum Length {
 impl Length {
     /// Like [`closes_before`].
     pub(crate) fn closes_before(self, count: usize, bytes: usize, next: usize) -> bool {
-        let (before, after) = (run_bytes(count, bytes), run_bytes(count + 1, bytes + next));
+        let before = run_bytes(count, bytes);
+        let after = run_bytes(count + 1, bytes + next);
         let end = before.next_multiple_of(PAGE_BYTES);
         closes_before(count, bytes, next) || (self == Length::Short && after > end && end - before <= end / 5)
     }
@@ -349,7 +354,8 @@ impl ExtentBuilder {
         let (gone, freed) = dropped.map_or((0, 0), |dropped| (dropped.records, dropped.bytes));
         let count = count.saturating_sub(gone as usize);
         let records = bytes.saturating_sub(freed as usize).saturating_sub(count * DIR_ENTRY_BYTES);
-        let (count, records) = (self.entries.len() + count, self.records.len() + records);
+        let count = self.entries.len() + count;
+        let records = self.records.len() + records;
         count <= EXTENT_MAX_RECORDS && run_bytes(count, records) <= EXTENT_MAX_BYTES
     }
 
@@ -390,7 +396,8 @@ impl Dropped {
     pub(crate) fn decode(bytes: &[u8]) -> Option<Dropped> {
         let (records, rest) = bytes.split_first_chunk::<4>()?;
         let (bytes, bits) = rest.split_first_chunk::<4>()?;
-        let (records, bytes) = (u32::from_le_bytes(*records), u32::from_le_bytes(*bytes));
+        let records = u32::from_le_bytes(*records);
+        let bytes = u32::from_le_bytes(*bytes);
         let set: u32 = bits.iter().map(|byte| byte.count_ones()).sum();
         (set == records && set > 0).then(|| Dropped { records, bytes, bits: bits.to_vec() })
     }
@@ -456,10 +463,11 @@ mod tests {
     fn every_revision_is_found_and_no_other() {
         for seed in 0..300 {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
-            let (mut builder, mut all) = (ExtentBuilder::default(), Vec::new());
+            let mut builder = ExtentBuilder::default();
+            let mut all = Vec::new();
             let mut at = Revision::new(rng.random_range(1..5), rng.random_range(0..3));
-            let (gap, subs) =
-                ([1, 2, 9, 1000][rng.random_range(0..4)], [0.0, 0.1, 0.9][rng.random_range(0..3)]);
+            let gap = [1, 2, 9, 1000][rng.random_range(0..4)];
+            let subs = [0.0, 0.1, 0.9][rng.random_range(0..3)];
             for _ in 0..rng.random_range(1..200) {
                 builder.push(at, &[7; 3]);
                 all.push(at);
@@ -492,15 +500,22 @@ mod tests {
     /// For records of random sizes: the bytes of the file for each of their bytes, and for each extent.
     fn pack(seed: u64, sizes: Range<usize>) -> (f64, usize) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let (mut raw, mut pages, mut count, mut bytes, mut extents) = (0, 0, 0, 0, 0);
+        let mut raw = 0;
+        let mut pages = 0;
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut extents = 0;
         for _ in 0..50_000 {
             let next = rng.random_range(sizes.clone());
             if count > 0 && closes_before(count, bytes, next) {
                 pages += run_bytes(count, bytes).div_ceil(PAGE_BYTES);
-                (count, bytes, extents) = (0, 0, extents + 1);
+                count = 0;
+                bytes = 0;
+                extents = extents + 1;
             }
             raw += next + DIR_ENTRY_BYTES;
-            (count, bytes) = (count + 1, bytes + next);
+            count = count + 1;
+            bytes = bytes + next;
         }
         ((pages * PAGE_BYTES) as f64 / raw as f64, pages * PAGE_BYTES / extents)
     }

@@ -160,7 +160,8 @@ impl Newest {
         let deleted = flags & DELETED != 0;
         let modified = varint::take_i64(&mut rest)?;
         let sub = varint::take_i64(&mut rest)?;
-        let (mut create, mut version) = (0, 0);
+        let mut create = 0;
+        let mut version = 0;
         if !deleted {
             create = modified.checked_sub(varint::take_i64(&mut rest)?)?;
             version = varint::take_i64(&mut rest)?;

@@ -148,7 +148,8 @@ mod tests {
     /// Puts keys in the given order and returns how often the label of an existing key changed.
     fn changed_by(order: &[u32]) -> usize {
         let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
-        let (mut before, mut changed) = (BTreeMap::new(), 0);
+        let mut before = BTreeMap::new();
+        let mut changed = 0;
         for number in order {
             let mut write = store.begin();
             write.put(&key(*number), b"", 0).unwrap();

@@ -76,9 +76,11 @@ impl<'v> Search<'_, 'v> {
         let common = known + common_bytes(&other[known..], &self.key[known..]);
         let below = other[common..] < self.key[common..];
         if below {
-            (self.position.below, self.common_below) = (label, common);
+            self.position.below = label;
+            self.common_below = common;
         } else {
-            (self.position.above, self.common_above) = (label, common);
+            self.position.above = label;
+            self.common_above = common;
             self.position.found =
                 (other.len() == self.key.len() && common == other.len()).then_some((label, head));
         }
@@ -97,8 +99,10 @@ impl<'v> Contents<'v> {
 
     pub(in crate::mvcc) fn find_label(&self, key: &[u8]) -> Result<LabelPosition<'v>, Error> {
         let position = LabelPosition { found: None, below: labels::NONE_BELOW, above: labels::NONE_ABOVE };
-        let (from, to) = (labeled(key, position.below), labeled(key, position.above));
-        let (common_below, common_above) = (MAX_SHORT_KEY_BYTES, MAX_SHORT_KEY_BYTES);
+        let from = labeled(key, position.below);
+        let to = labeled(key, position.above);
+        let common_below = MAX_SHORT_KEY_BYTES;
+        let common_above = MAX_SHORT_KEY_BYTES;
         let mut search =
             Search { key, contents: *self, position, common_below, common_above, entry: Vec::new() };
         self.bucket(schema::KEYS).bisect(&from, &to, |entry| search.is_below(entry))?;

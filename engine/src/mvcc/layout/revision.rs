@@ -49,7 +49,8 @@ impl Revision {
     /// The inverse of [`Revision::to_number`]; `None` if a part would be negative.
     #[inline]
     pub(crate) fn from_number(number: u128) -> Option<Revision> {
-        let (main, sub) = ((number >> 64) as i64, number as i64);
+        let main = (number >> 64) as i64;
+        let sub = number as i64;
         (main >= 0 && sub >= 0).then_some(Revision { main, sub })
     }
 

@@ -180,7 +180,8 @@ impl State {
         state.progress = Progress::decode([word(), word(), word(), word()])
             .ok_or_else(|| inconsistent(format_args!("the progress of compression is malformed")))?;
         if state.compressed {
-            (state.long_keys, state.users) = (flags & 1 != 0, flags & 2 != 0);
+            state.long_keys = flags & 1 != 0;
+            state.users = flags & 2 != 0;
         }
         let valid = state.revision >= FIRST_REVISION
             && (NEVER_COMPACTED..=state.revision).contains(&state.compact)

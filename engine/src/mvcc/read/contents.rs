@@ -76,7 +76,8 @@ enum Source<'v> {
 
 impl<'v> Contents<'v> {
     pub(crate) fn published(view: &'v View) -> Self {
-        let (source, state) = (Source::Published(view), view.state());
+        let source = Source::Published(view);
+        let state = view.state();
         Contents { source, trust: Trust::Unexpired, revision: state.revision, state, mode: view.mode }
     }
 

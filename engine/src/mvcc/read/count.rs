@@ -86,7 +86,9 @@ impl<'v> Contents<'v> {
         at: i64,
         later: &mut LaterHistory<'v>,
     ) -> Result<Option<u64>, Error> {
-        let (mut count, mut leaf_bytes, mut undecided) = (0, 0, Vec::new());
+        let mut count = 0;
+        let mut leaf_bytes = 0;
+        let mut undecided = Vec::new();
         let mut cursor = self.cursor(schema::KEYS);
         cursor.seek(&entries.start)?;
         while let Some((leaf, first)) = cursor.leaf() {
@@ -157,7 +159,8 @@ struct LaterHistory<'v> {
 
 impl<'v> LaterHistory<'v> {
     fn new(contents: &Contents<'v>, at: i64) -> Result<LaterHistory<'v>, Error> {
-        let (from, open) = (Revision::new(at + 1, 0), contents.open_extent());
+        let from = Revision::new(at + 1, 0);
+        let open = contents.open_extent();
         let mut extents = contents.cursor(schema::REVISIONS);
         if open.is_none_or(|open| from < open.first) {
             contents.seek_extent(&mut extents, from)?;

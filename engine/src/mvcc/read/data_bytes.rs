@@ -45,7 +45,8 @@ impl Store {
     /// Counts the extents that begin after the compact revision, while no value is compressed. Reads one page per
     /// hundred extents.
     pub(in crate::mvcc) fn count_recent(&self) -> Result<Recent, Error> {
-        let (from, open) = (Revision::new(self.state.compact + 1, 0), self.contents().open_extent());
+        let from = Revision::new(self.state.compact + 1, 0);
+        let open = self.contents().open_extent();
         let mut recent = Recent { from: Revision::new(self.state.revision + 1, 0), bytes: 0 };
         let mut add = |first: Revision, bytes: usize| {
             recent = Recent { from: recent.from.min(first), bytes: recent.bytes + bytes as u64 };
@@ -83,12 +84,14 @@ impl Contents<'_> {
         }
         let mut cursor = self.cursor(schema::REVISIONS);
         let from = Revision::new(self.compact_revision().max(0) + 1, 0).to_key();
-        let (mut found, mut total) = (cursor.seek(&from)?, 0);
+        let mut found = cursor.seek(&from)?;
+        let mut total = 0;
         while found {
             total += cursor.value_len() as u64;
             found = cursor.next()?;
         }
-        let (mut found, mut revision) = (cursor.seek(&from)?, None);
+        let mut found = cursor.seek(&from)?;
+        let mut revision = None;
         while found && total >= bytes {
             revision = Revision::from_key(cursor.key()).map(|first| first.main - 1);
             total -= cursor.value_len() as u64;
@@ -99,7 +102,9 @@ impl Contents<'_> {
 
     /// Reads the headers of the records, because one compressed extent may hold many megabytes.
     fn revision_before_last_plain_bytes(&self, recent: Recent, bytes: u64) -> Result<Option<i64>, Error> {
-        let (mut records, mut total, mut revision) = (self.records(recent.from), recent.bytes, None);
+        let mut records = self.records(recent.from);
+        let mut total = recent.bytes;
+        let mut revision = None;
         while total >= bytes
             && let Some(record) = records.try_next()?
         {
@@ -112,7 +117,8 @@ impl Contents<'_> {
 
 /// Counts [`State::history_bytes`] in a tree without an open extent. Reads one page per hundred extents.
 pub(in crate::mvcc) fn count_history_bytes(tree: &Tree, state: &State) -> Result<u64, Error> {
-    let (mut cursor, mut bytes) = (Cursor::new(tree.bucket(schema::REVISIONS)), 0);
+    let mut cursor = Cursor::new(tree.bucket(schema::REVISIONS));
+    let mut bytes = 0;
     let mut found = cursor.first()?;
     while found {
         bytes += cursor.value_len().saturating_sub(HEAD_BYTES) as u64;
@@ -138,7 +144,8 @@ mod tests {
 
     /// The bytes of the records as etcd stores them, and their number.
     fn exported(store: &Store) -> (u64, u64) {
-        let (view, mut sum) = (store.reader().view(), (0, 0));
+        let view = store.reader().view();
+        let mut sum = (0, 0);
         let mut records = view.export_records().unwrap();
         while let Some(record) = records.try_next().unwrap() {
             sum = (sum.0 + record.stored.len() as u64, sum.1 + 1);
@@ -153,7 +160,8 @@ mod tests {
         let mut store = open();
         for round in 0..30 {
             for _ in 0..60 {
-                let (key, mut write) = ([rng.random_range(0..40)], store.begin());
+                let key = [rng.random_range(0..40)];
+                let mut write = store.begin();
                 match [None, Some(0), Some(300), Some(5000), Some(70_000)][rng.random_range(0..5)] {
                     Some(bytes) => _ = write.put(&key, &vec![7; bytes], 0).unwrap(),
                     None => _ = write.delete(&key).unwrap(),

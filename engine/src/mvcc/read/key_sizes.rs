@@ -54,7 +54,8 @@ impl Contents<'_> {
         mut each: impl FnMut(&[u8], KeySizes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Error> {
         let range = if range.is_long() { self.tree_range_of(range)? } else { range.clone() };
-        let (mut cursor, mut entry) = (self.cursor(schema::KEYS), Vec::new());
+        let mut cursor = self.cursor(schema::KEYS);
+        let mut entry = Vec::new();
         let mut found = !range.is_empty() && cursor.seek(&range.start)?;
         while let Some((leaf, first)) = cursor.leaf().filter(|_| found) {
             let end = match &range.end {
@@ -121,7 +122,8 @@ impl Contents<'_> {
     }
 
     fn sizes_from_records(&self, Newest { head, deleted, location }: &Newest) -> Result<KeySizes, Error> {
-        let (revision, mut sizes) = (Revision::new(head.modified, head.sub), KeySizes::default());
+        let revision = Revision::new(head.modified, head.sub);
+        let mut sizes = KeySizes::default();
         if revision.main <= self.compact_revision() {
             if !deleted {
                 let event = self.newest_event(head, *location)?.ok_or_else(|| misplaced_record(head))?;

@@ -45,7 +45,8 @@ impl<'v> KeyState<'v> {
             return (!newest.existed_at(rest, at)?).then_some(None);
         }
         // The ordinal 1 and no skip pointers.
-        let (stored, is_first) = (Stored::At(location), matches!(rest, [1]));
+        let stored = Stored::At(location);
+        let is_first = matches!(rest, [1]);
         Some((!deleted).then_some(KeyState { head, stored, is_first }))
     }
 

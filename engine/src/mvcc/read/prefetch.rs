@@ -278,8 +278,8 @@ impl<'v> Prefetch<'v> {
 
     /// Finds the records that are left, above all those in repacked extents.
     fn find_remaining(&mut self, finder: &RecordFinder<'v>, from: usize) {
-        let (mut searches, mut extents) =
-            (std::mem::take(&mut self.searches), std::mem::take(&mut self.extents));
+        let mut searches = std::mem::take(&mut self.searches);
+        let mut extents = std::mem::take(&mut self.extents);
         for (at, batch_key) in self.keys.iter_mut().enumerate().skip(from) {
             let Some((wanted, location)) = batch_key.unresolved(self.reading) else { continue };
             match finder.locate(wanted, location) {
@@ -297,7 +297,8 @@ impl<'v> Prefetch<'v> {
         }
         self.issue_prefetches();
         if searches.is_empty() && extents.is_empty() {
-            (self.searches, self.extents) = (searches, extents);
+            self.searches = searches;
+            self.extents = extents;
             return;
         }
         for Search { batch_key, wanted, first, value } in searches.drain(..) {
@@ -316,7 +317,8 @@ impl<'v> Prefetch<'v> {
                 self.keys[batch_key].record = Some(bytes);
             }
         }
-        (self.searches, self.extents) = (searches, extents);
+        self.searches = searches;
+        self.extents = extents;
     }
 
     /// Fast path for the keys in `unlisted`: records at their original locations, in extents that are already verified.

@@ -96,7 +96,8 @@ impl<'v> RecordFinder<'v> {
     #[inline]
     pub(crate) fn new(contents: &Contents<'v>) -> RecordFinder<'v> {
         let bucket = contents.bucket(schema::REVISIONS);
-        let (open, txn) = (contents.open_extent_with_weight(), contents.trusted_txn());
+        let open = contents.open_extent_with_weight();
+        let txn = contents.trusted_txn();
         let table = txn.and_then(ReadTxn::run_table);
         RecordFinder { bucket, root_page: None, open, txn, table, misses: Cell::new(0) }
     }

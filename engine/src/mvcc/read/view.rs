@@ -316,7 +316,8 @@ mod tests {
 
     #[test]
     fn a_publication_has_no_work_for_threads_that_no_longer_read() {
-        let (mut store, barrier) = (new_store(), std::sync::Barrier::new(9));
+        let mut store = new_store();
+        let barrier = std::sync::Barrier::new(9);
         let reader = store.reader();
         let found = std::thread::scope(|scope| {
             for _ in 0..8 {

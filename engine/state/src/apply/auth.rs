@@ -99,7 +99,8 @@ impl AuthApplier {
                 return Ok(writer.message(&AuthenticateResponse { header, token }));
             }
             Operation::AuthStatus => {
-                let (enabled, auth_revision) = (self.policy.enabled, self.policy.revision);
+                let enabled = self.policy.enabled;
+                let auth_revision = self.policy.revision;
                 return Ok(writer.message(&AuthStatusResponse { header, enabled, auth_revision }));
             }
             Operation::AuthUserGet => {

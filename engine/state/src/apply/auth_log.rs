@@ -53,7 +53,8 @@ impl AuthLog {
 
     /// Logs the change, which has led to `policy`.
     pub(super) fn applied(&self, policy: &AuthPolicy) {
-        let (name, by) = (&self.name, &self.by);
+        let name = &self.name;
+        let by = &self.by;
         match self.operation {
             Operation::AuthEnable if self.was_enabled => {
                 info!(by, "authentication is already enabled; ignored auth enable request");
@@ -78,7 +79,8 @@ impl AuthLog {
             }
             Operation::AuthRoleRevokePermission => {
                 let AuthRoleRevokePermissionRequest { key, range_end, .. } = self.request();
-                let (key, range_end) = (String::from_utf8_lossy(&key), String::from_utf8_lossy(&range_end));
+                let key = String::from_utf8_lossy(&key);
+                let range_end = String::from_utf8_lossy(&range_end);
                 info!(role_name = name, %key, %range_end, role = name, by, "revoked a permission on range");
             }
             _ => self.user_changed(&roles_of(policy, name)),
@@ -86,7 +88,10 @@ impl AuthLog {
     }
 
     fn user_changed(&self, roles: &[String]) {
-        let (name, by, old, new) = (&self.name, &self.by, list(&self.old_roles), list(roles));
+        let name = &self.name;
+        let by = &self.by;
+        let old = list(&self.old_roles);
+        let new = list(roles);
         let role = || self.request::<UserRole>().role;
         match self.operation {
             Operation::AuthUserAdd => info!(user_name = name, name, by, "added a user"),
@@ -101,7 +106,8 @@ impl AuthLog {
                 warn!(user_name = name, user_roles = new, duplicate_role_name = role(), by, "{message}");
             }
             Operation::AuthUserGrantRole => {
-                let (message, role) = ("granted a role to a user", role());
+                let message = "granted a role to a user";
+                let role = role();
                 info!(
                     user_name = name,
                     user_roles = new,

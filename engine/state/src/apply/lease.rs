@@ -20,7 +20,8 @@ pub(super) fn grant(
     request: &Grant,
     writer: &mut ResponseWriter<'_>,
 ) -> Result<ApplyResult, Failure> {
-    let (id, ttl) = (request.id, request.ttl.max(lessor.min_ttl()));
+    let id = request.id;
+    let ttl = request.ttl.max(lessor.min_ttl());
     if id == 0 {
         return Err(grpc::LEASE_NOT_FOUND.into());
     }

@@ -519,16 +519,18 @@ impl StateMachine {
     fn replace_state(&mut self, snapshot: Snapshot<Received>) -> Result<(), InstallError> {
         let Snapshot { at, conf_state, state: Received { mut store, keep } } = snapshot;
         let place = |store: &Store| (store.applied().index, store.revision());
-        let (own, received) = (place(&self.store), place(&store));
+        let own = place(&self.store);
+        let received = place(&store);
         if received.0 > at.index || at.index <= own.0 || received.1 < own.1 {
             return Err(InstallError::Stale { at: at.index, own, received });
         }
         store.set_applied(Applied { index: at.index, term: at.term });
         cluster::store_conf_state(&mut store, &conf_state)?;
-        let (leases, membership) =
-            (lease::stored(&store, &self.lessor)?, Membership::load(store.contents())?);
+        let leases = lease::stored(&store, &self.lessor)?;
+        let membership = Membership::load(store.contents())?;
         let witness = Witness::load(store.contents())?;
-        let (active, policy) = (ActiveAlarms::load(store.contents())?, AuthPolicy::load(store.contents())?);
+        let active = ActiveAlarms::load(store.contents())?;
+        let policy = AuthPolicy::load(store.contents())?;
         keep().map_err(InstallError::NotPersisted)?;
         store.publish();
         fault!(Mutant::AuthStaleAfterSnapshot, let policy = AuthPolicy::clone(&self.auth.policy));

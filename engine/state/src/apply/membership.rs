@@ -69,7 +69,8 @@ impl MembershipApplier {
         store: &Store,
         change: &MembershipChange,
     ) -> Result<Result<Effect, Status>, engine::Error> {
-        let (membership, witness) = (Membership::load(store.contents())?, Witness::load(store.contents())?);
+        let membership = Membership::load(store.contents())?;
+        let witness = Witness::load(store.contents())?;
         Ok(cluster::validate_with_witness(
             &membership,
             witness.as_ref(),

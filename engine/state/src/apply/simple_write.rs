@@ -63,7 +63,8 @@ impl<'e> CheckedWrite<'e> {
                 return Ok(has_valid_lease(store, put)?.then_some(CheckedWrite::Update(found, *put)));
             }
         }
-        let (mut succeeded, mut compared) = (true, 0);
+        let mut succeeded = true;
+        let mut compared = 0;
         for compare in txn.compares() {
             compared += 1;
             let head = store.contents().get(compare.key, 0)?.map(|item| item.head);
@@ -92,7 +93,8 @@ impl<'e> CheckedWrite<'e> {
     /// Returns the revision for the response.
     #[inline]
     pub(super) fn execute(self, store: &mut Store, executed: &mut Executed) -> Result<i64, Error> {
-        let (mut write, mut counted) = (store.begin(), Operations::default());
+        let mut write = store.begin();
+        let mut counted = Operations::default();
         match self {
             CheckedWrite::Put(put) => execute_put(&mut write, &put, &mut counted)?,
             CheckedWrite::Update(found, put) => {

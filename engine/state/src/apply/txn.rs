@@ -90,7 +90,8 @@ fn run(
     counted: &mut Operations,
     mut out: Option<&mut Responses>,
 ) -> Result<Option<Status>, Failure> {
-    let (limit, mut too_large) = (host.response_limit(), None);
+    let limit = host.response_limit();
+    let mut too_large = None;
     let none = ResponseHeader::default();
     for step in path.steps() {
         if out.as_ref().is_some_and(|out| out.len() > max_message_bytes()) {

@@ -118,7 +118,9 @@ mod tests {
 
     #[test]
     fn a_backward_range_is_allowed_if_the_search_gets_to_its_key() {
-        let (low, middle, high) = (("a", "c"), ("c", "m"), ("m", "p"));
+        let low = ("a", "c");
+        let middle = ("c", "m");
+        let high = ("m", "p");
         for (granted, covered) in [
             (&[high][..], true),
             (&[low, high][..], true),

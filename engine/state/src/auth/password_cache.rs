@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn s18_unknown_addresses_learn_nothing_and_lock_no_user_out() {
-        let (mut cache, now) = (PasswordCache::default(), Instant::now());
+        let mut cache = PasswordCache::default();
+        let now = Instant::now();
         cache.learn(&attempt(1, 7));
         assert!(!cache.accepts(&attempt(2, 0), now));
         assert!(!cache.accepts(&attempt(2, 7), now) && !cache.accepts(&attempt(3, 7), now));
@@ -75,7 +76,8 @@ mod tests {
 
     #[test]
     fn s18_a_wrong_password_disables_the_cache_for_its_address() {
-        let (mut cache, now) = (PasswordCache::default(), Instant::now());
+        let mut cache = PasswordCache::default();
+        let now = Instant::now();
         cache.learn(&attempt(1, 7));
         assert!(!cache.accepts(&attempt(1, 0), now) && !cache.accepts(&attempt(1, 7), now));
         assert!(cache.accepts(&attempt(2, 7), now));

@@ -74,7 +74,8 @@ pub struct Principal<'a> {
 
 impl Default for AuthPolicy {
     fn default() -> AuthPolicy {
-        let (users, roles) = (BTreeMap::new(), BTreeMap::new());
+        let users = BTreeMap::new();
+        let roles = BTreeMap::new();
         AuthPolicy { enabled: false, revision: FIRST_REVISION, revocations: 0, users, roles }
     }
 }

@@ -57,7 +57,8 @@ pub fn validate(
             if existing.is_ok() {
                 return Err(grpc::MEMBER_EXIST);
             }
-            let (given, is_learner) = (given()?, change.kind == MembershipKind::AddLearner);
+            let given = given()?;
+            let is_learner = change.kind == MembershipKind::AddLearner;
             if is_learner && membership.members.len() - membership.voters().count() >= max_learners {
                 return Err(grpc::TOO_MANY_LEARNERS);
             }

@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn only_two_voters_get_a_witness_and_only_one() {
-        let (witness, addition) = (first(), first().addition());
+        let witness = first();
+        let addition = first().addition();
         assert_eq!(result("VV", None, &addition), Ok(Effect::Upsert(witness.record())));
         assert_eq!(result("VV", Some(&witness), &addition), Err(EXISTS));
         for (letters, refusal) in [
@@ -161,8 +162,8 @@ mod tests {
 
     #[test]
     fn a_member_can_be_replaced_beside_a_witness_but_no_third_one_added() {
-        let (witness, record) =
-            (first(), MemberRecord { peer_urls: vec!["new".into()], ..Default::default() });
+        let witness = first();
+        let record = MemberRecord { peer_urls: vec!["new".into()], ..Default::default() };
         let change =
             |kind, member_id| MembershipChange { id: 0, kind, member_id, context: encode_member(&record) };
         let rejection = |letters, change: MembershipChange| result(letters, Some(&witness), &change).err();
@@ -196,7 +197,8 @@ mod tests {
     /// `validate` has the rules of etcd and of older releases.
     #[test]
     fn members_that_know_no_witness_store_the_same_bytes() {
-        let (witness, mut membership) = (first(), Membership::from_letters("VV"));
+        let witness = first();
+        let mut membership = Membership::from_letters("VV");
         assert_eq!(validate(&membership, &witness.addition(), 1), Ok(Effect::Upsert(witness.record())));
         membership.members.push(witness.record());
         assert_eq!(validate(&membership, &witness.removal(), 1), Ok(Effect::Remove(witness.id)));

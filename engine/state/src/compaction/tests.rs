@@ -23,7 +23,8 @@ impl Member {
 
     /// Advances the clock. Returns the time of each compaction, and the time at which its revision was created.
     fn pass(&mut self, time: Duration) -> Vec<(Duration, Duration)> {
-        let (end, mut seen) = (self.now + time, Vec::new());
+        let end = self.now + time;
+        let mut seen = Vec::new();
         loop {
             let time_to_next_check =
                 self.compactor.time_to_next_check(self.now).expect("nothing is in flight");

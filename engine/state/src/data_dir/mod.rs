@@ -219,7 +219,8 @@ impl DataDir {
             Err(error) => return Err(failed("open data directory", path)(error)),
         }
         let markers = lock_markers(path)?;
-        let (member, wal) = (files::member(path), wal_dir.map_or_else(|| files::wal(path), Path::to_owned));
+        let member = files::member(path);
+        let wal = wal_dir.map_or_else(|| files::wal(path), Path::to_owned);
         let is_marked = check_contents(path, wal_dir, &markers)?;
         let create_dirs = |dir| files::create_dirs_on(&*disk, dir).map_err(failed("create directory", dir));
         create_dirs(&member)?;
@@ -440,7 +441,8 @@ fn check_contents(
     wal_dir: Option<&Path>,
     markers: &[(PathBuf, File)],
 ) -> Result<bool, DataDirError> {
-    let (member, wal) = (files::member(path), wal_dir.map_or_else(|| files::wal(path), Path::to_owned));
+    let member = files::member(path);
+    let wal = wal_dir.map_or_else(|| files::wal(path), Path::to_owned);
     let has_own_marker = markers.iter().any(|(file, _)| *file == files::marker(path));
     let is_marked = match Contents::of(path, wal_dir).map_err(failed("list", &member))? {
         Contents::Member { .. } => true,

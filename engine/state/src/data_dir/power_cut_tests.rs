@@ -14,7 +14,8 @@ fn marker_text(format: u32) -> String {
 
 #[test]
 fn an_atomic_write_survives_a_power_cut_at_any_point() {
-    let (old, new) = ("old".repeat(300), "new".repeat(200));
+    let old = "old".repeat(300);
+    let new = "new".repeat(200);
     for before in [&[][..], &[("file", old.as_str())], &[("file", old.as_str()), ("file.new", old.as_str())]]
     {
         let before = directory::tree(before);
@@ -58,7 +59,8 @@ fn a_new_directory_survives_a_power_cut_at_any_point() {
 
 #[test]
 fn a_migration_survives_a_power_cut_at_any_point() {
-    let (earlier, whole) = (marker_text(1), marker_text(FORMAT));
+    let earlier = marker_text(1);
+    let whole = marker_text(FORMAT);
     let state = [("member/db", "data"), ("member/wal/0000000000000001.wal", "entries")];
     let old = directory::tree(&[state[0], state[1], ("GRAVEN", &earlier)]);
     let new = directory::tree(&[state[0], state[1], ("GRAVEN", &whole), ("member/GRAVEN", &whole)]);

@@ -59,7 +59,8 @@ fn migrates_an_earlier_directory_only_on_request() {
     for line_end in ["\n", "\r\n"] {
         let text = |format| marker_text(format).replace('\n', line_end);
         let tmp = with_files(&[("GRAVEN", &text(1)), ("member/db", "data")]);
-        let (earlier, own) = (tmp.path().join(MARKER), files::marker(tmp.path()));
+        let earlier = tmp.path().join(MARKER);
+        let own = files::marker(tmp.path());
         let before = contents(tmp.path());
         let dir = DataDir::open(tmp.path(), None).unwrap();
         assert_eq!(contents(tmp.path()), before);
@@ -122,7 +123,8 @@ fn other_entries_are_accepted_and_unchanged() {
 
 #[test]
 fn only_compression_raises_the_format_to_3_and_nothing_lowers_it() {
-    let (on, off) = (Compression::default(), Compression::default().enabled(false));
+    let on = Compression::default();
+    let off = Compression::default().enabled(false);
     for earlier in [None, Some("GRAVEN"), Some("member/GRAVEN")] {
         let text = marker_text(2);
         let tmp =
@@ -141,7 +143,8 @@ fn only_compression_raises_the_format_to_3_and_nothing_lowers_it() {
 
 #[test]
 fn a_witness_raises_the_format_until_it_is_removed() {
-    let (on, off) = (Compression::default(), Compression::default().enabled(false));
+    let on = Compression::default();
+    let off = Compression::default().enabled(false);
     let tmp = with_files(&[("GRAVEN", &marker_text(2)), ("member/db", "")]);
     for (compression, has_witness, format) in [
         (&off, true, 4),

@@ -16,7 +16,9 @@ macro_rules! info_in_cluster {
 
 /// Logs how a member's record differs from the one before.
 pub fn member_changed(before: Option<&MemberRecord>, after: &MemberRecord) {
-    let (member_id, urls, is_learner) = (hex(after.id), peer_urls(after), after.is_learner);
+    let member_id = hex(after.id);
+    let urls = peer_urls(after);
+    let is_learner = after.is_learner;
     let Some(before) = before else {
         return info_in_cluster!(
             added_peer_id = member_id,
@@ -126,7 +128,8 @@ pub fn version_changed<V: Display + Ord>(before: Option<V>, after: Option<V>, se
 
 /// A peer did not report its version.
 pub fn version_unknown(member: &MemberRecord) {
-    let (remote_member_id, error) = (hex(member.id), "the member does not respond");
+    let remote_member_id = hex(member.id);
+    let error = "the member does not respond";
     for url in &member.peer_urls {
         let address = format!("{}/version", text::redact_passwords(url));
         warn!(name: "starting", address, remote_member_id, error, "failed to reach the peer URL");

@@ -35,7 +35,8 @@ pub fn progress(action: &str, peer: u64, index: u64, report: ProgressReport) {
 
 /// A peer has received the snapshot.
 pub fn sent(to: u64, index: u64, bytes: u64, took: Duration) {
-    let (to, size) = (hex(to), byte_size(bytes));
+    let to = hex(to);
+    let size = byte_size(bytes);
     info!(snapshot_index = index, remote_peer_id = to, bytes, size, ?took, "sent database snapshot");
     info!(from = local_member_id(), to, bytes, size, ?took, "sent merged snapshot");
 }
@@ -90,7 +91,8 @@ pub struct Installation {
 impl Installation {
     /// Logs the start.
     pub fn begin(store: &engine::Store, at: Position) -> Installation {
-        let (durable_index, applied_index) = (store.durable_applied().index, store.applied().index);
+        let durable_index = store.durable_applied().index;
+        let applied_index = store.applied().index;
         let installation = Installation { durable_index, applied_index, at };
         installation.log("applying snapshot");
         installation

@@ -57,7 +57,8 @@ impl Describe for Txn {
     fn describe(&self) -> String {
         let part = self.outermost();
         let compared = part.compare.iter().take(OPERATIONS).map(comparison).collect::<Vec<_>>().join(" ");
-        let (success, failure) = (operations(&part.success), operations(&part.failure));
+        let success = operations(&part.success);
+        let failure = operations(&part.failure);
         format!("compare:<{compared}> success:<{success}> failure:<{failure}>")
     }
 }

@@ -33,7 +33,8 @@ impl<F> Sorter<F> {
     where
         F: Fn(&T, &T) -> bool,
     {
-        let (mut balanced, mut partitioned) = (true, true);
+        let mut balanced = true;
+        let mut partitioned = true;
         loop {
             let length = rows.len();
             if length <= INSERTION {
@@ -59,7 +60,8 @@ impl<F> Sorter<F> {
             if before.is_some_and(|before| !(self.less)(before, &rows[pivot])) {
                 let equal = self.partition_equal(rows, pivot);
                 let (done, rest) = std::mem::take(&mut rows).split_at_mut(equal);
-                (before, rows) = (done.last(), rest);
+                before = done.last();
+                rows = rest;
                 continue;
             }
             let middle;
@@ -71,7 +73,8 @@ impl<F> Sorter<F> {
             let (pivot, right) = rest.split_first_mut().expect("the pivot is one of the rows");
             if left_is_smaller {
                 self.quicksort(left, before, bad_pivots_allowed);
-                (before, rows) = (Some(&*pivot), right);
+                before = Some(&*pivot);
+                rows = right;
             } else {
                 self.quicksort(right, Some(pivot), bad_pivots_allowed);
                 rows = left;
@@ -172,7 +175,8 @@ impl<F> Sorter<F> {
         F: Fn(&T, &T) -> bool,
     {
         rows.swap(0, pivot);
-        let (mut low, mut high) = (1, rows.len() - 1);
+        let mut low = 1;
+        let mut high = rows.len() - 1;
         let mut moved = false;
         loop {
             while low <= high && (self.less)(&rows[low], &rows[0]) {
@@ -198,7 +202,8 @@ impl<F> Sorter<F> {
         F: Fn(&T, &T) -> bool,
     {
         rows.swap(0, pivot);
-        let (mut low, mut high) = (1, rows.len() - 1);
+        let mut low = 1;
+        let mut high = rows.len() - 1;
         loop {
             while low <= high && !(self.less)(&rows[0], &rows[low]) {
                 low += 1;

@@ -63,13 +63,15 @@ impl CompactionHashes {
     /// Hashes a compaction at `revision`, with reads in proportion to the changes. `before` is the state before the
     /// compaction, and no record is removed meanwhile. Gives up if a snapshot replaces the store.
     pub fn compute(&self, before: View, reader: &Reader, revision: i64) -> Result<(), engine::Error> {
-        let (mut complete, mut uncompacted) = (None, None);
+        let mut complete = None;
+        let mut uncompacted = None;
         // Every older record was deleted by one of the changes.
         if is_empty_at(&before, revision)? {
             complete = Some(before.hash_at_compaction(revision)?);
             uncompacted = Some(before.hash_kv(revision)?);
         }
-        let (mut walk, store_bytes) = (before.contents().hash_begin_changes(revision)?, before.data_bytes());
+        let mut walk = before.contents().hash_begin_changes(revision)?;
+        let store_bytes = before.data_bytes();
         let mut view = before;
         let Some(changes) = finish(&mut walk, &mut view, reader, i64::MAX)? else { return Ok(()) };
         let changed_bytes = walk.hashed_bytes();
@@ -106,7 +108,8 @@ impl CompactionHashes {
             return Ok(self.at(revision));
         };
         let _completing = self.completing.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut view, cached) = (reader.view(), self.at(revision));
+        let mut view = reader.view();
+        let cached = self.at(revision);
         if cached.is_some() || view.compact_revision() > revision {
             return Ok(cached);
         }
@@ -265,7 +268,8 @@ mod tests {
     /// Returns etcd's hash of the compaction.
     fn compact(store: &mut Store, hashes: &CompactionHashes) -> HashKv {
         store.publish();
-        let (reader, revision) = (store.reader(), store.revision());
+        let reader = store.reader();
+        let revision = store.revision();
         let expected = reader.view().hash_at_compaction(revision).unwrap();
         hashes.compute(reader.view(), &reader, revision).unwrap();
         store.compact(revision).unwrap();
@@ -277,8 +281,8 @@ mod tests {
     #[test]
     fn older_records_are_hashed_on_request_unless_they_are_few() {
         let file = Arc::new(OsFile::new(fake_disk::memory_file()));
-        let (mut store, hashes) =
-            (Store::open(file, Options::default()).unwrap(), CompactionHashes::default());
+        let mut store = Store::open(file, Options::default()).unwrap();
+        let hashes = CompactionHashes::default();
         let reader = store.reader();
         let request = |HashKv { revision, .. }| {
             let response = hash_kv(&reader, &hashes, revision).ok()?;
@@ -298,7 +302,8 @@ mod tests {
         let requested = round(9..12, 5);
         assert_eq!(hashes.at(requested.revision), None);
         assert_eq!(request(requested), Some(requested));
-        let (missed, last) = (round(12..13, 5), round(13..14, 5));
+        let missed = round(12..13, 5);
+        let last = round(13..14, 5);
         assert_eq!([requested, missed, last].map(request), [Some(requested), None, Some(last)]);
         assert_eq!(hashes.checksums_after(requested.revision).len(), 2);
     }

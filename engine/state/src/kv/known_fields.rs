@@ -45,12 +45,14 @@ struct Parent<'b> {
 
 /// Does not recurse, because transactions can be nested thousands of levels deep.
 fn copy_known_fields(mut of: &'static Message, mut rest: &[u8]) -> Option<Bytes> {
-    let (mut out, mut parents) = (Vec::with_capacity(rest.len()), Vec::<Parent<'_>>::new());
+    let mut out = Vec::with_capacity(rest.len());
+    let mut parents = Vec::<Parent<'_>>::new();
     loop {
         if rest.is_empty() {
             let Some(parent) = parents.pop() else { return Some(out.into()) };
             fill_length(&mut out, parent.nested_at);
-            (of, rest) = (parent.of, parent.rest);
+            of = parent.of;
+            rest = parent.rest;
             continue;
         }
         let key = varint::take_lenient(&mut rest)?;
@@ -64,7 +66,8 @@ fn copy_known_fields(mut of: &'static Message, mut rest: &[u8]) -> Option<Bytes>
                 encode_key(field.number, WireType::LengthDelimited, &mut out);
                 out.extend([0; LENGTH_BYTES]);
                 parents.push(Parent { of, rest, nested_at: out.len() });
-                (of, rest) = (nested, contents);
+                of = nested;
+                rest = contents;
             }
             (Kind::Bytes, DELIMITED) => append_delimited(field.number, delimited(&mut rest)?, &mut out),
             (Kind::String, DELIMITED) => {

@@ -70,7 +70,8 @@ impl Quota {
 
     /// Whether a checkpoint should start now, because it frees pages and the file would otherwise outgrow the quota.
     pub fn wants_checkpoint(&self, backlog: CheckpointBacklog) -> bool {
-        let (quota, replaced) = (self.bytes.unsigned_abs(), backlog.replaced_bytes);
+        let quota = self.bytes.unsigned_abs();
+        let replaced = backlog.replaced_bytes;
         let step = (quota / FREED_DIVISOR).max(MIN_FREED_BYTES);
         self.is_enforced && replaced >= step && self.sizes.in_use_bytes() + replaced + 2 * step >= quota
     }
@@ -369,7 +370,8 @@ mod tests {
     }
 
     fn delete(key: &'static str, range_end: &'static str) -> RequestOp {
-        let (key, range_end) = (key.into(), range_end.into());
+        let key = key.into();
+        let range_end = range_end.into();
         op(Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false }))
     }
 
@@ -401,7 +403,8 @@ mod tests {
         for prefix in ["a", "b"] {
             assert!((0..MAX_DELETED_KEYS).all(|key| limited.put(format!("{prefix}{key:04}").as_bytes(), 5)));
         }
-        let (whole, freed) = (cost(vec![put(100_000)], vec![]), 10 * MAX_DELETED_KEYS as u64);
+        let whole = cost(vec![put(100_000)], vec![]);
+        let freed = 10 * MAX_DELETED_KEYS as u64;
         for deletions in [vec![delete("a", "c")], vec![delete("a", "b"), delete("b", "c")]] {
             assert_eq!(net_cost(&limited, [deletions, vec![put(100_000)]].concat(), vec![]), whole - freed);
         }

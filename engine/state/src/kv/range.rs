@@ -121,7 +121,9 @@ fn append_in_key_order(
         }
         return Ok(RangeSummary { more: false, count: 1 });
     }
-    let (limit, mut visited, mut sent) = (limit_of(request), 0, 0);
+    let limit = limit_of(request);
+    let mut visited = 0;
+    let mut sent = 0;
     let mut keys = keys_of(view, request, at, projection).with_record_limit(limit);
     while let Some(item) = keys.try_next()? {
         allowance.visit_key()?;
@@ -192,7 +194,8 @@ pub fn append_one(
     out: &mut BytesMut,
 ) -> Result<(), Failure> {
     if let Some(item) = view.get(key, at)? {
-        let (projection, mut buffer) = (Projection::of(request), Vec::new());
+        let projection = Projection::of(request);
+        let mut buffer = Vec::new();
         let rest = projection.begin(out, KVS, key, &item.head, projection.read_record(&item, &mut buffer)?);
         out.extend_from_slice(rest);
     }

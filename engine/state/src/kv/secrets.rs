@@ -46,7 +46,8 @@ fn is_public_txn(compression: &Compression, txn: &[u8], depth: u32) -> bool {
 
 /// Whether the message's key or range has no key with an uncompressed prefix.
 fn has_public_keys(compression: &Compression, message: &[u8], (key_field, end_field): KeyFields) -> bool {
-    let (mut key, mut end) = (&[][..], &[][..]);
+    let mut key = &[][..];
+    let mut end = &[][..];
     let is_valid = all_fields(message, |field, contents| {
         if field == key_field {
             key = contents;

@@ -117,7 +117,8 @@ impl<'e> SimplePut<'e> {
 impl<'e> SimpleTxn<'e> {
     fn decode(request: &'e [u8]) -> Option<SimpleTxn<'e>> {
         let mut fields = Fields(request);
-        let (mut compares, mut last_compare) = (0, None);
+        let mut compares = 0;
+        let mut last_compare = None;
         while let Some(compare) = fields.bytes(COMPARE) {
             last_compare = Some(SimpleCompare::decode(compare)?);
             compares += 1;
@@ -190,7 +191,8 @@ impl<'e> Branch<'e> {
     }
 
     pub(crate) fn operations(&self) -> impl Iterator<Item = SimpleOp<'e>> + use<'e> {
-        let (mut fields, field) = (self.start, self.field);
+        let mut fields = self.start;
+        let field = self.field;
         from_fn(move || SimpleOp::decode(fields.bytes(field)?))
     }
 }
@@ -237,7 +239,8 @@ mod tests {
     use super::*;
 
     fn put_request(put: SimplePut<'_>) -> PutRequest {
-        let (key, value) = (Bytes::copy_from_slice(put.key), Bytes::copy_from_slice(put.value));
+        let key = Bytes::copy_from_slice(put.key);
+        let value = Bytes::copy_from_slice(put.value);
         PutRequest { key, value, lease: put.lease, ..PutRequest::default() }
     }
 

@@ -20,7 +20,8 @@ struct CachePadded(AtomicU64);
 impl StoreSizes {
     /// Publishes the store's current sizes.
     pub fn set(&self, store: &engine::Store) {
-        let (sizes, next) = (store.sizes(), store.checkpoint_backlog());
+        let sizes = store.sizes();
+        let next = store.checkpoint_backlog();
         let in_use = sizes.in_use_bytes + next.dirty_bytes as u64;
         // A checkpoint writes new pages beside the ones it replaces, so the file may have to grow.
         self.file.store(sizes.file_bytes.max(in_use + next.replaced_bytes), Ordering::Relaxed);

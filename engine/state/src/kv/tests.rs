@@ -35,7 +35,8 @@ fn put_op(key: &str) -> RequestOp {
 }
 
 fn delete_op(key: &str, end: &str) -> RequestOp {
-    let (key, range_end) = (key.to_string().into(), end.to_string().into());
+    let key = key.to_string().into();
+    let range_end = end.to_string().into();
     op(Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false }))
 }
 
@@ -250,7 +251,8 @@ fn random_branch(random: &mut ChaCha8Rng, depth: u32) -> Vec<RequestOp> {
 fn overlap_agrees_with_brute_force() {
     let rounds: u64 = variable("GRAVEN_OVERLAP_ROUNDS").unwrap_or(sized(1000, 20_000));
     let mut random = ChaCha8Rng::seed_from_u64(7);
-    let (mut conflicts, mut none) = (0, 0);
+    let mut conflicts = 0;
+    let mut none = 0;
     for round in 0..rounds {
         let branch = random_branch(&mut random, 3);
         let expected = oracle(&branch).is_some();
@@ -319,7 +321,8 @@ fn append(out: &mut Vec<u8>, field: u32, contents: &[u8]) {
 #[test]
 fn a_flat_transaction_is_what_prost_decodes() {
     let mut random = ChaCha8Rng::seed_from_u64(11);
-    let (mut whole, mut nested) = (0, 0);
+    let mut whole = 0;
+    let mut nested = 0;
     let rounds = sized(1000, 20_000);
     for round in 0..rounds {
         let mut bytes = shuffled(&mut random, 4);

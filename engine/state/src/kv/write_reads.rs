@@ -29,7 +29,8 @@ pub trait WriteReads: Send + 'static {
 
     /// Whether the response would be small in `view`. Short enough for an event loop.
     fn has_small_response(&self, view: Contents<'_>) -> bool {
-        let (mut allowance, mut out) = (Allowance::for_loop(), BytesMut::new());
+        let mut allowance = Allowance::for_loop();
+        let mut out = BytesMut::new();
         self.possible_reads().all(|read| {
             // Other errors are for apply to report.
             let _ = append_within(view, &read, &ResponseHeader::default(), &mut allowance, &mut out);

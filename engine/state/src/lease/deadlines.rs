@@ -148,7 +148,8 @@ impl Deadlines {
     pub(super) fn renew_in_place(&self, id: i64, now: Instant) -> Option<Renewal> {
         let lease =
             self.leases.get(&id).filter(|lease| lease.checkpoint.renewed && !lease.checkpoint.may_exist())?;
-        let (mut expiry, renewed) = (lease.expiry(), now + seconds(lease.ttl));
+        let mut expiry = lease.expiry();
+        let renewed = now + seconds(lease.ttl);
         *expiry.as_mut().filter(|at| now < **at && **at <= renewed)? = renewed;
         Some(Renewal::Renewed(lease.ttl))
     }
@@ -162,7 +163,8 @@ impl Deadlines {
             return Renewal::Expiring;
         }
         lease.checkpoint.renewed = true;
-        let (ttl, may_exist) = (lease.ttl, lease.checkpoint.may_exist());
+        let ttl = lease.ttl;
+        let may_exist = lease.checkpoint.may_exist();
         self.set(id, now + seconds(ttl));
         if may_exist { Renewal::Checkpointed { term } } else { Renewal::Renewed(ttl) }
     }

@@ -224,7 +224,8 @@ impl Lessor {
         let mut state = self.state();
         let now = state.pause_at.map_or(now, |paused| paused.min(now));
         let mut deadlines = self.deadlines_mut();
-        let (term, id) = (deadlines.term()?, deadlines.expired(1, now).pop()?);
+        let term = deadlines.term()?;
+        let id = deadlines.expired(1, now).pop()?;
         state.in_flight += 1;
         state.revoking.insert(id);
         Some(ExpiredLease { id, term })

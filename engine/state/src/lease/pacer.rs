@@ -62,13 +62,18 @@ mod tests {
     /// Simulates a mass expiry, in which the thread runs every `wake` ms and a batch commits every `commit` ms. Returns
     /// the milliseconds until the last revocation is applied, and the largest batch.
     fn expire(leases: usize, keys: usize, wake: u32, commit: u32) -> (u32, usize) {
-        let (mut pacer, start) = (RevocationPacer::default(), Instant::now());
-        let (mut waiting, mut queued, mut writing, mut largest) = (leases, 0, 0, 0);
+        let mut pacer = RevocationPacer::default();
+        let start = Instant::now();
+        let mut waiting = leases;
+        let mut queued = 0;
+        let mut writing = 0;
+        let mut largest = 0;
         for millis in 0.. {
             let now = start + millis * MILLISECOND;
             while millis % wake == 0 && waiting > 0 && pacer.admits(now, queued + writing) {
                 pacer.proposed(now, keys);
-                (waiting, queued) = (waiting - 1, queued + 1);
+                waiting = waiting - 1;
+                queued = queued + 1;
             }
             if millis % commit == 0 {
                 writing = std::mem::take(&mut queued);
@@ -100,7 +105,8 @@ mod tests {
 
     #[test]
     fn idle_time_allows_no_burst() {
-        let (mut pacer, start) = (RevocationPacer::default(), Instant::now());
+        let mut pacer = RevocationPacer::default();
+        let start = Instant::now();
         pacer.proposed(start, 1);
         pacer.idle();
         let later = start + 500 * MILLISECOND;

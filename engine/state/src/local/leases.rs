@@ -44,7 +44,8 @@ impl Leases {
     }
 
     pub(super) fn grant(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
-        let (id, ttl) = (self.proposals.ids.next_lease(), ttl_seconds.max(self.lessor.min_ttl()));
+        let id = self.proposals.ids.next_lease();
+        let ttl = ttl_seconds.max(self.lessor.min_ttl());
         let request = Grant { ttl, id, is_final: true }.encode_to_vec();
         self.proposals.propose(EncodedRequest::new(Operation::LeaseGrant, &request))?;
         // The thread of the tasks may be asleep without a deadline.
@@ -91,7 +92,8 @@ impl Leases {
 
     /// Whether readers still see the lease.
     fn is_stored(&self, id: i64) -> Result<bool, Error> {
-        let (shared, view) = (&self.proposals.shared, self.proposals.shared.reader.view());
+        let shared = &self.proposals.shared;
+        let view = self.proposals.shared.reader.view();
         let found = view.system_get(engine::SystemBucket::Lease, &id.to_be_bytes());
         found.map(|record| record.is_some()).map_err(|error| shared.read_failed(error))
     }
@@ -111,8 +113,8 @@ impl Leases {
             let keys =
                 self.proposals.shared.reader.view().lease_keys(expired.id).map_or(0, |keys| keys.len());
             pacer.proposed(now, keys);
-            let (request, lessor) =
-                (LeaseRevokeRequest { id: expired.id }.encode_to_vec(), Arc::clone(&self.lessor));
+            let request = LeaseRevokeRequest { id: expired.id }.encode_to_vec();
+            let lessor = Arc::clone(&self.lessor);
             let shared = Arc::clone(&self.proposals.shared);
             let done = move |result: Result<Response, Error>| {
                 let result = result.map(|response| shared.add_expired(response.revision()));

@@ -43,8 +43,9 @@ impl Machine {
         data_dir: &DataDir,
         options: &Options,
     ) -> Result<(Machine, Worker), Error> {
-        let (paths, sizes, last_step) =
-            (&shared.paths, Arc::<StoreSizes>::default(), Arc::<LastStep>::default());
+        let paths = &shared.paths;
+        let sizes = Arc::<StoreSizes>::default();
+        let last_step = Arc::<LastStep>::default();
         let maintenance = maintenance::Options {
             checkpoints: options.checkpoints,
             auto_defragment: options.auto_defragment,
@@ -159,7 +160,8 @@ impl Machine {
 
     /// Fails if the database has no room for entries of this size that add data.
     pub(super) fn check_room(&self, bytes: u64) -> Result<(), Error> {
-        let (store, database) = (self.state.store(), &self.shared.paths.database);
+        let store = self.state.store();
+        let database = &self.shared.paths.database;
         // The program's views cannot be ended, and a writer may hold them itself.
         if store.views_fill_address_space() {
             return Err(Error::Rejected(format!(

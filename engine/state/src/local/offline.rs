@@ -42,7 +42,8 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     if !directory::has_peer_file(&paths) {
         opener = storage::reject_foreign_database(&store, opener, &data_dir).map_err(failed)?;
     }
-    let (identity, has_state) = (opener.identity(), store.applied().index > 0);
+    let identity = opener.identity();
+    let has_state = store.applied().index > 0;
     let shared = Arc::new(Shared::new(paths, &store, Arc::new(())));
     let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
     let (mut machine, _worker) =

@@ -91,7 +91,8 @@ fn open_here(
     let is_read_only = options.mode == OpenMode::ReadOnly;
     let (config, mut store, opener) = open_files(&paths, &data_dir, options)?;
     store.defer_reserve();
-    let (database, identity) = (started.elapsed(), opener.identity());
+    let database = started.elapsed();
+    let identity = opener.identity();
 
     let shared = Arc::new(Shared::new(paths, &store, sink));
     let now = (options.clock)();
@@ -176,7 +177,8 @@ fn open_files(
     // Opening the log preallocates its next segment. So where peers are likely, the log is first read without that.
     let read_changes =
         |opener: &LogOpener| opener.read_membership_changes().map_err(|error| paths.of_log(error));
-    let (id, has_state) = (opener.identity().member_id, stored.applied.index > 0);
+    let id = opener.identity().member_id;
+    let has_state = stored.applied.index > 0;
     if !has_state {
         match read_changes(&opener)? {
             // The log was only just created.
@@ -249,7 +251,8 @@ fn replay(
     data_dir: &DataDir,
     compression: &Compression,
 ) -> Result<SoleLog, Error> {
-    let (paths, id) = (&shared.paths, opener.identity().member_id);
+    let paths = &shared.paths;
+    let id = opener.identity().member_id;
     let failed = |error| paths.of_storage(StorageError::of_log(error, data_dir));
     // The replay of a long log writes checkpoints.
     if opener.is_long() {
@@ -258,7 +261,8 @@ fn replay(
     }
     let log = opener.replay(machine);
     shared.check()?;
-    let (mut log, store) = (log.map_err(failed)?, machine.state().store());
+    let mut log = log.map_err(failed)?;
+    let store = machine.state().store();
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
     membership::check_sole(
         paths,

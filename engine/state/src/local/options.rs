@@ -155,8 +155,9 @@ impl Options {
     }
 
     pub(super) fn check(&self) -> Result<(), Error> {
-        let (request, segment, min_segment) =
-            (self.max_request_bytes, self.wal.segment_bytes, min_segment_bytes(0));
+        let request = self.max_request_bytes;
+        let segment = self.wal.segment_bytes;
+        let min_segment = min_segment_bytes(0);
         let problem = if !(MIN_REQUEST_BYTES..=MAX_REQUEST_BYTES).contains(&request) {
             format!(
                 "the size limit of a request must be from {MIN_REQUEST_BYTES} to {MAX_REQUEST_BYTES}, not {request}"

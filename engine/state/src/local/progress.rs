@@ -88,7 +88,8 @@ impl Progress {
         state.populate_memory();
         let step = mem::take(&mut *self.last_step.get());
         self.count_checkpoints(&step, checkpoints, state.store().is_checkpointed());
-        let (store, status) = (state.store(), &mut self.status);
+        let store = state.store();
+        let status = &mut self.status;
         status.steps += 1;
         status.sizes = store.sizes();
         status.is_out_of_space = state.maintainer().is_out_of_space();

@@ -85,7 +85,8 @@ pub(super) fn replay(
     shared: &Shared,
     data_dir: &DataDir,
 ) -> Result<u64, Error> {
-    let (paths, id) = (&shared.paths, opener.identity().member_id);
+    let paths = &shared.paths;
+    let id = opener.identity().member_id;
     let entries = opener.apply_without_writing(&mut machine);
     shared.check()?;
     let entries = entries.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;

@@ -198,7 +198,8 @@ mod tests {
             ..wal::Options::default()
         };
         let watch = options.watch.clone();
-        let (metadata, start) = (wal::Metadata("test".into()), wal::Start::default());
+        let metadata = wal::Metadata("test".into());
+        let start = wal::Start::default();
         let mut log =
             wal::Wal::create(dir, Arc::new(wal::OsIo::default()), metadata, start, options).unwrap();
         for index in 1..=4 {

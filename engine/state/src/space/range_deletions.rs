@@ -61,7 +61,8 @@ fn check(view: &View, ranges: &[KeyRange]) -> Result<(), Failure> {
         return Ok(());
     }
     let Some(room) = view.room_below(needed_room(keys, view.max_key_bytes(keys))) else { return Ok(()) };
-    let (mut fitting, mut name_bytes) = (0, 0);
+    let mut fitting = 0;
+    let mut name_bytes = 0;
     for range in ranges {
         let mut found = view.range(range, 0).heads_only();
         while let Some(item) = found.try_next()? {

@@ -80,7 +80,8 @@ impl ScatteredDeletions {
 
     /// The bytes of the file that their deletion needs. Keys that are close together share a leaf.
     fn needed_bytes(&self, contents: Contents<'_>) -> Result<u64, engine::Error> {
-        let (mut bytes, mut previous) = (0, None::<&Bytes>);
+        let mut bytes = 0;
+        let mut previous = None::<&Bytes>;
         for key in &self.keys {
             let key_bytes = key.len() as u64 + KEY_BYTES;
             let distance = match previous.replace(key) {

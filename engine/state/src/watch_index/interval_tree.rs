@@ -77,7 +77,8 @@ impl<V> IntervalTree<V> {
     /// The interval must not be in the tree.
     pub(super) fn insert(&mut self, interval: Interval, value: V) {
         let (below, above) = split(self.root.take(), &|other| *other < interval);
-        let (priority, max_end) = (self.priorities.hash_one(&interval), interval.1.clone());
+        let priority = self.priorities.hash_one(&interval);
+        let max_end = interval.1.clone();
         let node = Node { interval, value, priority, max_end, left: None, right: None };
         self.root = merge(merge(below, Some(Box::new(node))), above);
     }

@@ -174,7 +174,8 @@ mod tests {
     fn agrees_with_a_plain_list() {
         for seed in 0..20 {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
-            let (mut index, mut plain) = (Index::default(), Vec::<(KeyRange, u32)>::new());
+            let mut index = Index::default();
+            let mut plain = Vec::<(KeyRange, u32)>::new();
             for step in 0..400 {
                 if plain.is_empty() || rng.random_range(0..5) < 3 {
                     let range = random_range(&mut rng);
@@ -221,7 +222,8 @@ mod tests {
 
     #[test]
     fn removing_the_watchers_of_one_key_moves_few_entries_and_frees_memory() {
-        let (range, mut index) = (KeyRange { start: "k".into(), end: End::Single }, Index::default());
+        let range = KeyRange { start: "k".into(), end: End::Single };
+        let mut index = Index::default();
         let registered: Vec<_> = (0..10_000).map(|n| index.register(&range, n)).collect();
         let mut moved = 0;
         for registration in &registered[..9_990] {

@@ -70,7 +70,8 @@ fn sample(script: &[Step], seed: u64) -> Sample {
     let disk = Disk::default();
     let store = Store::open(Arc::new(disk.database()), options()).unwrap();
     let mut runner = Runner::new(disk.clone(), store, NoLog, seed);
-    let (mut before, mut checksums) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut checksums = Vec::new();
     for step in script {
         if *step == Checkpoint {
             before = disk.image().files[0].to_vec();
@@ -184,7 +185,8 @@ impl Sample {
         for one in 0..pages {
             for _ in 0..by_size(1, 6, 6) {
                 let other = random.random_range(0..pages);
-                let (here, there) = (page(&self.bytes, one), page(&self.bytes, other));
+                let here = page(&self.bytes, one);
+                let there = page(&self.bytes, other);
                 if here == there {
                     continue;
                 }
@@ -253,7 +255,8 @@ fn read(file: &Arc<dyn File>) -> Result<u32, Error> {
 pub(crate) fn campaign(corruptions: u64) -> Result<Tally, String> {
     let parts = by_size(1, 4, 4);
     let tallies = on_all_cores(0..SAMPLES.len() as u64 * parts, |job| {
-        let (at, part) = ((job / parts) as usize, job % parts);
+        let at = (job / parts) as usize;
+        let part = job % parts;
         let sample = sample(SAMPLES[at], 1 + part);
         let random = &mut ChaCha8Rng::seed_from_u64(job);
         let mut tally = Tally::default();

@@ -99,7 +99,8 @@ fn fail(loader: &mut ImageLoader, script: &[Step], number: u64, fault: Fault) ->
     let random = &mut ChaCha8Rng::seed_from_u64(number);
     crash_points(Image::default(), &journal, |point| {
         // Only the last crash point matters here. The power cut tests cover the others.
-        (allowed, images) = (point.checkpoints(), vec![disk.image(), point.durable.clone()]);
+        allowed = point.checkpoints();
+        images = vec![disk.image(), point.durable.clone()];
         point.images(random, SAMPLING, |image| {
             images.push(image.clone());
             Ok::<_, String>(())

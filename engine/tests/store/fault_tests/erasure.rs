@@ -59,7 +59,8 @@ fn value(kind: usize, seed: u64, mark: &[u8]) -> Vec<u8> {
 }
 
 fn contents_of(store: &Store) -> Model {
-    let (view, mut model) = (store.reader().view(), Model::new());
+    let view = store.reader().view();
+    let mut model = Model::new();
     let mut keys = view.range(&KeyRange::all(), 0);
     while let Some(item) = keys.try_next().unwrap() {
         model.insert(item.key.to_vec(), item.copy_value().unwrap().to_vec());
@@ -84,8 +85,9 @@ impl Subject {
 
     /// Returns a store whose marks are all deleted, but not compacted, and its keys and values.
     fn with_marks(seed: u64) -> (Subject, Model) {
-        let (mut subject, mut model, mut marked) =
-            (Subject::open(Image::default(), seed), Model::new(), Vec::new());
+        let mut subject = Subject::open(Image::default(), seed);
+        let mut model = Model::new();
+        let mut marked = Vec::new();
         // Its deletion leaves a small gap between two cells, which a checkpoint does not clear.
         subject.store.system_put(SystemBucket::AuthUsers, b"root", b"hash").unwrap();
         subject.store.system_put(SystemBucket::AuthUsers, b"user", MARK).unwrap();
@@ -244,7 +246,8 @@ fn the_search_looks_into_zstd_frames() {
 #[test]
 fn a_power_cut_during_an_erasure_loses_nothing() {
     let (mut subject, model) = Subject::with_marks(1);
-    let (start, mut loader) = (subject.disk.image(), ImageLoader::new());
+    let start = subject.disk.image();
+    let mut loader = ImageLoader::new();
     subject.request();
     subject.run_while(Subject::is_defragmenting);
     let sampling = Sampling { exhaustive_up_to: 1, samples: by_size(1, 2, 50) };

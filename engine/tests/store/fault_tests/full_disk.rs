@@ -58,7 +58,8 @@ impl Driver {
     /// how often a checkpoint ran out of space.
     fn compact(&mut self, store: &mut Store) -> Result<u32, Error> {
         let Driver { maintainer, input, now } = self;
-        let (mut writing, mut no_space) = (None, 0);
+        let mut writing = None;
+        let mut no_space = 0;
         let deadline = *now + Duration::from_secs(3600);
         while no_space < 20 && *now < deadline {
             if !store.compaction_pending() && store.is_checkpointed() {
@@ -143,7 +144,8 @@ fn with_reserve(dir: &tempfile::TempDir, free_bytes: u64) -> (Store, Driver) {
 }
 
 fn with_reserve_in(file: &Arc<FailingFile>, free_bytes: u64) -> (Store, Driver) {
-    let (mut store, mut driver) = (Store::open(file.clone(), Options::default()).unwrap(), Driver::new());
+    let mut store = Store::open(file.clone(), Options::default()).unwrap();
+    let mut driver = Driver::new();
     for key in 0..48 {
         put(&mut store, key, 256 << 10);
         driver.write_all(&mut store);
@@ -174,7 +176,8 @@ fn a_compaction_does_not_shrink_the_reserve_before_its_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     drop(with_reserve(&dir, 0));
     let file = Arc::new(FailingFile::open(&dir.path().join("db")));
-    let (mut store, mut driver) = (Store::open(file.clone(), Options::default()).unwrap(), Driver::new());
+    let mut store = Store::open(file.clone(), Options::default()).unwrap();
+    let mut driver = Driver::new();
     file.max_bytes.store(0, Ordering::Relaxed);
     let used = store.sizes().in_use_bytes;
     (0..48).for_each(|key| put(&mut store, key, 1));
@@ -186,7 +189,8 @@ fn a_compaction_does_not_shrink_the_reserve_before_its_checkpoint() {
     }
     assert!(store.checkpoint_backlog().replaced_bytes > 11 << 20);
     // The writer thread is slow: no write runs.
-    let (mut writes, mut keys) = (vec![driver.step(&mut store)], 100..200);
+    let mut writes = vec![driver.step(&mut store)];
+    let mut keys = 100..200;
     while store.room_on_full_disk().is_none() {
         put(&mut store, keys.next().expect("puts are accepted that the file cannot hold"), 128 << 10);
         writes.push(driver.step(&mut store));
@@ -213,7 +217,8 @@ fn compression_leaves_the_reserve() {
 fn values_that_were_written_plain_are_compressed_on_the_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let file = Arc::new(FailingFile::open(&dir.path().join("db")));
-    let (mut store, mut driver) = (Store::open(file.clone(), Options::default()).unwrap(), Driver::new());
+    let mut store = Store::open(file.clone(), Options::default()).unwrap();
+    let mut driver = Driver::new();
     store.set_compression(Some(Compression::except(["secret"])));
     file.max_bytes.store(8 << 20, Ordering::Relaxed);
     for key in 0..60_u8 {

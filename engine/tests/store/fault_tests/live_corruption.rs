@@ -218,15 +218,18 @@ impl Targets {
 /// Runs `flips` trials for each file and use. Returns how many of them reported the corruption.
 pub(crate) fn campaign(flips: u64) -> Result<u64, String> {
     let reported = on_all_cores(0..SAMPLES.len() as u64, |seed| {
-        let (image, rng) = (sample(SAMPLES[seed as usize], seed), &mut ChaCha8Rng::seed_from_u64(seed));
-        let (targets, mut reported) = (Targets::of(&image), 0);
+        let image = sample(SAMPLES[seed as usize], seed);
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let targets = Targets::of(&image);
+        let mut reported = 0;
         let others =
             [Use::CopyValues, Use::Export(0), Use::Export(3), Use::Export(40), Use::Hash, Use::ReadLater];
         for usage in SCRIPTS.iter().copied().map(Use::Write).chain(others) {
             let mut expected = Vec::new();
             Trial::new(&image, (0, 0)).run(usage, &mut expected).unwrap();
             for flip in std::iter::repeat_with(|| targets.choose(rng)).take(flips as usize) {
-                let (mut trial, mut results) = (Trial::new(&image, flip), Vec::new());
+                let mut trial = Trial::new(&image, flip);
+                let mut results = Vec::new();
                 match trial.run(usage, &mut results) {
                     Ok(()) if results == expected => {}
                     Err(Error::Damaged { .. })
@@ -259,10 +262,12 @@ fn a_flipped_bit_in_the_leaf_of_the_dictionaries_is_reported() {
     let Targets { bytes, tree_pages, .. } = Targets::of(&image);
     let leaf = tree_pages.iter().map(|page| page * PAGE).find(|at| bytes[at + 5] == DICTIONARIES).unwrap();
     let mut trial = Trial::new(&image, (0, 0));
-    let (mut expected, mut reported) = (Vec::new(), 0);
+    let mut expected = Vec::new();
+    let mut reported = 0;
     trial.run(Use::CopyValues, &mut expected).unwrap();
     for offset in (leaf..leaf + 48).chain(leaf + PAGE - 64..leaf + PAGE) {
-        let (mut trial, mut results) = (Trial::new(&image, (offset, 0x80)), Vec::new());
+        let mut trial = Trial::new(&image, (offset, 0x80));
+        let mut results = Vec::new();
         match trial.run(Use::CopyValues, &mut results) {
             Ok(()) => assert_eq!(results, expected),
             Err(_) if trial.runner.store.check_corruption().is_err() => reported += 1,
@@ -277,9 +282,12 @@ fn a_read_that_relies_on_an_earlier_verification_does_not_panic() {
     // The last file has so many extents that ranges use interleaved searches.
     let samples = [SAMPLES, &[&[Batch(220, Large), Batch(150, Small)]]].concat();
     let wrong = on_all_cores(0..samples.len() as u64, |seed| {
-        let (image, rng) = (sample(samples[seed as usize], seed), &mut ChaCha8Rng::seed_from_u64(seed));
-        let (targets, mut trial) = (Targets::of(&image), Trial::new(&image, (0, 0)));
-        let (view, mut wrong) = (trial.view(), 0);
+        let image = sample(samples[seed as usize], seed);
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let targets = Targets::of(&image);
+        let mut trial = Trial::new(&image, (0, 0));
+        let view = trial.view();
+        let mut wrong = 0;
         let read_all = || {
             let at = i64::midpoint(view.compact_revision(), view.revision());
             let older =

@@ -76,7 +76,8 @@ fn ensure(condition: bool, what: impl FnOnce() -> String) -> Result<(), String> 
 /// Compares a view with the model at `revision`: keys, heads, values and counts.
 fn compare(view: &View, model: &Model, revision: i64) -> Result<(), Problem> {
     let expected: Vec<_> = model.0.keys().filter_map(|key| Some((key, model.at(key, revision)?))).collect();
-    let (mut walk, mut found) = (view.range(&KeyRange::all(), revision), 0);
+    let mut walk = view.range(&KeyRange::all(), revision);
+    let mut found = 0;
     while let Some(item) = walk.try_next()? {
         let Some((key, (modified, written))) = expected.get(found) else {
             return Err(Problem(format!("at {revision}: more keys than were written")));
@@ -112,7 +113,8 @@ impl From<String> for Problem {
 
 /// Checks a whole view twice, so that the writer has time to reuse pages.
 fn check_view(view: &View, model: &Model) -> Result<(), Problem> {
-    let (oldest, newest) = (view.compact_revision().max(1), view.revision());
+    let oldest = view.compact_revision().max(1);
+    let newest = view.revision();
     for _ in 0..2 {
         for revision in [newest, oldest, i64::midpoint(oldest, newest)] {
             compare(view, model, revision)?;
@@ -228,7 +230,8 @@ impl Writer {
     }
 
     fn compact(&mut self) -> Result<(), Problem> {
-        let (low, high) = (self.store.compact_revision().max(0), self.store.revision());
+        let low = self.store.compact_revision().max(0);
+        let high = self.store.revision();
         let revision = low + (high - low) * self.random.random_range(30..=100) / 100;
         if self.store.compact(revision).is_ok() {
             self.model.compact(revision);

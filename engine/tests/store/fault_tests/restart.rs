@@ -66,7 +66,8 @@ pub(crate) fn campaign(runs: u64) -> Result<[usize; 2], String> {
             script.retain(|step| *step != Step::Reopen);
             script
         };
-        let (first, mut second) = (without_reopening(random, 14), without_reopening(random, 6));
+        let first = without_reopening(random, 14);
+        let mut second = without_reopening(random, 6);
         second.push(Step::Checkpoint);
         let whole = Disk::recording(Image::default());
         run(&whole, &first).map_err(|e| format!("seed {seed}: {e}"))?;

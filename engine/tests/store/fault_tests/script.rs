@@ -200,7 +200,8 @@ impl<L: Log> Runner<L> {
                 self.batch(&[Entry::DeleteRange(seed)])
             }
             Step::Compact(percent) => {
-                let (low, high) = (self.store.compact_revision().max(0), self.store.revision());
+                let low = self.store.compact_revision().max(0);
+                let high = self.store.revision();
                 self.batch(&[Entry::Compact(low + (high - low) * percent / 100)])
             }
             Step::Slice(records) => {
@@ -266,12 +267,14 @@ impl<L: Log> Runner<L> {
     }
 
     fn checkpoint(&mut self, batches: u64) -> Result<(), L::Failure> {
-        let (state, index) = (self.state, self.store.applied().index);
+        let state = self.state;
+        let index = self.store.applied().index;
         let Some(checkpoint) = self.store.begin_checkpoint() else { return Ok(()) };
         self.remember();
         self.disk.note(Note::Begun(state));
         self.concurrent(batches)?;
-        let (mut left, mut concurrent) = (batches, Ok(()));
+        let mut left = batches;
+        let mut concurrent = Ok(());
         let done = checkpoint.run(&mut |_| {
             if left > 0 && concurrent.is_ok() {
                 left -= 1;
@@ -295,7 +298,8 @@ impl<L: Log> Runner<L> {
 
     fn extents(&mut self, batches: u64) -> Result<(), L::Failure> {
         let Some(extents) = self.store.begin_extents(usize::MAX) else { return Ok(()) };
-        let (mut left, mut concurrent) = (batches, Ok(()));
+        let mut left = batches;
+        let mut concurrent = Ok(());
         let done = extents.run(&mut |_| {
             if left > 0 && concurrent.is_ok() {
                 left -= 1;

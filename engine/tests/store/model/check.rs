@@ -15,7 +15,8 @@ pub(crate) type Check = Result<(), String>;
 /// `Err` unless both sides are equal.
 macro_rules! agree {
     ($actual:expr, $expected:expr, $($context:tt)+) => {{
-        let (actual, expected) = ($actual, $expected);
+        let actual = $actual;
+        let expected = $expected;
         if actual != expected {
             let texts = [format!("{actual:?}"), format!("{expected:?}")];
             return Err(check::difference(&format!($($context)+), texts));
@@ -84,7 +85,8 @@ pub(crate) fn check_reads(
     let expected: Vec<_> = records.into_iter().map(expected).collect();
     agree!(seen(contents, &range, at)?, &expected[..], "range {range:?} at {at}");
     agree!(key_values(contents.range(&range, at).key_values())?, &values[..], "values of {range:?} at {at}");
-    let (mut measured, mut lengths) = (contents.range(&range, at), Vec::new());
+    let mut measured = contents.range(&range, at);
+    let mut lengths = Vec::new();
     while let Some(length) = measured.try_next_len().map_err(|error| error.to_string())? {
         lengths.push(length);
     }
@@ -139,7 +141,8 @@ fn hash_in_two_parts(view: &View, at: i64) -> Result<HashProgress, engine::Error
 
 /// Checks hashes, history and leases of a published view.
 pub(crate) fn check_view(view: &View, model: &Model, pending: bool, rng: &mut ChaCha8Rng) -> Check {
-    let (revision, compact) = (view.revision(), view.compact_revision());
+    let revision = view.revision();
+    let compact = view.compact_revision();
     let at = rng.random_range(compact.max(1)..=revision);
     let hash = view.hash_kv(at).map_err(|error| error.to_string())?;
     agree!(hash.hash, model.hash_kv(at, compact), "hash at {at}, compacted at {compact}");

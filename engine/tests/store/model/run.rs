@@ -181,7 +181,8 @@ impl Run {
             self.operations += 1;
         }
         if self.rng.random_bool(repack) {
-            let (percent, bytes) = (self.rng.random_range(0..70), self.rng.random_range(1..200_000));
+            let percent = self.rng.random_range(0..70);
+            let bytes = self.rng.random_range(1..200_000);
             self.store.repack_slice(percent, bytes).map_err(text)?;
             self.operations += 1;
         }
@@ -308,7 +309,8 @@ impl Run {
             .changes
             .iter()
             .map(|change| {
-                let (key, record) = (&change.key[..], change.record[..].into());
+                let key = &change.key[..];
+                let record = change.record[..].into();
                 (change.revision.main, change.revision.sub, change.kind, key, record, change.lease)
             })
             .collect();

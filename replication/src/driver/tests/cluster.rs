@@ -245,7 +245,8 @@ impl Caller {
 
     /// Takes the ID and the size of each proposal, and responds to those that are rejected.
     pub(super) fn propose_all(&self, proposals: &[(RequestId, usize)]) {
-        let (mut buffer, mut rejections) = (self.proposer.buffer(), Vec::new());
+        let mut buffer = self.proposer.buffer();
+        let mut rejections = Vec::new();
         proposals.iter().for_each(|&(id, bytes)| buffer.push(&vec![id; bytes][..], id, SpaceEffect::Frees));
         self.proposer.propose_all(&mut buffer, |rejected, _| rejections.push(rejected));
         for &(id, _) in proposals {

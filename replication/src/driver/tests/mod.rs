@@ -337,7 +337,8 @@ fn on_few_cores_proposals_wait_for_the_commit_of_a_large_batch() {
         cluster.history.is_network_paused.store(true, Ordering::Relaxed);
         caller.propose_all(&Vec::from_iter((FIRST_ID..FIRST_ID + 8).map(|id| (id, 40))));
         scheduler::settle();
-        let (start, before) = (scheduler::now(), cluster.drivers[0].status().last_index());
+        let start = scheduler::now();
+        let before = cluster.drivers[0].status().last_index();
         check!(caller.propose(FIRST_ID + 8, 40, Route::Worker).is_ok(), "the proposal is rejected");
         scheduler::settle();
         check!(cluster.drivers[0].status().last_index() == before + 1, "the proposal waits forever");

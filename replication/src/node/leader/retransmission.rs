@@ -43,7 +43,8 @@ impl Node {
         &mut self,
         response: RaftMessage,
     ) -> Result<(), RaftError> {
-        let (from, now) = (response.from, self.ticks);
+        let from = response.from;
+        let now = self.ticks;
         let is_paused = |progress: &Progress| {
             response.term == self.term()
                 && (progress.awaits_probe || (progress.is_window_full && self.has_large_backlog(progress)))
@@ -67,7 +68,9 @@ impl Node {
     }
 
     pub(in crate::node) fn step_append_response(&mut self, response: RaftMessage) -> Result<(), RaftError> {
-        let (from, index, is_ack) = (response.from, response.index, !response.reject);
+        let from = response.from;
+        let index = response.index;
+        let is_ack = !response.reject;
         let is_current = response.term == self.term();
         self.raft.step(response)?;
         let commit = self.commit();
@@ -97,7 +100,9 @@ impl Node {
     /// `None` if the entries after `index` are gone, so that the follower needs a snapshot.
     fn empty_append(&self, to: u64, index: u64) -> Option<Message> {
         let log_term = self.raft.term_at(index).filter(|_| index + 1 >= self.first_available())?;
-        let (from, term, commit) = (self.id, self.term(), self.commit());
+        let from = self.id;
+        let term = self.term();
+        let commit = self.commit();
         Some(Message { from, to, term, index, log_term, commit, ..Message::empty(MessageKind::Append) })
     }
 }

@@ -51,7 +51,8 @@ impl Leader {
             applied: start,
             membership: Membership { voters: (1..=voters).collect(), ..Membership::default() },
         };
-        let (node, limits) = (Node::new(&config, state).unwrap(), Limits::for_memory(256 * MIB));
+        let node = Node::new(&config, state).unwrap();
+        let limits = Limits::for_memory(256 * MIB);
         let mut leader =
             Leader { node, limits, third: Third::Follows, sent_to_third: 0, link: VecDeque::new() };
         leader.tick(3 * ELECTION_TICKS);
@@ -213,7 +214,8 @@ fn entries_are_released_when_the_follower_has_caught_up_and_more_when_the_log_is
     leader.third = Third::OnlyHeartbeats;
     leader.write(20);
     leader.third = Third::Follows;
-    let (index, term) = (leader.sent_to_third, leader.node.term());
+    let index = leader.sent_to_third;
+    let term = leader.node.term();
     leader.respond(Message { to: 3, index, term, ..Message::empty(MessageKind::Append) });
     leader.tick(ELECTION_TICKS);
     assert!(leader.node.peers().all(|peer| peer.matched == leader.node.last_index()));
@@ -269,7 +271,8 @@ fn an_unknown_follower_whose_rejection_points_to_the_disk_gets_a_snapshot_at_onc
     leader.third = Third::Down;
     leader.node.unreachable(3);
     leader.write(40);
-    let (old_term, last) = (leader.node.term(), leader.node.raft.store().last());
+    let old_term = leader.node.term();
+    let last = leader.node.raft.store().last();
     leader
         .node
         .step(Message { from: 2, to: 1, term: old_term + 1, ..Message::empty(MessageKind::Heartbeat) })
@@ -290,19 +293,22 @@ fn an_unknown_follower_whose_rejection_points_to_the_disk_gets_a_snapshot_at_onc
 /// unreachable, and `loses` says whether the queued appends are lost then. Returns the mebibytes that were sent.
 fn catch_up_over_slow_link(period: u64, loses: bool) -> u64 {
     let mut leader = Leader::new(3);
-    let (mut last, term) = (leader.node.last_index(), leader.node.term());
+    let mut last = leader.node.last_index();
+    let term = leader.node.term();
     leader.third = Third::Down;
     leader.node.unreachable(3);
     leader.write(12);
     leader.third = Third::BehindLink;
-    let (mut credit, mut sent_bytes) = (0, 0);
+    let mut credit = 0;
+    let mut sent_bytes = 0;
     for tick in 1..2000 {
         leader.tick(1);
         credit = if leader.link.is_empty() { 0 } else { credit + 100_000 };
         while let Some(append) = leader.link.pop_front_if(|append| append.entry_bytes() <= credit) {
             credit -= append.entry_bytes();
             sent_bytes += append.entry_bytes() as u64;
-            let (reject, end) = (append.index > last, append.index + append.entries.len() as u64);
+            let reject = append.index > last;
+            let end = append.index + append.entries.len() as u64;
             let (index, reject_hint) = if reject { (append.index, last) } else { (end, 0) };
             last = if reject { last } else { last.max(end) };
             let response = Message::empty(MessageKind::AppendResponse);

@@ -44,7 +44,8 @@ impl Node {
     /// Whether raft may see a validated message.
     pub(in crate::node) fn admit_beside_witness(&mut self, message: &Message) -> bool {
         use MessageKind::{Append, PreVote, PreVoteResponse, TimeoutNow, Vote, VoteResponse};
-        let (now, election) = (self.ticks, self.raft.election_ticks());
+        let now = self.ticks;
+        let election = self.raft.election_ticks();
         // Rule read-before-election.
         let is_starting = now < FIRST_READ_ELECTIONS * election;
         fault!(WitnessFault::ReadBeforeElection, let is_starting = false);
@@ -59,7 +60,8 @@ impl Node {
         }
         // Rule election-needs-accepted-log. Only a request shows the peer's log. A leader's needs no check.
         fault!(WitnessFault::ElectionNeedsAcceptedLog, return true);
-        let (is_accepted, evidence) = (self.is_accepted(), &mut self.witness.evidence);
+        let is_accepted = self.is_accepted();
+        let evidence = &mut self.witness.evidence;
         if matches!(message.kind, PreVote | Vote | TimeoutNow) {
             let record = evidence.record.unwrap_or_default();
             let last = Position { index: message.index, term: message.log_term };

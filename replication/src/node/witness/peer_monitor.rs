@@ -72,7 +72,8 @@ impl PeerMonitor {
     }
 
     pub(super) fn on_heard(&mut self, now: u64) {
-        (self.last_heard, self.is_gone) = (now, false);
+        self.last_heard = now;
+        self.is_gone = false;
     }
 
     pub(super) fn on_gone(&mut self) {
@@ -81,7 +82,9 @@ impl PeerMonitor {
 
     /// For a new leader, or a new membership.
     pub(super) fn reset_progress(&mut self, now: u64) {
-        (self.target, self.target_since, self.steady_since) = (0, now, now);
+        self.target = 0;
+        self.target_since = now;
+        self.steady_since = now;
     }
 
     /// For each tick of a leader. Returns whether the peer is steady enough for a return.
@@ -93,7 +96,8 @@ impl PeerMonitor {
         if matched < self.target {
             return false;
         }
-        (self.target, self.target_since) = (durable, now);
+        self.target = durable;
+        self.target_since = now;
         now - self.steady_since >= self.wait.max(self.prompt_ticks())
     }
 

@@ -27,7 +27,8 @@ impl Node {
 
     /// For a new leader. Returns the index, or 0.
     pub(super) fn find_own_removal(&self) -> u64 {
-        let (applied, log) = (self.raft.applied_index(), self.raft.store());
+        let applied = self.raft.applied_index();
+        let log = self.raft.store();
         log.range(applied + 1, (log.last() - applied) as usize)
             .filter(|entry| {
                 entry.kind == EntryKind::Membership && self.removes_leader_beside_witness(&entry.data)

@@ -56,7 +56,8 @@ fn a_file_that_cannot_be_locked_gets_only_blocking_writes() {
 
 #[test]
 fn a_directory_that_has_waited_spares_only_the_next_wait() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), Path::new("other"));
+    let dir = tempfile::tempdir().unwrap();
+    let other = Path::new("other");
     let directory = Arc::new(crate::Directory::open(dir.path()).unwrap());
     assert!(!directory.take_awaited_writes(dir.path()));
     directory.await_earlier_writes(&give_up).unwrap();

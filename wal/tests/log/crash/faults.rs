@@ -17,7 +17,9 @@ fn run(seed: u64, faults: &[Fault]) -> Result<[u64; 3], String> {
     let new = || Workload { closes_in_flight: true, ..Workload::new(Disk::default(), seed) };
     let mut without_faults = new();
     without_faults.run(STEPS).map_err(|error| error.to_string())?;
-    let (mut stopped, mut survived, mut lost) = (0, 0, 0);
+    let mut stopped = 0;
+    let mut survived = 0;
+    let mut lost = 0;
     for number in 0..without_faults.disk.operations() {
         for &fault in faults {
             let mut workload = new();

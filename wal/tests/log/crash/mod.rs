@@ -42,7 +42,8 @@ fn each_seed<const N: usize>(seeds: u64, run: impl Fn(u64) -> Result<[u64; N], S
     };
     thread::scope(|scope| {
         let other = scope.spawn(work);
-        let (ours, theirs) = (work(), other.join().expect("the other thread's seeds pass"));
+        let ours = work();
+        let theirs = other.join().expect("the other thread's seeds pass");
         std::array::from_fn(|at| ours[at] + theirs[at])
     })
 }

@@ -172,7 +172,8 @@ fn survives_power_cuts_with_several_writes_in_flight() {
 fn survives_power_cuts_after_enospc_with_several_writes_in_flight() {
     let [states, twice, _] = campaign(scaled(24), |seed| {
         let (workload, number) = with_random_operation(OVERLAPPING + seed)?;
-        let (mut operations, mut failures) = (0, 0);
+        let mut operations = 0;
+        let mut failures = 0;
         workload.disk.set_hook(move |op| {
             operations += 1;
             let fails = operations > number && failures <= seed % 2 && matches!(op, Op::WriteDurable { .. });
@@ -205,7 +206,8 @@ fn survives_power_cuts_while_segments_grow_and_shrink() {
 fn survives_power_cuts_after_a_rejected_batch_is_replaced() {
     let run = |seed| {
         let (mut workload, number) = with_random_operation(seed)?;
-        let (mut operations, mut failures) = (0, 0);
+        let mut operations = 0;
+        let mut failures = 0;
         workload.disk.set_hook(move |op| {
             operations += 1;
             let fails = operations > number

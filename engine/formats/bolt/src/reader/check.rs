@@ -36,7 +36,8 @@ impl PageSet {
     /// Adds a run of pages. Fails with `reason` if one was already added.
     pub(crate) fn add_run(&mut self, page: u64, pages: u64, reason: &'static str) -> Result<(), Error> {
         for page in page..page + pages {
-            let (word, bit) = (self.words.entry(page / 64).or_default(), 1 << (page % 64));
+            let word = self.words.entry(page / 64).or_default();
+            let bit = 1 << (page % 64);
             if *word & bit != 0 {
                 return Err(Error::corrupt(page, reason));
             }

@@ -218,7 +218,8 @@ fn s27_rejects_absurd_sizes_before_allocating() {
         (2, 28, 4000 << 20, "page 2 is corrupt: no freelist needs"),
     ] {
         let mut file = three_leaves();
-        let (overflow, length) = (page * PAGE + 12, page * PAGE + location);
+        let overflow = page * PAGE + 12;
+        let length = page * PAGE + location;
         for (at, number) in [(56, 1 << 28), (PAGE + 56, 1 << 28), (overflow, bytes >> 12), (length, bytes)] {
             file[at..at + 4].copy_from_slice(&u32::to_le_bytes(number));
         }

@@ -66,7 +66,8 @@ impl Store {
 }
 
 fn names(view: &engine::View) -> Result<Vec<String>, engine::Error> {
-    let (mut names, mut keys) = (Vec::new(), view.range(&engine::KeyRange::all(), 0).heads_only());
+    let mut names = Vec::new();
+    let mut keys = view.range(&engine::KeyRange::all(), 0).heads_only();
     while let Some(item) = keys.try_next()? {
         let separator = item.key.iter().position(|byte| char::from(*byte) == SEPARATOR);
         // The prefix alone is not a key of the keyspace.

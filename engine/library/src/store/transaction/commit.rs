@@ -82,7 +82,8 @@ pub(super) fn run<T, E: From<Error>>(
     if !txn.has_writes() {
         return Ok(value);
     }
-    let (mut first, mut is_repeated) = (Some((txn, value)), false);
+    let mut first = Some((txn, value));
+    let mut is_repeated = false;
     loop {
         let in_flight = store.begin_write(Phase::Transactions)?;
         let mut turn = store.shared.sequencer.turns.take();
@@ -122,7 +123,9 @@ pub(super) fn run<T, E: From<Error>>(
 
 /// For a run within a turn that commits nothing. Ends the turn, and waits for the writes that were pending in it.
 fn has_read_one_revision(store: &Store, txn: Transaction, turn: Turn<'_, Pending>) -> Result<bool> {
-    let (reads, seen, has_lease) = (txn.into_state().reads, turn.outcomes(), turn.has_lease());
+    let reads = txn.into_state().reads;
+    let seen = turn.outcomes();
+    let has_lease = turn.has_lease();
     drop(turn);
     fault!(TransactionFault::ReturnsPendingRead, return Ok(true));
     if seen.is_empty() {
@@ -210,7 +213,8 @@ fn try_submit<'s>(
 
 /// Whether all that a transaction has read is unchanged in the newest view and by the pending writes.
 fn is_current(txn: &Transaction, pending: &Pending) -> Result<bool> {
-    let (reads, newest) = (&txn.state().reads, txn.store.newest()?);
+    let reads = &txn.state().reads;
+    let newest = txn.store.newest()?;
     // A batch is visible shortly before it is finished, so the transaction may have read it from its view.
     for (key, value) in reads.among(&pending.values) {
         if txn.view.get(key)? != value {

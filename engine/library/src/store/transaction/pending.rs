@@ -33,7 +33,8 @@ pub(super) struct Pending {
 impl Pending {
     /// The writes must have no deleted range.
     pub(super) fn add(&mut self, writes: Writes, outcome: &Outcome) {
-        let (values, mut keys) = (Arc::make_mut(&mut self.values), Vec::new());
+        let values = Arc::make_mut(&mut self.values);
+        let mut keys = Vec::new();
         for (key, write) in writes.into_keys() {
             let has_lease = write.lease.is_some();
             keys.push(key.clone());

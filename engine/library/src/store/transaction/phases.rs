@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn a_write_does_not_overtake_the_other_kind() {
-        let (phases, order) = (&Phases::default(), &Mutex::new(Vec::new()));
+        let phases = &Phases::default();
+        let order = &Mutex::new(Vec::new());
         std::thread::scope(|scope| {
             let running = [phases.enter(Phase::Direct), phases.enter(Phase::Direct)];
             for (earlier, phase) in

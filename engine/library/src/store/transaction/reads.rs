@@ -71,7 +71,8 @@ impl Reads {
         }
         for range in self.ranges.iter() {
             // Without a newer key, the range has a subset of its old keys. The count then shows a deletion.
-            let (mut keys, mut count) = (new.range(&range, 0).heads_only(), 0);
+            let mut keys = new.range(&range, 0).heads_only();
+            let mut count = 0;
             while let Some(item) = keys.try_next()? {
                 count_step();
                 let is_newer = item.head.modified > old.revision();

@@ -93,7 +93,8 @@ fn keys_that_are_overwritten_or_deleted_by_pending_writes_are_skipped_once() {
     for is_backward in [false, true] {
         for is_pending in [false, true] {
             assert_linear(&format!("backward {is_backward}, pending {is_pending}"), |txn| {
-                let (mut pending, mut writes) = (Pending::default(), Writes::default());
+                let mut pending = Pending::default();
+                let mut writes = Writes::default();
                 for position in 0..KEYS / 2 {
                     match is_pending {
                         true => writes.set(&nth(position, is_backward), None, None).unwrap(),

@@ -49,7 +49,8 @@ fn unsynced_writes_survive_the_end_of_the_process() {
     if let Some((end, dir)) = child_argument().as_deref().and_then(|argument| argument.split_once(' ')) {
         return write_and_end(end, Path::new(dir));
     }
-    let (dir, expected) = (memory_dir(), Store::temporary().unwrap());
+    let dir = memory_dir();
+    let expected = Store::temporary().unwrap();
     let state = |store: &Store| (store.revision(), contents(store));
     let file = dir.path().join("member/unsynced");
     // Each child finds what the one before has left.

@@ -34,7 +34,8 @@ fn limit(resource: Resource, value: u64) {
 #[test]
 fn a_thousand_stores_fit_into_a_small_process() {
     in_own_process("resources::a_thousand_stores_fit_into_a_small_process", |dir| {
-        let (before, count) = (address_space(), 200 * crate::workload::scale().min(5));
+        let before = address_space();
+        let count = 200 * crate::workload::scale().min(5);
         limit(Resource::As, before + (1024 + 14 * count) * MIB);
         limit(Resource::Nofile, 4 * count + 90);
         let options = Options::new();
@@ -56,7 +57,8 @@ fn a_thousand_stores_fit_into_a_small_process() {
 #[test]
 fn a_store_grows_beside_views_and_its_address_space_follows() {
     in_own_process("resources::a_store_grows_beside_views_and_its_address_space_follows", |dir| {
-        let (store, noise) = (Store::open(dir).unwrap(), incompressible(2 * MIB as usize));
+        let store = Store::open(dir).unwrap();
+        let noise = incompressible(2 * MIB as usize);
         let value = |key: u8| &noise[key.into()..][..MIB as usize];
         let before = address_space();
         let views = Vec::from_iter((0..24).map(|key| {
@@ -77,7 +79,8 @@ fn an_idle_store_has_four_descriptors() {
     in_own_process("resources::an_idle_store_has_four_descriptors", |_| {
         // On a disk, where I/O is direct and large groups use io_uring.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let (before, value) = (descriptors(), incompressible(20_000));
+        let before = descriptors();
+        let value = incompressible(20_000);
         let opens: [&dyn Fn() -> graven::Result<Store>; 4] = [
             &|| Store::open(&dir),
             &|| Options::new().sync_writes(false).open(&dir),
@@ -112,7 +115,8 @@ fn the_memory_is_read_again_after_a_write_unless_its_limit_is_set() {
 fn modes(path: &Path, found: &mut [Vec<u32>; 2]) {
     // The log renames its files in the background.
     let Ok(metadata) = fs::metadata(path) else { return };
-    let (known, mode) = (&mut found[usize::from(metadata.is_file())], metadata.permissions().mode() & 0o777);
+    let known = &mut found[usize::from(metadata.is_file())];
+    let mode = metadata.permissions().mode() & 0o777;
     // A new segment is private until its mode is set, and empty.
     if !known.contains(&mode) && (metadata.is_dir() || metadata.len() > 0) {
         known.push(mode);
@@ -161,7 +165,8 @@ mod long {
     #[ignore = "long: run by .ci/run full"]
     fn an_idle_store_gives_back_the_space_of_expired_leases() {
         for (retention, leases) in [(Retention::None, 1), (Retention::Bytes(MIB), 40)] {
-            let (clock, value) = (Clock::default(), incompressible(512 << 10));
+            let clock = Clock::default();
+            let value = incompressible(512 << 10);
             let (_dir, store) = new_store(&clock.options().retention(retention));
             let leases =
                 Vec::from_iter((0..leases).map(|_| store.grant_lease(Duration::from_secs(3600)).unwrap()));

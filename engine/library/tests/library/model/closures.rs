@@ -84,7 +84,8 @@ impl Test<'_> {
         if self.environment.has_advanced_clock {
             return;
         }
-        let (lease, key) = (store.grant_lease(TTL).unwrap(), self.inputs.key());
+        let lease = store.grant_lease(TTL).unwrap();
+        let key = self.inputs.key();
         self.model.leases.insert(lease);
         let leased = [Write::Put(key.clone(), b"leased"[..].into(), Some(lease))];
         assert_eq!(store.put_with_lease(&key, "leased", lease), self.apply(&leased));
@@ -93,9 +94,12 @@ impl Test<'_> {
             store.member().checkpoint().unwrap();
         }
 
-        let (queue, reads, began) = (self.queue(lease), self.reads(key), self.model.revision());
+        let queue = self.queue(lease);
+        let reads = self.reads(key);
+        let began = self.model.revision();
         let ending = [Ending::Value, Ending::Error, Ending::Commit][self.inputs.0.random_range(0..3)];
-        let (mut found, mut runs) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut runs = 0;
         let (result, results) = thread::scope(|scope| {
             let mut block = Some(block_commits(scope, store));
             let threads: Vec<_> = queue.iter().map(|queued| submit(scope, store, queued)).collect();

@@ -82,7 +82,8 @@ impl Features {
 }
 
 fn restore(options: &graven::Options, dir: &Path) -> PathBuf {
-    let (snapshot, restored) = (dir.join("snapshot"), dir.join("restored"));
+    let snapshot = dir.join("snapshot");
+    let restored = dir.join("restored");
     options.open(dir).unwrap().snapshot(&snapshot).unwrap();
     options.restore(&snapshot, &restored).unwrap().close().unwrap();
     restored

@@ -92,7 +92,8 @@ impl Inputs {
                 (Condition::empty(range.real()), model.range(&range, model.revision()).is_empty())
             }
             _ => {
-                let (range, revision) = (self.range(), record.mod_revision.max(1) + error);
+                let range = self.range();
+                let revision = record.mod_revision.max(1) + error;
                 let found = model.range(&range, model.revision());
                 let is_true = found.iter().all(|(_, record)| record.mod_revision <= revision);
                 (Condition::none_newer_than(range.real(), revision), is_true)

@@ -57,7 +57,8 @@ impl Test<'_> {
 
     pub(super) fn use_keyspace(&mut self, store: &Store) {
         let Some(keyspace) = self.keyspace(store) else { return };
-        let (writes, mut batch) = ([(); 3].map(|()| self.inputs.write(&self.model)), Batch::new());
+        let writes = [(); 3].map(|()| self.inputs.write(&self.model));
+        let mut batch = Batch::new();
         for write in &writes {
             let mut batch = batch.keyspace(&keyspace);
             match write {
@@ -70,7 +71,8 @@ impl Test<'_> {
         assert_eq!(store.write(&batch), self.apply(&writes.map(Write::prefixed)));
 
         let view = self.views.last().cloned().unwrap_or_else(|| store.view().unwrap());
-        let (range, within) = (self.inputs.range(), view.keyspace(&keyspace));
+        let range = self.inputs.range();
+        let within = view.keyspace(&keyspace);
         let expected = self.model.range(&range.prefixed(), view.revision());
         assert_eq!(within.count(range.real()), Ok(expected.len() as u64), "{range:?}");
         let entries: Vec<_> = within.range(range.real()).map(Result::unwrap).collect();

@@ -59,7 +59,8 @@ fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
         transactions: Vec::new(),
         outcomes,
     };
-    let (mut path, mut resumed) = (dir.path().to_owned(), Vec::new());
+    let mut path = dir.path().to_owned();
+    let mut resumed = Vec::new();
     for run in 0..RUNS_PER_SEED {
         let features = Features::random(&mut test.inputs.0, run > 0);
         println!("{features:?}");

@@ -125,7 +125,8 @@ impl Model {
     /// The first revision after `after` that changes the range, and its changes in key order.
     pub(super) fn next_changes(&self, range: &Range, after: i64) -> Option<(i64, Vec<Change>)> {
         (after + 1..=self.revision()).find_map(|revision| {
-            let (old, new) = (self.at(revision - 1), self.at(revision));
+            let old = self.at(revision - 1);
+            let new = self.at(revision);
             let keys: BTreeSet<_> = old.keys().chain(new.keys()).filter(|key| range.contains(key)).collect();
             let changes =
                 keys.into_iter().map(|key| (key.clone(), old.get(key).cloned(), new.get(key).cloned()));

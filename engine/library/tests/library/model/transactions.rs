@@ -50,7 +50,8 @@ impl Test<'_> {
         if self.transactions.len() < 2 {
             let contents =
                 self.model.now().iter().map(|(key, record)| (key.clone(), record.value.clone())).collect();
-            let (real, began) = (store.begin().unwrap(), self.model.revision());
+            let real = store.begin().unwrap();
+            let began = self.model.revision();
             let (writes, reads, counted) = Default::default();
             self.transactions.push(Open { real, began, contents, writes, reads, has_writes: false, counted });
         }
@@ -97,7 +98,8 @@ impl Test<'_> {
     }
 
     fn scan_in(&mut self, txn: &mut Open, keyspace: Option<&Keyspace>) {
-        let (range, within) = (self.inputs.range(), keyspace.map(|keyspace| txn.real.keyspace(keyspace)));
+        let range = self.inputs.range();
+        let within = keyspace.map(|keyspace| txn.real.keyspace(keyspace));
         let (mut found, range) = match &within {
             Some(within) => (within.range(range.real()), range.prefixed()),
             None => (txn.real.range(range.real()), range),

@@ -75,9 +75,12 @@ enum Call {
 const KEYS: u8 = 6;
 
 fn random_calls(txn: &mut Transaction, seed: u64, marker: &str) -> Result<Vec<Call>> {
-    let (mut rng, mut calls) = (ChaCha8Rng::seed_from_u64(seed), Vec::new());
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let mut calls = Vec::new();
     for _ in 0..4 {
-        let (key, end, is_backward) = (rng.random_range(0..KEYS), rng.random_range(0..=KEYS), rng.random());
+        let key = rng.random_range(0..KEYS);
+        let end = rng.random_range(0..=KEYS);
+        let is_backward = rng.random();
         calls.push(match rng.random_range(0..20) {
             0..4 => Call::Get(key, txn.get([key])?),
             4..10 => {
@@ -96,7 +99,8 @@ fn random_calls(txn: &mut Transaction, seed: u64, marker: &str) -> Result<Vec<Ca
 
 /// Returns the revision and the calls of one write, unless it has a conflict.
 fn random_write(store: &Store, seed: u64) -> Option<(i64, Vec<Call>)> {
-    let (marker, key) = (format!("marker/{seed}"), (seed / 8 % u64::from(KEYS)) as u8);
+    let marker = format!("marker/{seed}");
+    let key = (seed / 8 % u64::from(KEYS)) as u8;
     let calls = match seed % 8 {
         0 => store
             .write(Batch::new().put([key], &marker).put(&marker, ""))

@@ -129,7 +129,8 @@ const RECLAIM_PAGES: usize = 1024;
 impl Epochs {
     /// `view` is the state that was opened from disk.
     pub(crate) fn new(arena: ArenaWriter, max_slots: u32, view: Arc<View>, space: Space) -> Self {
-        let (allocated_pages, pending_free) = (space.pages() - space.free_pages(), Space::new(space.pages()));
+        let allocated_pages = space.pages() - space.free_pages();
+        let pending_free = Space::new(space.pages());
         Epochs {
             arena,
             slots: Space::new(0),
@@ -218,7 +219,10 @@ impl Epochs {
     /// Keeps the newest views that together pin no more than these pages, and expires all older ones. One
     /// view may pin all that was dirty when it was taken, however fast its reader is, so it may exceed `max_slots`.
     pub(crate) fn expire_views(&self, max_slots: u64, max_file_pages: u64) {
-        let (mut slots, mut largest, mut file_pages, mut is_exceeded) = (0, 0, 0, false);
+        let mut slots = 0;
+        let mut largest = 0;
+        let mut file_pages = 0;
+        let mut is_exceeded = false;
         for pin in self.held_by_readers().rev() {
             slots += pin.garbage_slots;
             file_pages += pin.garbage_pages - pin.garbage_slots;
@@ -244,7 +248,8 @@ impl Epochs {
         assert!(!state.is_retired, "slot {slot} is retired only once");
         self.dirty -= pages as usize;
         self.newly_retired += pages as usize;
-        let (birth, retired) = (self.arena.birth(slot), self.arena.epoch());
+        let birth = self.arena.birth(slot);
+        let retired = self.arena.epoch();
         Garbage { page: Ref::arena(slot), pages, birth, retired, copy: None }
     }
 

@@ -83,7 +83,8 @@ impl Epochs {
         header: Range<usize>,
         cell: Range<usize>,
     ) -> Option<(&mut [u8], &mut [u8])> {
-        let (birth, changed) = (self.arena.birth(slot), self.changed(slot));
+        let birth = self.arena.birth(slot);
+        let changed = self.changed(slot);
         let oldest = &self.pins[self.pins.partition_point(|pin| pin.epoch < birth)..];
         let is_older_header_used = oldest.first().is_none_or(|pin| pin.epoch < changed);
         fault!(HintFault::OverwritesUsedHeader, let is_older_header_used = false);
@@ -93,8 +94,8 @@ impl Epochs {
         if is_older_header_used || is_in_checkpoint {
             return None;
         }
-        let (extended_after, offset) =
-            (u32::try_from(self.epoch() - birth).ok()?, u16::try_from(header.start).ok()?);
+        let extended_after = u32::try_from(self.epoch() - birth).ok()?;
+        let offset = u16::try_from(header.start).ok()?;
         self.states[slot as usize] = SlotState { is_retired: false, header: offset, extended_after };
         self.extended_epoch = self.epoch();
         self.drop_previous(slot);
@@ -296,7 +297,8 @@ impl Epochs {
         let needs_segment = old == self.arena.mapped_slots();
         let separator = u32::from(needs_segment && old > 0);
         if self.max_slots - old < pages + separator {
-            let (found, limit) = (u64::from(old) + u64::from(pages), u64::from(self.max_slots));
+            let found = u64::from(old) + u64::from(pages);
+            let limit = u64::from(self.max_slots);
             return Err(Error::Limit { what: "pages changed since the last checkpoint", found, limit });
         }
         if needs_segment {

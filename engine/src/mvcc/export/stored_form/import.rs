@@ -155,7 +155,8 @@ impl<R: Read> StoredImport<R> {
         buffer[..ENTRY_HEADER_BYTES].copy_from_slice(&header);
         self.stream.read_exact(&mut buffer[ENTRY_HEADER_BYTES..])?;
         let (key, value) = without_checksum(buffer)?[ENTRY_HEADER_BYTES..].split_at(key_len);
-        let (bucket, weight) = (Bucket(bucket), if is_live == 1 { Weight::Live } else { Weight::Dead });
+        let bucket = Bucket(bucket);
+        let weight = if is_live == 1 { Weight::Live } else { Weight::Dead };
         self.verify(store, bucket, weight, key, value)?;
         if bucket == schema::REVISIONS && weight == AS_APPENDED && key_len + value_len <= MAX_INLINE_BYTES {
             // The locations in heads refer to a run, however short the extent is.
@@ -248,7 +249,9 @@ impl<R: Read> StoredImport<R> {
         store.state = self.state;
         store.publish();
         let view = store.reader().view();
-        let (contents, mut findings, mut buffer) = (view.contents(), Vec::new(), Vec::new());
+        let contents = view.contents();
+        let mut findings = Vec::new();
+        let mut buffer = Vec::new();
         if self.unmatched_dropped > 0 || self.dropped_bytes != self.state.dropped_bytes {
             findings.push("its state and its extents disagree on the dropped records".to_owned());
         }

@@ -83,7 +83,8 @@ impl StoredForm {
         secret_prefixes: &[Vec<u8>],
         mut sink: impl FnMut(&[u8], bool) -> io::Result<()>,
     ) -> Result<(), E> {
-        let (contents, state) = (self.view.contents(), self.view.state().encode());
+        let contents = self.view.contents();
+        let state = self.view.state().encode();
         let mut emit = |parts: &[&[u8]], is_secret: bool| {
             let mut checksum = crc32fast::Hasher::new();
             for part in parts {

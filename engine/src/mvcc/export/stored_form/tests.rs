@@ -17,7 +17,8 @@ fn open(file: &Arc<dyn File>) -> Store {
 
 /// A store whose keys are short, long, secret or leased, and whose compaction may be unfinished.
 fn random_store(seed: u64, writes: usize) -> Store {
-    let (mut store, mut rng) = (open(&(Arc::new(memory_file()) as _)), ChaCha8Rng::seed_from_u64(seed));
+    let mut store = open(&(Arc::new(memory_file()) as _));
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
     store
         .set_compression(Some(Compression { min_batch_bytes: 32 << 10, ..Compression::except(["secret/"]) }));
     store.system_put(SystemBucket::AuthUsers, b"root", SECRET).unwrap();
@@ -55,8 +56,9 @@ fn random_store(seed: u64, writes: usize) -> Store {
 
 /// The stream, and its bytes that are not marked as secret.
 fn export(store: &Store) -> (Vec<u8>, Vec<u8>) {
-    let (form, mut all, mut public) =
-        (StoredForm::of(store.reader().view()).unwrap(), Vec::new(), Vec::new());
+    let form = StoredForm::of(store.reader().view()).unwrap();
+    let mut all = Vec::new();
+    let mut public = Vec::new();
     let sink = |bytes: &[u8], is_secret: bool| {
         all.extend(bytes);
         public.extend(if is_secret { &[] } else { bytes });
@@ -69,14 +71,16 @@ fn export(store: &Store) -> (Vec<u8>, Vec<u8>) {
 
 fn import(stream: &[u8]) -> Result<(Store, Arc<dyn File>), ImportError> {
     let file: Arc<dyn File> = Arc::new(memory_file());
-    let (mut store, mut import) = (open(&file), StoredImport::begin(stream)?);
+    let mut store = open(&file);
+    let mut import = StoredImport::begin(stream)?;
     while import.import_next(&mut store)? {}
     import.finish(&mut store).map(|()| (store, file))
 }
 
 #[test]
 fn a_copy_equals_its_original_and_continues_like_it() {
-    let (mut compressed, mut compacting) = (0, 0);
+    let mut compressed = 0;
+    let mut compacting = 0;
     for seed in 0..12 {
         let mut original = random_store(seed, [0, 1, 30, 800][(seed as usize).min(3)]);
         let (stream, public) = export(&original);
@@ -125,7 +129,8 @@ fn with_checksum(stream: &mut [u8], part: &std::ops::Range<usize>) {
 
 #[test]
 fn rejects_a_damaged_stream_and_survives_a_forged_one() {
-    let (stream, mut rng) = (export(&random_store(5, 200)).0, ChaCha8Rng::seed_from_u64(1));
+    let stream = export(&random_store(5, 200)).0;
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
     let parts = parts(&stream);
     assert!(import(&[&stream[..], &[0]].concat()).is_err());
     for round in 0..200 {

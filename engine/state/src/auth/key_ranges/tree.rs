@@ -52,7 +52,8 @@ impl Tree {
 
     /// Fixes two consecutive red nodes on this side of the root.
     fn balance(&mut self, side: usize) {
-        let (node, other) = (self.root(), 1 - side);
+        let node = self.root();
+        let other = 1 - side;
         let child = node.sides[side].root();
         let is_zigzag = child.sides[other].is_red();
         if !(child.is_red && child.sides.iter().any(Tree::is_red)) {

@@ -81,7 +81,8 @@ fn log_change(dir: &Path, kind: MembershipKind, id: u64) {
         ..options().wal
     };
     let (mut log, _) = wal::Wal::open(&files::wal(dir), Arc::new(wal::OsIo::new()), options).unwrap();
-    let (index, term) = (log.last_index() + 1, log.hard_state().unwrap().term);
+    let index = log.last_index() + 1;
+    let term = log.hard_state().unwrap().term;
     let entries = [wal::Entry { index, term, kind: EntryKind::Membership as u8, data: data.into() }];
     log.append(&wal::Batch { entries: &entries, hard_state: None }).unwrap();
     log.close().unwrap();

@@ -15,7 +15,8 @@ const VALUE_BYTES: usize = 1 << 20;
 fn with_failing_database(dir: &Path, mut options: Options) -> (LocalMember, Arc<FailingFile>) {
     let file = Arc::new(FailingFile::open(&dir.join("db")));
     options.database = Some(file.clone());
-    (options.checkpoints.dirty_bytes, options.wal.segment_bytes) = (1 << 20, 8 << 20);
+    options.checkpoints.dirty_bytes = 1 << 20;
+    options.wal.segment_bytes = 8 << 20;
     (try_open(&dir.join("data"), options).unwrap(), file)
 }
 
@@ -41,7 +42,8 @@ fn writers_wait_while_memory_is_full() {
 
 #[test]
 fn a_full_database_disk_is_an_error_until_there_is_space() {
-    let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options();
     let advance = manual_clock(&mut options);
     let (member, file) = with_failing_database(dir.path(), options);
     file.max_bytes.store(0, Ordering::SeqCst);
@@ -57,7 +59,8 @@ fn a_full_database_disk_is_an_error_until_there_is_space() {
 
 #[test]
 fn a_full_log_disk_is_an_error_until_there_is_space() {
-    let (dir, is_full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+    let dir = tempfile::tempdir().unwrap();
+    let is_full = Arc::new(AtomicBool::new(false));
     let hook = Arc::clone(&is_full);
     let io = Hooked::new(move |operation| match operation {
         Operation::Grow if hook.load(Ordering::SeqCst) => Err(io::ErrorKind::StorageFull.into()),
@@ -78,7 +81,8 @@ fn a_full_log_disk_is_an_error_until_there_is_space() {
 #[test]
 fn deletions_continue_while_the_log_cannot_grow() {
     const KEYS: usize = 200;
-    let (dir, is_full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+    let dir = tempfile::tempdir().unwrap();
+    let is_full = Arc::new(AtomicBool::new(false));
     let hook = Arc::clone(&is_full);
     let io = Hooked::new(move |operation| match operation {
         Operation::Grow if hook.load(Ordering::SeqCst) => Err(io::ErrorKind::StorageFull.into()),
@@ -105,8 +109,10 @@ fn deletions_continue_while_the_log_cannot_grow() {
 
 #[test]
 fn a_log_write_that_finds_the_disk_full_removes_the_spares() {
-    let (dir, is_full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
-    let (hook, log) = (Arc::clone(&is_full), files::wal(dir.path()));
+    let dir = tempfile::tempdir().unwrap();
+    let is_full = Arc::new(AtomicBool::new(false));
+    let hook = Arc::clone(&is_full);
+    let log = files::wal(dir.path());
     let has_spares = move || {
         let mut files = std::fs::read_dir(&log).unwrap().flatten();
         files.any(|file| file.file_name().to_string_lossy().contains("spare"))
@@ -140,7 +146,8 @@ fn a_log_write_that_finds_the_disk_full_removes_the_spares() {
 fn verifications_expire_in_a_member_that_is_only_read() {
     use std::os::unix::fs::FileExt as _;
     const VALUE: &[u8] = b"a value that is easy to find";
-    let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options();
     options.compression = options.compression.enabled(false);
     let member = try_open(dir.path(), options.clone()).unwrap();
     put(&member, "key", VALUE).unwrap();
@@ -151,8 +158,8 @@ fn verifications_expire_in_a_member_that_is_only_read() {
     let read = || member.reader().view().get_key_value(b"key", 0).map(|found| found.unwrap().value.to_vec());
     assert_eq!(read().unwrap(), VALUE);
     let path = &member.shared.paths.database;
-    let (bytes, file) =
-        (std::fs::read(path).unwrap(), std::fs::File::options().write(true).open(path).unwrap());
+    let bytes = std::fs::read(path).unwrap();
+    let file = std::fs::File::options().write(true).open(path).unwrap();
     for (offset, _) in bytes.windows(VALUE.len()).enumerate().filter(|(_, window)| *window == VALUE) {
         file.write_all_at(b"A", offset as u64).unwrap();
     }
@@ -162,8 +169,9 @@ fn verifications_expire_in_a_member_that_is_only_read() {
 
 #[test]
 fn a_failed_write_reaches_every_waiting_and_later_call() {
-    let (dir, gate, sink) =
-        (tempfile::tempdir().unwrap(), Arc::<Gate>::default(), Arc::<RecordingSink>::default());
+    let dir = tempfile::tempdir().unwrap();
+    let gate = Arc::<Gate>::default();
+    let sink = Arc::<RecordingSink>::default();
     let hook = Arc::clone(&gate);
     let io = Hooked::new(move |operation| {
         if operation != Operation::WriteDurable {
@@ -213,7 +221,8 @@ fn a_failed_write_reaches_every_waiting_and_later_call() {
 
 #[test]
 fn scrubbing_poisons_a_member_whose_database_is_unreadable() {
-    let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options();
     options.scrub_interval = Some(Duration::from_millis(100));
     let (member, file) = with_failing_database(dir.path(), options);
     put(&member, "key", b"value").unwrap();
@@ -270,10 +279,12 @@ fn an_option_lowers_the_limit_of_memory() {
 #[test]
 fn a_corrupt_log_is_replaced_without_a_loss() {
     use std::os::unix::fs::FileExt as _;
-    let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options();
     let advance = manual_clock(&mut options);
     // No checkpoint becomes due.
-    (options.checkpoints.spacing, options.checkpoints.interval) = (Duration::MAX, Duration::MAX);
+    options.checkpoints.spacing = Duration::MAX;
+    options.checkpoints.interval = Duration::MAX;
     options.scrub_interval = Some(Duration::from_secs(1));
     let member = try_open(dir.path(), options).unwrap();
     (0..3).for_each(|key| _ = put(&member, &format!("{key}"), &incompressible(8000)).unwrap());

@@ -117,13 +117,16 @@ fn delete_in_parts(after_each: impl Fn(&LocalMember)) -> usize {
     assert!(allowed_keys(&member.propose(Request::TxnWithoutPuts(&txn)).unwrap_err()) < KEYS);
 
     let accepted = put_until_rejected(&member, incompressible, 100_000);
-    let (mut deleted, mut parts, mut attempts) = (0, 0, 0);
+    let mut deleted = 0;
+    let mut parts = 0;
+    let mut attempts = 0;
     while let Err(error) = delete_and_compact(&member, &range("old/", "old0")) {
         assert!(get(&member, &name(deleted)).is_some());
         let end = deleted + allowed_keys(&error);
         // The room may have changed meanwhile.
         if delete_and_compact(&member, &range("old/", &name(end))).is_ok() {
-            (deleted, parts) = (end, parts + 1);
+            deleted = end;
+            parts = parts + 1;
         }
         after_each(&member);
         attempts += 1;

@@ -21,7 +21,8 @@ fn overwrite(member: &LocalMember) -> i64 {
 
 #[test]
 fn calls_wait_for_their_work_without_a_tick() {
-    let (dir, removed) = (tempfile::tempdir().unwrap(), Arc::new(AtomicUsize::new(0)));
+    let dir = tempfile::tempdir().unwrap();
+    let removed = Arc::new(AtomicUsize::new(0));
     let mut options = Options { tick: 10 * TIMEOUT, polls: false, auto_defragment: false, ..options() };
     let observed = Arc::clone(&removed);
     options.observer =
@@ -60,7 +61,8 @@ fn an_idle_member_checkpoints_and_compacts_by_itself() {
 
 #[test]
 fn closing_releases_the_log() {
-    let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options();
     // No checkpoint becomes due.
     drop(manual_clock(&mut options));
     let member = try_open(dir.path(), options).unwrap();
@@ -73,7 +75,8 @@ fn closing_releases_the_log() {
 
 #[test]
 fn an_idle_member_finishes_its_work_and_then_sets_no_timer() {
-    let (dir, mut options) = (tempfile::tempdir().unwrap(), Options { polls: false, ..options() });
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = Options { polls: false, ..options() };
     options.checkpoints.spacing = Duration::ZERO;
     let member = try_open(dir.path(), options).unwrap();
     let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();
@@ -91,10 +94,12 @@ mod timed {
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
     fn compaction_runs_during_a_write_and_does_not_publish_it() {
-        let (dir, reader) = (tempfile::tempdir().unwrap(), Arc::new(OnceLock::<engine::Reader>::new()));
+        let dir = tempfile::tempdir().unwrap();
+        let reader = Arc::new(OnceLock::<engine::Reader>::new());
         // The time and the visible revision, just before the last write became durable.
         let write_end = Arc::new(Mutex::new((Instant::now(), 0)));
-        let (recorded, visible) = (Arc::clone(&write_end), Arc::clone(&reader));
+        let recorded = Arc::clone(&write_end);
+        let visible = Arc::clone(&reader);
         let mut io = Hooked::new(move |operation| {
             if let (Operation::FinishWrite, Some(reader)) = (operation, visible.get()) {
                 *recorded.lock().unwrap() = (Instant::now(), reader.view().revision());
@@ -102,8 +107,10 @@ mod timed {
             Ok(())
         });
         io.async_writes = true;
-        let (mut options, has_overlapped) = (options(), Arc::new(AtomicBool::new(false)));
-        let (observed, last_write) = (Arc::clone(&has_overlapped), Arc::clone(&write_end));
+        let mut options = options();
+        let has_overlapped = Arc::new(AtomicBool::new(false));
+        let observed = Arc::clone(&has_overlapped);
+        let last_write = Arc::clone(&write_end);
         options.wal_io = Arc::new(io);
         options.observer = Some(Arc::new(move |step| {
             let ended = last_write.lock().unwrap().0;

@@ -17,11 +17,13 @@ impl Observer for Silent {}
 #[test]
 fn the_limits_follow_the_memory_at_most_once_a_second() {
     const MIB: u64 = 1 << 20;
-    let (dir, start) = (test_support::memory_dir(), Instant::now());
+    let dir = test_support::memory_dir();
+    let start = Instant::now();
     let file = OsFile::open(&dir.path().join("db")).unwrap().with_cache_checks(1 << 40);
     let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
     let [millis, memory] = [(); 2].map(|()| Arc::<AtomicU64>::default());
-    let (read_millis, read_memory) = (Arc::clone(&millis), Arc::clone(&memory));
+    let read_millis = Arc::clone(&millis);
+    let read_memory = Arc::clone(&memory);
     let options = Options {
         checkpoints: CheckpointPolicy::default(),
         auto_defragment: false,

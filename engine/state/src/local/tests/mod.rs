@@ -22,7 +22,8 @@ use super::{ChangeSink, Error, LocalMember, Options, Request};
 
 fn options() -> Options {
     let mut options = Options { tick: Duration::from_millis(5), ..Options::default() };
-    (options.wal.segment_bytes, options.wal.fill) = (256 << 10, wal::Fill::Allocate);
+    options.wal.segment_bytes = 256 << 10;
+    options.wal.fill = wal::Fill::Allocate;
     options
 }
 
@@ -63,7 +64,8 @@ fn get(member: &LocalMember, key: &str) -> Option<Vec<u8>> {
 
 /// Gives `options` a clock that stands still, and returns the function that advances it by some seconds.
 fn manual_clock(options: &mut Options) -> impl Fn(u64) + use<> {
-    let (start, seconds) = (Instant::now(), Arc::new(AtomicU64::new(0)));
+    let start = Instant::now();
+    let seconds = Arc::new(AtomicU64::new(0));
     let read = Arc::clone(&seconds);
     options.clock = Arc::new(move || start + Duration::from_secs(read.load(Ordering::SeqCst)));
     move |step| _ = seconds.fetch_add(step, Ordering::SeqCst)

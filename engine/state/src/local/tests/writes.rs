@@ -41,7 +41,8 @@ fn entries_are_etcds_and_name_root_if_authentication_is_on() {
     assert_eq!(put_and_decode(), (String::new(), 0));
 
     let member = open(dir.path());
-    let (root, no_password) = (|| "root".to_owned(), Some(api::authpb::UserAddOptions { no_password: true }));
+    let root = || "root".to_owned();
+    let no_password = Some(api::authpb::UserAddOptions { no_password: true });
     for (operation, body) in [
         (
             Operation::AuthUserAdd,
@@ -79,8 +80,9 @@ fn a_response_tells_whether_a_transaction_succeeded() {
 #[test]
 fn writers_that_wait_share_one_write() {
     const WRITERS: usize = 16;
-    let (dir, gate, sink) =
-        (tempfile::tempdir().unwrap(), Arc::<Gate>::default(), Arc::<RecordingSink>::default());
+    let dir = tempfile::tempdir().unwrap();
+    let gate = Arc::<Gate>::default();
+    let sink = Arc::<RecordingSink>::default();
     let hook = Arc::clone(&gate);
     let io = Hooked::new(move |operation| {
         if operation == IoOperation::WriteDurable {
@@ -107,8 +109,9 @@ fn writers_that_wait_share_one_write() {
 
 #[test]
 fn a_compaction_in_the_group_of_its_puts_drops_none_of_their_events() {
-    let (dir, gate, sink) =
-        (tempfile::tempdir().unwrap(), Arc::<Gate>::default(), Arc::<RecordingSink>::default());
+    let dir = tempfile::tempdir().unwrap();
+    let gate = Arc::<Gate>::default();
+    let sink = Arc::<RecordingSink>::default();
     let hook = Arc::clone(&gate);
     let mut io = Hooked::new(move |operation| {
         if operation == IoOperation::WriteDurable {
@@ -138,7 +141,8 @@ fn a_compaction_in_the_group_of_its_puts_drops_none_of_their_events() {
 
 #[test]
 fn the_only_writer_applies_on_its_own_thread() {
-    let (dir, sink) = (tempfile::tempdir().unwrap(), Arc::<RecordingSink>::default());
+    let dir = tempfile::tempdir().unwrap();
+    let sink = Arc::<RecordingSink>::default();
     let member = LocalMember::open(dir.path(), options(), sink.clone()).unwrap();
     for bytes in [10, 20_000] {
         // The thread of the tasks takes over if it happens to be awake.
@@ -166,7 +170,8 @@ fn a_request_may_exceed_a_segment_but_not_the_limit() {
 
 #[test]
 fn close_completes_or_rejects_every_writer() {
-    let (dir, sink) = (tempfile::tempdir().unwrap(), Arc::<RecordingSink>::default());
+    let dir = tempfile::tempdir().unwrap();
+    let sink = Arc::<RecordingSink>::default();
     let member = LocalMember::open(dir.path(), options(), sink.clone()).unwrap();
     let acknowledged = AtomicU64::new(0);
     thread::scope(|scope| {
@@ -189,7 +194,8 @@ fn close_completes_or_rejects_every_writer() {
 #[test]
 fn the_log_is_compressed_except_for_secrets() {
     for is_enabled in [true, false] {
-        let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+        let dir = tempfile::tempdir().unwrap();
+        let mut options = options();
         options.compression = options.compression.enabled(is_enabled).with_uncompressed_prefix("/vault/");
         let member = try_open(dir.path(), options).unwrap();
         let keys = [("/public", b'p'), ("/vault/a", b'v'), ("/registry/secrets/a", b's')];

@@ -87,8 +87,8 @@ fn only_the_compaction_of_a_large_file_beside_writes_pauses() {
         store.compact(store.revision()).unwrap();
         store.publish();
         let (view, (_, mut worker)) = (store.reader().view(), Background::without_thread());
-        let (compaction, repacking) =
-            (store.compaction_read_ahead().unwrap(), store.repack_read_ahead(5).unwrap());
+        let compaction = store.compaction_read_ahead().unwrap();
+        let repacking = store.repack_read_ahead(5).unwrap();
         assert_eq!(worker.pace(&repacking, &view), (READ_AHEAD_BYTES, false));
         assert_eq!(worker.pace(&compaction, &view), beside_writes);
         assert_eq!(worker.pace(&compaction, &view), alone);
@@ -101,7 +101,8 @@ fn slow_hashes_do_not_delay_the_removal_forever() {
     let file = engine::OsFile::open(&dir.path().join("db")).unwrap();
     let store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
     let ((jobs, _work), (report, done)) = (channel(), channel());
-    let (mut background, start) = (Background::with(jobs, done), Instant::now());
+    let mut background = Background::with(jobs, done);
+    let start = Instant::now();
     let compact = |background: &mut Background, is_pending, elapsed: Duration| {
         background.observe_removal(is_pending, || start + elapsed);
         background.hash(store.reader().view(), store.reader(), 1, Arc::default());

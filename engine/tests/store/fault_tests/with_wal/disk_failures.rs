@@ -247,10 +247,12 @@ fn fail(
     }
     let journal = disk.journal();
     let random = &mut ChaCha8Rng::seed_from_u64(number);
-    let (mut possible, mut images) = (Vec::new(), Vec::new());
+    let mut possible = Vec::new();
+    let mut images = Vec::new();
     crash_points(Image::default(), &journal, |point| {
         // Only the last crash point matters here. The power cut tests cover the others.
-        (possible, images) = (allowed(point, 0), vec![disk.image(), point.durable.clone()]);
+        possible = allowed(point, 0);
+        images = vec![disk.image(), point.durable.clone()];
         point.images(random, SAMPLING, |image| {
             images.push(image.clone());
             Ok::<_, String>(())
@@ -296,7 +298,8 @@ fn campaign(mistake: Mistake) -> Result<BTreeMap<&'static str, u64>, String> {
 /// Fails the last operation of each kind, in the script that has all kinds.
 fn fail_each_kind_once() {
     let (_, script) = SCRIPTS.iter().find(|(name, _)| *name == "rotation and release").unwrap();
-    let (disk, kinds) = (Disk::recording(Image::default()), Arc::new(Mutex::new(Vec::new())));
+    let disk = Disk::recording(Image::default());
+    let kinds = Arc::new(Mutex::new(Vec::new()));
     let recorded = Arc::clone(&kinds);
     disk.set_hook(move |op| {
         recorded.lock().unwrap().push(kind(op));

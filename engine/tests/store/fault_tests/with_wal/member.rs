@@ -110,7 +110,8 @@ fn decode(entry: &wal::Entry) -> Entry {
 pub(crate) fn visible(view: &View) -> Result<u32, engine::Error> {
     let mut sum = 0;
     let mut add = |bytes: &[u8]| sum = crc32c::crc32c_append(sum, bytes);
-    let (compact, revision) = (view.compact_revision(), view.revision());
+    let compact = view.compact_revision();
+    let revision = view.revision();
     add(&revision.to_le_bytes());
     add(&compact.to_le_bytes());
     for at in [0, i64::midpoint(compact.max(1), revision)] {
@@ -156,7 +157,8 @@ pub(crate) fn open(disk: &Disk, seed: u64, mistake: Mistake) -> Result<Member, F
     let checkpoint = store.applied().index;
     let changes = if checkpoint > 0 { disk.journal().iter().filter(|op| !op.is_sync()).count() } else { 0 };
     disk.configure(|disk| (disk.write_then_sync, disk.blocking_writes) = (true, true));
-    let (dir, io) = (Path::new("/log"), Arc::new(disk.clone()));
+    let dir = Path::new("/log");
+    let io = Arc::new(disk.clone());
     let exists = wal::exists(dir, &*io).map_err(|e| Failure::Lost(format!("list: {e}")))?;
     let (wal, entries) = if exists {
         let (wal, recovered) = Wal::open(dir, io, wal_options())?;
@@ -175,7 +177,8 @@ pub(crate) fn open(disk: &Disk, seed: u64, mistake: Mistake) -> Result<Member, F
     if last < checkpoint {
         return Err(Failure::Lost(format!("the store has {checkpoint}, the log ends with {last}")));
     }
-    let (offered, seen) = (BTreeMap::new(), BTreeMap::new());
+    let offered = BTreeMap::new();
+    let seen = BTreeMap::new();
     let log = MemberLog { wal, disk: disk.clone(), mistake, offered, seen };
     let mut runner = Runner::new(disk.clone(), store, log, seed);
     let skipped = match mistake {

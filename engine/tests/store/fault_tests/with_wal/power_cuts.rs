@@ -37,7 +37,8 @@ pub(crate) fn record(
         member.runner.step(*step)?;
         if *step == Step::Reopen {
             seen.append(&mut member.runner.log.seen);
-            let (last, seed) = (member.runner.store.applied().index, member.runner.random.random());
+            let last = member.runner.store.applied().index;
+            let seed = member.runner.random.random();
             member.runner.step(Step::Release)?;
             drop(member);
             member = open(&disk, seed, mistake)?;
@@ -121,7 +122,8 @@ fn crash(
     ][depth];
     crash_points(run.start.clone(), &run.journal, |point| {
         let allowed = allowed(point, before);
-        let (mut at, mut survivor) = (0, None);
+        let mut at = 0;
+        let mut survivor = None;
         let survives = random.random_range(0..2);
         let mut chances = random.clone();
         tried[depth] += point
