@@ -55,6 +55,9 @@ pub struct Affected {
 /// first. Of sizes, this checks only those of single keys.
 ///
 /// A rate cannot tell its clients apart, so all requests of a step have the same chance to be rejected.
+///
+/// The sums hide bursts within a step, and have no deadlines. They give only the average size of a client's reads of a
+/// range, and do not tell small pages from other small reads. So gets that would pass beside such a list count as affected.
 pub fn dry_run(limit: &Limit, steps: &[Vec<LoadFacts>], step_seconds: u64) -> Vec<Affected> {
     let target = &limit.target;
     let mut rates = BTreeMap::<&[u8], [Rate; 4]>::new();

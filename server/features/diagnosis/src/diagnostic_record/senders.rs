@@ -48,6 +48,10 @@ pub(crate) fn trigger(timeline: &Timeline<'_>, symptom: &Symptom) -> Option<Stri
 }
 
 /// Words to append to a symptom, or none. `subject` is a method and its result, or is in [`CAUSED_BY`].
+///
+/// `some from` says that there were other clients too. `with METHOD from` names a call that can have this effect. Deleted
+/// keys name a client only if no other client, transaction or expired lease is seen to have deleted any. Slow ranges
+/// name one only if it sent all sampled ones.
 pub(crate) fn sender(timelines: &[Timeline<'_>], subject: &str, (since_ms, last_ms): (i64, i64)) -> String {
     let methods = CAUSED_BY.iter().find(|row| is_among(subject, row.0)).map_or("", |row| row.1);
     let (mut calls, mut has_other_results) = (Vec::new(), false);

@@ -1,4 +1,4 @@
-//! The rules, by subject. Each file starts with its thresholds, which docs/DOCTOR.md lists too.
+//! The rules, by subject. Each file starts with its thresholds. docs/DOCTOR.md lists the codes.
 
 mod availability;
 mod clients;
