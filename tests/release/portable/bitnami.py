@@ -22,7 +22,7 @@ OPEN = {"ALLOW_NONE_AUTHENTICATION": "yes"}
 PASSWORD = "planted-password"
 AS_ROOT = f"--user=root:{PASSWORD}"
 CONF = "/opt/bitnami/etcd/conf"
-MANUAL = (REPOSITORY / "docs/reference/BITNAMI.md").read_text()
+MANUAL = (REPOSITORY / "docs/reference/IMAGE.md").read_text()
 # What Bitnami's scripts give to etcd.
 SCRIPT_DEFAULTS = {"ETCD_DATA_DIR": "/bitnami/etcd/data", "ETCD_LISTEN_CLIENT_URLS": "http://0.0.0.0:2379",
                    "ETCD_ADVERTISE_CLIENT_URLS": "http://127.0.0.1:2379"}
