@@ -22,6 +22,9 @@ use tracing::{info, warn};
 use crate::compression::Compression;
 use crate::data_dir::{DataDir, DataDirError};
 
+/// See [`Stored::with_small_growth`].
+const SMALL_GROWTH_BYTES: u64 = 16 << 10;
+
 /// Why the log and the database cannot be opened.
 #[derive(Debug)]
 #[expect(missing_docs, reason = "the messages below explain the fields")]
@@ -132,6 +135,31 @@ pub enum DatabaseFile {
     Given(Arc<dyn engine::File>),
 }
 
+impl DatabaseFile {
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        match self {
+            DatabaseFile::Given(file) => Ok(file.len()? > 0),
+            DatabaseFile::InDirectory(_) => match path.symlink_metadata() {
+                Ok(_) => Ok(true),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+                Err(error) => Err(error),
+            },
+        }
+    }
+
+    /// The last entry that the database has. It does not write to the file.
+    fn read_applied(&self, data_dir: &DataDir, path: &Path) -> Result<engine::Applied, StorageError> {
+        let applied = match self {
+            DatabaseFile::Given(file) => engine::applied(&**file),
+            DatabaseFile::InDirectory(configure) => {
+                let file = configure(open_file(data_dir, OsFile::open_read_only)?);
+                engine::applied(&file)
+            }
+        };
+        applied.map_err(unreadable(path))
+    }
+}
+
 /// The state of the files before the log is opened.
 pub struct Stored<'d> {
     data_dir: &'d DataDir,
@@ -158,32 +186,23 @@ impl<'d> Stored<'d> {
         let log = data_dir.wal_dir();
         let has_log = wal::exists(log, &*io).map_err(failed("list", log))?;
         let restored = files::restored(log).map_err(failed("read", &log.join(files::RESTORED)))?;
-        let has_database = match &file {
-            DatabaseFile::Given(file) => file.len().map(|bytes| bytes > 0),
-            DatabaseFile::InDirectory(_) => match path.symlink_metadata() {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-                found => found.map(|_| true),
-            },
-        };
-        let applied = if !has_database.map_err(failed("open", &path))? {
+        let has_database = file.exists(&path).map_err(failed("open", &path))?;
+
+        if has_database && !has_log {
+            return Err(DataDirError::NoLog { engine: path, wal: log.to_owned() }.into());
+        }
+        let applied = if has_database {
+            file.read_applied(data_dir, &path)?
+        } else {
             check_restored(&path, 0, restored)?;
             if has_log {
                 warn!(path = %path.display(), "the database is missing; rebuilding it if the log is complete");
             }
-            Ok(engine::Applied::default())
-        } else if !has_log {
-            return Err(DataDirError::NoLog { engine: path, wal: log.to_owned() }.into());
-        } else {
-            match &file {
-                DatabaseFile::Given(file) => engine::applied(&**file),
-                DatabaseFile::InDirectory(configure) => {
-                    engine::applied(&configure(open_file(data_dir, OsFile::open_read_only)?))
-                }
-            }
+            engine::Applied::default()
         };
-        let engine::Applied { index, term } = applied.map_err(unreadable(&path))?;
+
+        let applied = Position { index: applied.index, term: applied.term };
         let compression = Compression::default().enabled(false);
-        let applied = Position { index, term };
         let options = engine::Options::default();
         Ok(Stored { data_dir, io, file, has_log, applied, restored, compression, options })
     }
@@ -199,13 +218,19 @@ impl<'d> Stored<'d> {
     #[doc(hidden)]
     #[must_use]
     pub fn with_small_growth(self) -> Stored<'d> {
-        Stored { options: engine::Options { grow_bytes: 16 << 10, ..self.options }, ..self }
+        let options = engine::Options { grow_bytes: SMALL_GROWTH_BYTES, ..self.options };
+        Stored { options, ..self }
     }
 
     /// Moves the unsynced writes that a program with the library has left to the log. Call it before the log is opened.
     #[doc(hidden)]
     pub fn recover_unsynced(&self, options: &wal::Options) -> Result<(), StorageError> {
-        unsynced::recover(self.data_dir, self.has_log.then_some((&self.io, options)))
+        let Some(contents) = unsynced::read(self.data_dir)? else { return Ok(()) };
+        if self.has_log && !contents.is_empty() {
+            unsynced::append_to_log(self.data_dir, &self.io, options, contents)?;
+        }
+        // The file goes last, so after an error or a crash the next opening finds it again.
+        unsynced::remove(self.data_dir)
     }
 
     /// Reads the headers of the log, or creates it.
@@ -215,10 +240,12 @@ impl<'d> Stored<'d> {
 
     /// Opens the database, or creates it.
     pub fn open_database(self, mut opener: LogOpener) -> Result<(Store, LogOpener), StorageError> {
+        // Opening a database without a state writes to it, which must not happen beside a corrupt log.
         if self.applied.index == 0 {
             opener = opener.verify().map_err(|error| StorageError::of_log(error, self.data_dir))?;
         }
-        Ok((self.open_database_unverified()?, opener))
+        let store = self.open_database_unverified()?;
+        Ok((store, opener))
     }
 
     /// Does not open the log first, so the database must have a state or be read-only.
@@ -229,6 +256,7 @@ impl<'d> Stored<'d> {
             DatabaseFile::Given(file) => file,
             DatabaseFile::InDirectory(configure) => {
                 let file = configure(open_file(data_dir, OsFile::open)?);
+                // The file may be new, and a crash must not lose its name.
                 data_dir.sync_entries()?;
                 info!(path = %path.display(), direct_io = file.is_direct(), compression = self.compression.is_enabled(), "opened the database's file");
                 Arc::new(file)
@@ -236,6 +264,7 @@ impl<'d> Stored<'d> {
         };
         let mut store = Store::open(file, self.options).map_err(unreadable(&path))?;
         store.set_compression(self.compression.of_database());
+
         check_restored(&path, store.revision(), self.restored)?;
         if files::is_of_another_restore(self.applied.index, store.revision(), self.restored) {
             return Err(StorageError::LogBeforeRestore {
@@ -254,10 +283,12 @@ impl<'d> Stored<'d> {
 /// Opens the database in the locked directory.
 fn open_file(data_dir: &DataDir, open: fn(&Path) -> io::Result<OsFile>) -> Result<OsFile, StorageError> {
     let path = data_dir.engine_file();
-    let file = data_dir.member().resolve(&path).and_then(|resolved| open(&resolved));
-    Ok(file.map_err(failed("open", &path))?.named(&path))
+    let resolved = data_dir.member().resolve(&path).map_err(failed("open", &path))?;
+    let file = open(&resolved).map_err(failed("open", &path))?;
+    Ok(file.named(&path))
 }
 
+/// Fails if the database ends before the revision up to which a restore has filled it.
 fn check_restored(path: &Path, revision: i64, restored: Option<i64>) -> Result<(), StorageError> {
     match restored {
         Some(restored) if revision < restored => {

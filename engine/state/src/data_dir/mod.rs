@@ -32,7 +32,7 @@
 //! | format | |
 //! |---|---|
 //! | 1 | each log entry holds many requests, in Graven's own encoding |
-//! | 2 | log entries use etcd's encoding (see `replication`); entries of format 1 may precede them |
+//! | 2 | log entries use etcd's encoding (see `graven-entries`); entries of format 1 may precede them |
 //! | 3 | the log and the database may hold compressed data |
 //! | 4, 5 | like 2 and 3, while the member has a witness, and from the forcing of a learner to its next checkpoint |
 //!
@@ -41,139 +41,31 @@
 //! lowered. An import, a takeover and a restore without `--compression` write nothing compressed, and create
 //! format 2.
 
-use std::fmt;
+mod error;
+mod format;
+#[cfg(test)]
+mod power_cut_tests;
+mod read_only;
+#[cfg(test)]
+mod tests;
+
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Seek as _};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use files::{
-    COMPRESSED_FORMAT, Contents, Disk, FORMAT, LockError, MARKER, MAX_FORMAT, MarkerError, OsDisk,
-    raise_marker,
-};
-use tracing::{info, warn};
+use files::{Contents, Disk, MARKER, OsDisk};
+use tracing::warn;
 use wal::Directory;
 
-use crate::compression::Compression;
+pub use error::DataDirError;
+use error::{failed, not_locked};
+use format::check_format;
 
-/// Why a data directory cannot be used. The directory is unchanged.
-#[derive(Debug)]
-pub enum DataDirError {
-    /// The path exists and is not a directory.
-    NotADirectory {
-        /// The path given.
-        path: PathBuf,
-    },
-    /// Another process uses it.
-    Locked {
-        /// The path given.
-        path: PathBuf,
-        /// The locked file.
-        file: PathBuf,
-    },
-    /// It contains etcd's data.
-    Foreign {
-        /// The path given.
-        path: PathBuf,
-        /// The first foreign entry.
-        found: String,
-        /// The likely owner.
-        owner: &'static str,
-    },
-    /// The marker file is corrupt.
-    DamagedMarker {
-        /// The marker's path.
-        file: PathBuf,
-        /// The reason.
-        reason: String,
-    },
-    /// A newer Graven wrote it.
-    Newer {
-        /// The path given.
-        path: PathBuf,
-        /// The format found.
-        found: u32,
-    },
-    /// The database exists, but its log does not.
-    NoLog {
-        /// The database file.
-        engine: PathBuf,
-        /// The expected log directory.
-        wal: PathBuf,
-    },
-    /// A system call failed, or the files are not the complete state of a member.
-    Io {
-        /// The operation.
-        action: &'static str,
-        /// Its path.
-        path: PathBuf,
-        /// The error.
-        source: io::Error,
-    },
-}
-
-impl fmt::Display for DataDirError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotADirectory { path } => {
-                write!(f, "data directory {path} is not a directory", path = path.display())
-            }
-            Self::Locked { path, file } => write!(
-                f,
-                "data directory {path} is in use by another process (lock on {file} is held)",
-                path = path.display(),
-                file = file.display()
-            ),
-            Self::Foreign { path, found, owner } => write!(
-                f,
-                "data directory {path} holds {found}: it belongs to {owner}; take over what is in it with: gravenutl import \
-                 --from {path} --data-dir NEW, or start with --adopt-etcd-data to convert it in place and go on as the same \
-                 member, or choose another directory with --data-dir",
-                path = path.display()
-            ),
-            Self::DamagedMarker { file, reason } => {
-                write!(f, "{file} is corrupt: {reason}", file = file.display())
-            }
-            Self::Newer { path, found } => write!(
-                f,
-                "data directory {path} has format {found}; this version reads up to format {MAX_FORMAT}",
-                path = path.display()
-            ),
-            Self::NoLog { engine, wal } => write!(
-                f,
-                "{engine} is there, but {wal} holds no log: the member's state is incomplete; restore the log or start from an empty directory",
-                engine = engine.display(),
-                wal = wal.display()
-            ),
-            Self::Io { action, path, source } => {
-                write!(f, "cannot {action} {path}: {source}", path = path.display())
-            }
-        }
-    }
-}
-
-impl std::error::Error for DataDirError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Io { source, .. } => Some(source),
-            _ => None,
-        }
-    }
-}
-
-fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
-    let path = path.to_owned();
-    move |source| DataDirError::Io { action, path, source }
-}
-
-fn not_locked(data_dir: &Path, error: LockError) -> DataDirError {
-    match error {
-        LockError::Held(file) => DataDirError::Locked { path: data_dir.to_owned(), file },
-        LockError::Io { action, path, source } => DataDirError::Io { action, path, source },
-    }
-}
+/// A wait for the writes of an earlier process is reported after a second, and then at this interval.
+const WAIT_WARNING_SECONDS: u64 = 10;
 
 /// A data directory, locked until this value is dropped.
 #[derive(Debug)]
@@ -197,10 +89,9 @@ pub struct DataDir {
 impl Drop for DataDir {
     fn drop(&mut self) {
         // If this fails, closing the last copy unlocks the file.
-        self.open_markers()
-            .chain(&self.wal_lock)
-            .chain([self.member.file()])
-            .for_each(|file| _ = file.unlock());
+        for file in self.open_markers().chain(&self.wal_lock).chain([self.member.file()]) {
+            let _ = file.unlock();
+        }
     }
 }
 
@@ -218,17 +109,23 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(failed("open data directory", path)(error)),
         }
+
+        // Nothing is created before the contents are accepted, so a rejected directory stays unchanged.
         let markers = lock_markers(path)?;
-        let member = files::member(path);
-        let wal = wal_dir.map_or_else(|| files::wal(path), Path::to_owned);
         let is_marked = check_contents(path, wal_dir, &markers)?;
+
         let create_dirs = |dir| files::create_dirs_on(&*disk, dir).map_err(failed("create directory", dir));
+        let member = files::member(path);
         create_dirs(&member)?;
         let member_dir = lock_member_dir(path)?;
-        let created_marker = match is_marked {
-            true => OnceLock::new(),
-            false => files::create_marker_on(&*disk, path).map_err(|error| not_locked(path, error))?.into(),
+        let created_marker = if is_marked {
+            OnceLock::new()
+        } else {
+            let marker = files::create_marker_on(&*disk, path).map_err(|error| not_locked(path, error))?;
+            OnceLock::from(marker)
         };
+
+        let wal = log_path(path, wal_dir);
         create_dirs(&wal)?;
         let log_dir = Directory::open(&wal).map_err(failed("open", &wal))?;
         // Two members must not append to the same segments.
@@ -236,6 +133,7 @@ impl DataDir {
         let wal_lock = wal_lock.transpose().map_err(|error| not_locked(&wal, error))?;
         log_dir.await_earlier_writes(&warn_of_wait).map_err(failed("wait for earlier writes to", &wal))?;
         warn_of_other_entries(path, &wal);
+
         let data_dir = Self {
             disk,
             path: path.to_owned(),
@@ -317,60 +215,6 @@ impl DataDir {
         files::database(&self.path)
     }
 
-    /// Raises the markers to format 2, which versions of an older format reject, and adds the one in `member/`
-    /// to the directory of an earlier release.
-    pub fn raise_format(&self) -> Result<(), DataDirError> {
-        self.raise_format_to(FORMAT)
-    }
-
-    fn raise_format_to(&self, mut format: u32) -> Result<(), DataDirError> {
-        let own = files::marker(&self.path);
-        let existing = self.markers.iter().map(|(file, marker)| (file, marker));
-        for (file, marker) in existing.chain(self.created_marker.get().map(|marker| (&own, marker))) {
-            raise_marker(&*self.disk, marker, format).map_err(failed("write", file))?;
-        }
-        if self.created_marker.get().is_none() && self.markers.iter().all(|(file, _)| *file != own) {
-            // The new marker takes precedence, so it must never state a lower format, even after a crash.
-            for (file, marker) in &self.markers {
-                format = format.max(stated_format(marker).map_err(failed("read", file))?);
-            }
-            // The earlier marker suffices, and a member with a full disk must start so that clients can delete data.
-            match files::create_marker_with_format(&*self.disk, &self.path, format) {
-                Ok(marker) => {
-                    self.created_marker.get_or_init(|| marker);
-                    info!(path = %own.display(), "added the marker to the member directory");
-                }
-                Err(error) => {
-                    warn!(%error, "cannot add the marker to the member directory; the next start retries")
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Like [`DataDir::raise_format`], but to format 3 if `compression` is on. Nothing compressed may be written to the
-    /// directory before this returns.
-    pub fn raise_format_for(&self, compression: &Compression) -> Result<(), DataDirError> {
-        self.raise_format_to(if compression.is_enabled() { COMPRESSED_FORMAT } else { FORMAT })
-    }
-
-    /// Whether the format keeps out the releases that know no witness.
-    #[doc(hidden)]
-    pub fn has_witness_format(&self) -> Result<bool, DataDirError> {
-        self.open_markers().try_fold(false, |found, marker| {
-            Ok(found
-                || stated_format(marker).map_err(failed("read the marker of", &self.path))?
-                    > COMPRESSED_FORMAT)
-        })
-    }
-
-    /// Raises the format for a witness, or lowers it. Lower it only after a checkpoint without the witness.
-    #[doc(hidden)]
-    pub fn set_witness_format(&self, has_witness: bool) -> Result<(), DataDirError> {
-        let set = |marker| files::set_witness_format(&*self.disk, marker, has_witness);
-        self.open_markers().try_for_each(set).map_err(failed("write the marker of", &self.path))
-    }
-
     fn open_markers(&self) -> impl Iterator<Item = &File> {
         self.markers.iter().map(|(_, file)| file).chain(self.created_marker.get())
     }
@@ -398,13 +242,17 @@ impl DataDir {
 
 /// Whether the directory has a log. Also true on an error, so that opening the directory reports it.
 pub fn has_wal(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
-    let wal = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
-    wal::exists(&wal, &wal::OsIo::new()).unwrap_or(true)
+    wal::exists(&log_path(data_dir, wal_dir), &wal::OsIo::new()).unwrap_or(true)
+}
+
+/// The log's directory: `wal_dir`, or else the default one.
+fn log_path(data_dir: &Path, wal_dir: Option<&Path>) -> PathBuf {
+    wal_dir.map_or_else(|| files::wal(data_dir), Path::to_owned)
 }
 
 /// The wait has no limit: the member could not write to that disk either.
 fn warn_of_wait(file: &Path, seconds: u64) -> io::Result<()> {
-    if seconds % 10 == 1 {
+    if seconds % WAIT_WARNING_SECONDS == 1 {
         warn!(path = %file.display(), seconds, "waiting for a write of an earlier process; check the disk if this lasts");
     }
     Ok(())
@@ -425,11 +273,13 @@ fn warn_if_open_to_others(path: &Path, mode: u32) {
 
 /// etcd's warning. `fixtures` has the certificates of `--auto-tls`.
 fn warn_of_other_entries(path: &Path, wal: &Path) {
-    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+    let Ok(entries) = fs::read_dir(path) else { return };
+    for entry in entries.flatten() {
         let name = entry.file_name();
         let is_expected =
             ["member", MARKER, "fixtures", "lost+found", "set-aside"].iter().any(|known| name == *known);
-        if !is_expected && path != wal && !wal.starts_with(entry.path()) {
+        let belongs_to_log = path == wal || wal.starts_with(entry.path());
+        if !is_expected && !belongs_to_log {
             warn!(filename = %name.display(), data_dir = %path.display(), "found invalid file under data directory");
         }
     }
@@ -442,7 +292,7 @@ fn check_contents(
     markers: &[(PathBuf, File)],
 ) -> Result<bool, DataDirError> {
     let member = files::member(path);
-    let wal = wal_dir.map_or_else(|| files::wal(path), Path::to_owned);
+    let wal = log_path(path, wal_dir);
     let has_own_marker = markers.iter().any(|(file, _)| *file == files::marker(path));
     let is_marked = match Contents::of(path, wal_dir).map_err(failed("list", &member))? {
         Contents::Member { .. } => true,
@@ -456,23 +306,25 @@ fn check_contents(
             return Err(failed("use data directory", path)(why));
         }
     };
-    let stated = markers.last().filter(|_| is_marked);
-    if let Some((file, marker)) = stated {
+
+    // The last marker takes precedence.
+    let deciding_marker = if is_marked { markers.last() } else { None };
+    if let Some((file, marker)) = deciding_marker {
         check_format(path, file, marker)?;
     }
     if files::database(path).exists() && !wal.is_dir() {
         return Err(DataDirError::NoLog { engine: files::database(path), wal });
     }
-    Ok(stated.is_some())
+    Ok(deciding_marker.is_some())
 }
 
 fn lock_markers(path: &Path) -> Result<Vec<(PathBuf, File)>, DataDirError> {
-    let lock = |file: PathBuf| files::lock_existing(&file).map(|marker| (file, marker));
-    files::markers(path)
-        .into_iter()
-        .map(lock)
-        .collect::<Result<_, _>>()
-        .map_err(|error| not_locked(path, error))
+    let mut markers = Vec::new();
+    for file in files::markers(path) {
+        let marker = files::lock_existing(&file).map_err(|error| not_locked(path, error))?;
+        markers.push((file, marker));
+    }
+    Ok(markers)
 }
 
 /// Keeps a second member out even if the marker is deleted under the first, unless the file system can't lock a
@@ -485,28 +337,3 @@ fn lock_member_dir(path: &Path) -> Result<Directory, DataDirError> {
         Err(TryLockError::WouldBlock) => Err(DataDirError::Locked { path: path.to_owned(), file: member }),
     }
 }
-
-fn check_format(path: &Path, file: &Path, marker: &File) -> Result<(), DataDirError> {
-    files::check_marker(marker).map_err(|error| match error {
-        MarkerError::Newer(found) => DataDirError::Newer { path: path.to_owned(), found },
-        MarkerError::Damaged(reason) => {
-            DataDirError::DamagedMarker { file: file.to_owned(), reason: reason.to_owned() }
-        }
-        MarkerError::Io(error) => failed("read", file)(error),
-    })
-}
-
-/// 0 if the file is not a valid marker.
-fn stated_format(mut marker: &File) -> io::Result<u32> {
-    marker.rewind()?;
-    match files::read_format(marker) {
-        Err(MarkerError::Io(error)) => Err(error),
-        format => Ok(format.unwrap_or(0)),
-    }
-}
-
-#[cfg(test)]
-mod power_cut_tests;
-mod read_only;
-#[cfg(test)]
-mod tests;

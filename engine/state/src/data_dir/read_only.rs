@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use files::OsDisk;
 use wal::Directory;
 
-use super::{DataDir, DataDirError, check_contents, failed};
+use super::{DataDir, DataDirError, check_contents, failed, log_path};
 
 impl DataDir {
     /// The directory must have a log. The caller must not call the methods that write.
@@ -22,20 +22,30 @@ impl DataDir {
                 Err(TryLockError::Error(error)) => Err(failed("lock", file)(error)),
             }
         };
-        let markers = files::markers(path).into_iter().map(|file| lock(&file).map(|marker| (file, marker)));
-        let markers = markers.collect::<Result<Vec<_>, _>>()?;
+
+        let mut markers = Vec::new();
+        for file in files::markers(path) {
+            let marker = lock(&file)?;
+            markers.push((file, marker));
+        }
         check_contents(path, wal_dir, &markers)?;
+
         let open = |dir: &Path| Directory::open(dir).map(Arc::new).map_err(failed("open", dir));
         let member = open(&files::member(path))?;
         if let Err(TryLockError::WouldBlock) = member.file().try_lock_shared() {
             return Err(locked(member.path()));
         }
-        let wal_lock = wal_dir.map(|dir| dir.join(files::WAL_LOCK)).filter(|file| file.exists());
+
+        let wal_lock = match wal_dir.map(|dir| dir.join(files::WAL_LOCK)) {
+            Some(file) if file.exists() => Some(lock(&file)?),
+            _ => None,
+        };
+        let wal = open(&log_path(path, wal_dir))?;
         Ok(DataDir {
             disk: Arc::new(OsDisk),
             path: path.to_owned(),
-            wal_lock: wal_lock.as_deref().map(lock).transpose()?,
-            wal: open(&wal_dir.map_or_else(|| files::wal(path), Path::to_owned))?,
+            wal_lock,
+            wal,
             member,
             has_database: AtomicBool::new(false),
             markers,

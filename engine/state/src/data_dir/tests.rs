@@ -2,7 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use files::{FORMAT, LockError};
+
 use super::*;
+use crate::compression::Compression;
 
 fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>, u32)> {
     let mut all = Vec::new();
@@ -244,7 +247,8 @@ fn one_member_at_a_time() {
 #[test]
 fn a_locked_path_follows_its_directory_and_is_shown_as_a_real_one() {
     let parent = tempfile::tempdir().unwrap();
-    let [path, moved] = ["data", "moved"].map(|name| parent.path().canonicalize().unwrap().join(name));
+    let path = parent.path().canonicalize().unwrap().join("data");
+    let moved = parent.path().canonicalize().unwrap().join("moved");
     let data_dir = DataDir::open(&path, None).unwrap();
     let quota = data_dir.locked(&data_dir.quota_file()).unwrap();
     assert_eq!(Path::new(&files::shown(&quota)), data_dir.quota_file());

@@ -56,15 +56,15 @@
 //! files. On a file system that copies on write, an append to preallocated space can still fail. It is then repeated
 //! until there is space, and no later write is acknowledged meanwhile.
 //!
-//! # Who asks what
+//! # Where each question is asked
 //!
 //! | question | answered by | the server asks in | the library asks in |
 //! |---|---|---|---|
 //! | Does a range deletion fit? | `range_deletions` | `services/kv.rs` | `local/propose.rs` |
-//! | Has the database room? | `database` | `raft_core/quorum_space.rs` | `local/commit.rs` |
-//! | Has the log room? | its reserve, and `wal::append_cost` | `raft_core/quorum_space.rs` | `local/commit.rs` |
+//! | Has the database room? | `database` | `raft_core/quorum_space.rs` | `local/commit/admission.rs` |
+//! | Has the log room? | its reserve, and `wal::append_cost` | `raft_core/quorum_space.rs` | `local/commit/admission.rs` |
 //! | Has a quorum room? | the followers' reports of their room | `raft_core/quorum_space.rs` | |
-//! | Do scattered deletions fit? | `scattered_deletions` | | `local/commit.rs` |
+//! | Do scattered deletions fit? | `scattered_deletions` | | `local/commit/admission.rs` |
 //!
 //! A leader appends an entry that needs space only if a quorum has room for it, so a quorum always keeps its reserve. A
 //! deleted key takes about 100 bytes and twice its name until a compaction, and a scattered one about 8 KiB until a

@@ -16,7 +16,7 @@ use crate::status::{Code, Status};
 const KEY_BYTES: u64 = 100;
 /// A deletion may take this fraction of the room. The rest is for the compaction and for the next deletion.
 const ROOM_DIVISOR: u64 = 2;
-/// So many keys can always be deleted at once.
+/// This many keys can always be deleted at once.
 const MIN_KEYS: u64 = 16;
 /// Bounds the time for a transaction with many nested ones.
 const MAX_RANGES: usize = 1024;
@@ -24,16 +24,20 @@ const MAX_RANGES: usize = 1024;
 /// A request that may delete keys.
 #[doc(hidden)]
 pub trait Deletions {
-    /// Those of all branches.
+    /// The deletions of all branches.
     fn deletions(&self) -> impl Iterator<Item = &DeleteRangeRequest>;
 
-    /// Fails if the disk is too full for the ranges that the request may delete. Only they need the `view`.
+    /// Fails if the disk is too full for the ranges that the request may delete. `view` is called only if there are
+    /// any.
     fn check_room<V: Borrow<View>>(&self, view: impl FnOnce() -> V) -> Result<(), Failure> {
         let ranges = self.deletions().filter(|delete| !delete.range_end.is_empty()).take(MAX_RANGES);
         let mut ranges: Vec<_> =
             ranges.map(|delete| KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone())).collect();
         merge(&mut ranges);
-        if ranges.is_empty() { Ok(()) } else { check(view().borrow(), &ranges) }
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        check(view().borrow(), &ranges)
     }
 }
 
@@ -54,13 +58,18 @@ fn needed_room(keys: u64, name_bytes: u64) -> u64 {
     ROOM_DIVISOR * (keys * KEY_BYTES + 2 * name_bytes)
 }
 
-/// Reads the names only if the longest possible ones would not fit, and then no more of them than fit.
+/// Fails if the keys of the ranges do not fit into the room.
 fn check(view: &View, ranges: &[KeyRange]) -> Result<(), Failure> {
     let keys = ranges.iter().map(|range| view.count(range, 0)).sum::<Result<u64, _>>()?;
     if keys <= MIN_KEYS {
         return Ok(());
     }
-    let Some(room) = view.room_below(needed_room(keys, view.max_key_bytes(keys))) else { return Ok(()) };
+
+    // The names need no reading if even the longest possible ones fit.
+    let max_needed = needed_room(keys, view.max_key_bytes(keys));
+    let Some(room) = view.room_below(max_needed) else { return Ok(()) };
+
+    // The scan ends at the first key that does not fit.
     let mut fitting = 0;
     let mut name_bytes = 0;
     for range in ranges {
@@ -86,7 +95,8 @@ fn merge(ranges: &mut Vec<KeyRange>) {
     ranges.sort_unstable_by(|one, other| one.start.cmp(&other.start));
     ranges.dedup_by(|next, merged| {
         let overlaps = merged.contains(&next.start);
-        if overlaps && matches!(&merged.end, End::Before(end) if next.contains(end)) {
+        let ends_later = matches!(&merged.end, End::Before(end) if next.contains(end));
+        if overlaps && ends_later {
             merged.end = next.end.clone();
         }
         overlaps

@@ -3,8 +3,10 @@
 //! Each key may change another leaf, so a few KiB of keys can take MiB of the reserve, until a checkpoint frees the old
 //! leaves. `range_deletions` checks the further keys of ranges.
 
+use api::etcdserverpb::DeleteRangeRequest;
 use bytes::Bytes;
 use engine::{Contents, KeyRange, Store};
+use prost::Message as _;
 
 use super::Deletions as _;
 use crate::kv::{Operation, Proposal, Txn};
@@ -16,13 +18,15 @@ const KEY_BYTES: u64 = 32;
 const MIN_ENCODED_BYTES: u64 = 8;
 /// For branches, splits, and leaves that are not full.
 const ROOM_FACTOR: u64 = 2;
-/// So many keys can always be deleted after a compaction.
+/// This many keys can always be deleted after a compaction.
 const MIN_KEYS: usize = 16;
-/// Each record of a compaction may change another leaf too.
+/// The records of one slice of a compaction. They are few, because each may change another leaf too.
 const SLICE_RECORDS: usize = 8;
 
 /// The checkpoints that one deletion waits for. All other writes wait meanwhile.
 const MAX_CHECKPOINTS: usize = 256;
+/// Older views count as keeping the room if they pin more than this multiple of it.
+const PINNED_FACTOR: u64 = 4;
 
 /// What to do with a write that deletes keys.
 pub(crate) enum Decision {
@@ -45,17 +49,12 @@ pub(crate) struct ScatteredDeletions {
 impl ScatteredDeletions {
     /// Whether entries of this total size fit, whatever they delete. It saves decoding them.
     pub(crate) fn always_fit(store: &Store, entry_bytes: u64) -> bool {
-        store.has_room_to_delete(ROOM_FACTOR * LEAF_BYTES * entry_bytes.div_ceil(MIN_ENCODED_BYTES))
+        let max_deletions = entry_bytes.div_ceil(MIN_ENCODED_BYTES);
+        store.has_room_to_delete(ROOM_FACTOR * LEAF_BYTES * max_deletions)
     }
 
     pub(crate) fn of(entry: Bytes) -> ScatteredDeletions {
-        let first = |delete: &api::etcdserverpb::DeleteRangeRequest| delete.key.clone();
-        let keys = Proposal::decode(entry).ok().and_then(|Proposal { operation, body }| match operation {
-            Operation::DeleteRange => Some(vec![first(&prost::Message::decode(body).ok()?)]),
-            Operation::Txn => Some(Txn::decode_committed(body).ok()?.deletions().map(first).collect()),
-            _ => None,
-        });
-        let mut keys = keys.unwrap_or_default();
+        let mut keys = first_keys(entry).unwrap_or_default();
         keys.sort_unstable();
         ScatteredDeletions { keys, checkpoints: 0 }
     }
@@ -63,7 +62,8 @@ impl ScatteredDeletions {
     /// All earlier entries must be applied and published. If a checkpoint was not enough, this continues a compaction, so
     /// that the next one frees more.
     pub(crate) fn decide(&mut self, store: &mut Store) -> Result<Decision, engine::Error> {
-        if store.make_room_to_delete(self.needed_bytes(store.contents())?)? {
+        let needed_bytes = self.needed_bytes(store.contents())?;
+        if store.make_room_to_delete(needed_bytes)? {
             return Ok(Decision::Accept);
         }
         if self.checkpoints > 0 {
@@ -84,11 +84,14 @@ impl ScatteredDeletions {
         let mut previous = None::<&Bytes>;
         for key in &self.keys {
             let key_bytes = key.len() as u64 + KEY_BYTES;
-            let distance = match previous.replace(key) {
+            let keys_since_previous = match previous {
                 Some(previous) => contents.count(&KeyRange::from_etcd(previous.clone(), key.clone()), 0)?,
                 None => u64::MAX,
             };
-            bytes += key_bytes + distance.max(1).saturating_mul(key_bytes).min(LEAF_BYTES);
+            // A key needs its record, and the part of a leaf that lies between it and the previous key.
+            let leaf_bytes = keys_since_previous.max(1).saturating_mul(key_bytes).min(LEAF_BYTES);
+            bytes += key_bytes + leaf_bytes;
+            previous = Some(key);
         }
         Ok(ROOM_FACTOR * bytes)
     }
@@ -96,7 +99,6 @@ impl ScatteredDeletions {
     /// Rejects the write only if its caller can do something about the lack of room.
     fn decide_without_room(&self, store: &Store) -> Decision {
         let keys = self.keys.len();
-        // If the checkpoint has failed, only deleting and compacting can make it smaller. So a few keys may still go.
         if keys > MIN_KEYS {
             Decision::Reject(format!(
                 "the disk is too full to delete {keys} keys at once; compact, and delete fewer at a time"
@@ -104,14 +106,32 @@ impl ScatteredDeletions {
         } else if store.is_checkpointed() && store.compact_revision() < store.revision() {
             Decision::Reject("the disk is too full for more deletions; compact, and repeat".into())
         } else {
+            // If the checkpoint has failed, only deleting and compacting can make it smaller. So a few keys may still
+            // go.
             Decision::Accept
         }
     }
 }
 
+/// The first key of each deletion of an entry. `None` if it is another request, or cannot be decoded.
+fn first_keys(entry: Bytes) -> Option<Vec<Bytes>> {
+    let Proposal { operation, body } = Proposal::decode(entry).ok()?;
+    match operation {
+        Operation::DeleteRange => {
+            let delete = DeleteRangeRequest::decode(body).ok()?;
+            Some(vec![delete.key])
+        }
+        Operation::Txn => {
+            let txn = Txn::decode_committed(body).ok()?;
+            Some(txn.deletions().map(|delete| delete.key.clone()).collect())
+        }
+        _ => None,
+    }
+}
+
 /// Whether older views keep most of what checkpoints have freed. More compaction would only use up the rest.
 fn is_room_pinned(store: &Store) -> bool {
-    store.held_bytes() > 4 * store.checkpoint_backlog().room_bytes
+    store.held_bytes() > PINNED_FACTOR * store.checkpoint_backlog().room_bytes
 }
 
 /// Continues a compaction until its changes fill half of the free pages. Returns false if there is none, or if the last

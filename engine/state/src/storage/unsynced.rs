@@ -7,7 +7,7 @@
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -30,39 +30,36 @@ fn failed(action: &'static str, data_dir: &DataDir) -> impl FnOnce(io::Error) ->
 pub(crate) fn read(data_dir: &DataDir) -> Result<Option<Bytes>, StorageError> {
     match fs::read(data_dir.locked(&path(data_dir))?) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        contents => Ok(Some(contents.map_err(failed("read", data_dir))?.into())),
+        Err(error) => Err(failed("read", data_dir)(error)),
+        Ok(contents) => Ok(Some(contents.into())),
     }
 }
 
-/// Appends the entries to the log, if there is one, and removes the file. After an error the file stays.
-pub(crate) fn recover(
+/// Appends those entries of the file's `contents` that continue the log.
+pub(super) fn append_to_log(
     data_dir: &DataDir,
-    log: Option<(&Arc<dyn wal::Io>, &wal::Options)>,
-) -> Result<(), StorageError> {
-    let Some(contents) = read(data_dir)? else { return Ok(()) };
-    if let Some((io, options)) = log.filter(|_| !contents.is_empty()) {
-        let entries = append(data_dir.wal_dir(), io, options, contents);
-        let entries = entries.map_err(|error| StorageError::Log(error.into()))?;
-        tracing::info!(entries, "appended the unsynced writes of an earlier process to the log");
-    }
-    fs::remove_file(data_dir.locked(&path(data_dir))?).map_err(failed("remove", data_dir))
-}
-
-fn append(
-    dir: &Path,
     io: &Arc<dyn wal::Io>,
     options: &wal::Options,
-    file: Bytes,
-) -> Result<usize, wal::Error> {
-    // As the library opens a log, so that the segments that it has reserved are used.
+    contents: Bytes,
+) -> Result<(), StorageError> {
+    let failed = |error: wal::Error| StorageError::Log(error.into());
+    // The log is opened as the library opens it, so that the segments that the library has reserved are used.
     let options = wal::Options {
         segment_bytes: wal::SMALL_SEGMENT_BYTES,
         watch: wal::SyncMonitor::default(),
         ..options.clone()
     };
-    let (mut log, _, _) = wal::Wal::open_without_entries(dir, Arc::clone(io), options)?;
+    let (mut log, _, _) =
+        wal::Wal::open_without_entries(data_dir.wal_dir(), Arc::clone(io), options).map_err(failed)?;
     log.grow_segments(wal::SMALL_SEGMENT_BYTES);
-    log.append_unsynced(file)
+    let entries = log.append_unsynced(contents).map_err(failed)?;
+    tracing::info!(entries, "appended the unsynced writes of an earlier process to the log");
+    Ok(())
+}
+
+pub(super) fn remove(data_dir: &DataDir) -> Result<(), StorageError> {
+    let locked = data_dir.locked(&path(data_dir))?;
+    fs::remove_file(locked).map_err(failed("remove", data_dir))
 }
 
 /// Writes the file.
@@ -71,33 +68,33 @@ pub(crate) struct UnsyncedFile {
     mode: Option<u32>,
     /// Opened by the first write, and closed while the store is idle.
     file: Option<File>,
-    /// The entries of the next append that the file has.
-    entries: usize,
+    /// How many entries of the next append the file has.
+    copied_entries: usize,
     buffer: Vec<u8>,
 }
 
 impl UnsyncedFile {
     pub(crate) fn new(data_dir: Arc<DataDir>, mode: Option<u32>) -> UnsyncedFile {
-        UnsyncedFile { data_dir, mode, file: None, entries: 0, buffer: Vec::new() }
+        UnsyncedFile { data_dir, mode, file: None, copied_entries: 0, buffer: Vec::new() }
     }
 
     /// Adds those of the next append's entries that the file lacks, with one write. After an error the caller must
     /// append them all, and call [`UnsyncedFile::clear`].
     pub(crate) fn write(&mut self, log: &wal::Wal, entries: &[wal::Entry], vote: u64) -> io::Result<()> {
-        if entries.len() == self.entries {
+        if entries.len() == self.copied_entries {
             return Ok(());
         }
         let file = match self.file.take() {
             Some(file) => file,
             None => self.create()?,
         };
-        log.encode_unsynced(
-            entries,
-            std::mem::replace(&mut self.entries, entries.len()),
-            vote,
-            &mut self.buffer,
-        );
-        let written = self.file.insert(file).write_all(&self.buffer);
+        let file = self.file.insert(file);
+
+        log.encode_unsynced(entries, self.copied_entries, vote, &mut self.buffer);
+        // The entries count even if the write fails, so that `clear` removes whatever the file has got of them.
+        self.copied_entries = entries.len();
+        let written = file.write_all(&self.buffer);
+
         self.buffer.clear();
         self.buffer.shrink_to(MAX_BUFFER_BYTES);
         written
@@ -107,23 +104,37 @@ impl UnsyncedFile {
         let path = self.data_dir.member().resolve(&path(&self.data_dir))?;
         let file = File::options().append(true).create(true).mode(0o600).open(path)?;
         file.set_len(0)?;
-        self.mode.iter().try_for_each(|mode| file.set_permissions(Permissions::from_mode(*mode)))?;
+        if let Some(mode) = self.mode {
+            file.set_permissions(Permissions::from_mode(mode))?;
+        }
         Ok(file)
     }
 
-    /// The log has all entries. If this fails, the old records no longer continue the log, and the next write tries again.
+    /// Empties the file. The log must have all entries.
     pub(crate) fn clear(&mut self) {
-        if std::mem::take(&mut self.entries) > 0 {
-            self.file.take_if(|file| file.set_len(0).is_err());
+        if self.copied_entries == 0 {
+            return;
+        }
+        self.copied_entries = 0;
+        // A failure is harmless, because the old records no longer continue the log. The next write then opens and
+        // empties the file again.
+        if let Some(file) = &self.file
+            && file.set_len(0).is_err()
+        {
+            self.file = None;
         }
     }
 
     pub(crate) fn close_if_empty(&mut self) {
-        self.file.take_if(|_| self.entries == 0);
+        if self.copied_entries == 0 {
+            self.file = None;
+        }
     }
 
-    /// The log has all entries. If this fails, the next opening removes the file.
+    /// Removes the file. The log must have all entries. If this fails, the next opening removes it.
     pub(crate) fn remove(self) {
-        let _ = self.data_dir.member().resolve(&path(&self.data_dir)).and_then(fs::remove_file);
+        if let Ok(resolved) = self.data_dir.member().resolve(&path(&self.data_dir)) {
+            let _ = fs::remove_file(resolved);
+        }
     }
 }

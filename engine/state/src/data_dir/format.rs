@@ -1,0 +1,101 @@
+//! Reads and changes the format number in the markers. `mod.rs` lists the formats.
+
+use std::fs::File;
+use std::io::{self, Seek as _};
+use std::path::Path;
+
+use files::{COMPRESSED_FORMAT, FORMAT, MarkerError, raise_marker};
+use tracing::{info, warn};
+
+use super::{DataDir, DataDirError, failed};
+use crate::compression::Compression;
+
+impl DataDir {
+    /// Raises the markers to format 2, which versions of an older format reject, and adds the one in `member/`
+    /// to the directory of an earlier release.
+    pub fn raise_format(&self) -> Result<(), DataDirError> {
+        self.raise_format_to(FORMAT)
+    }
+
+    fn raise_format_to(&self, format: u32) -> Result<(), DataDirError> {
+        for (file, marker) in &self.markers {
+            raise_marker(&*self.disk, marker, format).map_err(failed("write", file))?;
+        }
+
+        let own = files::marker(&self.path);
+        if let Some(marker) = self.created_marker.get() {
+            return raise_marker(&*self.disk, marker, format).map_err(failed("write", &own));
+        }
+        let has_own_marker = self.markers.iter().any(|(file, _)| *file == own);
+        if has_own_marker { Ok(()) } else { self.add_own_marker(&own, format) }
+    }
+
+    /// Adds the marker in `member/` to the directory of an earlier release.
+    fn add_own_marker(&self, own: &Path, mut format: u32) -> Result<(), DataDirError> {
+        // The new marker takes precedence, so it must never state a lower format, even after a crash.
+        for (file, marker) in &self.markers {
+            let stated = stated_format(marker).map_err(failed("read", file))?;
+            format = format.max(stated);
+        }
+
+        // The earlier marker suffices, and a member with a full disk must start so that clients can delete data.
+        match files::create_marker_with_format(&*self.disk, &self.path, format) {
+            Ok(marker) => {
+                self.created_marker.get_or_init(|| marker);
+                info!(path = %own.display(), "added the marker to the member directory");
+            }
+            Err(error) => {
+                warn!(%error, "cannot add the marker to the member directory; the next start retries");
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`DataDir::raise_format`], but to format 3 if `compression` is on. Nothing compressed may be written to the
+    /// directory before this returns.
+    pub fn raise_format_for(&self, compression: &Compression) -> Result<(), DataDirError> {
+        self.raise_format_to(if compression.is_enabled() { COMPRESSED_FORMAT } else { FORMAT })
+    }
+
+    /// Whether the format keeps out the releases that know no witness.
+    #[doc(hidden)]
+    pub fn has_witness_format(&self) -> Result<bool, DataDirError> {
+        for marker in self.open_markers() {
+            let format = stated_format(marker).map_err(failed("read the marker of", &self.path))?;
+            if format > COMPRESSED_FORMAT {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Raises the format for a witness, or lowers it. Lower it only after a checkpoint without the witness.
+    #[doc(hidden)]
+    pub fn set_witness_format(&self, has_witness: bool) -> Result<(), DataDirError> {
+        for marker in self.open_markers() {
+            let set = files::set_witness_format(&*self.disk, marker, has_witness);
+            set.map_err(failed("write the marker of", &self.path))?;
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the marker is corrupt, or states a format that this version cannot read.
+pub(super) fn check_format(path: &Path, file: &Path, marker: &File) -> Result<(), DataDirError> {
+    files::check_marker(marker).map_err(|error| match error {
+        MarkerError::Newer(found) => DataDirError::Newer { path: path.to_owned(), found },
+        MarkerError::Damaged(reason) => {
+            DataDirError::DamagedMarker { file: file.to_owned(), reason: reason.to_owned() }
+        }
+        MarkerError::Io(error) => failed("read", file)(error),
+    })
+}
+
+/// 0 if the file is not a valid marker.
+fn stated_format(mut marker: &File) -> io::Result<u32> {
+    marker.rewind()?;
+    match files::read_format(marker) {
+        Err(MarkerError::Io(error)) => Err(error),
+        format => Ok(format.unwrap_or(0)),
+    }
+}
