@@ -1,15 +1,31 @@
-//! The state machine of a member, with its leases, maintenance and data directory. The server, the library `graven` and
-//! `graven-bench storage` all run it. It needs no async runtime and no network.
+//! The durable store: this crate joins the log (`graven-wal`) and the tree with its history (`graven-engine`). It has
+//! the group commit, the state machine that applies the log's entries, leases, maintenance and the data directory. It
+//! needs no raft, no async runtime and no network.
+//!
+//! This crate is internal. Programs use the package `graven`, whose front page (`engine/README.md`) follows one put
+//! through all crates.
 //!
 //! ```text
-//!   local         a sole member inside a program: directory, log and state machine
-//!   apply         the deterministic state machine: applies committed entries to the store
-//!   maintenance   storage work between batches: checkpoints, compaction, defragmentation, scrubbing
-//!   space         a full disk: the introduction to its handling in all crates, and what may still be written
-//!   kv  lease  cluster  alarm  compaction  auth     etcd's semantics and state
+//!   callers --> queue --> check --> append to the log, sync --> apply in memory --> publish --> respond
+//!                                   (the write is durable)                          (it is visible)
+//!
+//!   between two groups:   checkpoint the published state --> release the part of the log that the checkpoint has
 //! ```
 //!
-//! Each layer uses only the layers below it. This crate is internal: programs use `graven`.
+//! [`local`] runs these steps for a store without peers. Read its introduction first: it says what the store
+//! guarantees, and why a crash at any point is harmless. The server puts raft in the place of `local`, and uses the
+//! other modules as they are. So each can open the other's data directory.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`local`] | a store without peers: opening and recovery, group commit, the background thread, closing |
+//! | [`apply`] | the deterministic state machine, which applies committed entries to the tree |
+//! | [`maintenance`] | the work between two batches: checkpoints, compaction, defragmentation, scrubbing |
+//! | [`storage`], [`data_dir`] | the directory with its lock and format, and the opening of the log and the database |
+//! | `space` | a full disk: the introduction to its handling in all crates, and what may still be written |
+//! | [`kv`], [`lease`], [`compaction`] | etcd's rules for keys, transactions, leases and automatic compaction |
+//! | [`watch_index`] | finds the watchers of a key |
+//! | [`auth`], [`cluster`], [`alarm`] | users, members and alarms, which a server keeps in the same store |
 
 pub mod alarm;
 pub mod apply;

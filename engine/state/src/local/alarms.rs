@@ -8,9 +8,9 @@ use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use prost::Message;
 
 use super::Error;
+use super::member_state::MemberState;
 use super::propose::Proposals;
 use super::request::{EncodedRequest, Origin};
-use super::shared::Shared;
 use crate::alarm::ActiveAlarms;
 use crate::kv::Operation;
 
@@ -30,13 +30,13 @@ impl fmt::Display for CorruptAlarm {
 
 impl std::error::Error for CorruptAlarm {}
 
-fn active(shared: &Shared, alarm: AlarmType) -> Result<Vec<AlarmMember>, Error> {
+fn active(shared: &MemberState, alarm: AlarmType) -> Result<Vec<AlarmMember>, Error> {
     let active =
         ActiveAlarms::load(shared.reader.view().contents()).map_err(|error| shared.read_failed(error))?;
     Ok(active.all().iter().filter(|found| found.alarm == alarm as i32).copied().collect())
 }
 
-pub(super) fn reject_corrupt(shared: &Shared) -> Result<(), Error> {
+pub(super) fn reject_corrupt(shared: &MemberState) -> Result<(), Error> {
     let Some(alarm) = active(shared, AlarmType::Corrupt)?.pop() else { return Ok(()) };
     Err(Error::Corrupt {
         path: shared.paths.database.clone(),
@@ -49,7 +49,7 @@ pub(super) fn disarm_no_space(proposals: &Proposals) -> Result<(), Error> {
     for AlarmMember { member_id, alarm } in active(&proposals.shared, AlarmType::Nospace)? {
         let request =
             AlarmRequest { action: AlarmAction::Deactivate as i32, member_id, alarm }.encode_to_vec();
-        proposals.propose(EncodedRequest::new(Operation::Alarm, &request).of(Origin::Task))?;
+        proposals.propose(EncodedRequest::new(Operation::Alarm, &request).with_origin(Origin::Task))?;
     }
     Ok(())
 }

@@ -24,7 +24,11 @@ const SELF_REPAIR: &str =
 /// Creates the directory if the options allow that. A rejected directory is unchanged.
 pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     check_platform(&paths.dir, options.mode)?;
-    options.wal_dir.iter().try_for_each(|dir| check_platform(dir, options.mode))?;
+    let wal_dir = options.wal_dir.as_deref();
+    if let Some(wal_dir) = wal_dir {
+        check_platform(wal_dir, options.mode)?;
+    }
+
     let member = files::member(&paths.dir);
     for (name, reason) in UNFINISHED {
         if exists(&member.join(name)) {
@@ -32,23 +36,25 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
         }
     }
     // Locking would create a file in a wrong log directory.
-    if exists(&paths.database) && !wal::exists(&paths.log, &*options.wal_io).unwrap_or(true) {
+    if exists(&paths.database) && !may_have_log(paths, options) {
         return Err(no_log(paths));
     }
-    let wal_dir = options.wal_dir.as_deref();
     if options.mode != OpenMode::Create && !has_member(paths, options) {
         return Err(AccessError::NotFound.into_error(&paths.dir));
     }
+
     let locked = match options.mode {
         OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir),
         OpenMode::Create | OpenMode::Existing => {
             DataDir::open_on(Arc::clone(&options.disk), &paths.dir, wal_dir)
         }
     };
-    let data_dir =
-        locked.and_then(|dir| dir.for_library(options.file_mode)).map_err(|cause| error(paths, cause))?;
+    let failed = |cause| error(paths, cause);
+    let data_dir = locked.map_err(failed)?.for_library(options.file_mode).map_err(failed)?;
+
     let recovering = MarkerFile::Recovering.name();
-    if options.wal_io.list(&paths.log).map_err(io_error(&paths.log))?.contains(&recovering) {
+    let log_files = options.wal_io.list(&paths.log).map_err(io_error(&paths.log))?;
+    if log_files.contains(&recovering) {
         return Err(unusable(paths.log.join(recovering), SELF_REPAIR));
     }
     Ok(data_dir)
@@ -56,12 +62,16 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
 
 /// A member exists once it has a log. Also true for what locking rejects with a better reason, such as etcd's data.
 fn has_member(paths: &Paths, options: &Options) -> bool {
-    use files::Contents::{Etcd, Unusable};
+    if may_have_log(paths, options) {
+        return true;
+    }
+    let contents = files::Contents::of(&paths.dir, options.wal_dir.as_deref());
+    matches!(contents, Ok(files::Contents::Etcd { .. } | files::Contents::Unusable(_)))
+}
+
+/// Also true after an error, which the opening then reports.
+fn may_have_log(paths: &Paths, options: &Options) -> bool {
     wal::exists(&paths.log, &*options.wal_io).unwrap_or(true)
-        || matches!(
-            files::Contents::of(&paths.dir, options.wal_dir.as_deref()),
-            Ok(Etcd { .. } | Unusable(_))
-        )
 }
 
 pub(super) fn error(paths: &Paths, error: DataDirError) -> Error {
@@ -84,7 +94,7 @@ pub(super) fn error(paths: &Paths, error: DataDirError) -> Error {
     }
 }
 
-/// A member writes its peers down before it creates its log.
+/// Rejects a member that is joining a cluster. Such a member stores its peers before it creates its log.
 pub(super) fn reject_joiner(paths: &Paths) -> Result<(), Error> {
     match peer_files(paths).find(|file| exists(file)) {
         Some(file) => Err(membership::in_cluster(&paths.dir, &membership::listed_in(&file))),

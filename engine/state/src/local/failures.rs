@@ -30,10 +30,14 @@ impl Paths {
         self.of_log_cause(&error).with(Arc::new(error))
     }
 
+    pub(super) fn of_wal(&self, error: wal::Error) -> Error {
+        self.of_log(error.into())
+    }
+
     pub(super) fn of_maintenance(&self, error: maintenance::Error) -> Error {
         match error {
             maintenance::Error::Engine(error) => self.of_engine(error),
-            maintenance::Error::Log(error) => self.of_log(error.into()),
+            maintenance::Error::Log(error) => self.of_wal(error),
         }
     }
 

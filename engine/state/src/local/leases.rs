@@ -43,6 +43,7 @@ impl Leases {
         Leases { lessor, proposals, checkpoints_per_entry, checkpointing: Mutex::default() }
     }
 
+    /// Returns the id and the TTL of the new lease.
     pub(super) fn grant(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
         let id = self.proposals.ids.next_lease();
         let ttl = ttl_seconds.max(self.lessor.min_ttl());
@@ -55,21 +56,24 @@ impl Leases {
 
     pub(super) fn revoke(&self, id: i64) -> Result<i64, Error> {
         let request = LeaseRevokeRequest { id }.encode_to_vec();
-        Ok(self.proposals.propose(EncodedRequest::new(Operation::LeaseRevoke, &request))?.revision())
+        let response = self.proposals.propose(EncodedRequest::new(Operation::LeaseRevoke, &request))?;
+        Ok(response.revision())
     }
 
     pub(super) fn keep_alive(&self, id: i64) -> Result<i64, Error> {
+        // A read-only member renews no lease.
         self.proposals.queue()?;
         loop {
             self.proposals.shared.check()?;
             match self.lessor.renew(id) {
                 Renewal::Renewed(ttl) => return Ok(ttl),
+                // The stored remaining TTL is cleared first, or a reopened member would continue from it.
                 Renewal::Checkpointed { .. } => {
                     let _checkpointing = self.checkpointing();
                     self.propose_checkpoints(vec![LeaseCheckpoint { id, remaining_ttl: 0 }], Origin::Task)?;
                 }
-                // The lessor forgets a lease before the deletion of its keys is published. A revocation of its own waits
-                // for that, and fails on a disk that is too full for one.
+                // The lessor forgets a lease before the deletion of its keys is published. A further revocation waits
+                // for that, or fails if the disk is too full.
                 Renewal::Unknown | Renewal::Expiring if self.is_stored(id)? => {
                     self.revoke(id)?;
                 }
@@ -85,7 +89,11 @@ impl Leases {
             Some(remaining) => {
                 Ok(LeaseTime { granted_seconds: remaining.ttl, remaining_seconds: remaining.seconds })
             }
-            None if self.is_stored(id)? => self.revoke(id).and(Err(Error::LeaseNotFound)),
+            // As in `keep_alive`, the keys must be gone before the caller learns of the end.
+            None if self.is_stored(id)? => {
+                self.revoke(id)?;
+                Err(Error::LeaseNotFound)
+            }
             None => Err(Error::LeaseNotFound),
         }
     }
@@ -93,7 +101,7 @@ impl Leases {
     /// Whether readers still see the lease.
     fn is_stored(&self, id: i64) -> Result<bool, Error> {
         let shared = &self.proposals.shared;
-        let view = self.proposals.shared.reader.view();
+        let view = shared.reader.view();
         let found = view.system_get(engine::SystemBucket::Lease, &id.to_be_bytes());
         found.map(|record| record.is_some()).map_err(|error| shared.read_failed(error))
     }
@@ -113,20 +121,27 @@ impl Leases {
             let keys =
                 self.proposals.shared.reader.view().lease_keys(expired.id).map_or(0, |keys| keys.len());
             pacer.proposed(now, keys);
-            let request = LeaseRevokeRequest { id: expired.id }.encode_to_vec();
-            let lessor = Arc::clone(&self.lessor);
-            let shared = Arc::clone(&self.proposals.shared);
-            let done = move |result: Result<Response, Error>| {
-                let result = result.map(|response| shared.add_expired(response.revision()));
-                lessor.revocation_ended(revocation_outcome(result));
-            };
-            let request = EncodedRequest::new(Operation::LeaseRevoke, &request).of(Origin::Task);
-            if let Err(error) = self.proposals.propose_then(request, done) {
+            if let Err(error) = self.propose_revocation(expired.id) {
                 self.lessor.revocation_ended(revocation_outcome(Err(error)));
                 return false;
             }
         }
         true
+    }
+
+    /// Queues the revocation of an expired lease, and does not wait for it.
+    fn propose_revocation(&self, id: i64) -> Result<(), Error> {
+        let body = LeaseRevokeRequest { id }.encode_to_vec();
+        let lessor = Arc::clone(&self.lessor);
+        let shared = Arc::clone(&self.proposals.shared);
+        let done = move |result: Result<Response, Error>| {
+            if let Ok(response) = &result {
+                shared.add_expired(response.revision());
+            }
+            lessor.revocation_ended(revocation_outcome(result.map(drop)));
+        };
+        let request = EncodedRequest::new(Operation::LeaseRevoke, &body).with_origin(Origin::Task);
+        self.proposals.propose_then(request, done)
     }
 
     /// Stores the remaining TTLs that are out of date, so that a reopened member continues from them.
@@ -135,8 +150,8 @@ impl Leases {
         outdated.sort_unstable();
         for ids in outdated.chunks(self.checkpoints_per_entry) {
             let _checkpointing = self.checkpointing();
-            let proposed = self
-                .propose_checkpoints(self.lessor.begin_checkpoints(ids, CheckpointMode::Kept), Origin::Task);
+            let checkpoints = self.lessor.begin_checkpoints(ids, CheckpointMode::Kept);
+            let proposed = self.propose_checkpoints(checkpoints, Origin::Task);
             self.lessor.end_checkpoints(ids);
             proposed?;
         }
@@ -147,9 +162,10 @@ impl Leases {
     pub(super) fn checkpoint_before_close(&self) -> Result<(), Error> {
         let _checkpointing = self.checkpointing();
         let checkpoints = self.lessor.begin_last_checkpoints();
-        checkpoints
-            .chunks(self.checkpoints_per_entry)
-            .try_for_each(|part| self.propose_checkpoints(part.to_vec(), Origin::Close))
+        for chunk in checkpoints.chunks(self.checkpoints_per_entry) {
+            self.propose_checkpoints(chunk.to_vec(), Origin::Close)?;
+        }
+        Ok(())
     }
 
     fn checkpointing(&self) -> MutexGuard<'_, ()> {
@@ -161,9 +177,8 @@ impl Leases {
         let clears = checkpoints.iter().all(|checkpoint| checkpoint.remaining_ttl == 0);
         let space_effect = if clears { SpaceEffect::Frees } else { SpaceEffect::Needs };
         let body = &LeaseCheckpointRequest { checkpoints }.encode_to_vec();
-        self.proposals
-            .propose(EncodedRequest { operation: Operation::LeaseCheckpoint, body, space_effect, origin })
-            .map(drop)
+        let request = EncodedRequest { operation: Operation::LeaseCheckpoint, body, space_effect, origin };
+        self.proposals.propose(request).map(drop)
     }
 }
 

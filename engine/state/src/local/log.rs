@@ -6,7 +6,8 @@ use bytes::Bytes;
 use entries::{EntryKind, Position, SoleLog, SpaceEffect};
 
 use super::Error;
-use super::shared::Shared;
+use super::failures::io_error;
+use super::member_state::MemberState;
 use crate::storage::unsynced::UnsyncedFile;
 
 /// A larger group would only delay its first request.
@@ -15,6 +16,7 @@ const MAX_GROUP_BYTES: u64 = 1 << 20;
 const SEAL_RESERVE_BYTES: u64 = 4096;
 /// An upper bound of what the log adds to an entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
+/// The wait before an append that found the disk full is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Log {
@@ -22,12 +24,14 @@ pub(super) struct Log {
     member_id: u64,
     /// The term of all new entries. It is recorded with the first of them.
     term: u64,
+    /// The entries of the next append.
     unwritten: Vec<wal::Entry>,
     unwritten_bytes: u64,
     /// When the oldest of them was added.
     unwritten_since: Option<Instant>,
     /// Has a copy of them, if their requests return before the write and are not buffered.
     unsynced: Option<UnsyncedFile>,
+    /// Entries were appended or released since the last seal.
     needs_seal: bool,
     is_small: bool,
 }
@@ -77,12 +81,15 @@ impl Log {
             SpaceEffect::Needs => self.wal.reserve_bytes(),
             SpaceEffect::Frees => SEAL_RESERVE_BYTES,
         };
-        let needed = wal::append_cost(self.unwritten_bytes + bytes as u64 + ENTRY_OVERHEAD_BYTES) + reserve;
+        let append_bytes = self.unwritten_bytes + bytes as u64 + ENTRY_OVERHEAD_BYTES;
+        let needed = wal::append_cost(append_bytes) + reserve;
         unless_full(self.wal.reserve(needed))
     }
 
+    /// Adds an entry to the next append, in memory, and returns its position.
     pub(super) fn push(&mut self, data: Bytes, now: Instant) -> Position {
-        let at = Position { index: self.wal.last_index() + self.unwritten.len() as u64 + 1, term: self.term };
+        let index = self.wal.last_index() + self.unwritten.len() as u64 + 1;
+        let at = Position { index, term: self.term };
         self.unwritten_bytes += data.len() as u64 + ENTRY_OVERHEAD_BYTES;
         self.unwritten_since.get_or_insert(now);
         self.unwritten.push(wal::Entry {
@@ -94,9 +101,10 @@ impl Log {
         at
     }
 
-    /// Gives the unwritten entries to the kernel, unless writes are buffered. After an error they must be written.
-    pub(super) fn write_unsynced(&mut self) -> std::io::Result<()> {
-        self.unsynced.as_mut().map_or(Ok(()), |file| file.write(&self.wal, &self.unwritten, self.member_id))
+    /// Gives the unwritten entries to the kernel, without a sync. After an error they must be appended.
+    pub(super) fn copy_to_unsynced_file(&mut self) -> std::io::Result<()> {
+        let file = self.unsynced.as_mut().expect("a member with unsynced writes has their file");
+        file.write(&self.wal, &self.unwritten, self.member_id)
     }
 
     /// Makes the unwritten entries durable with one write, and calls `meanwhile` while the device works, if it is given.
@@ -105,31 +113,33 @@ impl Log {
     /// A write to reserved space can still find the disk full, such as on a copy-on-write file system. It is then
     /// repeated until there is space, or the member is closed. No checkpoint or deletion can run meanwhile, so only the
     /// log's own unneeded files are given back.
-    pub(super) fn write(
+    pub(super) fn append_and_sync(
         &mut self,
-        shared: &Shared,
+        shared: &MemberState,
         meanwhile: Option<&mut dyn FnMut() -> bool>,
     ) -> Result<(), Error> {
         let Some(last) = self.unwritten.last() else { return Ok(()) };
         // The frame is atomic, so it may commit its own entries.
         let hard_state = Some(wal::HardState { term: self.term, vote: self.member_id, commit: last.index });
         let batch = wal::Batch { entries: &self.unwritten, hard_state };
+
         let mut written = match meanwhile {
-            Some(meanwhile) => self.wal.begin(&batch).and_then(|()| {
-                while meanwhile() && self.wal.is_writing() {}
-                self.wal.finish()
-            }),
+            Some(meanwhile) => append_while(&mut self.wal, &batch, meanwhile),
             None => self.wal.append(&batch),
         };
-        while !unless_full(written).map_err(|error| shared.paths.of_log(error.into()))? {
-            free_space(&mut self.wal).map_err(|error| shared.paths.of_log(error.into()))?;
+        let failed = |error| shared.paths.of_wal(error);
+        while !unless_full(written).map_err(failed)? {
+            free_space(&mut self.wal).map_err(failed)?;
             if shared.sleep(RETRY_INTERVAL).is_err() {
-                let cause = std::io::ErrorKind::StorageFull.into();
-                return Err(super::failures::io_error(&shared.paths.log)(cause));
+                return Err(io_error(&shared.paths.log)(std::io::ErrorKind::StorageFull.into()));
             }
             written = self.wal.append(&batch);
         }
-        self.unsynced.iter_mut().for_each(UnsyncedFile::clear);
+
+        // The copies may go only now that the log has the entries.
+        if let Some(file) = &mut self.unsynced {
+            file.clear();
+        }
         self.unwritten.clear();
         self.unwritten_bytes = 0;
         self.unwritten_since = None;
@@ -148,7 +158,7 @@ impl Log {
         unless_full(self.wal.seal()).map(drop)
     }
 
-    /// The database has the entries before `index`.
+    /// Lets the log reuse the segments before `index`. The database must have their entries.
     pub(super) fn release_before(&mut self, index: u64) -> Result<(), wal::Error> {
         self.wal.release_before(index)?;
         self.needs_seal = true;
@@ -164,7 +174,9 @@ impl Log {
 
     pub(super) fn close_idle_descriptors(&mut self) {
         self.wal.close_idle_descriptors();
-        self.unsynced.iter_mut().for_each(UnsyncedFile::close_if_empty);
+        if let Some(file) = &mut self.unsynced {
+            file.close_if_empty();
+        }
     }
 
     pub(super) fn release_spares(&mut self) {
@@ -176,7 +188,7 @@ impl Log {
         self.is_small
     }
 
-    /// The database has all entries.
+    /// Makes the log's files short again. The database must have all entries.
     pub(super) fn shrink(&mut self) -> Result<(), wal::Error> {
         self.is_small = true;
         self.needs_seal = false;
@@ -187,7 +199,10 @@ impl Log {
     /// Continues in a new segment, and reads no older one again. The database has all entries. Returns false on a full
     /// disk.
     pub(super) fn restart(&mut self) -> Result<bool, wal::Error> {
-        unless_full(self.wal.seal().and_then(|()| self.wal.release_all()))
+        if !unless_full(self.wal.seal())? {
+            return Ok(false);
+        }
+        unless_full(self.wal.release_all())
     }
 
     /// Removes all entries from the files. The database has them. The inner error says why some remain.
@@ -202,10 +217,27 @@ impl Log {
         self.wal.stats()
     }
 
-    /// All entries are written.
+    /// All entries must be written.
     pub(super) fn close(self) -> Result<(), wal::Error> {
-        self.unsynced.into_iter().for_each(UnsyncedFile::remove);
+        if let Some(file) = self.unsynced {
+            file.remove();
+        }
         unless_full(self.wal.close()).map(drop)
+    }
+}
+
+/// Like [`wal::Wal::append`], but calls `meanwhile` until it returns false or the device has finished.
+fn append_while(
+    wal: &mut wal::Wal,
+    batch: &wal::Batch<'_>,
+    meanwhile: &mut dyn FnMut() -> bool,
+) -> Result<(), wal::Error> {
+    wal.begin(batch)?;
+    loop {
+        let has_more_work = meanwhile();
+        if !has_more_work || !wal.is_writing() {
+            return wal.finish();
+        }
     }
 }
 

@@ -11,8 +11,8 @@ use entries::{
 use grpc::framing::PREFIX_BYTES;
 
 use super::failures::io_error;
+use super::member_state::MemberState;
 use super::progress::{LastStep, Progress};
-use super::shared::Shared;
 use super::{Error, OpenMode, Options, Response, directory};
 use crate::apply::{self, ApplyResult, Caller, StateMachine};
 use crate::cluster;
@@ -26,9 +26,10 @@ use crate::status::Status;
 /// Enough for the response to a put, or to a transaction of one put.
 const USUAL_RESPONSE_BYTES: usize = 80;
 
+/// Converts the errors of the state machine, and tells the callers and the watchers what it has done.
 pub(super) struct Machine {
     state: Box<StateMachine>,
-    shared: Arc<Shared>,
+    shared: Arc<MemberState>,
     progress: Progress,
     /// Nothing is stored, so the replay keeps all changes in memory.
     is_read_only: bool,
@@ -39,34 +40,15 @@ impl Machine {
         store: engine::Store,
         identity: Identity,
         lessor: Arc<Lessor>,
-        shared: Arc<Shared>,
+        shared: Arc<MemberState>,
         data_dir: &DataDir,
         options: &Options,
     ) -> Result<(Machine, Worker), Error> {
         let paths = &shared.paths;
         let sizes = Arc::<StoreSizes>::default();
         let last_step = Arc::<LastStep>::default();
-        let maintenance = maintenance::Options {
-            checkpoints: options.checkpoints,
-            auto_defragment: options.auto_defragment,
-            scrub: options.scrub_interval.map(|interval| ScrubParts {
-                interval,
-                reader: store.reader(),
-                log: wal::Scrub::new(&paths.log, Arc::clone(&options.wal_io), options.wal.watch.clone()),
-                sizes: Arc::clone(&sizes),
-            }),
-            long_view: LONG_VIEW_THRESHOLD,
-        };
-        let timer = Arc::clone(&shared.timer);
-        let (mut maintainer, worker) =
-            Maintainer::with_worker(maintenance, Arc::clone(&options.clock), last_step.clone(), move || {
-                timer.set_now()
-            });
-        maintainer.full_bytes = maintainer.full_bytes.min(options.max_changed_bytes.unwrap_or(usize::MAX));
-        if options.has_default_memory_limit() {
-            let read_memory = Arc::clone(&options.read_memory);
-            maintainer.follow_memory(MemoryFollower::new(move || read_memory()).with_checkpoints());
-        }
+        let (maintainer, worker) = new_maintainer(&store, &sizes, &last_step, &shared, options);
+
         let parts = apply::Parts {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
@@ -81,6 +63,7 @@ impl Machine {
         };
         let mut state = Box::new(StateMachine::new(store, parts).map_err(|error| paths.of_engine(error))?);
         let progress = Progress::new(last_step, options, shared.status());
+
         let is_read_only = options.mode == OpenMode::ReadOnly;
         if !is_read_only {
             let limits = files::learner_limits(&paths.dir);
@@ -98,7 +81,16 @@ impl Machine {
         &mut self.state
     }
 
-    /// The inner error is the state machine's response.
+    pub(super) fn maintainer_mut(&mut self) -> &mut Maintainer {
+        self.state.maintainer_mut()
+    }
+
+    /// The index of the last entry that the database file has.
+    pub(super) fn checkpointed_index(&self) -> u64 {
+        self.state.store().durable_applied().index
+    }
+
+    /// Applies an entry in memory. The inner error is the state machine's response.
     pub(super) fn apply(
         &mut self,
         at: Position,
@@ -106,21 +98,25 @@ impl Machine {
         caller: Caller,
     ) -> Result<Result<Response, Status>, Error> {
         let paths = &self.shared.paths;
+
+        // Most puts and small transactions take this faster path.
         let simple = self.state.apply_simple(at, entry, caller).map_err(|error| paths.of_engine(error))?;
         if let Some(response) = simple {
-            let encoded = match caller {
-                Caller::None => Bytes::new(),
-                _ => {
-                    response.encode(&mut BytesMut::with_capacity(USUAL_RESPONSE_BYTES)).slice(PREFIX_BYTES..)
-                }
+            let encoded = if caller == Caller::None {
+                Bytes::new()
+            } else {
+                let framed = response.encode(&mut BytesMut::with_capacity(USUAL_RESPONSE_BYTES));
+                framed.slice(PREFIX_BYTES..)
             };
             return Ok(Ok(Response { encoded, revision: self.state.store().revision() }));
         }
+
         let unusable = |unknown: apply::ApplyError| Error::Unusable {
             path: paths.log.clone(),
             reason: unknown.to_string(),
         };
-        let encoded = match self.state.apply(at, entry.clone(), caller).map_err(unusable)?.1 {
+        let (_, result) = self.state.apply(at, entry.clone(), caller).map_err(unusable)?;
+        let encoded = match result {
             Ok(ApplyResult::Done(Some(framed))) => framed.slice(PREFIX_BYTES..),
             Ok(ApplyResult::Done(None) | ApplyResult::AfterCompaction) => Bytes::new(),
             Ok(ApplyResult::TooLarge(status)) | Err(Failure::Rejected(status)) => return Ok(Err(status)),
@@ -129,24 +125,30 @@ impl Machine {
         Ok(Ok(Response { encoded, revision: self.state.store().revision() }))
     }
 
+    /// Makes the applied entries visible to readers, and then passes their changes to the sink.
     pub(super) fn publish(&mut self) -> Result<(), Error> {
         // A failed read may have poisoned the member meanwhile.
         if let Some(error) = self.shared.failure() {
             return Err(error.clone());
         }
-        let Shared { paths, sink, .. } = &*self.shared;
+
+        let MemberState { paths, sink, .. } = &*self.shared;
         let (_, changes) = self.state.publish_deferred().map_err(|error| paths.of_engine(error))?;
-        if let Some(changes) = changes.filter(|changes| !sink.skip(changes.last_revision())) {
-            sink.publish(&mut changes.read().map_err(|error| paths.of_engine(error))?);
+        if let Some(changes) = changes
+            && !sink.skip(changes.last_revision())
+        {
+            let mut changes = changes.read().map_err(|error| paths.of_engine(error))?;
+            sink.publish(&mut changes);
         }
+
         self.shared.set_memory(&self.state);
         Ok(())
     }
 
+    /// Runs one step of maintenance.
     pub(super) fn step(&mut self) -> Result<Maintenance, Error> {
-        self.progress
-            .step(&mut self.state, &self.shared)
-            .map_err(|error| self.shared.paths.of_maintenance(error))
+        let stepped = self.progress.step(&mut self.state, &self.shared);
+        stepped.map_err(|error| self.shared.paths.of_maintenance(error))
     }
 
     /// Returns whether there is more to do.
@@ -180,16 +182,58 @@ impl Machine {
         if self.is_poisoned() {
             return T::default();
         }
-        call(self).map_err(|error| self.shared.poison(error)).unwrap_or_default()
+        call(self).unwrap_or_else(|error| {
+            self.shared.poison(error);
+            T::default()
+        })
     }
 
     fn is_poisoned(&self) -> bool {
         self.shared.failure().is_some()
     }
 
-    fn fail(&self, error: engine::Error) {
-        self.shared.read_failed(error);
+    /// For the reads of the replay: an error poisons the member, and gives the default value.
+    fn or_poison<T: Default>(&self, read: Result<T, engine::Error>) -> T {
+        read.unwrap_or_else(|error| {
+            self.shared.read_failed(error);
+            T::default()
+        })
     }
+}
+
+/// The maintainer has no background thread. `graven-store` runs its worker, and the timer wakes that thread.
+fn new_maintainer(
+    store: &engine::Store,
+    sizes: &Arc<StoreSizes>,
+    last_step: &Arc<LastStep>,
+    shared: &MemberState,
+    options: &Options,
+) -> (Maintainer, Worker) {
+    let scrub = options.scrub_interval.map(|interval| ScrubParts {
+        interval,
+        reader: store.reader(),
+        log: wal::Scrub::new(&shared.paths.log, Arc::clone(&options.wal_io), options.wal.watch.clone()),
+        sizes: Arc::clone(sizes),
+    });
+    let maintenance = maintenance::Options {
+        checkpoints: options.checkpoints,
+        auto_defragment: options.auto_defragment,
+        scrub,
+        long_view: LONG_VIEW_THRESHOLD,
+    };
+    let timer = Arc::clone(&shared.timer);
+    let wake = move || timer.set_now();
+    let (mut maintainer, worker) =
+        Maintainer::with_worker(maintenance, Arc::clone(&options.clock), last_step.clone(), wake);
+
+    if let Some(bytes) = options.max_changed_bytes {
+        maintainer.full_bytes = maintainer.full_bytes.min(bytes);
+    }
+    if options.has_default_memory_limit() {
+        let read_memory = Arc::clone(&options.read_memory);
+        maintainer.follow_memory(MemoryFollower::new(move || read_memory()).with_checkpoints());
+    }
+    (maintainer, worker)
 }
 
 /// For the replay, which has no callers.
@@ -201,9 +245,7 @@ impl Apply for Machine {
     }
 
     fn stored_conf_state(&self) -> Vec<u8> {
-        cluster::conf_state(self.state.store().contents())
-            .map_err(|error| self.fail(error))
-            .unwrap_or_default()
+        self.or_poison(cluster::conf_state(self.state.store().contents()))
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<Infallible>) {
@@ -248,8 +290,7 @@ impl Inspect for Machine {
     }
 
     fn is_valid_conf_change(&self, change: &MembershipChange) -> bool {
-        !self.is_poisoned()
-            && self.state().is_valid_conf_change(change).map_err(|error| self.fail(error)).unwrap_or(false)
+        !self.is_poisoned() && self.or_poison(self.state.is_valid_conf_change(change))
     }
 }
 

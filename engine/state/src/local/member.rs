@@ -10,9 +10,9 @@ use engine::ForkDetector;
 use entries::Identity;
 
 use super::leases::Leases;
+use super::member_state::MemberState;
 use super::propose::Proposals;
 use super::request::Origin;
-use super::shared::Shared;
 use super::tasks::Tasks;
 use super::{
     AccessError, ChangeSink, Check, DeletionPolicy, Error, LeaseTime, MaintenanceStatus, Options, Pending,
@@ -23,12 +23,12 @@ use crate::data_dir::DataDir;
 
 /// A sole member without a network. Any thread may call it. Dropping it closes it and unlocks its directory.
 pub struct LocalMember {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<MemberState>,
     pub(super) proposals: Arc<Proposals>,
     pub(super) leases: Arc<Leases>,
     pub(super) identity: Identity,
     pub(super) recovery: Recovery,
-    /// `None` after `close`, and if the member is read-only.
+    /// The thread `graven-store`. `None` after `close`, and if the member is read-only.
     pub(super) tasks: Mutex<Option<JoinHandle<Option<Box<Tasks>>>>>,
     /// It stays locked after `close`, because a view that is still read maps the database.
     pub(super) data_dir: Arc<DataDir>,
@@ -80,7 +80,10 @@ impl LocalMember {
 
     /// Poisons the member with the error of a read, and returns the error that all calls get from now on.
     pub fn read_failed(&self, error: engine::Error) -> Error {
-        self.check_process().err().unwrap_or_else(|| self.shared.read_failed(error))
+        match self.check_process() {
+            Ok(()) => self.shared.read_failed(error),
+            Err(forked) => forked,
+        }
     }
 
     /// Returns when the request is durable and visible. Waits while too many changes are in memory or in the queue.
@@ -190,10 +193,10 @@ impl LocalMember {
     pub fn defragment(&self) -> Result<(), Error> {
         let request = self.shared.requested_defragmentations.fetch_add(1, Ordering::AcqRel) + 1;
         self.wait_until(|status| status.served_defragmentations >= request)?;
-        match self.shared.status().is_erasure_incomplete {
-            true => Err(Error::NoSpace { path: self.shared.paths.dir.clone() }),
-            false => Ok(()),
+        if self.shared.status().is_erasure_incomplete {
+            return Err(Error::NoSpace { path: self.shared.paths.dir.clone() });
         }
+        Ok(())
     }
 
     fn wait_until(&self, is_done: impl Fn(&MaintenanceStatus) -> bool) -> Result<(), Error> {
@@ -243,13 +246,20 @@ impl LocalMember {
         self.check_process()?;
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         self.shared.begin_closing();
-        match tasks.take().map(JoinHandle::join) {
-            Some(Ok(Some(poisoned))) => poisoned.close(),
-            Some(Err(_)) => self.shared.poison_after_panic(),
-            Some(Ok(None)) | None => {}
+        if let Some(thread) = tasks.take() {
+            match thread.join() {
+                // The thread has closed the member.
+                Ok(None) => {}
+                // The thread has ended early, because the member is poisoned.
+                Ok(Some(unclosed)) => unclosed.close(),
+                Err(_) => self.shared.poison_after_panic(),
+            }
         }
         self.shared.end_sink();
-        self.shared.failure().cloned().map_or(Ok(()), Err)
+        match self.shared.failure() {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 }
 
@@ -258,7 +268,9 @@ impl Drop for LocalMember {
         if self.fork.is_child() {
             // Their destructors would wait for the parent's threads, and release its file locks.
             let tasks = self.tasks.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-            mem::forget((tasks, Arc::clone(&self.leases), Arc::clone(&self.data_dir)));
+            mem::forget(tasks);
+            mem::forget(Arc::clone(&self.leases));
+            mem::forget(Arc::clone(&self.data_dir));
             return;
         }
         // The log has every acknowledged write, whatever fails here.

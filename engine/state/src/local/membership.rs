@@ -29,7 +29,8 @@ pub(super) fn check_sole(
 fn after_changes(mut membership: Membership, changes: &[LoggedChange], id: u64) -> Membership {
     for logged in changes {
         // The only voter commits its whole log.
-        if !logged.is_committed && !membership.voters().map(|voter| voter.id).eq([id]) {
+        let is_only_voter = membership.voters().map(|voter| voter.id).eq([id]);
+        if !logged.is_committed && !is_only_voter {
             break;
         }
         match cluster::validate(&membership, &logged.change, usize::MAX) {
@@ -41,6 +42,7 @@ fn after_changes(mut membership: Membership, changes: &[LoggedChange], id: u64) 
                 membership.members.retain(|other| other.id != removed);
                 membership.removed.push(removed);
             }
+            // An invalid change has no effect.
             Err(_) => {}
         }
     }
@@ -61,7 +63,8 @@ pub(super) fn in_cluster(dir: &Path, members: &[MemberRecord]) -> Error {
 /// The members in `member/first-peers` or `member/peers`. Empty if the file is unreadable: they only serve a message.
 pub(super) fn listed_in(file: &Path) -> Vec<MemberRecord> {
     let read = || {
-        let members: nojson::RawJsonOwned = cluster::json::field(&std::fs::read(file).ok()?, "members")?;
+        let text = std::fs::read(file).ok()?;
+        let members: nojson::RawJsonOwned = cluster::json::field(&text, "members")?;
         cluster::members_from_json(members.text().as_bytes())
     };
     read().unwrap_or_default()

@@ -1,31 +1,45 @@
-//! A sole member without a network: the server's data directory, log, state machine and maintenance, inside a program.
+//! A store without peers, inside a program: it joins the log, the state machine and maintenance in one data directory.
 //!
 //! ```text
-//!   callers --> Queue --> Committer: check, one durable write for the group, apply --> ChangeSink, then the callers
+//!   callers --> Queue --> Committer: check, append and sync, apply, publish --> ChangeSink, then the callers
 //!                 ^           |
 //!   graven-store -'           '--> a step of maintenance: checkpoints, compaction, defragmentation
 //! ```
 //!
-//! There is no raft: a sole member is its own quorum, so an entry is committed as soon as it is durable.
+//! `Committer::commit` in `commit.rs` shows every step of a write. A caller that waits for its request runs that
+//! function for all queued requests on its own thread, unless another caller is doing so (`queue.rs`). The thread
+//! `graven-store` does the work that no caller brings, and sleeps while there is none (`tasks.rs`).
 //!
-//! The entries are those that the server writes, so each can open what the other has left. A directory with other
-//! members is rejected (`membership.rs`).
+//! # Guarantees
 //!
-//! A caller that waits for its request commits all queued ones on its own thread, unless another is doing so
-//! (`queue.rs`, `commit.rs`). A write is acknowledged only when its entry is durable, applied and published. Without
-//! [`Options::syncs_writes`], the entry is appended to the log later, in order, and before any checkpoint that contains
-//! it. Until then the kernel has it in another file (`storage::unsynced`).
+//! - Requests are applied in the order of the queue. A write is acknowledged only when its entry is durable, applied
+//!   and published.
+//! - Without `Options::syncs_writes`, a write of keys is acknowledged before it is durable. Its entry is appended to
+//!   the log later, in order, and before any checkpoint that contains it. Until then the kernel has it in another file
+//!   (`storage/unsynced.rs`), unless `Options::buffers_writes` is set.
+//! - The first storage error *poisons* the member (`member_state.rs`): every waiting and later call returns it, and no
+//!   last checkpoint is written. The next opening recovers as after a crash.
+//! - The entries are those that the server writes, so each can open what the other has left.
 //!
-//! The thread `graven-store` does the work that no caller brings, and sleeps while there is none (`tasks.rs`).
+//! # Assumptions
 //!
-//! The server exits after a storage error. Here the first one poisons the member (`shared.rs`): every waiting and later
-//! call returns it, and no last checkpoint is written. The next open recovers as after a crash.
+//! - The member has no peers. It is its own quorum, so an entry is committed as soon as it is durable, without raft. A
+//!   directory with other members is rejected (`membership.rs`).
+//! - Only the process that has opened the member uses it. The child of a `fork` has none of the member's threads, and
+//!   its copies of their locks may be held forever. So every call fails there before it takes a lock, and dropping the
+//!   member does nothing.
 //!
-//! The child of a `fork` has none of the member's threads, and its copies of their locks may be held forever. So every
-//! call fails there before it takes a lock, and dropping the member does nothing.
+//! # Why a crash at any point is harmless
 //!
-//! The package `graven` is built on this module, which cannot move there: its paths are released, and that package
-//! depends on this one. [`Error`] is released with a fixed list of variants, so `graven` converts it to its own type.
+//! The database file holds the state after some entry, together with that entry's index. A checkpoint is written only
+//! when the log has all its entries, and the log releases entries only when a checkpoint has them
+//! (`commit/maintenance.rs`). So the log always continues the database, and opening applies the entries that the
+//! database lacks (`open.rs`). A group is one atomic append, so the log has all of it or nothing.
+//!
+//! # The package `graven`
+//!
+//! That package is built on this module, which cannot move there: its paths are released, and that package depends on
+//! this one. [`Error`] is released with a fixed list of variants, so `graven` converts it to its own type.
 
 mod alarms;
 mod commit;
@@ -37,6 +51,7 @@ mod leases;
 mod log;
 mod machine;
 mod member;
+mod member_state;
 mod membership;
 mod offline;
 mod open;
@@ -48,7 +63,6 @@ mod propose;
 mod queue;
 mod read_only;
 mod request;
-mod shared;
 mod stack;
 mod tasks;
 #[cfg(test)]
@@ -60,6 +74,7 @@ pub use crate::compaction::AutoCompaction;
 pub use error::{AccessError, Cause, Error};
 pub use leases::LeaseTime;
 pub use member::LocalMember;
+pub use member_state::MaintenanceStatus;
 #[doc(hidden)]
 pub use offline::erase_log;
 pub use open::Recovery;
@@ -70,7 +85,8 @@ pub use parker::Parker;
 pub use platform::check_platform;
 pub use propose::Pending;
 pub use request::{Check, Request, Response};
-pub use shared::MaintenanceStatus;
+#[doc(hidden)]
+pub use stack::on_own_stack;
 
 /// Receives the applied changes, on whichever thread applies. It must not block, or call the member.
 pub trait ChangeSink: Send + Sync {
@@ -113,5 +129,3 @@ impl ChangeSink for () {
 
     fn ended(&self, _error: &Error) {}
 }
-#[doc(hidden)]
-pub use stack::on_own_stack;

@@ -8,8 +8,9 @@ use entries::Identity;
 
 use super::failures::Paths;
 use super::machine::Machine;
-use super::open::replication_config;
-use super::shared::Shared;
+use super::member_state::MemberState;
+use super::open::log_config;
+use super::options::BLOCK_BYTES;
 use super::{Error, Options, directory};
 use crate::cluster::{ClusterOptions, json};
 use crate::data_dir::DataDir;
@@ -25,16 +26,11 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     let paths = Paths::new(dir, wal_dir);
     let data_dir = DataDir::open(dir, wal_dir).map_err(|error| directory::error(&paths, error))?;
     let options = Options { auto_defragment: false, scrub_interval: None, ..Options::default() };
+
     let failed = |error| paths.of_storage(error);
     let file = DatabaseFile::InDirectory(std::convert::identity);
     let stored = Stored::find(&data_dir, Arc::clone(&options.wal_io), file).map_err(failed)?;
-    // An existing log has its own identity.
-    let mut config =
-        replication_config(&paths, &data_dir, &options, Identity { cluster_id: 1, member_id: 1 });
-    config.bootstrap = entries::Bootstrap::Join;
-    config.wal.segment_bytes = segment_bytes(&paths.log);
-    config.wal.upkeep = wal::Maintenance::Inline;
-    config.wal.fill = wal::Fill::Allocate;
+    let config = offline_config(&paths, &data_dir, &options);
     stored.recover_unsynced(&config.wal).map_err(failed)?;
     let opener = stored.begin_log(&config).map_err(failed)?;
     reject_foreign_log(&paths, opener.identity())?;
@@ -42,12 +38,14 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     if !directory::has_peer_file(&paths) {
         opener = storage::reject_foreign_database(&store, opener, &data_dir).map_err(failed)?;
     }
+
     let identity = opener.identity();
     let has_state = store.applied().index > 0;
-    let shared = Arc::new(Shared::new(paths, &store, Arc::new(())));
+    let shared = Arc::new(MemberState::new(paths, &store, Arc::new(())));
     let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
     let (mut machine, _worker) =
         Machine::new(store, identity, lessor, Arc::clone(&shared), &data_dir, &options)?;
+
     let paths = &shared.paths;
     let failed = |error| paths.of_storage(StorageError::of_log(error, &data_dir));
     let log = opener.replay(&mut machine);
@@ -60,19 +58,39 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     let applied = log.apply_committed(&config, &mut machine);
     shared.check()?;
     applied.map_err(failed)?;
+
+    let checkpointed = checkpoint_all(&mut machine, paths)?;
+    let (erasure, remaining) = log.erase(checkpointed).map_err(failed)?;
+    if let wal::Erasure::Failed(reason) = erasure {
+        return Err(Error::Io { path: paths.log.clone(), cause: Arc::new(ErasureFailure::Log(reason)) });
+    }
+    Ok(remaining)
+}
+
+fn offline_config(paths: &Paths, data_dir: &DataDir, options: &Options) -> entries::Config {
+    // An existing log has its own identity.
+    let unused_identity = Identity { cluster_id: 1, member_id: 1 };
+    let mut config = log_config(paths, data_dir, options, unused_identity);
+    config.bootstrap = entries::Bootstrap::Join;
+    config.wal.segment_bytes = segment_bytes(&paths.log);
+    config.wal.upkeep = wal::Maintenance::Inline;
+    config.wal.fill = wal::Fill::Allocate;
+    config
+}
+
+/// Writes all applied entries to the database, and returns the index of the last one.
+fn checkpoint_all(machine: &mut Machine, paths: &Paths) -> Result<u64, Error> {
     let state = machine.state_mut();
+    // Every applied entry was read from the log.
     state.maintainer_mut().log_durable(u64::MAX);
     state.checkpoint_before_stop().map_err(|error| paths.of_maintenance(error))?;
-    let stored = state.store().durable_applied();
-    if stored != state.store().applied() {
+
+    // That call also succeeds on a full disk.
+    let checkpointed = state.store().durable_applied();
+    if checkpointed != state.store().applied() {
         return Err(Error::NoSpace { path: paths.database.clone() });
     }
-    match log.erase(stored.index).map_err(failed)? {
-        (wal::Erasure::Failed(reason), _) => {
-            Err(Error::Io { path: paths.log.clone(), cause: Arc::new(ErasureFailure::Log(reason)) })
-        }
-        (_, remaining) => Ok(remaining),
-    }
+    Ok(checkpointed.index)
 }
 
 /// The log of a peer continues this database too, and that peer still needs its entries.
@@ -85,7 +103,9 @@ fn reject_foreign_log(paths: &Paths, of_log: Identity) -> Result<(), Error> {
         })
     };
     for path in directory::peer_files(paths) {
-        if let Some(own) = identity_in(&path).filter(|own| *own != of_log) {
+        if let Some(own) = identity_in(&path)
+            && own != of_log
+        {
             let reason = format!(
                 "it is of member {:x}, and the log in {} of member {:x}; give this member's own --wal-dir",
                 own.member_id,
@@ -101,6 +121,7 @@ fn reject_foreign_log(paths: &Paths, of_log: Identity) -> Result<(), Error> {
 /// The length of the log's segments, so that the member finds its next one preallocated. A single one may be longer.
 fn segment_bytes(log: &Path) -> u64 {
     let lengths = files::log_files(log).into_iter().filter_map(|file| Some(file.metadata().ok()?.len()));
-    let valid = lengths.filter(|bytes| *bytes >= wal::SMALL_SEGMENT_BYTES && bytes.is_multiple_of(4096));
+    let valid =
+        lengths.filter(|bytes| *bytes >= wal::SMALL_SEGMENT_BYTES && bytes.is_multiple_of(BLOCK_BYTES));
     valid.min().unwrap_or(wal::SMALL_SEGMENT_BYTES)
 }

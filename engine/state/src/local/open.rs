@@ -15,9 +15,10 @@ use super::failures::{Paths, io_error};
 use super::leases::Leases;
 use super::log::Log;
 use super::machine::Machine;
+use super::member_state::MemberState;
+use super::options::WriteMode;
 use super::propose::Proposals;
 use super::queue::Queue;
-use super::shared::Shared;
 use super::tasks::Tasks;
 use super::{ChangeSink, Error, LocalMember, OpenMode, Options, alarms, directory, membership, read_only};
 use crate::auth::{AuthPolicy, ROOT};
@@ -35,6 +36,9 @@ const NAME: &str = "default";
 const PEER_URL: &str = "http://localhost:2380";
 const CLUSTER_TOKEN: &str = "etcd-cluster";
 
+/// The memory of a process as a multiple of [`Options::max_changed_bytes`], for the limits of a replay.
+const MEMORY_PER_CHANGED_BYTE: u64 = 8;
+
 /// What opening a member had to do.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -45,28 +49,39 @@ pub struct Recovery {
     pub entries: u64,
 }
 
+/// The database and the log, before the replay.
+struct OpenedFiles {
+    config: entries::Config,
+    store: Store,
+    opener: LogOpener,
+}
+
 /// Opening moves the store and the log through several frames, so it needs a stack of its own. It runs on the thread
-/// that then runs the member's tasks.
+/// `graven-store`, which then runs the member's tasks.
 pub(super) fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
-    let ((sender, receiver), path) = (mpsc::channel(), dir.to_owned());
+    let (sender, receiver) = mpsc::channel();
+    let path = dir.to_owned();
     let run = move || {
-        let mut tasks = None;
-        let opened = open_here(&path, &options, sink).map(|(member, its_tasks)| {
-            tasks = its_tasks;
-            member
-        });
+        let (opened, tasks) = match open_here(&path, &options, sink) {
+            Ok((member, tasks)) => (Ok(member), tasks),
+            Err(error) => (Err(error), None),
+        };
         drop(options);
         sender.send(opened).expect("the caller waits");
-        tasks.and_then(Tasks::run_until_closed)
+        tasks?.run_until_closed()
     };
     let thread = threads::spawn(threads::Kind::Store, run).map_err(io_error(dir))?;
+
     match receiver.recv() {
         Ok(Ok(mut member)) if member.proposals.queue.is_some() => {
             member.tasks = Mutex::new(Some(thread));
             Ok(member)
         }
+        // The opening has failed or the member is read-only, so the thread has no tasks.
         opened => {
-            thread.join().unwrap_or_else(|panicked| std::panic::resume_unwind(panicked));
+            if let Err(panicked) = thread.join() {
+                std::panic::resume_unwind(panicked);
+            }
             opened.expect("the thread has not panicked")
         }
     }
@@ -80,6 +95,8 @@ fn open_here(
 ) -> Result<(LocalMember, Option<Tasks>), Error> {
     let started = Instant::now();
     options.check()?;
+
+    // Lock the directory, and open its files.
     let paths = Paths::new(dir, options.wal_dir.as_deref());
     let data_dir = Arc::new(directory::lock(&paths, options)?);
     // Each log needs a monitor of its own, and options may be cloned for another member.
@@ -89,29 +106,30 @@ fn open_here(
         ..options.clone()
     };
     let is_read_only = options.mode == OpenMode::ReadOnly;
-    let (config, mut store, opener) = open_files(&paths, &data_dir, options)?;
+    let OpenedFiles { config, mut store, opener } = open_files(&paths, &data_dir, options)?;
+    // The file stays as short as closing has left it, until the first write.
     store.defer_reserve();
     let database = started.elapsed();
     let identity = opener.identity();
 
-    let shared = Arc::new(Shared::new(paths, &store, sink));
+    // Build the state machine on the last checkpoint.
+    let shared = Arc::new(MemberState::new(paths, &store, sink));
     let now = (options.clock)();
     // No lease of a read-only member can expire, so none ages.
     let clock = if is_read_only { Arc::new(move || now) } else { Arc::clone(&options.clock) };
     let lessor = Arc::new(Lessor::new(clock, ClusterOptions::default().election));
     let (mut machine, worker) =
         Machine::new(store, identity, Arc::clone(&lessor), Arc::clone(&shared), &data_dir, options)?;
+
+    // Apply the entries that the checkpoint lacks.
     let (queue, entries) = if is_read_only {
         let entries = read_only::replay(opener, machine, &shared, &data_dir)?;
         lessor.resume(0);
         (None, entries)
     } else {
-        let mut log = replay(&config, opener, &mut machine, &shared, &data_dir, &options.compression)?;
-        log.wal.grow_segments(options.wal.segment_bytes);
+        let log = replay(&config, opener, &mut machine, &shared, &data_dir, &options.compression)?;
         let entries = log.replayed;
-        let unsynced = (!options.syncs_writes && !options.buffers_writes)
-            .then(|| UnsyncedFile::new(Arc::clone(&data_dir), options.file_mode));
-        let log = Log::new(log, identity.member_id, unsynced);
+        let log = log_for_writing(log, identity, &data_dir, options);
         // Only for the term in responses. A leader's first entry would add an election timeout to every lease.
         let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
         machine.state_mut().leadership_changed(leadership);
@@ -119,6 +137,8 @@ fn open_here(
         lessor.resume(leadership.term);
         (Some(Queue::new(Arc::clone(&shared), committer)), entries)
     };
+
+    // The users and the alarms are known only after the replay.
     let proposals = Arc::new(Proposals {
         shared: Arc::clone(&shared),
         ids: RequestIds::new(identity.member_id, since_epoch()),
@@ -134,6 +154,7 @@ fn open_here(
         alarms::disarm_no_space(&proposals)?;
         tasks = Some(Tasks::new(&proposals, &leases, worker, options));
     }
+
     let member = LocalMember {
         shared,
         proposals,
@@ -148,60 +169,95 @@ fn open_here(
     Ok((member, tasks))
 }
 
-fn open_files(
-    paths: &Paths,
-    data_dir: &DataDir,
-    options: &Options,
-) -> Result<(entries::Config, Store, LogOpener), Error> {
-    let failed = |error| paths.of_storage(error);
-    let file = match options.mode {
-        OpenMode::ReadOnly => Some(read_only::database(paths, data_dir, options)?),
-        OpenMode::Create | OpenMode::Existing => options.database.clone(),
+fn log_for_writing(mut log: SoleLog, identity: Identity, data_dir: &Arc<DataDir>, options: &Options) -> Log {
+    log.wal.grow_segments(options.wal.segment_bytes);
+    let unsynced = match options.write_mode() {
+        WriteMode::Unsynced => Some(UnsyncedFile::new(Arc::clone(data_dir), options.file_mode)),
+        WriteMode::Synced | WriteMode::Buffered => None,
     };
-    let file = file.map_or(DatabaseFile::InDirectory(configure_file), DatabaseFile::Given);
-    let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file).map_err(failed)?;
-    let stored = stored.with_compression(&options.compression).with_small_growth();
+    Log::new(log, identity.member_id, unsynced)
+}
+
+/// Opens or creates the log and the database. It rejects a member with peers as early as the files show them.
+fn open_files(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<OpenedFiles, Error> {
+    let failed = |error| paths.of_storage(error);
+    let is_read_only = options.mode == OpenMode::ReadOnly;
+    let stored = find_files(paths, data_dir, options)?;
     if !stored.has_log {
         directory::reject_joiner(paths)?;
     }
-    let mut config = replication_config(paths, data_dir, options, default_identity());
-    if options.mode != OpenMode::ReadOnly {
-        stored.recover_unsynced(&config.wal).map_err(failed)?;
-    }
-    let mut opener = stored.begin_log(&config).map_err(failed)?;
-    // A server that was killed right after it created its log has left its own identity, and no first entry.
-    if opener.identity() != config.identity {
-        config = replication_config(paths, data_dir, options, opener.identity());
-        opener = stored.begin_log(&config).map_err(failed)?;
-    }
+    let (config, opener) = begin_log(&stored, paths, data_dir, options)?;
+
     // Opening the log preallocates its next segment. So where peers are likely, the log is first read without that.
     let read_changes =
         |opener: &LogOpener| opener.read_membership_changes().map_err(|error| paths.of_log(error));
     let id = opener.identity().member_id;
     let has_state = stored.applied.index > 0;
     if !has_state {
-        match read_changes(&opener)? {
+        let changes = read_changes(&opener)?;
+        if changes.is_empty() {
             // The log was only just created.
-            changes if changes.is_empty() => directory::reject_joiner(paths)?,
-            changes => membership::check_sole(paths, Membership::default(), &changes, id)?,
+            directory::reject_joiner(paths)?;
+        } else {
+            membership::check_sole(paths, Membership::default(), &changes, id)?;
         }
     }
-    let (mut store, mut opener) = match options.mode {
-        OpenMode::ReadOnly => (stored.open_database_unverified().map_err(failed)?, opener),
-        OpenMode::Create | OpenMode::Existing => stored.open_database(opener).map_err(failed)?,
+
+    let (mut store, mut opener) = if is_read_only {
+        (stored.open_database_unverified().map_err(failed)?, opener)
+    } else {
+        stored.open_database(opener).map_err(failed)?
     };
     store.set_cores(options.cores);
+
     let has_peer_file = directory::has_peer_file(paths);
-    // A read-only member finds a foreign database after its replay, which does not list it.
-    if !has_peer_file && options.mode != OpenMode::ReadOnly {
+    // A read-only member finds a foreign database after its replay, because that database does not list the member.
+    if !has_peer_file && !is_read_only {
         opener = storage::reject_foreign_database(&store, opener, data_dir).map_err(failed)?;
     }
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
+    let may_have_peers = has_peer_file || !membership::is_sole(&members, id);
     // The replay of a long log writes checkpoints, so a later check would come too late.
-    if has_state && (has_peer_file || opener.is_long() || !membership::is_sole(&members, id)) {
+    if has_state && (may_have_peers || opener.is_long()) {
         membership::check_sole(paths, members, &read_changes(&opener)?, id)?;
     }
-    Ok((config, store, opener))
+    Ok(OpenedFiles { config, store, opener })
+}
+
+/// Writes nothing.
+fn find_files<'d>(paths: &Paths, data_dir: &'d DataDir, options: &Options) -> Result<Stored<'d>, Error> {
+    let file = if options.mode == OpenMode::ReadOnly {
+        DatabaseFile::Given(read_only::database(paths, data_dir, options)?)
+    } else if let Some(given) = &options.database {
+        DatabaseFile::Given(Arc::clone(given))
+    } else {
+        DatabaseFile::InDirectory(configure_file)
+    };
+    let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file);
+    let stored = stored.map_err(|error| paths.of_storage(error))?;
+    Ok(stored.with_compression(&options.compression).with_small_growth())
+}
+
+/// Appends the unsynced writes of an earlier process to the log, and reads its headers or creates it.
+fn begin_log(
+    stored: &Stored<'_>,
+    paths: &Paths,
+    data_dir: &DataDir,
+    options: &Options,
+) -> Result<(entries::Config, LogOpener), Error> {
+    let failed = |error| paths.of_storage(error);
+    let mut config = log_config(paths, data_dir, options, default_identity());
+    if options.mode != OpenMode::ReadOnly {
+        stored.recover_unsynced(&config.wal).map_err(failed)?;
+    }
+    let mut opener = stored.begin_log(&config).map_err(failed)?;
+
+    // A server that was killed right after it created its log has left its own identity, and no first entry.
+    if opener.identity() != config.identity {
+        config = log_config(paths, data_dir, options, opener.identity());
+        opener = stored.begin_log(&config).map_err(failed)?;
+    }
+    Ok((config, opener))
 }
 
 fn configure_file(file: OsFile) -> OsFile {
@@ -214,7 +270,8 @@ fn default_identity() -> Identity {
     Identity { cluster_id: cluster::cluster_id(&[member_id]), member_id }
 }
 
-pub(super) fn replication_config(
+/// The settings with which the log is opened, or created with this member as the only one.
+pub(super) fn log_config(
     paths: &Paths,
     data_dir: &DataDir,
     options: &Options,
@@ -226,17 +283,23 @@ pub(super) fn replication_config(
     let bootstrap = Bootstrap::New(vec![InitialMember { id: own.id, context: cluster::encode_member(&own) }]);
     let seed = since_epoch().as_nanos() as u64;
     let mut config = entries::Config::new(identity, bootstrap, paths.log.clone(), seed, Arc::new(|_| {}));
+
     // The segments grow from this length once the log is open.
     config.wal = wal::Options { segment_bytes: wal::SMALL_SEGMENT_BYTES, spares: 0, ..options.wal.clone() };
     // A measurement would take a quarter of a second. `Method::Ring` aborts the process if io_uring is denied later.
-    let measured = wal_method::cached(&data_dir.wal_method_file(), &paths.log)
-        .filter(|picked| *picked != wal::Method::Ring);
-    if let (wal::Method::Auto, Some(picked)) = (config.wal.method, measured) {
-        config.wal.method = wal_method::automatic(picked);
+    let measured = wal_method::cached(&data_dir.wal_method_file(), &paths.log);
+    if config.wal.method == wal::Method::Auto
+        && let Some(measured) = measured
+        && measured != wal::Method::Ring
+    {
+        config.wal.method = wal_method::automatic(measured);
     }
-    // A longer log is replayed in parts.
-    let memory =
-        options.max_changed_bytes.map_or(options.process_memory, |bytes| (bytes as u64).saturating_mul(8));
+
+    // A log that exceeds the limits for this memory is replayed in parts.
+    let memory = match options.max_changed_bytes {
+        Some(bytes) => (bytes as u64).saturating_mul(MEMORY_PER_CHANGED_BYTE),
+        None => options.process_memory,
+    };
     // No follower needs applied entries, and `Log` makes the batches.
     config.limits = Limits { batch_bytes: 1, catch_up_entries: 0, ..Limits::for_memory(memory) };
     config
@@ -247,30 +310,30 @@ fn replay(
     config: &entries::Config,
     mut opener: LogOpener,
     machine: &mut Machine,
-    shared: &Shared,
+    shared: &MemberState,
     data_dir: &DataDir,
     compression: &Compression,
 ) -> Result<SoleLog, Error> {
     let paths = &shared.paths;
     let id = opener.identity().member_id;
     let failed = |error| paths.of_storage(StorageError::of_log(error, data_dir));
-    // The replay of a long log writes checkpoints.
+
+    // The replay of a long log writes checkpoints, so the log is verified and the format is raised first.
     if opener.is_long() {
         opener = opener.verify().map_err(failed)?;
         data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
     }
     let log = opener.replay(machine);
+    // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
     shared.check()?;
     let mut log = log.map_err(failed)?;
+
     let store = machine.state().store();
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
-    membership::check_sole(
-        paths,
-        members,
-        &log.membership_changes(store.applied().index).map_err(failed)?,
-        id,
-    )?;
+    let changes = log.membership_changes(store.applied().index).map_err(failed)?;
+    membership::check_sole(paths, members, &changes, id)?;
     alarms::reject_corrupt(shared)?;
+
     // The rest of the replay may write a checkpoint.
     data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
     if let Some(filter) = entry_filter(compression) {
@@ -282,14 +345,13 @@ fn replay(
 }
 
 /// With authentication on, the member's own entries name root, as those of the server do.
-fn own_user(shared: &Shared) -> Result<Header<'static>, Error> {
+fn own_user(shared: &MemberState) -> Result<Header<'static>, Error> {
     let policy =
         AuthPolicy::load(shared.reader.view().contents()).map_err(|error| shared.read_failed(error))?;
-    Ok(if policy.enabled {
-        Header { id: 0, username: ROOT, auth_revision: policy.revision }
-    } else {
-        Header::default()
-    })
+    if !policy.enabled {
+        return Ok(Header::default());
+    }
+    Ok(Header { id: 0, username: ROOT, auth_revision: policy.revision })
 }
 
 #[cfg(test)]

@@ -18,7 +18,9 @@ use crate::{memory, wal_method};
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// Any request without a key fits.
 const MIN_REQUEST_BYTES: usize = 256;
-const BLOCK_BYTES: u64 = 4096;
+/// The length of a segment is a multiple of this.
+pub(super) const BLOCK_BYTES: u64 = 4096;
+const MIN_TICK: Duration = Duration::from_millis(1);
 
 /// Receives each step of maintenance, on the thread that ran it. It must not block.
 pub type Observer = Arc<dyn Fn(&MaintenanceStep<'_>) + Send + Sync>;
@@ -48,6 +50,17 @@ pub enum OpenMode {
     Existing,
     /// Also change no file.
     ReadOnly,
+}
+
+/// Where a write of keys is when it is acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WriteMode {
+    /// It is durable in the log. This is the default.
+    Synced,
+    /// The kernel has it, in `member/unsynced`. The library calls this `sync_writes(false)`.
+    Unsynced,
+    /// It is only in this process. The library calls this `sync_writes(false)` with `buffer_writes(true)`.
+    Buffered,
 }
 
 /// Settings. The defaults are those of the server, except that segments grow to 8 MiB and there is no quota.
@@ -149,6 +162,16 @@ impl Default for Options {
 }
 
 impl Options {
+    pub(super) fn write_mode(&self) -> WriteMode {
+        if self.syncs_writes {
+            WriteMode::Synced
+        } else if self.buffers_writes {
+            WriteMode::Buffered
+        } else {
+            WriteMode::Unsynced
+        }
+    }
+
     pub(super) fn has_default_memory_limit(&self) -> bool {
         self.max_changed_bytes.is_none()
             && self.checkpoints.dirty_bytes == CheckpointPolicy::dirty_bytes_for(self.process_memory)
@@ -156,23 +179,26 @@ impl Options {
 
     pub(super) fn check(&self) -> Result<(), Error> {
         let request = self.max_request_bytes;
+        if !(MIN_REQUEST_BYTES..=MAX_REQUEST_BYTES).contains(&request) {
+            return Err(Error::InvalidOption(format!(
+                "the size limit of a request must be from {MIN_REQUEST_BYTES} to {MAX_REQUEST_BYTES}, not {request}"
+            )));
+        }
+
         let segment = self.wal.segment_bytes;
         let min_segment = min_segment_bytes(0);
-        let problem = if !(MIN_REQUEST_BYTES..=MAX_REQUEST_BYTES).contains(&request) {
-            format!(
-                "the size limit of a request must be from {MIN_REQUEST_BYTES} to {MAX_REQUEST_BYTES}, not {request}"
-            )
-        } else if !(min_segment..=MAX_SEGMENT_BYTES).contains(&segment)
-            || !segment.is_multiple_of(BLOCK_BYTES)
-        {
-            format!(
+        if !(min_segment..=MAX_SEGMENT_BYTES).contains(&segment) || !segment.is_multiple_of(BLOCK_BYTES) {
+            return Err(Error::InvalidOption(format!(
                 "the segment size must be a multiple of {BLOCK_BYTES} from {min_segment} to {MAX_SEGMENT_BYTES}, not {segment}"
-            )
-        } else if self.tick < Duration::from_millis(1) {
-            format!("the tick must be at least 1ms, not {:?}", self.tick)
-        } else {
-            return Ok(());
-        };
-        Err(Error::InvalidOption(problem))
+            )));
+        }
+
+        if self.tick < MIN_TICK {
+            return Err(Error::InvalidOption(format!(
+                "the tick must be at least {MIN_TICK:?}, not {:?}",
+                self.tick
+            )));
+        }
+        Ok(())
     }
 }

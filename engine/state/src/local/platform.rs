@@ -11,33 +11,37 @@ use super::{Error, OpenMode};
 /// Fails if this system cannot keep a store in `dir`, which need not exist. On Linux it makes no system call.
 #[doc(hidden)]
 pub fn check_platform(dir: &Path, mode: OpenMode) -> Result<(), Error> {
-    let existing = || File::open(dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new(".")));
-    let lock = || match existing()?.try_lock_shared() {
+    let open_nearest = || {
+        let nearest = dir.ancestors().find(|dir| dir.is_dir());
+        File::open(nearest.unwrap_or(Path::new(".")))
+    };
+    let sync = || open_nearest()?.sync_all();
+    let lock = || match open_nearest()?.try_lock_shared() {
         Err(TryLockError::Error(error)) => Err(error),
         Ok(()) | Err(TryLockError::WouldBlock) => Ok(()),
     };
-    match problem(std::env::consts::OS, mode, || existing()?.sync_all(), lock) {
+    match problem(std::env::consts::OS, mode, sync, lock) {
         Some(reason) => Err(Error::Unusable { path: dir.to_owned(), reason: reason.to_owned() }),
         None => Ok(()),
     }
 }
 
-/// Opening reports all other errors of these calls.
+/// Why `system` cannot keep a store, if it cannot. Other errors of `sync` and `lock` are left to the opening.
 fn problem(
     system: &str,
     mode: OpenMode,
-    sync: impl FnOnce() -> io::Result<()>,
-    lock: impl FnOnce() -> io::Result<()>,
+    sync: impl Fn() -> io::Result<()>,
+    lock: impl Fn() -> io::Result<()>,
 ) -> Option<&'static str> {
     let writes = mode != OpenMode::ReadOnly;
     match system {
         "openbsd" if writes => Some(
             "on OpenBSD a memory map may not show what is written to its file, so a store can only be opened read-only",
         ),
-        "macos" | "ios" if writes => sync().is_err_and(|error| is_unsupported(&error)).then_some(
+        "macos" | "ios" if writes && sync().is_err_and(|error| is_unsupported(&error)) => Some(
             "its file system rejects F_FULLFSYNC, as SMB does, so no write would be durable; use a local disk",
         ),
-        "android" => lock().is_err_and(|error| is_unsupported(&error)).then_some(
+        "android" if lock().is_err_and(|error| is_unsupported(&error)) => Some(
             "files cannot be locked on Android with this version of Rust or this file system, so a second process \
              could corrupt the store",
         ),

@@ -8,7 +8,7 @@ use std::time::Instant;
 use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, TimedSlice};
 use entries::Maintenance;
 
-use super::shared::Shared;
+use super::member_state::MemberState;
 use super::{MaintenanceStatus, MaintenanceStep, Observer, Options};
 use crate::apply::StateMachine;
 use crate::maintenance;
@@ -72,61 +72,78 @@ impl Progress {
     pub(super) fn step(
         &mut self,
         state: &mut StateMachine,
-        shared: &Shared,
+        shared: &MemberState,
     ) -> Result<Maintenance, maintenance::Error> {
         let began = self.observer.is_some().then(Instant::now);
-        let checkpoints = shared.requested_checkpoints.load(Ordering::Acquire);
-        let defragmentations = shared.requested_defragmentations.load(Ordering::Acquire);
-        if defragmentations > self.started_defragmentations && !state.maintainer().is_defragmenting() {
-            self.started_defragmentations = defragmentations;
+
+        // Requests that arrive after these loads are left to a later step.
+        let requested_checkpoints = shared.requested_checkpoints.load(Ordering::Acquire);
+        let requested_defragmentations = shared.requested_defragmentations.load(Ordering::Acquire);
+        if requested_defragmentations > self.started_defragmentations
+            && !state.maintainer().is_defragmenting()
+        {
+            self.started_defragmentations = requested_defragmentations;
             state.maintainer_mut().defragment();
         }
+
         let maintenance = state.run_maintenance(|store| {
-            checkpoints > self.started_checkpoints
-                || store.checkpoint_backlog().dirty_bytes >= self.urgent_bytes
+            let is_requested = requested_checkpoints > self.started_checkpoints;
+            is_requested || store.checkpoint_backlog().dirty_bytes >= self.urgent_bytes
         })?;
         state.populate_memory();
+
         let step = mem::take(&mut *self.last_step.get());
-        self.count_checkpoints(&step, checkpoints, state.store().is_checkpointed());
-        let store = state.store();
-        let status = &mut self.status;
-        status.steps += 1;
-        status.sizes = store.sizes();
-        status.is_out_of_space = state.maintainer().is_out_of_space();
-        status.is_defragmenting = state.maintainer().is_defragmenting();
-        if !status.is_defragmenting {
-            status.served_defragmentations = self.started_defragmentations;
-            status.is_erasure_incomplete = state.maintainer().erasure_failure().is_some();
-        }
-        if !state.is_compacting() {
-            status.compacted_revision = store.compact_revision();
-        }
-        if let Some((observer, began)) = self.observer.as_ref().zip(began) {
+        self.count_checkpoints(&step, requested_checkpoints, state.store());
+        self.update_status(state);
+        if let Some(observer) = &self.observer
+            && let Some(began) = began
+        {
             observer(&MaintenanceStep {
                 took: began.elapsed(),
                 slices: &step.slices,
                 removed_records: step.removed_records,
-                compression_threads: store.compression_threads(),
+                compression_threads: state.store().compression_threads(),
             });
         }
+
+        // The status wakes the callers that wait for memory, so the memory is set first.
         shared.set_memory(state);
         shared.set_status(self.status);
         Ok(maintenance)
     }
 
-    fn count_checkpoints(&mut self, step: &Step, requested: u64, is_checkpointed: bool) {
+    fn update_status(&mut self, state: &StateMachine) {
+        let maintainer = state.maintainer();
+        let status = &mut self.status;
+        status.steps += 1;
+        status.sizes = state.store().sizes();
+        status.is_out_of_space = maintainer.is_out_of_space();
+        status.is_defragmenting = maintainer.is_defragmenting();
+        if !status.is_defragmenting {
+            status.served_defragmentations = self.started_defragmentations;
+            status.is_erasure_incomplete = maintainer.erasure_failure().is_some();
+        }
+        if !state.is_compacting() {
+            status.compacted_revision = state.store().compact_revision();
+        }
+    }
+
+    fn count_checkpoints(&mut self, step: &Step, requested: u64, store: &engine::Store) {
+        let is_checkpointed = store.is_checkpointed();
         let status = &mut self.status;
         if step.finished_checkpoint {
             status.checkpoints += 1;
             status.served_checkpoints = self.started_checkpoints;
         }
         if step.found_no_space {
+            // The requests of the failed checkpoint need another one.
             self.started_checkpoints = status.served_checkpoints;
         }
         if step.began_checkpoint || is_checkpointed {
             self.started_checkpoints = requested;
         }
         if is_checkpointed {
+            // The file has every change, so no request needs to wait.
             status.served_checkpoints = requested;
         }
     }

@@ -7,12 +7,11 @@ use bytes::{Buf, BufMut};
 use entries::SpaceEffect;
 use prost::Message;
 
-use super::commit::{NewEntry, Queued};
-use super::queue::Queue;
+use super::member_state::MemberState;
+use super::queue::{NewEntry, Queue, Queued};
 use super::request::{EncodedRequest, Origin};
-use super::shared::Shared;
 use super::stack::with_enough_stack;
-use super::ticket::{Outcome, Slot, Ticket};
+use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{AccessError, Check, Error, Response};
 use crate::apply::Caller;
 use crate::kv::{Failure, Header, Operation, Proposal, RequestIds, Txn};
@@ -21,7 +20,7 @@ use crate::status;
 
 /// Proposes for the callers and for the member's own tasks.
 pub(super) struct Proposals {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<MemberState>,
     pub(super) ids: RequestIds,
     /// `None` if the member is read-only.
     pub(super) queue: Option<Queue>,
@@ -35,23 +34,27 @@ pub(super) struct Proposals {
 #[must_use]
 pub struct Pending<'a> {
     queue: &'a Queue,
-    shared: &'a Shared,
-    slot: Arc<Slot>,
+    shared: &'a MemberState,
+    result: Arc<ResultCell>,
 }
 
 impl Pending<'_> {
     /// Returns when the request and all that its check has seen are visible. `None`: the check returned false.
     pub fn wait(self) -> Result<Option<Response>, Error> {
-        result(self.shared, self.queue.wait(&self.slot))
+        let outcome = self.queue.wait(&self.result);
+        to_response(self.shared, outcome)
     }
 }
 
 impl Proposals {
     /// Returns when the request is durable and published.
     pub(super) fn propose(&self, request: EncodedRequest<'_>) -> Result<Response, Error> {
-        Ok(self.submit(request, Caller::Request, None)?.wait()?.expect("it has no check"))
+        let pending = self.submit(request, Caller::Request, None)?;
+        let response = pending.wait()?;
+        Ok(response.expect("a request without a check is never skipped"))
     }
 
+    /// Queues the request. [`Pending::wait`] commits it, unless the round of another thread has done so.
     pub(super) fn submit(
         &self,
         request: EncodedRequest<'_>,
@@ -59,10 +62,10 @@ impl Proposals {
         check: Option<Check>,
     ) -> Result<Pending<'_>, Error> {
         let queue = self.queue()?;
-        let entry = Some(self.entry(request, caller, check)?);
-        let (ticket, slot) = Ticket::with_slot();
+        let entry = Some(self.new_entry(request, caller, check)?);
+        let (ticket, result) = Ticket::with_result_cell();
         queue.push(Queued { entry, ticket, is_detached: false }, request.origin)?;
-        Ok(Pending { queue, shared: &self.shared, slot })
+        Ok(Pending { queue, shared: &self.shared, result })
     }
 
     /// Returns when the request is queued. `done` runs only if this succeeds.
@@ -72,12 +75,14 @@ impl Proposals {
         done: impl FnOnce(Result<Response, Error>) + Send + 'static,
     ) -> Result<(), Error> {
         let queue = self.queue()?;
-        let entry = Some(self.entry(request, Caller::Request, None)?);
+        let entry = Some(self.new_entry(request, Caller::Request, None)?);
         let shared = Arc::clone(&self.shared);
         let ticket = Ticket::with_callback(move |outcome| {
-            done(result(&shared, outcome).map(Option::unwrap_or_default))
+            let response = to_response(&shared, outcome);
+            done(response.map(Option::unwrap_or_default));
         });
         queue.push(Queued { entry, ticket, is_detached: true }, request.origin)?;
+        // No caller waits, so `graven-store` must run the round.
         self.shared.timer.set_now();
         Ok(())
     }
@@ -85,21 +90,23 @@ impl Proposals {
     /// Returns when all earlier requests are durable.
     pub(super) fn sync(&self) -> Result<(), Error> {
         let Some(queue) = &self.queue else { return self.shared.check() };
-        let (request, slot) = Queued::sync();
+        let (request, result) = Queued::sync();
         queue.push(request, Origin::Caller)?;
-        result(&self.shared, queue.wait(&slot)).map(drop)
+        let outcome = queue.wait(&result);
+        to_response(&self.shared, outcome).map(drop)
     }
 
     /// Fails if the member is read-only.
     pub(super) fn queue(&self) -> Result<&Queue, Error> {
-        self.queue.as_ref().ok_or_else(|| {
-            let read_only = || AccessError::ReadOnly.into_error(&self.shared.paths.dir);
-            self.shared.check().err().unwrap_or_else(read_only)
-        })
+        if let Some(queue) = &self.queue {
+            return Ok(queue);
+        }
+        self.shared.check()?;
+        Err(AccessError::ReadOnly.into_error(&self.shared.paths.dir))
     }
 
-    /// Waits while memory or the queue is full.
-    fn entry(
+    /// Encodes the request as an entry of the log. Waits while memory or the queue is full.
+    fn new_entry(
         &self,
         request: EncodedRequest<'_>,
         caller: Caller,
@@ -107,41 +114,54 @@ impl Proposals {
     ) -> Result<NewEntry, Error> {
         let EncodedRequest { operation, body, space_effect, origin } = request;
         self.check_room(request)?;
-        let parts = Proposal::wrap(Header { id: self.ids.next(), ..self.user }, operation, body);
-        if parts.remaining() > self.max_request_bytes {
+
+        let header = Header { id: self.ids.next(), ..self.user };
+        let encoded = Proposal::wrap(header, operation, body);
+        let bytes = encoded.remaining();
+        if bytes > self.max_request_bytes {
+            // The error of a poisoned or closed member takes precedence.
             self.shared.check()?;
-            return Err(Error::TooLarge { bytes: parts.remaining(), limit: self.max_request_bytes });
+            return Err(Error::TooLarge { bytes, limit: self.max_request_bytes });
         }
+
+        // The wait comes before the copy, so that a waiting request takes no further memory.
         if origin == Origin::Caller && !self.shared.has_memory(space_effect) {
             self.shared.wait_until(|_| self.shared.has_memory(space_effect))?;
         }
-        let mut data = Vec::with_capacity(parts.remaining());
-        data.put(parts);
-        let writes_keys = matches!(operation, Operation::Put | Operation::DeleteRange | Operation::Txn);
-        Ok(NewEntry { data: data.into(), space_effect, writes_keys, caller, check })
+
+        let mut data = Vec::with_capacity(bytes);
+        data.put(encoded);
+        let writes_only_keys = matches!(operation, Operation::Put | Operation::DeleteRange | Operation::Txn);
+        Ok(NewEntry { data: data.into(), space_effect, writes_only_keys, caller, check })
     }
 
     /// Rejects a deletion that is too large for the disk. On a full disk, a transaction with puts is rejected anyway.
     fn check_room(&self, request: EncodedRequest<'_>) -> Result<(), Error> {
         let view = || self.shared.reader.view();
+        // A request that cannot be decoded is left to the state machine, which rejects it.
         let checked = match (request.operation, request.space_effect) {
-            (Operation::DeleteRange, _) => DeleteRangeRequest::decode(request.body)
-                .map_or(Ok(()), |delete| with_enough_stack(|| delete.check_room(view))),
-            (Operation::Txn, SpaceEffect::Frees) => Txn::decode_request(request.body.to_vec().into())
-                .map_or(Ok(()), |txn| with_enough_stack(|| txn.check_room(view))),
-            _ => Ok(()),
+            (Operation::DeleteRange, _) => {
+                let Ok(delete) = DeleteRangeRequest::decode(request.body) else { return Ok(()) };
+                with_enough_stack(|| delete.check_room(view))
+            }
+            (Operation::Txn, SpaceEffect::Frees) => {
+                let Ok(txn) = Txn::decode_request(request.body.to_vec().into()) else { return Ok(()) };
+                with_enough_stack(|| txn.check_room(view))
+            }
+            _ => return Ok(()),
         };
-        checked.or_else(|failure| {
-            self.shared.check()?;
-            Err(match failure {
-                Failure::Rejected(status) => Error::Rejected(status.message.to_string()),
-                Failure::Storage(error) => self.shared.read_failed(error),
-            })
-        })
+        let Err(failure) = checked else { return Ok(()) };
+
+        self.shared.check()?;
+        match failure {
+            Failure::Rejected(status) => Err(Error::Rejected(status.message.to_string())),
+            Failure::Storage(error) => Err(self.shared.read_failed(error)),
+        }
     }
 }
 
-fn result(shared: &Shared, outcome: Outcome) -> Result<Option<Response>, Error> {
+/// `None` if the request's check returned false.
+fn to_response(shared: &MemberState, outcome: Outcome) -> Result<Option<Response>, Error> {
     match outcome {
         Outcome::Applied(Ok(response)) => Ok(Some(response)),
         Outcome::Applied(Err(status)) if status == status::LEASE_NOT_FOUND => Err(Error::LeaseNotFound),

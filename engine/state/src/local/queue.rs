@@ -1,8 +1,9 @@
 //! Group commit: the queue of requests, and which thread commits them.
 //!
-//! A thread that waits for its request takes the [`Committer`] if it is free, and runs one round for all queued requests.
-//! Otherwise it parks. After a round, the thread wakes the first one that still waits, or else `graven-store` if that has
-//! work. So no timer makes a group: it is whatever arrived during the previous write.
+//! A thread that waits for its request takes the [`Committer`] if it is free, and runs one round (`commit.rs`) for all
+//! queued requests. Otherwise it parks. After a round, the thread wakes the first caller that still waits, or else
+//! `graven-store` if that has work. So no timer forms a group: it consists of the requests that have arrived during the
+//! previous round.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -10,22 +11,26 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::Error;
-use super::commit::{Committer, Queued};
+use bytes::Bytes;
+use entries::SpaceEffect;
+
+use super::commit::Committer;
+use super::member_state::MemberState;
 use super::request::Origin;
-use super::shared::Shared;
 use super::stack::with_enough_stack;
-use super::ticket::{Outcome, Slot};
+use super::ticket::{Outcome, ResultCell, Ticket};
+use super::{Check, Error};
+use crate::apply::Caller;
 
 /// While callers run rounds, they also run maintenance, so `graven-store` need not compete with them at once.
 const MIN_DELAY_AFTER_CALLER: Duration = Duration::from_millis(1);
 
 pub(super) struct Queue {
-    shared: Arc<Shared>,
-    state: Mutex<State>,
+    shared: Arc<MemberState>,
+    state: Mutex<QueueState>,
 }
 
-struct State {
+struct QueueState {
     requests: VecDeque<Queued>,
     /// `None` during a round, and after the member is closed.
     committer: Option<Box<Committer>>,
@@ -33,9 +38,45 @@ struct State {
     wants_step: bool,
 }
 
+/// A request in the queue.
+pub(super) struct Queued {
+    /// `None` if the request only waits until all earlier ones are durable.
+    pub(super) entry: Option<NewEntry>,
+    pub(super) ticket: Ticket,
+    /// No thread will wait for it, so `graven-store` may have to commit it.
+    pub(super) is_detached: bool,
+}
+
+/// An entry that has no place in the log yet.
+pub(super) struct NewEntry {
+    pub(super) data: Bytes,
+    pub(super) space_effect: SpaceEffect,
+    /// It changes nothing but the store, so it may be applied before it is durable.
+    pub(super) writes_only_keys: bool,
+    pub(super) caller: Caller,
+    pub(super) check: Option<Check>,
+}
+
+impl Queued {
+    /// A request that only waits for a sync.
+    pub(super) fn sync() -> (Queued, Arc<ResultCell>) {
+        let (ticket, result) = Ticket::with_result_cell();
+        let request = Queued { entry: None, ticket, is_detached: false };
+        (request, result)
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.entry.as_ref().map_or(0, |entry| entry.data.len())
+    }
+
+    pub(super) fn has_check(&self) -> bool {
+        self.entry.as_ref().is_some_and(|entry| entry.check.is_some())
+    }
+}
+
 impl Queue {
-    pub(super) fn new(shared: Arc<Shared>, committer: Box<Committer>) -> Queue {
-        let state = State { requests: VecDeque::new(), committer: Some(committer), wants_step: false };
+    pub(super) fn new(shared: Arc<MemberState>, committer: Box<Committer>) -> Queue {
+        let state = QueueState { requests: VecDeque::new(), committer: Some(committer), wants_step: false };
         Queue { shared, state: Mutex::new(state) }
     }
 
@@ -56,18 +97,19 @@ impl Queue {
         Ok(())
     }
 
-    /// Runs rounds, or waits for those of other threads, until the slot has its outcome.
-    pub(super) fn wait(&self, slot: &Slot) -> Outcome {
+    /// Runs rounds, or waits for those of other threads, until `result` has its outcome.
+    pub(super) fn wait(&self, result: &ResultCell) -> Outcome {
         loop {
-            if let Some(outcome) = slot.poll() {
+            if let Some(outcome) = result.poll() {
                 return outcome;
             }
             let mut state = self.state();
             match state.committer.take() {
                 Some(committer) => self.run_round(state, committer, MIN_DELAY_AFTER_CALLER),
                 None => {
+                    // The thread of the round unparks this one, with its outcome or to run the next round.
                     drop(state);
-                    slot.parker.park(None);
+                    result.parker.park(None);
                 }
             }
         }
@@ -90,11 +132,11 @@ impl Queue {
                 Some(committer) if state.requests.is_empty() => return committer,
                 Some(committer) => self.run_round(state, committer, Duration::ZERO),
                 None => {
-                    // The thread of the round wakes the first one that waits.
-                    let (barrier, slot) = Queued::sync();
+                    // The thread of the round wakes only callers that wait for a request, so this queues one.
+                    let (barrier, result) = Queued::sync();
                     state.requests.push_back(barrier);
                     drop(state);
-                    self.wait(&slot);
+                    self.wait(&result);
                 }
             }
         }
@@ -102,23 +144,28 @@ impl Queue {
 
     fn run_round(
         &self,
-        mut state: MutexGuard<'_, State>,
+        mut state: MutexGuard<'_, QueueState>,
         mut committer: Box<Committer>,
         min_delay: Duration,
     ) {
+        // The round runs without the lock, so that the requests of the next group can be queued meanwhile.
         state.wants_step = false;
-        let mut requests = mem::replace(&mut state.requests, mem::take(&mut committer.spare_queue));
+        let empty_queue = mem::take(&mut committer.spare_queue);
+        let mut requests = mem::replace(&mut state.requests, empty_queue);
         drop(state);
-        let round = panic::catch_unwind(AssertUnwindSafe(|| {
-            with_enough_stack(|| committer.run_round(&mut requests))
-        }));
-        if round.is_err() {
-            self.shared.poison_after_panic();
-            committer.drop_group();
+
+        // After a panic the committer must still return to the queue, or all other callers would wait forever.
+        let run = AssertUnwindSafe(|| with_enough_stack(|| committer.run_round(&mut requests)));
+        let round = panic::catch_unwind(run);
+        match round {
+            Ok(Some(delay)) => self.shared.timer.set_within(delay.max(min_delay)),
+            Ok(None) => {}
+            Err(_) => {
+                self.shared.poison_after_panic();
+                committer.drop_group();
+            }
         }
-        if let Ok(Some(delay)) = round {
-            self.shared.timer.set_within(delay.max(min_delay));
-        }
+
         self.end_round(committer, requests);
         if let Err(panicked) = round {
             panic::resume_unwind(panicked);
@@ -134,22 +181,26 @@ impl Queue {
         }
         committer.spare_queue = rest;
         state.committer = Some(committer);
+
         if self.shared.failure().is_some() {
             let failed = mem::take(&mut state.requests);
             drop(state);
-            return drop(failed);
+            // A dropped ticket may run a callback, so the lock is released first.
+            drop(failed);
+            return;
         }
-        let next = state.requests.iter().find_map(|request| request.ticket.waiter());
+
+        let next_caller = state.requests.iter().find_map(|request| request.ticket.waiter());
         let has_work = state.wants_step || state.requests.iter().any(|request| request.is_detached);
         drop(state);
-        match next {
-            Some(slot) => slot.parker.unpark(),
+        match next_caller {
+            Some(result) => result.parker.unpark(),
             None if has_work => self.shared.timer.set_now(),
             None => {}
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

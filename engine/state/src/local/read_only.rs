@@ -8,8 +8,8 @@ use entries::{Apply as _, LogOpener, Position};
 
 use super::failures::{Paths, io_error};
 use super::machine::Machine;
+use super::member_state::MemberState;
 use super::platform::is_unsupported;
-use super::shared::Shared;
 use super::{Error, Options, directory, membership};
 use crate::apply::Caller;
 use crate::cluster::Membership;
@@ -27,11 +27,11 @@ impl File for ReadOnlyFile {
     /// Opening syncs the state that it reads. A file system that is never written may not know the call.
     fn sync(&self) -> io::Result<()> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem};
-        self.0.sync().or_else(|error| {
-            (matches!(error.kind(), InvalidInput | ReadOnlyFilesystem) || is_unsupported(&error))
-                .then_some(())
-                .ok_or(error)
-        })
+        match self.0.sync() {
+            Err(error) if matches!(error.kind(), InvalidInput | ReadOnlyFilesystem) => Ok(()),
+            Err(error) if is_unsupported(&error) => Ok(()),
+            synced => synced,
+        }
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -73,36 +73,38 @@ pub(super) fn database(paths: &Paths, data_dir: &DataDir, options: &Options) -> 
         }
         _ => io_error(&paths.database)(error),
     })?;
-    Ok(Arc::new(ReadOnlyFile(Arc::new(
-        file.without_signal_handler().with_one_descriptor().named(&paths.database),
-    ))))
+    let file = file.without_signal_handler().with_one_descriptor().named(&paths.database);
+    Ok(Arc::new(ReadOnlyFile(Arc::new(file))))
 }
 
 /// Returns the number of requests and membership changes. The member's reader keeps the state.
 pub(super) fn replay(
     opener: LogOpener,
     mut machine: Machine,
-    shared: &Shared,
+    shared: &MemberState,
     data_dir: &DataDir,
 ) -> Result<u64, Error> {
     let paths = &shared.paths;
     let id = opener.identity().member_id;
-    let entries = opener.apply_without_writing(&mut machine);
+    let replayed = opener.apply_without_writing(&mut machine);
+    // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
     shared.check()?;
-    let entries = entries.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;
-    let entries = entries + apply_unsynced(&mut machine, paths, data_dir)?;
+    let from_log = replayed.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;
+    let from_unsynced_file = apply_unsynced(&mut machine, paths, data_dir)?;
+
     let store = machine.state().store();
     // A crash right after the log was created has left no entry, and no member.
     if store.applied().index > 0 {
         let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
         membership::check_sole(paths, members, &[], id)?;
     }
-    Ok(entries)
+    Ok(from_log + from_unsynced_file)
 }
 
-/// Returns the number of entries. The whole log is applied.
+/// Applies the entries of `member/unsynced`, and returns their number. The whole log must be applied.
 fn apply_unsynced(machine: &mut Machine, paths: &Paths, data_dir: &DataDir) -> Result<u64, Error> {
-    let Some(file) = unsynced::read(data_dir).map_err(|error| paths.of_storage(error))? else { return Ok(0) };
+    let file = unsynced::read(data_dir).map_err(|error| paths.of_storage(error))?;
+    let Some(file) = file else { return Ok(0) };
     let Position { index, term } = machine.last_applied();
     let entries = wal::UnsyncedEntries::decode(file, wal::Position { index, term }).entries;
     for entry in &entries {

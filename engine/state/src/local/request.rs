@@ -25,9 +25,9 @@ pub type Check = Box<dyn FnOnce(engine::Contents<'_>) -> Result<bool, engine::Er
 /// Who proposes a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// It waits while memory is full.
+    /// The program. Its request waits while memory is full.
     Caller,
-    /// It never waits for maintenance, which may need its thread.
+    /// The member itself. Its request never waits for maintenance, which may need the same thread.
     Task,
     /// Like a task, but accepted while the member is closing.
     Close,
@@ -47,7 +47,7 @@ impl<'a> EncodedRequest<'a> {
         EncodedRequest { operation, body, space_effect: operation.space_effect(), origin: Origin::Caller }
     }
 
-    pub(super) fn of(self, origin: Origin) -> EncodedRequest<'a> {
+    pub(super) fn with_origin(self, origin: Origin) -> EncodedRequest<'a> {
         EncodedRequest { origin, ..self }
     }
 }
@@ -84,8 +84,9 @@ impl Response {
 
     /// `TxnResponse::succeeded`, without decoding the responses of the operations.
     pub fn succeeded(&self) -> bool {
-        // The field is left out if it is false.
-        api::fields(&self.encoded).nth(1).is_some_and(|(tag, ..)| tag == SUCCEEDED_FIELD)
+        // The field follows the header, and is left out if it is false.
+        let after_header = api::fields(&self.encoded).nth(1);
+        after_header.is_some_and(|(tag, ..)| tag == SUCCEEDED_FIELD)
     }
 
     /// The whole message.

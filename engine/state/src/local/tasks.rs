@@ -15,7 +15,7 @@ use super::{Error, Options};
 use crate::compaction::Compactor;
 use crate::kv::Operation;
 use crate::lease::{RevocationPacer, checkpoint_interval};
-use crate::maintenance::Worker;
+use crate::maintenance::{Worked, Worker};
 
 /// The interval between two groups of revocations while more leases wait.
 const PACE_INTERVAL: Duration = Duration::from_millis(1);
@@ -28,7 +28,7 @@ pub(super) struct Tasks {
     leases: Arc<Leases>,
     worker: Worker,
     pacer: RevocationPacer,
-    last_checkpoint: Instant,
+    last_lease_checkpoint: Instant,
     compactor: Option<Compactor>,
     /// Set if the member polls.
     tick: Option<Duration>,
@@ -43,17 +43,14 @@ impl Tasks {
     ) -> Tasks {
         let now = leases.lessor.now();
         proposals.shared.timer.set_within(FIRST_STEP_DELAY.min(options.tick));
+        let revision = proposals.shared.reader.view().revision();
         Tasks {
             proposals: Arc::clone(proposals),
             leases: Arc::clone(leases),
             worker,
             pacer: RevocationPacer::default(),
-            last_checkpoint: now,
-            compactor: Compactor::new(
-                options.auto_compaction,
-                now,
-                proposals.shared.reader.view().revision(),
-            ),
+            last_lease_checkpoint: now,
+            compactor: Compactor::new(options.auto_compaction, now, revision),
             tick: options.polls.then_some(options.tick),
         }
     }
@@ -76,13 +73,15 @@ impl Tasks {
         None
     }
 
-    /// The worker must outlive the last step, which is here.
+    /// Closes the member. This is a method of the tasks, because their worker must outlive the last step.
     pub(super) fn close(&self) {
         // A storage error has poisoned the member. On a full disk the leases keep their older times.
         if let Err(error) = self.leases.checkpoint_before_close() {
             tracing::debug!(%error, "failed to checkpoint leases");
         }
-        if let Some(Err(error)) = self.proposals.queue.as_ref().map(|queue| queue.close().close()) {
+        let Some(queue) = &self.proposals.queue else { return };
+        let committer = queue.close();
+        if let Err(error) = committer.close() {
             self.proposals.shared.poison(error);
         }
     }
@@ -96,41 +95,50 @@ impl Tasks {
             if shared.check().is_err() {
                 return;
             }
+
             if is_step_due || self.tick.is_some() {
                 queue.step();
             }
-            if self.worker.run_one(Duration::ZERO) == Some(true) {
+            // The next step takes the worker's result, or gives it the next job.
+            if self.worker.run_one(Duration::ZERO) == Worked::Progress {
                 shared.timer.set_now();
             }
-            let has_more = self.leases.revoke_expired(&mut self.pacer);
+
+            let has_more_revocations = self.leases.revoke_expired(&mut self.pacer);
             let now = self.leases.lessor.now();
             self.checkpoint_leases(now);
-            self.compact(now);
-            let deletions = self.compact_deletions();
-            sleep = self.time_to_next_task(has_more).into_iter().chain(deletions).min();
+            self.auto_compact(now);
+            let time_to_deletions = self.compact_deletions();
+
+            let time_to_task = self.time_to_next_task(has_more_revocations);
+            sleep = [time_to_task, time_to_deletions].into_iter().flatten().min();
         }
     }
 
     fn time_to_next_task(&self, has_more_revocations: bool) -> Option<Duration> {
         let lessor = &self.leases.lessor;
         let now = lessor.now();
-        let expiry = lessor
-            .time_to_next_expiry()
-            .map(|left| if has_more_revocations { left.max(PACE_INTERVAL) } else { left });
-        let checkpoint =
-            (self.last_checkpoint + checkpoint_interval(lessor.count())).saturating_duration_since(now);
+        let min_delay = if has_more_revocations { PACE_INTERVAL } else { Duration::ZERO };
+        let expiry = lessor.time_to_next_expiry().map(|left| left.max(min_delay));
+
+        // Without a lease that can expire, there is nothing to checkpoint.
+        let time_to_checkpoint = self.next_lease_checkpoint().saturating_duration_since(now);
+        let checkpoint = expiry.is_some().then_some(time_to_checkpoint);
+
         let compaction = self.compactor.as_ref().and_then(|compactor| compactor.time_to_next_check(now));
-        [expiry, expiry.and(Some(checkpoint)), compaction, self.worker.wait(), self.tick]
-            .into_iter()
-            .flatten()
-            .min()
+        let scrub = self.worker.time_to_next_scrub();
+        [expiry, checkpoint, compaction, scrub, self.tick].into_iter().flatten().min()
+    }
+
+    fn next_lease_checkpoint(&self) -> Instant {
+        self.last_lease_checkpoint + checkpoint_interval(self.leases.lessor.count())
     }
 
     fn checkpoint_leases(&mut self, now: Instant) {
-        if now < self.last_checkpoint + checkpoint_interval(self.leases.lessor.count()) {
+        if now < self.next_lease_checkpoint() {
             return;
         }
-        self.last_checkpoint = now;
+        self.last_lease_checkpoint = now;
         if let Err(error) = self.leases.checkpoint() {
             tracing::debug!(%error, "failed to checkpoint leases");
         }
@@ -140,15 +148,25 @@ impl Tasks {
     fn compact_deletions(&self) -> Option<Duration> {
         let shared = &self.proposals.shared;
         let expired = shared.take_expired();
-        let compact = |revision| _ = compact(&self.proposals, revision, Origin::Task);
-        let next = shared.deletion_policy.get()?.run(&shared.reader, &expired, &compact);
-        next.map_err(|error| shared.read_failed(error)).ok()?
+        let policy = shared.deletion_policy.get()?;
+        let compact = |revision| {
+            let _ = compact(&self.proposals, revision, Origin::Task);
+        };
+        match policy.run(&shared.reader, &expired, &compact) {
+            Ok(time_to_next_call) => time_to_next_call,
+            Err(error) => {
+                shared.read_failed(error);
+                None
+            }
+        }
     }
 
-    fn compact(&mut self, now: Instant) {
+    fn auto_compact(&mut self, now: Instant) {
         let Some(compactor) = &mut self.compactor else { return };
         let revision = || self.proposals.shared.reader.view().revision();
-        let Some(at) = compactor.check(now, revision(), true) else { return };
+        // Only a leader compacts, and a sole member has that role.
+        let is_leader = true;
+        let Some(at) = compactor.check(now, revision(), is_leader) else { return };
         let outcome = match compact(&self.proposals, at, Origin::Task) {
             Ok(()) | Err(Error::Compacted) => Ok(()),
             Err(error) => Err(error.to_status()),
@@ -159,5 +177,5 @@ impl Tasks {
 
 pub(super) fn compact(proposals: &Proposals, revision: i64, origin: Origin) -> Result<(), Error> {
     let request = CompactionRequest { revision, physical: false }.encode_to_vec();
-    proposals.propose(EncodedRequest::new(Operation::Compaction, &request).of(origin)).map(drop)
+    proposals.propose(EncodedRequest::new(Operation::Compaction, &request).with_origin(origin)).map(drop)
 }

@@ -17,41 +17,43 @@ pub(super) enum Outcome {
     Stopped,
 }
 
-/// The caller of a proposal.
-pub(super) struct Ticket(Option<Caller>);
+/// Delivers the outcome of one proposal. It is empty afterward.
+pub(super) struct Ticket(Option<Recipient>);
 
-enum Caller {
-    Thread(Arc<Slot>),
+enum Recipient {
+    Thread(Arc<ResultCell>),
     Callback(Box<dyn FnOnce(Outcome) + Send>),
 }
 
-/// A blocked thread has a slot of its own, so a group wakes only its own callers.
+/// A blocked thread has a cell of its own, so a group wakes only its own callers.
 #[derive(Default)]
-pub(super) struct Slot {
-    state: Mutex<SlotState>,
+pub(super) struct ResultCell {
+    state: Mutex<ResultState>,
     pub(super) parker: Parker,
 }
 
 #[derive(Default)]
-struct SlotState {
+struct ResultState {
     outcome: Option<Outcome>,
+    /// A thread has polled the cell, so that thread can be woken to run a round.
     is_awaited: bool,
 }
 
 impl Ticket {
-    pub(super) fn with_slot() -> (Ticket, Arc<Slot>) {
-        let slot = Arc::<Slot>::default();
-        (Ticket(Some(Caller::Thread(Arc::clone(&slot)))), slot)
+    pub(super) fn with_result_cell() -> (Ticket, Arc<ResultCell>) {
+        let result = Arc::<ResultCell>::default();
+        let recipient = Recipient::Thread(Arc::clone(&result));
+        (Ticket(Some(recipient)), result)
     }
 
     pub(super) fn with_callback(done: impl FnOnce(Outcome) + Send + 'static) -> Ticket {
-        Ticket(Some(Caller::Callback(Box::new(done))))
+        Ticket(Some(Recipient::Callback(Box::new(done))))
     }
 
-    /// The slot of this ticket, if a thread waits for it.
-    pub(super) fn waiter(&self) -> Option<Arc<Slot>> {
+    /// The cell of this ticket, if a thread waits for it.
+    pub(super) fn waiter(&self) -> Option<Arc<ResultCell>> {
         match &self.0 {
-            Some(Caller::Thread(slot)) if slot.state().is_awaited => Some(Arc::clone(slot)),
+            Some(Recipient::Thread(result)) if result.state().is_awaited => Some(Arc::clone(result)),
             _ => None,
         }
     }
@@ -67,11 +69,11 @@ impl Ticket {
 
     fn deliver(&mut self, outcome: Outcome) {
         match self.0.take() {
-            Some(Caller::Thread(slot)) => {
-                slot.state().outcome = Some(outcome);
-                slot.parker.unpark();
+            Some(Recipient::Thread(result)) => {
+                result.state().outcome = Some(outcome);
+                result.parker.unpark();
             }
-            Some(Caller::Callback(done)) => done(outcome),
+            Some(Recipient::Callback(done)) => done(outcome),
             None => {}
         }
     }
@@ -83,15 +85,15 @@ impl Drop for Ticket {
     }
 }
 
-impl Slot {
-    /// Without an outcome, the parker is unparked when there is one.
+impl ResultCell {
+    /// Takes the outcome. If there is none yet, the thread may park: it is unparked when the outcome arrives.
     pub(super) fn poll(&self) -> Option<Outcome> {
         let mut state = self.state();
         state.is_awaited = true;
         state.outcome.take()
     }
 
-    fn state(&self) -> MutexGuard<'_, SlotState> {
+    fn state(&self) -> MutexGuard<'_, ResultState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

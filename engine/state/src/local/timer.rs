@@ -27,7 +27,7 @@ impl Timer {
         self.set_within(Duration::ZERO);
     }
 
-    /// Sleeps until a step is due, which it then clears and reports, or else for `limit`.
+    /// Sleeps until a step is due, or for `limit`. Returns whether a step is due, and then clears that request.
     pub(super) fn wait(&self, limit: Option<Duration>) -> bool {
         let end = limit.and_then(|limit| Instant::now().checked_add(limit));
         let mut due = self.due();
@@ -41,7 +41,10 @@ impl Timer {
             #[cfg(test)]
             self.has_sleeper
                 .store(limit.is_none_or(|limit| limit.as_secs() > 3600), std::sync::atomic::Ordering::SeqCst);
-            due = match due.iter().chain(&end).min().map(|at| at.saturating_duration_since(now)) {
+
+            let wake_at = [*due, end].into_iter().flatten().min();
+            let time_left = wake_at.map(|at| at.saturating_duration_since(now));
+            due = match time_left {
                 Some(Duration::ZERO) => return false,
                 Some(left) => self.changed.wait_timeout(due, left).unwrap_or_else(PoisonError::into_inner).0,
                 None => self.changed.wait(due).unwrap_or_else(PoisonError::into_inner),

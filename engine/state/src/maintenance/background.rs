@@ -23,8 +23,14 @@ use crate::kv::CompactionHashes;
 
 enum Job {
     Hash { before: View, reader: Reader, revision: i64, hashes: Arc<CompactionHashes> },
-    Warm { ahead: ReadAhead, reader: Reader },
+    Read { ahead: ReadAhead, reader: Reader },
     Scrub(Box<Scrubber>),
+}
+
+struct Submitted {
+    job: Job,
+    /// Whether the job gives its core to requests.
+    yields: bool,
 }
 
 enum Done {
@@ -36,8 +42,7 @@ type OnDone = Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>;
 
 /// The jobs and the results of one [`Worker`].
 struct Queue {
-    /// Each with whether it yields to requests.
-    jobs: Sender<(Job, bool)>,
+    jobs: Sender<Submitted>,
     done: Receiver<Done>,
     /// `None` if the owner runs the worker.
     thread: Option<JoinHandle<()>>,
@@ -46,7 +51,7 @@ struct Queue {
 /// The handle to the threads. They only read, and exit some time after this is dropped.
 #[derive(Default)]
 pub(super) struct Background {
-    /// That of the low priority, and then that of the normal one.
+    /// The first has a low priority, and the last has the normal one. Without threads there is only one.
     queues: Vec<Queue>,
     /// A request waits for the jobs, or writes soon will.
     pub(super) is_urgent: bool,
@@ -54,9 +59,9 @@ pub(super) struct Background {
     pub(super) is_overdue: bool,
     /// A drop waits until the threads have ended, which may take as long as a hash.
     pub(super) joins_on_drop: bool,
-    hashing: bool,
+    is_hashing: bool,
     /// The hash to compute next.
-    waiting: Option<Job>,
+    next_hash: Option<Job>,
     /// Since when compacted records have been waiting for their removal.
     pending_since: Option<Instant>,
     skips_hashes: bool,
@@ -66,9 +71,9 @@ pub(super) struct Background {
 
 /// A finished job that the maintainer must handle.
 pub(super) enum Completion {
-    Warmed(ReadAhead),
+    Read(ReadAhead),
     /// Scrubbing found corruption and stopped.
-    Damaged(Corruption, Box<Scrubber>),
+    Corrupt(Corruption, Box<Scrubber>),
 }
 
 /// After this time without a complete removal, further compactions get no hash.
@@ -93,35 +98,53 @@ fn thread_cpu_nanos() -> u64 {
 
 impl Queue {
     fn without_thread() -> (Queue, Worker) {
-        let ((jobs, work), (report, done)) = (channel(), channel());
-        (
-            Queue { jobs, done, thread: None },
-            Worker { work, report, scrubber: None, seen_revision: 0, write: None },
-        )
+        let (jobs, work) = channel();
+        let (report, done) = channel();
+        let queue = Queue { jobs, done, thread: None };
+        let worker = Worker { work, report, scrubber: None, seen_revision: 0, fallback_write: None };
+        (queue, worker)
     }
 
     fn with_thread(kind: Kind, on_done: &OnDone) -> io::Result<Queue> {
-        let ((queue, mut worker), on_done) = (Queue::without_thread(), Arc::clone(on_done));
-        let thread = threads::spawn(kind, move || {
-            let mut counted = thread_cpu_nanos();
-            while let Some(has_result) = worker.run_one(worker.wait().unwrap_or(Duration::MAX)) {
-                if kind != Kind::Background {
-                    let before = std::mem::replace(&mut counted, thread_cpu_nanos());
-                    URGENT_CPU_NANOS.fetch_add(counted - before, Ordering::Relaxed);
-                }
-                on_done.get().filter(|_| has_result).inspect(|wake| wake());
-            }
-        })?;
+        let (queue, worker) = Queue::without_thread();
+        let on_done = Arc::clone(on_done);
+        let thread = threads::spawn(kind, move || run_thread(kind, worker, &on_done))?;
         Ok(Queue { thread: Some(thread), ..queue })
+    }
+}
+
+/// Runs the worker until its queue is dropped.
+fn run_thread(kind: Kind, mut worker: Worker, on_done: &OnDone) {
+    let mut counted_nanos = thread_cpu_nanos();
+    loop {
+        let timeout = worker.time_to_next_scrub().unwrap_or(Duration::MAX);
+        let worked = worker.run_one(timeout);
+        if worked == Worked::Ended {
+            return;
+        }
+
+        // The thread with the normal priority runs only urgent jobs.
+        if kind != Kind::Background {
+            let nanos = thread_cpu_nanos();
+            URGENT_CPU_NANOS.fetch_add(nanos - counted_nanos, Ordering::Relaxed);
+            counted_nanos = nanos;
+        }
+        if worked == Worked::Progress
+            && let Some(wake) = on_done.get()
+        {
+            wake();
+        }
     }
 }
 
 impl Drop for Background {
     fn drop(&mut self) {
         if self.joins_on_drop {
-            // Dropping the queues ends the threads.
+            // Dropping the queues ends the threads, so all are dropped before the first wait.
             let threads: Vec<_> = self.queues.drain(..).filter_map(|queue| queue.thread).collect();
-            threads.into_iter().for_each(|thread| _ = thread.join());
+            for thread in threads {
+                let _ = thread.join();
+            }
         }
     }
 }
@@ -137,7 +160,8 @@ impl Background {
     }
 
     pub(super) fn without_thread() -> (Background, Worker) {
-        let (mut background, (queue, worker)) = (Background::default(), Queue::without_thread());
+        let mut background = Background::default();
+        let (queue, worker) = Queue::without_thread();
         background.queues.push(queue);
         (background, worker)
     }
@@ -155,9 +179,10 @@ impl Background {
             return;
         }
         let job = Job::Hash { before, reader, revision, hashes };
-        if std::mem::replace(&mut self.hashing, true) {
-            self.waiting = Some(job);
+        if self.is_hashing {
+            self.next_hash = Some(job);
         } else {
+            self.is_hashing = true;
             self.submit(job);
         }
     }
@@ -165,18 +190,22 @@ impl Background {
     /// Call it in each step. If each hash took until the next compaction, no record would ever be removed, and the hashes
     /// would take ever longer. So hashes are skipped while the removal is late.
     pub(super) fn observe_removal(&mut self, is_pending: bool, clock: impl FnOnce() -> Instant) {
-        let now = is_pending.then(clock);
-        self.pending_since = now.and(self.pending_since.or(now));
-        self.skips_hashes =
-            now.zip(self.pending_since).is_some_and(|(now, since)| now - since >= MAX_REMOVAL_DELAY);
+        if !is_pending {
+            self.pending_since = None;
+            self.skips_hashes = false;
+            return;
+        }
+        let now = clock();
+        let since = *self.pending_since.get_or_insert(now);
+        self.skips_hashes = now - since >= MAX_REMOVAL_DELAY;
         if self.skips_hashes {
-            self.waiting = None;
+            self.next_hash = None;
         }
     }
 
     /// Reads ahead the pages that the next slices need, one range at a time.
-    pub(super) fn warm(&mut self, ahead: ReadAhead, reader: Reader) {
-        self.submit(Job::Warm { ahead, reader });
+    pub(super) fn read_ahead(&mut self, ahead: ReadAhead, reader: Reader) {
+        self.submit(Job::Read { ahead, reader });
     }
 
     /// Starts scrubbing, which continues until it finds corruption.
@@ -187,91 +216,129 @@ impl Background {
     fn submit(&mut self, job: Job) {
         let is_urgent = self.is_urgent && !matches!(job, Job::Scrub(_));
         let index = if is_urgent { self.queues.len() - 1 } else { 0 };
-        self.queues[index]
-            .jobs
-            .send((job, !(is_urgent && self.is_overdue)))
-            .unwrap_or_else(|_| panic!("the background thread panicked"));
+        let yields = !(is_urgent && self.is_overdue);
+        let sent = self.queues[index].jobs.send(Submitted { job, yields });
+        assert!(sent.is_ok(), "the background thread panicked");
     }
 
     pub(super) fn is_hashing(&self) -> bool {
-        self.hashing
+        self.is_hashing
     }
 
     /// Collects finished jobs, up to the first that the caller must handle.
     pub(super) fn collect(&mut self) -> Result<Option<Completion>, engine::Error> {
-        loop {
-            let mut results = self.queues.iter().map(|queue| queue.done.try_recv());
-            let result = results.find(|result| !matches!(result, Err(TryRecvError::Empty)));
-            match result.unwrap_or(Err(TryRecvError::Empty)) {
-                Ok(Done::Hash(done)) => {
-                    done?;
-                    match self.waiting.take() {
+        while let Some(done) = self.next_done() {
+            match done {
+                Done::Hash(hashed) => {
+                    hashed?;
+                    match self.next_hash.take() {
                         Some(job) => self.submit(job),
-                        None => self.hashing = false,
+                        None => self.is_hashing = false,
                     }
                 }
-                Ok(Done::Other(completion)) => return completion.map(Some),
-                Err(TryRecvError::Empty) => return Ok(None),
+                Done::Other(completion) => return completion.map(Some),
+            }
+        }
+        Ok(None)
+    }
+
+    fn next_done(&self) -> Option<Done> {
+        for queue in &self.queues {
+            match queue.done.try_recv() {
+                Ok(done) => return Some(done),
+                Err(TryRecvError::Empty) => {}
                 Err(TryRecvError::Disconnected) => panic!("the background thread panicked"),
             }
         }
+        None
     }
 }
 
 /// Runs the jobs, and scrubs while there is none.
 pub(crate) struct Worker {
-    work: Receiver<(Job, bool)>,
+    work: Receiver<Submitted>,
     report: Sender<Done>,
     scrubber: Option<Box<Scrubber>>,
     /// The store's revision at the last read-ahead of a compaction.
     seen_revision: i64,
     /// See [`engine::BackgroundWriter::fallback`].
-    pub(super) write: Option<Box<dyn Fn() + Send>>,
+    pub(super) fallback_write: Option<Box<dyn Fn() + Send>>,
+}
+
+/// The result of [`Worker::run_one`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Worked {
+    /// It has taken a job, or has a result for the maintainer.
+    Progress,
+    /// There was no job. It may have scrubbed a slice.
+    NoJob,
+    /// The maintainer is dropped.
+    Ended,
 }
 
 impl Worker {
-    /// The time until the next slice of scrubbing.
-    pub(crate) fn wait(&self) -> Option<Duration> {
+    pub(crate) fn time_to_next_scrub(&self) -> Option<Duration> {
         self.scrubber.as_deref().map(Scrubber::wait)
     }
 
-    /// Runs a job that arrives within `timeout`, or else a slice that is due. Returns whether it has taken a job or has a
-    /// result for the maintainer, and `None` once that is dropped.
-    pub(crate) fn run_one(&mut self, timeout: Duration) -> Option<bool> {
-        self.write.iter().for_each(|write| write());
+    /// Runs a job that arrives within `timeout`, or else a slice of scrubbing that is due.
+    pub(crate) fn run_one(&mut self, timeout: Duration) -> Worked {
+        if let Some(write) = &self.fallback_write {
+            write();
+        }
         let received = self.work.recv_timeout(timeout);
-        threads::set_paced(!matches!(received, Ok((_, false))));
-        let done = match received.map(|(job, _)| job) {
-            Ok(Job::Hash { before, reader, revision, hashes }) => {
+        // Scrubbing always yields.
+        threads::set_paced(!matches!(received, Ok(Submitted { yields: false, .. })));
+        match received {
+            Ok(submitted) => self.run_job(submitted.job),
+            Err(RecvTimeoutError::Timeout) => self.scrub_if_due(timeout),
+            Err(RecvTimeoutError::Disconnected) => Worked::Ended,
+        }
+    }
+
+    fn run_job(&mut self, job: Job) -> Worked {
+        let done = match job {
+            Job::Hash { before, reader, revision, hashes } => {
                 Done::Hash(hashes.compute(before, &reader, revision))
             }
-            Ok(Job::Warm { ahead, reader }) => {
-                let ((max_bytes, pauses), began) = (self.pace(&ahead, &reader.view()), Instant::now());
-                let read = ahead.read(&reader.view(), max_bytes);
-                if pauses {
-                    thread::sleep(began.elapsed().min(MAX_PAUSE));
-                }
-                Done::Other(read.map(Completion::Warmed))
-            }
-            Ok(Job::Scrub(given)) => {
-                self.scrubber = Some(given);
-                return Some(true);
-            }
-            Err(RecvTimeoutError::Disconnected) => return None,
-            Err(RecvTimeoutError::Timeout) => {
-                let due = self.scrubber.take_if(|scrubber| scrubber.wait() <= timeout);
-                let Some(mut running) = due else { return Some(false) };
-                match running.slice() {
-                    Ok(()) => {
-                        self.scrubber = Some(running);
-                        return Some(false);
-                    }
-                    // Stop scrubbing until the corruption is handled.
-                    Err(corruption) => Done::Other(Ok(Completion::Damaged(corruption, running))),
-                }
+            Job::Read { ahead, reader } => Done::Other(self.read(ahead, &reader).map(Completion::Read)),
+            Job::Scrub(scrubber) => {
+                self.scrubber = Some(scrubber);
+                return Worked::Progress;
             }
         };
-        self.report.send(done).ok().map(|()| true)
+        self.report(done)
+    }
+
+    fn read(&mut self, ahead: ReadAhead, reader: &Reader) -> Result<ReadAhead, engine::Error> {
+        let (max_bytes, pauses) = self.pace(&ahead, &reader.view());
+        let began = Instant::now();
+        let read = ahead.read(&reader.view(), max_bytes);
+        if pauses {
+            thread::sleep(began.elapsed().min(MAX_PAUSE));
+        }
+        read
+    }
+
+    /// `waited` is the time for which the worker has just waited for a job.
+    fn scrub_if_due(&mut self, waited: Duration) -> Worked {
+        let due = self.scrubber.take_if(|scrubber| scrubber.wait() <= waited);
+        let Some(mut scrubber) = due else { return Worked::NoJob };
+        match scrubber.slice() {
+            Ok(()) => {
+                self.scrubber = Some(scrubber);
+                Worked::NoJob
+            }
+            // The maintainer gets the scrubber, so scrubbing stops until the corruption is handled.
+            Err(corruption) => self.report(Done::Other(Ok(Completion::Corrupt(corruption, scrubber)))),
+        }
+    }
+
+    fn report(&self, done: Done) -> Worked {
+        match self.report.send(done) {
+            Ok(()) => Worked::Progress,
+            Err(_) => Worked::Ended,
+        }
     }
 
     /// The size of a read-ahead, and whether a pause of its duration follows. While writes arrive, the compaction of a
@@ -280,10 +347,9 @@ impl Worker {
         if !ahead.is_for_compaction() || !view.contents().exceeds_memory() {
             return (READ_AHEAD_BYTES, false);
         }
-        (
-            COLD_READ_AHEAD_BYTES,
-            std::mem::replace(&mut self.seen_revision, view.revision()) != view.revision(),
-        )
+        let has_new_writes = view.revision() != self.seen_revision;
+        self.seen_revision = view.revision();
+        (COLD_READ_AHEAD_BYTES, has_new_writes)
     }
 }
 

@@ -32,10 +32,13 @@ impl std::error::Error for ErasureFailure {}
 /// A new request may arrive at any stage, so several can be in progress at once.
 #[derive(Default)]
 pub(super) struct Erasure {
+    /// A request waits for the end of the engine's defragmentation.
     awaits_database: bool,
+    /// The database is done, and the log's owner has not taken the request yet.
     wants_log: bool,
+    /// The log's owner is erasing the log.
     awaits_log: bool,
-    /// Of the last erasure of the log.
+    /// Why the last erasure of the log has failed, if it has.
     pub(super) log_failure: Option<String>,
 }
 
@@ -61,13 +64,20 @@ impl Erasure {
 
     /// A run of the engine has ended, which may have been an automatic one.
     pub(super) fn database_defragmented(&mut self) {
-        self.wants_log |= std::mem::take(&mut self.awaits_database);
+        if self.awaits_database {
+            self.awaits_database = false;
+            self.wants_log = true;
+        }
     }
 
+    /// Whether the log's owner must begin an erasure now. A new one waits until the running one has ended.
     pub(super) fn take_log_request(&mut self) -> bool {
-        let begins = !self.awaits_log && std::mem::take(&mut self.wants_log);
-        self.awaits_log |= begins;
-        begins
+        if !self.wants_log || self.awaits_log {
+            return false;
+        }
+        self.wants_log = false;
+        self.awaits_log = true;
+        true
     }
 
     pub(super) fn log_erased(&mut self, result: Result<(), String>) {

@@ -7,6 +7,7 @@ pub struct Inline {
     /// The iterations that a write takes; `None` if the threads do the work.
     turns: Option<u32>,
     write: Option<BackgroundWrite>,
+    /// The iterations since `write` was taken.
     waited: u32,
     read: Option<ReadAhead>,
 }
@@ -21,27 +22,28 @@ impl Inline {
     }
 
     /// Before an iteration: finishes the work that is due.
-    pub(super) fn give(
+    pub(super) fn finish_due_work(
         &mut self,
-        mut given: MaintenanceInput,
+        mut input: MaintenanceInput,
         store: &Store,
     ) -> Result<MaintenanceInput, engine::Error> {
         if let Some(ahead) = self.read.take() {
-            given.read = Some(ahead.read(&store.reader().view(), READ_AHEAD_BYTES)?);
+            input.read = Some(ahead.read(&store.reader().view(), READ_AHEAD_BYTES)?);
         }
         self.waited = if self.write.is_some() { self.waited + 1 } else { 0 };
-        if let Some(writing) = self.write.take_if(|_| Some(self.waited) > self.turns) {
-            given.written = Some(writing.run(&mut |_| {}));
+        let is_write_due = self.turns.is_none_or(|turns| self.waited > turns);
+        if is_write_due && let Some(writing) = self.write.take() {
+            input.written = Some(writing.run(&mut |_| {}));
         }
-        Ok(given)
+        Ok(input)
     }
 
     /// After an iteration: takes the work that would go to the threads.
-    pub(super) fn take(&mut self, mut turn: MaintenanceOutput) -> MaintenanceOutput {
+    pub(super) fn take_new_work(&mut self, mut output: MaintenanceOutput) -> MaintenanceOutput {
         if self.is_on() {
-            self.write = self.write.take().or(turn.write.take());
-            self.read = turn.read.take();
+            self.write = self.write.take().or(output.write.take());
+            self.read = output.read.take();
         }
-        turn
+        output
     }
 }

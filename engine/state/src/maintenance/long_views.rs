@@ -15,17 +15,24 @@ pub const LONG_VIEW_THRESHOLD: Duration = Duration::from_secs(10);
 /// The number of checks within the threshold.
 const CHECKS: u32 = 10;
 
-/// For each old view still held: when it was first seen, and whether it was reported.
 #[derive(Debug)]
 pub(super) struct LongViews {
-    seen: BTreeMap<u64, (Instant, bool)>,
-    next: Instant,
-    long: Duration,
+    /// The old views that are still held, by their numbers.
+    seen: BTreeMap<u64, SeenView>,
+    next_check: Instant,
+    threshold: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct SeenView {
+    /// The time of the first check that found it.
+    since: Instant,
+    is_reported: bool,
 }
 
 impl LongViews {
-    pub(super) fn new(long: Duration, now: Instant) -> LongViews {
-        LongViews { seen: BTreeMap::new(), next: now, long }
+    pub(super) fn new(threshold: Duration, now: Instant) -> LongViews {
+        LongViews { seen: BTreeMap::new(), next_check: now, threshold }
     }
 
     /// Whether the last check found an old view.
@@ -34,7 +41,7 @@ impl LongViews {
     }
 
     pub(super) fn is_due(&self, now: Instant) -> bool {
-        now >= self.next
+        now >= self.next_check
     }
 
     /// Returns the views that crossed the threshold since the last check, with their ages. `held` excludes the newest
@@ -44,19 +51,20 @@ impl LongViews {
         held: impl IntoIterator<Item = HeldView>,
         now: Instant,
     ) -> Vec<(HeldView, Duration)> {
-        self.next = now + self.long / CHECKS;
+        self.next_check = now + self.threshold / CHECKS;
         let mut long = Vec::new();
-        let mut still = BTreeMap::new();
+        let mut still_held = BTreeMap::new();
         for view in held {
-            let (since, mut reported) = self.seen.get(&view.number).copied().unwrap_or((now, false));
-            let age = now.saturating_duration_since(since);
-            if age >= self.long && !reported {
-                reported = true;
+            let new = SeenView { since: now, is_reported: false };
+            let mut seen = self.seen.get(&view.number).copied().unwrap_or(new);
+            let age = now.saturating_duration_since(seen.since);
+            if age >= self.threshold && !seen.is_reported {
+                seen.is_reported = true;
                 long.push((view, age));
             }
-            still.insert(view.number, (since, reported));
+            still_held.insert(view.number, seen);
         }
-        self.seen = still;
+        self.seen = still_held;
         long
     }
 }

@@ -25,14 +25,18 @@ impl MemoryPressure {
         self.set_with_cause(level, false)
     }
 
-    /// Like [`MemoryPressure::set`].
+    /// Like [`MemoryPressure::set`], and records why writes are stopped, if they are.
     #[doc(hidden)]
     pub fn set_with_cause(&self, level: engine::MemoryPressure, is_due_to_compaction: bool) -> bool {
         if level >= engine::MemoryPressure::Full {
             self.is_due_to_compaction.store(is_due_to_compaction, Ordering::Relaxed);
-            self.stops.fetch_add(u64::from(!self.rejects(MemoryEffect::Grows)), Ordering::Relaxed);
+            let was_stopped = self.rejects(MemoryEffect::Grows);
+            if !was_stopped {
+                self.stops.fetch_add(1, Ordering::Relaxed);
+            }
         }
-        self.level.swap(level as u8, Ordering::Relaxed) != level as u8
+        let previous = self.level.swap(level as u8, Ordering::Relaxed);
+        previous != level as u8
     }
 
     /// Whether writes were last stopped for a compaction, and not for a checkpoint.

@@ -9,7 +9,12 @@
 //!
 //! All decisions depend only on numbers and times, and are tested that way. The engine (`engine::Maintainer`) decides what
 //! an iteration does, and when a checkpoint or defragmentation is due. This module adds the threads and logging
-//! (`maintainer`), paces scrubbing (`scrub_rate`), and detects long-lived views (`long_views`).
+//! (`maintainer/step.rs` has one iteration), paces scrubbing (`scrub_rate.rs`), and detects long-lived views
+//! (`long_views.rs`).
+//!
+//! The owner of the store runs the iterations between two batches, and tells the maintainer how far the log is durable.
+//! A checkpoint is held back until the log has all its entries (`maintainer/checkpoints.rs`). An iteration then tells
+//! the owner which part of the log a finished checkpoint has made obsolete.
 //!
 //! A compaction or defragmentation slice touches only pages that the background thread has already read
 //! (`engine::ReadAhead`), because a read from the device would delay the next request.
@@ -32,9 +37,9 @@ mod scrub;
 mod scrub_rate;
 
 pub use crate::deprecated::Parts;
-pub(crate) use background::Worker;
 #[doc(hidden)]
 pub use background::urgent_cpu_time;
+pub(crate) use background::{Worked, Worker};
 pub use engine::CheckpointPolicy;
 #[doc(hidden)]
 pub use erasure::ErasureFailure;
@@ -42,7 +47,6 @@ pub use error::Error;
 pub use events::{Event, Events};
 pub use long_views::LONG_VIEW_THRESHOLD;
 pub use maintainer::{Maintainer, Options};
-pub use memory_pressure::MemoryEffect;
-pub use memory_pressure::MemoryPressure;
+pub use memory_pressure::{MemoryEffect, MemoryPressure};
 pub use observer::Observer;
 pub use scrub::ScrubParts;

@@ -44,6 +44,7 @@ pub(super) enum Corruption {
     Log(wal::Error),
 }
 
+/// The wait after a transient error.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Why a slice could not be read.
@@ -85,18 +86,20 @@ fn is_media_error(error: &io::Error) -> bool {
 }
 
 pub(super) struct Scrubber {
-    parts: ScrubParts,
+    target: ScrubParts,
     clock: Clock,
     observer: Arc<dyn Observer>,
     pass: Option<Pass>,
+    /// The time of the next slice.
     due: Instant,
 }
 
 struct Pass {
     started: Instant,
     pace: Pacer,
-    /// At the start of the pass.
+    /// The size of the log at the start of the pass.
     log_bytes: u64,
+    /// The bytes verified so far.
     bytes: u64,
     phase: Phase,
 }
@@ -107,9 +110,9 @@ enum Phase {
 }
 
 impl Scrubber {
-    pub(super) fn new(parts: ScrubParts, clock: Clock, observer: Arc<dyn Observer>) -> Scrubber {
+    pub(super) fn new(target: ScrubParts, clock: Clock, observer: Arc<dyn Observer>) -> Scrubber {
         let due = clock();
-        Scrubber { parts, clock, observer, pass: None, due }
+        Scrubber { target, clock, observer, pass: None, due }
     }
 
     /// Discards the current pass, after its corruption was handled.
@@ -123,9 +126,10 @@ impl Scrubber {
         self.due.saturating_duration_since((self.clock)())
     }
 
+    /// Verifies the next slice. After a transient error it succeeds, and the slice is repeated later.
     pub(super) fn slice(&mut self) -> Result<(), Corruption> {
-        let Err(error_kind) = self.read() else { return Ok(()) };
-        let transient = match error_kind.classify() {
+        let Err(error) = self.read() else { return Ok(()) };
+        let transient = match error.classify() {
             Ok(corruption) => return Err(corruption),
             Err(transient) => transient,
         };
@@ -136,45 +140,60 @@ impl Scrubber {
 
     fn read(&mut self) -> Result<(), ScrubError> {
         let now = (self.clock)();
-        let parts = &mut self.parts;
+        let target = &mut self.target;
         let pass = match &mut self.pass {
             Some(pass) => pass,
-            none => none.insert(Pass {
-                started: now,
-                pace: Pacer::new(0, now),
-                log_bytes: parts.log.log_bytes().map_err(ScrubError::Log)?,
-                bytes: 0,
-                phase: Phase::Engine(ScrubCursor::default()),
-            }),
+            none => none.insert(Pass::begin(target, now)?),
         };
+
         // The store may grow during the pass.
-        pass.pace.set_rate(rate((parts.sizes.file_bytes() + pass.log_bytes).max(pass.bytes), parts.interval));
-        let (bytes, done) = match &mut pass.phase {
-            Phase::Engine(cursor) => {
-                let progress =
-                    parts.reader.view().scrub_slice(cursor, SLICE_BYTES).map_err(ScrubError::Engine)?;
-                if progress.done {
-                    pass.phase = Phase::Log;
-                }
-                (progress.bytes, false)
-            }
-            Phase::Log => {
-                let progress = parts.log.slice(SLICE_BYTES as u64).map_err(ScrubError::Log)?;
-                (progress.bytes, progress.round_done)
-            }
-        };
+        let stored_bytes = target.sizes.file_bytes() + pass.log_bytes;
+        pass.pace.set_rate(rate(stored_bytes.max(pass.bytes), target.interval));
+
+        let (bytes, is_done) = pass.read_slice(target)?;
         self.observer.scrubbed(bytes);
         pass.bytes += bytes;
+
         let now = (self.clock)();
         self.due = now + pass.pace.pause(bytes, now);
-        if done {
+        if is_done {
             let took = now.saturating_duration_since(pass.started);
             tracing::info!(bytes = pass.bytes, ?took, "verified everything stored");
             self.observer.event(Event::Verified { bytes: pass.bytes });
-            self.due = (pass.started + parts.interval).max(self.due);
+            self.due = (pass.started + target.interval).max(self.due);
             self.pass = None;
         }
         Ok(())
+    }
+}
+
+impl Pass {
+    fn begin(target: &mut ScrubParts, now: Instant) -> Result<Pass, ScrubError> {
+        Ok(Pass {
+            started: now,
+            pace: Pacer::new(0, now),
+            log_bytes: target.log.log_bytes().map_err(ScrubError::Log)?,
+            bytes: 0,
+            phase: Phase::Engine(ScrubCursor::default()),
+        })
+    }
+
+    /// Returns the bytes that it has verified, and whether the pass is complete.
+    fn read_slice(&mut self, target: &mut ScrubParts) -> Result<(u64, bool), ScrubError> {
+        match &mut self.phase {
+            Phase::Engine(cursor) => {
+                let progress =
+                    target.reader.view().scrub_slice(cursor, SLICE_BYTES).map_err(ScrubError::Engine)?;
+                if progress.done {
+                    self.phase = Phase::Log;
+                }
+                Ok((progress.bytes, false))
+            }
+            Phase::Log => {
+                let progress = target.log.slice(SLICE_BYTES as u64).map_err(ScrubError::Log)?;
+                Ok((progress.bytes, progress.round_done))
+            }
+        }
     }
 }
 

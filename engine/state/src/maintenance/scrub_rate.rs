@@ -20,7 +20,8 @@ pub(super) fn rate(bytes: u64, interval: Duration) -> u64 {
     // Leave a tenth of the time for interruptions.
     let seconds = (interval.as_secs_f64() * 0.9).max(1.0);
     let rate_for = |bytes: u64| (bytes as f64 / seconds) as u64;
-    rate_for(bytes).clamp(rate_for(MIN_PASS_BYTES).min(MIN_RATE), MAX_RATE)
+    let min_rate = rate_for(MIN_PASS_BYTES).min(MIN_RATE);
+    rate_for(bytes).clamp(min_rate, MAX_RATE)
 }
 
 #[cfg(test)]

@@ -126,7 +126,7 @@ fn delete_in_parts(after_each: impl Fn(&LocalMember)) -> usize {
         // The room may have changed meanwhile.
         if delete_and_compact(&member, &range("old/", &name(end))).is_ok() {
             deleted = end;
-            parts = parts + 1;
+            parts += 1;
         }
         after_each(&member);
         attempts += 1;

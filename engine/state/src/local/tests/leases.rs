@@ -19,11 +19,13 @@ fn only_leases_that_are_not_renewed_expire() {
     let dir = tempfile::tempdir().unwrap();
     let (member, advance) = open_with_clock(dir.path());
     assert!(matches!(put_with_lease(&member, "key", b"", 1), Err(Error::LeaseNotFound)));
-    let [(renewed, _), (expiring, _)] = ["renewed", "expiring"].map(|key| {
-        let granted = member.grant_lease(1).unwrap();
-        put_with_lease(&member, key, b"", granted.0).unwrap();
-        granted
-    });
+    let grant_with_key = |key| {
+        let (lease, _) = member.grant_lease(1).unwrap();
+        put_with_lease(&member, key, b"", lease).unwrap();
+        lease
+    };
+    let renewed = grant_with_key("renewed");
+    let expiring = grant_with_key("expiring");
     advance(1);
     assert_eq!(member.keep_alive(renewed).unwrap(), 2, "the minimum TTL");
     assert_eq!(member.leases(), [expiring, renewed]);
@@ -40,7 +42,8 @@ fn only_leases_that_are_not_renewed_expire() {
 fn a_reopened_member_continues_from_the_checkpoint_unless_it_was_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let (member, advance) = open_with_clock(dir.path());
-    let [renewed, aging] = [(); 2].map(|()| member.grant_lease(100).unwrap().0);
+    let renewed = member.grant_lease(100).unwrap().0;
+    let aging = member.grant_lease(100).unwrap().0;
     advance(70);
     wait_until("the TTLs are stored", || {
         stored_remaining_ttl(&member, renewed) > 0 && stored_remaining_ttl(&member, aging) > 0
@@ -56,7 +59,8 @@ fn a_reopened_member_continues_from_the_checkpoint_unless_it_was_renewed() {
 fn closing_stores_the_time_of_leases() {
     let dir = tempfile::tempdir().unwrap();
     let (member, _) = open_with_clock(dir.path());
-    let [renewed, aging] = [(); 2].map(|()| member.grant_lease(5).unwrap().0);
+    let renewed = member.grant_lease(5).unwrap().0;
+    let aging = member.grant_lease(5).unwrap().0;
     put_with_lease(&member, "key", b"", aging).unwrap();
     drop(member);
     for left in [5, 3] {

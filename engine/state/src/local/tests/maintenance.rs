@@ -101,8 +101,11 @@ mod timed {
         let recorded = Arc::clone(&write_end);
         let visible = Arc::clone(&reader);
         let mut io = Hooked::new(move |operation| {
-            if let (Operation::FinishWrite, Some(reader)) = (operation, visible.get()) {
-                *recorded.lock().unwrap() = (Instant::now(), reader.view().revision());
+            if matches!(operation, Operation::FinishWrite)
+                && let Some(reader) = visible.get()
+            {
+                let end = (Instant::now(), reader.view().revision());
+                *recorded.lock().unwrap() = end;
             }
             Ok(())
         });

@@ -21,7 +21,8 @@ fn the_limits_follow_the_memory_at_most_once_a_second() {
     let start = Instant::now();
     let file = OsFile::open(&dir.path().join("db")).unwrap().with_cache_checks(1 << 40);
     let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
-    let [millis, memory] = [(); 2].map(|()| Arc::<AtomicU64>::default());
+    let millis = Arc::<AtomicU64>::default();
+    let memory = Arc::<AtomicU64>::default();
     let read_millis = Arc::clone(&millis);
     let read_memory = Arc::clone(&memory);
     let options = Options {

@@ -223,16 +223,18 @@ fn a_check_sees_its_group_and_a_failed_one_has_no_entry() {
             Box::new(move |contents| Ok(contents.get(key.as_bytes(), 0)?.is_none()));
         member.submit(Request::Put(&put_request(key, b"", 0).encode_to_vec()), Some(check)).unwrap()
     };
-    let [first, second, third] = ["a", "a", "b"].map(put_if_absent);
+    let first = put_if_absent("a");
+    let second = put_if_absent("a");
+    let third = put_if_absent("b");
     assert!(second.wait().unwrap().is_none());
     assert!(get(&member, "a").is_some(), "what the check has seen is visible");
     assert_eq!([first, third].map(|pending| pending.wait().unwrap().unwrap().revision()), [2, 3]);
     assert_eq!(member.reader().view().applied().index, before + 2);
 }
 
-/// Only the hints of a transaction whose compare fails read the leaves of its puts.
+/// Only the early lookups of a transaction whose compare fails read the leaves of its puts.
 #[test]
-#[cfg(debug_assertions)] // Otherwise the store is too small for hints.
+#[cfg(debug_assertions)] // Otherwise the store is too small for early lookups.
 fn the_keys_of_a_group_are_looked_up_before_it_is_applied() {
     let dir = tempfile::tempdir().unwrap();
     let member = open(dir.path());
@@ -246,7 +248,7 @@ fn the_keys_of_a_group_are_looked_up_before_it_is_applied() {
     };
     assert!(put_if_empty(1));
     member.checkpoint().unwrap();
-    // The first hints only request memory for their copies, and the thread of the tasks may take a round.
+    // The first lookups only request memory for their copies, and the thread of the tasks may take a round.
     wait_until("the caller reads the leaves", || {
         engine::count_pages(|| assert!(!put_if_empty(400))).index >= 10
     });

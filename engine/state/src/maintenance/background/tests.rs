@@ -3,7 +3,7 @@
 use super::*;
 
 impl Background {
-    fn with(jobs: Sender<(Job, bool)>, done: Receiver<Done>) -> Background {
+    fn with(jobs: Sender<Submitted>, done: Receiver<Done>) -> Background {
         let mut background = Background::default();
         background.queues.push(Queue { jobs, done, thread: None });
         background
@@ -16,15 +16,16 @@ fn a_job_runs_on_the_thread_whose_priority_it_needs() {
     let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
     store.require_read_ahead();
     for (is_urgent, name) in [(false, "graven-background"), (true, "graven-job")] {
-        let (mut background, (wake, woken)) = (Background::with_threads().unwrap(), channel());
+        let mut background = Background::with_threads().unwrap();
+        let (wake, woken) = channel();
         background.on_done.get_or_init(|| Box::new(move || _ = wake.send(thread::current())));
         let counted = urgent_cpu_time();
         background.is_urgent = is_urgent;
         background.joins_on_drop = true;
-        background.warm(store.repack_read_ahead(5).unwrap(), store.reader());
+        background.read_ahead(store.repack_read_ahead(5).unwrap(), store.reader());
         assert_eq!(woken.recv().unwrap().name(), Some(name));
         assert!(!is_urgent || urgent_cpu_time() > counted);
-        assert!(matches!(background.collect(), Ok(Some(Completion::Warmed(_)))));
+        assert!(matches!(background.collect(), Ok(Some(Completion::Read(_)))));
     }
 }
 
@@ -37,8 +38,8 @@ fn an_urgent_job_yields_to_requests_unless_the_compaction_is_overdue() {
     background.is_urgent = true;
     for is_overdue in [false, true] {
         background.is_overdue = is_overdue;
-        background.warm(store.repack_read_ahead(5).unwrap(), store.reader());
-        assert_eq!(worker.work.try_recv().unwrap().1, !is_overdue);
+        background.read_ahead(store.repack_read_ahead(5).unwrap(), store.reader());
+        assert_eq!(worker.work.try_recv().unwrap().yields, !is_overdue);
     }
 }
 
@@ -60,7 +61,7 @@ fn at_most_one_hash_is_queued() {
     }
     assert!(store.held_views().count() <= 2);
     let submitted = || match work.try_recv() {
-        Ok((Job::Hash { revision, .. }, _)) => Some(revision),
+        Ok(Submitted { job: Job::Hash { revision, .. }, .. }) => Some(revision),
         _ => None,
     };
     assert_eq!((submitted(), submitted()), (Some(1), None));
@@ -86,7 +87,8 @@ fn only_the_compaction_of_a_large_file_beside_writes_pauses() {
         store.require_read_ahead();
         store.compact(store.revision()).unwrap();
         store.publish();
-        let (view, (_, mut worker)) = (store.reader().view(), Background::without_thread());
+        let view = store.reader().view();
+        let (_, mut worker) = Background::without_thread();
         let compaction = store.compaction_read_ahead().unwrap();
         let repacking = store.repack_read_ahead(5).unwrap();
         assert_eq!(worker.pace(&repacking, &view), (READ_AHEAD_BYTES, false));
@@ -100,7 +102,8 @@ fn slow_hashes_do_not_delay_the_removal_forever() {
     let dir = tempfile::tempdir().unwrap();
     let file = engine::OsFile::open(&dir.path().join("db")).unwrap();
     let store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
-    let ((jobs, _work), (report, done)) = (channel(), channel());
+    let (jobs, _work) = channel();
+    let (report, done) = channel();
     let mut background = Background::with(jobs, done);
     let start = Instant::now();
     let compact = |background: &mut Background, is_pending, elapsed: Duration| {

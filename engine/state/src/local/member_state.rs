@@ -41,8 +41,9 @@ pub struct MaintenanceStatus {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Memory {
     Available,
-    /// Only for requests that free space.
+    /// Only requests that free space are accepted.
     Full,
+    /// All requests wait.
     Exhausted,
 }
 
@@ -52,7 +53,8 @@ struct Published {
     waiters: usize,
 }
 
-pub(super) struct Shared {
+/// The part of a member that any thread may use, also while another thread has the committer.
+pub(super) struct MemberState {
     pub(super) paths: Paths,
     pub(super) reader: engine::Reader,
     pub(super) expiry: Expiry,
@@ -60,9 +62,11 @@ pub(super) struct Shared {
     pub(super) deletion_policy: OnceLock<Arc<dyn DeletionPolicy>>,
     /// The revisions of expired leases, until `graven-store` takes them.
     expired: Mutex<Vec<i64>>,
+    /// The error that has poisoned the member.
     failure: OnceLock<Error>,
     is_closing: AtomicBool,
     has_ended_sink: AtomicBool,
+    /// A [`Memory`].
     memory: AtomicU8,
     queued_bytes: AtomicUsize,
     pub(super) timer: Arc<Timer>,
@@ -76,8 +80,8 @@ pub(super) struct Shared {
     changed: Condvar,
 }
 
-impl Shared {
-    pub(super) fn new(paths: Paths, store: &engine::Store, sink: Arc<dyn ChangeSink>) -> Shared {
+impl MemberState {
+    pub(super) fn new(paths: Paths, store: &engine::Store, sink: Arc<dyn ChangeSink>) -> MemberState {
         let status = MaintenanceStatus {
             sizes: store.sizes(),
             checkpoints: 0,
@@ -89,7 +93,7 @@ impl Shared {
             is_erasure_incomplete: false,
             steps: 0,
         };
-        Shared {
+        MemberState {
             paths,
             reader: store.reader(),
             expiry: Expiry::new(),
@@ -111,6 +115,7 @@ impl Shared {
         }
     }
 
+    /// Fails if the member is poisoned or closed.
     #[inline]
     pub(super) fn check(&self) -> Result<(), Error> {
         match self.failure.get() {
@@ -158,7 +163,7 @@ impl Shared {
     }
 
     fn notify_end(&self) {
-        // A waiter checks under this lock.
+        // A waiter checks for the end under this lock. So it has either seen the end, or now waits and is notified.
         drop(self.published());
         self.changed.notify_all();
         self.timer.set_now();
@@ -166,7 +171,8 @@ impl Shared {
 
     /// Sleeps, but fails as soon as the member is poisoned or closed.
     pub(super) fn sleep(&self, time: Duration) -> Result<(), Error> {
-        drop(self.changed.wait_timeout_while(self.published(), time, |_| self.check().is_ok()));
+        let waited = self.changed.wait_timeout_while(self.published(), time, |_| self.check().is_ok());
+        drop(waited);
         self.check()
     }
 
@@ -229,10 +235,13 @@ impl Shared {
 
     /// Only changes count, not the pages that views hold: a thread with a view would wait for itself.
     pub(super) fn set_memory(&self, state: &StateMachine) {
-        let memory = match state.maintainer().stops_writes(state.store()) {
-            false => Memory::Available,
-            true if state.maintainer().is_exhausted(state.store()) => Memory::Exhausted,
-            true => Memory::Full,
+        let maintainer = state.maintainer();
+        let memory = if !maintainer.stops_writes(state.store()) {
+            Memory::Available
+        } else if maintainer.is_exhausted(state.store()) {
+            Memory::Exhausted
+        } else {
+            Memory::Full
         };
         // Every caller reads it, so avoid needless writes.
         if self.memory.load(Ordering::Relaxed) != memory as u8 {
@@ -248,6 +257,7 @@ impl Shared {
         self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
+    /// Whether a request with this effect may be queued now.
     pub(super) fn has_memory(&self, effect: SpaceEffect) -> bool {
         let limit = match effect {
             SpaceEffect::Needs => Memory::Full,

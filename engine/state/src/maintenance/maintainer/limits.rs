@@ -1,0 +1,68 @@
+//! The limits on changes in memory, at which writes wait or are rejected.
+
+use std::time::Instant;
+
+use engine::{CheckpointPolicy, Store};
+
+use super::Maintainer;
+use crate::memory::MemoryFollower;
+use crate::space::DatabaseSpace;
+
+impl Maintainer {
+    /// From now on, the limits that depend on the memory of the process follow its changes.
+    #[doc(hidden)]
+    pub fn follow_memory(&mut self, follower: MemoryFollower) {
+        self.memory_follower = Some(follower);
+    }
+
+    pub(super) fn adjust_to_memory(&mut self, store: &Store, now: Instant) {
+        let Some(follower) = &mut self.memory_follower else { return };
+        let Some(bytes) = follower.poll(now) else { return };
+        store.set_process_memory(bytes);
+        if follower.sets_checkpoints {
+            let dirty_bytes = CheckpointPolicy::dirty_bytes_for(bytes);
+            self.engine.set_dirty_bytes(dirty_bytes);
+            self.full_bytes = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() }.full();
+        }
+    }
+
+    /// The dirty bytes at which writes are rejected.
+    fn max_dirty_bytes(&self, store: &Store) -> usize {
+        self.full_bytes.min(store.max_dirty_bytes())
+    }
+
+    /// Whether the member accepts no entries that add data, because too much dirty data is in memory or the history is
+    /// at its hard limit. A leader that stays full transfers its leadership.
+    pub fn is_full(&self, store: &Store) -> bool {
+        store.checkpoint_backlog().dirty_bytes >= self.max_dirty_bytes(store)
+            || self.engine.is_history_at_hard_limit(store)
+    }
+
+    /// Whether the member's own callers must wait. Unlike [`Maintainer::is_full`], it includes the short stops for a
+    /// compaction, which another leader would have too.
+    pub(crate) fn stops_writes(&self, store: &Store) -> bool {
+        self.is_full(store) || self.engine.is_compaction_behind(store)
+    }
+
+    /// Whether the member also rejects writes that free space. They may use as much memory again.
+    pub fn is_exhausted(&self, store: &Store) -> bool {
+        store.checkpoint_backlog().dirty_bytes / 2 >= self.max_dirty_bytes(store)
+    }
+
+    /// Marks the oldest views as expired if views pin too much memory.
+    pub(super) fn expire_views(&self, store: &Store) {
+        // Views may pin as much as changes may take. The last quarter is for the time until their readers have ended.
+        let max_pinned_bytes = self.max_dirty_bytes(store) as u64 / 4 * 3;
+        store.expire_views(max_pinned_bytes);
+    }
+
+    /// While the database's disk is full: the bytes that writes may still add. See `space`.
+    pub fn memory_left_on_full_disk(&self, store: &Store) -> Option<u64> {
+        DatabaseSpace::room(store, &self.engine, self.max_dirty_bytes(store))
+    }
+
+    /// Whether the last checkpoint found no space.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.engine.is_out_of_space()
+    }
+}
