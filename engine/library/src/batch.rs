@@ -4,7 +4,7 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::path::{Path, PathBuf};
 
-use crate::operation::Operation;
+use crate::operation::{NO_END, Operation};
 use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result};
 
 /// Puts and deletes that [`Store::write`](crate::Store::write) applies atomically, at one revision.
@@ -112,8 +112,12 @@ impl Batch {
 
     /// Fails if the batch uses a keyspace of another store than that in `dir`.
     pub(crate) fn check_store(&self, dir: &Path) -> Result<()> {
-        let other = self.stores.iter().find(|(path, _)| path != dir).cloned();
-        other.map_or(Ok(()), |(path, keyspace)| Err(Error::WrongStore { keyspace, path }))
+        match self.stores.iter().find(|(path, _)| path != dir) {
+            Some((path, keyspace)) => {
+                Err(Error::WrongStore { keyspace: keyspace.clone(), path: path.clone() })
+            }
+            None => Ok(()),
+        }
     }
 
     /// True only if each operation has one valid key, which no other has. Such a batch needs no further validation.
@@ -129,22 +133,28 @@ impl Batch {
             Operation::Put { .. } => self.has_put = true,
             Operation::Delete { range_end, .. } => {
                 self.has_delete = true;
-                self.has_unbounded_delete |= range_end == b"\0";
+                if range_end == NO_END {
+                    self.has_unbounded_delete = true;
+                }
             }
         }
+
         let bytes = operation.txn_len();
         self.bytes = self.bytes.saturating_add(bytes);
         self.operations += 1;
-        if self.bytes <= MAX_WRITE_BYTES && self.operations <= MAX_BATCH_OPERATIONS {
-            self.encoded.reserve(bytes);
-            operation.encode_in_txn(&mut self.encoded);
-            if let Operation::Put { key, .. } | Operation::Delete { key, range_end: [] } = operation
-                && !key.is_empty()
-            {
-                let mut hasher = DefaultHasher::new();
-                hasher.write(key);
-                self.key_hashes.push(hasher.finish());
-            }
+        if self.bytes > MAX_WRITE_BYTES || self.operations > MAX_BATCH_OPERATIONS {
+            // The write will be rejected by these counts, so the operation need not take memory.
+            return self;
+        }
+
+        self.encoded.reserve(bytes);
+        operation.encode_in_txn(&mut self.encoded);
+        if let Operation::Put { key, .. } | Operation::Delete { key, range_end: [] } = operation
+            && !key.is_empty()
+        {
+            let mut hasher = DefaultHasher::new();
+            hasher.write(key);
+            self.key_hashes.push(hasher.finish());
         }
         self
     }

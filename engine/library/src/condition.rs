@@ -57,11 +57,8 @@ impl Condition {
     /// No key in the range has a mod revision above `revision`. This does not detect deletions. It reads all keys of
     /// the range, and other writes wait meanwhile.
     pub fn none_newer_than(range: impl Into<KeyRange>, revision: Revision) -> Condition {
-        Condition::new(
-            range.into(),
-            CompareResult::Less,
-            TargetUnion::ModRevision(revision.saturating_add(1)),
-        )
+        let next_revision = TargetUnion::ModRevision(revision.saturating_add(1));
+        Condition::new(range.into(), CompareResult::Less, next_revision)
     }
 
     fn equal(key: impl AsRef<[u8]>, operand: TargetUnion) -> Condition {

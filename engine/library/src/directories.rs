@@ -9,6 +9,7 @@ use crate::{Error, Result};
 
 /// In `member/` and in a separate log directory. With its dot, it does not count as a part of a member's state.
 pub(crate) const ID_FILE: &str = ".store-id";
+const ID_FILE_MODE: u32 = 0o600;
 
 /// The working directory may change while the store is open.
 pub(crate) fn absolute(path: &Path) -> Result<PathBuf> {
@@ -18,66 +19,72 @@ pub(crate) fn absolute(path: &Path) -> Result<PathBuf> {
     std::path::absolute(path).map_err(|error| Error::io(path.to_owned(), &error))
 }
 
+/// Rejects a directory without a store if a new store there would lie within another, or take over its log.
 pub(crate) fn check_new(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
     let unusable = |reason| Err(Error::Unusable { path: dir.to_owned(), reason });
     if dir.exists() && !dir.is_dir() {
         return unusable("it is not a directory".into());
     }
     let member = files::member(dir).symlink_metadata();
-    if !member.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+    let is_new = member.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    if !is_new {
         return Ok(());
     }
-    if let Some(parent) = dir.parent().filter(|parent| files::member(parent) == dir)
+
+    if let Some(parent) = dir.parent()
+        && files::member(parent) == dir
         && files::database(parent).exists()
     {
         return unusable(format!("it is a part of the store in {}; open that directory", parent.display()));
     }
     // A store creates its directory before its log, so this log is another store's.
-    match wal_dir.filter(|wal_dir| state::data_dir::has_wal(dir, Some(wal_dir)) && wal_dir.is_dir()) {
-        Some(wal_dir) => unusable(format!(
+    if let Some(wal_dir) = wal_dir
+        && state::data_dir::has_wal(dir, Some(wal_dir))
+        && wal_dir.is_dir()
+    {
+        return unusable(format!(
             "it holds no store, but {} holds the log of one; give each store its own log directory",
             wal_dir.display()
-        )),
-        None => Ok(()),
+        ));
     }
+    Ok(())
 }
 
 /// Rejects a log directory that belongs to another store. The logs of all stores have the same member id, so replaying
 /// the wrong one would mix their data.
 pub(crate) fn check_log_owner(dir: &Path, wal_dir: &Path) -> Result<()> {
     let unusable = |reason| Err(Error::Unusable { path: dir.to_owned(), reason });
+    // A log in the default place, `member/wal`, has no id, but its path shows its store.
     if let Ok(log) = wal_dir.canonicalize()
-        && let Some(owner) = log.ancestors().nth(2).filter(|owner| files::wal(owner) == log)
+        && let Some(owner) = log.ancestors().nth(2)
+        && files::wal(owner) == log
         && files::database(owner).exists()
         && files::member(owner).canonicalize().ok() != files::member(dir).canonicalize().ok()
     {
         return unusable(format!("{} is the log of the store in {}", wal_dir.display(), owner.display()));
     }
+
     forget_log_owner(wal_dir);
-    let [own, of_log] = id_files(dir, wal_dir);
-    match fs::read(&of_log) {
-        Ok(id) if fs::read(own).ok().as_ref() != Some(&id) => unusable(format!(
-            "{} holds the log of another store; name this store's log directory, or remove {} if the log was \
-                 restored together with this store",
-            wal_dir.display(),
-            of_log.display()
-        )),
-        _ => Ok(()),
+    let log_id_file = wal_dir.join(ID_FILE);
+    let Ok(log_id) = fs::read(&log_id_file) else { return Ok(()) };
+    if has_id(&own_id_file(dir), &log_id) {
+        return Ok(());
     }
+    unusable(format!(
+        "{} holds the log of another store; name this store's log directory, or remove {} if the log was \
+         restored together with this store",
+        wal_dir.display(),
+        log_id_file.display()
+    ))
 }
 
 /// Gives an open store and its log the same random id, the store first. After an error, such as on a full disk, the
 /// store works without the check, and the next open tries again.
 pub(crate) fn record_log_owner(dir: &Path, wal_dir: &Path) {
-    let [own, of_log] = id_files(dir, wal_dir);
-    let id = fs::read(&own).or_else(|_| {
-        let id = format!("{:016x}\n", RandomState::new().hash_one(SystemTime::now())).into_bytes();
-        files::write_atomic(&own, 0o600, &id).map(|()| id)
-    });
-    if let Ok(id) = id
-        && fs::read(&of_log).ok().as_ref() != Some(&id)
-    {
-        let _ = files::write_atomic(&of_log, 0o600, &id);
+    let Ok(id) = read_or_create_id(&own_id_file(dir)) else { return };
+    let log_id_file = wal_dir.join(ID_FILE);
+    if !has_id(&log_id_file, &id) {
+        let _ = files::write_atomic(&log_id_file, ID_FILE_MODE, &id);
     }
 }
 
@@ -88,6 +95,20 @@ pub(crate) fn forget_log_owner(wal_dir: &Path) {
     }
 }
 
-fn id_files(dir: &Path, wal_dir: &Path) -> [PathBuf; 2] {
-    [files::member(dir).join(ID_FILE), wal_dir.join(ID_FILE)]
+fn own_id_file(dir: &Path) -> PathBuf {
+    files::member(dir).join(ID_FILE)
+}
+
+fn has_id(file: &Path, id: &[u8]) -> bool {
+    fs::read(file).is_ok_and(|found| found == id)
+}
+
+fn read_or_create_id(file: &Path) -> io::Result<Vec<u8>> {
+    if let Ok(id) = fs::read(file) {
+        return Ok(id);
+    }
+    let random = RandomState::new().hash_one(SystemTime::now());
+    let id = format!("{random:016x}\n").into_bytes();
+    files::write_atomic(file, ID_FILE_MODE, &id)?;
+    Ok(id)
 }

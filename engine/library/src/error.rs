@@ -274,5 +274,7 @@ impl Error {
 /// Adds the path to a message that does not have it.
 fn with_path(path: &Path, reason: &str) -> String {
     let path = path.display().to_string();
-    if reason.contains(&path) && path.contains('/') { reason.to_owned() } else { format!("{path}: {reason}") }
+    // A path without a slash could match a word of the message by chance.
+    let has_path = path.contains('/') && reason.contains(&path);
+    if has_path { reason.to_owned() } else { format!("{path}: {reason}") }
 }

@@ -10,12 +10,18 @@ use std::path::{Path, PathBuf};
 
 use state::local::{self, OpenMode};
 
+use crate::directories::ID_FILE;
 use crate::{Error, Result};
 
 const PERMISSION_BITS: u32 = 0o777;
+const OWNER_READ_WRITE: u32 = 0o600;
+const ALL_READ_WRITE: u32 = 0o666;
+const ALL_READ: u32 = 0o444;
 
 pub(crate) fn check(mode: u32) -> Result<()> {
-    if mode & 0o600 == 0o600 && mode & !0o666 == 0 {
+    let lets_owner_write = mode & OWNER_READ_WRITE == OWNER_READ_WRITE;
+    let has_other_bits = mode & !ALL_READ_WRITE != 0;
+    if lets_owner_write && !has_other_bits {
         return Ok(());
     }
     let reason = format!(
@@ -24,12 +30,13 @@ pub(crate) fn check(mode: u32) -> Result<()> {
     Err(Error::InvalidArgument { reason })
 }
 
-/// What to change after a store is opened or restored.
-#[derive(Default)]
-pub(crate) struct FileModes {
+/// What to change after a store is opened or restored, if anything.
+pub(crate) struct FileModes(Option<Plan>);
+
+struct Plan {
     mode: u32,
-    /// Their files are the store's.
-    with_files: Vec<PathBuf>,
+    member_dir: PathBuf,
+    log_dir: PathBuf,
     /// `member/` and its log, and all others that did not exist. The program's own directories keep their modes.
     directories: Vec<PathBuf>,
 }
@@ -37,45 +44,67 @@ pub(crate) struct FileModes {
 impl FileModes {
     /// Call it before any directory is created.
     pub(crate) fn plan(dir: &Path, options: &local::Options) -> FileModes {
-        let Some(mode) = options.file_mode.filter(|_| options.mode != OpenMode::ReadOnly) else {
-            return FileModes::default();
-        };
-        let with_files = vec![files::member(dir), options.wal_dir.clone().unwrap_or_else(|| files::wal(dir))];
-        let new = with_files.iter().flat_map(|dir| dir.ancestors().take_while(|dir| !dir.exists()));
-        let own = with_files.iter().filter(|own| own.starts_with(&with_files[0])).map(PathBuf::as_path);
-        let directories = new.chain(own).map(Path::to_owned).collect();
-        FileModes { mode, with_files, directories }
+        let Some(mode) = options.file_mode else { return FileModes(None) };
+        if options.mode == OpenMode::ReadOnly {
+            return FileModes(None);
+        }
+        let member_dir = files::member(dir);
+        let log_dir = options.wal_dir.clone().unwrap_or_else(|| files::wal(dir));
+
+        let mut directories = Vec::new();
+        for dir in [&member_dir, &log_dir] {
+            let missing = dir.ancestors().take_while(|dir| !dir.exists());
+            directories.extend(missing.map(Path::to_owned));
+        }
+        directories.push(member_dir.clone());
+        if log_dir.starts_with(&member_dir) {
+            directories.push(log_dir.clone());
+        }
+        FileModes(Some(Plan { mode, member_dir, log_dir, directories }))
     }
 
     pub(crate) fn apply(&self) -> Result<()> {
-        for (dir, is_member) in self.with_files.iter().zip([true, false]) {
-            // The log's directory may have files of others.
-            let log_files = files::log_files(dir);
-            let is_own = |entry: &fs::DirEntry| {
-                is_member
-                    || log_files.contains(&entry.path())
-                    || [files::WAL_LOCK, crate::directories::ID_FILE]
-                        .iter()
-                        .any(|name| entry.file_name() == *name)
-            };
-            let entries = fs::read_dir(dir).map_err(|error| Error::io(dir.clone(), &error))?;
-            for entry in entries.flatten().filter(is_own) {
-                if entry.file_type().is_ok_and(|found| found.is_file()) {
-                    set_mode(&entry.path(), self.mode)?;
-                }
-            }
+        let Some(Plan { mode, member_dir, log_dir, directories }) = &self.0 else { return Ok(()) };
+        set_file_modes(member_dir, *mode, |_| true)?;
+
+        // The log's directory may have files of others.
+        let log_files = files::log_files(log_dir);
+        set_file_modes(log_dir, *mode, |entry| {
+            let name = entry.file_name();
+            log_files.contains(&entry.path()) || name == files::WAL_LOCK || name == ID_FILE
+        })?;
+
+        // Those who may read the files may search the directories. A search bit is two below its read bit.
+        let search_bits = (mode & ALL_READ) >> 2;
+        for dir in directories {
+            set_mode(dir, mode | search_bits)?;
         }
-        let searchable = self.mode | (self.mode & 0o444) >> 2;
-        self.directories.iter().try_for_each(|dir| set_mode(dir, searchable))
+        Ok(())
     }
 }
 
+/// Sets the mode of the store's own regular files in `dir`.
+fn set_file_modes(dir: &Path, mode: u32, is_own: impl Fn(&fs::DirEntry) -> bool) -> Result<()> {
+    let entries = fs::read_dir(dir).map_err(|error| Error::io(dir.to_owned(), &error))?;
+    for entry in entries.flatten() {
+        if is_own(&entry) && entry.file_type().is_ok_and(|found| found.is_file()) {
+            set_mode(&entry.path(), mode)?;
+        }
+    }
+    Ok(())
+}
+
+fn change_permission_bits(path: &Path, mode: u32) -> io::Result<()> {
+    let old = fs::metadata(path)?.permissions().mode();
+    if old & PERMISSION_BITS == mode {
+        return Ok(());
+    }
+    let other_bits = old & !PERMISSION_BITS;
+    fs::set_permissions(path, Permissions::from_mode(other_bits | mode))
+}
+
 fn set_mode(path: &Path, mode: u32) -> Result<()> {
-    let set = fs::metadata(path).and_then(|found| match found.permissions().mode() {
-        old if old & PERMISSION_BITS == mode => Ok(()),
-        old => fs::set_permissions(path, Permissions::from_mode(old & !PERMISSION_BITS | mode)),
-    });
-    match set {
+    match change_permission_bits(path, mode) {
         // The log renames its files in the background, and sets their modes when it opens them.
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             let reason =

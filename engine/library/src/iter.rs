@@ -71,17 +71,20 @@ impl<'a> Iter<'a> {
             self.is_finished = true;
             return Some(Err(Error::from_member(error)));
         }
-        let (end, other) =
-            if BACKWARD { (&mut self.back, &self.front) } else { (&mut self.front, &self.back) };
+
+        let other_last_key = if BACKWARD { self.front.last_key } else { self.back.last_key };
+        let end = if BACKWARD { &mut self.back } else { &mut self.front };
         let scan = end.scan.get_or_insert_with(|| {
             let range = self.view.range(&self.range, self.revision);
-            if BACKWARD { range.descending() } else { range }.key_values()
+            let range = if BACKWARD { range.descending() } else { range };
+            range.key_values()
         });
         match scan.next() {
             // Both ends visit the same keys, so they meet at the key that the other returned last.
-            Some(Ok(stored)) if stored.key != other.last_key => {
+            Some(Ok(stored)) if stored.key != other_last_key => {
                 end.last_key = stored.key;
-                Some(Ok(Entry { key: &stored.key[self.hidden_bytes..], ..Entry::from_stored(stored) }))
+                let key = &stored.key[self.hidden_bytes..];
+                Some(Ok(Entry { key, ..Entry::from_stored(stored) }))
             }
             Some(Err(error)) => {
                 self.is_finished = true;

@@ -16,7 +16,7 @@ use prost::Message as _;
 use prost::encoding::message;
 
 use crate::key_range::successor;
-use crate::operation::{COMPARE, Operation};
+use crate::operation::{COMPARE, NO_END, Operation};
 
 /// The keys from `start` up to, and not including, `end`.
 struct Interval {
@@ -28,7 +28,7 @@ impl Interval {
     fn of(delete: DeleteRangeRequest) -> Interval {
         let end = match &delete.range_end[..] {
             b"" => Some(successor(&delete.key)),
-            b"\0" => None,
+            NO_END => None,
             _ => Some(delete.range_end),
         };
         Interval { start: delete.key, end }
@@ -43,11 +43,14 @@ impl Interval {
     }
 
     fn encode_delete(&self, out: &mut Vec<u8>) {
+        if self.is_empty() {
+            return;
+        }
         let range_end = match &self.end {
-            _ if self.is_empty() => return,
+            // The interval has one key.
             Some(end) if end.strip_suffix(b"\0") == Some(&self.start) => &b""[..],
             Some(end) => end,
-            None => b"\0",
+            None => NO_END,
         };
         Operation::Delete { key: &self.start, range_end }.encode_in_txn(out);
     }
@@ -56,11 +59,15 @@ impl Interval {
 /// Takes and returns an encoded `TxnRequest`, in O(n log n). The result may be three times as long.
 pub(crate) fn keep_last_writes(txn: Bytes) -> Bytes {
     let txn = TxnRequest::decode(txn).expect("a batch has a valid encoding");
+
+    // Keep the last put of each key, unless a later delete covers it.
     let mut puts = BTreeMap::<Bytes, PutRequest>::new();
     let mut deletes = Vec::new();
     for operation in txn.success {
         match operation.request {
-            Some(Request::RequestPut(put)) => _ = puts.insert(put.key.clone(), put),
+            Some(Request::RequestPut(put)) => {
+                puts.insert(put.key.clone(), put);
+            }
             Some(Request::RequestDeleteRange(delete)) => {
                 let interval = Interval::of(delete);
                 puts.extract_if(interval.bounds(), |_, _| true).for_each(drop);
@@ -69,10 +76,13 @@ pub(crate) fn keep_last_writes(txn: Bytes) -> Bytes {
             _ => unreachable!("a batch has only puts and deletes"),
         }
     }
+
     let mut out = Vec::new();
     for compare in &txn.compare {
         message::encode(COMPARE, compare, &mut out);
     }
+
+    // Split the deleted ranges around the remaining puts.
     for interval in union(deletes) {
         let mut start = interval.start.clone();
         for (key, _) in puts.range::<Bytes, _>(interval.bounds()) {
@@ -81,6 +91,7 @@ pub(crate) fn keep_last_writes(txn: Bytes) -> Bytes {
         }
         Interval { start, end: interval.end }.encode_delete(&mut out);
     }
+
     for put in puts.values() {
         Operation::Put { key: &put.key, value: &put.value, lease: put.lease }.encode_in_txn(&mut out);
     }
@@ -93,7 +104,10 @@ fn union(mut intervals: Vec<Interval>) -> Vec<Interval> {
     intervals.dedup_by(|next, kept| {
         let overlaps = kept.end.as_ref().is_none_or(|end| next.start < *end);
         if overlaps {
-            kept.end = kept.end.take().zip(next.end.take()).map(|(one, other)| one.max(other));
+            kept.end = match (kept.end.take(), next.end.take()) {
+                (Some(one), Some(other)) => Some(one.max(other)),
+                _ => None,
+            };
         }
         overlaps
     });

@@ -14,12 +14,18 @@ const KEY: u32 = 1;
 const VALUE: u32 = 2;
 const RANGE_END: u32 = 2;
 const LEASE: u32 = 3;
+/// All these fields have numbers below 16, so their tags have one byte.
+const TAG_BYTES: usize = 1;
 
+/// The `range_end` of a range without an end.
+pub(crate) const NO_END: &[u8] = b"\0";
+
+/// A put or a delete that borrows its bytes.
 #[derive(Clone, Copy)]
 pub(crate) enum Operation<'a> {
     /// `lease` is 0 for none.
     Put { key: &'a [u8], value: &'a [u8], lease: i64 },
-    /// `range_end` is as in etcd: empty for one key, and "\0" for no end.
+    /// `range_end` is as in etcd: empty for one key, and [`NO_END`] for no end.
     Delete { key: &'a [u8], range_end: &'a [u8] },
 }
 
@@ -28,8 +34,9 @@ impl Operation<'_> {
     pub(crate) fn request_len(self) -> usize {
         match self {
             Operation::Put { key, value, lease } => {
-                let lease = if lease == 0 { 0 } else { 1 + encoded_len_varint(lease.cast_unsigned()) };
-                field_len(key.len()) + field_len(value.len()) + lease
+                let lease_len =
+                    if lease == 0 { 0 } else { TAG_BYTES + encoded_len_varint(lease.cast_unsigned()) };
+                field_len(key.len()) + field_len(value.len()) + lease_len
             }
             Operation::Delete { key, range_end } => field_len(key.len()) + field_len(range_end.len()),
         }
@@ -53,7 +60,8 @@ impl Operation<'_> {
 
     /// The length as an element of `TxnRequest::success`.
     pub(crate) fn txn_len(self) -> usize {
-        bytes_len(bytes_len(self.request_len()))
+        let request_op_len = bytes_len(self.request_len());
+        bytes_len(request_op_len)
     }
 
     pub(crate) fn encode_in_txn(self, out: &mut Vec<u8>) {

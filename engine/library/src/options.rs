@@ -165,17 +165,23 @@ impl Options {
     /// Validates the options, and converts them.
     pub(crate) fn for_member(&self) -> Result<local::Options> {
         let mut member = self.member.clone();
-        member.mode = match (self.is_read_only, self.creates) {
-            (true, _) => OpenMode::ReadOnly,
-            (false, true) => OpenMode::Create,
-            (false, false) => OpenMode::Existing,
+        member.mode = if self.is_read_only {
+            OpenMode::ReadOnly
+        } else if self.creates {
+            OpenMode::Create
+        } else {
+            OpenMode::Existing
         };
-        member.file_mode.into_iter().try_for_each(file_modes::check)?;
+        if let Some(mode) = member.file_mode {
+            file_modes::check(mode)?;
+        }
         if let Some(bytes) = self.memory_bytes {
             if bytes < MIN_MEMORY_BYTES {
                 let reason = format!("the memory must be at least {MIN_MEMORY_BYTES} bytes, not {bytes}");
                 return Err(Error::InvalidArgument { reason });
             }
+            // These are the ratios of the default: a checkpoint is due at an eighth of the limit, and writes that add
+            // data wait at half of it.
             member.checkpoints.dirty_bytes = bytes / 8;
             member.max_changed_bytes = Some(bytes / 2);
         }

@@ -16,6 +16,7 @@ use crate::{Entry, Error, LeaseId, Result, Revision};
 /// these limits.
 const MAX_GROUP_ENTRIES: usize = 256;
 const MAX_GROUP_BYTES: usize = 256 << 10;
+const GROUP_GROWTH: usize = 4;
 
 /// A copy of an [`Entry`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +74,15 @@ pub(crate) enum Side {
     Back,
 }
 
+impl Side {
+    fn opposite(self) -> Side {
+        match self {
+            Side::Front => Side::Back,
+            Side::Back => Side::Front,
+        }
+    }
+}
+
 impl OwnedIter {
     pub(crate) fn new(
         view: engine::View,
@@ -100,16 +110,22 @@ impl OwnedIter {
             self.copies = Default::default();
             return Err(error);
         }
-        Ok(self.copies[side as usize].front().or(self.copies[1 - side as usize].back()))
+        // Once the whole range is copied, a side continues with the copies of the other.
+        let own = &self.copies[side as usize];
+        let other = &self.copies[side.opposite() as usize];
+        Ok(own.front().or(other.back()))
     }
 
     /// Call [`OwnedIter::peek`] first.
     pub(crate) fn pop(&mut self, side: Side) -> Option<OwnedEntry> {
-        self.copies[side as usize].pop_front().or_else(|| self.copies[1 - side as usize].pop_back())
+        let own = self.copies[side as usize].pop_front();
+        own.or_else(|| self.copies[side.opposite() as usize].pop_back())
     }
 
+    /// Copies the next group if this side has no copies left.
     fn fill(&mut self, side: Side) -> Result<()> {
-        if self.unread.is_some() || self.copies.iter().any(|copies| !copies.is_empty()) {
+        let is_finished = self.unread.is_none() && self.copies.iter().all(VecDeque::is_empty);
+        if !is_finished {
             self.member.check_process().map_err(Error::from_member)?;
         }
         if self.copies[side as usize].is_empty()
@@ -137,7 +153,7 @@ impl OwnedIter {
             bytes += entry.key.len() + entry.value.len();
             copies.push_back(entry.into());
             if copies.len() >= self.group_entries || bytes >= MAX_GROUP_BYTES {
-                self.group_entries = (4 * self.group_entries).min(MAX_GROUP_ENTRIES);
+                self.group_entries = (GROUP_GROWTH * self.group_entries).min(MAX_GROUP_ENTRIES);
                 return Ok(beyond(range, entry.key, side));
             }
         }
@@ -156,8 +172,10 @@ impl OwnedIter {
 
 /// What is left of a range after one side has reached `key`, unless that is nothing.
 pub(crate) fn beyond(range: engine::KeyRange, key: &[u8], side: Side) -> Option<engine::KeyRange> {
+    if range.end == End::Single {
+        return None;
+    }
     let rest = match side {
-        _ if range.end == End::Single => return None,
         Side::Front => engine::KeyRange { start: successor(key), ..range },
         Side::Back => engine::KeyRange { end: End::Before(Bytes::copy_from_slice(key)), ..range },
     };

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use api::etcdserverpb::Compare;
 use bytes::Bytes;
+use engine::Contents;
 use prost::encoding::message;
 use state::kv::{self, Txn};
 use state::local::{Check, LocalMember, Pending, Request};
@@ -19,20 +20,30 @@ const VALID_ENCODING: &str = "the request was just encoded";
 /// An encoded request that a server would accept, apart from its size.
 pub(crate) struct ValidRequest<'b> {
     encoded: Cow<'b, [u8]>,
-    kind: fn(&[u8]) -> Request<'_>,
+    kind: Kind,
     /// They are checked before the request is written, so the log does not need them.
     conditions: Vec<Compare>,
     /// Further conditions: the number of keys that each range must have.
     counts: Vec<(engine::KeyRange, u64)>,
 }
 
+/// The variants of [`Request`].
+#[derive(Clone, Copy)]
+enum Kind {
+    Put,
+    DeleteRange,
+    Txn,
+    TxnWithoutPuts,
+}
+
 impl<'b> ValidRequest<'b> {
+    /// One put or delete, without conditions.
     pub(crate) fn single(operation: Operation<'_>) -> Result<ValidRequest<'b>> {
         let bytes = operation.request_len();
         check_size(bytes, 1)?;
-        let (key, kind): (_, fn(&[u8]) -> Request<'_>) = match operation {
-            Operation::Put { key, .. } => (key, |bytes| Request::Put(bytes)),
-            Operation::Delete { key, .. } => (key, |bytes| Request::DeleteRange(bytes)),
+        let (key, kind) = match operation {
+            Operation::Put { key, .. } => (key, Kind::Put),
+            Operation::Delete { key, .. } => (key, Kind::DeleteRange),
         };
         // An `Operation` cannot break the server's other rules.
         if key.is_empty() {
@@ -43,24 +54,31 @@ impl<'b> ValidRequest<'b> {
         Ok(ValidRequest { encoded: encoded.into(), kind, conditions: Vec::new(), counts: Vec::new() })
     }
 
+    /// A batch with conditions. If it writes a key twice, it is rewritten so that a server accepts it.
     pub(crate) fn txn(conditions: &[Condition], batch: &'b Batch) -> Result<ValidRequest<'b>> {
         let request = ValidRequest::encode_txn(conditions, batch)?;
         if batch.has_distinct_keys() {
             debug_assert_eq!(request.check_txn(), Ok(()));
             return Ok(request);
         }
-        match request.check_txn() {
-            Err(status) if status == status::DUPLICATE_KEY => {}
+
+        let may_write_key_twice = match request.check_txn() {
             // The server's check ignores deletes without an end, as etcd's does.
-            Ok(()) if batch.has_unbounded_delete && batch.has_put => {}
-            checked => return checked.map(|()| request).map_err(rejection),
+            Ok(()) => batch.has_unbounded_delete && batch.has_put,
+            Err(status) if status == status::DUPLICATE_KEY => true,
+            Err(status) => return Err(rejection(status)),
+        };
+        if !may_write_key_twice {
+            return Ok(request);
         }
-        let encoded = Vec::from(keep_last_writes(Bytes::copy_from_slice(&request.encoded))).into();
-        let request = ValidRequest { encoded, ..request };
+
+        let rewritten = keep_last_writes(Bytes::copy_from_slice(&request.encoded));
+        let request = ValidRequest { encoded: Cow::Owned(rewritten.into()), ..request };
         request.check_txn().map_err(rejection)?;
         Ok(request)
     }
 
+    /// Adds the condition that each range has this number of keys.
     pub(crate) fn if_counts(self, counts: HashMap<engine::KeyRange, u64>) -> ValidRequest<'b> {
         ValidRequest { counts: Vec::from_iter(counts), ..self }
     }
@@ -68,17 +86,18 @@ impl<'b> ValidRequest<'b> {
     /// Requests are applied in the order of these calls. A false condition makes the response `None`.
     pub(crate) fn submit(self, member: &LocalMember) -> Result<Pending<'_>> {
         let ValidRequest { encoded, kind, conditions, counts } = self;
-        let check = (!conditions.is_empty() || !counts.is_empty()).then(|| -> Check {
-            Box::new(move |contents| {
-                for (range, count) in &counts {
-                    if contents.count(range, 0)? != *count {
-                        return Ok(false);
-                    }
-                }
-                kv::all_succeed(contents, &conditions).map(|(all, _)| all)
-            })
-        });
-        member.submit(kind(&encoded), check).map_err(Error::from_member)
+        let check: Option<Check> = if conditions.is_empty() && counts.is_empty() {
+            None
+        } else {
+            Some(Box::new(move |contents| are_true(contents, &conditions, &counts)))
+        };
+        let request = match kind {
+            Kind::Put => Request::Put(&encoded),
+            Kind::DeleteRange => Request::DeleteRange(&encoded),
+            Kind::Txn => Request::Txn(&encoded),
+            Kind::TxnWithoutPuts => Request::TxnWithoutPuts(&encoded),
+        };
+        member.submit(request, check).map_err(Error::from_member)
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
@@ -86,17 +105,14 @@ impl<'b> ValidRequest<'b> {
     }
 
     fn encode_txn(conditions: &[Condition], batch: &'b Batch) -> Result<ValidRequest<'b>> {
-        let compares = conditions.iter().map(|condition| message::encoded_len(COMPARE, &condition.0));
-        let bytes = compares.fold(batch.size_bytes(), usize::saturating_add);
+        let condition_bytes = conditions.iter().map(|condition| message::encoded_len(COMPARE, &condition.0));
+        let bytes = condition_bytes.fold(batch.size_bytes(), usize::saturating_add);
         check_size(bytes, batch.len().max(conditions.len()))?;
         if conditions.iter().any(|condition| condition.0.key.is_empty()) {
             return Err(Error::EmptyKey);
         }
         let conditions = conditions.iter().map(|condition| condition.0.clone()).collect();
-        let kind: fn(&[u8]) -> Request<'_> = match batch.has_put {
-            true => |bytes| Request::Txn(bytes),
-            false => |bytes| Request::TxnWithoutPuts(bytes),
-        };
+        let kind = if batch.has_put { Kind::Txn } else { Kind::TxnWithoutPuts };
         Ok(ValidRequest { encoded: Cow::Borrowed(&batch.encoded[..]), kind, conditions, counts: Vec::new() })
     }
 
@@ -105,6 +121,21 @@ impl<'b> ValidRequest<'b> {
         // `check_size` has limited the operations, before any range was split.
         kv::check_txn(&txn, usize::MAX)
     }
+}
+
+/// The check of a request, which runs on the thread that commits.
+fn are_true(
+    contents: Contents<'_>,
+    conditions: &[Compare],
+    counts: &[(engine::KeyRange, u64)],
+) -> Result<bool, engine::Error> {
+    for (range, count) in counts {
+        if contents.count(range, 0)? != *count {
+            return Ok(false);
+        }
+    }
+    let (all_succeed, _) = kv::all_succeed(contents, conditions)?;
+    Ok(all_succeed)
 }
 
 pub(crate) fn check_size(bytes: usize, operations: usize) -> Result<()> {

@@ -17,10 +17,8 @@ pub(crate) fn save(member: &LocalMember, path: &Path) -> Result<Revision> {
     let temporary = temporary_path(path);
     let file = File::options().write(true).create_new(true).mode(0o600).open(&temporary);
     let file = file.map_err(|error| Error::io(path.to_owned(), &error))?;
-    let saved = write(member, file).and_then(|revision| {
-        files::rename_synced(&temporary, path)?;
-        Ok(revision)
-    });
+
+    let saved = write_and_rename(member, file, &temporary, path);
     saved.map_err(|error| {
         // The first error is the one to report.
         let _ = fs::remove_file(&temporary);
@@ -32,11 +30,22 @@ pub(crate) fn save(member: &LocalMember, path: &Path) -> Result<Revision> {
     })
 }
 
+/// The file is synced before it gets its name, so after a crash `path` has its old contents or the whole snapshot.
+fn write_and_rename(
+    member: &LocalMember,
+    file: File,
+    temporary: &Path,
+    path: &Path,
+) -> Result<Revision, snapshot::Error> {
+    let revision = write(member, file)?;
+    files::rename_synced(temporary, path)?;
+    Ok(revision)
+}
+
 fn write(member: &LocalMember, file: File) -> Result<Revision, snapshot::Error> {
-    member
-        .file_mode()
-        .into_iter()
-        .try_for_each(|mode| file.set_permissions(fs::Permissions::from_mode(mode)))?;
+    if let Some(mode) = member.file_mode() {
+        file.set_permissions(fs::Permissions::from_mode(mode))?;
+    }
     let writer = SnapshotWriter::for_client(member.reader().view(), || true)?;
     let (mut out, hash) = writer.write_hashed(BufWriter::with_capacity(WRITE_BYTES, file))?;
     out.write_all(&hash)?;

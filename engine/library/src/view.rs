@@ -99,7 +99,8 @@ impl View {
         loop {
             self.member.check_process().map_err(Error::from_member)?;
             let Some(item) = keys.try_next().map_err(failed)? else { return Ok(ControlFlow::Continue(())) };
-            let flow = each(Entry::from_stored(item.read_key_value(&mut buffer).map_err(failed)?));
+            let stored = item.read_key_value(&mut buffer).map_err(failed)?;
+            let flow = each(Entry::from_stored(stored));
             if flow.is_break() {
                 return Ok(flow);
             }
@@ -133,9 +134,13 @@ pub(crate) fn oldest_revision(view: &engine::View) -> Revision {
 
 /// Like the engine's check, except that a revision below 1 does not mean the current one.
 pub(crate) fn check_revision(view: &engine::View, revision: Revision) -> Result<()> {
-    match revision {
-        _ if revision < oldest_revision(view) => Err(Error::Compacted { oldest: oldest_revision(view) }),
-        _ if revision > view.revision() => Err(Error::FutureRevision { current: view.revision() }),
-        _ => Ok(()),
+    let oldest = oldest_revision(view);
+    if revision < oldest {
+        return Err(Error::Compacted { oldest });
     }
+    let current = view.revision();
+    if revision > current {
+        return Err(Error::FutureRevision { current });
+    }
+    Ok(())
 }

@@ -17,16 +17,24 @@ use crate::watch::Hub;
 /// The time that watchers get to read a large deletion from the history, before it is compacted.
 const WATCHER_DELAY: Duration = Duration::from_secs(10);
 
+/// Finds the compactions that deletions make due.
 pub(crate) struct Deletions {
+    /// The deleted bytes that the history may keep.
     keep: u64,
     hub: Arc<Hub>,
     counter: StepCounter,
     history: Mutex<History>,
-    /// Compactions that wait for watchers, and since when.
-    due: Mutex<VecDeque<(Revision, Instant)>>,
+    /// Compactions that may have to wait for watchers.
+    due: Mutex<VecDeque<DueCompaction>>,
+    /// Whether `due` has any, so that most writes need not take its lock.
     has_due: AtomicBool,
     /// Whether a compaction was ever due.
     pub(super) has_freed: AtomicBool,
+}
+
+struct DueCompaction {
+    target: Revision,
+    since: Instant,
 }
 
 /// The deletions since the last compaction.
@@ -34,8 +42,14 @@ pub(crate) struct Deletions {
 struct History {
     /// The changes up to this revision are counted.
     counted: Revision,
-    /// The last revision and the deleted bytes of each group of revisions, in order.
-    groups: VecDeque<(Revision, u64)>,
+    /// In the order of their revisions.
+    groups: VecDeque<Group>,
+}
+
+/// Consecutive deletions, which are compacted together.
+struct Group {
+    last_revision: Revision,
+    deleted_bytes: u64,
 }
 
 impl Deletions {
@@ -62,7 +76,7 @@ impl Deletions {
             && let Some(target) = self.find_target(view)?
         {
             let mut due = lock(&self.due);
-            due.push_back((target, Instant::now()));
+            due.push_back(DueCompaction { target, since: Instant::now() });
             self.has_due.store(true, Ordering::Relaxed);
             self.has_freed.store(true, Ordering::Relaxed);
         }
@@ -71,12 +85,14 @@ impl Deletions {
 
     /// The revision to compact at now, if any.
     pub(super) fn take_due(&self) -> Option<Revision> {
-        self.due_target().inspect(|target| self.remove_due(*target))
+        let target = self.due_target()?;
+        self.remove_due(target);
+        Some(target)
     }
 
     /// Like [`Deletions::take_due`], without the delay for watchers.
     pub(super) fn take_all(&self) -> Option<Revision> {
-        lock(&self.due).drain(..).map(|(target, _)| target).max()
+        lock(&self.due).drain(..).map(|compaction| compaction.target).max()
     }
 
     fn due_target(&self) -> Option<Revision> {
@@ -84,42 +100,63 @@ impl Deletions {
             return None;
         }
         let delay = if self.hub.has_watchers() { WATCHER_DELAY } else { Duration::ZERO };
-        lock(&self.due).iter().filter(|(_, since)| since.elapsed() >= delay).map(|(target, _)| *target).max()
+        let due = lock(&self.due);
+        let ready = due.iter().filter(|compaction| compaction.since.elapsed() >= delay);
+        ready.map(|compaction| compaction.target).max()
     }
 
     fn remove_due(&self, compacted: Revision) {
         let mut due = lock(&self.due);
-        due.retain(|(target, _)| *target > compacted);
+        due.retain(|compaction| compaction.target > compacted);
         self.has_due.store(!due.is_empty(), Ordering::Relaxed);
     }
 
     /// The first revision after which at most `keep` bytes were deleted, unless that is the oldest one.
     fn find_target(&self, view: &engine::View) -> Result<Option<Revision>, engine::Error> {
-        let (mut history, oldest) = (lock(&self.history), oldest_revision(view));
-        history.groups.retain(|(revision, _)| *revision > oldest);
+        let mut history = lock(&self.history);
+        let oldest = oldest_revision(view);
+        history.groups.retain(|group| group.last_revision > oldest);
+
+        // Count the deletions since the last call, each revision once.
         let mut counted = history.counted.max(oldest);
         let mut changes = view.changes(counted + 1);
         while let Some(change) = changes.try_next()? {
             if change.kind == ChangeKind::Delete && change.revision.main > counted {
                 counted = change.revision.main;
+                // A revision that exceeds `keep` is compacted whatever its size is.
                 let bytes = deleted_bytes(view, counted, self.keep.saturating_add(1))?;
-                let small = self.counter.step / STEPS;
-                match history.groups.back_mut() {
-                    Some(group) if group.1 + bytes < small => *group = (counted, group.1 + bytes),
-                    _ => history.groups.push_back((counted, bytes)),
-                }
+                history.add(counted, bytes, self.counter.step / STEPS);
             }
         }
         history.counted = counted.max(view.revision());
-        let mut total = history.groups.iter().map(|(_, bytes)| bytes).sum::<u64>();
-        let mut target = None;
-        while total > self.keep
-            && let Some((revision, bytes)) = history.groups.pop_front()
-        {
-            total = total - bytes;
-            target = Some(revision);
+
+        Ok(history.remove_oldest_above(self.keep))
+    }
+}
+
+impl History {
+    /// Small deletions share a group of less than `max_group_bytes`, which keeps the groups few.
+    fn add(&mut self, revision: Revision, bytes: u64, max_group_bytes: u64) {
+        match self.groups.back_mut() {
+            Some(group) if group.deleted_bytes + bytes < max_group_bytes => {
+                group.last_revision = revision;
+                group.deleted_bytes += bytes;
+            }
+            _ => self.groups.push_back(Group { last_revision: revision, deleted_bytes: bytes }),
         }
-        Ok(target)
+    }
+
+    /// Removes the oldest groups until at most `keep` bytes are left. Returns the last revision that it has removed.
+    fn remove_oldest_above(&mut self, keep: u64) -> Option<Revision> {
+        let mut total: u64 = self.groups.iter().map(|group| group.deleted_bytes).sum();
+        let mut last_removed = None;
+        while total > keep
+            && let Some(group) = self.groups.pop_front()
+        {
+            total -= group.deleted_bytes;
+            last_removed = Some(group.last_revision);
+        }
+        last_removed
     }
 }
 
@@ -130,7 +167,10 @@ impl DeletionPolicy for Deletions {
         expired: &[Revision],
         compact: &dyn Fn(Revision),
     ) -> Result<Option<Duration>, engine::Error> {
-        expired.iter().try_for_each(|revision| self.count(&reader.view(), *revision))?;
+        for revision in expired {
+            self.count(&reader.view(), *revision)?;
+        }
+
         // It stays due meanwhile, so that a write that finds it due does not return before the compaction.
         if let Some(target) = self.due_target() {
             if target > oldest_revision(&reader.view()) {
@@ -138,7 +178,9 @@ impl DeletionPolicy for Deletions {
             }
             self.remove_due(target);
         }
-        Ok(lock(&self.due).front().map(|(_, since)| WATCHER_DELAY.saturating_sub(since.elapsed())))
+
+        let due = lock(&self.due);
+        Ok(due.front().map(|next| WATCHER_DELAY.saturating_sub(next.since.elapsed())))
     }
 }
 
@@ -147,7 +189,8 @@ fn deleted_bytes(view: &engine::View, revision: Revision, enough: u64) -> Result
     let mut changes = view.changes(revision);
     let mut bytes = 0;
     while bytes < enough
-        && let Some(change) = changes.try_next()?.filter(|change| change.revision.main == revision)
+        && let Some(change) = changes.try_next()?
+        && change.revision.main == revision
     {
         if change.kind == ChangeKind::Delete
             && let Some(deleted) = view.get(change.key, revision - 1)?

@@ -97,7 +97,9 @@ impl Compactor {
                 (Rule::ByRevisions { keep, due_at: AtomicI64::new(due_at) }, None)
             }
         };
-        deletions.iter().for_each(|deletions| member.set_deletion_policy(deletions.clone()));
+        if let Some(deletions) = &deletions {
+            member.set_deletion_policy(deletions.clone());
+        }
         Compactor { rule, deletions, opened_at }
     }
 
@@ -113,44 +115,68 @@ impl Compactor {
     /// Compacts if that is due. The write has succeeded, so an error here is not its error: a storage failure poisons
     /// the store, and any other compaction is repeated after the next step.
     pub(crate) fn after_write(&self, member: &LocalMember, revision: Revision, bytes: usize) {
-        let bytes = bytes as u64 + RECORD_OVERHEAD_BYTES;
-        let by_rule = match &self.rule {
-            Rule::NoHistory { written } if written.passes_step(bytes) => Some(revision),
-            Rule::BySize { keep, written } if written.passes_step(bytes) => {
-                let found = member.reader().view().contents().revision_before_last_bytes(*keep);
-                found.map_err(|error| member.read_failed(error)).ok().flatten()
-            }
-            Rule::ByRevisions { keep, due_at } => {
-                let advance = |due| (revision >= due).then(|| revision.saturating_add(revision_step(*keep)));
-                let is_due = due_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).is_ok();
-                is_due.then(|| revision - keep)
-            }
-            _ => None,
-        };
+        let by_rule = self.rule.count_write(member, revision, bytes as u64 + RECORD_OVERHEAD_BYTES);
         let by_deletions = self.deletions.as_ref().and_then(|deletions| deletions.take_due());
         compact(member, by_rule.max(by_deletions));
     }
 
     /// Gives back the space that background work would, if the store stayed open. Errors are ignored as after a write.
     pub(crate) fn before_close(&self, member: &LocalMember) {
-        let Some(deletions) = self.deletions.as_ref().filter(|_| member.check().is_ok()) else { return };
+        let Some(deletions) = &self.deletions else { return };
+        if member.check().is_err() {
+            return;
+        }
+
         let revision = member.reader().view().revision();
         match self.rule {
             Rule::NoHistory { .. } if revision > self.opened_at => compact(member, Some(revision)),
             _ if deletions.has_freed.load(Ordering::Relaxed) => compact(member, deletions.take_all()),
             _ => return,
         }
-        if member.wait_for_compaction().and_then(|()| member.checkpoint()).is_ok() {
-            let sizes = member.sizes();
-            if sizes.file_bytes > 2 * sizes.live_bytes + MIN_FREE_BYTES {
-                let _ = member.defragment();
+
+        // The sizes show the freed pages only after the compaction and its checkpoint.
+        if member.wait_for_compaction().is_err() || member.checkpoint().is_err() {
+            return;
+        }
+        let sizes = member.sizes();
+        let is_mostly_free = sizes.file_bytes > 2 * sizes.live_bytes + MIN_FREE_BYTES;
+        if is_mostly_free {
+            let _ = member.defragment();
+        }
+    }
+}
+
+impl Rule {
+    /// Counts a write of `bytes` at `revision`. Returns the revision to compact at, if this write has passed a step.
+    fn count_write(&self, member: &LocalMember, revision: Revision, bytes: u64) -> Option<Revision> {
+        match self {
+            Rule::Off => None,
+            Rule::NoHistory { written } => written.passes_step(bytes).then_some(revision),
+            Rule::BySize { keep, written } => {
+                if !written.passes_step(bytes) {
+                    return None;
+                }
+                let found = member.reader().view().contents().revision_before_last_bytes(*keep);
+                found.unwrap_or_else(|error| {
+                    member.read_failed(error);
+                    None
+                })
+            }
+            Rule::ByRevisions { keep, due_at } => {
+                // Of several threads that find the compaction due, only the one that moves `due_at` compacts.
+                let advance = |due| (revision >= due).then(|| revision.saturating_add(revision_step(*keep)));
+                let is_due = due_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).is_ok();
+                is_due.then(|| revision - keep)
             }
         }
     }
 }
 
+/// Compacts at `target` unless the history before it is discarded already.
 fn compact(member: &LocalMember, target: Option<Revision>) {
-    if let Some(target) = target.filter(|target| *target > oldest_revision(&member.reader().view())) {
+    let Some(target) = target else { return };
+    let oldest = oldest_revision(&member.reader().view());
+    if target > oldest {
         let _ = member.compact(target);
     }
 }
@@ -173,7 +199,9 @@ impl StepCounter {
         StepCounter { step, bytes: AtomicU64::new(hasher.finish() % step) }
     }
 
+    /// Adds `bytes`, and returns whether the count has reached the next multiple of the step.
     fn passes_step(&self, bytes: u64) -> bool {
-        self.bytes.fetch_add(bytes, Ordering::Relaxed) % self.step + bytes >= self.step
+        let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        before % self.step + bytes >= self.step
     }
 }

@@ -8,6 +8,8 @@ use super::Store;
 use crate::operation::Operation;
 use crate::{Error, LeaseId, Result, Revision};
 
+const NANOS_PER_SECOND: u128 = 1_000_000_000;
+
 /// # Leases
 impl Store {
     /// Creates a lease. Unless it is kept alive, it expires after `ttl`, and its keys are deleted at one revision.
@@ -28,7 +30,8 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn grant_lease(&self, ttl: Duration) -> Result<LeaseId> {
-        let seconds = i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX);
+        let seconds = ttl.as_nanos().div_ceil(NANOS_PER_SECOND);
+        let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
         if seconds > MAX_TTL_SECONDS {
             let reason = format!("the TTL is {ttl:?}, and the limit is {MAX_TTL_SECONDS}s");
             return Err(Error::InvalidArgument { reason });
@@ -45,7 +48,7 @@ impl Store {
         lease: LeaseId,
     ) -> Result<Revision> {
         let put = Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: lease.get() };
-        Ok(self.apply(put)?.revision())
+        Ok(self.write_one(put)?.revision())
     }
 
     /// Starts the time of a lease again, and returns its TTL. Fails with [`Error::LeaseNotFound`] if it is too late.
@@ -73,8 +76,11 @@ impl Store {
         let failed = |error| Error::from_read(&self.shared.member, error);
         let record =
             view.system_get(engine::SystemBucket::Lease, &lease.get().to_be_bytes()).map_err(failed)?;
-        record.ok_or(Error::LeaseNotFound)?;
-        Ok(view.lease_keys(lease.get()).map_err(failed)?.into_iter().map(Vec::from).collect())
+        if record.is_none() {
+            return Err(Error::LeaseNotFound);
+        }
+        let keys = view.lease_keys(lease.get()).map_err(failed)?;
+        Ok(keys.into_iter().map(Vec::from).collect())
     }
 
     /// All leases, in the order of their ids.
@@ -86,6 +92,7 @@ impl Store {
     }
 }
 
+/// The time of an overdue lease is negative, and becomes zero.
 fn from_seconds(seconds: i64) -> Duration {
     Duration::from_secs(seconds.try_into().unwrap_or(0))
 }

@@ -44,7 +44,8 @@ pub struct Loader {
 
 /// Writes wait at half of the memory limit, but a batch that has begun is applied whole. It gets a further quarter.
 pub(super) fn batch_memory_bytes(options: &local::Options) -> usize {
-    options.checkpoints.full().min(options.max_changed_bytes.unwrap_or(usize::MAX)) / 2
+    let writes_wait_at = options.checkpoints.full().min(options.max_changed_bytes.unwrap_or(usize::MAX));
+    writes_wait_at / 2
 }
 
 /// # Bulk loads
@@ -64,9 +65,11 @@ impl Loader {
             return Err(Error::EmptyKey);
         }
         check_size(put.txn_len(), 1)?;
+
         let bytes = self.batch.size_bytes() + put.txn_len();
         let puts = self.batch.len() + 1;
-        if bytes > BATCH_BYTES || COPIES * bytes + LEAF_BYTES * puts > self.store.shared.load_bytes {
+        let memory_bytes = COPIES * bytes + LEAF_BYTES * puts;
+        if bytes > BATCH_BYTES || memory_bytes > self.store.shared.load_bytes {
             self.flush()?;
         }
         self.batch.push(put);

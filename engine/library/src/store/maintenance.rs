@@ -18,6 +18,7 @@ impl Store {
         let view = self.newest()?;
         let oldest = oldest_revision(&view);
         let current = view.revision();
+        // A view would pin pages while the compaction waits.
         drop(view);
         if revision > current {
             return Err(Error::FutureRevision { current });
@@ -41,7 +42,8 @@ impl Store {
     /// The store returns space by itself when much of the file is free, but does not erase.
     pub fn defragment(&self) -> Result<()> {
         let member = &self.shared.member;
-        member.wait_for_compaction().and_then(|()| member.defragment()).map_err(Error::from_member)
+        member.wait_for_compaction().map_err(Error::from_member)?;
+        member.defragment().map_err(Error::from_member)
     }
 
     /// The size of the database file. It does not include the log, or writes since the last checkpoint.
@@ -67,7 +69,12 @@ impl Store {
     }
 }
 
+/// Whether the file `path`, which need not exist, is in `dir` or below it.
 fn is_inside(path: &Path, dir: &Path) -> bool {
-    let parent = std::path::absolute(path).ok().and_then(|path| path.parent()?.canonicalize().ok());
-    parent.zip(dir.canonicalize().ok()).is_some_and(|(parent, dir)| parent.starts_with(dir))
+    let Ok(path) = std::path::absolute(path) else { return false };
+    let Some(parent) = path.parent() else { return false };
+    match (parent.canonicalize(), dir.canonicalize()) {
+        (Ok(parent), Ok(dir)) => parent.starts_with(dir),
+        _ => false,
+    }
 }

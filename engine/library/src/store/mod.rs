@@ -39,10 +39,11 @@ pub use transaction::{Transaction, TransactionIter};
 /// dropped too.
 #[derive(Clone)]
 pub struct Store {
-    shared: Arc<Shared>,
+    shared: Arc<StoreState>,
 }
 
-struct Shared {
+/// What the clones of a store share. Dropping it closes the store.
+struct StoreState {
     member: Arc<LocalMember>,
     hub: Arc<Hub>,
     compactor: Compactor,
@@ -55,14 +56,14 @@ struct Shared {
     temporary: OnceLock<files::TemporaryDir>,
 }
 
-impl Shared {
+impl StoreState {
     fn close(&self) -> Result<()> {
         self.compactor.before_close(&self.member);
         self.member.close().map_err(Error::from_member)
     }
 }
 
-impl Drop for Shared {
+impl Drop for StoreState {
     fn drop(&mut self) {
         // Every write that returned is in the log. `Store::close` reports this error.
         let _ = self.close();
@@ -79,17 +80,25 @@ impl Options {
         let load_bytes = loader::batch_memory_bytes(&options);
         let wal_dir = options.wal_dir.clone();
         let may_write = options.mode != OpenMode::ReadOnly;
-        // The check removes a stale id from a directory without a log.
-        let mut checked = wal_dir.iter().filter(|wal_dir| may_write || !files::log_files(wal_dir).is_empty());
-        checked.try_for_each(|wal_dir| directories::check_log_owner(&dir, wal_dir))?;
+        if let Some(wal_dir) = &wal_dir {
+            // The check removes a stale id from a directory without a log, which a read-only store must not do.
+            if may_write || !files::log_files(wal_dir).is_empty() {
+                directories::check_log_owner(&dir, wal_dir)?;
+            }
+        }
+
+        // The plan must see which directories do not exist yet.
         let modes = FileModes::plan(&dir, &options);
         let hub = Arc::new(Hub::default());
         let member = LocalMember::open(&dir, options, hub.clone()).map_err(Error::from_member)?;
-        wal_dir.iter().filter(|_| may_write).for_each(|wal_dir| directories::record_log_owner(&dir, wal_dir));
+        if may_write && let Some(wal_dir) = &wal_dir {
+            directories::record_log_owner(&dir, wal_dir);
+        }
         modes.apply()?;
+
         let compactor = Compactor::new(self.retention, &member, &hub);
         hub.opened_at(member.reader().view().revision());
-        let shared = Shared {
+        let shared = StoreState {
             member: Arc::new(member),
             hub,
             compactor,
@@ -135,9 +144,11 @@ impl Store {
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let view = self.newest()?;
-        let copy = |item: engine::Item<'_, '_>| Ok(item.read_key_value(&mut Vec::new())?.value.to_vec());
-        let value = view.get(key.as_ref(), 0).and_then(|item| item.map(copy).transpose());
-        value.map_err(|error| Error::from_read(&self.shared.member, error))
+        let failed = |error| Error::from_read(&self.shared.member, error);
+        let Some(item) = view.get(key.as_ref(), 0).map_err(failed)? else { return Ok(None) };
+        let mut buffer = Vec::new();
+        let stored = item.read_key_value(&mut buffer).map_err(failed)?;
+        Ok(Some(stored.value.to_vec()))
     }
 
     /// Copies of the entries of a range at the current revision. [`View::range`] borrows them instead.
@@ -187,18 +198,20 @@ impl Store {
 impl Store {
     /// Sets a key, and detaches it from its lease if it has one. Returns the new revision. The key must not be empty.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision> {
-        Ok(self.apply(Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: 0 })?.revision())
+        let put = Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: 0 };
+        Ok(self.write_one(put)?.revision())
     }
 
     /// Deletes a key, and returns whether it existed.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        Ok(self.apply_delete(key.as_ref(), b"")? > 0)
+        let deleted = self.delete_keys(key.as_ref(), b"")?;
+        Ok(deleted > 0)
     }
 
     /// Deletes the keys of a range atomically, and returns their number. Time and memory grow with that number.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
         let (key, range_end) = range.into().into_etcd();
-        self.apply_delete(&key, &range_end)
+        self.delete_keys(&key, &range_end)
     }
 
     /// Applies a batch atomically, and returns the revision after it. That is a new revision if any key has changed.
@@ -206,7 +219,8 @@ impl Store {
         if batch.is_empty() {
             return self.revision();
         }
-        Ok(self.write_if([], batch)?.expect("it has no condition"))
+        let revision = self.write_if([], batch)?;
+        Ok(revision.expect("a batch without conditions is always applied"))
     }
 
     /// Compare and swap: applies a batch if all conditions are true, with no other write in between. Returns the
@@ -234,9 +248,10 @@ impl Store {
     /// ```
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
         batch.check_store(&self.shared.dir)?;
-        let response = self.propose(ValidRequest::txn(conditions.as_ref(), batch)?)?;
-        let revision = response.map(|response| response.revision());
-        Ok(revision.inspect(|revision| self.after_batch(*revision, batch)))
+        let request = ValidRequest::txn(conditions.as_ref(), batch)?;
+        let Some(response) = self.commit(request)? else { return Ok(None) };
+        self.after_batch(response.revision(), batch);
+        Ok(Some(response.revision()))
     }
 
     /// Returns when all writes that have returned are durable. Only [`Options::sync_writes`] can make that take time.
@@ -244,16 +259,19 @@ impl Store {
         self.shared.member.sync().map_err(Error::from_member)
     }
 
-    fn apply_delete(&self, key: &[u8], range_end: &[u8]) -> Result<u64> {
-        let response = self.apply(Operation::Delete { key, range_end })?.into_bytes();
-        let response = DeleteRangeResponse::decode(response).expect("the state machine has just encoded it");
+    /// Returns the number of deleted keys. `range_end` is as in etcd's requests.
+    fn delete_keys(&self, key: &[u8], range_end: &[u8]) -> Result<u64> {
+        let encoded = self.write_one(Operation::Delete { key, range_end })?.into_bytes();
+        let response = DeleteRangeResponse::decode(encoded).expect("the state machine has just encoded it");
         Ok(response.deleted.cast_unsigned())
     }
 
-    fn apply(&self, operation: Operation<'_>) -> Result<Response> {
+    /// Writes one put or delete, and then compacts if the retention asks for that.
+    fn write_one(&self, operation: Operation<'_>) -> Result<Response> {
         let request = ValidRequest::single(operation)?;
         let bytes = request.size_bytes();
-        let response = self.propose(request)?.expect("it has no condition");
+        let response = self.commit(request)?.expect("a request without conditions is always applied");
+
         if matches!(operation, Operation::Delete { .. }) {
             self.shared.compactor.after_deletion(&self.shared.member, response.revision());
         }
@@ -261,9 +279,14 @@ impl Store {
         Ok(response)
     }
 
-    fn propose(&self, request: ValidRequest<'_>) -> Result<Option<Response>> {
+    /// Returns when the request is visible, and by default durable. `None` if one of its conditions was false.
+    fn commit(&self, request: ValidRequest<'_>) -> Result<Option<Response>> {
+        // A transaction checks its reads only while no such write is in flight.
         let _in_flight = self.begin_write(Phase::Direct)?;
-        request.submit(&self.shared.member)?.wait().map_err(Error::from_member)
+        let pending = request.submit(&self.shared.member)?;
+        // This thread now commits all queued requests, or waits for the thread that does. The steps are in
+        // `Committer::commit` (`engine/state/src/local/commit.rs`).
+        pending.wait().map_err(Error::from_member)
     }
 
     fn after_batch(&self, revision: Revision, batch: &Batch) {

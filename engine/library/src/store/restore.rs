@@ -21,16 +21,23 @@ impl Options {
         let wal_dir = member.wal_dir.as_deref();
         let modes = FileModes::plan(&dir, &member);
         directories::check_new(&dir, wal_dir)?;
-        for dir in wal_dir.into_iter().chain([&*dir]) {
-            check_platform(dir, member.mode).map_err(Error::from_member)?;
+        if let Some(wal_dir) = wal_dir {
+            check_platform(wal_dir, member.mode).map_err(Error::from_member)?;
         }
+        check_platform(&dir, member.mode).map_err(Error::from_member)?;
+
         let file = File::open(snapshot).map_err(|error| Error::io(snapshot.to_owned(), &error))?;
-        wal_dir.iter().for_each(|wal_dir| directories::forget_log_owner(wal_dir));
+        if let Some(wal_dir) = wal_dir {
+            directories::forget_log_owner(wal_dir);
+        }
         let restore = || snapshot::restore_sole_member(file, &dir, wal_dir);
         let restored = on_own_stack(restore).map_err(|error| Error::io(dir.clone(), &error))?;
         restored.map_err(|error| failure(error, snapshot, &dir))?;
+
         let store = self.open(dir)?;
-        modes.apply().map(|()| store)
+        // The opening has found the directories that the restore has created, and has left their modes.
+        modes.apply()?;
+        Ok(store)
     }
 }
 
@@ -45,7 +52,8 @@ impl Store {
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
-    /// # let (store, backup) = (graven::Store::temporary()?, dir.path().join("backup.db"));
+    /// # let store = graven::Store::temporary()?;
+    /// # let backup = dir.path().join("backup.db");
     /// store.put("greeting", "hello")?;
     /// store.snapshot(&backup)?;
     /// let restored = graven::Store::restore(&backup, dir.path().join("restored"))?;
@@ -59,8 +67,8 @@ impl Store {
 
 fn failure(error: snapshot::Error, snapshot: &Path, dir: &Path) -> Error {
     let first: &dyn std::error::Error = &error;
-    let is_io =
-        std::iter::successors(Some(first), |cause| cause.source()).any(|cause| cause.is::<io::Error>());
+    let mut causes = std::iter::successors(Some(first), |cause| cause.source());
+    let is_io = causes.any(|cause| cause.is::<io::Error>());
     match error {
         snapshot::Error::File(_) if is_io => Error::io(snapshot.to_owned(), &error),
         snapshot::Error::Write(error) => Error::io(dir.to_owned(), &error),
@@ -77,6 +85,10 @@ fn without_flags(reason: &str) -> String {
     if let Some(rest) = reason.strip_prefix("wal-dir ") {
         return format!("the log directory {rest}");
     }
-    let detail = reason.strip_prefix("data-dir ").and_then(|rest| rest.split_once(" could not be read: "));
-    detail.map_or(reason, |(_, detail)| detail).to_owned()
+    if let Some(rest) = reason.strip_prefix("data-dir ")
+        && let Some((_, detail)) = rest.split_once(" could not be read: ")
+    {
+        return detail.to_owned();
+    }
+    reason.to_owned()
 }

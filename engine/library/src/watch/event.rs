@@ -61,9 +61,10 @@ impl Event {
 
     /// `view` must have the revision before the event.
     pub(super) fn read_previous(&mut self, view: &engine::View) -> Result<(), engine::Error> {
-        if let Some(item) = view.get(&self.record.key, self.revision() - 1)? {
-            self.previous = Some(decode_record(Bytes::copy_from_slice(item.read_record(&mut Vec::new())?))?);
-        }
+        let Some(item) = view.get(&self.record.key, self.revision() - 1)? else { return Ok(()) };
+        let mut buffer = Vec::new();
+        let record = Bytes::copy_from_slice(item.read_record(&mut buffer)?);
+        self.previous = Some(decode_record(record)?);
         Ok(())
     }
 }

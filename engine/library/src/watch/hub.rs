@@ -14,12 +14,14 @@ use crate::{Error, Revision};
 
 /// A waker runs the program's code, so none is woken or dropped under this lock.
 #[derive(Default)]
-pub(crate) struct Hub(Mutex<State>);
+pub(crate) struct Hub(Mutex<HubState>);
 
 #[derive(Default)]
-struct State {
+struct HubState {
     index: Index<WatchId>,
-    slots: Vec<Slot>,
+    /// By [`WatchId`].
+    watchers: Vec<WatcherState>,
+    /// The ids of dropped watchers, for new ones.
     vacant: Vec<WatchId>,
     /// All changes up to this revision have been published.
     revision: Revision,
@@ -32,14 +34,14 @@ pub(super) struct WatchId(usize);
 
 /// The state of one watcher.
 #[derive(Default)]
-struct Slot {
+struct WatcherState {
     registration: Registration,
     /// The watcher does not want changes up to this revision.
     after: Revision,
     /// Whole revisions, in order.
     queue: VecDeque<QueuedChange>,
     queued_bytes: usize,
-    /// Follows the queue.
+    /// These revisions follow those in the queue.
     unread: Option<Unread>,
     waker: Option<Waker>,
 }
@@ -87,60 +89,74 @@ impl Hub {
         let mut state = self.lock();
         let after = after.unwrap_or(state.revision.max(visible));
         let id = state.vacant.pop().unwrap_or_else(|| {
-            state.slots.push(Slot::default());
-            WatchId(state.slots.len() - 1)
+            state.watchers.push(WatcherState::default());
+            WatchId(state.watchers.len() - 1)
         });
         let unread = (after < state.revision).then(|| Unread { first: after + 1, last: state.revision });
         let registration = state.index.register(range, id);
-        state.slots[id.0] = Slot { registration, after, unread, ..Slot::default() };
+        state.watchers[id.0] = WatcherState { registration, after, unread, ..WatcherState::default() };
         (id, unread)
     }
 
     pub(super) fn unregister(&self, range: &KeyRange, id: WatchId) {
         let mut state = self.lock();
         state.vacant.push(id);
-        let slot = std::mem::take(&mut state.slots[id.0]);
-        state.index.unregister(range, slot.registration);
+        let watcher = std::mem::take(&mut state.watchers[id.0]);
+        state.index.unregister(range, watcher.registration);
+        // The watcher's waker is dropped after the lock is released.
         drop(state);
     }
 
     /// After [`Next::Wait`], `waker` is woken when there is something to do.
     pub(super) fn next(&self, id: WatchId, mut waker: Option<Waker>) -> Next {
         let state = &mut *self.lock();
-        let slot = &mut state.slots[id.0];
-        match &state.end {
-            Some(error) if *error != Error::Closed => Next::End(error.clone()),
-            _ if !slot.queue.is_empty() => {
-                slot.queued_bytes = 0;
-                Next::Queued(std::mem::take(&mut slot.queue))
-            }
-            _ if let Some(unread) = slot.unread => Next::ReadHistory(unread),
-            Some(closed) => Next::End(closed.clone()),
-            None => {
-                // Parameters are dropped after the lock's guard.
-                std::mem::swap(&mut slot.waker, &mut waker);
-                Next::Wait
-            }
+        let watcher = &mut state.watchers[id.0];
+
+        // A poisoned store ends the watch at once. A closed store first delivers the remaining changes.
+        if let Some(error) = &state.end
+            && *error != Error::Closed
+        {
+            return Next::End(error.clone());
         }
+        if !watcher.queue.is_empty() {
+            watcher.queued_bytes = 0;
+            return Next::Queued(std::mem::take(&mut watcher.queue));
+        }
+        if let Some(unread) = watcher.unread {
+            return Next::ReadHistory(unread);
+        }
+        if let Some(closed) = &state.end {
+            return Next::End(closed.clone());
+        }
+
+        // The old waker moves into the parameter, which is dropped after the lock's guard.
+        std::mem::swap(&mut watcher.waker, &mut waker);
+        Next::Wait
     }
 
     /// Records that the watcher has read the history up to `revision`.
     pub(super) fn advance(&self, id: WatchId, revision: Revision) {
-        let slot = &mut self.lock().slots[id.0];
-        let rest = slot.unread.map(|unread| Unread { first: revision + 1, ..unread });
-        slot.unread = rest.filter(|rest| rest.first <= rest.last);
+        let watcher = &mut self.lock().watchers[id.0];
+        watcher.unread = match watcher.unread {
+            Some(Unread { last, .. }) if revision < last => Some(Unread { first: revision + 1, last }),
+            _ => None,
+        };
     }
 
     /// The newest revision up to which the hub has nothing more for the watcher.
     pub(super) fn delivered(&self, id: WatchId) -> Revision {
         let state = self.lock();
-        let slot = &state.slots[id.0];
-        let next =
-            slot.queue.front().map(|change| change.revision).or(slot.unread.map(|unread| unread.first));
-        next.map_or(state.revision.max(slot.after), |next| next - 1)
+        let watcher = &state.watchers[id.0];
+        if let Some(change) = watcher.queue.front() {
+            change.revision - 1
+        } else if let Some(unread) = watcher.unread {
+            unread.first - 1
+        } else {
+            state.revision.max(watcher.after)
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, HubState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -149,20 +165,24 @@ impl ChangeSink for Hub {
     fn publish(&self, changes: &mut Vec<Change>) {
         let mut wakers = Vec::new();
         let mut state = self.lock();
-        let State { index, slots, revision, .. } = &mut *state;
-        *revision = changes.last().map_or(*revision, |change| change.revision.main);
+        let HubState { index, watchers, revision, .. } = &mut *state;
+        if let Some(last) = changes.last() {
+            *revision = last.revision.main;
+        }
         for change in changes.iter() {
             let mut copy = None;
             index.stab(&change.key, |id| {
-                let slot = &mut slots[id.0];
-                if change.revision.main > slot.after {
-                    slot.push(change, &mut copy);
-                    wakers.extend(slot.waker.take());
+                let watcher = &mut watchers[id.0];
+                if change.revision.main > watcher.after {
+                    watcher.push(change, &mut copy);
+                    wakers.extend(watcher.waker.take());
                 }
             });
         }
         drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+        for waker in wakers {
+            waker.wake();
+        }
     }
 
     fn skip(&self, revision: i64) -> bool {
@@ -177,29 +197,37 @@ impl ChangeSink for Hub {
     fn ended(&self, error: &local::Error) {
         let mut state = self.lock();
         state.end = Some(Error::from_member(error.clone()));
-        let wakers: Vec<_> = state.slots.iter_mut().filter_map(|slot| slot.waker.take()).collect();
+        let wakers: Vec<_> = state.watchers.iter_mut().filter_map(|watcher| watcher.waker.take()).collect();
         drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+        for waker in wakers {
+            waker.wake();
+        }
     }
 }
 
-impl Slot {
+impl WatcherState {
     /// All watchers of the change share `copy`. The original record would keep a much larger buffer alive.
     fn push(&mut self, change: &Change, copy: &mut Option<Bytes>) {
         let revision = change.revision.main;
         if let Some(unread) = &mut self.unread {
+            // A queued change would overtake those in the history.
             unread.last = revision;
-        } else if self.queue.len() < MAX_QUEUED_CHANGES
-            && self.queued_bytes + change.record.len() <= MAX_QUEUED_BYTES
-        {
+            return;
+        }
+
+        let has_room = self.queue.len() < MAX_QUEUED_CHANGES
+            && self.queued_bytes + change.record.len() <= MAX_QUEUED_BYTES;
+        if has_room {
             let record = copy.get_or_insert_with(|| Bytes::copy_from_slice(&change.record)).clone();
             self.queued_bytes += record.len();
             self.queue.push_back(QueuedChange { revision, kind: change.kind, record });
-        } else {
-            while let Some(partial) = self.queue.pop_back_if(|queued| queued.revision == revision) {
-                self.queued_bytes -= partial.record.len();
-            }
-            self.unread = Some(Unread { first: revision, last: revision });
+            return;
         }
+
+        // The queue has only whole revisions, so all of this one is left to the history.
+        while let Some(partial) = self.queue.pop_back_if(|queued| queued.revision == revision) {
+            self.queued_bytes -= partial.record.len();
+        }
+        self.unread = Some(Unread { first: revision, last: revision });
     }
 }

@@ -162,11 +162,12 @@ impl Watcher {
         let waker = Waker::from(Arc::clone(&parker));
         loop {
             let step = self.step(Some(&waker))?;
-            match (step, deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))) {
-                (Step::Events(events), _) => return Ok(Some(events)),
-                (_, Some(Duration::ZERO)) => return Ok(None),
-                (Step::Again, _) => {}
-                (Step::Wait, left) => parker.park(left),
+            let time_left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            match step {
+                Step::Events(events) => return Ok(Some(events)),
+                _ if time_left == Some(Duration::ZERO) => return Ok(None),
+                Step::Again => {}
+                Step::Wait => parker.park(time_left),
             }
         }
     }
@@ -175,7 +176,11 @@ impl Watcher {
         if let Some((error, _)) = &self.end {
             return Err(error.clone());
         }
-        self.try_step(waker).inspect_err(|error| self.end = Some((error.clone(), self.revision())))
+        let step = self.try_step(waker);
+        if let Err(error) = &step {
+            self.end = Some((error.clone(), self.revision()));
+        }
+        step
     }
 
     fn try_step(&mut self, waker: Option<&Waker>) -> Result<Step> {
@@ -191,6 +196,11 @@ impl Watcher {
         let Some(revision) = self.buffer.front().map(|change| change.revision) else {
             return Ok(Step::Again);
         };
+        self.take_events(revision).map(Step::Events)
+    }
+
+    /// Removes the changes of the buffer's first revision, and returns their events.
+    fn take_events(&mut self, revision: Revision) -> Result<Vec<Event>> {
         let changes = self.buffer.iter().take_while(|change| change.revision == revision);
         let events = changes.map(|change| Event::decode(change.kind, change.record.clone()));
         let mut events = events.collect::<Result<Vec<_>, _>>().map_err(|error| self.read_failed(error))?;
@@ -198,30 +208,36 @@ impl Watcher {
             self.read_previous(&mut events)?;
         }
         if self.hidden_bytes > 0 {
-            events.iter_mut().for_each(|event| event.remove_prefix(self.hidden_bytes));
+            for event in &mut events {
+                event.remove_prefix(self.hidden_bytes);
+            }
         }
+
+        // The changes stay in the buffer until here, so that after an error `Watcher::revision` does not count them.
         self.buffer.drain(..events.len());
         if self.buffer.is_empty() {
             // One large revision must not leave a large buffer behind.
             self.buffer = VecDeque::new();
         }
-        Ok(Step::Events(events))
+        Ok(events)
     }
 
     /// Reads a slice of the history into the empty buffer. A revision is never split.
     fn read_history(&mut self, unread: Unread) -> Result<()> {
         let view = self.member.reader().view();
-        if unread.first < oldest_revision(&view) {
-            return Err(Error::Compacted { oldest: oldest_revision(&view) });
+        let oldest = oldest_revision(&view);
+        if unread.first < oldest {
+            return Err(Error::Compacted { oldest });
         }
+
         let mut found = VecDeque::new();
         let mut bytes = 0;
         let mut current = unread.first;
         let mut reached = unread.last;
         let mut changes = view.changes(unread.first);
         let mut buffer = Vec::new();
-        for (records, change) in std::iter::from_fn(|| changes.try_next().transpose()).enumerate() {
-            let change = change.map_err(|error| self.read_failed(error))?;
+        let mut records = 0;
+        while let Some(change) = changes.try_next().map_err(|error| self.read_failed(error))? {
             let revision = change.revision.main;
             if revision > unread.last {
                 break;
@@ -233,6 +249,8 @@ impl Watcher {
                 break;
             }
             current = revision;
+            records += 1;
+
             if self.range.contains(change.key) {
                 let record = view.contents().read_record(change.record, &mut buffer);
                 let record = Bytes::copy_from_slice(record.map_err(|error| self.read_failed(error))?);
@@ -240,6 +258,7 @@ impl Watcher {
                 found.push_back(QueuedChange { revision, kind: change.kind, record });
             }
         }
+
         self.buffer = found;
         self.hub.advance(self.id, reached);
         Ok(())
@@ -270,7 +289,10 @@ impl Iterator for Watcher {
         if self.end.is_some() {
             return None;
         }
-        Some(self.recv()).filter(|received| !matches!(received, Err(Error::Closed)))
+        match self.recv() {
+            Err(Error::Closed) => None,
+            received => Some(received),
+        }
     }
 }
 

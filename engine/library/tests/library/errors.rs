@@ -209,8 +209,11 @@ fn a_new_store_neither_takes_the_log_of_another_nor_hides_in_it() {
 #[test]
 fn an_existing_store_does_not_open_with_the_log_of_another() {
     let root = test_support::memory_dir();
-    let [first, second, third, first_log, second_log] =
-        ["1", "2", "3", "1.log", "2.log"].map(|name| root.path().join(name));
+    let first = root.path().join("1");
+    let second = root.path().join("2");
+    let third = root.path().join("3");
+    let first_log = root.path().join("1.log");
+    let second_log = root.path().join("2.log");
     let stores =
         [(small().wal_dir(&first_log), &first), (small().wal_dir(&second_log), &second), (small(), &third)];
     for (options, dir) in &stores {

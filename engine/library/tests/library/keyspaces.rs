@@ -38,7 +38,8 @@ fn a_keyspace_has_the_ordinary_keys_below_its_name_and_no_others() {
 #[test]
 fn batches_and_transactions_change_several_keyspaces_and_each_watcher_sees_its_own() {
     let (_dir, store) = new_store(&small());
-    let [waiting, done] = ["waiting", "done"].map(|name| store.keyspace(name).unwrap());
+    let waiting = store.keyspace("waiting").unwrap();
+    let done = store.keyspace("done").unwrap();
     let live = waiting.watch(..).unwrap().with_previous();
     let mut batch = Batch::new();
     batch.put(waiting.key("1"), "one").put(waiting.key("2"), "two").put(done.key("0"), "zero");
@@ -68,7 +69,8 @@ fn a_transaction_joins_an_index_with_its_table_and_writes_while_it_iterates() {
         index.range(..).map(|pair| table.get(pair?.1)).collect()
     }
     let (_dir, store) = new_store(&small());
-    let [emails, users] = ["emails", "users"].map(|name| store.keyspace(name).unwrap());
+    let emails = store.keyspace("emails").unwrap();
+    let users = store.keyspace("users").unwrap();
     ["a", "c", "d", "e"].iter().for_each(|name| _ = users.put(name, "old").unwrap());
     let joined = store.transaction(|txn| {
         for user in txn.keyspace(&users).range(..) {
@@ -98,7 +100,8 @@ fn the_keyspaces_that_have_keys_are_listed() {
 
 #[test]
 fn a_keyspace_of_another_store_is_rejected() {
-    let ((_dir, store), (other_dir, other)) = (new_store(&small()), new_store(&small()));
+    let (_dir, store) = new_store(&small());
+    let (other_dir, other) = new_store(&small());
     let own = store.keyspace("users").unwrap();
     let foreign = other.keyspace("users").unwrap();
     let view = store.view().unwrap();

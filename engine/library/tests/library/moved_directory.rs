@@ -19,7 +19,8 @@ fn without_ticks() -> Options {
 #[test]
 fn a_store_leaves_another_one_at_its_path_alone() {
     let parent = memory_dir();
-    let [path, moved] = ["store", "moved"].map(|name| parent.path().join(name));
+    let path = parent.path().join("store");
+    let moved = parent.path().join("moved");
     let first = without_ticks().open(&path).unwrap();
     first.put("key", "first").unwrap();
     fs::rename(&path, &moved).unwrap();

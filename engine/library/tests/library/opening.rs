@@ -78,7 +78,8 @@ fn a_read_only_store_rejects_writes_and_changes_no_file() {
     drop(store);
 
     let before = files_in(dir.path());
-    let [store, second] = [(); 2].map(|()| read_only.open(&dir).unwrap());
+    let store = read_only.open(&dir).unwrap();
+    let second = read_only.open(&dir).unwrap();
     assert!(matches!(Store::open(&dir), Err(Error::Locked { .. })));
     let batch = Batch::new().put("key", "").clone();
     for result in [

@@ -63,7 +63,9 @@ fn a_restored_store_has_keys_history_and_leases_and_takes_writes() {
     store.put("k", "old").unwrap();
     store.put_with_lease("k", "new", lease).unwrap();
     let target = test_support::memory_dir();
-    let [path, dir, log] = ["backup.db", "restored", "log"].map(|name| target.path().join(name));
+    let path = target.path().join("backup.db");
+    let dir = target.path().join("restored");
+    let log = target.path().join("log");
     store.snapshot(&path).unwrap();
     for options in [small(), small().wal_dir(&log), small().wal_dir(&log)] {
         let restored = options.restore(&path, &dir).unwrap();
@@ -84,7 +86,10 @@ fn a_restored_store_has_keys_history_and_leases_and_takes_writes() {
 #[test]
 fn a_rejected_restore_names_the_directories_and_no_flags() {
     let target = test_support::memory_dir();
-    let [path, used, new, log] = ["backup.db", "used", "new", "log"].map(|name| target.path().join(name));
+    let path = target.path().join("backup.db");
+    let used = target.path().join("used");
+    let new = target.path().join("new");
+    let log = target.path().join("log");
     small().open(&used).unwrap().snapshot(&path).unwrap();
     let message = small().restore(&path, &used).unwrap_err().to_string();
     assert!(message.starts_with(&format!("cannot open {}: it holds ", used.display())), "{message}");
@@ -98,7 +103,8 @@ fn a_restore_rejects_a_corrupt_snapshot_and_creates_nothing() {
     let (_dir, store) = new_store(&small());
     store.put("k", "a value").unwrap();
     let target = test_support::memory_dir();
-    let [path, dir] = ["backup.db", "restored"].map(|name| target.path().join(name));
+    let path = target.path().join("backup.db");
+    let dir = target.path().join("restored");
     assert!(matches!(small().restore(&path, &dir), Err(Error::Io { kind: ErrorKind::NotFound, .. })));
     store.snapshot(&path).unwrap();
     let intact = fs::read(&path).unwrap();

@@ -82,7 +82,8 @@ fn a_task_receives_every_event_and_then_the_end() {
 fn a_canceled_future_loses_nothing_and_only_the_last_waker_is_woken() {
     let (_dir, store) = new_store(&small());
     let mut watcher = store.watch(..).unwrap();
-    let [first, second] = [(); 2].map(|()| Arc::new(Task::default()));
+    let first = Arc::new(Task::default());
+    let second = Arc::new(Task::default());
     assert!(first.poll(&mut watcher).is_pending() && second.poll(&mut watcher).is_pending());
     store.put("a", "").unwrap();
     store.put("b", "").unwrap();

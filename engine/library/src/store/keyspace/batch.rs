@@ -17,7 +17,8 @@ impl Batch {
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
-    /// let (users, emails) = (store.keyspace("users")?, store.keyspace("emails")?);
+    /// let users = store.keyspace("users")?;
+    /// let emails = store.keyspace("emails")?;
     /// let mut batch = graven::Batch::new();
     /// batch.keyspace(&users).put("ada", "Ada");
     /// batch.keyspace(&emails).delete("a@example.org").put("ada@example.org", "ada");

@@ -26,7 +26,8 @@ const SEPARATOR: char = '/';
 ///
 /// ```
 /// # let store = graven::Store::temporary()?;
-/// let (users, emails) = (store.keyspace("users")?, store.keyspace("emails")?);
+/// let users = store.keyspace("users")?;
+/// let emails = store.keyspace("emails")?;
 /// users.put("ada", "Ada")?;
 /// emails.put("a@example.org", "ada")?;
 ///
@@ -70,12 +71,22 @@ fn names(view: &engine::View) -> Result<Vec<String>, engine::Error> {
     let mut keys = view.range(&engine::KeyRange::all(), 0).heads_only();
     while let Some(item) = keys.try_next()? {
         let separator = item.key.iter().position(|byte| char::from(*byte) == SEPARATOR);
+        let Some(length) = separator else { continue };
         // The prefix alone is not a key of the keyspace.
-        let Some(length) = separator.filter(|length| length + 1 < item.key.len()) else { continue };
-        names.extend(str::from_utf8(&item.key[..length]).ok().filter(|_| length > 0).map(str::to_owned));
+        if length + 1 == item.key.len() {
+            continue;
+        }
+        if let Ok(name) = str::from_utf8(&item.key[..length])
+            && !name.is_empty()
+        {
+            names.push(name.to_owned());
+        }
+
+        // Skip the other keys with this prefix.
         let End::Before(start) = engine::KeyRange::prefix(&item.key[..=length]).end else { break };
         keys = view.range(&engine::KeyRange { start, end: End::Unbounded }, 0).heads_only();
     }
+    // The keys are in the order of the names with their separator: `a-b/` precedes `a/`.
     names.sort_unstable();
     Ok(names)
 }

@@ -16,9 +16,11 @@ impl Transaction {
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
-    /// let (users, emails) = (store.keyspace("users")?, store.keyspace("emails")?);
+    /// let users = store.keyspace("users")?;
+    /// let emails = store.keyspace("emails")?;
     /// store.transaction(|txn| {
-    ///     let (users, mut emails) = (txn.keyspace(&users), txn.keyspace(&emails));
+    ///     let users = txn.keyspace(&users);
+    ///     let mut emails = txn.keyspace(&emails);
     ///     for user in users.range(..) {
     ///         let (name, email) = user?;
     ///         emails.put(email, name)?;

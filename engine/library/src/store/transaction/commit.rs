@@ -35,6 +35,7 @@ pub(in crate::store) struct Sequencer {
 /// An entry of [`IN_CLOSURE`].
 struct InClosure;
 
+/// The batch of a transaction, from its place in the queue to its outcome.
 struct Submitted<'s> {
     /// `None` once `outcome` is set.
     queued: Option<local::Pending<'s>>,
@@ -43,13 +44,16 @@ struct Submitted<'s> {
 }
 
 impl Store {
-    /// Every write of keys holds the result until it is visible, except for the end of a lease.
+    /// Waits for the write's phase. Every write of keys holds the returned guard until it is visible, except for the
+    /// end of a lease.
     pub(in crate::store) fn begin_write(&self, phase: Phase) -> Result<InFlight<'_>> {
         // In the child of a `fork`, the locks may be held forever.
         self.shared.member.check().map_err(Error::from_member)?;
         let sequencer = &self.shared.sequencer;
         // In a second run this write would wait for itself. It fails in the first too, so that a test finds it.
-        if IN_CLOSURE.with(|running| running.borrow().contains(&&raw const *sequencer)) {
+        let is_in_closure =
+            IN_CLOSURE.with(|running| running.borrow().contains(&std::ptr::from_ref(sequencer)));
+        if is_in_closure {
             let reason =
                 "the closure of a transaction must write through its argument, not through the store";
             return Err(Error::InvalidArgument { reason: reason.into() });
@@ -58,6 +62,7 @@ impl Store {
     }
 }
 
+/// Commits a transaction of [`Store::begin`], without a retry.
 pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     drop(txn.checked_state()?);
     if txn.pending.is_some() {
@@ -67,30 +72,43 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     if !txn.has_writes() {
         return Ok(txn.view.revision());
     }
+
     let store = txn.store.clone();
     let in_flight = store.begin_write(Phase::Transactions)?;
-    let submitted = try_submit(&store, txn, &mut store.shared.sequencer.turns.take())?;
-    submitted.ok_or(Error::Conflict)?.wait(&store, in_flight)?.ok_or(Error::Conflict)
+    let mut turn = store.shared.sequencer.turns.take();
+    let submitted = try_submit(&store, txn, &mut turn)?;
+    // The turn ends before the wait for the disk, so that the next commits share the sync.
+    drop(turn);
+
+    let Some(submitted) = submitted else { return Err(Error::Conflict) };
+    let revision = submitted.wait(&store, in_flight)?;
+    revision.ok_or(Error::Conflict)
 }
 
+/// Runs the closure of [`Store::transaction`] until its writes are committed, or it has a result without writes.
 pub(super) fn run<T, E: From<Error>>(
     store: &Store,
     body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
 ) -> Result<T, E> {
+    // The first run blocks no other write. Without writes it has read one view, and needs no commit.
     let mut txn = store.begin()?;
     let value = call(&mut txn, body)?;
     if !txn.has_writes() {
         return Ok(value);
     }
-    let mut first = Some((txn, value));
+
+    let mut first_run = Some((txn, value));
     let mut is_repeated = false;
     loop {
         let in_flight = store.begin_write(Phase::Transactions)?;
         let mut turn = store.shared.sequencer.turns.take();
+
         let mut attempt = None;
-        if let Some((txn, value)) = first.take() {
+        if let Some((txn, value)) = first_run.take() {
             attempt = try_submit(store, txn, &mut turn)?.map(|submitted| (submitted, value));
         }
+
+        // After a conflict the closure runs again within the turn, where no write can come between it and its commit.
         if attempt.is_none() {
             // Reading pending writes has failed once. Without them, only the end of a lease can cause a conflict.
             if is_repeated {
@@ -102,6 +120,7 @@ pub(super) fn run<T, E: From<Error>>(
                 Ok(value) if txn.has_writes() => {
                     attempt = try_submit(store, txn, &mut turn)?.map(|submitted| (submitted, value));
                 }
+                // The closure has failed or written nothing, so no commit checks what it has read.
                 result => {
                     if has_read_one_revision(store, txn, turn)? {
                         return result;
@@ -111,6 +130,8 @@ pub(super) fn run<T, E: From<Error>>(
                 }
             }
         }
+
+        // The turn ends before the wait for the disk, so that the next commits share the sync.
         drop(turn);
         if let Some((submitted, value)) = attempt
             && submitted.wait(store, in_flight)?.is_some()
@@ -132,7 +153,11 @@ fn has_read_one_revision(store: &Store, txn: Transaction, turn: Turn<'_, Pending
         return Ok(true);
     }
     // The view may already show the end of a lease, whose pending keys would then outlive the others.
-    if has_lease || !seen.iter().all(|outcome| matches!(outcome.wait(), Ok(Some(_)))) {
+    if has_lease {
+        return Ok(false);
+    }
+    let have_all_succeeded = seen.iter().all(|outcome| matches!(outcome.wait(), Ok(Some(_))));
+    if !have_all_succeeded {
         return Ok(false);
     }
     // The end of a lease may be queued before a pending write, and be missing from the view.
@@ -141,7 +166,7 @@ fn has_read_one_revision(store: &Store, txn: Transaction, turn: Turn<'_, Pending
     reads.have_all_leases(&member.reader().view()).map_err(|error| Error::from_read(member, error))
 }
 
-/// Fails also if the closure has ignored the error of a write.
+/// Runs the closure once. Fails also if the closure has ignored the error of a write.
 fn call<T, E: From<Error>>(
     txn: &mut Transaction,
     body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
@@ -176,9 +201,12 @@ fn try_submit<'s>(
             return Ok(None);
         }
     }
+
     // This also drops the transaction's pending values. Otherwise `Pending::add` would copy them all.
     let State { writes, reads, .. } = txn.into_state();
     let batch = writes.to_batch();
+
+    // A pending write may still be rejected, and a lease may end, so the batch depends on those that were read.
     let read_values = reads.among(&pending.values);
     fault!(TransactionFault::TrustsPendingWrite, let read_values = BTreeMap::new());
     let has_read_values = !read_values.is_empty();
@@ -188,11 +216,14 @@ fn try_submit<'s>(
     });
     let on_leases: Vec<_> = reads.lease_conditions().collect();
     fault!(TransactionFault::IgnoresEndOfLease, let on_leases = Vec::new());
-    let request = match ValidRequest::txn(&on_values.chain(on_leases).collect::<Vec<_>>(), &batch) {
+    let conditions: Vec<_> = on_values.chain(on_leases).collect();
+    let request = match ValidRequest::txn(&conditions, &batch) {
         // The next run needs no conditions on pending values.
         Err(Error::TooLarge { .. } | Error::TooManyOperations { .. }) if has_read_values => return Ok(None),
         request => request?,
     };
+    drop(conditions);
+
     let counts = reads.counts;
     fault!(TransactionFault::IgnoresEndOfLease, let counts = Default::default());
     let queued = match request.if_counts(counts).submit(&store.shared.member) {
@@ -200,13 +231,15 @@ fn try_submit<'s>(
         Err(_) if is_of_this_turn && has_read_values => return Ok(None),
         queued => Some(queued?),
     };
+
     let mut submitted = Submitted { queued, outcome: Outcome::default(), batch };
-    if !writes.deleted.is_empty() || writes.bytes > MAX_PENDING_BYTES {
+    let may_be_pending = writes.deleted.is_empty() && writes.bytes <= MAX_PENDING_BYTES;
+    if may_be_pending {
+        pending.add(writes, &submitted.outcome);
+    } else {
         // The next turn reads these writes from its view, where no earlier pending value may hide them.
         submitted.finish();
         pending.wait_for_all();
-    } else {
-        pending.add(writes, &submitted.outcome);
     }
     Ok(Some(submitted))
 }
@@ -235,10 +268,12 @@ impl Drop for Submitted<'_> {
 impl Submitted<'_> {
     /// Commits the batch on this thread, or waits for the thread that does.
     fn finish(&mut self) {
-        if let Some(queued) = self.queued.take() {
-            let result = queued.wait().map(|response| response.map(|response| response.revision()));
-            self.outcome.get_or_init(|| result.map_err(Error::from_member));
-        }
+        let Some(queued) = self.queued.take() else { return };
+        let outcome = match queued.wait() {
+            Ok(response) => Ok(response.map(|response| response.revision())),
+            Err(error) => Err(Error::from_member(error)),
+        };
+        self.outcome.get_or_init(|| outcome);
     }
 
     /// `None` if a condition was false.
@@ -246,6 +281,9 @@ impl Submitted<'_> {
         self.finish();
         let revision = self.outcome.wait().clone()?;
         drop(in_flight);
-        Ok(revision.inspect(|revision| store.after_batch(*revision, &self.batch)))
+        if let Some(revision) = revision {
+            store.after_batch(revision, &self.batch);
+        }
+        Ok(revision)
     }
 }

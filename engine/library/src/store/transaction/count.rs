@@ -23,7 +23,9 @@ impl Transaction {
         if let Some((_, count)) = state.counts.iter().find(|(counted, _)| *counted == range) {
             return Ok(*count);
         }
-        state.reads.add_count(range.clone(), self.count_before_writes(&range)?);
+
+        let count_before_writes = self.count_before_writes(&range)?;
+        state.reads.add_count(range.clone(), count_before_writes);
         let count = self.count_after_writes(&state.writes, &range)?;
         state.counts.truncate(MAX_CACHED_COUNTS - 1);
         state.counts.insert(0, (range, count));
@@ -34,7 +36,8 @@ impl Transaction {
     pub(super) fn update_counts(&self, state: &mut State, written: &KeyRange, keys: u64) -> Result<()> {
         for (range, count) in &mut state.counts {
             if let Some(part) = intersection(range, written) {
-                *count = *count + keys - self.count_after_writes(&state.writes, &part)?;
+                let replaced_keys = self.count_after_writes(&state.writes, &part)?;
+                *count = *count + keys - replaced_keys;
             }
         }
         Ok(())
@@ -46,12 +49,8 @@ impl Transaction {
             count -= self.count_before_writes(&deleted)?;
         }
         for (key, write) in writes.in_range(range) {
-            let existed = match self.pending_value(key) {
-                _ if writes.deleted.contains(key) => false,
-                Some(value) => value.is_some(),
-                None => self.is_stored(key)?,
-            };
-            count = count + u64::from(write.value.is_some()) - u64::from(existed);
+            let existed = !writes.deleted.contains(key) && self.exists_before_writes(key)?;
+            count = count_after_write(count, existed, write.value.is_some());
         }
         Ok(count)
     }
@@ -60,16 +59,34 @@ impl Transaction {
     fn count_before_writes(&self, range: &KeyRange) -> Result<u64> {
         count_step();
         let mut count = self.view.count(crate::KeyRange(range.clone()))?;
-        for (key, pending) in self.pending.iter().flat_map(|pending| pending.range::<[u8], _>(bounds(range)))
-        {
-            count = count + u64::from(pending.value.is_some()) - u64::from(self.is_stored(key)?);
+        if let Some(pending) = &self.pending {
+            for (key, write) in pending.range::<[u8], _>(bounds(range)) {
+                let existed = self.is_stored(key)?;
+                count = count_after_write(count, existed, write.value.is_some());
+            }
         }
         Ok(count)
+    }
+
+    fn exists_before_writes(&self, key: &[u8]) -> Result<bool> {
+        match self.pending_value(key) {
+            Some(value) => Ok(value.is_some()),
+            None => self.is_stored(key),
+        }
     }
 
     fn is_stored(&self, key: &[u8]) -> Result<bool> {
         count_step();
         let found = self.view.stored().get(key, 0).map(|item| item.is_some());
         found.map_err(|error| Error::from_read(&self.store.shared.member, error))
+    }
+}
+
+/// The count of a range after a write of one of its keys.
+fn count_after_write(count: u64, existed: bool, exists: bool) -> u64 {
+    match (existed, exists) {
+        (false, true) => count + 1,
+        (true, false) => count - 1,
+        _ => count,
     }
 }

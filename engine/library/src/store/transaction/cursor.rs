@@ -37,8 +37,8 @@ impl Cursor {
             count_step();
             if !self.seek_past_skipped(state) {
                 let Some(key) = self.next_key(txn)? else { break None };
-                let is_deleted = txn.pending_value(&key).is_some_and(|value| value.is_none());
-                if !is_deleted && state.writes.get(&key).is_none() {
+                let has_pending_deletion = matches!(txn.pending_value(&key), Some(None));
+                if !has_pending_deletion && state.writes.get(&key).is_none() {
                     break Some(key);
                 }
                 self.pop(txn, &key)?;
@@ -63,7 +63,7 @@ impl Cursor {
         {
             entry = stored.pop(self.side);
         }
-        self.rest = self.rest.take().and_then(|rest| beyond(rest, key, self.side));
+        self.pass(key);
         Ok(match txn.pending_value(key) {
             Some(value) => value.map(|value| (value.to_vec(), None)),
             None => entry.map(|entry| (entry.value, entry.lease)),
@@ -82,20 +82,36 @@ impl Cursor {
             (Side::Back, End::Before(end)) => end.strip_suffix(b"\0").map(|key| end.slice(..key.len())),
             (Side::Back, _) => None,
         });
-        if let Some(key) = edge.filter(|key| state.writes.get(key).is_some()) {
-            self.rest = self.rest.take().and_then(|rest| beyond(rest, &key, self.side));
+        if let Some(key) = edge
+            && state.writes.get(&key).is_some()
+        {
+            self.pass(&key);
         }
         true
+    }
+
+    /// Removes all keys up to and including `key` from the rest of the range.
+    fn pass(&mut self, key: &[u8]) {
+        if let Some(rest) = self.rest.take() {
+            self.rest = beyond(rest, key, self.side);
+        }
     }
 
     /// The next key of the view or of a pending write.
     fn next_key(&mut self, txn: &Transaction) -> Result<Option<Vec<u8>>> {
         let Some(rest) = &self.rest else { return Ok(None) };
         let open = || txn.view.clone().into_range(crate::KeyRange(rest.clone()));
-        let stored = self.stored.get_or_insert_with(open).peek(self.side)?.map(|entry| &entry.key[..]);
+        let stored = self.stored.get_or_insert_with(open).peek(self.side)?;
+        let stored_key = stored.map(|entry| &entry.key[..]);
         let pending = txn.pending.as_ref().and_then(|pending| first_in(pending, rest, self.side));
-        let keys = [stored, pending.map(|(key, _)| &key[..])].into_iter().flatten();
-        Ok(if self.side == Side::Front { keys.min() } else { keys.max() }.map(<[u8]>::to_vec))
+        let pending_key = pending.map(|(key, _)| &key[..]);
+
+        let keys = [stored_key, pending_key].into_iter().flatten();
+        let nearest = match self.side {
+            Side::Front => keys.min(),
+            Side::Back => keys.max(),
+        };
+        Ok(nearest.map(<[u8]>::to_vec))
     }
 
     /// The part of `range` that the cursor passes before it reaches `key`.

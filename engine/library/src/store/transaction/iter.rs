@@ -52,9 +52,16 @@ impl<'t> TransactionIter<'t> {
     }
 
     fn step(&mut self, side: Side) -> Result<Option<Pair>> {
-        let Some(rest) = self.rest.take() else { return self.failure.take().map_or(Ok(None), Err) };
+        // The rest is put back only after a success, so the iterator ends after an error.
+        let Some(rest) = self.rest.take() else {
+            return match self.failure.take() {
+                Some(error) => Err(error),
+                None => Ok(None),
+            };
+        };
         let mut state = self.txn.checked_state()?;
         let Some((mut key, value)) = self.next_pair(&mut state, &rest, side)? else {
+            // The transaction has learned that the range has no further key, so all of it counts as read.
             fault!(TransactionFault::ForgetsEndOfRange, return Ok(None));
             record(&mut state, side, self.whole.clone());
             return Ok(None);
@@ -70,11 +77,16 @@ impl<'t> TransactionIter<'t> {
         let cursor = &mut self.cursors[side as usize];
         let unwritten = cursor.peek(self.txn, state)?.filter(|key| rest.contains(key));
         let own = first_in(&state.writes.puts, rest, side);
-        let is_nearer =
-            |key: &Vec<u8>| own.is_none_or(|(own, _)| (key[..] < own[..]) == (side == Side::Front));
-        let Some(key) = unwritten.filter(is_nearer) else {
-            return Ok(own.and_then(|(key, put)| Some((key.to_vec(), put.value.as_ref()?.to_vec()))));
+        let is_nearer = |key: &Vec<u8>| match (own, side) {
+            (None, _) => true,
+            (Some((own_key, _)), Side::Front) => key[..] < own_key[..],
+            (Some((own_key, _)), Side::Back) => key[..] >= own_key[..],
         };
+        let Some(key) = unwritten.filter(is_nearer) else {
+            let Some((key, put)) = own else { return Ok(None) };
+            return Ok(put.value.as_ref().map(|value| (key.to_vec(), value.to_vec())));
+        };
+
         let (value, lease) = cursor.pop(self.txn, &key)?.expect("the cursor has just found the key");
         state.reads.add_lease(&key, lease);
         Ok(Some((key, value)))
@@ -90,6 +102,7 @@ impl<'t> TransactionIter<'t> {
     }
 }
 
+/// Counts a range as read.
 fn record(state: &mut State, side: Side, range: engine::KeyRange) {
     fault!(
         TransactionFault::ForgetsBackwardRange,

@@ -137,6 +137,7 @@ impl Transaction {
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let key = key.as_ref();
         let mut state = self.checked_state()?;
+        // An own write hides the key, so no other write can conflict with this read.
         if let Some(own) = state.writes.get(key) {
             return Ok(own.map(<[u8]>::to_vec));
         }
@@ -205,7 +206,8 @@ impl Transaction {
             if !state.counts.is_empty()
                 && let Some(written) = half_open(engine::KeyRange::single(Bytes::copy_from_slice(key)))
             {
-                self.update_counts(state, &written, value.is_some().into())?;
+                let keys_afterward = if value.is_some() { 1 } else { 0 };
+                self.update_counts(state, &written, keys_afterward)?;
             }
             state.writes.set(key, value, lease)
         })
@@ -230,19 +232,27 @@ impl Transaction {
 
     fn write<T>(&self, change: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
         let mut state = self.checked_state()?;
-        change(&mut state).inspect_err(|error| state.failure = Some(error.clone()))
+        let result = change(&mut state);
+        if let Err(error) = &result {
+            state.failure = Some(error.clone());
+        }
+        result
     }
 
     /// The value of a key after the pending writes. The outer `None` means that they do not change the key.
     fn pending_value(&self, key: &[u8]) -> Option<Option<&[u8]>> {
-        Some(self.pending.as_ref()?.get(key)?.value.as_deref())
+        let pending = self.pending.as_ref()?.get(key)?;
+        Some(pending.value.as_deref())
     }
 
     /// Fails if the store is unusable, or if a write has failed.
     fn checked_state(&self) -> Result<MutexGuard<'_, State>> {
         self.store.shared.member.check().map_err(Error::from_member)?;
         let state = self.state();
-        state.failure.clone().map_or(Ok(state), Err)
+        if let Some(error) = &state.failure {
+            return Err(error.clone());
+        }
+        Ok(state)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

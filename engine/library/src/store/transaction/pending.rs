@@ -49,7 +49,9 @@ impl Pending {
         while let Some((outcome, keys)) = self.batches.pop_front_if(|(outcome, _)| outcome.get().is_some()) {
             let values = Arc::make_mut(&mut self.values);
             for key in keys {
-                if values.get(&key).is_some_and(|value| Arc::ptr_eq(&value.writer, &outcome)) {
+                // A later batch may have replaced the value.
+                let is_own = values.get(&key).is_some_and(|value| Arc::ptr_eq(&value.writer, &outcome));
+                if is_own {
                     values.remove(&key);
                 }
             }
@@ -58,7 +60,9 @@ impl Pending {
 
     /// Waits until nothing is pending.
     pub(super) fn wait_for_all(&mut self) {
-        self.batches.iter().for_each(|(outcome, _)| _ = outcome.wait());
+        for (outcome, _) in &self.batches {
+            outcome.wait();
+        }
         self.remove_finished();
     }
 

@@ -24,8 +24,9 @@ pub(super) struct Phases {
 struct State {
     current: Phase,
     running: usize,
-    /// By phase: the writes that wait for it, and how often it has begun after a wait.
+    /// By phase: the writes that wait for it.
     waiting: [usize; 2],
+    /// By phase: how often it has begun after a wait.
     beginnings: [u64; 2],
 }
 
@@ -40,10 +41,14 @@ impl Phase {
 
 impl Phases {
     pub(super) fn enter(&self, phase: Phase) -> InFlight<'_> {
-        let (mut state, index) = (self.lock(), phase as usize);
-        if state.running == 0 || (state.current == phase && state.waiting[phase.other() as usize] == 0) {
-            (state.current, state.running) = (phase, state.running + 1);
+        let mut state = self.lock();
+        let may_join = state.current == phase && state.waiting[phase.other() as usize] == 0;
+        if state.running == 0 || may_join {
+            state.current = phase;
+            state.running += 1;
         } else {
+            // The last write of the other phase counts this one as running, and wakes it.
+            let index = phase as usize;
             state.waiting[index] += 1;
             let seen = state.beginnings[index];
             drop(self.began[index].wait_while(state, |state| state.beginnings[index] == seen));
@@ -62,7 +67,8 @@ impl Drop for InFlight<'_> {
         state.running -= 1;
         let next = state.current.other();
         if state.running == 0 && state.waiting[next as usize] > 0 {
-            (state.current, state.running) = (next, std::mem::take(&mut state.waiting[next as usize]));
+            state.current = next;
+            state.running = std::mem::take(&mut state.waiting[next as usize]);
             state.beginnings[next as usize] += 1;
             drop(state);
             self.0.began[next as usize].notify_all();

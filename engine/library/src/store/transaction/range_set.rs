@@ -52,14 +52,16 @@ impl RangeSet {
 
     /// The parts of `range` that are in the set, in descending order.
     pub(super) fn within(&self, range: &KeyRange) -> impl Iterator<Item = KeyRange> {
-        let earlier = self.ends.range::<[u8], _>((Bound::Unbounded, bounds(range).1));
+        let (_, end) = bounds(range);
+        let earlier = self.ends.range::<[u8], _>((Bound::Unbounded, end));
         earlier.rev().map_while(|other| intersection(&to_range(other), range))
     }
 
     /// If one side of `range` is in the set, removes that part of it and returns true. `None` is the empty range.
     pub(super) fn trim(&self, range: &mut Option<KeyRange>, side: Side) -> bool {
         let Some(rest) = range else { return false };
-        let edge = if side == Side::Front { Bound::Included(&rest.start[..]) } else { bounds(rest).1 };
+        let (start, end) = bounds(rest);
+        let edge = if side == Side::Front { start } else { end };
         match (side, self.last_up_to(edge)) {
             (Side::Front, Some((_, End::Unbounded))) => *range = None,
             (Side::Front, Some((_, End::Before(end)))) if *end > rest.start => rest.start = end.clone(),
@@ -68,7 +70,9 @@ impl RangeSet {
             }
             _ => return false,
         }
-        range.take_if(|rest| rest.is_empty());
+        if range.as_ref().is_some_and(KeyRange::is_empty) {
+            *range = None;
+        }
         true
     }
 
@@ -83,7 +87,11 @@ impl RangeSet {
             _ => Bound::Unbounded,
         };
         let (start, end) = self.last_up_to(end)?;
-        let start = (!matches!(end, End::Before(end) if *end < range.start)).then(|| start.clone())?;
+        let leaves_gap = matches!(end, End::Before(end) if *end < range.start);
+        if leaves_gap {
+            return None;
+        }
+        let start = start.clone();
         self.ends.remove_entry(&start).map(|(start, end)| KeyRange { start, end })
     }
 }
@@ -99,7 +107,8 @@ pub(super) fn half_open(range: KeyRange) -> Option<KeyRange> {
 /// The keys that two half-open ranges share, unless there are none.
 pub(super) fn intersection(one: &KeyRange, other: &KeyRange) -> Option<KeyRange> {
     let end = if reaches(&one.end, &other.end) { &other.end } else { &one.end };
-    half_open(KeyRange { start: (&one.start).max(&other.start).clone(), end: end.clone() })
+    let start = std::cmp::max(&one.start, &other.start);
+    half_open(KeyRange { start: start.clone(), end: end.clone() })
 }
 
 fn to_range((start, end): (&Bytes, &End)) -> KeyRange {
@@ -107,7 +116,10 @@ fn to_range((start, end): (&Bytes, &End)) -> KeyRange {
 }
 
 fn is_below(key: &[u8], end: &End) -> bool {
-    !matches!(end, End::Before(end) if &end[..] <= key)
+    match end {
+        End::Before(end) => key < &end[..],
+        _ => true,
+    }
 }
 
 /// Whether `end` is not below `other`.

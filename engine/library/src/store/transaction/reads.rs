@@ -10,7 +10,7 @@ use super::count_step;
 use super::pending::PendingValues;
 use super::range_set::RangeSet;
 use crate::key_range::bounds;
-use crate::{Condition, LeaseId};
+use crate::{Condition, LeaseId, Revision};
 
 #[derive(Default)]
 pub(super) struct Reads {
@@ -55,20 +55,26 @@ impl Reads {
         if new.revision() == old.revision() {
             return Ok(true);
         }
+        Ok(self.are_keys_unchanged(old, new)? && self.are_ranges_unchanged(old, new)?)
+    }
+
+    fn are_keys_unchanged(&self, old: &engine::View, new: &engine::View) -> Result<bool, engine::Error> {
         for key in &self.keys {
-            let modified =
-                |view: &engine::View| view.get(key, 0).map(|item| item.map(|item| item.head.modified));
-            let before = modified(old)?;
+            let before = mod_revision(old, key)?;
             fault!(
                 TransactionFault::IgnoresCreatedKey,
                 if before.is_none() {
                     continue;
                 }
             );
-            if modified(new)? != before {
+            if mod_revision(new, key)? != before {
                 return Ok(false);
             }
         }
+        Ok(true)
+    }
+
+    fn are_ranges_unchanged(&self, old: &engine::View, new: &engine::View) -> Result<bool, engine::Error> {
         for range in self.ranges.iter() {
             // Without a newer key, the range has a subset of its old keys. The count then shows a deletion.
             let mut keys = new.range(&range, 0).heads_only();
@@ -101,13 +107,14 @@ impl Reads {
             .collect()
     }
 
-    /// Whether it is certain that the end of no lease has deleted a key that was read, up to the revision of `view`.
+    /// True only if the leases of all keys that were read still exist in `view`.
     pub(super) fn have_all_leases(&self, view: &engine::View) -> Result<bool, engine::Error> {
         for lease in self.leases.keys() {
             if view.system_get(engine::SystemBucket::Lease, &lease.get().to_be_bytes())?.is_none() {
                 return Ok(false);
             }
         }
+        // The leases of counted keys are unknown.
         Ok(self.counts.is_empty())
     }
 
@@ -115,4 +122,10 @@ impl Reads {
     pub(super) fn lease_conditions(&self) -> impl Iterator<Item = Condition> {
         self.leases.iter().map(|(lease, key)| Condition::lease(key, *lease))
     }
+}
+
+/// `None` if the key does not exist.
+fn mod_revision(view: &engine::View, key: &[u8]) -> Result<Option<Revision>, engine::Error> {
+    let item = view.get(key, 0)?;
+    Ok(item.map(|item| item.head.modified))
 }

@@ -58,16 +58,20 @@ impl Queue {
         if self.is_taken || self.overtakes == MAX_OVERTAKES {
             return false;
         }
-        self.overtakes += u32::from(!self.waiting.is_empty());
+        if !self.waiting.is_empty() {
+            self.overtakes += 1;
+        }
         self.is_taken = true;
         true
     }
 
     /// For a waiting thread.
     fn try_take_as_first(&mut self, own: &Arc<Parker>) -> bool {
-        if self.is_taken || self.waiting.pop_front_if(|first| Arc::ptr_eq(first, own)).is_none() {
+        let is_first = self.waiting.front().is_some_and(|first| Arc::ptr_eq(first, own));
+        if self.is_taken || !is_first {
             return false;
         }
+        self.waiting.pop_front();
         self.overtakes = 0;
         self.is_taken = true;
         true

@@ -8,7 +8,7 @@ use mutants::fault;
 
 use super::range_set::RangeSet;
 use crate::key_range::bounds;
-use crate::operation::Operation;
+use crate::operation::{NO_END, Operation};
 use crate::request::check_size;
 use crate::{Batch, Error, LeaseId, Result};
 
@@ -58,24 +58,28 @@ impl Writes {
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }
-        let replaced = self.of_key(key).map(|write| write.operation(key).txn_len());
-        let bytes =
-            (self.bytes - replaced.unwrap_or(0)).saturating_add(key_operation(key, value, lease).txn_len());
-        check_size(bytes, self.len() + usize::from(replaced.is_none()))?;
+
+        let replaced_bytes = self.of_key(key).map(|write| write.operation(key).txn_len());
+        let added_bytes = key_operation(key, value, lease).txn_len();
+        let bytes = (self.bytes - replaced_bytes.unwrap_or(0)).saturating_add(added_bytes);
+        let is_replacement = replaced_bytes.is_some();
+        let operations = if is_replacement { self.len() } else { self.len() + 1 };
+        check_size(bytes, operations)?;
+
         self.bytes = bytes;
-        let (kind, other) = match value {
-            Some(_) => (&mut self.puts, &mut self.deletions),
-            None => (&mut self.deletions, &mut self.puts),
-        };
-        if replaced.is_some() {
-            other.remove(key);
+        if is_replacement {
+            let other_kind = if value.is_some() { &mut self.deletions } else { &mut self.puts };
+            other_kind.remove(key);
         }
-        kind.insert(Bytes::copy_from_slice(key), Write { value: value.map(Bytes::copy_from_slice), lease });
+        let own_kind = if value.is_some() { &mut self.puts } else { &mut self.deletions };
+        let key = Bytes::copy_from_slice(key);
+        own_kind.insert(key, Write { value: value.map(Bytes::copy_from_slice), lease });
         Ok(())
     }
 
     /// The range must be half-open. After an error the writes must not be used.
     pub(super) fn delete_range(&mut self, range: KeyRange) -> Result<()> {
+        // The writes of single keys take effect after the ranges, so the earlier ones in this range must go.
         for writes in [&mut self.puts, &mut self.deletions] {
             let covered: Vec<_> =
                 writes.range::<[u8], _>(bounds(&range)).map(|(key, _)| key.clone()).collect();
@@ -83,6 +87,7 @@ impl Writes {
                 self.bytes -= write.operation(&key).txn_len();
             }
         }
+
         let merged = self.deleted.merge(range, |replaced| self.bytes -= range_operation(&replaced).txn_len());
         self.bytes += range_operation(&merged).txn_len();
         check_size(self.bytes, self.len())
@@ -125,6 +130,6 @@ fn key_operation<'a>(key: &'a [u8], value: Option<&'a [u8]>, lease: Option<Lease
 }
 
 fn range_operation(range: &KeyRange) -> Operation<'_> {
-    let range_end = if let End::Before(end) = &range.end { &end[..] } else { b"\0" };
+    let range_end = if let End::Before(end) = &range.end { &end[..] } else { NO_END };
     Operation::Delete { key: &range.start, range_end }
 }

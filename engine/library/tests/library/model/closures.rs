@@ -67,7 +67,8 @@ impl Read {
 
 /// Keeps all later requests in the queue, until the result is dropped.
 fn block_commits<'s>(scope: &'s Scope<'s, '_>, store: &'s Store) -> Sender<()> {
-    let ((release, released), (block, blocked)) = (mpsc::channel(), mpsc::channel());
+    let (release, released) = mpsc::channel();
+    let (block, blocked) = mpsc::channel();
     let check: Check = Box::new(move |_| {
         block.send(()).unwrap();
         Ok(released.recv().is_ok())
@@ -150,16 +151,15 @@ impl Test<'_> {
 
     fn reads(&mut self, leased: Key) -> [Read; 3] {
         let from_leased = Range::Bounds(Bound::Included(leased.clone()), Bound::Unbounded);
-        let [of_lease, other] =
-            [(leased, from_leased), (self.inputs.key(), self.inputs.range())].map(|(key, range)| match self
-                .inputs
-                .0
-                .random_range(0..3)
-            {
-                0 => Read::Get(key),
-                1 => Read::Scan(range),
-                _ => Read::Count(range),
-            });
+        let other_key = self.inputs.key();
+        let other_range = self.inputs.range();
+        let mut read = |key, range| match self.inputs.0.random_range(0..3) {
+            0 => Read::Get(key),
+            1 => Read::Scan(range),
+            _ => Read::Count(range),
+        };
+        let of_lease = read(leased, from_leased);
+        let other = read(other_key, other_range);
         [Read::Get(CONTENDED.into()), of_lease, other]
     }
 }

@@ -47,7 +47,8 @@ fn a_closure_that_fails_or_panics_writes_nothing_and_blocks_nobody() {
 
 #[test]
 fn a_write_to_the_store_within_a_closure_is_an_error() {
-    let ((_dir, store), (_other_dir, other)) = (new_store(&small()), new_store(&small()));
+    let (_dir, store) = new_store(&small());
+    let (_other_dir, other) = new_store(&small());
     let body = |_: &mut Transaction| {
         let nested = store.transaction(|txn| txn.put("k", "v"));
         for error in [store.put("k", "v").err(), store.write(Batch::new().delete("k")).err(), nested.err()] {
