@@ -1,15 +1,7 @@
-//! An embedded key-value store with history, watches and leases.
+// The file is a link to `engine/README.md`, which a package has as a copy.
+#![doc = include_str!("../README.md")]
 //!
-//! ```
-//! # let dir = tempfile::tempdir()?;
-//! let store = graven::Store::open(&dir)?;
-//! store.put("greeting", "hello")?;
-//! assert_eq!(store.get("greeting")?.unwrap(), b"hello");
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
-//!
-//! Keys and values are bytes, and keys are ordered. Every write is atomic, is durable when it returns, and gets the
-//! next [`Revision`]. Threads that write at the same time share one sync. Reads never wait for writes.
+//! ## Which type to use
 //!
 //! | to | use |
 //! |---|---|
@@ -24,21 +16,6 @@
 //! | load much data | [`Loader`] |
 //! | test with a store that leaves nothing behind | [`Store::temporary`] |
 //! | make a backup, and restore it | [`Store::snapshot`], [`Store::restore`] |
-//!
-//! The directory is the data directory of a Graven cluster with one member. `graven --data-dir` serves it to etcd's
-//! clients, and can add members to it.
-//!
-//! # Threads and failures
-//!
-//! A write runs on the thread that calls it. An open store has two background threads, for checkpoints, compaction,
-//! defragmentation, scrubbing and the expiry of leases, which sleep while it is idle.
-//! It never ends the process, prints, or installs a signal handler. An I/O error or corruption in its own
-//! files *poisons* the store: that call and all later ones return the [`Error`], until the directory is opened again.
-//!
-//! The database file is memory-mapped. As with any mapped file, the kernel sends `SIGBUS` if the device cannot read a
-//! page, or if another process truncates the file.
-//!
-//! In the child of a `fork`, the stores, views and watchers of its parent return [`Error::Forked`].
 
 mod batch;
 mod condition;

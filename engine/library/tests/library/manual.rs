@@ -1,8 +1,10 @@
-//! The tables of the manual name every option and every error.
+//! The tables of the manual name every option and every error, and the front page names files that exist.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 const MANUAL: &str = include_str!("../../manual.txt");
+const FRONT_PAGE: &str = include_str!("../../README.md");
 
 /// The names in the first column of the table that has this header.
 fn listed(header: &str) -> BTreeSet<&'static str> {
@@ -30,4 +32,15 @@ fn every_error_is_listed() {
     let items = lines.take_while(|line| *line != "}").filter_map(|line| line.strip_prefix("    "));
     let variants = items.filter(|item| item.starts_with(char::is_uppercase)).map(first_word);
     assert_eq!(listed("| error |"), variants.collect());
+}
+
+#[test]
+fn the_paths_of_the_front_page_exist() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let spans = FRONT_PAGE.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
+    let paths: Vec<_> =
+        spans.filter(|span| span.starts_with("engine/") || span.starts_with("wal/")).collect();
+    assert!(paths.contains(&"engine/state/src/local/commit.rs"), "{paths:?}");
+    let missing: Vec<_> = paths.into_iter().filter(|path| !root.join(path).exists()).collect();
+    assert!(missing.is_empty(), "{missing:?}");
 }
