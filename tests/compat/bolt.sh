@@ -14,7 +14,9 @@ compare_listings() { # WHAT
 	diff <("$bolt" list "$dir/db") <("$ours" list "$dir/db") >"$dir/difference" ||
 		{ echo "$1: DIFFERENCE"; head -n 5 "$dir/difference"; exit 1; }
 }
-for seed in $(seq 60); do
+first=${GRAVEN_SEED:-1} count=${GRAVEN_SEEDS:-60}
+[[ $first =~ ^(0|[1-9][0-9]*)$ && $count =~ ^[1-9][0-9]*$ ]] || { echo "GRAVEN_SEED or GRAVEN_SEEDS is invalid" >&2; exit 2; }
+for ((seed = first; seed < first + count; seed++)); do
 	for page_bytes in 1024 4096 16384 65536; do
 		rm -f "$dir/db"
 		"$bolt" make "$seed" "$page_bytes" "$dir/db"
@@ -24,4 +26,4 @@ for seed in $(seq 60); do
 	"$bolt" check "$dir/db"
 	compare_listings "graven-bolt's file of seed $seed"
 done
-echo "300 files are read alike"
+echo "$((5 * count)) files are read alike"

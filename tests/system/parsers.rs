@@ -1,8 +1,7 @@
 //! Feeds every parser of external input with seeded mutations of valid input.
 //!
-//! `GRAVEN_PARSERS_SEED` overrides the seed, and `GRAVEN_PARSERS_ROUNDS` multiplies the number of inputs. Without it
-//! a parser gets a hundredth of its inputs, or a fifth at the full size. A failing input is printed as a literal to
-//! paste into the examples.
+//! `GRAVEN_PARSERS_ROUNDS` multiplies the number of inputs. Without it a parser gets a hundredth of its inputs, or a
+//! fifth at the full size. A failing input is printed as a literal to paste into the examples.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -73,7 +72,7 @@ fn feed(target: &Target, seed: u64, rounds: u32) -> Result<(), String> {
 
 #[test]
 fn no_parser_panics_on_mutated_input() {
-    let seed = variable("GRAVEN_PARSERS_SEED").unwrap_or(27);
+    let seed = test_size::seed(27);
     let times: Option<u32> = variable("GRAVEN_PARSERS_ROUNDS");
     let rounds =
         |target: &Target| times.map_or(target.rounds.div_ceil(sized(100, 5)), |times| target.rounds * times);

@@ -131,15 +131,15 @@ fn compact_beside_changes(seed: u64, uses_read_ahead: bool) -> (usize, u32, u64)
     (removed, store.contents().hash_all().unwrap(), store.data_bytes())
 }
 
-fn compare_with_plain_slices(seeds: u64) {
-    for seed in 0..seeds {
+fn compare_with_plain_slices(seeds: std::ops::Range<u64>) {
+    for seed in seeds {
         assert_eq!(compact_beside_changes(seed, true), compact_beside_changes(seed, false), "seed {seed}");
     }
 }
 
 #[test]
 fn outdated_results_are_discarded() {
-    compare_with_plain_slices(sized(2, 6));
+    compare_with_plain_slices(test_size::seeds(0..sized(2, 6)));
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn planted_faults_are_found() {
     for fault in [StaleDropAdopted, StaleRepackAdopted, SkipsTombstones, StaleSummaryUsed] {
         let run = std::thread::spawn(move || {
             fault.plant();
-            compare_with_plain_slices(6);
+            compare_with_plain_slices(0..6);
         });
         assert!(run.join().is_err(), "{fault:?} was not found");
     }

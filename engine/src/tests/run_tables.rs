@@ -97,7 +97,7 @@ fn a_table_serves_later_views_until_a_run_is_retired() {
 #[test]
 fn held_and_new_views_agree_with_a_model() {
     let mut with_table = 0;
-    for seed in 0..sized(1, 4) {
+    for seed in test_size::seeds(0..sized(1, 4)) {
         println!("seed {seed}");
         let mut store = open();
         let mut model = Model::new();
@@ -119,5 +119,7 @@ fn held_and_new_views_agree_with_a_model() {
             }
         }
     }
-    assert!(with_table > sized(15, 60), "only {with_table} views had a table");
+    if test_size::has_usual_seeds() {
+        assert!(with_table > sized(15, 60), "only {with_table} views had a table");
+    }
 }

@@ -106,12 +106,14 @@ fn overwrite_older(store: &mut Store) {
     store.publish();
 }
 
-fn explore(schedules: u64, schedule: fn()) {
+const SEED: u64 = 1;
+
+fn explore(seed: u64, schedules: u64, schedule: fn()) {
     EXPLORED.set(true);
     let mut config = shuttle::Config::new();
     // Pages are copied on the stack.
     config.stack_size = 1 << 20;
-    let scheduler = shuttle::scheduler::RandomScheduler::new_from_seed(1, schedules as usize);
+    let scheduler = shuttle::scheduler::RandomScheduler::new_from_seed(seed, schedules as usize);
     let runner = shuttle::Runner::new(scheduler, config);
     let explored = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runner.run(schedule)));
     EXPLORED.set(false);
@@ -122,14 +124,14 @@ fn explore(schedules: u64, schedule: fn()) {
 
 #[test]
 fn views_are_consistent_under_every_schedule() {
-    explore(scaled(SCHEDULES), one_schedule);
+    explore(test_size::seed(SEED), scaled(SCHEDULES), one_schedule);
     println!("{} schedules", scaled(SCHEDULES));
 }
 
 #[test]
 fn reuse_under_a_reader_is_found_by_a_schedule() {
     plant(EngineFault::ReuseUnderReader);
-    let explored = std::panic::catch_unwind(|| explore(SCHEDULES, one_schedule));
+    let explored = std::panic::catch_unwind(|| explore(SEED, SCHEDULES, one_schedule));
     assert!(explored.is_err(), "a page reused under a view must be found");
 }
 
@@ -180,11 +182,11 @@ fn one_schedule_with_hints() {
 
 #[test]
 fn hints_are_valid_under_every_schedule() {
-    explore(scaled(HINT_SCHEDULES), one_schedule_with_hints);
+    explore(test_size::seed(SEED), scaled(HINT_SCHEDULES), one_schedule_with_hints);
 }
 
 #[test]
 fn an_outdated_copy_of_a_leaf_is_found_by_a_schedule() {
     HintFault::IgnoresReuse.plant();
-    assert!(std::panic::catch_unwind(|| explore(HINT_SCHEDULES, one_schedule_with_hints)).is_err());
+    assert!(std::panic::catch_unwind(|| explore(SEED, HINT_SCHEDULES, one_schedule_with_hints)).is_err());
 }

@@ -76,24 +76,28 @@ fn best_survivor_wins(seed: u64, voters: u64, notice: fn(&mut Cluster, usize)) -
     Ok(())
 }
 
-fn elections(notice: fn(&mut Cluster, usize)) -> CheckResult {
-    (0..test_size::sized(8, 40)).try_for_each(|seed| {
+fn usual_seeds() -> std::ops::Range<u64> {
+    0..test_size::sized(8, 40)
+}
+
+fn elections(mut seeds: std::ops::Range<u64>, notice: fn(&mut Cluster, usize)) -> CheckResult {
+    seeds.try_for_each(|seed| {
         [3, 5].into_iter().try_for_each(|voters| best_survivor_wins(seed, voters, notice))
     })
 }
 
 #[test]
 fn the_best_survivor_replaces_a_leader_that_is_gone_without_a_tick() {
-    elections(Cluster::report_gone).unwrap();
+    elections(test_size::seeds(usual_seeds()), Cluster::report_gone).unwrap();
     for fault in [FailoverFault::IgnoresRank, FailoverFault::CampaignsWithoutWaiting] {
         plant_fault(Some(fault.into()));
-        assert!(elections(Cluster::report_gone).is_err(), "{fault:?} is not found");
+        assert!(elections(usual_seeds(), Cluster::report_gone).is_err(), "{fault:?} is not found");
     }
 }
 
 #[test]
 fn the_best_survivor_replaces_a_silent_leader_right_after_the_timeout() {
-    elections(|cluster, at| {
+    elections(test_size::seeds(usual_seeds()), |cluster, at| {
         let node = cluster.node(at);
         let leader = node.leadership().leader;
         // All timers start together.

@@ -98,9 +98,9 @@ fn handle_all_outputs(node: &mut Node, applied: &mut u64) {
 
 #[test]
 fn no_peer_message_causes_a_panic() {
-    let seeds = super::scenarios::seeds();
+    let seeds = super::scenarios::seeds().count() as u64;
     let mut accepted = 0;
-    for seed in 0..seeds {
+    for seed in super::scenarios::seeds() {
         println!("seed {seed}");
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let voters = if seed % 4 == 0 { vec![1] } else { vec![1, 2, 3] };

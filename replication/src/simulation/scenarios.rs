@@ -4,8 +4,8 @@ use entries::format_v1::writer;
 
 use super::*;
 
-pub(super) fn seeds() -> u64 {
-    test_size::variable("GRAVEN_SIM_SEEDS").unwrap_or(test_size::sized(4, 40))
+pub(super) fn seeds() -> std::ops::Range<u64> {
+    test_size::seeds(0..test_size::sized(4, 40))
 }
 
 fn stable_cluster(voters: u64) -> Cluster {
@@ -18,21 +18,21 @@ fn stable_cluster(voters: u64) -> Cluster {
 fn three_members_agree_under_random_faults() {
     let mut acknowledged = 0;
     let mut reads = 0;
-    for seed in 0..seeds() {
+    for seed in seeds() {
         let mut cluster = Cluster::new(seed, 3);
         cluster.run(6000).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
         acknowledged +=
             cluster.checks.outcomes.values().filter(|outcome| matches!(outcome, Outcome::Applied(_))).count();
         reads += cluster.checks.reads_done;
     }
-    let per_seed = |count: u64| count / seeds();
+    let per_seed = |count: u64| count / seeds().count() as u64;
     assert!(per_seed(acknowledged as u64) > 20, "the runs make too little progress: {acknowledged} applied");
     assert!(per_seed(reads) > 5, "the runs make too little progress: {reads} reads");
 }
 
 #[test]
 fn one_member_survives_any_crash() {
-    for seed in 0..seeds() {
+    for seed in seeds() {
         let mut cluster = Cluster::new(seed, 1);
         cluster.run(3000).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }

@@ -112,12 +112,12 @@ impl Pair {
 #[test]
 fn two_members_and_a_witness_agree_under_random_faults() {
     let mut writes = 0;
-    for seed in 0..seeds() {
+    for seed in seeds() {
         let mut pair = Pair::new(seed);
         pair.run(6000).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
         writes += pair.generation;
     }
-    assert!(writes / seeds() > 5, "the runs hardly use the witness: {writes} writes");
+    assert!(writes / seeds().count() as u64 > 5, "the runs hardly use the witness: {writes} writes");
 }
 
 #[test]

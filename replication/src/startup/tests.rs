@@ -357,12 +357,14 @@ fn seeds() -> u64 {
 #[test]
 fn replay_applies_exactly_the_committed_entries() {
     let mut coverage = Coverage::default();
-    for seed in 0..seeds() {
+    for seed in test_size::seeds(0..seeds()) {
         check_replay(seed, &mut coverage).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
     let Coverage { replayed, stale, full, changes, views } = coverage;
     let rarest = [replayed, stale, full, changes, views].into_iter().min().unwrap_or(0);
-    assert!(rarest > seeds() / 50, "{replayed} {stale} {full} {changes} {views}");
+    if test_size::has_usual_seeds() {
+        assert!(rarest > seeds() / 50, "{replayed} {stale} {full} {changes} {views}");
+    }
 }
 
 #[test]
@@ -480,7 +482,7 @@ const STARTS: u64 = 36;
 
 #[test]
 fn replay_and_driver_apply_the_whole_log_once() {
-    for seed in 0..sized(6, STARTS) {
+    for seed in test_size::seeds(0..sized(6, STARTS)) {
         let end = [End::Closed, End::Killed, End::TornWrite][seed as usize % 3];
         start(seed, end).unwrap_or_else(|why| panic!("seed {seed}, {end:?}: {why}"));
     }

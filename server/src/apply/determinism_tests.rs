@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use replication::{Apply, Entry, Maintain, Progress};
 use state::kv::{Header, Operation};
 use state::lease::ExpiredLease;
-use test_size::{sized, variable};
+use test_size::sized;
 
 use super::Ticket;
 use super::metrics_tests::counts;
@@ -109,8 +109,7 @@ fn random_request(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>
 /// compaction.
 #[test]
 fn same_entries_give_same_state_and_responses() {
-    let rounds: u64 = variable("GRAVEN_APPLY_SEEDS").unwrap_or(sized(1, 8));
-    for seed in 0..rounds {
+    for seed in test_size::seeds(0..sized(1, 8)) {
         println!("seed {seed}");
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let (mut a, mut b, mut silent) = (Fixture::new(), Fixture::new(), Fixture::new());
@@ -253,8 +252,7 @@ fn results(seed: u64, mode: Mode) -> Results {
 
 #[test]
 fn simple_writes_with_any_hints_have_the_results_of_the_general_path() {
-    let rounds: u64 = variable("GRAVEN_APPLY_SEEDS").unwrap_or(sized(2, 3));
-    for seed in 0..rounds {
+    for seed in test_size::seeds(0..sized(2, 3)) {
         let expected = results(seed, Mode::General);
         for mode in [Mode::WithoutHints, Mode::WithHints, Mode::WithWrongHints] {
             assert!(results(seed, mode) == expected, "seed {seed}, {mode:?}");

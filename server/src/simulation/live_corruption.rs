@@ -14,7 +14,7 @@ use super::host::Host;
 use super::plan::{Case, FIRST_LIVE_CORRUPTION_SEED, Millis};
 use super::planted_faults::{assert_passes_without_the_fault, find};
 use super::world::{Event, World};
-use super::{command, number, run};
+use super::{command, run, seed_count};
 
 const PAGE_BYTES: usize = 4096;
 /// The random bytes that are tried, to find one in a page that is in use.
@@ -74,16 +74,16 @@ impl World {
     }
 }
 
-fn cases() -> impl Iterator<Item = Case> {
+fn cases(offset: u64) -> impl Iterator<Item = Case> {
     // A cluster of one member has no peer to recover from.
-    let seeds = (FIRST_LIVE_CORRUPTION_SEED + number("GRAVEN_SIM_FIRST", 0)..).filter(|seed| seed % 5 != 1);
+    let seeds = (FIRST_LIVE_CORRUPTION_SEED + offset..).filter(|seed| seed % 5 != 1);
     seeds.map(|seed| Case::of(seed, None))
 }
 
 #[test]
 fn a_flipped_bit_does_not_spread() {
-    let (count, mut flips) = (number("GRAVEN_SIM_SEEDS", sized(1, 4)), 0);
-    for case in cases().take(count as usize) {
+    let (count, mut flips) = (seed_count(sized(1, 4)), 0);
+    for case in cases(test_size::seed(0)).take(count as usize) {
         let world = run(case).unwrap_or_else(|why| panic!("{}\nfails {why}", command(case)));
         println!("case {case}: {:?}", world.counts);
         flips += world.counts.get("fault LiveBitFlip").copied().unwrap_or(0);
@@ -93,7 +93,7 @@ fn a_flipped_bit_does_not_spread() {
 
 #[test]
 fn a_bit_that_spreads_is_found() {
-    let (fault, seeds) = (EngineFault::CopyUnverified, cases().take(20).map(|case| case.seed));
+    let (fault, seeds) = (EngineFault::CopyUnverified, cases(0).take(20).map(|case| case.seed));
     let found = find(fault, || mutants::plant_fault(Some(fault.into())), FIRST_LIVE_CORRUPTION_SEED, seeds);
     assert_passes_without_the_fault(found.expect("the fault is found"));
 }

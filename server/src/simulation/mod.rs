@@ -14,14 +14,13 @@
 //! shrunk to fewer faults, and printed as a command that repeats it with a trace. For a long search:
 //!
 //! ```text
-//! GRAVEN_SIM_SEEDS=1500 cargo test -p graven-server --lib simulation::clusters -- --nocapture
+//! GRAVEN_SEEDS=1500 cargo test -p graven-server --lib simulation::clusters -- --nocapture
 //! ```
 //!
 //! `simulation::pairs` does the same with two members and a witness, whose store is `witness_store`.
 //! `simulation::replicas` does it with clients on replicas.
 //!
-//! `GRAVEN_SIM_FIRST` is the first seed. `GRAVEN_SIM_SHRINK=0` turns shrinking off. `GRAVEN_SIM_MUTANT` limits
-//! `planted_faults::historical` to one mutant.
+//! `GRAVEN_SIM_SHRINK=0` turns shrinking off. `GRAVEN_SIM_MUTANT` limits `planted_faults::historical` to one mutant.
 
 mod capacity;
 mod clients;
@@ -149,6 +148,11 @@ fn number(name: &str, usual: u64) -> u64 {
     variable(name).unwrap_or(usual)
 }
 
+/// `GRAVEN_SEEDS`, or else `usual`.
+fn seed_count(usual: u64) -> u64 {
+    test_size::chosen_seed_count().unwrap_or(usual)
+}
+
 fn command(case: Case) -> String {
     format!("GRAVEN_SIM_CASE={case} cargo test -p graven-server --lib simulation::clusters -- --nocapture")
 }
@@ -202,8 +206,8 @@ fn clusters_keep_their_promises() {
         world.is_verbose = true;
         return world.simulate();
     }
-    let (first, count) =
-        (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", sized(QUICK_SEEDS, SEEDS)));
+    let first = test_size::seed(0);
+    let count = seed_count(sized(QUICK_SEEDS, SEEDS));
     let totals = run_seeds(first, count);
     let missing: Vec<_> = SITUATIONS.iter().filter(|what| !totals.contains_key(**what)).collect();
     assert!(
@@ -214,8 +218,8 @@ fn clusters_keep_their_promises() {
 
 #[test]
 fn pairs_with_a_witness_keep_their_promises() {
-    let count = number("GRAVEN_SIM_SEEDS", sized(QUICK_WITNESS_SEEDS, WITNESS_SEEDS));
-    let first = number("GRAVEN_SIM_FIRST", 0);
+    let count = seed_count(sized(QUICK_WITNESS_SEEDS, WITNESS_SEEDS));
+    let first = test_size::seed(0);
     let totals = run_seeds(plan::FIRST_WITNESS_SEED + first, count);
     let faults: u64 =
         totals.iter().filter(|(what, _)| what.starts_with("fault ")).map(|(_, count)| count).sum();
@@ -234,7 +238,10 @@ fn pairs_with_a_witness_keep_their_promises() {
 
 #[test]
 fn clusters_keep_their_promises_while_followers_are_served_from_disk() {
-    for case in (plan::FIRST_DISK_CATCH_UP_SEED + 1..).take(sized(1, 2)).map(|seed| Case::of(seed, None)) {
+    let first = plan::FIRST_DISK_CATCH_UP_SEED + 1 + test_size::seed(0);
+    // Every fourth seed serves its followers from memory.
+    let seeds = (first..).filter(|seed| !seed.is_multiple_of(4));
+    for case in seeds.take(sized(1, 2)).map(|seed| Case::of(seed, None)) {
         let world = run(case).unwrap_or_else(|why| panic!("{} fails {why}", command(case)));
         assert!(world.settings.catches_up_from_disk);
     }
@@ -242,8 +249,8 @@ fn clusters_keep_their_promises_while_followers_are_served_from_disk() {
 
 #[test]
 fn replicas_keep_their_promises() {
-    let first = plan::FIRST_REPLICA_SEED + number("GRAVEN_SIM_FIRST", 0);
-    let totals = run_seeds(first, number("GRAVEN_SIM_SEEDS", sized(1, 5)));
+    let first = plan::FIRST_REPLICA_SEED + test_size::seed(0);
+    let totals = run_seeds(first, seed_count(sized(1, 5)));
     assert!(totals["replicas: calls"] > 10 && totals["replicas: ages checked"] > 10);
 }
 

@@ -66,8 +66,7 @@ pub(super) fn assert_passes_without_the_fault((seed, at): (u64, Millis)) {
 }
 
 fn find_mutant(mutant: Mutant) -> Option<(u64, Millis)> {
-    let seeds = 0..number("GRAVEN_SIM_SEEDS", MUTANT_SEEDS);
-    find(mutant, || mutants::plant(Some(mutant)), known_seed(mutant), seeds)
+    find(mutant, || mutants::plant(Some(mutant)), known_seed(mutant), 0..MUTANT_SEEDS)
 }
 
 #[test]

@@ -24,10 +24,10 @@
 //! call is retried. A wait that takes two simulated minutes fails, and prints the state of each member.
 //!
 //! **Seeds** decide the delays of the network and the disks, and so who becomes leader. A scenario must pass with any
-//! seed. The default is 0; `GRAVEN_SIM_FIRST` selects another, and prints a trace:
+//! seed. The default is 0; `GRAVEN_SEED` selects another, and prints a trace:
 //!
 //! ```text
-//! GRAVEN_SIM_FIRST=7 cargo test -p graven-server --lib simulation::tests::outages
+//! GRAVEN_SEED=7 cargo test -p graven-server --lib simulation::tests::outages
 //! ```
 //!
 //! **Cores**: every other member has spare cores, and the rest have few. The full size of the tests swaps them, and so
@@ -43,15 +43,12 @@
 //! - Timers that do not come from the member's `Environment` never expire. So a MoveLeader that succeeds gets no
 //!   response, and a lease request or a promotion never times out.
 
-use std::env;
-
 use replication::Status;
 
 use super::capacity::Volume;
 use super::database::DATABASE;
 use super::disk_faults::Disk;
 use super::durability::DurableState;
-use super::number;
 use super::operator::Goal;
 use super::plan::{Case, ELECTION, Millis, ODD_IDS, Settings, TICK, plan};
 use super::world::{Event, World};
@@ -71,7 +68,7 @@ pub(super) fn cluster(voters: u64) -> Scenario {
 
 /// Like [`cluster`], after `adjust` has changed the settings.
 pub(super) fn cluster_with(voters: u64, adjust: impl FnOnce(&mut Settings)) -> Scenario {
-    seeded_cluster(number("GRAVEN_SIM_FIRST", 0), voters, adjust)
+    seeded_cluster(test_size::seed(0), voters, adjust)
 }
 
 /// Like [`cluster_with`], for a test that chooses its seeds.
@@ -89,7 +86,7 @@ pub(super) fn seeded_cluster(seed: u64, voters: u64, adjust: impl FnOnce(&mut Se
     };
     adjust(&mut settings);
     let mut cluster = Scenario::new(seed, settings);
-    cluster.world.is_verbose = env::var_os("GRAVEN_SIM_FIRST").is_some();
+    cluster.world.is_verbose = test_size::chosen_seed().is_some();
     cluster.run_until_idle();
     cluster
 }

@@ -6,7 +6,6 @@ use front::grpc::Status;
 use replication::witness::WitnessRecord;
 use tokio::sync::oneshot;
 
-use super::number;
 use super::plan::{Millis, Settings};
 use super::scenario::{Scenario, seeded_cluster};
 use super::witness_store::WITNESS;
@@ -20,7 +19,7 @@ pub(super) fn pair(leader: u64) -> Scenario {
 
 /// Like [`pair`], after `adjust` has changed the settings.
 pub(super) fn pair_with(leader: u64, adjust: impl FnOnce(&mut Settings)) -> Scenario {
-    seeded_pair(number("GRAVEN_SIM_FIRST", 0), leader, adjust)
+    seeded_pair(test_size::seed(0), leader, adjust)
 }
 
 /// Like [`pair_with`], for a test that chooses its seeds.

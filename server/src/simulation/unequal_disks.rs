@@ -5,7 +5,7 @@
 //! - A member that passes its probes has applied what was committed three election timeouts ago.
 //! - Once there is space again, all members serve.
 //!
-//! `GRAVEN_SIM_SEEDS` and `GRAVEN_SIM_FIRST` select the seeds. A single seed is run with a trace.
+//! With `GRAVEN_SEEDS=1`, the test prints a trace.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,6 @@ use replication::{RejectReason, Status};
 use test_size::sized;
 
 use super::capacity::Volume;
-use super::number;
 use super::plan::{Case, ELECTION, Millis, Settings, TICK, plan};
 use super::request::{KEYS, Request};
 use super::scenario::Scenario;
@@ -207,12 +206,13 @@ impl Workload {
 
 #[test]
 fn a_cluster_serves_while_its_disks_fill_up() {
-    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", sized(1, SEEDS)));
+    let seeds = test_size::seeds(0..sized(1, SEEDS));
+    let count = seeds.end - seeds.start;
     let (mut lagging_members, mut full_clusters) = (0, 0);
-    for seed in first..first + count {
+    for seed in seeds {
         let mut workload = Workload::new(seed);
-        println!("GRAVEN_SIM_FIRST={seed} GRAVEN_SIM_SEEDS=1: {:?}", workload.cluster.world.settings);
-        workload.cluster.world.is_verbose = number("GRAVEN_SIM_SEEDS", 0) == 1;
+        println!("GRAVEN_SEED={seed} GRAVEN_SEEDS=1: {:?}", workload.cluster.world.settings);
+        workload.cluster.world.is_verbose = test_size::chosen_seed_count() == Some(1);
         workload.run();
         lagging_members += workload.cluster.world.counts.get("lagging members").unwrap_or(&0);
         full_clusters += workload.cluster.world.counts.get("full clusters").unwrap_or(&0);

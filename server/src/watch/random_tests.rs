@@ -117,14 +117,16 @@ impl Client {
 #[test]
 fn events_arrive_once_in_order_and_before_progress() {
     let (mut requested, mut periodic) = (0, 0);
-    for seed in 0..sized(6, 60) {
+    for seed in test_size::seeds(0..sized(6, 60)) {
         // Shown when the test fails.
         println!("seed {seed}");
         let client = run(seed);
         requested += client.requested;
         periodic += client.periodic;
     }
-    assert!(requested.min(periodic) > sized(20, 200), "{requested} and {periodic} notifications");
+    if test_size::has_usual_seeds() {
+        assert!(requested.min(periodic) > sized(20, 200), "{requested} and {periodic} notifications");
+    }
 }
 
 fn run(seed: u64) -> Client {

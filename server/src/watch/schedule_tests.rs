@@ -80,8 +80,8 @@ fn watch(Member { router, published, is_done }: &Member, id: LoopId) -> bool {
 }
 
 /// The loops that went wrong in all schedules.
-fn failed_loops() -> usize {
-    println!("seed {SEED}");
+fn failed_loops(seed: u64) -> usize {
+    println!("seed {seed}");
     let (inbox, failures) = (Loops::prepare(LOOPS.into()).inbox(), Arc::new(AtomicUsize::new(0)));
     let counted = Arc::clone(&failures);
     let schedule = move || {
@@ -97,15 +97,15 @@ fn failed_loops() -> usize {
             counted.fetch_add(usize::from(!is_correct), Ordering::Relaxed);
         }
     };
-    shuttle::check_random_with_seed(schedule, SEED, test_size::sized(8, 30));
+    shuttle::check_random_with_seed(schedule, seed, test_size::sized(8, 30));
     failures.load(Ordering::Relaxed)
 }
 
 #[test]
 fn no_schedule_loses_an_event_or_lets_progress_overtake_one() {
-    assert_eq!(failed_loops(), 0);
+    assert_eq!(failed_loops(test_size::seed(SEED)), 0);
     for fault in [WatchFault::IgnoresQueuedBatch, WatchFault::LeavesLoopWaiting] {
         fault.plant();
-        assert_ne!(failed_loops(), 0, "{fault:?}");
+        assert_ne!(failed_loops(SEED), 0, "{fault:?}");
     }
 }

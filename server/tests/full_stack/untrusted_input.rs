@@ -19,7 +19,7 @@ use crate::users::{Users, by};
 #[test]
 fn s17_malformed_requests_do_not_crash_the_member() {
     run(|dir| async move {
-        let seed = 17;
+        let seed = test_size::seed(17);
         println!("seed {seed}");
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let member = Running::start(dir.path());

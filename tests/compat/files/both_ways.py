@@ -4,7 +4,7 @@ Whichever tool saves, inspects and restores it, every readable revision must hav
 users and roles must match.
 
 GRAVEN_SNAPSHOT_KEYS     keys stored before the history, by default 1000; 1000000 before a release
-GRAVEN_SNAPSHOT_WRITES   writes that make the history, by default 200; GRAVEN_SNAPSHOT_SEED seeds them
+GRAVEN_SNAPSHOT_WRITES   writes that make the history, by default 200
 GRAVEN_ETCD_3_4          an etcd 3.4 binary, to also test the import of its data directory
 """
 
@@ -19,13 +19,14 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from graven_harness import size
 from graven_harness.arguments import GRAVEN, GRAVENCTL, GRAVENUTL, member
 from graven_harness.member import AS_ROOT, TIMEOUTS, Member, b64
 from graven_harness.paths import ETCD_BIN
 from graven_harness.processes import run, temp_dir
 
 KEYS = int(os.environ.get("GRAVEN_SNAPSHOT_KEYS", "1000"))
-SEED = int(os.environ.get("GRAVEN_SNAPSHOT_SEED", "5"))
+SEED = size.seed(5)
 WRITES = int(os.environ.get("GRAVEN_SNAPSHOT_WRITES", "200"))
 # Hashes are compared at every Nth revision.
 HASH_INTERVAL = max(1, WRITES // 12)

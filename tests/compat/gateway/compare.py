@@ -16,6 +16,8 @@ import re
 import sys
 import time
 
+from graven_harness import size
+
 # Fields that differ between members or depend on elapsed time.
 MEMBER_FIELDS = {"cluster_id", "member_id", "raft_term"}
 TIME_FIELDS = {"/v3/lease/timetolive": {"TTL"}, "/v3/kv/lease/timetolive": {"TTL"}, "/v3/lease/keepalive": {"TTL"}}
@@ -224,7 +226,7 @@ def post_to_both(servers, path, body):
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("endpoints", nargs=2)
-    parser.add_argument("--seed", type=int, default=9)
+    parser.add_argument("--seed", type=int, default=size.seed(9))
     parser.add_argument("--requests", type=int, default=4000)
     parser.add_argument("--lie", action="store_true")
     flags = parser.parse_args()

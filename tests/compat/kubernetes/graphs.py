@@ -23,6 +23,7 @@ from control_plane import ControlPlane
 from graph_checker import Event, Observation, State, check_planted_faults, is_terminating, uid
 from graph_cluster import API_FLAGS, CONTROLLER_FLAGS, GraphCluster
 from graph_generator import Graph, seed_of
+from graven_harness import size
 from graven_harness.processes import ProcessGroup
 from undo import INCOMPLETE, Object
 
@@ -209,7 +210,7 @@ def main() -> None:
     parser.add_argument("kubernetes", type=Path, help="the directory of Kubernetes' programs")
     parser.add_argument("graven", type=Path, help="the directory of Graven's programs")
     parser.add_argument("--deletions", type=int, default=200, help="graphs are added until they have this many")
-    parser.add_argument("--seed", type=int, default=1, help="the seed of the first graph")
+    parser.add_argument("--seed", type=int, default=size.seed(1), help="the seed of the first graph")
     parser.add_argument("--wait", type=int, default=20, help="the seconds from the last undo to the last check")
     parser.add_argument("--encrypt", default="secrets", help="the resources to encrypt, with commas")
     parser.add_argument("--verbose", action="store_true", help="print the graphs without a fault too")

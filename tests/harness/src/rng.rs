@@ -14,13 +14,6 @@ impl SeededRng {
         Self(ChaCha8Rng::seed_from_u64(seed))
     }
 
-    /// The seed in the environment variable `name`, or one taken from the clock. The caller should print it.
-    #[must_use]
-    pub fn seed(name: &str) -> u64 {
-        test_size::variable(name)
-            .unwrap_or_else(|| std::time::UNIX_EPOCH.elapsed().map_or(1, |age| u64::from(age.subsec_nanos())))
-    }
-
     /// A uniformly distributed number.
     pub fn next_u64(&mut self) -> u64 {
         self.0.next_u64()

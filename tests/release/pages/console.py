@@ -14,6 +14,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from console_tab import Tab, local_console, prefix_range, put
+from graven_harness import size
 from graven_harness.arguments import GRAVENCTL, cluster
 from graven_harness.browser import TIMEOUT_SECONDS, Browser
 from graven_harness.member import TIMEOUTS, Member, b64
@@ -24,7 +25,7 @@ from look import CHECK_SCRIPT, VIEWPORTS
 POD = "/registry/pods/shop/web-1"
 SECRET = "/registry/secrets/shop/db"
 MARKUP = "<img src=x onerror=alert(1)><script>alert(2)<&sol;script>"
-SEED = 1
+SEED = size.seed(1)
 # Every request counts as slow. Elections are rare on a busy machine.
 FLAGS = ["--warning-apply-duration=1us", "--warning-unary-request-duration=1us", "--election-timeout=6000"]
 

@@ -1,7 +1,7 @@
 //! Point-in-time restore. The member is killed and the object store is unreachable for a while, under load. Then random
 //! revisions are restored and compared with what the clients recorded.
 //!
-//! `BACKUP_TEST_WRITES` (for each of five phases), `BACKUP_TEST_RESTORES` and `BACKUP_TEST_SEED` configure the run.
+//! `BACKUP_TEST_WRITES` (for each of five phases) and `BACKUP_TEST_RESTORES` configure the run.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -28,7 +28,7 @@ type Keys = BTreeMap<Bytes, (Bytes, i64)>;
 #[tokio::test(flavor = "multi_thread")]
 async fn any_moment_can_be_restored() {
     let (store, record) = (BackupStore::new(), Record::default());
-    let seed = variable("BACKUP_TEST_SEED").unwrap_or(15);
+    let seed = test_size::seed(15);
     println!("seed {seed}");
     let mut rng = SeededRng::new(seed);
     // Frequent checkpoints, so that after a kill the WAL no longer has all that the backup lacks.

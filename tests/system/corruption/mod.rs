@@ -17,7 +17,7 @@
 //! Every case runs `check`. The server runs for the individual cases, and for one in `SERVER_SAMPLE` of the bulk cases.
 //! Of the other bulk cases, one in `GRAVEN_DAMAGE_STRIDE` runs: one in seven at the full size, and all in
 //! `tests/campaigns`. The quick size runs fewer bulk cases, and the server for a sample of each kind.
-//! The seed that selects the locations is fixed; `GRAVEN_DAMAGE_SEED` overrides it.
+//! A seed selects the locations.
 
 mod access;
 mod base;
@@ -147,7 +147,7 @@ fn run_cases(bases: &Bases, cases: &[Case], checker: Checker) -> Vec<String> {
 
 #[test]
 fn check_and_the_server_agree_on_every_kind_of_corruption() {
-    let seed = variable("GRAVEN_DAMAGE_SEED").unwrap_or(14);
+    let seed = test_size::seed(14);
     println!("seed {seed}");
     let bases = Bases::make().unwrap();
     let stride = variable("GRAVEN_DAMAGE_STRIDE").unwrap_or(sized(53, 7));

@@ -23,6 +23,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from xml.etree import ElementTree
 
+from graven_harness import size
 from graven_harness.environment import TEST_ENV
 from graven_harness.member import Member, b64
 from graven_harness.paths import REPOSITORY
@@ -194,7 +195,7 @@ def main() -> None:
     parser.add_argument("--programs", type=Path, default=REPOSITORY / "target/release", help="graven and its tools")
     parser.add_argument("--earlier", type=Path, help="the programs of an earlier release, whose backup is continued")
     parser.add_argument("--minio", type=Path)
-    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--seed", type=int, default=size.seed(1))
     options = parser.parse_args()
     minio = options.minio or REPOSITORY / "target/emulators/minio/bin/minio"
     if not options.minio and not minio.exists():

@@ -4,8 +4,8 @@
 //! Meanwhile the server checkpoints, compacts the history of earlier rounds and defragments, so that kills interrupt
 //! each of these.
 //!
-//! `GRAVEN_KILL_ROUNDS` (default 3) is the number of rounds and `GRAVEN_KILL_SEED` the seed. `GRAVEN_KILL_RATE`
-//! (default 0) is the minimum of acknowledged writes per second for a run to pass.
+//! `GRAVEN_KILL_ROUNDS` (default 3) is the number of rounds. `GRAVEN_KILL_RATE` (default 0) is the minimum of
+//! acknowledged writes per second for a run to pass.
 
 mod check;
 mod load;
@@ -149,7 +149,7 @@ mod timed {
     #[ignore = "timed: run by .ci/run timed"]
     async fn acknowledged_writes_survive_kill_9() {
         let rounds = test_size::variable::<usize>("GRAVEN_KILL_ROUNDS").unwrap_or(3);
-        let seed = SeededRng::seed("GRAVEN_KILL_SEED");
+        let seed = test_size::seed(1);
         println!("seed {seed}, {rounds} rounds");
         let mut rng = SeededRng::new(seed);
         let flags: &[&str] = if is_graven() { &FREQUENT_CHECKPOINTS } else { &[] };

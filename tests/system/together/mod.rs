@@ -6,8 +6,8 @@
 //! have held together with every other feature and with every option. The quick size runs the fewest of these seeds
 //! that have every feature between them.
 //!
-//! `GRAVEN_TOGETHER_SEEDS` is the number of seeds, `GRAVEN_TOGETHER_FIRST` the first, and `GRAVEN_TOGETHER_SIZE` a factor
-//! for the data. A seed repeats its requests, except where they follow what the member does in the background.
+//! `GRAVEN_TOGETHER_SIZE` is a factor for the data. A seed repeats its requests, except where they follow what the
+//! member does in the background.
 
 mod conditions;
 mod costs;
@@ -40,10 +40,9 @@ const ROUNDS: usize = 6;
 
 #[test]
 fn features_hold_where_they_meet() -> Result<()> {
-    let (first, count) = (variable::<u64>("GRAVEN_TOGETHER_FIRST"), variable("GRAVEN_TOGETHER_SEEDS"));
-    let is_quick = first.or(count).is_none() && !test_size::is_full();
-    let (first, count) = (first.unwrap_or(0), count.unwrap_or(SEEDS_PER_GROUP));
-    let seeds = if is_quick { seeds_with_every_feature() } else { (first..first + count).collect() };
+    let is_quick = test_size::has_usual_seeds() && !test_size::is_full();
+    let range = test_size::seeds(0..SEEDS_PER_GROUP);
+    let seeds = if is_quick { seeds_with_every_feature() } else { range.clone().collect() };
     let size = variable("GRAVEN_TOGETHER_SIZE").unwrap_or(1);
     let mut runs: Vec<BTreeSet<&str>> = Vec::new();
     let mut failed = Vec::new();
@@ -63,14 +62,14 @@ fn features_hold_where_they_meet() -> Result<()> {
         }
     }
     if let Some(seed) = failed.first() {
-        bail!("seeds {failed:?} fail; repeat one with GRAVEN_TOGETHER_FIRST={seed} GRAVEN_TOGETHER_SEEDS=1");
+        bail!("seeds {failed:?} fail; repeat one with GRAVEN_SEED={seed} GRAVEN_SEEDS=1");
     }
     let features = || FEATURES.iter().map(|feature| feature.name);
     if is_quick {
         for name in features().chain(requests::option_names()) {
             ensure!(runs.iter().any(|run| run.contains(name)), "no seed has `{name}`");
         }
-    } else if first.next_multiple_of(SEEDS_PER_GROUP) + SEEDS_PER_GROUP <= first + count {
+    } else if range.start.next_multiple_of(SEEDS_PER_GROUP) + SEEDS_PER_GROUP <= range.end {
         for one in features() {
             for other in features().chain(requests::option_names()) {
                 let have_met = runs.iter().any(|run| run.contains(one) && run.contains(other));

@@ -1,4 +1,4 @@
-//! A large undo beside writers, which is killed and continued. `UNDO_TEST_KEYS` and `UNDO_TEST_SEED` configure the run.
+//! A large undo beside writers, which is killed and continued. `UNDO_TEST_KEYS` is the number of keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ fn from_history() {
 fn undo_beside_writers(cluster: &Fixture, backup: Option<&BackupStore>) {
     // The output must overflow a pipe, so that the undo cannot end before it is killed.
     let count = variable("UNDO_TEST_KEYS").unwrap_or(sized(4000, 8000));
-    let seed = SeededRng::seed("UNDO_TEST_SEED");
+    let seed = test_size::seed(1);
     println!("seed {seed}");
     cluster.fill("/a/", 0..count, &"good".repeat(25));
     let (revision, recorded) = (cluster.revision(), cluster.keys(0));

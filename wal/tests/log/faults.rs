@@ -2,7 +2,7 @@
 //! log, and the batch in flight is atomic.
 
 use fake_disk::{Disk, Fault};
-use test_size::{sized, variable};
+use test_size::sized;
 use wal::{Batch, Entry, Error, HardState, Maintenance, NextSegment, Options, Recovered, Wal, exists};
 
 use crate::support::{Model, append, create, dir, entry, open, options};
@@ -180,9 +180,9 @@ fn a_fault_at_every_operation() {
 
 #[test]
 fn power_fails_during_every_operation() {
-    let seeds: u64 = variable("GRAVEN_WAL_CRASH_SEEDS").unwrap_or(sized(4, 12));
+    let seeds: u64 = sized(4, 12);
     for number in 0..operations() {
-        for seed in 0..seeds {
+        for seed in test_size::seeds(0..seeds) {
             let what = format!("operation {number} seed {seed}");
             let io = Disk::default();
             io.stop_at(number, Fault::Interrupted);

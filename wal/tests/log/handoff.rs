@@ -244,7 +244,7 @@ fn nothing_hangs_and_nothing_is_lost() {
     let count_waits = Arc::clone(&waits);
     let half = schedules() / 2;
     let run = move || run_random(&count_failures, &count_waits);
-    shuttle::check_random_with_seed(run.clone(), 1, half);
+    shuttle::check_random_with_seed(run.clone(), test_size::seed(1), half);
     // This scheduler panics if its first schedule starts no thread, which some seeds cause.
     Runner::new(PctScheduler::new_from_seed(1, 4, half), Config::new()).run(run);
     let failures = failures.load(Ordering::Relaxed);

@@ -54,7 +54,7 @@ fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>, reopen: Reopen) -> Result<(), St
 
 #[test]
 fn nothing_acknowledged_is_overwritten() {
-    for seed in 0..SEEDS {
+    for seed in test_size::seeds(0..SEEDS) {
         let reopen = [in_one_pass, in_two_passes][seed as usize % 2];
         let result =
             run(seed, |disk| Arc::new(Hooked::around(disk.clone(), |_, _| Ok(Outcome::Proceed))), reopen);

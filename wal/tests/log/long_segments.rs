@@ -32,7 +32,7 @@ fn a_power_cut_at_any_operation_loses_no_acknowledged_entry() {
         let mut wal = create_extensible(&disk);
         disk.stop_at(operation, Fault::Interrupted);
         let acknowledged = append_until_error(&mut wal, &entries);
-        for seed in 0..sized(3, 12) {
+        for seed in test_size::seeds(0..sized(3, 12)) {
             let disk = disk.power_cut(seed);
             let (mut wal, recovered) = open(&disk, &options(SEGMENT)).unwrap();
             let kept = recovered.entries.len();

@@ -328,7 +328,7 @@ fn an_adopted_segment_keeps_its_name() {
     assert!((0..20).any(|seed| !io.power_cut(seed).names().contains(&preallocated.to_owned())));
     let (wal, _) = open(&io, &options).unwrap();
     assert_eq!(wal.stats().next_segment, NextSegment::Ready);
-    for seed in 0..20 {
+    for seed in test_size::seeds(0..20) {
         assert!(io.power_cut(seed).names().contains(&preallocated.to_owned()), "seed {seed}");
     }
 }
@@ -491,7 +491,7 @@ fn survives_a_full_copy_on_write_disk() {
     let mut rejected = 0;
     let mut found = 0;
     let seeds = sized(30, 200);
-    for seed in 0..seeds {
+    for seed in test_size::seeds(0..seeds) {
         let mut io = Disk::default();
         io.configure(|disk| disk.copy_on_write = true);
         io.configure(|disk| disk.seed = seed * 1000);
@@ -548,5 +548,7 @@ fn survives_a_full_copy_on_write_disk() {
         model.check(&recovered, 0).unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
     }
     println!("{rejected} appends rejected, {found} of them recovered");
-    assert!(rejected == 6 * seeds && found > 0);
+    if test_size::has_usual_seeds() {
+        assert!(rejected == 6 * seeds && found > 0);
+    }
 }

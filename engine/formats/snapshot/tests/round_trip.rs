@@ -139,7 +139,7 @@ fn assert_same(before: &View, after: &View) {
 
 #[test]
 fn a_restored_store_equals_the_original() {
-    for seed in 0..sized(2, 5) {
+    for seed in test_size::seeds(0..sized(2, 5)) {
         println!("seed {seed}");
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut stores = Stores::new();
@@ -344,12 +344,12 @@ fn a_snapshot_of_an_unused_store_has_the_keys_of_a_new_etcd() {
 #[test]
 fn all_bytes_of_secrets_and_passwords_are_marked() {
     const SECRET: [u8; 4] = [0xfa; 4];
-    for seed in 0..sized(2, 5) {
+    for seed in test_size::seeds(0..sized(2, 5)) {
         let mut stores = Stores::new();
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut store = stores.store();
         // One user is inline in the root bucket, and more have pages of their own.
-        for user in 0..=seed as u8 {
+        for user in 0..=(seed % 5) as u8 {
             store.system_put(SystemBucket::AuthUsers, &[user], &SECRET.repeat(150)).unwrap();
         }
         for number in 0..WRITES {

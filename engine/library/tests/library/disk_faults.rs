@@ -63,7 +63,8 @@ fn a_failed_operation_poisons_the_store_and_loses_nothing() {
     let faults = [Fault::Eio, Fault::Torn, Fault::LosesData, Fault::Short, Fault::Interrupted, Fault::Enospc];
     let trials = sized(12, 36) * workload::scale();
     let mut poisoned = 0;
-    for (seed, fault) in (0..trials).zip(faults.into_iter().cycle()) {
+    for seed in test_size::seeds(0..trials) {
+        let fault = faults[seed as usize % faults.len()];
         let number = ChaCha8Rng::seed_from_u64(seed).random_range(0..healthy.operations());
         println!("seed {seed}: {fault:?} at operation {number}");
         let disk = Disk::new(Image::default());
@@ -82,12 +83,14 @@ fn a_failed_operation_poisons_the_store_and_loses_nothing() {
         drop(store);
         check_on(&cut, dir.path(), &records);
     }
-    assert!(poisoned >= trials / 6, "only {poisoned} of {trials} faults poisoned the store");
+    if test_size::has_usual_seeds() {
+        assert!(poisoned >= trials / 6, "only {poisoned} of {trials} faults poisoned the store");
+    }
 }
 
 #[test]
 fn a_full_disk_rejects_writes_until_there_is_space() {
-    for seed in 0..sized(1, 2) * workload::scale() {
+    for seed in test_size::seeds(0..sized(1, 2) * workload::scale()) {
         println!("seed {seed}");
         let disk = Disk::new(Image::default());
         let dir = memory_dir();

@@ -31,7 +31,7 @@ mod timed {
         if let Some(dir) = child_argument() {
             return write_until_killed(&dir);
         }
-        for seed in 0..workload::scale() {
+        for seed in test_size::seeds(0..workload::scale()) {
             println!("seed {seed}");
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let dir = tempfile::tempdir().unwrap();

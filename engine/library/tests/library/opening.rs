@@ -102,7 +102,7 @@ fn a_read_only_store_rejects_writes_and_changes_no_file() {
 
 #[test]
 fn a_read_only_store_has_the_writes_that_a_crash_left_in_the_log() {
-    for seed in 0..4 * workload::scale() {
+    for seed in test_size::seeds(0..4 * workload::scale()) {
         println!("seed {seed}");
         let disk = Disk::new(Image::default());
         let dir = memory_dir();

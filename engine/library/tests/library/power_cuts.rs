@@ -27,7 +27,7 @@ fn record_life(dir: &std::path::Path, image: &Image, records: &Mutex<Vec<Record>
 #[test]
 fn nothing_acknowledged_is_lost() {
     let images_per_life = sized(8, 60);
-    for seed in 0..workload::scale() {
+    for seed in test_size::seeds(0..workload::scale()) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let dir = test_support::memory_dir();
         let mut image = Image::default();

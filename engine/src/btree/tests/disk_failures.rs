@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fake_disk::{Disk, Fault, Op};
 use mutants::EngineFault;
 use rand_chacha::ChaCha8Rng;
-use test_size::{sized, variable};
+use test_size::sized;
 
 use super::{
     Model, assert_intact, change, checkpoint, dump, file_with, open, plant, random, small_options, user_meta,
@@ -64,7 +64,7 @@ fn assert_survived(image: &[u8], states: &[Model], what: &str) {
 #[test]
 fn failure_at_every_operation() {
     let mut runs = 0;
-    for seed in 0..variable("GRAVEN_TREE_FAULT_SEEDS").unwrap_or(sized(1, 3)) {
+    for seed in test_size::seeds(0..sized(1, 3)) {
         for fault in [Fault::Eio, Fault::Enospc, Fault::Short] {
             for number in 0.. {
                 let disk = Disk::default();
@@ -152,7 +152,7 @@ pub(crate) fn full_script(seed: u64, number: u64) -> Result<bool, String> {
 
 #[test]
 fn recovers_from_a_full_disk() {
-    for seed in 0..variable("GRAVEN_TREE_FAULT_SEEDS").unwrap_or(sized(1, 3)) {
+    for seed in test_size::seeds(0..sized(1, 3)) {
         let mut number = 0;
         while full_script(seed, number).unwrap_or_else(|e| panic!("seed {seed}, growth {number}: {e}")) {
             number += 1;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fake_disk::Disk;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use test_size::{sized, variable};
+use test_size::sized;
 
 use super::{
     Model, assert_intact, change, checkpoint, dump, memory_file, open, random, small_options, user_meta,
@@ -76,10 +76,12 @@ fn run(seed: u64) -> usize {
 
 #[test]
 fn early_writes_preserve_the_contents() {
-    let seeds = variable("GRAVEN_TREE_EARLY_SEEDS").unwrap_or(sized(6, 40));
-    let written: usize = (0..seeds).map(run).sum();
+    let seeds = sized(6, 40);
+    let written: usize = test_size::seeds(0..seeds).map(run).sum();
     println!("{written} writes");
-    assert!(written as u64 > 25 * seeds);
+    if test_size::has_usual_seeds() {
+        assert!(written as u64 > 25 * seeds);
+    }
 }
 
 /// The same key is put repeatedly in one epoch, so its values reuse the same slots.

@@ -127,7 +127,7 @@ fn file_with(bytes: &[u8]) -> Arc<dyn File> {
 
 #[test]
 fn every_planted_fault_of_the_tree_is_found() {
-    const POWER_CUTS: Campaign = || power_cuts::campaign(100).map(drop);
+    const POWER_CUTS: Campaign = || power_cuts::campaign(0..100).map(drop);
     const READERS: Campaign =
         || (1..9).try_for_each(|seed| readers::run(seed, 250, readers::Checkpoints::Off));
     const SWAP: Campaign = || (0..20).try_for_each(|seed| swap::run(seed, 12, 400).map(drop));

@@ -223,14 +223,14 @@ const OPERATIONS: u64 = 100_000;
 
 #[test]
 fn agrees_with_a_map() {
-    let seeds = scaled(SEEDS).max(4);
+    let seeds = test_size::seeds(0..scaled(SEEDS).max(4));
     let length = by_size(OPERATIONS / 50, OPERATIONS / 5, OPERATIONS);
-    on_all_cores(0..seeds, |seed| {
+    on_all_cores(seeds.clone(), |seed| {
         run(seed, length, [1200, 200, 60, 20][seed as usize % 4]);
         Ok(())
     })
     .unwrap();
-    println!("{seeds} seeds, {} operations", seeds * length);
+    println!("seeds {seeds:?}, each with {length} operations");
 }
 
 #[test]

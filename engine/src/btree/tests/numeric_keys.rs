@@ -30,7 +30,7 @@ fn numbers(rng: &mut ChaCha8Rng) -> Vec<u128> {
 #[test]
 fn floor_matches_a_linear_scan() {
     let mut results = 0;
-    for seed in 0..sized(40, 400) {
+    for seed in test_size::seeds(0..sized(40, 400)) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let all = numbers(&mut rng);
         let bytes: Vec<_> = all.iter().map(|number| number.to_be_bytes()).collect();
@@ -78,5 +78,7 @@ fn floor_matches_a_linear_scan() {
             }
         }
     }
-    assert!(results > sized(1000, 10_000), "{results} results");
+    if test_size::has_usual_seeds() {
+        assert!(results > sized(1000, 10_000), "{results} results");
+    }
 }

@@ -157,8 +157,8 @@ impl Subject for TreeSubject {
     }
 }
 
-pub(crate) fn campaign(runs: u64) -> Result<Tried, String> {
-    let tried = on_all_cores(0..runs, |seed| {
+pub(crate) fn campaign(seeds: std::ops::Range<u64>) -> Result<Tried, String> {
+    let tried = on_all_cores(seeds, |seed| {
         let random = &mut random(seed);
         let empty = record(random, Image::default(), 0, &Model::new());
         let mut tried = Tried::default();
@@ -170,23 +170,25 @@ pub(crate) fn campaign(runs: u64) -> Result<Tried, String> {
 
 #[test]
 fn every_state_opens_to_a_checkpoint() {
-    let tried = campaign(scaled(RUNS)).unwrap();
+    let tried = campaign(test_size::seeds(0..scaled(RUNS))).unwrap();
     let all: u64 = tried.iter().sum();
     println!("{all} states of the tree's file, by crashes in a row: {tried:?}");
-    assert!(all >= scaled(MIN_STATES), "{all}");
-    assert!((tried[1] + tried[2]) * 10 >= all && tried[2] * 100 >= all, "{tried:?}");
+    if test_size::has_usual_seeds() {
+        assert!(all >= scaled(MIN_STATES), "{all}");
+        assert!((tried[1] + tried[2]) * 10 >= all && tried[2] * 100 >= all, "{tried:?}");
+    }
 }
 
 #[test]
 fn a_meta_page_before_its_data_is_found() {
     plant(EngineFault::MetaBeforeData);
-    let error = campaign(RUNS).expect_err("a missing sync must be found");
+    let error = campaign(0..RUNS).expect_err("a missing sync must be found");
     println!("{error}");
 }
 
 #[test]
 fn reuse_before_the_next_checkpoint_is_found() {
     plant(EngineFault::ReuseBeforeDurable);
-    let error = campaign(RUNS).expect_err("early reuse must be found");
+    let error = campaign(0..RUNS).expect_err("early reuse must be found");
     println!("{error}");
 }

@@ -104,7 +104,7 @@ pub(crate) fn run(seed: u64, steps: u64, mode: Checkpoints) -> Result<(), String
 
 #[test]
 fn views_do_not_change_during_writes() {
-    for seed in 0..variable("GRAVEN_TREE_READER_SEEDS").unwrap_or(sized(1, 3)) {
+    for seed in test_size::seeds(0..sized(1, 3)) {
         run(seed, variable("GRAVEN_TREE_READER_STEPS").unwrap_or(sized(100, 250)), Checkpoints::Concurrent)
             .unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }

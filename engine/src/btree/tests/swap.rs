@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use mutants::EngineFault;
 use rand::RngExt;
-use test_size::variable;
 
 use super::{
     Model, assert_intact, change, checkpoint, dump, memory_file, open, plant, random, random_key, user_meta,
@@ -109,13 +108,15 @@ pub(crate) fn run(seed: u64, checkpoints: u64, keys: u64) -> Result<u64, String>
 #[test]
 fn a_swap_may_stop_anywhere() {
     let mut slices = 0;
-    let seeds = variable("GRAVEN_TREE_SWAP_SEEDS").unwrap_or(by_size(2, 3, 12));
-    for seed in 0..seeds {
+    let seeds = by_size(2, 3, 12);
+    for seed in test_size::seeds(0..seeds) {
         let keys = if seed % 3 == 0 { 200 } else { 3000 };
         slices += run(seed, 12, keys).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }
     println!("{slices} slices");
-    assert!(slices > 83 * seeds);
+    if test_size::has_usual_seeds() {
+        assert!(slices > 83 * seeds);
+    }
 }
 
 #[test]

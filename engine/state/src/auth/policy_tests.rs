@@ -153,7 +153,7 @@ fn is_empty(txn: &TxnRequest) -> bool {
 
 #[test]
 fn s05_authorization_matches_a_key_by_key_check() {
-    let seed = 20;
+    let seed = test_size::seed(20);
     println!("seed {seed}");
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let dir = tempfile::tempdir().unwrap();

@@ -229,7 +229,7 @@ fn no_mark_remains_and_the_search_finds_each_part_that_is_left_out() {
     use ErasureFault::{
         KeepsDictionaries, KeepsDroppedRecords, KeepsFreePages, KeepsSeparators, KeepsUnusedBytes,
     };
-    on_all_cores(0..by_size(2, 2, 400), erase_beside_writes).unwrap();
+    on_all_cores(test_size::seeds(0..by_size(2, 2, 400)), erase_beside_writes).unwrap();
     for fault in [KeepsDroppedRecords, KeepsDictionaries, KeepsUnusedBytes, KeepsSeparators, KeepsFreePages] {
         fault.plant();
         assert!(erase_beside_writes(0).is_err(), "{fault:?} was not found");

@@ -8,7 +8,7 @@ use crate::campaign::{Campaign, assert_all_found};
 use crate::model::canaries;
 
 const POWER_CUTS: Campaign = || power_cuts::campaign(0..60).map(drop);
-const RESTARTS: Campaign = || restart::campaign(30).map(drop);
+const RESTARTS: Campaign = || restart::campaign(0..30).map(drop);
 const DISK_FAILURES: Campaign = || disk_failures::campaign().map(drop);
 const EVERY_EIO: Campaign = || disk_failures::eio_campaign().map(drop);
 const CORRUPTION: Campaign = || corruption::campaign(test_size::sized(2000, 20_000)).map(drop);

@@ -139,9 +139,11 @@ pub(crate) fn campaign(seeds: Range<u64>) -> Result<Tried, String> {
 #[test]
 fn every_state_of_a_store_opens_to_a_checkpoint() {
     plant(EngineFault::DenseLabels);
-    let tried = campaign(0..scaled(RUNS)).unwrap();
+    let tried = campaign(test_size::seeds(0..scaled(RUNS))).unwrap();
     let all: u64 = tried.iter().sum();
     println!("{all} states of the store's file, by crashes in a row: {tried:?}");
-    assert!(all >= scaled(MIN_STATES), "{all}");
-    assert!((tried[1] + tried[2]) * 10 >= all && tried[2] * 100 >= all, "{tried:?}");
+    if test_size::has_usual_seeds() {
+        assert!(all >= scaled(MIN_STATES), "{all}");
+        assert!((tried[1] + tried[2]) * 10 >= all && tried[2] * 100 >= all, "{tried:?}");
+    }
 }

@@ -431,15 +431,17 @@ fn run(seed: u64, steps: u64) -> Result<Coverage, String> {
 fn views_do_not_change_during_writes_and_maintenance() {
     let mut all = Coverage::default();
     // With slow checkpoints, two seeds have too few slices of a swap for the full size.
-    for seed in 0..scaled(SEEDS).max(sized(1, 3)) {
+    for seed in test_size::seeds(0..scaled(SEEDS).max(sized(1, 3))) {
         let coverage = run(seed, STEPS).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         println!("seed {seed}: {coverage:?}");
         all += coverage;
     }
     let min =
         [all.views / 20, all.checkpoints / 5, all.extents / 5, all.swap_slices / 20, all.compactions / 5];
-    assert!(min.iter().all(|count| *count >= sized(1, SEEDS)), "{all:?}");
-    assert!(all.defragmented > 0 && all.truncations > 0, "{all:?}");
+    if test_size::has_usual_seeds() {
+        assert!(min.iter().all(|count| *count >= sized(1, SEEDS)), "{all:?}");
+        assert!(all.defragmented > 0 && all.truncations > 0, "{all:?}");
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use engine::{Applied, Error, KeyRange, Options, Store};
 use fake_disk::{Disk, Fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::{sized, variable};
+use test_size::sized;
 
 enum Entry {
     Put(Vec<u8>, Vec<u8>, i64),
@@ -89,7 +89,7 @@ fn fingerprint(store: &mut Store) -> (Vec<u32>, Vec<u64>, Vec<Vec<u8>>, Vec<usiz
 
 #[test]
 fn a_fault_at_any_operation_loses_nothing_durable() {
-    let seed = variable("GRAVEN_MVCC_SEED").unwrap_or(1);
+    let seed = test_size::seed(1);
     println!("seed {seed}");
     let log = log(sized(56, 80), &mut ChaCha8Rng::seed_from_u64(seed));
     let open = |disk: &Disk| Store::open(Arc::new(disk.database()), Options::default());

@@ -58,8 +58,8 @@ fn restart_and_cut(
 }
 
 /// Returns the number of process deaths and of states tried.
-pub(crate) fn campaign(runs: u64) -> Result<[usize; 2], String> {
-    let all = on_all_cores(0..runs, |seed| {
+pub(crate) fn campaign(seeds: std::ops::Range<u64>) -> Result<[usize; 2], String> {
+    let all = on_all_cores(seeds, |seed| {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let without_reopening = |random: &mut ChaCha8Rng, steps| {
             let mut script = random_script(random, steps);
@@ -94,7 +94,9 @@ pub(crate) fn campaign(runs: u64) -> Result<[usize; 2], String> {
 #[test]
 fn the_state_that_a_restart_opens_is_durable() {
     plant(EngineFault::DenseLabels);
-    let [ended, tried] = campaign(scaled(RUNS)).unwrap();
+    let [ended, tried] = campaign(test_size::seeds(0..scaled(RUNS))).unwrap();
     println!("{ended} processes ended at a sync, {tried} states after the next one");
-    assert!(ended >= scaled(RUNS) as usize * 4 && tried >= ended * 5, "{ended}, {tried}");
+    if test_size::has_usual_seeds() {
+        assert!(ended >= scaled(RUNS) as usize * 4 && tried >= ended * 5, "{ended}, {tried}");
+    }
 }

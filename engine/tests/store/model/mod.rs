@@ -1,6 +1,6 @@
 //! Random histories compared with a naive model.
 //!
-//! `GRAVEN_CRASH_SCALE` multiplies the number of seeds, and `GRAVEN_MVCC_SEED` is the first seed.
+//! `GRAVEN_CRASH_SCALE` multiplies the number of seeds.
 
 pub(crate) mod canaries;
 mod check;
@@ -9,17 +9,15 @@ mod run;
 
 use crate::campaign::{by_size, on_all_cores, scaled};
 use run::{Run, Shape};
-use test_size::variable;
 
 const SEEDS: u64 = 20;
 const OPERATIONS: u64 = 100_000;
 
 #[test]
 fn random_histories_agree_with_the_model() {
-    let first = variable("GRAVEN_MVCC_SEED").unwrap_or(1);
-    let seeds = scaled(SEEDS).max(2);
+    let seeds = test_size::seeds(1..1 + scaled(SEEDS).max(2));
     let length = by_size(OPERATIONS / 40, OPERATIONS / 5, OPERATIONS);
-    let done = on_all_cores(first..first + seeds, |seed| {
+    let done = on_all_cores(seeds.clone(), |seed| {
         let shape = Shape {
             keys: [3, 40, 150][seed as usize % 3],
             long: [0.0, 0.7, 0.1, 0.0, 0.3][seed as usize % 5],
@@ -40,6 +38,8 @@ fn random_histories_agree_with_the_model() {
     let (done, compressed): (Vec<u64>, Vec<u64>) = done.into_iter().unzip();
     println!("{} seeds, {} operations", done.len(), done.iter().sum::<u64>());
     println!("views with compressed values, by seed: {compressed:?}");
-    assert!(compressed.iter().sum::<u64>() > 0);
-    assert!(done.len() as u64 == seeds && done.iter().all(|operations| *operations >= length));
+    if test_size::has_usual_seeds() {
+        assert!(compressed.iter().sum::<u64>() > 0);
+    }
+    assert!(done.len() == seeds.count() && done.iter().all(|operations| *operations >= length));
 }

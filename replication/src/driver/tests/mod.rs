@@ -4,10 +4,10 @@
 //! (`history.rs`) are replaced. In every run of `scenario.rs`, no wake-up is lost and nothing deadlocks, each request gets
 //! one response, each caller's proposals stay in order, and nothing is published before it is durable.
 //!
-//! A failure names its seed. `GRAVEN_SIM_FIRST` and `GRAVEN_SIM_SEEDS` select the seeds:
+//! A failure names its seed. For a long search:
 //!
 //! ```text
-//! GRAVEN_SIM_SEEDS=100000 cargo test -p graven-replication --lib driver::tests::schedules -- --nocapture
+//! GRAVEN_SEEDS=100000 cargo test -p graven-replication --lib driver::tests::schedules -- --nocapture
 //! ```
 
 mod cluster;
@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mutants::{DriverFault, Fault, Mutant, plant_fault};
-use test_size::{sized, variable};
+use test_size::sized;
 
 use self::cluster::{APPLY_COST, Caller, Cluster, FLUSH_COST, QUEUE_COST, Route, Setup, WRITE_COST};
 use self::scenario::{FIRST_ID, Scenario};
@@ -45,19 +45,17 @@ fn explore(
     full_seeds: u64,
 ) -> Option<BTreeMap<&'static str, u64>> {
     let usual = sized(quick_seeds, 0..full_seeds);
-    let count = variable("GRAVEN_SIM_SEEDS");
-    let first = variable("GRAVEN_SIM_FIRST").unwrap_or(if count.is_some() { 0 } else { usual.start });
-    let count = count.unwrap_or(usual.end - usual.start);
+    let seeds = test_size::seeds(usual.clone());
     let mut runs_by_path = BTreeMap::new();
-    for seed in first..first + count {
+    for seed in seeds.clone() {
         let scenario = draw(seed, members);
         match scenario.run(seed) {
             Ok(paths) => paths.into_iter().for_each(|path| *runs_by_path.entry(path).or_default() += 1),
-            Err(why) => panic!("GRAVEN_SIM_FIRST={seed} GRAVEN_SIM_SEEDS=1: {why}\n{scenario:?}"),
+            Err(why) => panic!("GRAVEN_SEED={seed} GRAVEN_SEEDS=1: {why}\n{scenario:?}"),
         }
     }
-    println!("seeds {first} to {}: {runs_by_path:#?}", first + count - 1);
-    (count >= full_seeds || usual == (first..first + count)).then_some(runs_by_path)
+    println!("seeds {seeds:?}: {runs_by_path:#?}");
+    (seeds.end - seeds.start >= full_seeds || seeds == usual).then_some(runs_by_path)
 }
 
 #[test]
@@ -172,7 +170,7 @@ fn run_idle(setup: Setup, seed: u64, test: IdleTest) -> Result<(), String> {
 
 /// Runs `test` on an idle single member, under several schedules.
 fn with_idle_member(test: IdleTest) {
-    for seed in 0..sized(2, 20) {
+    for seed in test_size::seeds(0..sized(2, 20)) {
         run_idle(IDLE_MEMBER, seed, test).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
 }
@@ -281,7 +279,7 @@ fn propose_and_work_completes_a_small_proposal_inline_and_leaves_a_large_one_to_
 
 /// Runs `test` on an idle cluster of three, under several schedules.
 fn with_idle_cluster(test: IdleTest) {
-    for seed in 0..sized(1, 5) {
+    for seed in test_size::seeds(0..sized(1, 5)) {
         let setup = Setup { members: 3, ..IDLE_MEMBER };
         run_idle(setup, seed, test).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }

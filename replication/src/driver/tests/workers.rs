@@ -17,8 +17,16 @@ fn successes(caller: &Caller) -> usize {
     caller.history.events().responses.values().filter(|response| response.result.is_ok()).count()
 }
 
-fn run_with_parallel_writes(members: usize, test: IdleTest) -> Result<(), String> {
-    (0..sized(2, 20)).try_for_each(|seed| {
+fn usual_seeds() -> std::ops::Range<u64> {
+    0..sized(2, 20)
+}
+
+fn run_with_parallel_writes(
+    mut seeds: std::ops::Range<u64>,
+    members: usize,
+    test: IdleTest,
+) -> Result<(), String> {
+    seeds.try_for_each(|seed| {
         let policy = if seed % 2 == 0 { WritePolicy::FewCores } else { WritePolicy::ManyCores };
         let setup = Setup { members, write_depth: 8, policy, ..IDLE_MEMBER };
         run_idle(setup, seed, test).map_err(|why| format!("seed {seed}: {why}"))
@@ -62,7 +70,7 @@ fn workers_follow_the_writes_in_flight_also_after_failed_starts() {
         keep_only_required_threads(cluster);
         Ok(())
     };
-    run_with_parallel_writes(1, test).unwrap();
+    run_with_parallel_writes(test_size::seeds(usual_seeds()), 1, test).unwrap();
 }
 
 #[test]
@@ -85,9 +93,9 @@ fn the_required_workers_commit_and_elect_beside_a_hung_disk_and_a_long_apply() {
         check!(cluster.drivers[1].status().is_leader() && !status.is_leader(), "no leader is elected");
         Ok(())
     };
-    run_with_parallel_writes(3, test).unwrap();
+    run_with_parallel_writes(test_size::seeds(usual_seeds()), 3, test).unwrap();
     plant_fault(Some(DriverFault::LogTakesAllWorkers.into()));
-    let result = run_with_parallel_writes(3, test);
+    let result = run_with_parallel_writes(usual_seeds(), 3, test);
     plant_fault(None);
     assert!(result.unwrap_err().contains("apply waits"));
 }

@@ -13,8 +13,8 @@
 //! between them. For a long search, or for one seed with a trace:
 //!
 //! ```text
-//! GRAVEN_SIM_SEEDS=500 cargo test -p graven-server --lib mistakes::members -- --nocapture
-//! GRAVEN_SIM_FIRST=7 GRAVEN_SIM_SEEDS=1 cargo test -p graven-server --lib mistakes::members -- --nocapture
+//! GRAVEN_SEEDS=500 cargo test -p graven-server --lib mistakes::members -- --nocapture
+//! GRAVEN_SEED=7 GRAVEN_SEEDS=1 cargo test -p graven-server --lib mistakes::members -- --nocapture
 //! ```
 
 mod clients;
@@ -29,7 +29,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use mutants::OperatorFault;
 use test_size::sized;
 
-use super::number;
 use super::world::Counts;
 use machines::Site;
 
@@ -53,7 +52,7 @@ const SITUATIONS: &[&str] = &[
 fn run(seed: u64, fault: Option<OperatorFault>) -> Result<Counts, String> {
     mutants::plant_fault(fault.map(Into::into));
     let mut site = Site::new(seed);
-    site.world.is_verbose = number("GRAVEN_SIM_SEEDS", 0) == 1;
+    site.world.is_verbose = test_size::chosen_seed_count() == Some(1);
     let Err(panic) = catch_unwind(AssertUnwindSafe(|| site.play())) else { return Ok(site.world.counts) };
     let why = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
     Err(format!("seed {seed} at {} ms: {}", site.world.now, why.unwrap_or_default()))
@@ -61,9 +60,10 @@ fn run(seed: u64, fault: Option<OperatorFault>) -> Result<Counts, String> {
 
 #[test]
 fn members_survive_the_mistakes_of_operators() {
-    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", sized(1, SEEDS)));
+    let seeds = test_size::seeds(0..sized(1, SEEDS));
+    let count = seeds.end - seeds.start;
     let (mut totals, mut failures) = (Counts::new(), Vec::new());
-    for seed in first..first + count {
+    for seed in seeds {
         match run(seed, None) {
             Ok(counts) => {
                 counts.into_iter().for_each(|(what, count)| *totals.entry(what).or_default() += count)

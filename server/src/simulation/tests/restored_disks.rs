@@ -11,14 +11,14 @@ use replication::ReadGate;
 use test_size::sized;
 
 use super::Result;
-use crate::simulation::number;
 use crate::simulation::plan::ELECTION;
-use crate::simulation::scenario::{Scenario, cluster_with};
+use crate::simulation::scenario::{Scenario, seeded_cluster};
 
 const SEEDS: u64 = 8;
 
 fn at_the_earlier_moment() -> Result<Scenario> {
-    let mut cluster = cluster_with(3, |settings| settings.catch_up_entries = 5000);
+    // The seeds of this test decide only what follows this moment.
+    let mut cluster = seeded_cluster(0, 3, |settings| settings.catch_up_entries = 5000);
     cluster.put(1, "key", "early")?;
     Ok(cluster)
 }
@@ -78,7 +78,7 @@ fn restore_from_different_moments(seed: u64) -> Result {
 
 #[test]
 fn the_member_with_the_later_disk_stops_and_the_others_serve() -> Result {
-    for seed in 0..number("GRAVEN_SIM_SEEDS", sized(2, SEEDS)) {
+    for seed in test_size::seeds(0..sized(2, SEEDS)) {
         println!("seed {seed}");
         restore_from_different_moments(seed)?;
     }

@@ -5,18 +5,18 @@ use rand::RngExt as _;
 use test_size::sized;
 
 use super::Result;
-use crate::simulation::number;
 use crate::simulation::plan::{ELECTION, Kind, Millis, TICK};
 use crate::simulation::request::{KEYS, Request};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scenario_clients::{get_request, put_request};
 use crate::simulation::scenario_witness::{pair, pair_with};
+use crate::simulation::seed_count;
 use crate::simulation::witness_store::{Behavior, WITNESS};
 
 /// The longest times without a write: after a process has ended, and after a member has become silent.
 const KILL_GOAL: Millis = 200;
 const SILENCE_GOAL: Millis = 1300;
-/// Two failures of each kind let each member lead once. `GRAVEN_SIM_SEEDS` selects more.
+/// Two failures of each kind let each member lead once. `GRAVEN_SEEDS` selects more.
 const FAILURES: u64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ fn meets(goal: Millis, role: Role, fail: fn(&mut Scenario, u64)) {
             cluster.run_for(if failure == 0 { 3 * ELECTION } else { 0 });
         })
     };
-    let gaps: Vec<Millis> = (0..number("GRAVEN_SIM_SEEDS", sized(1, FAILURES))).map(gap).collect();
+    let gaps: Vec<Millis> = (0..seed_count(sized(1, FAILURES))).map(gap).collect();
     println!("ms without a write after a failure of the {role:?}: {gaps:?}");
     assert!(gaps.iter().all(|gap| *gap <= goal), "the goal is {goal} ms");
 }
@@ -172,11 +172,11 @@ fn no_request_fails_beside_a_full_disk() {
 }
 
 /// Each of the six links can fail alone. The oracle checks the writes and reads that both members attempt meanwhile.
-/// The members lead in turn. With `GRAVEN_SIM_SEEDS`, each leads in every partition. The quick size has ten partitions.
+/// The members lead in turn. With `GRAVEN_SEEDS`, each leads in every partition. The quick size has ten partitions.
 #[test]
 fn every_partition_is_safe_and_a_member_that_reaches_the_witness_carries_on() -> Result {
-    let step = if number("GRAVEN_SIM_SEEDS", 0) > 0 { 1 } else { sized(7, 1) };
-    for round in 0..number("GRAVEN_SIM_SEEDS", 1).min(2) {
+    let step = if test_size::chosen_seed_count().is_some() { 1 } else { sized(7, 1) };
+    for round in 0..seed_count(1).min(2) {
         for cuts in (0..64_u64).step_by(step) {
             let leader = 1 + (round + u64::from(cuts.count_ones())) % 2;
             let follower = 3 - leader;
@@ -216,10 +216,10 @@ fn every_partition_is_safe_and_a_member_that_reaches_the_witness_carries_on() ->
     Ok(())
 }
 
-/// `GRAVEN_SIM_SEEDS=20` makes it an hour.
+/// `GRAVEN_SEEDS=20` makes it an hour.
 #[test]
 fn the_witness_gets_only_a_few_probes_without_a_failure() -> Result {
-    let (cluster, minutes) = (&mut pair(1), 3 * number("GRAVEN_SIM_SEEDS", 1));
+    let (cluster, minutes) = (&mut pair(1), 3 * seed_count(1));
     let (reads, writes) = (cluster.world.witness.reads, cluster.world.witness.writes);
     for minute in 0..minutes {
         cluster.put(1 + minute % 2, "key", "")?;

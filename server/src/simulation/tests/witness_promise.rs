@@ -4,7 +4,7 @@
 //! throttled or loses replies during all three. Each seed checks 50 states, so this checks 10,000:
 //!
 //! ```text
-//! GRAVEN_SIM_SEEDS=200 cargo test -p graven-server --lib witness_promise::the_loss -- --nocapture
+//! GRAVEN_SEEDS=200 cargo test -p graven-server --lib witness_promise::the_loss -- --nocapture
 //! ```
 
 use std::panic::catch_unwind;
@@ -14,7 +14,6 @@ use mutants::TakeoverFault;
 use rand::RngExt as _;
 use test_size::sized;
 
-use crate::simulation::number;
 use crate::simulation::plan::{ELECTION, Millis, TICK};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scenario_clients::put_request;
@@ -212,15 +211,15 @@ fn describe(cluster: &mut Scenario) -> String {
 
 #[test]
 fn the_loss_of_either_member_is_survived_whenever_the_status_promises_it() {
-    let (first, seeds) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", sized(1, 5)));
+    let seeds = test_size::seeds(0..sized(1, 5));
     let fails = |seed: &u64| {
         catch_unwind(|| Run::check(*seed, STATES_PER_SEED))
             .inspect_err(|_| println!("seed {seed} fails"))
             .is_err()
     };
-    let failed: Vec<u64> = (first..first + seeds).filter(fails).collect();
-    assert!(failed.is_empty(), "these values of GRAVEN_SIM_FIRST fail: {failed:?}");
-    println!("{} states are checked", seeds * STATES_PER_SEED);
+    let failed: Vec<u64> = seeds.clone().filter(fails).collect();
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+    println!("{} states are checked", (seeds.end - seeds.start) * STATES_PER_SEED);
 }
 
 #[test]

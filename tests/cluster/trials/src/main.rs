@@ -27,11 +27,11 @@ use tests::SeededRng;
 /// Runs clusters of Graven, of etcd or of both on loopback, and checks what their clients see.
 #[derive(Parser)]
 struct Arguments {
-    /// Determines faults and requests, but not their timing. Taken from the clock by default
-    #[arg(long, global = true)]
-    seed: Option<u64>,
-    /// Repeats the trial with the following seeds
-    #[arg(long, global = true, default_value_t = 1)]
+    /// Determines faults and requests, but not their timing. The default is `GRAVEN_SEED`, if that is set
+    #[arg(long, global = true, default_value_t = test_size::seed(1))]
+    seed: u64,
+    /// Repeats the trial with the following seeds. The default is `GRAVEN_SEEDS`, if that is set
+    #[arg(long, global = true, default_value_t = test_size::chosen_seed_count().unwrap_or(1))]
     runs: u64,
     #[command(subcommand)]
     trial: Trial,
@@ -116,8 +116,7 @@ impl Trial {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    let Arguments { seed, runs, trial } = Arguments::parse();
-    let first = seed.unwrap_or_else(|| SeededRng::seed("GRAVEN_CLUSTER_SEED"));
+    let Arguments { seed: first, runs, trial } = Arguments::parse();
     for seed in (0..runs).map(|run| first.wrapping_add(run)) {
         println!("seed {seed}");
         let result = tokio::task::LocalSet::new().run_until(trial.run(&mut SeededRng::new(seed))).await;

@@ -1,7 +1,15 @@
-"""The two sizes of the tests, as in tests/harness/size."""
+"""The sizes and the seeds of the tests, as in tests/harness/size."""
 
 import os
 import sys
+
+
+def seed(usual: int) -> int:
+    """The seed of a script: GRAVEN_SEED, or else `usual`. Exits if the variable is malformed."""
+    text = os.environ.get("GRAVEN_SEED", str(usual))
+    if not text.isdecimal():
+        sys.exit(f"GRAVEN_SEED has the invalid value {text!r}")
+    return int(text)
 
 
 def skip(reason: str) -> None:

@@ -1,7 +1,14 @@
-//! The two sizes of the tests. `cargo test` runs the quick size; `.ci/run release` sets `GRAVEN_TEST_SIZE=full`.
+//! The sizes and the seeds of the tests.
+//!
+//! `cargo test` runs the quick size; `.ci/run release` sets `GRAVEN_TEST_SIZE=full`.
+//!
+//! `GRAVEN_SEED` is the first seed of every randomized test, and `GRAVEN_SEEDS` is the number of its seeds. Without
+//! them a test runs its usual seeds. A search for a planted fault ignores both, because other seeds may miss the fault.
 
 use std::env;
 use std::io::Write;
+use std::num::NonZeroU64;
+use std::ops::Range;
 use std::str::FromStr;
 
 /// Whether the tests run at their full size.
@@ -19,6 +26,39 @@ pub fn is_full() -> bool {
 /// The value for the size of this run.
 pub fn sized<T>(quick: T, full: T) -> T {
     if is_full() { full } else { quick }
+}
+
+/// The seed of a test that has only one: `GRAVEN_SEED`, or else `usual`.
+pub fn seed(usual: u64) -> u64 {
+    chosen_seed().unwrap_or(usual)
+}
+
+/// The seeds of a test. `GRAVEN_SEED` replaces the start of `usual`, and `GRAVEN_SEEDS` replaces its length.
+///
+/// # Panics
+/// If the seeds do not fit a `u64`.
+pub fn seeds(usual: Range<u64>) -> Range<u64> {
+    let first = seed(usual.start);
+    let count = chosen_seed_count().unwrap_or(usual.end - usual.start);
+    first..first.checked_add(count).expect("GRAVEN_SEED or GRAVEN_SEEDS is too large")
+}
+
+/// Whether neither variable is set. Only the usual seeds are known to reach every case that a test is meant to cover.
+pub fn has_usual_seeds() -> bool {
+    chosen_seed().is_none() && chosen_seed_count().is_none()
+}
+
+/// The value of `GRAVEN_SEED`, if it is set.
+pub fn chosen_seed() -> Option<u64> {
+    variable("GRAVEN_SEED")
+}
+
+/// The value of `GRAVEN_SEEDS`, if it is set.
+///
+/// # Panics
+/// If it is 0, because a test without a seed would pass without checking anything.
+pub fn chosen_seed_count() -> Option<u64> {
+    variable("GRAVEN_SEEDS").map(NonZeroU64::get)
 }
 
 /// The value of an environment variable of the tests, if it is set.
@@ -53,6 +93,32 @@ mod tests {
     #[ignore = "the entry point of a child process"]
     fn child() {
         skip("no such device");
+    }
+
+    #[test]
+    #[ignore = "the entry point of a child process"]
+    fn child_with_seeds() {
+        writeln!(std::io::stderr(), "{} {:?} {}", seed(9), seeds(3..5), has_usual_seeds()).unwrap();
+    }
+
+    #[test]
+    fn the_variables_replace_the_first_seed_and_the_number_of_seeds() {
+        for (variables, expected) in [
+            (&[][..], "9 3..5 true"),
+            (&[("GRAVEN_SEED", "70")], "70 70..72 false"),
+            (&[("GRAVEN_SEEDS", "10")], "9 3..13 false"),
+            (&[("GRAVEN_SEED", "0"), ("GRAVEN_SEEDS", "1")], "0 0..1 false"),
+            (&[("GRAVEN_SEED", "-1")], "GRAVEN_SEED has the invalid value"),
+            (&[("GRAVEN_SEEDS", "0")], "GRAVEN_SEEDS has the invalid value"),
+            (&[("GRAVEN_SEED", "18446744073709551615")], "is too large"),
+        ] {
+            let mut child = Command::new(env::current_exe().unwrap());
+            child.args(["--ignored", "--exact", "tests::child_with_seeds"]);
+            child.env_remove("GRAVEN_SEED").env_remove("GRAVEN_SEEDS").envs(variables.iter().copied());
+            let output = child.output().unwrap();
+            let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+            assert!(text.contains(expected), "{variables:?}: {text}");
+        }
     }
 
     #[test]

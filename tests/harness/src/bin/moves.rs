@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Parser;
 use test_support::{Server, ServerBuilder, TestCommand};
 use tests::twin::{difference, populate};
-use tests::{SeededRng, VisibleState, enable_auth, visible_state};
+use tests::{VisibleState, enable_auth, visible_state};
 
 #[derive(Parser)]
 #[command(about)]
@@ -21,9 +21,9 @@ struct Flags {
     /// Two etcd versions, as VERSION=PROGRAM. The data of each is moved to Graven, and from there to the other.
     #[arg(required = true, num_args = 2)]
     etcds: Vec<String>,
-    /// Determines every request. Taken from the clock by default, and printed.
-    #[arg(long, env = "GRAVEN_MOVES_SEED")]
-    seed: Option<u64>,
+    /// Determines every request. The default is `GRAVEN_SEED`, if that is set.
+    #[arg(long, default_value_t = test_size::seed(11))]
+    seed: u64,
     /// The number of requests before each move.
     #[arg(long, env = "GRAVEN_MOVES_REQUESTS", default_value_t = 600)]
     requests: usize,
@@ -46,7 +46,6 @@ struct Moves {
 #[expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for the terminal")]
 async fn main() -> ExitCode {
     let Flags { graven, utl, etcds, seed, requests } = Flags::parse();
-    let seed = seed.unwrap_or_else(|| SeededRng::seed("GRAVEN_MOVES_SEED"));
     println!("moves: seed {seed}, {requests} requests");
     let moves = Moves { graven, utl, requests };
     for (number, exit) in [Exit::Stopped, Exit::Killed].into_iter().enumerate() {

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Parser;
+use tests::MaintenanceLoop;
 use tests::twin::{Options, PlantedFault, run, run_users};
-use tests::{MaintenanceLoop, SeededRng};
 
 #[derive(Parser)]
 #[command(about)]
@@ -13,9 +13,9 @@ struct Flags {
     reference: String,
     /// HOST:PORT of the server under test, freshly started.
     subject: String,
-    /// Determines every request. Taken from the clock by default, and printed.
-    #[arg(long, env = "GRAVEN_TWIN_SEED")]
-    seed: Option<u64>,
+    /// Determines every request. The default is `GRAVEN_SEED`, if that is set.
+    #[arg(long, default_value_t = test_size::seed(9))]
+    seed: u64,
     #[arg(long, env = "GRAVEN_TWIN_REQUESTS", default_value_t = 8000)]
     requests: usize,
     /// Plants a fault in a response of the subject, so that the run must fail.
@@ -36,7 +36,6 @@ struct Flags {
 #[expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for the terminal")]
 async fn main() -> ExitCode {
     let Flags { reference, subject, seed, requests, lie, users, defragment, proxy } = Flags::parse();
-    let seed = seed.unwrap_or_else(|| SeededRng::seed("GRAVEN_TWIN_SEED"));
     println!("twin: seed {seed}, {requests} requests");
     let maintenance_loop = match defragment {
         true => match MaintenanceLoop::start(&subject, 0, 0).await {

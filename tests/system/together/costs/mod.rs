@@ -17,7 +17,7 @@ use api::etcdserverpb::compare::{CompareResult, CompareTarget};
 use api::etcdserverpb::*;
 use engine::{PageCounts, count_pages};
 use limiter::Limiter;
-use test_size::{sized, variable};
+use test_size::sized;
 use tests::twin::Request;
 
 use super::data::{self, OBJECT_BYTES, OBJECT_COUNT, OBJECTS};
@@ -32,19 +32,18 @@ const RANDOM_REQUESTS: usize = 150;
 /// The largest dictionary.
 const DICTIONARY_PAGES: usize = (1 << 20) / PAGE_BYTES;
 
-/// One seed, unless `GRAVEN_TOGETHER_SEEDS` asks for more. The usual one has no compression, which makes all values so
+/// One seed, unless `GRAVEN_SEEDS` asks for more. The usual one has no compression, which makes all values so
 /// small that few bounds could fail.
 #[test]
 fn each_operation_reads_what_the_manual_says() -> Result<()> {
     let is_plain = |seed: &u64| draw(*seed).iter().all(|feature| feature.name != "compressed");
-    let first =
-        variable("GRAVEN_TOGETHER_FIRST").or_else(|| (0..SEEDS_PER_GROUP).find(is_plain)).unwrap_or(0);
-    for seed in first..first + variable::<u64>("GRAVEN_TOGETHER_SEEDS").unwrap_or(1) {
+    let usual = (0..SEEDS_PER_GROUP).find(is_plain).unwrap_or(0);
+    for seed in test_size::seeds(usual..usual + 1) {
         for size in sized(vec![1], vec![1, 10]) {
             let features = draw(seed);
             println!("seed {seed}, size {size}: {:?}", features.iter().map(|it| it.name).collect::<Vec<_>>());
             let result = Costs::start(seed, size, features).and_then(Costs::check_all);
-            result.with_context(|| format!("GRAVEN_TOGETHER_FIRST={seed} fails at size {size}"))?;
+            result.with_context(|| format!("GRAVEN_SEED={seed} fails at size {size}"))?;
         }
     }
     Ok(())

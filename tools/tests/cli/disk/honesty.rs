@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use layer::{Cut, Layer, Options};
 use tempfile::TempDir;
 
-use test_size::{sized, variable};
+use test_size::sized;
 use test_support::{Port, TIMEOUT, wait_until};
 
 use crate::reserve_port;
@@ -169,12 +169,10 @@ impl Fixture {
     }
 }
 
-/// `GRAVEN_HONESTY_SEEDS` sets the number of seeds per kind of cut.
 #[test]
 fn an_honest_disk_always_passes() {
-    let seeds = variable("GRAVEN_HONESTY_SEEDS").unwrap_or(sized(1, 2));
     for cut in [Cut::Lost, Cut::Reordered, Cut::Torn, Cut::Nothing] {
-        for seed in 1..=seeds {
+        for seed in test_size::seeds(sized(1..2, 1..3)) {
             let fixture = Fixture::new(&[]);
             let syncs = 37 + 211 * seed % 1500;
             fixture.write_until_cut(seed, None, syncs, cut);

@@ -256,13 +256,15 @@ fn blocks(
 
 #[test]
 fn every_corruption_is_rejected_or_harmless() {
-    let logs = scaled(12);
-    let [rejected, harmless, older] = each_seed(logs, run);
+    let seeds = test_size::seeds(0..scaled(12));
+    let [rejected, harmless, older] = each_seed(seeds.clone(), run);
     let all = rejected + harmless + older;
     println!(
-        "{logs} logs: {all} corruptions, {rejected} rejected, {harmless} harmless, {older} open as an older log"
+        "seeds {seeds:?}: {all} corruptions, {rejected} rejected, {harmless} harmless, {older} open as an older log"
     );
-    assert!(all >= scaled(sized(50_000, 150_000)) && rejected * 3 > all && older * 100 < all);
+    if test_size::has_usual_seeds() {
+        assert!(all >= scaled(sized(50_000, 150_000)) && rejected * 3 > all && older * 100 < all);
+    }
 }
 
 #[test]

@@ -64,32 +64,43 @@ fn check_recovery(mut workload: Workload) -> Result<(), String> {
 
 #[test]
 fn every_operation_fails_once() {
-    let scripts = scaled(60);
-    let [stopped, survived, lost] = each_seed(scripts, |seed| run(seed, &FAULTS));
-    println!("{scripts} scripts: {stopped} runs stopped, {survived} continued, {lost} syncs lost data");
-    assert!(stopped > scaled(4000) && survived > scaled(1500) && lost > scaled(600));
+    let seeds = test_size::seeds(0..scaled(60));
+    let [stopped, survived, lost] = each_seed(seeds.clone(), |seed| run(seed, &FAULTS));
+    println!("seeds {seeds:?}: {stopped} runs stopped, {survived} continued, {lost} syncs lost data");
+    if test_size::has_usual_seeds() {
+        assert!(stopped > scaled(4000) && survived > scaled(1500) && lost > scaled(600));
+    }
 }
 
 #[test]
 fn every_operation_fails_once_with_several_writes_in_flight() {
-    let [stopped, survived, lost] = each_seed(scaled(24), |seed| run(OVERLAPPING + seed, &FAULTS));
+    let seeds = test_size::seeds(0..scaled(24));
+    let [stopped, survived, lost] = each_seed(seeds, |seed| run(OVERLAPPING + seed, &FAULTS));
     println!("{stopped} runs stopped, {survived} continued, {lost} syncs lost data");
-    assert!(stopped > scaled(1600) && survived > scaled(600) && lost > scaled(240));
+    if test_size::has_usual_seeds() {
+        assert!(stopped > scaled(1600) && survived > scaled(600) && lost > scaled(240));
+    }
 }
 
 #[test]
 fn every_operation_fails_once_while_segments_grow_and_shrink() {
-    let [stopped, survived, lost] = each_seed(scaled(24), |seed| run(GROWING + seed, &FAULTS));
+    let seeds = test_size::seeds(0..scaled(24));
+    let [stopped, survived, lost] = each_seed(seeds, |seed| run(GROWING + seed, &FAULTS));
     println!("{stopped} runs stopped, {survived} continued, {lost} syncs lost data");
-    assert!(stopped > scaled(1600) && survived > scaled(600) && lost > scaled(240));
+    if test_size::has_usual_seeds() {
+        assert!(stopped > scaled(1600) && survived > scaled(600) && lost > scaled(240));
+    }
 }
 
 /// After a failed sync, the page cache shows data that the device does not have.
 #[test]
 fn a_sync_that_fails_and_loses_data_stops_the_log() {
-    let [_, _, lost] = each_seed(scaled(150), |seed| run(1000 + seed, &[Fault::LosesData]));
+    let seeds = test_size::seeds(0..scaled(150));
+    let [_, _, lost] = each_seed(seeds, |seed| run(1000 + seed, &[Fault::LosesData]));
     println!("{lost} syncs lost data");
-    assert!(lost > scaled(1500));
+    if test_size::has_usual_seeds() {
+        assert!(lost > scaled(1500));
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod overlap;
 mod power_cuts;
 mod workload;
 
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -24,17 +25,20 @@ pub(crate) fn scaled(default: u64) -> u64 {
 }
 
 /// Runs the seeds on two threads and sums their counts. Panics at the first failure, with its seed.
-fn each_seed<const N: usize>(seeds: u64, run: impl Fn(u64) -> Result<[u64; N], String> + Sync) -> [u64; N] {
-    let next = AtomicU64::new(0);
+fn each_seed<const N: usize>(
+    seeds: Range<u64>,
+    run: impl Fn(u64) -> Result<[u64; N], String> + Sync,
+) -> [u64; N] {
+    let next = AtomicU64::new(seeds.start);
     let work = || {
         let mut sums = [0; N];
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds {
+            if seed >= seeds.end {
                 return sums;
             }
             let counts = run(seed).unwrap_or_else(|message| {
-                next.store(seeds, Ordering::Relaxed);
+                next.store(seeds.end, Ordering::Relaxed);
                 panic!("seed {seed}: {message}")
             });
             sums = std::array::from_fn(|at| sums[at] + counts[at]);

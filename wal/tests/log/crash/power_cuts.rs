@@ -127,9 +127,10 @@ fn with_random_operation(seed: u64) -> Result<(Workload, u64), String> {
 }
 
 /// Runs the seeds, and prints and returns the counts of first states, second states and torn tails.
-fn campaign(seeds: u64, run: impl Fn(u64) -> Result<[u64; 3], String> + Sync) -> [u64; 3] {
-    let [states, twice, torn] = each_seed(seeds, run);
-    println!("{seeds} workloads: {states} crash states, {twice} of a second crash, {torn} torn writes cut");
+fn campaign(usual_count: u64, run: impl Fn(u64) -> Result<[u64; 3], String> + Sync) -> [u64; 3] {
+    let seeds = test_size::seeds(0..usual_count);
+    let [states, twice, torn] = each_seed(seeds.clone(), run);
+    println!("seeds {seeds:?}: {states} crash states, {twice} of a second crash, {torn} torn writes cut");
     [states, twice, torn]
 }
 
@@ -148,7 +149,9 @@ fn min_states(unscaled: u64) -> u64 {
 #[test]
 fn survives_a_power_cut_at_every_sync() {
     let [states, twice, torn] = campaign(scaled(800), run);
-    assert!(states + twice >= min_states(100_000) && twice * 10 >= states && torn * 4 >= states);
+    if test_size::has_usual_seeds() {
+        assert!(states + twice >= min_states(100_000) && twice * 10 >= states && torn * 4 >= states);
+    }
 }
 
 /// The sectors of the failed write may be on the device, or not, at every later crash point.
@@ -159,13 +162,17 @@ fn survives_power_cuts_after_a_write_fails_with_enospc() {
         workload.disk.fail_at(number, Fault::Full);
         explore(workload, seed)
     });
-    assert!(states + twice >= min_states(30_000));
+    if test_size::has_usual_seeds() {
+        assert!(states + twice >= min_states(30_000));
+    }
 }
 
 #[test]
 fn survives_power_cuts_with_several_writes_in_flight() {
     let [states, twice, torn] = campaign(scaled(40), |seed| run(OVERLAPPING + seed));
-    assert!(states + twice >= min_states(20_000) && twice * 10 >= states && torn * 4 >= states);
+    if test_size::has_usual_seeds() {
+        assert!(states + twice >= min_states(20_000) && twice * 10 >= states && torn * 4 >= states);
+    }
 }
 
 #[test]
@@ -182,7 +189,9 @@ fn survives_power_cuts_after_enospc_with_several_writes_in_flight() {
         });
         explore(workload, OVERLAPPING + seed)
     });
-    assert!(states + twice >= min_states(12_000));
+    if test_size::has_usual_seeds() {
+        assert!(states + twice >= min_states(12_000));
+    }
 }
 
 #[test]
@@ -194,7 +203,9 @@ fn survives_power_cuts_while_segments_grow_and_shrink() {
         }
         explore(workload, GROWING + seed)
     });
-    assert!(states + twice >= min_states(20_000) && twice > 0 && torn > 0);
+    if test_size::has_usual_seeds() {
+        assert!(states + twice >= min_states(20_000) && twice > 0 && torn > 0);
+    }
     for fault in [WalFault::KeepsOldHeader, WalFault::ReleasesEarly] {
         must_find(fault, 40, |seed| run(GROWING + seed));
     }
@@ -221,7 +232,9 @@ fn survives_power_cuts_after_a_rejected_batch_is_replaced() {
     };
     // Three partial writes stay pending at every later crash point, so few workloads give many states.
     let [states, twice, _] = campaign(scaled(40), run);
-    assert!(states + twice >= min_states(50_000));
+    if test_size::has_usual_seeds() {
+        assert!(states + twice >= min_states(50_000));
+    }
     must_find_from(WalFault::OverwritesFailedFrame, 5, run);
 }
 

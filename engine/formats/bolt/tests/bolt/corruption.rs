@@ -158,7 +158,7 @@ fn random_corruption_never_panics() {
     });
     let mut rejected = 0;
     let seeds = sized(60, 600);
-    for seed in 0..seeds {
+    for seed in test_size::seeds(0..seeds) {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut file = match random.random_range(0..5) {
             0 if seed % 10 == 0 => write_file(&random_buckets(random)).expect("it can be written"),
@@ -183,7 +183,9 @@ fn random_corruption_never_panics() {
         let outcome = std::panic::catch_unwind(|| read(&file).is_err());
         rejected += u32::from(outcome.unwrap_or_else(|_| panic!("seed {seed} made the reader panic")));
     }
-    assert!(u64::from(rejected) > seeds / 3, "only {rejected} of {seeds} corrupt files were rejected");
+    if test_size::has_usual_seeds() {
+        assert!(u64::from(rejected) > seeds / 3, "only {rejected} of {seeds} corrupt files were rejected");
+    }
 }
 
 /// A file of 1 TiB with zeros after its first bytes. Records the largest read.

@@ -27,7 +27,7 @@ fn read<S: Source>(reader: &Reader<S>) -> Result<Buckets, Error> {
 
 #[test]
 fn reads_back_written_files() {
-    for seed in 0..sized(6, 60) {
+    for seed in test_size::seeds(0..sized(6, 60)) {
         let buckets = random_buckets(&mut ChaCha8Rng::seed_from_u64(seed));
         let file = write_file(&buckets).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         let reader = Reader::open(file.as_slice()).unwrap_or_else(|e| panic!("seed {seed}: {e}"));

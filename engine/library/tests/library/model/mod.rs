@@ -1,6 +1,4 @@
 //! Random calls of the whole API, compared with a naive model. `features.rs` varies the state of the store.
-//!
-//! `GRAVEN_LIBRARY_SEEDS` is the number of seeds, and `GRAVEN_LIBRARY_SEED` is the first.
 
 mod closures;
 mod features;
@@ -16,7 +14,7 @@ use std::time::Duration;
 use graven::{Batch, Error, LeaseId, Store, View, Watcher};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use test_size::{sized, variable};
+use test_size::sized;
 
 use features::{Environment, Features};
 use inputs::Inputs;
@@ -29,12 +27,8 @@ const TTL: Duration = Duration::from_secs(1_000_000);
 
 #[test]
 fn the_store_agrees_with_the_model() {
-    let first: u64 = variable("GRAVEN_LIBRARY_SEED").unwrap_or(DEFAULT_SEEDS.start);
     let mut outcomes = BTreeSet::new();
-    for seed in first
-        ..first
-            + variable("GRAVEN_LIBRARY_SEEDS").unwrap_or(sized(2, DEFAULT_SEEDS.end - DEFAULT_SEEDS.start))
-    {
+    for seed in test_size::seeds(sized(1..3, DEFAULT_SEEDS)) {
         run_seed(seed, &mut outcomes);
     }
     let of_writes = ["condition false", "condition true", "unknown lease"];
@@ -43,7 +37,9 @@ fn the_store_agrees_with_the_model() {
     let of_features = ["expiry", "full disk", "keyspace", "second run", "third run"];
     let expected =
         BTreeSet::from_iter([&of_writes[..], &of_watches, &of_transactions, &of_features].concat());
-    assert_eq!(outcomes, expected, "the seeds do not reach every outcome");
+    if test_size::has_usual_seeds() {
+        assert_eq!(outcomes, expected, "the seeds do not reach every outcome");
+    }
 }
 
 #[expect(clippy::print_stdout, reason = "a failed test shows its seed and features")]

@@ -81,7 +81,7 @@ fn import(stream: &[u8]) -> Result<(Store, Arc<dyn File>), ImportError> {
 fn a_copy_equals_its_original_and_continues_like_it() {
     let mut compressed = 0;
     let mut compacting = 0;
-    for seed in 0..12 {
+    for seed in test_size::seeds(0..12) {
         let mut original = random_store(seed, [0, 1, 30, 800][(seed as usize).min(3)]);
         let (stream, public) = export(&original);
         for hidden in [SECRET, b"secret/"] {
@@ -109,7 +109,9 @@ fn a_copy_equals_its_original_and_continues_like_it() {
         });
         assert_eq!(found, expected, "seed {seed}");
     }
-    assert!(compressed > 0 && compacting > 0, "{compressed} compressed, {compacting} compacting");
+    if test_size::has_usual_seeds() {
+        assert!(compressed > 0 && compacting > 0, "{compressed} compressed, {compacting} compacting");
+    }
 }
 
 /// The ranges of the header and of each entry, with their checksums.

@@ -150,8 +150,8 @@ fn crash(
     })
 }
 
-fn campaign(runs: u64, mistake: Mistake) -> Result<Tried, String> {
-    let tried = on_all_cores(0..runs, |seed| {
+fn campaign(seeds: std::ops::Range<u64>, mistake: Mistake) -> Result<Tried, String> {
+    let tried = on_all_cores(seeds, |seed| {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let script = random_script(random, 30);
         let first = record(random, Image::default(), &script, mistake).map_err(|e| e.to_string())?;
@@ -165,11 +165,13 @@ fn campaign(runs: u64, mistake: Mistake) -> Result<Tried, String> {
 #[test]
 fn nothing_acknowledged_is_lost() {
     let runs = by_size(1, 10, scaled(RUNS));
-    let tried = campaign(runs, Mistake::None).unwrap();
+    let tried = campaign(test_size::seeds(0..runs), Mistake::None).unwrap();
     let all: u64 = tried.iter().sum();
     println!("{all} states of database and log, by crashes in a row: {tried:?}");
-    assert!(all >= MIN_STATES * runs / RUNS, "{all}");
-    assert!((tried[1] + tried[2]) * 10 >= all, "{tried:?}");
+    if test_size::has_usual_seeds() {
+        assert!(all >= MIN_STATES * runs / RUNS, "{all}");
+        assert!((tried[1] + tried[2]) * 10 >= all, "{tried:?}");
+    }
 }
 
 #[test]
@@ -181,7 +183,7 @@ fn mistakes_between_log_and_store_are_found() {
         Mistake::RepeatsAnEntry,
     ];
     for mistake in mistakes {
-        let error = campaign(RUNS, mistake).expect_err("a planted mistake");
+        let error = campaign(0..RUNS, mistake).expect_err("a planted mistake");
         println!("{mistake:?}: {error}");
     }
 }

@@ -1,7 +1,6 @@
 //! Seeded histories of three members and a bucket, with clock jumps, reboots, old copies of the data directories, mass
 //! deletions, leader changes, outages, throttling and slow links. Every restore must equal the recorded state of its
-//! moment, or be rejected for a known reason. `GRAVEN_BACKUP_SEEDS` sets the number of seeds, and
-//! `GRAVEN_BACKUP_FIRST_SEED` the first.
+//! moment, or be rejected for a known reason.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +8,7 @@ use mutants::{BackupFault, plant_fault};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use test_size::{sized, variable};
+use test_size::sized;
 
 use super::*;
 
@@ -48,9 +47,8 @@ struct Simulation {
 
 #[test]
 fn every_restore_is_the_recorded_state_or_is_rejected_with_its_reason() {
-    let first: u64 = variable("GRAVEN_BACKUP_FIRST_SEED").unwrap_or(sized(5, 0));
     let (mut restored, mut asked) = (0, 0);
-    for seed in first..first + variable("GRAVEN_BACKUP_SEEDS").unwrap_or(sized(1, 9)) {
+    for seed in test_size::seeds(sized(5..6, 0..9)) {
         let results = simulate(seed, None).unwrap();
         (restored, asked) = (restored + results.iter().flatten().count(), asked + results.len());
     }

@@ -457,12 +457,12 @@ fn any_prefix_has_a_role_and_invalid_limits_have_none() {
 
 #[test]
 fn the_index_finds_every_rule_whose_prefix_a_key_has() {
-    for seed in 0..100 {
+    for seed in test_size::seeds(0..100) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut name = || {
             (0..rng.random_range(1..7)).map(|_| ['a', 'b', 'z'][rng.random_range(0..3)]).collect::<String>()
         };
-        let scopes = ["prefix", "each-key"].iter().cycle().take(seed as usize);
+        let scopes = ["prefix", "each-key"].iter().cycle().take(seed as usize % 100);
         let limits: Vec<_> = scopes.map(|scope| format!("{scope}={},writes=1", name())).collect();
         let cluster = Cluster::new(1, &limits.iter().map(String::as_str).collect::<Vec<_>>());
         let table = cluster.members[0].table.load();

@@ -137,11 +137,12 @@ fn move_with_calls() {
 /// No schedule fails, until the fault is planted.
 #[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
 fn check(scenario: fn(), plant: fn()) {
-    println!("seed {SEED}");
-    let explore = |schedules| shuttle::check_random_with_seed(scenario, SEED, schedules);
-    explore(sized(SCHEDULES / 10, SCHEDULES));
+    let seed = test_size::seed(SEED);
+    println!("seed {seed}");
+    let explore = |seed, schedules| shuttle::check_random_with_seed(scenario, seed, schedules);
+    explore(seed, sized(SCHEDULES / 10, SCHEDULES));
     plant();
-    let result = catch_unwind(|| explore(SCHEDULES));
+    let result = catch_unwind(|| explore(SEED, SCHEDULES));
     plant_fault(None);
     let panic = result.expect_err("the planted fault is not found");
     assert!(panic.downcast_ref::<String>().is_some_and(|text| text.contains("deadlock")));

@@ -175,7 +175,7 @@ fn skips_fields_beyond_the_limit_and_keeps_the_table() {
 
 #[test]
 fn generated_blocks_decode_to_their_fields_and_repeat_within_a_generation() {
-    let seed = 7541;
+    let seed = test_size::seed(7541);
     println!("seed {seed}");
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let (mut encoder, mut decoder) = (RandomEncoder::default(), Decoder::new(MAX_LIST_BYTES));

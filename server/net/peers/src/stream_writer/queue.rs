@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn every_schedule_writes_all_messages_in_order() {
-        (0..200).for_each(|seed| assert!(writes_all_in_order(seed), "seed {seed}"));
+        test_size::seeds(0..200).for_each(|seed| assert!(writes_all_in_order(seed), "seed {seed}"));
         mutants::plant_fault(Some(DriverFault::LeavesQueuedMessages.into()));
         assert!(!(0..200).all(writes_all_in_order), "the planted fault is not found");
         mutants::plant_fault(None);

@@ -8,7 +8,7 @@ use api::mvccpb::{Event, KeyValue};
 use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::{sized, variable};
+use test_size::sized;
 
 use super::super::outbox::Next;
 use super::*;
@@ -252,9 +252,9 @@ impl World {
 
 #[test]
 fn every_watcher_gets_each_event_once_in_any_schedule() {
-    let seeds = variable("GRAVEN_PROXY_SEEDS").unwrap_or(sized(3, 20));
+    let seeds = test_size::seeds(0..sized(3, 20));
     let (metrics, mut notifications) = (Arc::new(Metrics::default()), 0);
-    for seed in 0..seeds {
+    for seed in seeds {
         println!("seed {seed}");
         let mut world = World {
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -271,7 +271,9 @@ fn every_watcher_gets_each_event_once_in_any_schedule() {
             world.session.groups.is_empty() && world.session.live.is_empty() && metrics.watchers.get() == 0
         );
     }
-    assert!(notifications > 0 && metrics.watcher_pauses.get() > 0 && metrics.events_coalescing.get() > 0);
+    if test_size::has_usual_seeds() {
+        assert!(notifications > 0 && metrics.watcher_pauses.get() > 0 && metrics.events_coalescing.get() > 0);
+    }
 }
 
 #[test]
