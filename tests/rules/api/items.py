@@ -65,6 +65,10 @@ class Item:
     def is_exhaustive(self) -> bool:
         return "non_exhaustive" not in self.data["attrs"]
 
+    @property
+    def is_hidden(self) -> bool:
+        return {"other": "#[doc(hidden)]"} in self.data["attrs"]
+
     def children(self, numbers: Iterable[int | None]) -> list["Item"]:
         """The items with these numbers. A private field of a tuple has no number."""
         return [self.crate.item(number) for number in numbers if number is not None]
@@ -100,13 +104,19 @@ class Workspace:
             return self.definitions.get((summary["kind"], *summary["path"])) or Foreign(tuple(summary["path"]))
         return crate.item(number) if str(number) in crate.document["index"] else None
 
-    def exports(self, module: Item, enclosing: tuple[Item, ...] = ()) -> list[tuple[str, Item | Foreign]]:
-        """The public names of a module, or the variants of an enum. A name hides the same name from a glob."""
+    def exports(self, module: Item, enclosing: tuple[Item, ...] = (), *,
+                with_hidden: bool = True) -> list[tuple[str, Item | Foreign]]:
+        """The public names of a module, or the variants of an enum. A name hides the same name from a glob.
+
+        Without `with_hidden`, the module's `#[doc(hidden)]` items and `use` lines are left out.
+        """
         if module.kind == "enum":
             return [(variant.name, variant) for variant in module.children(module.inner["variants"])]
         named: list[tuple[str, Item | Foreign]] = []
         from_globs: list[tuple[str, Item | Foreign]] = []
         for child in module.children(module.inner["items"]):
+            if child.is_hidden and not with_hidden:
+                continue
             if child.kind == "use":
                 target = self.find(child.crate, child.inner["id"]) if child.inner["id"] is not None else None
                 target = target or Foreign(tuple(child.inner["source"].split("::")))
@@ -115,7 +125,7 @@ class Workspace:
                 elif isinstance(target, Foreign):
                     from_globs.append(("*", target))
                 elif target not in enclosing:
-                    from_globs += self.exports(target, (*enclosing, module))
+                    from_globs += self.exports(target, (*enclosing, module), with_hidden=with_hidden)
             elif child.kind != "impl" and not (child.kind == "module" and child.inner["is_stripped"]):
                 named.append((child.name, child))
         taken = {(name, namespace(target)) for name, target in named}
