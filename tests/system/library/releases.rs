@@ -1,7 +1,7 @@
 //! The library opens the data directories of earlier releases (`tests/compat/formats`).
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
@@ -13,10 +13,14 @@ use test_support::{Server, server_binary};
 use super::contents::key_values;
 use super::directory::assert_rejected_as_member;
 
+fn formats_dir() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/formats")
+}
+
 /// Unpacks `RELEASE/NAME` to `dir`, and returns the lines of its expectations as words.
 pub(crate) fn unpack(archive: &str, dir: &Path) -> Result<Vec<Vec<String>>> {
-    let (path, parent) =
-        (Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/formats").join(archive), dir.parent().unwrap());
+    let path = formats_dir().join(archive);
+    let parent = dir.parent().unwrap();
     let compressed = fs::File::open(path.with_extension("tar.zst"))?;
     let mut tar = Command::new("tar").args(["-xf", "-", "-C"]).arg(parent).stdin(Stdio::piped()).spawn()?;
     zstd::stream::copy_decode(compressed, tar.stdin.take().unwrap())?;
@@ -35,41 +39,67 @@ pub(crate) fn numbers(expected: &[Vec<String>], name: &str) -> Vec<Vec<i64>> {
 fn check(store: &Store, expected: &[Vec<String>]) -> Result<()> {
     assert_eq!(numbers(expected, "revision"), [[store.revision()?]]);
     assert_eq!(numbers(expected, "keys"), [[store.view()?.count(..)?.cast_signed()]]);
-    let lease = LeaseId::new(numbers(expected, "lease")[0][0]).unwrap();
-    assert_eq!(
-        (store.keep_alive(lease)?.as_secs(), store.lease_keys(lease)?),
-        (1_000_000, vec!["fix/leased".into()])
-    );
+    for line in numbers(expected, "lease") {
+        let lease = LeaseId::new(line[0]).unwrap();
+        assert_eq!(
+            (store.keep_alive(lease)?.as_secs(), store.lease_keys(lease)?),
+            (1_000_000, vec!["fix/leased".into()])
+        );
+    }
     Ok(())
 }
 
 #[tokio::test]
 async fn opens_the_data_of_a_sole_member() -> Result<()> {
     for name in ["young", "stopped", "killed", "killed-small-segments"] {
-        let (mut expected, mut read) = (Vec::new(), Vec::new());
-        let server = Server::start_prepared(server_binary(), &[], |dir| {
-            expected = unpack(&format!("5a968d9/{name}"), dir)?;
-            let store = Store::open(dir)?;
-            check(&store, &expected)?;
-            for revision in [40, store.revision()?] {
-                read.push((revision, key_values(&store.view_at(revision)?)?));
-            }
-            store.put("by the library", "")?;
-            Ok(store.close()?)
-        })?;
-        // The hashes show that the history is the release's, and the ranges that the library has read it correctly.
-        let client = Client::at(server.endpoint().parse()?);
-        for line in numbers(&expected, "hash") {
-            let response = client.maintenance().hash_kv(HashKvRequest { revision: line[0] }).await?;
-            assert_eq!(i64::from(response.into_inner().hash), line[1], "{name} at revision {}", line[0]);
-        }
-        for (revision, keys) in read {
-            let all =
-                RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
-            assert!(client.kv().range(all).await?.into_inner().kvs == keys, "{name} at revision {revision}");
-        }
-        assert!(client.get("by the library").await?.is_some());
+        open_with_the_library_and_then_the_server(&format!("5a968d9/{name}")).await?;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn opens_the_data_of_each_released_library() -> Result<()> {
+    let mut releases = Vec::new();
+    for entry in fs::read_dir(formats_dir())? {
+        let entry = entry?;
+        if entry.path().join("library.tar.zst").exists() {
+            releases.push(entry.file_name().to_string_lossy().into_owned());
+        }
+    }
+    releases.sort();
+    ensure!(releases.iter().any(|release| release == "9e0a2d2f"), "found only {releases:?}");
+    for release in releases {
+        for name in ["library", "library-killed"] {
+            open_with_the_library_and_then_the_server(&format!("{release}/{name}")).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn open_with_the_library_and_then_the_server(archive: &str) -> Result<()> {
+    println!("{archive}");
+    let (mut expected, mut read) = (Vec::new(), Vec::new());
+    let server = Server::start_prepared(server_binary(), &[], |dir| {
+        expected = unpack(archive, dir)?;
+        let store = Store::open(dir)?;
+        check(&store, &expected)?;
+        for revision in [40, store.revision()?] {
+            read.push((revision, key_values(&store.view_at(revision)?)?));
+        }
+        store.put("by the library", "")?;
+        Ok(store.close()?)
+    })?;
+    // The hashes show that the history is the release's, and the ranges that the library has read it correctly.
+    let client = Client::at(server.endpoint().parse()?);
+    for line in numbers(&expected, "hash") {
+        let response = client.maintenance().hash_kv(HashKvRequest { revision: line[0] }).await?;
+        assert_eq!(i64::from(response.into_inner().hash), line[1], "at revision {}", line[0]);
+    }
+    for (revision, keys) in read {
+        let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
+        assert!(client.kv().range(all).await?.into_inner().kvs == keys, "at revision {revision}");
+    }
+    assert!(client.get("by the library").await?.is_some());
     Ok(())
 }
 
