@@ -4,6 +4,9 @@
 //! entry per proposal and sends them to the followers. It waits for nothing: writing the log and applying committed
 //! entries are jobs, which run outside raft's lock while later steps go on.
 //!
+//! This crate is an add-on to the single-node store. `graven-entries` (in `engine/entries`) defines the entries, the
+//! traits of the state machine and the configuration, and it replays the log. This crate re-exports those items.
+//!
 //! ```text
 //!                                       .-> LogWrite, up to 8 at once -> wal
 //! Proposer, Reads, PeerInbox -> Queue -> RaftCore { Node } -> Transport
@@ -28,7 +31,9 @@
 //! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
 //! | full disks, members that cannot keep up | `storage/space.rs`, `raft_core/quorum_space.rs`, `raft_core/lag.rs` |
 //! | an idle member | `raft_core/idle.rs` |
-//! | bootstrap and replay | `startup/` |
+//! | what Graven adds to etcd's messages | `extension.rs` |
+//! | bootstrap and replay | `engine/entries/src/startup/` |
+//! | the start of raft, `--force-new-cluster` | `startup/` |
 //!
 //! Invariants, which make a crash at any point harmless:
 //!
@@ -52,8 +57,9 @@
 //!
 //! An entry is one proposal or one membership change ([`EntryKind`]), byte for byte as in etcd's log, so that Graven
 //! and etcd can lead each other. Log format 1 had many proposals per entry and its own membership changes
-//! (`format_v1.rs`). Such entries are still applied but never sent: a peer that needs them gets a snapshot. So does a
-//! peer with an empty log, because it may not understand the first entries, and a restored state is in no log.
+//! (`engine/entries/src/format_v1.rs`). Such entries are still applied but never sent: a peer that needs them gets a
+//! snapshot. So does a peer with an empty log, because it may not understand the first entries, and a restored state is
+//! in no log.
 //!
 //! This crate does not know keys, requests or sockets, and no peer protobuf except the membership change. raft-rs types
 //! appear only in `node` and `membership`. Only `driver` reads the clock.
@@ -98,7 +104,7 @@ pub use entries::{
     Status, check_entry, decode_identity, encode_identity,
 };
 #[doc(hidden)]
-pub use entries::{ConcurrentWork, Prepared, SoleLog};
+pub use entries::{ConcurrentWork, Prepared};
 pub use node::ready::{Output, Persist};
 pub use node::validate::DropReason;
 pub use node::{InitialState, Node, NodeConfig, Placement};

@@ -28,18 +28,17 @@ pub(crate) mod witness;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use entries::{Entry, Error, Leadership, LogRange, Membership, MembershipChange, Position};
+use entries::{Entry, Error, HardState, Leadership, LogRange, Membership, MembershipChange, Position};
 use mutants::fault;
 
 use self::election::{FALLBACK_TICKS, LeaderLoss};
 use self::leader::{Follower, Retention};
 use self::raft_rs::{Raft, StateRole};
 use self::witness::Witness;
-use crate::membership::to_raft_change;
+use crate::membership::{to_conf_state, to_raft_change};
 use crate::node::jitter::Jitter;
 use crate::node::log::MemoryLog;
 use crate::node::outbox::Outbox;
-use crate::node::ready::HardState;
 use crate::node::recovery::Recovery;
 use crate::read_index::tracker::ReadIndexTracker;
 use crate::transport::Message;
@@ -162,7 +161,7 @@ impl Node {
         let InitialState { before, entries, hard_state, applied, membership } = restored;
         // Applied entries were committed, even if the stored commit index lags.
         let hard_state = HardState { commit: hard_state.commit.max(applied.index), ..hard_state };
-        let mut log = MemoryLog::new(before, hard_state, crate::membership::to_conf_state(&membership));
+        let mut log = MemoryLog::new(before, hard_state, to_conf_state(&membership));
         log.append(entries);
         log.take_unwritten();
         log.applied = applied.index;

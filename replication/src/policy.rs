@@ -19,7 +19,7 @@
 //! | shortcut | when | where |
 //! |---|---|---|
 //! | inline write | an idle sole member gets one small proposal from a loop with one client | `driver/pool.rs` |
-//! | early apply | a sole member writes `MIN_EARLY_APPLY_BYTES` | `raft_core/apply.rs` |
+//! | early apply | a sole member writes `entries::MIN_EARLY_APPLY_BYTES` | `raft_core/apply.rs` |
 //! | held proposals | the log or the leader is busy with earlier ones | `raft_core/batching.rs` |
 //! | postponed apply | no caller waits for it, and a `SHORT_WRITE` is due | `driver/jobs.rs` |
 //! | prepared entries | a batch has `MIN_PREPARED_ENTRIES` | `preparation.rs` |
@@ -33,8 +33,6 @@ use threads::CoreCount;
 const MIN_MANY_CORES: usize = 4;
 /// Beside a slower write, the time of a handoff or of another batch does not matter.
 const FAST_WRITE: Duration = Duration::from_millis(1);
-/// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
-pub(crate) const MIN_EARLY_APPLY_BYTES: usize = 4096;
 /// A batch with more committed entries shares no thread with a write.
 pub(crate) const MAX_SHORT_ENTRIES: usize = 16;
 /// Work that no caller waits for may wait for a write of this duration.
@@ -69,14 +67,20 @@ impl WritePolicy {
         if self == WritePolicy::FewCores { "few-cores" } else { "many-cores" }
     }
 
+    /// Whether the stages wait for each other in order to save CPU time. That pays only if cores are few and the wait,
+    /// which lasts about one write, is short. The next two switches apply this one test to a sole member and to a leader.
+    fn lets_stages_wait(self, write_latency: Option<Duration>) -> bool {
+        self == WritePolicy::FewCores && write_latency.is_some_and(|latency| latency < FAST_WRITE)
+    }
+
     /// On a sole member, the thread that has started an asynchronous write applies meanwhile, and proposals wait for both.
     pub(crate) fn shares_log_thread(self, write_latency: Option<Duration>) -> bool {
-        self == WritePolicy::FewCores && write_latency.is_some_and(|latency| latency < FAST_WRITE)
+        self.lets_stages_wait(write_latency)
     }
 
     /// A loaded leader with near followers holds proposals until a commit, which is late only for lack of CPU time.
     pub(crate) fn holds_until_commit(self, write_latency: Option<Duration>) -> bool {
-        self == WritePolicy::FewCores && write_latency.is_some_and(|latency| latency < FAST_WRITE)
+        self.lets_stages_wait(write_latency)
     }
 
     /// A leader merges small appends for the followers that no commit waits for.

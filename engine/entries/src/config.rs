@@ -1,4 +1,4 @@
-//! The driver's configuration.
+//! The configuration of a log: its owner, how it is created, and the limits for memory.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::entry::ENTRY_OVERHEAD;
 use crate::error::Error;
 
-/// Called once after a storage failure, as the last action of the driver thread.
+/// Called once after a storage failure, as the last action of the thread that drives raft.
 pub type FailStop = Arc<dyn Fn(&Error) + Send + Sync>;
 
 /// The owner of a log. Stored when the log is created, and checked whenever it is opened.
@@ -74,6 +74,7 @@ pub struct Limits {
 }
 
 impl Default for Limits {
+    #[inline]
     fn default() -> Limits {
         Limits {
             proposal_bytes: 2 << 20,
@@ -91,6 +92,7 @@ impl Default for Limits {
 impl Limits {
     /// The defaults, with pending proposals and the entries kept for followers scaled down for a member that may use
     /// `memory` bytes.
+    #[inline]
     pub fn for_memory(memory: u64) -> Limits {
         let defaults = Limits::default();
         Limits {
@@ -103,6 +105,7 @@ impl Limits {
 
     /// These limits, as far as `memory` bytes allow them.
     #[doc(hidden)]
+    #[inline]
     pub fn within_memory(&self, memory: u64) -> Limits {
         let allowed = Limits::for_memory(memory).with_proposal_bytes(self.proposal_bytes);
         Limits {
@@ -116,6 +119,7 @@ impl Limits {
     /// Sets the maximum size of a proposal, and raises `pending_bytes` so that two such proposals fit, up to its default.
     #[doc(hidden)]
     #[must_use]
+    #[inline]
     pub fn with_proposal_bytes(self, proposal_bytes: usize) -> Limits {
         let needed = proposal_bytes.saturating_mul(3).min(Limits::default().pending_bytes);
         Limits { proposal_bytes, pending_bytes: self.pending_bytes.max(needed), ..self }
@@ -124,9 +128,11 @@ impl Limits {
     /// The pending bytes up to which a proposal of `bytes` is accepted, when `waiting` bytes are pending already. Large
     /// proposals leave an eighth to small ones.
     #[doc(hidden)]
+    #[inline]
     pub fn pending_bytes_for(&self, bytes: usize, waiting: usize) -> usize {
         let is_limited = bytes > LARGE_PROPOSAL_BYTES && waiting > 0;
-        self.pending_bytes - if is_limited { self.pending_bytes / 8 } else { 0 }
+        let reserved = if is_limited { self.pending_bytes / 8 } else { 0 };
+        self.pending_bytes - reserved
     }
 
     /// Maximum bytes of entries that a transport should queue for one follower: twice the in-flight window or more.
@@ -136,12 +142,14 @@ impl Limits {
 
     /// Maximum bytes of entries in flight to one follower.
     #[doc(hidden)]
+    #[inline]
     pub fn inflight_bytes(&self) -> u64 {
         (self.lag_bytes / 8).min(MAX_INFLIGHT_BYTES)
     }
 
     /// Replaces `catch_up_bytes` while the log is idle and no follower is known to need its entries.
     #[doc(hidden)]
+    #[inline]
     pub fn idle_bytes(&self) -> u64 {
         self.catch_up_bytes / 16
     }
@@ -158,7 +166,7 @@ const MAX_INFLIGHT_BYTES: u64 = 16 << 20;
 /// Upper bound on the log's framing around an entry.
 const MAX_FRAMING_BYTES: usize = 4096;
 
-/// The configuration of the log, and of the raft driver if there is one.
+/// The configuration of the log, and of raft if the member runs it.
 #[derive(Clone)]
 pub struct Config {
     /// The member that owns the log.
@@ -219,7 +227,7 @@ impl Config {
         if limits.pending == 0 || limits.batch_bytes == 0 {
             return Err(Error::Config("the proposal limits must not be zero".to_owned()));
         }
-        // A larger proposal gets a longer segment.
+        // Only a batch must fit. A single proposal that is larger gets a longer segment.
         let max_batch_bytes = limits.batch_bytes + ENTRY_OVERHEAD + MAX_FRAMING_BYTES;
         if max_batch_bytes > self.append_bytes() {
             let why = format!("batches of {max_batch_bytes} bytes need segments of at least twice that");

@@ -30,6 +30,7 @@ impl LogRange {
         if commit > last {
             return Err(Error::LogBehindCommit { commit, last });
         }
+
         let log_term = term_at(applied.index);
         if applied.index > 0 && log_term != applied.term {
             return Err(Error::TermMismatch { index: applied.index, state_term: applied.term, log_term });

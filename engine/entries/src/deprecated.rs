@@ -43,6 +43,7 @@ impl EntryKind {
         self.is_format_v1()
     }
 }
+
 impl LogOpener {
     #[doc(hidden)]
     #[deprecated(note = "use `check_identity`")]
@@ -50,6 +51,7 @@ impl LogOpener {
         self.check_identity(expected)
     }
 }
+
 impl Marker {
     #[doc(hidden)]
     #[deprecated(note = "use `from_name`")]
@@ -57,6 +59,7 @@ impl Marker {
         Marker::from_name(name)
     }
 }
+
 impl Status {
     #[doc(hidden)]
     #[deprecated(note = "use `inline_iterations`")]

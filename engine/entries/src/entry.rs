@@ -31,17 +31,19 @@ pub enum EntryKind {
 }
 
 impl EntryKind {
+    /// Every kind.
     #[doc(hidden)]
     pub const ALL: [Self; 4] =
         [Self::FormerProposals, Self::FormerMembership, Self::Proposal, Self::Membership];
 
     /// Whether this kind belongs to log format 1, and so is never sent.
+    #[inline]
     pub fn is_format_v1(self) -> bool {
         matches!(self, EntryKind::FormerProposals | EntryKind::FormerMembership)
     }
 }
 
-/// A raft log entry.
+/// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The entry's index.
@@ -50,11 +52,19 @@ pub struct Entry {
     pub term: u64,
     /// The kind of data.
     pub kind: EntryKind,
-    /// Opaque to the transport.
+    /// The contents, whose meaning depends on `kind`.
     pub data: Bytes,
 }
 
 impl Entry {
+    /// The entry's index and term.
+    #[inline]
+    #[doc(hidden)]
+    pub fn position(&self) -> Position {
+        Position { index: self.index, term: self.term }
+    }
+
+    /// The bytes that the log needs for it.
     #[inline]
     #[doc(hidden)]
     pub fn size(&self) -> usize {
@@ -68,6 +78,7 @@ impl Entry {
         self.kind == EntryKind::Proposal && !self.data.is_empty()
     }
 
+    /// Whether it holds a membership change, in either format.
     #[inline]
     #[doc(hidden)]
     pub fn is_membership_change(&self) -> bool {
@@ -81,7 +92,8 @@ pub fn to_wal(entry: Entry) -> wal::Entry {
     wal::Entry { index: entry.index, term: entry.term, kind: entry.kind as u8, data: entry.data }
 }
 
-/// Fails if the entry is of an unknown kind.
+/// Converts an entry that was read from the log. Fails if the entry is of an unknown kind.
+#[inline]
 pub fn from_wal(entry: wal::Entry) -> Result<Entry, Error> {
     let kind = match EntryKind::ALL.into_iter().find(|kind| *kind as u8 == entry.kind) {
         // An empty entry is the same in both formats.
@@ -95,7 +107,7 @@ pub fn from_wal(entry: wal::Entry) -> Result<Entry, Error> {
     Ok(Entry { index: entry.index, term: entry.term, kind, data: entry.data })
 }
 
-/// The raft state that must survive a crash.
+/// The term, the vote and the commit index, which the log stores beside the entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// Current term.
@@ -107,6 +119,7 @@ pub struct HardState {
 }
 
 /// The hard state as the log stores it.
+#[inline]
 pub fn hard_state_to_wal(hard_state: HardState) -> wal::HardState {
     wal::HardState { term: hard_state.term, vote: hard_state.vote, commit: hard_state.commit }
 }

@@ -15,6 +15,8 @@ use crate::membership::{ConfChange, MembershipChange, MembershipKind};
 
 const VERSION: u8 = 1;
 const ENTRY_ID_BYTES: usize = 3 * 8;
+/// The kind and the member ID in the context of a membership change.
+const CHANGE_FIELDS_BYTES: usize = 1 + 8;
 
 fn malformed(what: &'static str, why: impl Into<String>) -> Error {
     Error::Malformed { what, why: why.into() }
@@ -43,6 +45,7 @@ pub struct BatchV1 {
 }
 
 impl BatchV1 {
+    /// Fails unless the proposals fill `data` exactly.
     pub fn decode(mut data: Bytes) -> Result<BatchV1, Error> {
         skip_header(&mut data, BATCH)?;
         let count = data.try_get_u32_le().map_err(|_| malformed(BATCH, "too short"))?;
@@ -81,7 +84,7 @@ impl ExactSizeIterator for BatchV1 {}
 pub fn decode_change(data: &[u8]) -> Result<MembershipChange, Error> {
     let mut context = ConfChange::read(data)?.context.unwrap_or_default();
     skip_header(&mut context, CHANGE)?;
-    if context.len() < 1 + 8 {
+    if context.len() < CHANGE_FIELDS_BYTES {
         return Err(malformed(CHANGE, "too short"));
     }
     let kind = match context.get_u8() {

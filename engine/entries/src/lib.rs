@@ -8,6 +8,20 @@
 //! (`startup/sole_member.rs`). Its log has the same format as that of a cluster's member, so the store can later grow
 //! into a cluster. That is why terms and membership changes appear here, although raft does not.
 //!
+//! A cluster adds `graven-replication`, whose *driver* runs raft on the same log and the same state. The driver needs
+//! the ticks in [`Config`], most of [`Limits`], [`Status`], and the methods of the state that concern leaders and
+//! snapshots. A reader of the single-node store can skip those.
+//!
+//! | topic | where |
+//! |---|---|
+//! | what an entry contains | `entry.rs`, `membership.rs`, `format_v1.rs` |
+//! | what a state must implement | `state_machine.rs` |
+//! | opening the log, and why a crash during a start is harmless | `startup/mod.rs` |
+//! | creating the log | `startup/bootstrap.rs`, `startup/metadata.rs` |
+//! | replay | `startup/replay.rs`, `startup/long_log.rs` |
+//! | whether a log and a state belong together | `consistency.rs` |
+//! | facts that the next start must know | `markers.rs` |
+//!
 //! This crate is internal. Programs use its items through `graven-replication`, which re-exports them.
 
 mod config;
@@ -36,24 +50,28 @@ pub use membership::{Membership, MembershipChange, MembershipKind};
 pub use startup::logged_changes::LoggedChange;
 #[doc(hidden)]
 pub use startup::sole_member::SoleLog;
-pub use startup::{Log, LogOpener, decode_identity, encode_identity};
+pub use startup::metadata::{decode_identity, encode_identity};
+pub use startup::{Log, LogOpener};
 pub use state_machine::{
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState,
     Snapshot, Snapshots, SpaceEffect,
 };
 #[doc(hidden)]
-pub use state_machine::{ConcurrentWork, Prepared};
+pub use state_machine::{ConcurrentWork, MIN_EARLY_APPLY_BYTES, Prepared};
 pub use status::{Lag, PeerProgress, Status};
 
-// For the raft driver.
+// For the driver of `graven-replication`.
 #[doc(hidden)]
 pub use {
     entry::{ENTRY_OVERHEAD, from_wal, hard_state_to_wal, to_wal},
     markers::Markers,
     membership::ConfChange,
+    startup::LogContents,
     startup::logged_changes::decode_change_in,
-    startup::long_log::after_change,
-    startup::replay::{PREFETCH_ENTRIES, PUBLISH_INTERVAL_BYTES, Replay, prefetch},
-    startup::{LogParts, bootstrap_entries},
+    startup::replay::{PREFETCH_ENTRIES, prefetch},
     status::{Cells, StageTime, set_flag, set_number},
 };
+
+// For its tests, which compare these with raft.
+#[doc(hidden)]
+pub use {membership::after_change, startup::bootstrap::bootstrap_entries, startup::replay::Replay};

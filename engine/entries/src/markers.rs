@@ -15,11 +15,11 @@ use crate::error::Error;
 pub enum MarkerFile {
     /// `installing-INDEX-TERM`: a state at this position may be ahead of the log without any entry being lost.
     Installing(Position),
-    /// `recovering`: the log lacks data that this member has acknowledged; see `node/recovery.rs`.
+    /// `recovering`: the log lacks data that this member has acknowledged, so it must not vote yet.
     Recovering,
     /// `wiped`: a new log was created for a member that already had one.
     Wiped,
-    /// `diverged`: this member's history is not its cluster's; see `raft_core/divergence.rs`.
+    /// `diverged`: this member's history is not its cluster's, so it must not start again.
     Diverged,
 }
 
@@ -36,14 +36,17 @@ impl MarkerFile {
 
     /// Parses a file name.
     pub fn from_name(name: &str) -> Option<MarkerFile> {
-        let installing = || {
-            let (index, term) = name.strip_prefix("installing-")?.split_once('-')?;
-            Some(MarkerFile::Installing(Position { index: index.parse().ok()?, term: term.parse().ok()? }))
+        let marker = match name {
+            "recovering" => MarkerFile::Recovering,
+            "wiped" => MarkerFile::Wiped,
+            "diverged" => MarkerFile::Diverged,
+            _ => {
+                let (index, term) = name.strip_prefix("installing-")?.split_once('-')?;
+                MarkerFile::Installing(Position { index: index.parse().ok()?, term: term.parse().ok()? })
+            }
         };
-        [Self::Recovering, Self::Wiped, Self::Diverged]
-            .into_iter()
-            .chain(installing())
-            .find(|marker| marker.name() == name)
+        // A number such as `+7` or `07` parses too, but the marker could not be removed by its name.
+        (marker.name() == name).then_some(marker)
     }
 }
 
@@ -56,7 +59,7 @@ pub struct Markers {
 
 impl Markers {
     /// Lists the markers in the log's directory.
-    pub fn read(config: &Config, io: &Arc<dyn wal::Io>) -> Result<Markers, Error> {
+    pub(crate) fn read(config: &Config, io: &Arc<dyn wal::Io>) -> Result<Markers, Error> {
         let dir = config.wal_dir.clone();
         let names = io.list(&dir).map_err(|source| failed("list", dir.clone(), source))?;
         let set = names.iter().filter_map(|name| MarkerFile::from_name(name)).collect();
@@ -68,8 +71,9 @@ impl Markers {
         self.set.contains(&marker)
     }
 
-    /// The highest term in the markers of an installation at this index; see `raft_core/snapshots.rs`.
-    pub fn term_of_installation(&self, index: u64) -> Option<u64> {
+    /// The highest term in the markers of an installation at this index. A second marker holds the term of the leader
+    /// that has sent the snapshot, if the log did not have that term.
+    pub(crate) fn term_of_installation(&self, index: u64) -> Option<u64> {
         let term = |marker: &MarkerFile| match marker {
             MarkerFile::Installing(at) if at.index == index => Some(at.term),
             _ => None,
@@ -89,19 +93,19 @@ impl Markers {
     /// Like `set`, but returns false if the disk is full.
     pub fn try_set(&mut self, marker: MarkerFile) -> Result<bool, Error> {
         match self.set(marker) {
-            Err(Error::Wal(wal::Error::Io { source, .. }))
-                if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
-            {
-                Ok(false)
-            }
-            set => set.map(|()| true),
+            Ok(()) => Ok(true),
+            Err(Error::Wal(wal::Error::Io { source, .. })) if is_disk_full(&source) => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
     /// Removes the markers that `which` selects.
     pub fn clear(&mut self, which: impl Fn(MarkerFile) -> bool) -> Result<(), Error> {
         let cleared: Vec<_> = self.set.extract_if(.., |marker| which(*marker)).collect();
-        cleared.into_iter().try_for_each(|marker| self.remove(marker))
+        for marker in cleared {
+            self.remove(marker)?;
+        }
+        Ok(())
     }
 
     /// Writes only the file, because the member stops next.
@@ -111,30 +115,41 @@ impl Markers {
 
     /// Fails if an earlier run has called `set_diverged`. A forced cluster takes this member's history instead.
     pub fn check_diverged(&self, config: &Config) -> Result<(), Error> {
-        match (self.has(MarkerFile::Diverged), &config.force_new_cluster) {
-            (false, _) => Ok(()),
-            (true, Some(_)) => self.remove(MarkerFile::Diverged),
-            (true, None) => Err(Error::MarkedDiverged { marker: self.dir.join(MarkerFile::Diverged.name()) }),
+        if !self.has(MarkerFile::Diverged) {
+            return Ok(());
         }
-    }
-
-    fn create(&self, marker: MarkerFile) -> Result<(), Error> {
-        let path = self.dir.join(marker.name());
-        let made = self.io.open(&path, wal::Access::Create, wal::Method::Fdatasync);
-        let synced = made.and_then(|mut file| file.sync()).and_then(|()| self.io.sync_dir(&self.dir));
-        synced.map_err(|source| failed("create", path, source))
-    }
-
-    fn remove(&self, marker: MarkerFile) -> Result<(), Error> {
-        let path = self.dir.join(marker.name());
-        let removed = self.io.remove(&path).and_then(|()| self.io.sync_dir(&self.dir));
-        removed.map_err(|source| failed("remove", path, source))
+        if config.force_new_cluster.is_some() {
+            return self.remove(MarkerFile::Diverged);
+        }
+        Err(Error::MarkedDiverged { marker: self.dir.join(MarkerFile::Diverged.name()) })
     }
 
     /// Records that the state and the log are consistent again.
     pub fn end_installing(&mut self) -> Result<(), Error> {
         self.clear(|marker| matches!(marker, MarkerFile::Installing(_)))
     }
+
+    fn create(&self, marker: MarkerFile) -> Result<(), Error> {
+        let path = self.dir.join(marker.name());
+        let not_created = |source| failed("create", path.clone(), source);
+        let mut file = self.io.open(&path, wal::Access::Create, wal::Method::Fdatasync).map_err(not_created)?;
+        file.sync().map_err(not_created)?;
+        drop(file);
+        self.io.sync_dir(&self.dir).map_err(not_created)
+    }
+
+    fn remove(&self, marker: MarkerFile) -> Result<(), Error> {
+        let path = self.dir.join(marker.name());
+        let not_removed = |source| failed("remove", path.clone(), source);
+        self.io.remove(&path).map_err(not_removed)?;
+        self.io.sync_dir(&self.dir).map_err(not_removed)
+    }
+
+
+}
+
+fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 fn failed(operation: &'static str, path: PathBuf, source: io::Error) -> Error {

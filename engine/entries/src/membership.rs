@@ -5,6 +5,7 @@ use prost::encoding::{self, DecodeContext, WireType, int32, uint64};
 use prost::{DecodeError, Message};
 
 use crate::error::Error;
+use crate::witness::FORCED_REMOVAL;
 
 /// The kind of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -32,20 +33,27 @@ pub struct MembershipChange {
     pub context: Bytes,
 }
 
-/// `raftpb.ConfChange` as etcd encodes it, including zero fields. raft-rs numbers learners and updates differently, so
-/// it only sees this message as the context of another one; see `replication/src/node/log.rs`.
+/// The protobuf message `raftpb.ConfChange` as etcd encodes it, including fields that are zero.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct ConfChange {
     pub(crate) id: Option<u64>,
     /// 0 adds a voter or promotes a learner, 1 removes, 2 updates, 3 adds a learner.
     pub(crate) change_type: Option<i32>,
     pub(crate) node_id: Option<u64>,
-    /// Opaque bytes.
-    pub context: Option<Bytes>,
+    pub(crate) context: Option<Bytes>,
 }
 
 impl ConfChange {
+    /// A change that has no other field.
+    pub fn with_context(context: Bytes) -> ConfChange {
+        ConfChange { context: Some(context), ..ConfChange::default() }
+    }
+
+    /// The context, which is empty if the field is missing.
+    pub fn into_context(self) -> Bytes {
+        self.context.unwrap_or_default()
+    }
+
     pub(crate) fn read(data: &[u8]) -> Result<ConfChange, Error> {
         ConfChange::decode(data).map_err(|error| malformed_change(error.to_string()))
     }
@@ -54,10 +62,18 @@ impl ConfChange {
 // Not derived, so that the library needs no procedural macro.
 impl Message for ConfChange {
     fn encode_raw(&self, buf: &mut impl BufMut) {
-        self.id.iter().for_each(|id| uint64::encode(1, id, buf));
-        self.change_type.iter().for_each(|number| int32::encode(2, number, buf));
-        self.node_id.iter().for_each(|id| uint64::encode(3, id, buf));
-        self.context.iter().for_each(|context| encoding::bytes::encode(4, context, buf));
+        if let Some(id) = &self.id {
+            uint64::encode(1, id, buf);
+        }
+        if let Some(change_type) = &self.change_type {
+            int32::encode(2, change_type, buf);
+        }
+        if let Some(node_id) = &self.node_id {
+            uint64::encode(3, node_id, buf);
+        }
+        if let Some(context) = &self.context {
+            encoding::bytes::encode(4, context, buf);
+        }
     }
 
     fn merge_field(
@@ -102,9 +118,10 @@ impl MembershipChange {
     /// Whether the data of a membership entry says that a forced member may lack committed entries.
     #[doc(hidden)]
     pub fn is_forced_removal(data: &[u8]) -> bool {
-        Self::decode(data).is_ok_and(|change| change.context == crate::witness::FORCED_REMOVAL)
+        Self::decode(data).is_ok_and(|change| change.context == FORCED_REMOVAL)
     }
 
+    /// Encodes an entry's data, byte for byte as etcd does.
     #[doc(hidden)]
     pub fn encode(&self) -> Bytes {
         let number = match self.kind {
@@ -113,10 +130,13 @@ impl MembershipChange {
             MembershipKind::Update => 2,
             MembershipKind::AddLearner => 3,
         };
-        let context = (!self.context.is_empty()).then(|| self.context.clone());
-        let id = Some(self.id);
-        let node_id = Some(self.member_id);
-        ConfChange { id, change_type: Some(number), node_id, context }.encode_to_vec().into()
+        let change = ConfChange {
+            id: Some(self.id),
+            change_type: Some(number),
+            node_id: Some(self.member_id),
+            context: (!self.context.is_empty()).then(|| self.context.clone()),
+        };
+        change.encode_to_vec().into()
     }
 
     /// Decodes an entry's data, written by Graven or etcd.
@@ -160,17 +180,8 @@ impl Membership {
         if rest.get_u8() != VERSION {
             return Err(malformed("unknown version"));
         }
-        let mut ids = || {
-            let count = rest.try_get_u32_le().ok()? as usize;
-            let bytes = count.checked_mul(8)?;
-            let (mut list, after) = rest.split_at_checked(bytes)?;
-            rest = after;
-            let ids: Vec<u64> = (0..count).map(|_| list.get_u64_le()).collect();
-            let valid = ids.is_sorted_by(|a, b| a < b) && !ids.contains(&0);
-            valid.then_some(ids)
-        };
-        let voters = ids().ok_or_else(|| malformed("bad list of voters"))?;
-        let learners = ids().ok_or_else(|| malformed("bad list of learners"))?;
+        let voters = take_ids(&mut rest).ok_or_else(|| malformed("bad list of voters"))?;
+        let learners = take_ids(&mut rest).ok_or_else(|| malformed("bad list of learners"))?;
         if !rest.is_empty() {
             return Err(malformed("bytes after the end"));
         }
@@ -186,7 +197,9 @@ impl Membership {
         out.put_u8(VERSION);
         for ids in [&self.voters, &self.learners] {
             out.put_u32_le(u32::try_from(ids.len()).expect("fewer than 2^32 members"));
-            ids.iter().for_each(|id| out.put_u64_le(*id));
+            for id in ids {
+                out.put_u64_le(*id);
+            }
         }
         out
     }
@@ -197,6 +210,34 @@ impl Membership {
         ids.sort_unstable();
         ids
     }
+}
+
+/// Reads a count and that many IDs. `None` unless they are complete, ascending and not 0.
+fn take_ids(rest: &mut &[u8]) -> Option<Vec<u64>> {
+    let count = rest.try_get_u32_le().ok()? as usize;
+    let bytes = count.checked_mul(size_of::<u64>())?;
+    let mut list = rest.split_off(..bytes)?;
+    let ids: Vec<u64> = (0..count).map(|_| list.get_u64_le()).collect();
+    let is_valid = ids.is_sorted_by(|a, b| a < b) && !ids.contains(&0);
+    is_valid.then_some(ids)
+}
+
+/// The membership after a change, as raft would compute it. A change of member 0, or one that leaves no voter, has no
+/// effect.
+pub fn after_change(before: Membership, change: &MembershipChange) -> Membership {
+    let mut after = before.clone();
+    let id = change.member_id;
+    after.voters.retain(|voter| *voter != id);
+    after.learners.retain(|learner| *learner != id);
+    match change.kind {
+        MembershipKind::AddVoter => after.voters.push(id),
+        MembershipKind::AddLearner => after.learners.push(id),
+        MembershipKind::Remove => {}
+        MembershipKind::Update => return before,
+    }
+    after.voters.sort_unstable();
+    after.learners.sort_unstable();
+    if id == 0 || after.voters.is_empty() { before } else { after }
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! The traits that the replicated state machine implements, and the values passed to them.
+//! The traits that a state implements so that entries can be applied to it, and the values passed to them.
+//!
+//! The replay calls them at every start. In a cluster, the driver of `graven-replication` then calls them while the
+//! member runs.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -10,6 +13,10 @@ use bytes::Bytes;
 use crate::entry::{Entry, Position};
 use crate::error::Error;
 use crate::membership::MembershipChange;
+
+/// The smallest write whose entries are applied while it is in flight. That is about a dozen puts. Fewer are applied
+/// faster than an asynchronous write can be started and awaited.
+pub const MIN_EARLY_APPLY_BYTES: usize = 4096;
 
 /// A proposal's effect on disk space, which decides whether it is accepted while the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +120,7 @@ pub struct Snapshot<S> {
 
 /// The replicated state machine: the sum of four traits, implemented for every type that has them all.
 ///
-/// The driver calls the methods in log order, from one thread at a time. Raft waits for them, unless the state machine
+/// The methods are called in log order, from one thread at a time. Raft waits for them, unless the state machine
 /// implements [`Apply::detach`]. At startup, committed entries are replayed on the thread that opens the log,
 /// without calls to `leadership_changed`, and unless the log is too long for memory, without `run_maintenance`.
 ///
@@ -150,7 +157,7 @@ pub trait Apply {
     #[doc(hidden)]
     fn apply_proposals(&mut self, entries: &mut [Entry], tickets: &mut [Option<Self::Ticket>]) {
         for (entry, ticket) in entries.iter_mut().zip(tickets) {
-            let at = Position { index: entry.index, term: entry.term };
+            let at = entry.position();
             self.apply_proposal(at, mem::take(&mut entry.data), ticket.take());
         }
     }
@@ -170,8 +177,7 @@ pub trait Apply {
     /// Fails the proposal of this ticket.
     fn reject(&mut self, ticket: Self::Ticket, why: RejectReason);
 
-    /// Identifies the ticket's caller for `Proposer::cancel`. With `None` the proposal cannot
-    /// be canceled.
+    /// Identifies the ticket's caller, so that its proposals can be canceled when it leaves. With `None` they cannot.
     fn caller_id(&self, _ticket: &Self::Ticket) -> Option<u128> {
         None
     }
@@ -289,9 +295,8 @@ pub trait Maintain {
     /// stored state, and it is not called until the whole log has been verified.
     fn run_maintenance(&mut self) -> Maintenance;
 
-    /// For how long `run_maintenance` has nothing to do, unless entries are applied or
-    /// `Proposer::request_maintenance` is called. Called after it. An idle member
-    /// skips the maintenance of the ticks in this time.
+    /// For how long `run_maintenance` has nothing to do, unless entries are applied or maintenance is requested. Called
+    /// after `run_maintenance`. An idle member skips the maintenance of the ticks in this time.
     #[doc(hidden)]
     fn maintenance_delay(&self) -> Duration {
         Duration::ZERO
@@ -301,8 +306,8 @@ pub trait Maintain {
     /// index must not be stored yet: after a crash it would be ahead of the log.
     fn log_durable(&mut self, _index: u64) {}
 
-    /// Backpressure: whether too many changes wait for `run_maintenance` to store them. While this is true, the driver
-    /// accepts no entries from peers that need space, and a replay leaves the remaining entries to the driver.
+    /// Backpressure: whether too many changes wait for `run_maintenance` to store them. While this is true, a member
+    /// accepts no entries from peers that need space, and a replay stops.
     fn is_memory_full(&self) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! The driver's status, for the rest of the process.
+//! The status of a member that runs raft. The driver of `graven-replication` writes it, and any thread may read it.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -49,17 +49,20 @@ impl fmt::Display for Lag {
 
 impl std::error::Error for Lag {}
 
-/// The CPU time of a serial stage; see `driver/cpu_time.rs`.
+/// The estimated CPU time of a serial stage; see [`Status::stage_cpu_times`].
 #[derive(Debug, Default)]
 #[repr(align(64))]
 #[expect(missing_docs, reason = "the methods of `Status` describe these values")]
 pub struct StageTime {
     pub total_nanos: AtomicU64,
-    /// Of the recent sections; 0 before the first.
+    /// The mean of the recent measurements; 0 before the first.
     pub mean_nanos: AtomicU64,
 }
 
-/// The aligned times separate the cells that each request reads from those that each batch writes.
+/// The values behind a [`Status`].
+///
+/// The order of the fields matters. Each `StageTime` has its own cache line, so the times separate the values that each
+/// request reads from those that each batch writes.
 #[derive(Debug, Default)]
 #[repr(C)]
 #[expect(missing_docs, reason = "the methods of `Status` describe these values")]
@@ -110,7 +113,7 @@ pub fn set_flag(cell: &AtomicBool, value: bool) {
     }
 }
 
-/// Like `set_flag`.
+/// Like `set_flag`, for a number.
 #[inline]
 pub fn set_number(cell: &AtomicU64, value: u64) {
     if cell.load(Ordering::Relaxed) != value {
@@ -126,11 +129,13 @@ impl Status {
     }
 
     #[doc(hidden)]
+    #[inline]
     pub fn wal_cell(&self) -> MutexGuard<'_, Option<wal::Stats>> {
         self.cells.wal.lock().expect("no thread panics under this lock")
     }
 
     #[doc(hidden)]
+    #[inline]
     pub fn peers_cell(&self) -> MutexGuard<'_, Vec<PeerProgress>> {
         self.cells.peers.lock().expect("no thread panics under this lock")
     }
@@ -142,10 +147,13 @@ impl Status {
 
     #[doc(hidden)]
     pub fn record_late_tick(&self) {
-        self.cells.late_heartbeats.fetch_add(self.peers_cell().len() as u64, Ordering::Relaxed);
+        // A tick sends one heartbeat to each peer.
+        let peers = self.peers_cell();
+        self.cells.late_heartbeats.fetch_add(peers.len() as u64, Ordering::Relaxed);
     }
 
     #[doc(hidden)]
+    #[inline]
     pub fn record_inline_iteration(&self) {
         self.cells.inline_iterations.fetch_add(1, Ordering::Relaxed);
     }
@@ -158,8 +166,11 @@ impl Status {
     /// Set while this member cannot keep up with its leader. It then rejects all proposals and linearizable reads.
     #[inline]
     pub fn lag(&self) -> Option<Lag> {
-        let lag = self.cells.lag.load(Ordering::Relaxed);
-        [Lag::DiskFull, Lag::Slow].into_iter().find(|known| *known as u8 == lag)
+        match self.cells.lag.load(Ordering::Relaxed) {
+            stored if stored == Lag::DiskFull as u8 => Some(Lag::DiskFull),
+            stored if stored == Lag::Slow as u8 => Some(Lag::Slow),
+            _ => None,
+        }
     }
 
     /// Whether the leader rejects proposals that need space, because no quorum has any left.
@@ -266,7 +277,8 @@ impl Status {
 
     /// The best target for a leader transfer. `None` unless this member leads.
     pub fn successor(&self) -> Option<u64> {
-        Some(self.cells.successor.load(Ordering::Acquire)).filter(|member| *member != 0)
+        let member = self.cells.successor.load(Ordering::Acquire);
+        (member != 0).then_some(member)
     }
 
     /// Index of the last entry in the log.
@@ -322,8 +334,7 @@ impl Status {
         self.cells.proposals_resent.load(Ordering::Relaxed)
     }
 
-    /// Proposals that were written and applied on their caller's thread; see
-    /// `Proposer::run_inline_or_wake`.
+    /// Proposals that were written and applied on their caller's thread.
     pub fn inline_iterations(&self) -> u64 {
         self.cells.inline_iterations.load(Ordering::Relaxed)
     }

@@ -1,5 +1,10 @@
-//! How a witness appears in the log and in a member's status. Its rules are in `graven-replication`.
+//! How a witness appears in the log and in a member's status.
+//!
+//! A witness is the third voter of a cluster of two members. It is no process, only a small record in another store. Its
+//! ID is in the membership like any other, so a store that opens a log must recognize it. The rules for its votes are in
+//! `graven-replication`.
 
+/// The upper 48 bits of every witness's ID.
 const ID_PREFIX: u64 = 0xffff_ffff_ffff;
 
 /// The context with which `--force-new-cluster` removes a witness. The peer may have committed entries that are lost.

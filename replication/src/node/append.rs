@@ -145,11 +145,10 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
-    use entries::Membership;
+    use entries::{HardState, Membership};
     use mutants::{DriverFault, plant_fault};
 
     use super::*;
-    use crate::node::ready::HardState;
     use crate::node::{InitialState, NodeConfig};
 
     /// The last index of a follower with entry 4 of term 2, after a later leader sends entry 5.

@@ -350,8 +350,7 @@ pub(crate) fn to_raft(entry: Entry) -> RaftEntry {
     let (entry_type, data) = match entry.kind {
         EntryKind::Proposal | EntryKind::FormerProposals => (EntryType::EntryNormal, entry.data),
         EntryKind::Membership | EntryKind::FormerMembership => {
-            let mut wrapped = ConfChange::default();
-            wrapped.context = Some(entry.data);
+            let wrapped = ConfChange::with_context(entry.data);
             (EntryType::EntryConfChange, wrapped.encode_to_vec().into())
         }
     };
@@ -368,7 +367,7 @@ pub(crate) fn from_raft(entry: RaftEntry) -> Entry {
         (_, is_v1) => {
             let wrapped = ConfChange::decode(data).expect("`to_raft` encoded it");
             let kind = if is_v1 { EntryKind::FormerMembership } else { EntryKind::Membership };
-            (kind, wrapped.context.unwrap_or_default())
+            (kind, wrapped.into_context())
         }
     };
     Entry { index: entry.index, term: entry.term, kind, data }

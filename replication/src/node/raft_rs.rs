@@ -6,7 +6,7 @@
 
 use std::mem;
 
-use entries::{Entry, Error, Leadership, Membership, Position};
+use entries::{Entry, Error, HardState, Leadership, Membership, Position};
 use raft::eraftpb::ConfChangeV2;
 pub(super) use raft::eraftpb::{Entry as RaftEntry, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
@@ -15,8 +15,9 @@ pub(super) use raft::{Error as RaftError, ProgressState, SnapshotStatus, StateRo
 
 use super::log::MemoryLog;
 use super::outbox::MAX_MESSAGE_BYTES;
-use super::ready::{HardState, hard_state};
+use super::ready::hard_state;
 use super::{MAX_INFLIGHT_MESSAGES, NodeConfig, logger};
+use crate::membership::from_conf_state;
 
 pub(super) struct Raft {
     raw: RawNode<MemoryLog>,
@@ -97,7 +98,8 @@ impl Raft {
     }
 
     pub(super) fn apply_conf_change(&mut self, change: &ConfChangeV2) -> Result<Membership, RaftError> {
-        self.raw.apply_conf_change(change).map(|conf_state| crate::membership::from_conf_state(&conf_state))
+        let conf_state = self.raw.apply_conf_change(change)?;
+        Ok(from_conf_state(&conf_state))
     }
 
     pub(super) fn transfer_leader(&mut self, to: u64) {

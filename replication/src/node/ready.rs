@@ -1,9 +1,9 @@
 //! Raft's `Ready` and messages, translated to plain values.
 
-pub(crate) use entries::HardState;
-use entries::{Entry, EntryKind, Leadership, Membership, Position};
+use entries::{Entry, EntryKind, HardState, Leadership, Membership, Position};
 use raft::eraftpb::{HardState as RaftHardState, Message as RaftMessage, MessageType};
 
+use crate::membership::to_conf_state;
 use crate::node::log::{MemoryLog, to_raft};
 use crate::read_index::ReadIndexResult;
 use crate::transport::{Message, MessageKind};
@@ -59,7 +59,7 @@ pub(crate) fn snapshot_to_raft(
     let metadata = message.mut_snapshot().mut_metadata();
     metadata.index = at.index;
     metadata.term = at.term;
-    metadata.set_conf_state(crate::membership::to_conf_state(&membership));
+    metadata.set_conf_state(to_conf_state(membership));
     message
 }
 

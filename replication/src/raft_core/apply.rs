@@ -5,14 +5,14 @@ use std::mem;
 use std::sync::atomic::Ordering;
 
 use entries::{
-    Entry, EntryKind, Error, Inspect, Leadership, Maintenance, MembershipChange, Position, Progress,
+    Entry, EntryKind, Error, Inspect, Leadership, MIN_EARLY_APPLY_BYTES, Maintenance, MembershipChange, Position, Progress,
     ReplicatedState, format_v1, set_flag,
 };
 use mutants::fault;
 
 use super::RaftCore;
 use crate::apply_stage::{AppliedChange, ApplyBatch, ApplyStage, Entries, Notices};
-use crate::policy::{MAX_SHORT_ENTRIES, MIN_EARLY_APPLY_BYTES};
+use crate::policy::MAX_SHORT_ENTRIES;
 use crate::preparation::position;
 use crate::storage::job::NewLog;
 

@@ -4,7 +4,7 @@
 //! which receives a snapshot, within the limits of [`DiskCatchUp`]. A follower that exceeds them is given up at once: a
 //! part of its entries would not spare it the snapshot.
 
-use entries::{Error, ReplicatedState};
+use entries::{Config, Error, ReplicatedState};
 
 use super::RaftCore;
 use crate::storage::job::LogWrite;
@@ -31,7 +31,7 @@ pub(super) struct CatchUp {
 const FULL_ELECTIONS: u64 = 10;
 
 impl CatchUp {
-    pub(super) fn new(limits: DiskCatchUp, config: &crate::Config) -> CatchUp {
+    pub(super) fn new(limits: DiskCatchUp, config: &Config) -> CatchUp {
         CatchUp {
             limits,
             readers: Readers::new(config.wal_dir.clone()),

@@ -62,6 +62,7 @@ use crate::proposals::relay::Relay;
 use crate::queue::{Inputs, Queue};
 use crate::read_index::gate::LocalReads;
 use crate::read_index::pending::PendingReads;
+use crate::startup;
 use crate::storage::Storage;
 use crate::storage::space::SpaceBudget;
 use crate::transport::Transport;
@@ -140,7 +141,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     ) -> Result<RaftCore<S>, Error> {
         let limits = config.limits.clone();
         let replayed = log.replayed();
-        let log = log.into_parts();
+        let log = log.into_contents();
         let identity = log.identity;
         let is_replica = log.is_replica;
         config.check()?;
@@ -153,7 +154,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             committed_bytes: limits.committed_bytes_per_turn,
         };
         let applied = state.last_applied();
-        let (restored, storage, markers) = crate::startup::restore(log, config, &state)?;
+        let (restored, storage, markers) = startup::restore(log, config, &state)?;
         markers.check_diverged(config)?;
         let mut node = Node::new(&node_config, restored)?;
         node.set_ticks_per_second(config.ticks_in(Duration::from_secs(1)));

@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use entries::{Entry, EntryKind, Error, MembershipChange, MembershipKind, decode_change_in};
+use entries::{Entry, EntryKind, Error, HardState, MembershipChange, MembershipKind, decode_change_in};
 use mutants::fault;
 
 use crate::node::InitialState;
-use crate::node::ready::{HardState, Persist};
+use crate::node::ready::Persist;
 use crate::witness::{FORCED_REMOVAL, is_witness, witness_id};
 
 /// The numbers of witnesses begin at 1.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use entries::format_v1::{BatchV1, writer};
 use entries::{
     Apply, Bootstrap, Config, EntryKind, Error, Identity, InitialMember, Inspect, Leadership, LogOpener,
-    Maintain, Maintenance, Membership, MembershipChange, MembershipKind, PUBLISH_INTERVAL_BYTES, Position,
+    Maintain, Maintenance, Membership, MembershipChange, MembershipKind, Position,
     Progress, RejectReason, Replay, Snapshot, Snapshots, bootstrap_entries, to_wal,
 };
 use mutants::{ReplayFault, plant_fault};
@@ -24,6 +24,8 @@ use crate::transport::NoPeers;
 const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x8e9e };
 /// Upper bound on the size of a generated entry.
 const MAX_ENTRY_BYTES: usize = 4 << 10;
+/// Small enough that the short logs of this test are published several times.
+const PUBLISH_INTERVAL_BYTES: usize = 1 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Call {
@@ -321,7 +323,7 @@ fn check_replay(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
     }
     let published = history.appends.len() - 1;
     let reach = history.reach(published, &state);
-    let mut replay = Replay::new(&mut state);
+    let mut replay = Replay::new(&mut state).with_publish_interval(PUBLISH_INTERVAL_BYTES);
     history.appends[..published].iter().for_each(|append| replay.on_batch(append.clone()));
     replay.finish(|index| Some(position(&log, index).term)).map_err(|error| error.to_string())?;
 

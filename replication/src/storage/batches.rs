@@ -3,11 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use entries::to_wal;
+use entries::{HardState, hard_state_to_wal, to_wal};
 use mutants::fault;
 
-use super::hard_state_to_wal;
-use crate::node::ready::{HardState, Persist};
+use crate::node::ready::Persist;
 
 pub(crate) struct Batch {
     /// The first output that is not durable without this batch.

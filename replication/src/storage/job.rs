@@ -2,12 +2,10 @@
 
 use std::fmt;
 
-use entries::{Entry, Position, to_wal};
+use entries::{Entry, HardState, Position, hard_state_to_wal, to_wal};
 
 use super::batches::Batch;
-use super::hard_state_to_wal;
 use super::reads::LogRead;
-use crate::node::ready::HardState;
 
 /// One job of the log, usually a durable write. See [`Stepper::start_write`](crate::Stepper::start_write).
 pub struct LogWrite {

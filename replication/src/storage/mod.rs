@@ -15,7 +15,7 @@ mod tests;
 use std::mem;
 use std::time::Duration;
 
-use entries::{Error, hard_state_to_wal};
+use entries::Error;
 
 use self::batches::{Batch, Batches};
 use self::erasure::Erasure;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use entries::{Entry, EntryKind, HardState};
+use entries::{Entry, EntryKind, HardState, hard_state_to_wal};
 use fake_disk::{Hooked, Operation};
 
 use super::*;
@@ -23,7 +23,8 @@ fn put(storage: &mut Storage, bytes: usize) -> Result<(), Error> {
     storage.push(index, Persist { entries, hard_state: None, can_wait: false });
     let flushed = storage.flush();
     // As if the entry had been rejected in time.
-    (storage.batches, storage.no_space) = Default::default();
+    storage.batches = Batches::default();
+    storage.no_space = None;
     flushed
 }
 

@@ -1,19 +1,20 @@
 //! Reads a verified log that may not fit into memory.
 //!
 //! The entries pass through a window of limited size. An entry that leaves the window is applied first, unless the
-//! state has it, and the state is stored as in a running member. The driver gets the entries that are in the window at
+//! state has it, and the state is stored as in a running member. The `Log` keeps the entries that are in the window at
 //! the end. The window exceeds its size only for uncommitted entries, or if the disk is too full to store the state.
 
 use std::collections::VecDeque;
+use std::iter;
 use std::time::Duration;
 
 use super::Log;
 use super::logged_changes::decode_change_in;
-use super::replay::{PREFETCH_ENTRIES, apply_proposals, prefetch};
+use super::replay::{PREFETCH_ENTRIES, apply_proposals, prefetch_without_tickets};
 use crate::config::Config;
 use crate::entry::{Entry, Position, from_wal};
 use crate::error::Error;
-use crate::membership::{Membership, MembershipChange, MembershipKind};
+use crate::membership::{Membership, MembershipChange, after_change};
 use crate::state_machine::{Progress, ReplicatedState};
 
 /// The memory of an entry besides its data.
@@ -25,6 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// A checkpoint may still fit when the database cannot grow, so one or two writes without space prove nothing.
 const MAX_FAILED_WRITES: u32 = 4;
 
+/// The entries that are in memory, and the state to which they are applied when they leave.
 pub(super) struct Window<'a, S> {
     state: &'a mut S,
     config: &'a Config,
@@ -37,6 +39,7 @@ pub(super) struct Window<'a, S> {
     initial: Position,
     proposals: u64,
     unpublished_bytes: u64,
+    /// False once the disk is too full to store the state.
     can_apply: bool,
     /// The stored state has the entries before this index.
     release_before: Option<u64>,
@@ -54,11 +57,14 @@ impl Log {
         }
         let initial = state.last_applied();
         self.check_state(initial)?;
+
         // Followers may still need some applied entries.
         let index = initial.index.saturating_sub(config.limits.catch_up_entries).max(self.before.index);
         let before = Position { index, term: self.term_at(index).expect("the log reaches the state") };
         let mut window = Window::new(state, config, self.hard_state.commit, before);
         let summary = self.unread.take().expect("it was checked above");
+
+        // The reading cannot be stopped, so the entries after an error are ignored.
         let mut result = Ok(());
         self.wal.read_entries(&config.wal_dir, &summary, index, &mut |entry| {
             if result.is_ok() {
@@ -69,7 +75,8 @@ impl Log {
         if window.unpublished_bytes > 0 {
             window.publish();
         }
-        // The driver's first checkpoint may need the space of these segments.
+
+        // The first checkpoint after the start may need the space of these segments.
         if let Some(index) = window.release_before {
             self.wal.release_before(index.min(window.before.index + 1))?;
         }
@@ -104,33 +111,36 @@ impl<'a, S: ReplicatedState> Window<'a, S> {
         let applied = self.initial.index;
         let mut changes = 0;
         for entry in entries.into_iter().filter(|entry| entry.index > applied) {
-            self.before = Position { index: entry.index, term: entry.term };
-            changes += u64::from(entry.is_membership_change());
+            self.before = entry.position();
+            if entry.is_membership_change() {
+                changes += 1;
+            }
             self.apply(entry)?;
         }
         self.publish();
         Ok(self.proposals + changes)
     }
 
+    /// Adds the next entry of the log, and removes the oldest ones while the window is too large.
     fn push(&mut self, entry: Entry) -> Result<(), Error> {
         self.bytes += memory_of(&entry);
         self.entries.push_back(entry);
-        let last = self.commit.max(self.initial.index);
+
+        // The state has only committed entries, even if the stored commit index is lower.
+        let last_committed = self.commit.max(self.initial.index);
         while self.bytes > self.config.limits.lag_bytes / 2
             && self.can_apply
-            && let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= last)
+            && let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= last_committed)
         {
             self.bytes -= memory_of(&entry);
-            self.before = Position { index: entry.index, term: entry.term };
-            if entry.index > self.initial.index {
-                if entry.index.is_multiple_of(PREFETCH_ENTRIES as u64) {
-                    prefetch(
-                        self.state,
-                        [&entry].into_iter().chain(&self.entries).map(|entry| (entry, false)),
-                    );
-                }
-                self.apply(entry)?;
+            self.before = entry.position();
+            if entry.index <= self.initial.index {
+                continue;
             }
+            if entry.index.is_multiple_of(PREFETCH_ENTRIES as u64) {
+                prefetch_without_tickets(self.state, iter::once(&entry).chain(&self.entries));
+            }
+            self.apply(entry)?;
         }
         Ok(())
     }
@@ -138,23 +148,27 @@ impl<'a, S: ReplicatedState> Window<'a, S> {
     fn apply(&mut self, entry: Entry) -> Result<(), Error> {
         self.unpublished_bytes += memory_of(&entry);
         if let Some(change) = decode_change_in(&entry)? {
-            // Like the driver, which begins a batch with each change.
-            self.publish();
-            let mut membership = Membership::decode(&self.state.stored_conf_state())?;
-            if self.state.is_valid_conf_change(&change) {
-                membership = after_change(membership, &change);
-            }
-            self.state.apply_conf_change(self.before, change, membership.encode(), None);
-            self.publish();
-            return Ok(());
+            return self.apply_change(entry.position(), change);
         }
+
         self.proposals += apply_proposals(self.state, entry)?;
-        if self.unpublished_bytes >= self.config.limits.committed_bytes_per_turn
-            || (self.can_apply && self.state.is_memory_full())
-        {
+        let is_batch_full = self.unpublished_bytes >= self.config.limits.committed_bytes_per_turn;
+        if is_batch_full || (self.can_apply && self.state.is_memory_full()) {
             self.publish();
             self.can_apply = self.wait_for_memory();
         }
+        Ok(())
+    }
+
+    fn apply_change(&mut self, at: Position, change: MembershipChange) -> Result<(), Error> {
+        // As in a running member, each change begins a new batch.
+        self.publish();
+        let mut membership = Membership::decode(&self.state.stored_conf_state())?;
+        if self.state.is_valid_conf_change(&change) {
+            membership = after_change(membership, &change);
+        }
+        self.state.apply_conf_change(at, change, membership.encode(), None);
+        self.publish();
         Ok(())
     }
 
@@ -175,26 +189,13 @@ impl<'a, S: ReplicatedState> Window<'a, S> {
             if !self.state.is_memory_full() {
                 return true;
             }
-            failures += u32::from(maintenance.short_of_space);
+            if maintenance.short_of_space {
+                failures += 1;
+            }
             std::thread::sleep(POLL_INTERVAL);
         }
         false
     }
 }
 
-/// What raft makes of a change. One that leaves no voter has no effect.
-pub fn after_change(before: Membership, change: &MembershipChange) -> Membership {
-    let mut after = before.clone();
-    let id = change.member_id;
-    after.voters.retain(|voter| *voter != id);
-    after.learners.retain(|learner| *learner != id);
-    match change.kind {
-        MembershipKind::AddVoter => after.voters.push(id),
-        MembershipKind::AddLearner => after.learners.push(id),
-        MembershipKind::Remove => {}
-        MembershipKind::Update => return before,
-    }
-    after.voters.sort_unstable();
-    after.learners.sort_unstable();
-    if id == 0 || after.voters.is_empty() { before } else { after }
-}
+

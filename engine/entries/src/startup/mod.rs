@@ -1,28 +1,39 @@
-//! Startup: opens and replays the log, or bootstraps a new one.
+//! Opens and replays the log, or creates a new one.
+//!
+//! 1. [`LogOpener::begin`] reads the owner from the headers of the segments. Without a log, it creates one.
+//! 2. [`LogOpener::replay`] verifies the log, checks that it continues the stored state, and applies committed entries.
+//! 3. The resulting [`Log`] has the entries that remain. A store without peers applies them at once (`sole_member.rs`),
+//!    and a member of a cluster passes them to raft.
+//!
+//! All of this assumes that the stored state has only committed entries. A crash during a start is harmless:
+//!
+//! - The replay changes only memory, so the next start repeats it. A log that is too long for that is verified before
+//!   the state is stored (`long_log.rs`).
+//! - A log that was created but never written is bootstrapped again.
+//! - A marker stays until the state and the log agree, so the next start completes the installation of a snapshot.
 
+pub(crate) mod bootstrap;
 pub(crate) mod logged_changes;
-pub(crate) mod long_log;
+mod long_log;
+pub(crate) mod metadata;
 mod offline;
 pub(crate) mod replay;
 pub(crate) mod sole_member;
 
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mutants::fault;
 
-use crate::config::{Bootstrap, Config, Identity, InitialMember};
+use self::metadata::{decode_identity, encode_identity};
+use self::replay::Replay;
+use crate::config::{Bootstrap, Config, Identity};
 use crate::consistency::LogRange;
-use crate::entry::{Entry, EntryKind, HardState, Position, from_wal, hard_state_to_wal, to_wal};
+use crate::entry::{Entry, HardState, Position, from_wal, hard_state_to_wal};
 use crate::error::Error;
 use crate::markers::{MarkerFile, Markers};
-use crate::membership::{MembershipChange, MembershipKind};
-use crate::startup::replay::Replay;
 use crate::state_machine::ReplicatedState;
 
-const MAX_BOOTSTRAP_BATCH_BYTES: usize = 1 << 20;
-
-/// An opened or newly created log, before the driver starts.
+/// An opened or newly created log, before the member begins to append to it.
 pub struct Log {
     wal: wal::Wal,
     markers: Markers,
@@ -37,9 +48,9 @@ pub struct Log {
     is_replica: bool,
 }
 
-/// The contents of a [`Log`].
+/// The contents of a [`Log`], for the raft driver, which takes it over.
 #[non_exhaustive]
-pub struct LogParts {
+pub struct LogContents {
     /// The open log.
     pub wal: wal::Wal,
     /// The marker files in its directory.
@@ -76,41 +87,17 @@ impl LogOpener {
     pub fn begin(config: &Config, io: Arc<dyn wal::Io>, applied: Position) -> Result<LogOpener, Error> {
         config.check()?;
         let config = config.clone();
-        if exists(&config, &*io)? {
-            let (metadata, unopened_bytes) = wal::Wal::read_headers(&config.wal_dir, &io)?;
-            let identity = decode_identity(&metadata.0)?;
-            if Markers::read(&config, &io)?.has(MarkerFile::Wiped) {
-                return Err(Error::Wiped { member: identity.member_id });
-            }
-            return Ok(LogOpener { config, io, identity, applied, open: None, unopened_bytes });
+        if !exists(&config, &*io)? {
+            let log = Log::create(&config, &io, applied)?;
+            return Ok(LogOpener { config, io, identity: log.identity, applied, open: Some(log), unopened_bytes: 0 });
         }
-        let recovers = config.bootstrap == Bootstrap::Recover;
-        if applied.index > 0 && !recovers {
-            return Err(Error::LogBehindState { applied: applied.index, last: 0 });
+
+        let (metadata, unopened_bytes) = wal::Wal::read_headers(&config.wal_dir, &io)?;
+        let identity = decode_identity(&metadata.0)?;
+        if Markers::read(&config, &io)?.has(MarkerFile::Wiped) {
+            return Err(Error::Wiped { member: identity.member_id });
         }
-        let mut markers = Markers::read(&config, &io)?;
-        fault!(Mutant::DamageIgnored, let recovers = false);
-        if recovers {
-            markers.set(MarkerFile::Recovering)?;
-        }
-        let identity = config.identity;
-        let metadata = wal::Metadata(encode_identity(identity));
-        let start = wal::Start { index: applied.index, term: applied.term };
-        let wal = wal::Wal::create(&config.wal_dir, Arc::clone(&io), metadata, start, config.wal.clone())?;
-        let mut log = Log {
-            wal,
-            identity,
-            markers,
-            before: applied,
-            entries: Vec::new(),
-            unread: None,
-            hard_state: HardState::default(),
-            replayed: 0,
-            is_forced_learner: false,
-            is_replica: false,
-        };
-        log.bootstrap(&config.bootstrap)?;
-        Ok(LogOpener { config, io, identity, applied, open: Some(log), unopened_bytes: 0 })
+        Ok(LogOpener { config, io, identity, applied, open: None, unopened_bytes })
     }
 
     /// The member and cluster that own the log.
@@ -151,13 +138,13 @@ impl LogOpener {
         }
         let dir = &config.wal_dir;
         let options = config.wal.clone();
-        let (wal, recovered, unread) = if is_long {
-            let (wal, recovered, summary) = wal::Wal::open_without_entries(dir, Arc::clone(&io), options)?;
-            (wal, recovered, Some(summary).filter(|summary| summary.last_index > summary.start.index))
-        } else {
+        if !is_long {
             let (wal, recovered) = wal::Wal::open(dir, Arc::clone(&io), options)?;
-            (wal, recovered, None)
-        };
+            return Log::from_recovered(&config, &io, identity, wal, recovered, None, applied);
+        }
+        let (wal, recovered, summary) = wal::Wal::open_without_entries(dir, Arc::clone(&io), options)?;
+        let has_entries = summary.last_index > summary.start.index;
+        let unread = has_entries.then_some(summary);
         Log::from_recovered(&config, &io, identity, wal, recovered, unread, applied)
     }
 
@@ -171,7 +158,7 @@ impl LogOpener {
     }
 
     /// Verifies the whole log, and applies committed entries to `state` while the rest is still being read. Checks the
-    /// log against the state both before and after the replay. A log that is already open is left to the driver.
+    /// log against the state both before and after the replay. A short log that is already open is not replayed.
     ///
     /// After an error, discard `state`. Nothing of it has been stored, because `run_maintenance` is not called. The
     /// exception is a log longer than [`Limits::lag_bytes`](crate::Limits::lag_bytes), which is verified first. The
@@ -181,6 +168,7 @@ impl LogOpener {
             let config = self.config.clone();
             return self.finish()?.read_entries(&config, state);
         }
+
         let LogOpener { config, io, identity, .. } = self;
         let applied = state.last_applied();
         let mut replay = Replay::new(state);
@@ -192,6 +180,7 @@ impl LogOpener {
             applied.index,
             on_batch,
         )?;
+
         let log = Log::from_recovered(&config, &io, identity, wal, recovered, None, applied)?;
         log.check_state(applied)?;
         let replayed = replay.finish(|index| log.term_at(index))?;
@@ -224,6 +213,41 @@ impl Log {
         self.is_replica = true;
     }
 
+    /// Creates a log that starts after `applied`.
+    fn create(config: &Config, io: &Arc<dyn wal::Io>, applied: Position) -> Result<Log, Error> {
+        let recovers = config.bootstrap == Bootstrap::Recover;
+        if applied.index > 0 && !recovers {
+            return Err(Error::LogBehindState { applied: applied.index, last: 0 });
+        }
+
+        // The marker comes first. Otherwise a crash could leave a log that looks complete, and the member would vote.
+        let mut markers = Markers::read(config, io)?;
+        fault!(Mutant::DamageIgnored, let recovers = false);
+        if recovers {
+            markers.set(MarkerFile::Recovering)?;
+        }
+
+        let identity = config.identity;
+        let metadata = wal::Metadata(encode_identity(identity));
+        let start = wal::Start { index: applied.index, term: applied.term };
+        let wal = wal::Wal::create(&config.wal_dir, Arc::clone(io), metadata, start, config.wal.clone())?;
+        let mut log = Log {
+            wal,
+            identity,
+            markers,
+            before: applied,
+            entries: Vec::new(),
+            unread: None,
+            hard_state: HardState::default(),
+            replayed: 0,
+            is_forced_learner: false,
+            is_replica: false,
+        };
+        log.bootstrap(&config.bootstrap)?;
+        Ok(log)
+    }
+
+    /// Takes a log that `graven-wal` has opened, and completes the work that a crash has interrupted.
     fn from_recovered(
         config: &Config,
         io: &Arc<dyn wal::Io>,
@@ -243,8 +267,10 @@ impl Log {
                 "truncated a torn, unacknowledged write at the end of the log"
             );
         }
-        let hard_state =
-            recovered.hard_state.map(|hs| HardState { term: hs.term, vote: hs.vote, commit: hs.commit });
+
+        let hard_state = recovered
+            .hard_state
+            .map(|stored| HardState { term: stored.term, vote: stored.vote, commit: stored.commit });
         let mut log = Log {
             wal,
             identity,
@@ -257,24 +283,30 @@ impl Log {
             is_forced_learner: false,
             is_replica: false,
         };
+
         // The process crashed right after it created the log.
-        if log.last_index() == log.before.index && hard_state.is_none() && applied == log.before {
+        let was_never_written = log.last_index() == log.before.index && hard_state.is_none();
+        if was_never_written && applied == log.before {
             log.bootstrap(&config.bootstrap)?;
         }
-        if log.markers.has(MarkerFile::Installing(applied))
-            && log.term_at(applied.index) != Some(applied.term)
-        {
+
+        // The process crashed after it replaced the state by a snapshot, and before it restarted the log.
+        let was_installing = log.markers.has(MarkerFile::Installing(applied));
+        if was_installing && log.term_at(applied.index) != Some(applied.term) {
             log.finish_snapshot_install(applied)?;
         }
         Ok(log)
     }
 
-    /// Completes a snapshot installation that a crash interrupted; see `raft_core/snapshots.rs`.
+    /// Restarts the log after the snapshot at `at`, which the state has already.
     fn finish_snapshot_install(&mut self, at: Position) -> Result<(), Error> {
-        let HardState { term, vote, .. } = self.hard_state;
         let leader_term = self.markers.term_of_installation(at.index).unwrap_or(at.term);
-        let (term, vote) = if term < leader_term { (leader_term, 0) } else { (term, vote) };
-        self.hard_state = HardState { term, vote, commit: at.index };
+        if self.hard_state.term < leader_term {
+            self.hard_state.term = leader_term;
+            // The vote was for the earlier term.
+            self.hard_state.vote = 0;
+        }
+        self.hard_state.commit = at.index;
         self.before = at;
         self.entries = Vec::new();
         self.unread = None;
@@ -282,46 +314,9 @@ impl Log {
         Ok(self.wal.reset(start, &[], hard_state_to_wal(self.hard_state))?)
     }
 
-    /// Writes a hard state, so that the next start knows that the log is empty on purpose.
-    fn init_empty(&mut self) -> Result<(), Error> {
-        self.hard_state = HardState { term: self.before.term, vote: 0, commit: self.before.index };
-        let hard_state = Some(hard_state_to_wal(self.hard_state));
-        Ok(self.wal.append(&wal::Batch { entries: &[], hard_state })?)
-    }
 
-    /// Bootstraps as etcd does: the first entries add the initial members, at term 1, already committed.
-    fn bootstrap(&mut self, bootstrap: &Bootstrap) -> Result<(), Error> {
-        let (members, requests) = match bootstrap {
-            _ if self.markers.has(MarkerFile::Recovering) || self.before.index > 0 => {
-                return self.init_empty();
-            }
-            Bootstrap::New(members) => (members, &[][..]),
-            Bootstrap::Restored { members, requests } => (members, &requests[..]),
-            Bootstrap::Join | Bootstrap::Recover => return self.init_empty(),
-        };
-        self.entries = bootstrap_entries(members);
-        let first = self.entries.len() as u64 + 1;
-        let proposal = |(index, data)| Entry { index, term: 1, kind: EntryKind::Proposal, data };
-        self.entries.extend((first..).zip(requests.iter().cloned()).map(proposal));
-        self.hard_state = HardState { term: 1, vote: 0, commit: self.entries.len() as u64 };
-        let entries: Vec<wal::Entry> = self.entries.iter().cloned().map(to_wal).collect();
-        let hard_state = hard_state_to_wal(self.hard_state);
-        let mut left = &entries[..];
-        while !left.is_empty() {
-            let mut bytes = 0;
-            let fits = |entry: &&wal::Entry| {
-                bytes += entry.data.len();
-                bytes <= MAX_BOOTSTRAP_BATCH_BYTES
-            };
-            let count = left.iter().take_while(fits).count().max(1);
-            let (entries, rest) = left.split_at(count);
-            // The commit index goes with the last batch, when all entries are written.
-            let hard_state = rest.is_empty().then_some(hard_state);
-            self.wal.append(&wal::Batch { entries, hard_state })?;
-            left = rest;
-        }
-        Ok(())
-    }
+
+
 
     /// Rejects a state that this log does not continue.
     fn check_state(&self, applied: Position) -> Result<(), Error> {
@@ -330,27 +325,31 @@ impl Log {
     }
 
     fn last_index(&self) -> u64 {
-        let unread = self.unread.as_ref().map(|summary| summary.last_index);
-        unread.or(self.entries.last().map(|entry| entry.index)).unwrap_or(self.before.index)
+        match &self.unread {
+            Some(summary) => summary.last_index,
+            None => self.entries.last().map_or(self.before.index, |entry| entry.index),
+        }
     }
 
     fn term_at(&self, index: u64) -> Option<u64> {
         if let Some(summary) = &self.unread {
             return summary.term_at(index);
         }
-        match index.checked_sub(self.before.index + 1) {
-            None => (index == self.before.index).then_some(self.before.term),
-            Some(offset) => self.entries.get(usize::try_from(offset).ok()?).map(|entry| entry.term),
+        if index == self.before.index {
+            return Some(self.before.term);
         }
+        let offset = index.checked_sub(self.before.index + 1)?;
+        let entry = self.entries.get(usize::try_from(offset).ok()?)?;
+        Some(entry.term)
     }
 
     /// Hands the log over to the raft driver.
     #[doc(hidden)]
-    pub fn into_parts(self) -> LogParts {
+    pub fn into_contents(self) -> LogContents {
         let Log {
             wal, markers, identity, before, entries, hard_state, is_forced_learner, is_replica, ..
         } = self;
-        LogParts { wal, markers, identity, before, entries, hard_state, is_forced_learner, is_replica }
+        LogContents { wal, markers, identity, before, entries, hard_state, is_forced_learner, is_replica }
     }
 }
 
@@ -369,16 +368,7 @@ impl std::fmt::Debug for LogOpener {
     }
 }
 
-/// All members write the same bytes. No caller waits for these changes, so their IDs are 0.
-pub fn bootstrap_entries(members: &[InitialMember]) -> Vec<Entry> {
-    let entry = |(index, member): (u64, &InitialMember)| {
-        let kind = MembershipKind::AddVoter;
-        let context = member.context.clone();
-        let change = MembershipChange { id: 0, kind, member_id: member.id, context };
-        Entry { index, term: 1, kind: EntryKind::Membership, data: change.encode() }
-    };
-    (1..).zip(members).map(entry).collect()
-}
+
 
 fn exists(config: &Config, io: &dyn wal::Io) -> Result<bool, Error> {
     let dir = &config.wal_dir;
@@ -386,25 +376,7 @@ fn exists(config: &Config, io: &dyn wal::Io) -> Result<bool, Error> {
     Ok(wal::exists(dir, io).map_err(failed)?)
 }
 
-const METADATA_VERSION: u8 = 1;
 
-/// Encodes a segment's metadata: `version u8 = 1 | cluster id u64 | member id u64`, little-endian.
-pub fn encode_identity(identity: Identity) -> Bytes {
-    let mut out = BytesMut::with_capacity(17);
-    out.put_u8(METADATA_VERSION);
-    out.put_u64_le(identity.cluster_id);
-    out.put_u64_le(identity.member_id);
-    out.freeze()
-}
 
-/// Decodes the member and cluster IDs from a segment's metadata.
-pub fn decode_identity(mut metadata: &[u8]) -> Result<Identity, Error> {
-    if metadata.len() != 17 || metadata.get_u8() != METADATA_VERSION {
-        return Err(Error::Metadata("unknown version or length".to_owned()));
-    }
-    let identity = Identity { cluster_id: metadata.get_u64_le(), member_id: metadata.get_u64_le() };
-    if identity.member_id == 0 {
-        return Err(Error::Metadata("member 0".to_owned()));
-    }
-    Ok(identity)
-}
+
+

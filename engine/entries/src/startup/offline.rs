@@ -20,12 +20,15 @@ impl Log {
     pub fn apply_committed<S: ReplicatedState>(&self, config: &Config, state: &mut S) -> Result<(), Error> {
         self.check_state(state.last_applied())?;
         self.apply_up_to(self.hard_state.commit, config, state)?;
+
         // The commit index is written late. But the only voter has committed every entry, until it adds a member.
-        if Membership::decode(&state.stored_conf_state())?.voters == [self.identity.member_id] {
-            let later = self.entries_after(state.last_applied().index);
-            if let Some(last) = later.take_while(|entry| !entry.is_membership_change()).last() {
-                self.apply_up_to(last.index, config, state)?;
-            }
+        let membership = Membership::decode(&state.stored_conf_state())?;
+        if membership.voters != [self.identity.member_id] {
+            return Ok(());
+        }
+        let later = self.entries_after(state.last_applied().index);
+        if let Some(last) = later.take_while(|entry| !entry.is_membership_change()).last() {
+            self.apply_up_to(last.index, config, state)?;
         }
         Ok(())
     }
@@ -48,7 +51,9 @@ impl Log {
         let applied = state.last_applied();
         let entries =
             self.entries_after(applied.index).take_while(|entry| entry.index <= last).cloned().collect();
-        Window::new(state, config, last.max(applied.index), applied).apply_all(entries).map(drop)
+        let commit = last.max(applied.index);
+        Window::new(state, config, commit, applied).apply_all(entries)?;
+        Ok(())
     }
 
     fn entries_after(&self, index: u64) -> impl Iterator<Item = &Entry> {

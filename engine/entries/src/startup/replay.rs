@@ -4,9 +4,11 @@
 //! only memory and never calls `run_maintenance`, so a log that is later rejected leaves the stored state and the
 //! entries untouched.
 //!
-//! The driver applies the rest: uncommitted entries, and all from the first membership change or full memory on.
+//! The replay stops at the first membership change, or when the state's memory is full. The later entries and the
+//! uncommitted ones stay in the `Log`, and are applied by `sole_member.rs` or by the raft driver.
 
 use std::collections::VecDeque;
+use std::{iter, mem};
 
 use mutants::fault;
 
@@ -16,7 +18,7 @@ use crate::format_v1::BatchV1;
 use crate::state_machine::{Progress, ReplicatedState};
 
 /// Bytes of entries between two published views. Each view causes pages to be copied when they change again.
-pub const PUBLISH_INTERVAL_BYTES: usize = if cfg!(test) { 1 << 10 } else { 32 << 20 };
+const PUBLISH_INTERVAL_BYTES: usize = 32 << 20;
 
 /// Entries between two calls of [`prefetch`].
 pub const PREFETCH_ENTRIES: usize = 64;
@@ -29,15 +31,16 @@ pub struct Replay<'a, S> {
     /// The applied position when the log was opened.
     initial: Position,
     applied: Position,
-    /// A light load writes one or two entries at a time. Such appends wait here, to be announced together.
+    /// A light load writes one or two entries at a time. Such appends wait here, to be prefetched together.
     waiting: Waiting,
     /// Entries after `applied` that no commit index covers yet.
     uncommitted: VecDeque<Entry>,
     commit: u64,
-    /// The last entry that was announced to the state.
+    /// The last entry that the state was asked to prefetch.
     prefetched: u64,
     proposals: u64,
     unpublished_bytes: usize,
+    publish_interval_bytes: usize,
     phase: Phase,
 }
 
@@ -50,7 +53,7 @@ struct Waiting {
 
 enum Phase {
     Running,
-    /// The remaining entries are left to the driver.
+    /// The remaining entries are applied after the replay.
     Stopped,
     /// The log replaces an entry that was already applied.
     Contradicted {
@@ -72,8 +75,16 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
             prefetched: 0,
             proposals: 0,
             unpublished_bytes: 0,
+            publish_interval_bytes: PUBLISH_INTERVAL_BYTES,
             phase: Phase::Running,
         }
+    }
+
+    /// Publishes after this many bytes, so that a test needs no long log.
+    #[cfg(feature = "testing")]
+    #[must_use]
+    pub fn with_publish_interval(self, bytes: usize) -> Self {
+        Self { publish_interval_bytes: bytes, ..self }
     }
 
     /// Takes the next append of the log.
@@ -87,29 +98,39 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
     }
 
     fn replay_waiting(&mut self) {
-        let batches = std::mem::take(&mut self.waiting).batches;
-        let new =
-            batches.iter().flat_map(|batch| &batch.entries).filter(|entry| entry.index > self.applied.index);
-        let next: Vec<Entry> =
-            new.take(PREFETCH_ENTRIES).map_while(|entry| from_wal(entry.clone()).ok()).collect();
-        if let (Phase::Running, Some(last)) = (&self.phase, next.last()) {
-            // Earlier entries that were not announced still need their turn.
-            if self.prefetched.max(self.applied.index) + 1 >= next[0].index {
-                self.prefetched = last.index;
-            }
-            prefetch(self.state, next.iter().map(|entry| (entry, false)));
+        let batches = mem::take(&mut self.waiting).batches;
+        if matches!(self.phase, Phase::Running) {
+            self.prefetch_batches(&batches);
         }
-        batches.into_iter().for_each(|batch| self.replay(batch));
+        for batch in batches {
+            self.replay(batch);
+        }
     }
 
-    fn replay(&mut self, passage: wal::RecoveredBatch) {
+    /// Prefetches the first entries of these appends that the state lacks.
+    fn prefetch_batches(&mut self, batches: &[wal::RecoveredBatch]) {
+        let entries = batches.iter().flat_map(|batch| &batch.entries);
+        let unapplied = entries.filter(|entry| entry.index > self.applied.index);
+        let next: Vec<Entry> =
+            unapplied.take(PREFETCH_ENTRIES).map_while(|entry| from_wal(entry.clone()).ok()).collect();
+        let (Some(first), Some(last)) = (next.first(), next.last()) else { return };
+
+        // After a gap, `prefetched` stays, so that `apply_committed` still prefetches the entries in the gap.
+        let has_gap = first.index > self.prefetched.max(self.applied.index) + 1;
+        if !has_gap {
+            self.prefetched = last.index;
+        }
+        prefetch_without_tickets(self.state, next.iter());
+    }
+
+    fn replay(&mut self, batch: wal::RecoveredBatch) {
         if !matches!(self.phase, Phase::Running) {
             return;
         }
-        if !passage.entries.is_empty() {
-            self.append(passage.before, passage.entries);
+        if !batch.entries.is_empty() {
+            self.append(batch.before, batch.entries);
         }
-        if let Some(hard_state) = passage.hard_state {
+        if let Some(hard_state) = batch.hard_state {
             self.commit = self.commit.max(hard_state.commit);
         }
         self.apply_committed();
@@ -119,8 +140,12 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         }
     }
 
+    /// Takes the entries of one append. As in the log, they replace all entries after `before`.
     fn append(&mut self, before: wal::Position, entries: Vec<wal::Entry>) {
-        if before.index < self.applied.index && self.applied != self.initial {
+        // The first appends may be older than the stored state. But once the replay has applied an entry, no later append
+        // may replace it.
+        let has_replayed = self.applied != self.initial;
+        if has_replayed && before.index < self.applied.index {
             self.phase = Phase::Contradicted { index: before.index + 1 };
             return;
         }
@@ -164,12 +189,9 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         let commit = self.commit;
         fault!(ReplayFault::AppliesPastCommit, let commit = commit + 1);
         while let Some(entry) = self.uncommitted.pop_front_if(|entry| entry.index <= commit) {
-            let at = Position { index: entry.index, term: entry.term };
+            let at = entry.position();
             if at.index > self.prefetched {
-                prefetch(
-                    self.state,
-                    [&entry].into_iter().chain(&self.uncommitted).map(|entry| (entry, false)),
-                );
+                prefetch_without_tickets(self.state, iter::once(&entry).chain(&self.uncommitted));
                 self.prefetched = at.index + self.uncommitted.len().min(PREFETCH_ENTRIES - 1) as u64;
             }
             let bytes = entry.data.len();
@@ -179,15 +201,15 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
             self.applied = at;
             self.unpublished_bytes += bytes;
             fault!(ReplayFault::NeverPublishes, continue);
-            if self.unpublished_bytes >= PUBLISH_INTERVAL_BYTES {
+            if self.unpublished_bytes >= self.publish_interval_bytes {
                 self.publish();
             }
         }
     }
 
-    /// Returns false for a membership change or a malformed entry. Both are left to the driver.
+    /// Returns false for a membership change or a malformed entry. Both end the replay.
     fn try_apply(&mut self, at: Position, entry: Entry) -> bool {
-        if matches!(entry.kind, EntryKind::Membership | EntryKind::FormerMembership) {
+        if entry.is_membership_change() {
             fault!(ReplayFault::SkipsConfChange, return true);
             return false;
         }
@@ -197,7 +219,9 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
                 return true;
             }
         );
-        apply_proposals(self.state, entry).map(|count| self.proposals += count).is_ok()
+        let Ok(count) = apply_proposals(self.state, entry) else { return false };
+        self.proposals += count;
+        true
     }
 
     fn publish(&mut self) {
@@ -229,20 +253,30 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
     }
 }
 
-/// Announces the first of `entries`, each with whether it has a ticket.
+/// Lets the state prefetch the data for the first [`PREFETCH_ENTRIES`] entries. Each comes with whether it has a ticket.
 pub fn prefetch<'e, S: ReplicatedState>(state: &mut S, entries: impl Iterator<Item = (&'e Entry, bool)>) {
     let proposals = entries.take(PREFETCH_ENTRIES).filter(|(entry, _)| entry.kind == EntryKind::Proposal);
     state.prefetch(&mut proposals.map(|(entry, has_ticket)| (&entry.data, has_ticket)));
 }
 
+/// No caller waits for an entry that an earlier process has written.
+pub(super) fn prefetch_without_tickets<'e, S: ReplicatedState>(
+    state: &mut S,
+    entries: impl Iterator<Item = &'e Entry>,
+) {
+    prefetch(state, entries.map(|entry| (entry, false)));
+}
+
 /// Applies an entry that is no membership change, and returns the number of its proposals. A malformed entry has no
 /// effect.
 pub(super) fn apply_proposals<S: ReplicatedState>(state: &mut S, entry: Entry) -> Result<u64, Error> {
-    let at = Position { index: entry.index, term: entry.term };
+    let at = entry.position();
     if entry.kind == EntryKind::FormerProposals {
         let batch = BatchV1::decode(entry.data)?;
         let count = batch.len() as u64;
-        batch.for_each(|proposal| state.apply_proposal(at, proposal, None));
+        for proposal in batch {
+            state.apply_proposal(at, proposal, None);
+        }
         Ok(count)
     } else if entry.data.is_empty() {
         state.apply_empty(at);

@@ -33,8 +33,10 @@ impl Log {
         self.markers.check_diverged(config)?;
         self.check_state(state.last_applied())?;
         self.markers.end_installing()?;
+
         let last = self.last_index();
-        let term = self.hard_state.term.max(self.term_at(last).unwrap_or(0)) + 1;
+        let last_term = self.term_at(last).unwrap_or(0);
+        let term = self.hard_state.term.max(last_term) + 1;
         let replayed = Window::new(state, config, last, self.before).apply_all(self.entries)?;
         Ok(SoleLog { wal: self.wal, term, replayed: self.replayed + replayed })
     }
@@ -50,7 +52,8 @@ impl LogOpener {
             let wal::SegmentContent::Frames { frames, .. } = segment.content else { return };
             for frame in frames.into_iter().filter(|frame| !frame.entries.is_empty()) {
                 // A frame replaces the entries from its first index on.
-                entries.truncate(entries.partition_point(|entry| entry.index <= frame.before.index));
+                let kept = entries.partition_point(|entry| entry.index <= frame.before.index);
+                entries.truncate(kept);
                 entries.extend(frame.entries.into_iter().filter(|entry| entry.index > applied.index));
             }
         })?;
@@ -59,8 +62,10 @@ impl LogOpener {
         let commit = summary.hard_state.map_or(0, |hard_state| hard_state.commit);
         let range = LogRange { before, last: summary.last_index, commit };
         range.check_state(applied, |index| summary.term_at(index).expect("the index is within the log"))?;
+
         entries.retain(|entry| summary.term_at(entry.index) == Some(entry.term));
-        if !entries.iter().map(|entry| entry.index).eq(applied.index + 1..=range.last) {
+        let is_complete = entries.iter().map(|entry| entry.index).eq(applied.index + 1..=range.last);
+        if !is_complete {
             return Err(Error::Malformed { what: "log", why: "its entries are not consecutive".to_owned() });
         }
         let entries = entries.into_iter().map(from_wal).collect::<Result<Vec<Entry>, Error>>()?;

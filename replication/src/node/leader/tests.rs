@@ -3,10 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use entries::{Membership, Position};
+use entries::{HardState, Membership, Position};
 
 use super::*;
-use crate::node::ready::HardState;
 use crate::node::{InitialState, NodeConfig};
 use crate::transport::{Message, MessageKind};
 
