@@ -17,7 +17,7 @@ use entries::{
 use mutants::fault;
 
 use crate::policy::MIN_PREPARED_ENTRIES;
-use crate::preparation::{Preparation, position, prepare_next};
+use crate::preparation::{Preparation, PreparedRun, prepare_next};
 use crate::queue::Queue;
 
 /// Entries between two calls of `poll`.
@@ -74,8 +74,9 @@ pub(crate) struct Notices {
 /// The proposals that have ended since the last batch.
 pub(crate) struct Outcomes<T> {
     pub(crate) rejections: Vec<(T, RejectReason)>,
-    /// The number and bytes of proposals whose reservations in the queue end.
-    pub(crate) released: (usize, usize),
+    /// The number and the bytes of the proposals whose reservations in the queue end.
+    released_count: usize,
+    released_bytes: usize,
 }
 
 /// The fields are handled in order.
@@ -112,7 +113,7 @@ pub(crate) struct AppliedChange<T> {
 
 impl<T> Default for Outcomes<T> {
     fn default() -> Self {
-        Outcomes { rejections: Vec::new(), released: (0, 0) }
+        Outcomes { rejections: Vec::new(), released_count: 0, released_bytes: 0 }
     }
 }
 
@@ -155,7 +156,8 @@ impl Notices {
 
 impl<T> Outcomes<T> {
     pub(crate) fn release(&mut self, count: usize, bytes: usize) {
-        self.released = (self.released.0 + count, self.released.1 + bytes);
+        self.released_count += count;
+        self.released_bytes += bytes;
     }
 }
 
@@ -184,35 +186,56 @@ impl<S: ReplicatedState> ApplyStage<S> {
     }
 
     fn try_run(&mut self, thread: &mut dyn StageThread) -> Result<Option<Maintenance>, Error> {
-        let ApplyStage { state, batch: ApplyBatch { notices, change, .. }, status, .. } = self;
-        notices.leaderships.drain(..).for_each(|leadership| state.leadership_changed(leadership));
-        if mem::take(&mut notices.log_restarted) {
-            state.log_restarted();
-        }
-        if let Some(result) = notices.log_erased.take() {
-            state.log_erased(result);
-        }
-        if let Some(AppliedChange { at, change, conf_state, ticket }) = change.take() {
-            state.apply_conf_change(at, change, conf_state, ticket);
-            status.cells().proposals_applied.fetch_add(1, Ordering::Relaxed);
+        // A new leader is reported before the entries of its term are applied.
+        self.deliver_notices();
+        if let Some(AppliedChange { at, change, conf_state, ticket }) = self.batch.change.take() {
+            self.state.apply_conf_change(at, change, conf_state, ticket);
+            self.status.cells().proposals_applied.fetch_add(1, Ordering::Relaxed);
         }
         let mut committed = mem::take(&mut self.batch.committed);
         self.apply_all(&mut committed, thread)?;
-        // A caller that has its response can propose again at once, so its reservation must end first.
-        let (count, bytes) = mem::take(&mut self.batch.outcomes.released);
-        self.queue.release(count, bytes);
-        self.batch.outcomes.rejections.drain(..).for_each(|(ticket, why)| self.state.reject(ticket, why));
+
+        self.end_proposals();
         self.publish(thread);
+        // The entries are freed only now, so that no response waits for that.
         self.batch.committed = committed.cleared();
-        let maintenance = self.batch.maintain.take().map(|durable| {
+
+        let mut maintenance = None;
+        if let Some(durable) = self.batch.maintain.take() {
             self.state.log_durable(durable);
-            self.state.run_maintenance()
-        });
+            maintenance = Some(self.state.run_maintenance());
+        }
+
+        // These entries are not committed yet. They come last, so that they are neither published nor stored.
         let mut early = mem::take(&mut self.batch.early);
         self.apply_all(&mut early, thread)?;
         self.batch.early = early.cleared();
         fault!(Mutant::AnsweredBeforeDurable, publish_all(&mut self.state));
         Ok(maintenance)
+    }
+
+    fn deliver_notices(&mut self) {
+        let notices = &mut self.batch.notices;
+        for leadership in notices.leaderships.drain(..) {
+            self.state.leadership_changed(leadership);
+        }
+        if mem::take(&mut notices.log_restarted) {
+            self.state.log_restarted();
+        }
+        if let Some(result) = notices.log_erased.take() {
+            self.state.log_erased(result);
+        }
+    }
+
+    fn end_proposals(&mut self) {
+        let outcomes = &mut self.batch.outcomes;
+        // A caller that has its response can propose again at once, so its reservation must end first.
+        let count = mem::take(&mut outcomes.released_count);
+        let bytes = mem::take(&mut outcomes.released_bytes);
+        self.queue.release(count, bytes);
+        for (ticket, why) in outcomes.rejections.drain(..) {
+            self.state.reject(ticket, why);
+        }
     }
 
     fn publish(&mut self, thread: &mut dyn StageThread) {
@@ -231,6 +254,7 @@ impl<S: ReplicatedState> ApplyStage<S> {
         }
     }
 
+    /// Applies the entries in runs. A run ends where the stage must prefetch, prepare or poll again.
     fn apply_all(
         &mut self,
         lists: &mut Entries<S::Ticket>,
@@ -241,31 +265,36 @@ impl<S: ReplicatedState> ApplyStage<S> {
         while done < lists.entries.len() {
             let entries = &mut lists.entries[done..];
             let tickets = &mut lists.tickets[done..];
+            let at = entries[0].position();
             if done.is_multiple_of(PREFETCH_ENTRIES) {
                 prefetch(&mut self.state, entries.iter().zip(tickets.iter().map(Option::is_some)));
             }
-            if entries[0].index >= self.prepared_before {
+            if at.index >= self.prepared_before {
                 self.offer_prepared(entries, thread);
             }
+
             let interval = if thread.poll() { POLL_ENTRIES } else { PREFETCH_ENTRIES };
-            let max_count =
-                (interval - done % interval).min((self.prepared_before - entries[0].index) as usize);
+            let left_in_interval = interval - done % interval;
+            let left_prepared = (self.prepared_before - at.index) as usize;
+            let max_count = left_in_interval.min(left_prepared);
             let count = entries.iter().take(max_count).take_while(|entry| entry.is_request()).count();
-            let at = position(&entries[0]);
+
             if count > 0 {
                 self.state.apply_proposals(&mut entries[..count], &mut tickets[..count]);
                 proposals += count as u64;
+                done += count;
             } else if entries[0].kind == EntryKind::FormerProposals {
                 // These entries predate this process, so no caller waits for them.
                 for proposal in BatchV1::decode(mem::take(&mut entries[0].data))? {
                     self.state.apply_proposal(at, proposal, None);
                     proposals += 1;
                 }
+                done += 1;
             } else {
                 assert!(entries[0].data.is_empty(), "a run has at least one proposal");
                 self.state.apply_empty(at);
+                done += 1;
             }
-            done += count.max(1);
         }
         if proposals > 0 {
             self.status.cells().proposals_applied.fetch_add(proposals, Ordering::Relaxed);
@@ -277,20 +306,20 @@ impl<S: ReplicatedState> ApplyStage<S> {
     fn offer_prepared(&mut self, entries: &[Entry], thread: &mut dyn StageThread) {
         let preparations = &mut self.batch.preparations;
         let min_prepared = self.batch.min_prepared;
-        let mut next = (None, entries.len());
+        let mut next = PreparedRun { result: None, count: entries.len() };
         if let Some(work) = self.work.as_deref()
             && (entries.len() >= min_prepared || !preparations.is_empty())
         {
             thread.run_concurrent(&mut || next = prepare_next(work, entries, preparations, min_prepared));
         }
-        let (prepared, count) = next;
-        self.prepared_before = entries[0].index + count as u64;
-        if let Some(prepared) = prepared {
+        self.prepared_before = entries[0].index + next.count as u64;
+        if let Some(prepared) = next.result {
             self.state.offer_prepared(prepared);
         }
     }
 }
 
+/// A planted fault: publishes entries that are not committed.
 fn publish_all<S: ReplicatedState>(state: &mut S) {
     let Position { index, term } = state.last_applied();
     state.publish_batch(Progress { commit: index, applied: index, term });

@@ -31,6 +31,7 @@ pub type Room = SpaceEffect;
 pub fn identity_of(metadata: &[u8]) -> Result<Identity, Error> {
     decode_identity(metadata)
 }
+
 impl MessageKind {
     #[doc(hidden)]
     #[deprecated(note = "use `from_number`")]
@@ -38,49 +39,46 @@ impl MessageKind {
         MessageKind::from_number(number)
     }
 }
+
 impl Node {
     #[doc(hidden)]
     #[deprecated(note = "use `campaign_if_sole_voter`")]
     pub fn campaign_if_alone(&mut self) {
         self.campaign_if_sole_voter()
     }
-}
-impl Node {
+
     #[doc(hidden)]
     #[deprecated(note = "use `can_campaign_as_sole_voter`")]
     pub fn could_campaign_alone(&self) -> bool {
         self.can_campaign_as_sole_voter()
     }
-}
-impl Node {
+
     #[doc(hidden)]
     #[deprecated(note = "use `is_only_member`")]
     pub fn is_alone(&self) -> bool {
         self.is_only_member()
     }
-}
-impl Node {
+
     #[doc(hidden)]
     #[deprecated(note = "use `log_in_memory`")]
     pub fn kept(&self) -> (u64, u64) {
         self.log_in_memory()
     }
-}
-impl Node {
+
     #[doc(hidden)]
     #[deprecated(note = "use `read_index`")]
     pub fn read_round(&mut self, round: u64) {
         self.read_index(round)
     }
 }
+
 impl<T> Proposer<T> {
     #[doc(hidden)]
     #[deprecated(note = "use `propose_without_wake`")]
     pub fn propose_alone(&self, proposal: impl Buf, ticket: T, room: SpaceEffect) -> Result<(), Rejected<T>> {
         self.propose_without_wake(proposal, ticket, room)
     }
-}
-impl<T> Proposer<T> {
+
     #[doc(hidden)]
     #[deprecated(note = "use `run_inline_or_wake`")]
     pub fn settle(&self, here: bool) -> bool {

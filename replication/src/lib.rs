@@ -68,7 +68,7 @@ mod apply_stage;
 mod deprecated;
 mod driver;
 mod due;
-mod hints;
+mod extension;
 mod membership;
 mod node;
 mod policy;

@@ -37,7 +37,7 @@ use self::raft_rs::{Raft, StateRole};
 use self::witness::Witness;
 use crate::membership::{to_conf_state, to_raft_change};
 use crate::node::jitter::Jitter;
-use crate::node::log::MemoryLog;
+use crate::node::log::{EntryTotals, MemoryLog};
 use crate::node::outbox::Outbox;
 use crate::node::recovery::Recovery;
 use crate::read_index::tracker::ReadIndexTracker;
@@ -81,21 +81,20 @@ impl InitialState {
     /// Rejects a log that has gaps or does not continue the state.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let InitialState { before, ref entries, hard_state, applied, .. } = *self;
-        let last = entries.last().map_or(before.index, |entry| entry.index);
-        let range = LogRange { before, last, commit: hard_state.commit };
+        let mut last = before.index;
+        for entry in entries {
+            last += 1;
+            if entry.index != last {
+                let why = format!("index {} where {last} was expected", entry.index);
+                return Err(Error::Malformed { what: "recovered log", why });
+            }
+        }
+
         let term_in_log = |index: u64| match index.checked_sub(before.index + 1) {
             None => before.term,
             Some(offset) => entries[offset as usize].term,
         };
-        let mut index = before.index;
-        for entry in entries {
-            index += 1;
-            if entry.index != index {
-                let why = format!("index {} where {index} was expected", entry.index);
-                return Err(Error::Malformed { what: "recovered log", why });
-            }
-        }
-        range.check_state(applied, term_in_log)
+        LogRange { before, last, commit: hard_state.commit }.check_state(applied, term_in_log)
     }
 }
 
@@ -163,8 +162,10 @@ impl Node {
         let hard_state = HardState { commit: hard_state.commit.max(applied.index), ..hard_state };
         let mut log = MemoryLog::new(before, hard_state, to_conf_state(&membership));
         log.append(entries);
+        // These entries come from the disk, so no output must write them again.
         log.take_unwritten();
         log.applied = applied.index;
+
         let raft = Raft::new(config, log)?;
         let jitter = Jitter::new(config.seed, config.election_ticks);
         let reads = ReadIndexTracker::new(config.id, config.seed);
@@ -332,11 +333,14 @@ impl Node {
 
     /// Whether `applied` has yet to report a committed membership change. Raft does not campaign until then.
     pub(crate) fn has_unapplied_change(&self) -> bool {
-        let applied = self.raft.applied_index();
         let store = self.raft.store();
-        let count = self.commit().min(store.last()).saturating_sub(applied);
-        self.commit() > store.last()
-            || store.range(applied + 1, count as usize).any(Entry::is_membership_change)
+        if self.commit() > store.last() {
+            // The store does not have all committed entries yet, so any of them may be a change.
+            return true;
+        }
+        let applied = self.raft.applied_index();
+        let count = self.commit().saturating_sub(applied);
+        store.range(applied + 1, count as usize).any(Entry::is_membership_change)
     }
 
     /// Whether this leader waits for responses to the heartbeats of a ReadIndex request.
@@ -344,10 +348,10 @@ impl Node {
         self.reads.awaits_heartbeats()
     }
 
-    /// The number and data bytes of the entries that no output has yet included.
-    pub(crate) fn unwritten(&self) -> (usize, usize) {
-        let (count, bytes) = self.raft.unwritten();
-        (count + self.staged.len(), bytes + self.staged_bytes)
+    /// The entries that no output has yet included.
+    pub(crate) fn unwritten(&self) -> EntryTotals {
+        let in_raft = self.raft.unwritten();
+        EntryTotals { count: in_raft.count + self.staged.len(), bytes: in_raft.bytes + self.staged_bytes }
     }
 
     /// Index of the first entry kept in memory, and the bytes kept.
@@ -368,21 +372,27 @@ impl Node {
         let delay = if leadership.leader == 0 { 0 } else { FALLBACK_TICKS };
         self.raft.set_election_timeout(timeout + delay);
         if leadership != self.leadership {
-            logger::leader_changed(self.id, self.leadership.leader, leadership);
-            if leadership.is_leader {
-                self.first_of_term = self.last_index();
-            }
-            self.leadership = leadership;
-            self.leadership_since = self.ticks;
-            self.leadership_reported = false;
-            self.leader_unreachable = false;
-            self.loss = None;
-            self.has_notice = false;
-            self.announced = 0;
-            self.followers.clear();
-            self.reads.leadership_changed(leadership);
-            self.reset_witness_for_leadership();
+            self.on_leadership_change(leadership);
         }
+    }
+
+    /// Forgets all that was true only of the previous leader or term.
+    fn on_leadership_change(&mut self, leadership: Leadership) {
+        logger::leader_changed(self.id, self.leadership.leader, leadership);
+        if leadership.is_leader {
+            // Raft has just appended the empty entry of the new term.
+            self.first_of_term = self.last_index();
+        }
+        self.leadership = leadership;
+        self.leadership_since = self.ticks;
+        self.leadership_reported = false;
+        self.leader_unreachable = false;
+        self.loss = None;
+        self.has_notice = false;
+        self.announced = 0;
+        self.followers.clear();
+        self.reads.leadership_changed(leadership);
+        self.reset_witness_for_leadership();
     }
 }
 

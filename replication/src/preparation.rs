@@ -29,7 +29,7 @@ impl Preparation {
     /// The entries are consecutive, and at least one.
     pub(crate) fn new(entries: &[Entry]) -> Preparation {
         let contents = Mutex::new(Contents { entries: entries.to_vec(), result: None });
-        Preparation { first: position(&entries[0]), count: entries.len(), contents }
+        Preparation { first: entries[0].position(), count: entries.len(), contents }
     }
 
     fn contents(&self) -> MutexGuard<'_, Contents> {
@@ -46,32 +46,42 @@ impl Preparation {
     }
 }
 
-/// Prepares the first of `entries`, or takes what a worker has prepared for them, without waiting for it. Returns the
-/// result, and the number of entries that it stands for. `started` is in log order. Fewer than `min_count` other
-/// entries are not prepared.
+/// The next entries to apply.
+pub(crate) struct PreparedRun {
+    /// `None` if they were not prepared, or a worker has not finished.
+    pub(crate) result: Option<Prepared>,
+    pub(crate) count: usize,
+}
+
+/// Prepares the first of `entries`, or takes what a worker has prepared for them, without waiting for it. `started` is in
+/// log order. Fewer than `min_count` other entries are not prepared.
 pub(crate) fn prepare_next(
     work: &dyn ConcurrentWork,
     entries: &[Entry],
     started: &mut VecDeque<Arc<Preparation>>,
     min_count: usize,
-) -> (Option<Prepared>, usize) {
-    let next = position(&entries[0]);
+) -> PreparedRun {
+    let next = entries[0].position();
+    // Its first entry has been applied already, or was replaced by another leader's.
+    let is_obsolete = |preparation: &mut Arc<Preparation>| {
+        preparation.first.index <= next.index && preparation.first != next
+    };
+    while started.pop_front_if(is_obsolete).is_some() {}
+
     let is_next = |preparation: &mut Arc<Preparation>| {
         fault!(DriverFault::OffersOtherPreparation, return true);
         preparation.first == next
     };
-    while started.pop_front_if(|front| front.first.index <= next.index && front.first != next).is_some() {}
     if let Some(preparation) = started.pop_front_if(is_next) {
         preparation.run(work);
         let result = preparation.contents().result.take();
-        return (result, preparation.count);
+        return PreparedRun { result, count: preparation.count };
     }
+
+    // The run ends where the next preparation of a worker begins.
     let before_started =
         started.front().map_or(usize::MAX, |front| (front.first.index - next.index) as usize);
     let count = entries.len().min(MAX_PREPARED_ENTRIES).min(before_started);
-    (if count < min_count { None } else { work.prepare(&entries[..count]) }, count)
-}
-
-pub(crate) fn position(entry: &Entry) -> Position {
-    Position { index: entry.index, term: entry.term }
+    let result = if count < min_count { None } else { work.prepare(&entries[..count]) };
+    PreparedRun { result, count }
 }

@@ -13,8 +13,8 @@ use crate::policy::WritePolicy;
 use crate::queue::Inputs;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
-use crate::raft_core::RaftCore;
 use crate::raft_core::concurrent::ConcurrentJob;
+use crate::raft_core::{RaftCore, StepCause};
 use crate::read_index::gate::Reads;
 use crate::storage::job::LogWrite;
 use crate::transport::Transport;
@@ -85,7 +85,8 @@ impl<S: ReplicatedState> Stepper<S> {
         }
         self.run_concurrent_jobs();
         self.step_apply()?;
-        Ok(self.step_raft()? || !self.is_idle() || self.core.has_apply_job())
+        let needs_step = self.step_raft()?;
+        Ok(needs_step || !self.is_idle() || self.core.has_apply_job())
     }
 
     fn run_concurrent_jobs(&mut self) {
@@ -98,21 +99,21 @@ impl<S: ReplicatedState> Stepper<S> {
     /// Steps only raft, with the queued inputs and the results of the other stages. Returns whether it has more to do
     /// without them.
     pub fn step_raft(&mut self) -> Result<bool, Error> {
-        self.step_core(false)
+        self.step_core(StepCause::Event)
     }
 
     /// Like `step_raft`, after advancing time by one heartbeat interval.
     pub fn tick_raft(&mut self) -> Result<bool, Error> {
         self.core.retry_space()?;
-        self.step_core(true)
+        self.step_core(StepCause::Tick)
     }
 
-    fn step_core(&mut self, ticked: bool) -> Result<bool, Error> {
+    fn step_core(&mut self, cause: StepCause) -> Result<bool, Error> {
         self.now += STEP_TIME;
         // The caller may have changed the state machine.
         self.core.state.read_memory_state();
         self.core.queue.take(&mut self.taken);
-        self.core.step(&mut self.taken, self.now, ticked)?;
+        self.core.step(&mut self.taken, self.now, cause)?;
         self.core.outgoing.flush_now();
         if !self.lends_concurrent_jobs {
             self.run_concurrent_jobs();
@@ -168,7 +169,9 @@ impl<S: ReplicatedState> Stepper<S> {
 
     /// Reports the batch to raft. Returns whether the stage has more to do.
     pub fn finish_apply(&mut self) -> Result<bool, Error> {
-        self.applying.take().map_or(Ok(()), |stage| self.core.complete_apply(stage))?;
+        if let Some(stage) = self.applying.take() {
+            self.core.complete_apply(stage)?;
+        }
         Ok(self.has_apply_job())
     }
 

@@ -7,7 +7,7 @@ use entries::{Entry, Snapshot};
 
 use crate::witness::Request;
 
-/// Bytes of entries.
+/// A message with more bytes of entries is large; see `Message::is_large`.
 const MAX_SMALL_MESSAGE_BYTES: usize = 16 << 10;
 
 /// The kinds of messages that peers exchange. The numbers are those of `raftpb.MessageType`.
@@ -65,7 +65,7 @@ impl MessageKind {
 }
 
 /// A message between members, as plain data. The transport routes it by `to`. The fields that raft does not use in
-/// a kind of message may hold hints (`hints.rs`).
+/// a kind of message may hold an extension (`extension.rs`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// The message type.

@@ -136,6 +136,7 @@ impl WitnessRecord {
 
     /// Whether W would vote for this member and its log in a new term.
     pub(crate) fn accepts(&self, candidate: u64, last: Position) -> bool {
+        // As in raft, the later term wins, and within a term the longer log.
         let reaches_mark = (last.term, last.index) >= (self.mark.term, self.mark.index);
         fault!(WitnessFault::VoteNeedsMark, let reaches_mark = true);
         let has_all_commits = self.alone == 0 || self.alone == candidate || last.term > self.mark.term;

@@ -48,9 +48,9 @@ pub use error::Error;
 pub use markers::MarkerFile;
 pub use membership::{Membership, MembershipChange, MembershipKind};
 pub use startup::logged_changes::LoggedChange;
+pub use startup::metadata::{decode_identity, encode_identity};
 #[doc(hidden)]
 pub use startup::sole_member::SoleLog;
-pub use startup::metadata::{decode_identity, encode_identity};
 pub use startup::{Log, LogOpener};
 pub use state_machine::{
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState,

@@ -132,7 +132,8 @@ impl Markers {
     fn create(&self, marker: MarkerFile) -> Result<(), Error> {
         let path = self.dir.join(marker.name());
         let not_created = |source| failed("create", path.clone(), source);
-        let mut file = self.io.open(&path, wal::Access::Create, wal::Method::Fdatasync).map_err(not_created)?;
+        let mut file =
+            self.io.open(&path, wal::Access::Create, wal::Method::Fdatasync).map_err(not_created)?;
         file.sync().map_err(not_created)?;
         drop(file);
         self.io.sync_dir(&self.dir).map_err(not_created)
@@ -144,8 +145,6 @@ impl Markers {
         self.io.remove(&path).map_err(not_removed)?;
         self.io.sync_dir(&self.dir).map_err(not_removed)
     }
-
-
 }
 
 fn is_disk_full(error: &io::Error) -> bool {

@@ -187,7 +187,7 @@ impl Status {
     /// The estimated CPU time of the serial stages on the driver's threads: `raft` (under its lock), `log` (encoding and
     /// writing it), `apply` (with its maintenance), `finish` (the part of `apply` that sends the responses and events
     /// of large batches) and `send` (messages to peers). `log` and `send` include the parts that can overlap. All stay
-    /// zero for a `Stepper`.
+    /// zero for a member that is stepped without threads, as in a simulation.
     pub fn stage_cpu_times(&self) -> Vec<(&'static str, Duration)> {
         let cells = self.cells();
         let total = |time: &StageTime| Duration::from_nanos(time.total_nanos.load(Ordering::Relaxed));

@@ -39,12 +39,17 @@ impl Sample<'_> {
             mean => (SAMPLE_PERIOD_NANOS / mean).clamp(1, MAX_WEIGHT),
         };
         // Knuth's linear congruential generator, whose high bits are the good ones.
-        RANDOM.set(RANDOM.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
-        ((RANDOM.get() >> 32) * weight < 1 << 32).then(|| {
-            let before = sync::thread_cpu_time();
-            let now = sync::thread_cpu_time();
-            Sample { stage, weight, start: now + now.saturating_sub(before) }
-        })
+        let random = RANDOM.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        RANDOM.set(random);
+        // The chance is one in `weight`.
+        let is_measured = (random >> 32) * weight < 1 << 32;
+        if !is_measured {
+            return None;
+        }
+        let before = sync::thread_cpu_time();
+        let now = sync::thread_cpu_time();
+        let clock_cost = now.saturating_sub(before);
+        Some(Sample { stage, weight, start: now + clock_cost })
     }
 }
 
@@ -52,6 +57,7 @@ impl Drop for Sample<'_> {
     fn drop(&mut self) {
         let nanos = sync::thread_cpu_time().saturating_sub(self.start).as_nanos() as u64;
         self.stage.total_nanos.fetch_add(nanos * self.weight, Ordering::Relaxed);
+        // A moving average. The added 1 keeps it from 0, which means that nothing was measured yet.
         let mean = self.stage.mean_nanos.load(Ordering::Relaxed);
         self.stage.mean_nanos.store((7 * mean + nanos) / 8 + 1, Ordering::Relaxed);
     }

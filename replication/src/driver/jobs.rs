@@ -15,21 +15,29 @@ pub(super) struct Jobs<S: ReplicatedState> {
     pub(super) write: Option<LogWrite>,
     pub(super) apply: Option<Box<ApplyStage<S>>>,
     pub(super) concurrent: Option<ConcurrentJob>,
-    /// The apply stage has work, which this thread does after the write.
-    pub(super) postpones_apply: bool,
+    pub(super) next_apply: NextApply,
+}
+
+/// Which thread runs the apply stage's next batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NextApply {
+    /// Any worker, which is woken for it if necessary.
+    AnyWorker,
+    /// This thread, after its write.
+    Postponed,
 }
 
 impl<S: ReplicatedState> Jobs<S> {
     pub(super) fn new(write: Option<LogWrite>, apply: Option<Box<ApplyStage<S>>>) -> Jobs<S> {
-        Jobs { write, apply, concurrent: None, postpones_apply: false }
+        Jobs { write, apply, concurrent: None, next_apply: NextApply::AnyWorker }
     }
 
     /// Whether `take` may return one, or a worker must be added for one.
-    pub(super) fn exist(core: &RaftCore<S>, log: &LogWorkers, postpones_apply: bool) -> bool {
+    pub(super) fn exist(core: &RaftCore<S>, log: &LogWorkers, next_apply: NextApply) -> bool {
         (core.has_log_job() && (log.has_free() || log.can_add()))
             || core.can_install()
             || core.concurrent.has_job()
-            || (!postpones_apply && core.has_apply_job())
+            || (next_apply == NextApply::AnyWorker && core.has_apply_job())
     }
 
     /// The log's job comes first, because a quorum may wait for it. Apply goes to another thread, unless sharing this one
@@ -42,14 +50,14 @@ impl<S: ReplicatedState> Jobs<S> {
         if core.can_install() {
             core.install_snapshot()?;
         }
-        let read = if log.has_free() && log.prefers_read() { core.take_read() } else { None };
-        let write = if log.has_free() && read.is_none() { core.take_write()? } else { read };
-        let Some(write) = write else {
+        let Some(write) = take_log_job(core, log)? else {
             *is_postponed = false;
             let apply = core.take_apply(None)?;
             let concurrent = if apply.is_none() { core.concurrent.take_job() } else { None };
             return Ok(Jobs { concurrent, ..Jobs::new(None, apply) });
         };
+
+        // Only a short batch shares a thread, and only with a write.
         let Some(demand) = core.apply_demand().filter(|demand| demand.is_short && !write.is_read()) else {
             return Ok(Jobs::new(Some(write), None));
         };
@@ -57,15 +65,19 @@ impl<S: ReplicatedState> Jobs<S> {
         if core.policy.shares_log_thread(latency) && core.is_only_member() && write.can_start() {
             return Ok(Jobs::new(Some(write), core.take_apply(None)?));
         }
+
+        // A batch is not postponed twice in a row, so a steady load of writes cannot starve it.
         let is_short_write = latency.is_some_and(|latency| latency < SHORT_WRITE);
         *is_postponed = is_short_write && !demand.is_awaited && !*is_postponed;
-        Ok(Jobs { postpones_apply: *is_postponed, ..Jobs::new(Some(write), None) })
+        let next_apply = if *is_postponed { NextApply::Postponed } else { NextApply::AnyWorker };
+        Ok(Jobs { next_apply, ..Jobs::new(Some(write), None) })
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.write.is_none() && self.apply.is_none() && self.concurrent.is_none()
     }
 
+    /// Runs the apply stage, if it is one of the jobs. A write starts before it, so that the two overlap.
     pub(super) fn apply(&mut self, cells: &Cells, policy: WritePolicy) {
         let Some(stage) = &mut self.apply else { return };
         if let Some(write) = &mut self.write {
@@ -86,6 +98,21 @@ impl<S: ReplicatedState> Jobs<S> {
             write.run();
         }
     }
+}
+
+fn take_log_job<S: ReplicatedState>(
+    core: &mut RaftCore<S>,
+    log: &LogWorkers,
+) -> Result<Option<LogWrite>, Error> {
+    if !log.has_free() {
+        return Ok(None);
+    }
+    if log.prefers_read()
+        && let Some(read) = core.take_read()
+    {
+        return Ok(Some(read));
+    }
+    core.take_write()
 }
 
 struct ApplyThread<'j> {

@@ -1,6 +1,10 @@
 //! The driver, which runs the raft core of one member on a pool of workers (`pool.rs`).
 //!
 //! Its own thread runs no job: it ticks, keeps deadlines, and stops the member.
+//!
+//! The driver decides only which thread does a piece of work, and when. What may happen in which order is decided by the
+//! core, so no schedule of the threads can lose a write. After an error or a panic the member is *halted*: no step runs
+//! and no job starts, which leaves the files as a crash would.
 
 mod cpu_time;
 mod jobs;
@@ -17,12 +21,14 @@ use std::time::Duration;
 use entries::{Config, Error, FailStop, Log, LogOpener, RejectReason, ReplicatedState, Status};
 use threads::{CoreCount, Kind};
 
+use self::jobs::NextApply;
 use self::pool::Pool;
 use self::ticker::Ticker;
 use self::workers::{MAX_WORKERS, MIN_WORKERS};
 use crate::policy::WritePolicy;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
+use crate::raft_core::StepCause;
 use crate::read_index::gate::Reads;
 use crate::stepper::Stepper;
 use crate::sync::{self, JoinHandle, ThreadPool};
@@ -100,6 +106,7 @@ impl<S: ReplicatedState> Driver<S> {
             |error: std::io::Error| Error::Config(format!("cannot start a thread of the driver: {error}"));
         let threads = ThreadPool::new(Kind::Replication, MAX_WORKERS);
         threads.keep(MIN_WORKERS).map_err(not_started)?;
+
         let (sender, result) = mpsc::sync_channel(1);
         let thread = sync::spawn(Kind::Replication, move || {
             let status = core.status.clone();
@@ -150,7 +157,8 @@ impl<S: ReplicatedState> Driver<S> {
         let _ = self.stop.set(stop);
         thread.thread().unpark();
         thread.join().map_err(|_| Error::DriverEnded)?;
-        self.result.get_mut().ok().and_then(|result| result.try_recv().ok()).ok_or(Error::DriverEnded)?
+        let receiver = self.result.get_mut().map_err(|_| Error::DriverEnded)?;
+        receiver.try_recv().map_err(|_| Error::DriverEnded)?
     }
 }
 
@@ -190,6 +198,7 @@ impl<S: ReplicatedState> Timer<S> {
             }
             fail_stop(error);
         }
+
         self.join_workers();
         let mut core = pool.lock().core.take().expect("only the driver removes the core");
         result?;
@@ -204,11 +213,11 @@ impl<S: ReplicatedState> Timer<S> {
         let mut must_step = true;
         loop {
             // Under load, most deadlines have moved on by the time the timer wakes up.
-            if (must_step || self.stop.get().is_some() || pool.queue.needs_timer(pool.elapsed()))
-                && let Some(result) = self.step(&mut clock, skipped)
-            {
+            let is_due = must_step || self.stop.get().is_some() || pool.queue.needs_timer(pool.elapsed());
+            if is_due && let Some(result) = self.step(&mut clock, skipped) {
                 return result;
             }
+
             let sleep = pool.queue.arm_timer(clock.due - pool.started, tick);
             sync::park_timeout(sleep.until.saturating_sub(pool.elapsed()));
             let now = sync::now();
@@ -224,33 +233,38 @@ impl<S: ReplicatedState> Timer<S> {
         if stop.is_some() {
             pool.queue.close(RejectReason::Stopped);
         }
+
         pool.queue.enter();
-        let mut slot = pool.lock();
-        slot.is_halted |= stop == Some(Stop::Immediate);
-        if let Some(core) = &mut slot.core {
+        let mut locked = pool.lock();
+        locked.is_halted |= stop == Some(Stop::Immediate);
+        if let Some(core) = &mut locked.core {
             core.shutdown.is_stopping = stop.is_some();
             core.skip_ticks(skipped);
         }
-        let ticked = clock.poll(sync::now(), &self.status);
-        pool.step(&mut slot, ticked);
-        if slot.is_halted {
-            return Some(slot.failure.take().map_or(Ok(()), Err));
+        let is_tick = clock.poll(sync::now(), &self.status);
+        pool.step(&mut locked, if is_tick { StepCause::Tick } else { StepCause::Event });
+
+        if locked.is_halted {
+            return Some(locked.failure.take().map_or(Ok(()), Err));
         }
-        if let Some(core) = slot.core.as_mut().filter(|core| core.shutdown.is_stopping && core.is_idle()) {
+        if let Some(core) = &mut locked.core
+            && core.shutdown.is_stopping
+            && core.is_idle()
+        {
             let finished = core.finish();
-            slot.is_halted = true;
+            locked.is_halted = true;
             return Some(finished);
         }
-        pool.leave(slot, false);
+        pool.leave(locked, NextApply::AnyWorker);
         None
     }
 
     fn join_workers(&mut self) {
         self.pool.queue.close(RejectReason::Stopped);
-        let mut slot = self.pool.lock();
-        slot.is_halted = true;
-        slot.core.iter().for_each(|core| core.local_reads.permit(false));
-        drop(slot);
+        let mut locked = self.pool.lock();
+        locked.is_halted = true;
+        locked.forbid_local_reads();
+        drop(locked);
         self.pool.queue.end();
         self.pool.threads.join();
     }
@@ -265,8 +279,8 @@ impl<S: ReplicatedState> Drop for Timer<S> {
 
 /// Returns false while a worker has the state machine.
 fn report_failure<S: ReplicatedState>(pool: &Pool<S>, error: &Error) -> bool {
-    let mut slot = pool.lock();
-    let Some(core) = slot.core.as_mut().filter(|core| !core.state.is_borrowed()) else { return false };
+    let mut locked = pool.lock();
+    let Some(core) = locked.core.as_mut().filter(|core| !core.state.is_borrowed()) else { return false };
     core.state.machine().storage_failed(error);
     true
 }

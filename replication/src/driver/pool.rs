@@ -17,18 +17,18 @@ use entries::{Error, RejectReason, ReplicatedState, Status};
 use mutants::fault;
 
 use super::cpu_time::Sample;
-use super::jobs::Jobs;
+use super::jobs::{Jobs, NextApply};
 use super::workers::LogWorkers;
 use crate::due::Due;
 use crate::policy::WritePolicy;
 use crate::queue::handoff::{Request, Runner};
 use crate::queue::{Inputs, Queue};
-use crate::raft_core::RaftCore;
+use crate::raft_core::{RaftCore, StepCause};
 use crate::sync::{self, Mutex, MutexGuard, Thread, ThreadPool};
 use crate::transport::Flush;
 
 pub(super) struct Pool<S: ReplicatedState> {
-    slot: Mutex<Slot<S>>,
+    state: Mutex<LockedState<S>>,
     pub(super) queue: Arc<Queue<S::Ticket>>,
     pub(super) started: Instant,
     /// The driver's own thread, which is told when the member fails or stops.
@@ -41,27 +41,27 @@ pub(super) struct Pool<S: ReplicatedState> {
 }
 
 /// Raft's lock. The time for which it is held is the stage `raft`.
-pub(super) struct Locked<'p, S: ReplicatedState> {
+pub(super) struct RaftGuard<'p, S: ReplicatedState> {
     _sample: Option<Sample<'p>>,
-    slot: MutexGuard<'p, Slot<S>>,
+    locked: MutexGuard<'p, LockedState<S>>,
 }
 
-impl<S: ReplicatedState> Deref for Locked<'_, S> {
-    type Target = Slot<S>;
+impl<S: ReplicatedState> Deref for RaftGuard<'_, S> {
+    type Target = LockedState<S>;
 
-    fn deref(&self) -> &Slot<S> {
-        &self.slot
+    fn deref(&self) -> &LockedState<S> {
+        &self.locked
     }
 }
 
-impl<S: ReplicatedState> DerefMut for Locked<'_, S> {
-    fn deref_mut(&mut self) -> &mut Slot<S> {
-        &mut self.slot
+impl<S: ReplicatedState> DerefMut for RaftGuard<'_, S> {
+    fn deref_mut(&mut self) -> &mut LockedState<S> {
+        &mut self.locked
     }
 }
 
 /// The state behind raft's lock.
-pub(super) struct Slot<S: ReplicatedState> {
+pub(super) struct LockedState<S: ReplicatedState> {
     /// Present until the driver exits.
     pub(super) core: Option<RaftCore<S>>,
     /// Empty between steps, but keeps its allocations.
@@ -85,13 +85,24 @@ impl<S: ReplicatedState> Drop for HaltOnPanic<'_, S> {
     }
 }
 
-impl<S: ReplicatedState> Slot<S> {
-    fn request(&self, postpones_apply: bool) -> Request {
-        let Some(core) = self.core.as_ref().filter(|_| !self.is_halted) else { return Request::default() };
+impl<S: ReplicatedState> LockedState<S> {
+    fn request(&self, next_apply: NextApply) -> Request {
+        let Some(core) = self.running_core() else { return Request::default() };
         let request = core.request();
-        let has_job = Jobs::exist(core, &self.log_workers, postpones_apply);
+        let has_job = Jobs::exist(core, &self.log_workers, next_apply);
         fault!(DriverFault::OverlooksJob, let has_job = false);
         if has_job { Request { due: Due::Now, ..request } } else { request }
+    }
+
+    /// `None` if the member is halted.
+    fn running_core(&self) -> Option<&RaftCore<S>> {
+        if self.is_halted { None } else { self.core.as_ref() }
+    }
+
+    pub(super) fn forbid_local_reads(&self) {
+        if let Some(core) = &self.core {
+            core.local_reads.forbid();
+        }
     }
 }
 
@@ -107,7 +118,7 @@ impl<S: ReplicatedState> Pool<S> {
             is_detached: core.state.is_detached(),
             status: core.status.clone(),
             flusher: core.outgoing.flusher.clone(),
-            slot: Mutex::new(Slot {
+            state: Mutex::new(LockedState {
                 core: Some(core),
                 taken: Inputs::default(),
                 is_halted: false,
@@ -124,23 +135,29 @@ impl<S: ReplicatedState> Pool<S> {
     }
 
     /// After a panic the member is halted, and the core is only dropped.
-    pub(super) fn lock(&self) -> Locked<'_, S> {
-        self.locked(self.slot.lock().unwrap_or_else(|poisoned| {
-            let mut slot = PoisonError::into_inner(poisoned);
-            self.halt(&mut slot, Error::DriverEnded);
-            slot
-        }))
+    pub(super) fn lock(&self) -> RaftGuard<'_, S> {
+        let locked = match self.state.lock() {
+            Ok(locked) => locked,
+            Err(poisoned) => {
+                let mut locked = PoisonError::into_inner(poisoned);
+                self.halt(&mut locked, Error::DriverEnded);
+                locked
+            }
+        };
+        self.guard(locked)
     }
 
-    fn locked<'p>(&'p self, slot: MutexGuard<'p, Slot<S>>) -> Locked<'p, S> {
-        Locked { _sample: Sample::start(&self.status.cells().raft_time), slot }
+    fn guard<'p>(&'p self, locked: MutexGuard<'p, LockedState<S>>) -> RaftGuard<'p, S> {
+        RaftGuard { _sample: Sample::start(&self.status.cells().raft_time), locked }
     }
 
-    pub(super) fn halt(&self, slot: &mut Slot<S>, error: Error) {
+    /// Only the first error is kept.
+    pub(super) fn halt(&self, locked: &mut LockedState<S>, error: Error) {
         self.queue.close(RejectReason::Stopped);
-        slot.core.iter().for_each(|core| core.local_reads.permit(false));
-        if !mem::replace(&mut slot.is_halted, true) {
-            slot.failure = Some(error);
+        locked.forbid_local_reads();
+        if !locked.is_halted {
+            locked.is_halted = true;
+            locked.failure = Some(error);
             self.timer.unpark();
         }
     }
@@ -148,33 +165,44 @@ impl<S: ReplicatedState> Pool<S> {
     /// Runs `work` unless the member is halted, and halts it on an error.
     fn with_core<R>(
         &self,
-        slot: &mut Slot<S>,
+        locked: &mut LockedState<S>,
         work: impl FnOnce(&mut RaftCore<S>, &mut Inputs<S::Ticket>) -> Result<R, Error>,
     ) -> Option<R> {
-        let core = slot.core.as_mut().filter(|_| !slot.is_halted)?;
-        work(core, &mut slot.taken).map_err(|error| self.halt(slot, error)).ok()
+        if locked.is_halted {
+            return None;
+        }
+        match work(locked.core.as_mut()?, &mut locked.taken) {
+            Ok(result) => Some(result),
+            Err(error) => {
+                self.halt(locked, error);
+                None
+            }
+        }
     }
 
     /// Steps raft with all inputs. The thread must be active.
-    pub(super) fn step(&self, slot: &mut Slot<S>, ticked: bool) {
-        if ticked {
-            slot.log_workers.tick(&self.threads);
+    pub(super) fn step(&self, locked: &mut LockedState<S>, cause: StepCause) {
+        if cause == StepCause::Tick {
+            locked.log_workers.tick(&self.threads);
         }
-        self.with_core(slot, |core, taken| {
+        self.with_core(locked, |core, taken| {
             self.take_inputs(taken);
-            core.step(taken, self.elapsed(), ticked)
+            core.step(taken, self.elapsed(), cause)
         });
     }
 
     /// Like `step`, for a worker that has just woken. If that was only for a job, the step after the job is enough.
-    fn step_unless_woken_for_job(&self, slot: &mut Slot<S>) {
-        let has_job = slot.core.as_ref().is_some_and(|core| Jobs::exist(core, &slot.log_workers, false));
-        self.with_core(slot, |core, taken| {
+    fn step_unless_woken_for_job(&self, locked: &mut LockedState<S>) {
+        let has_job = locked
+            .core
+            .as_ref()
+            .is_some_and(|core| Jobs::exist(core, &locked.log_workers, NextApply::AnyWorker));
+        self.with_core(locked, |core, taken| {
             self.take_inputs(taken);
             if taken.is_empty() && has_job {
                 return Ok(());
             }
-            core.step(taken, self.elapsed(), false)
+            core.step(taken, self.elapsed(), StepCause::Event)
         });
     }
 
@@ -184,112 +212,148 @@ impl<S: ReplicatedState> Pool<S> {
     }
 
     /// Unlocks raft, wakes the thread that has to go on, and sends the messages of this thread's steps.
-    pub(super) fn leave(&self, mut slot: Locked<'_, S>, postpones_apply: bool) {
-        let needs_flush = slot.core.as_mut().is_some_and(|core| mem::take(&mut core.outgoing.needs_flush));
-        let wakeup = self.queue.leave(Some(slot.request(postpones_apply)));
-        drop(slot);
+    pub(super) fn leave(&self, mut locked: RaftGuard<'_, S>, next_apply: NextApply) {
+        let needs_flush = locked.core.as_mut().is_some_and(|core| mem::take(&mut core.outgoing.needs_flush));
+        let wakeup = self.queue.leave(Some(locked.request(next_apply)));
+        // The lock is released first, because the thread that wakes needs it.
+        drop(locked);
         fault!(DriverFault::SkipsWakeup, return);
         wakeup.send();
         fault!(DriverFault::SkipsFlush, return);
-        if let Some(flusher) = self.flusher.as_ref().filter(|_| needs_flush) {
+        if needs_flush && let Some(flusher) = &self.flusher {
             let _sample = Sample::start(&self.status.cells().send_time);
             flusher.flush();
         }
     }
 
     /// Runs the jobs outside the lock, steps raft with their results, and returns with the lock.
-    fn run<'p>(&'p self, mut slot: Locked<'p, S>, mut jobs: Jobs<S>) -> Locked<'p, S> {
+    fn run<'p>(&'p self, mut locked: RaftGuard<'p, S>, mut jobs: Jobs<S>) -> RaftGuard<'p, S> {
         if !self.is_detached {
-            // Any step may call this state machine, so it must stay under the lock; see `raft_core/state.rs`.
-            slot.core.iter_mut().filter(|_| jobs.apply.is_some()).for_each(|core| core.outgoing.flush_now());
-            jobs.apply(self.status.cells(), self.policy);
-            self.complete(&mut slot, Jobs::new(None, jobs.apply.take()));
+            self.apply_under_lock(&mut locked, &mut jobs);
         }
         if !jobs.is_empty() {
-            jobs.write.iter().for_each(|write| slot.log_workers.begin_job(write.is_read()));
-            self.leave(slot, jobs.postpones_apply);
+            if let Some(write) = &jobs.write {
+                locked.log_workers.begin_job(write.is_read());
+            }
+            self.leave(locked, jobs.next_apply);
+
             jobs.run(self.status.cells(), self.policy);
+
             self.queue.enter();
-            slot = self.lock();
-            jobs.write.iter().for_each(|_| slot.log_workers.end_job());
-            self.complete(&mut slot, jobs);
+            locked = self.lock();
+            if jobs.write.is_some() {
+                locked.log_workers.end_job();
+            }
+            self.complete(&mut locked, jobs);
         }
-        self.step(&mut slot, false);
-        slot
+        self.step(&mut locked, StepCause::Event);
+        locked
     }
 
-    fn complete(&self, slot: &mut Slot<S>, Jobs { write, mut apply, concurrent, .. }: Jobs<S>) {
-        self.with_core(slot, |core, _| {
-            apply.take().map_or(Ok(()), |stage| core.complete_apply(stage))?;
-            write.map_or(Ok(()), |write| core.complete_write(write))
+    /// Any step may call an attached state machine, so it must stay under the lock; see `raft_core/state.rs`.
+    fn apply_under_lock(&self, locked: &mut LockedState<S>, jobs: &mut Jobs<S>) {
+        if jobs.apply.is_some()
+            && let Some(core) = &mut locked.core
+        {
+            core.outgoing.flush_now();
+        }
+        jobs.apply(self.status.cells(), self.policy);
+        self.complete(locked, Jobs::new(None, jobs.apply.take()));
+    }
+
+    /// Returns the jobs that have run to the core.
+    fn complete(&self, locked: &mut LockedState<S>, jobs: Jobs<S>) {
+        let Jobs { write, mut apply, concurrent, .. } = jobs;
+        self.with_core(locked, |core, _| {
+            if let Some(stage) = apply.take() {
+                core.complete_apply(stage)?;
+            }
+            if let Some(write) = write {
+                core.complete_write(write)?;
+            }
+            Ok(())
         });
-        let Some(core) = &mut slot.core else { return };
-        concurrent.iter().for_each(|_| core.concurrent.complete_job());
+
+        let Some(core) = &mut locked.core else { return };
+        if concurrent.is_some() {
+            core.concurrent.complete_job();
+        }
         fault!(DriverFault::LosesStateMachine, apply = None);
         // A halted member still returns its state machine.
-        apply.into_iter().for_each(|stage| core.state.put_back(stage));
+        if let Some(stage) = apply {
+            core.state.put_back(stage);
+        }
         fault!(DriverFault::SkipsTimerWakeup, return);
-        if slot.is_halted || core.shutdown.is_stopping {
+        if locked.is_halted || core.shutdown.is_stopping {
             self.timer.unpark();
         }
     }
 
     /// `None` if a worker has nothing to do, or the member is halted.
-    fn next_jobs(&self, slot: &mut Slot<S>) -> Option<Jobs<S>> {
-        let core = slot.core.as_mut().filter(|_| !slot.is_halted)?;
-        let jobs = Jobs::take(core, &slot.log_workers, &mut slot.is_apply_postponed);
-        jobs.map_err(|error| self.halt(slot, error)).ok().filter(|jobs| !jobs.is_empty())
+    fn next_jobs(&self, locked: &mut LockedState<S>) -> Option<Jobs<S>> {
+        if locked.is_halted {
+            return None;
+        }
+        match Jobs::take(locked.core.as_mut()?, &locked.log_workers, &mut locked.is_apply_postponed) {
+            Ok(jobs) if jobs.is_empty() => None,
+            Ok(jobs) => Some(jobs),
+            Err(error) => {
+                self.halt(locked, error);
+                None
+            }
+        }
     }
 
     /// Like `run`, for the start of a thread.
-    fn add_log_worker<'p>(&'p self, mut slot: Locked<'p, S>) -> Locked<'p, S> {
-        let count = slot.log_workers.begin_adding();
-        self.leave(slot, false);
+    fn add_log_worker<'p>(&'p self, mut locked: RaftGuard<'p, S>) -> RaftGuard<'p, S> {
+        let count = locked.log_workers.begin_adding();
+        self.leave(locked, NextApply::AnyWorker);
         let has_started = self.threads.keep(count).is_ok();
         self.queue.enter();
-        slot = self.lock();
-        slot.log_workers.end_adding(has_started);
-        self.step(&mut slot, false);
-        slot
+        locked = self.lock();
+        locked.log_workers.end_adding(has_started);
+        self.step(&mut locked, StepCause::Event);
+        locked
     }
 
     /// Runs on a worker, which is active at first, until there is nothing to do.
     fn work(&self) {
         let _guard = HaltOnPanic(self);
         loop {
-            let mut slot = self.lock();
-            self.step_unless_woken_for_job(&mut slot);
-            if slot.log_workers.can_add() && slot.core.as_ref().is_some_and(RaftCore::has_log_job) {
-                slot = self.add_log_worker(slot);
+            let mut locked = self.lock();
+            self.step_unless_woken_for_job(&mut locked);
+            if locked.log_workers.can_add() && locked.core.as_ref().is_some_and(RaftCore::has_log_job) {
+                locked = self.add_log_worker(locked);
             }
-            while let Some(jobs) = self.next_jobs(&mut slot) {
-                slot = self.run(slot, jobs);
+            while let Some(jobs) = self.next_jobs(&mut locked) {
+                locked = self.run(locked, jobs);
             }
-            let Some(core) = slot.core.as_ref().filter(|_| !slot.is_halted) else { return };
+
+            let Some(core) = locked.running_core() else { return };
             if core.shutdown.is_stopping {
                 self.timer.unpark();
             }
             if core.outgoing.needs_flush {
                 // Other threads step raft meanwhile, and none waits for this one.
-                return self.leave(slot, false);
+                return self.leave(locked, NextApply::AnyWorker);
             }
-            let wakeup = self.queue.leave_unless_due(slot.request(false));
+            let wakeup = self.queue.leave_unless_due(locked.request(NextApply::AnyWorker));
             // Also without a pause: the timer and the end of a job need the lock.
-            drop(slot);
+            drop(locked);
             if let Some(wakeup) = wakeup {
                 return wakeup.send();
             }
         }
     }
 
-    /// For a caller that is active but must not wait for the lock.
-    fn try_lock(&self) -> Option<Locked<'_, S>> {
-        let slot = self.slot.try_lock().ok().map(|slot| self.locked(slot));
-        if slot.is_none() {
-            fault!(DriverFault::CallerStaysActive, return None);
-            self.queue.leave(None).send();
+    /// For a caller that is active but must not wait for the lock. If it gets `None`, it is no longer active.
+    fn try_lock(&self) -> Option<RaftGuard<'_, S>> {
+        if let Ok(locked) = self.state.try_lock() {
+            return Some(self.guard(locked));
         }
-        slot
+        fault!(DriverFault::CallerStaysActive, return None);
+        self.queue.leave(None).send();
+        None
     }
 }
 
@@ -302,39 +366,44 @@ impl<S: ReplicatedState> Runner for Pool<S> {
 
     fn step(&self) {
         let _guard = (!thread::panicking()).then(|| HaltOnPanic(self));
-        let Some(mut slot) = self.try_lock() else { return };
-        Pool::step(self, &mut slot, false);
-        self.leave(slot, false);
+        let Some(mut locked) = self.try_lock() else { return };
+        Pool::step(self, &mut locked, StepCause::Event);
+        self.leave(locked, NextApply::AnyWorker);
     }
 
     fn complete_proposal(&self) -> bool {
         // A destructor may propose while its thread unwinds.
         let _guard = (!thread::panicking()).then(|| HaltOnPanic(self));
-        let Some(mut slot) = self.try_lock() else { return false };
-        let write = self.with_core(&mut slot, |core, taken| {
+        let Some(mut locked) = self.try_lock() else { return false };
+
+        // The step appends the proposal. Only then does the log have a job.
+        let write = self.with_core(&mut locked, |core, taken| {
             self.queue.take(taken);
             let bytes = taken.single_small_proposal();
             let is_allowed = bytes.is_some_and(|bytes| core.can_complete_inline(bytes));
-            core.step(taken, self.elapsed(), false)?;
+            core.step(taken, self.elapsed(), StepCause::Event)?;
             if is_allowed { core.take_write() } else { Ok(None) }
         });
         let Some(write) = write.flatten() else {
-            self.leave(slot, false);
+            self.leave(locked, NextApply::AnyWorker);
             return false;
         };
+
         let index = write.last_index.unwrap_or_default();
-        slot = self.run(slot, Jobs { postpones_apply: true, ..Jobs::new(Some(write), None) });
+        locked = self.run(locked, Jobs { next_apply: NextApply::Postponed, ..Jobs::new(Some(write), None) });
+
         // If a worker has taken the stage meanwhile, for maintenance, it also applies the entry.
-        let stage = self.with_core(&mut slot, |core, _| core.take_apply(Some(index))).flatten();
-        slot = self.run(slot, Jobs::new(None, stage));
-        let is_complete = self.with_core(&mut slot, |core, _| {
+        let stage = self.with_core(&mut locked, |core, _| core.take_apply(Some(index))).flatten();
+        locked = self.run(locked, Jobs::new(None, stage));
+
+        let is_complete = self.with_core(&mut locked, |core, _| {
             let is_published = index > 0 && core.status.applied() >= index;
             if is_published {
                 core.status.record_inline_iteration();
             }
             Ok(is_published)
         });
-        self.leave(slot, false);
+        self.leave(locked, NextApply::AnyWorker);
         is_complete == Some(true)
     }
 }

@@ -21,7 +21,8 @@ impl Ticker {
     /// Leaves out up to `max_count` ticks that are due, and returns their number.
     pub(super) fn skip(&mut self, now: Instant, max_count: u32) -> u32 {
         let Some(late) = now.checked_duration_since(self.due) else { return 0 };
-        let count = (late.as_nanos() / self.interval.as_nanos().max(1) + 1).min(max_count.into()) as u32;
+        let due_count = late.as_nanos() / self.interval.as_nanos().max(1) + 1;
+        let count = due_count.min(max_count.into()) as u32;
         self.due += self.interval * count;
         count
     }
@@ -31,7 +32,9 @@ impl Ticker {
         let Some(late) = now.checked_duration_since(self.due) else { return false };
         if late > self.interval {
             status.record_late_tick();
-            status.peers_cell().iter().for_each(|peer| logger::heartbeat_late(peer.id, self.interval, late));
+            for peer in status.peers_cell().iter() {
+                logger::heartbeat_late(peer.id, self.interval, late);
+            }
             self.due = now + self.interval;
         } else {
             self.due += self.interval;

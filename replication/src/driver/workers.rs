@@ -61,7 +61,9 @@ impl LogWorkers {
     pub(super) fn end_adding(&mut self, has_started: bool) {
         self.is_adding = false;
         self.has_failed = !has_started;
-        self.added += usize::from(has_started);
+        if has_started {
+            self.added += 1;
+        }
     }
 
     /// Lets the workers end that the log has not needed since the last tick.

@@ -10,7 +10,7 @@ use mutants::fault;
 use super::log::to_raft;
 use super::raft_rs::{MessageType, RaftEntry, RaftMessage, StateRole};
 use super::{Node, Placement};
-use crate::hints::Hints;
+use crate::extension::Extension;
 use crate::transport::{Message, MessageKind};
 
 /// The list of staged proposals keeps at most this capacity between steps.
@@ -44,9 +44,10 @@ impl Node {
             let Leadership { leader: to, term, .. } = self.leadership;
             let entries = std::mem::take(&mut self.staged);
             let message = Message { from: self.id, to, entries, ..Message::empty(MessageKind::Propose) };
-            self.messages.push(message.with_hints(Hints::BoundProposal { term }));
+            self.messages.push(message.with_extension(Extension::BoundProposal { term }));
             return Ok(Placement::Forwarded);
         }
+
         let may_append = self.is_leader()
             && !self.raft.is_transferring_leadership()
             && self.membership.voters.contains(&self.id);
@@ -57,6 +58,8 @@ impl Node {
             let entries = self.staged.drain(..).map(to_raft).collect();
             return self.step_proposal(entries);
         }
+
+        // The usual case: the entries go straight into the log.
         let first = Position { index: self.last_index() + 1, term: self.term() };
         let place = |(index, entry): (u64, Entry)| Entry { index, term: first.term, ..entry };
         self.raft.append_to_store((first.index..).zip(self.staged.drain(..)).map(place));
@@ -70,7 +73,7 @@ impl Node {
     /// may have any size.
     pub(crate) fn has_too_much_uncommitted(&self, added: usize) -> bool {
         let first = self.commit().min(self.durable_index()).max(self.first_of_term) + 1;
-        let (_, bytes) = self.raft.store().measure(first..u64::MAX);
+        let bytes = self.raft.store().measure(first..u64::MAX).bytes;
         bytes > 0 && added > 0 && (bytes + added) as u64 > self.max_uncommitted_bytes
     }
 
@@ -90,12 +93,8 @@ impl Node {
         if is_own_removal && !self.may_append_own_removal() {
             return Err(RejectReason::NoLeader);
         }
-        let placement = self.step_proposal(vec![to_raft(Entry {
-            index: 0,
-            term: 0,
-            kind: EntryKind::Membership,
-            data,
-        })])?;
+        let entry = Entry { index: 0, term: 0, kind: EntryKind::Membership, data };
+        let placement = self.step_proposal(vec![to_raft(entry)])?;
         if is_own_removal {
             self.record_own_removal();
         }
@@ -131,11 +130,10 @@ impl Node {
         let Some(&Entry { index, term, .. }) = append.entries.last() else { return };
         let last_term = self.raft.last_term();
         fault!(DriverFault::AppendsAfterConflict, let last_term = append.log_term);
-        if self.raft.role() == StateRole::Follower
-            && (append.from, append.term) == (self.leadership.leader, self.term())
-            && (append.index, append.log_term) == (self.last_index(), last_term)
-            && self.raft.can_append_to_store()
-        {
+        let is_from_leader = append.from == self.leadership.leader && append.term == self.term();
+        let continues = append.index == self.last_index() && append.log_term == last_term;
+        let follows = self.raft.role() == StateRole::Follower;
+        if follows && is_from_leader && continues && self.raft.can_append_to_store() {
             self.raft.append_to_store(std::mem::take(&mut append.entries));
             append.index = index;
             append.log_term = term;

@@ -20,7 +20,7 @@ use mutants::fault;
 
 use super::Node;
 use super::raft_rs::{RaftError, RaftMessage, StateRole};
-use crate::hints::Hints;
+use crate::extension::Extension;
 use crate::transport::{Message, MessageKind};
 use crate::witness::is_witness;
 
@@ -84,7 +84,9 @@ impl Node {
     }
 
     pub(super) fn on_voter_unreachable(&mut self, member: u64) {
-        self.loss.iter_mut().for_each(|loss| _ = loss.unreachable.insert(member));
+        if let Some(loss) = &mut self.loss {
+            loss.unreachable.insert(member);
+        }
         self.advance_early_election();
     }
 
@@ -96,10 +98,11 @@ impl Node {
     /// Asks for pre-votes or campaigns, if it is time for that.
     pub(super) fn advance_early_election(&mut self) {
         let now = self.ticks;
-        let Some(loss) = self.loss.as_ref().filter(|loss| now >= loss.waits_until && self.may_campaign())
-        else {
+        let Some(loss) = &self.loss else { return };
+        if now < loss.waits_until || !self.may_campaign() {
             return;
-        };
+        }
+
         let others = || self.membership.voters.iter().copied().filter(|voter| *voter != self.id);
         let has_granted = |voter: &u64| loss.grants.get(voter).is_some_and(|tick| now <= tick + WAIT_TICKS);
         let is_absent = |voter: &u64| *voter == self.leadership.leader || loss.unreachable.contains(voter);
@@ -107,18 +110,27 @@ impl Node {
         let is_unopposed =
             now >= loss.since + WAIT_TICKS || others().all(|voter| has_granted(&voter) || is_absent(&voter));
         fault!(FailoverFault::CampaignsWithoutWaiting, let is_unopposed = true);
-        if is_unopposed && 1 + others().filter(has_granted).count() >= self.quorum() {
+        // This member grants its own request.
+        let grants = 1 + others().filter(has_granted).count();
+        if is_unopposed && grants >= self.quorum() {
             self.raft.campaign_without_pre_vote();
             self.after_input();
         } else if loss.last_request != Some(now) {
-            // Rule early-pre-vote.
-            let requests: Vec<Message> = others()
-                .filter(|voter| !is_witness(*voter))
-                .map(|voter| self.early_pre_vote(voter))
-                .collect();
-            self.messages.extend(requests);
-            self.request_witness_pre_vote();
-            self.loss.iter_mut().for_each(|loss| loss.last_request = Some(now));
+            self.request_early_pre_votes();
+        }
+    }
+
+    /// Rule early-pre-vote.
+    fn request_early_pre_votes(&mut self) {
+        for &voter in &self.membership.voters {
+            if voter != self.id && !is_witness(voter) {
+                let request = self.early_pre_vote(voter);
+                self.messages.push(request);
+            }
+        }
+        self.request_witness_pre_vote();
+        if let Some(loss) = &mut self.loss {
+            loss.last_request = Some(self.ticks);
         }
     }
 
@@ -127,11 +139,11 @@ impl Node {
         let log_term = self.raft.last_term();
         let term = self.term() + 1;
         Message { from: self.id, to, term, index, log_term, ..Message::empty(MessageKind::PreVote) }
-            .with_hints(Hints::EarlyPreVote)
+            .with_extension(Extension::EarlyPreVote)
     }
 
     /// Handles the part of a validated message that concerns the early election. Returns whether raft must see it too.
-    pub(super) fn admit_to_election(&mut self, message: &Message, hints: &Hints) -> bool {
+    pub(super) fn admit_to_election(&mut self, message: &Message, extension: &Extension) -> bool {
         if self.loss.is_none() {
             return true;
         }
@@ -146,7 +158,7 @@ impl Node {
                 self.advance_early_election();
                 return false;
             }
-            MessageKind::PreVote if is_next_term => return self.compare_with_candidate(message, hints),
+            MessageKind::PreVote if is_next_term => return self.compare_with_candidate(message, extension),
             _ => {}
         }
         true
@@ -154,11 +166,12 @@ impl Node {
 
     /// Rule best-log-first. The response also reaches a candidate that ignored this member's request because it had not
     /// lost the leader yet.
-    fn compare_with_candidate(&mut self, request: &Message, hints: &Hints) -> bool {
+    fn compare_with_candidate(&mut self, request: &Message, extension: &Extension) -> bool {
         let own = self.early_pre_vote(request.from);
         let rank = |message: &Message| (message.log_term, message.index, Reverse(message.from));
         // etcd, older releases and raft's own timer give way to nobody.
-        let goes_first = *hints == Hints::EarlyPreVote && rank(&own) > rank(request) && self.may_campaign();
+        let goes_first =
+            *extension == Extension::EarlyPreVote && rank(&own) > rank(request) && self.may_campaign();
         fault!(FailoverFault::IgnoresRank, let goes_first = false);
         if goes_first {
             self.messages.push(own);

@@ -1,41 +1,127 @@
 //! Rewrites a log record of raft-rs as the lines that etcd logs for the same event.
 
-/// A part of raft-rs's message, and etcd's lines for it. The first match applies.
-///
-/// `{name}` is a field of the record, and `{N}` is the Nth word of its message. After a colon, `x` makes a member ID
-/// hexadecimal, `type` gives a message type etcd's name, and `voters` and `config` format a configuration. Every line but
-/// the first three starts with the member's own ID.
-#[rustfmt::skip]
-const LINES: &[(&str, &str)] = &[
-    ("newRaft", "newRaft {raft_id:x} [peers: [{peers:voters}], term: {term}, commit: {commit}, applied: {applied}, lastindex: {last index}, lastterm: {last term}]"),
-    ("found conflict", "found conflict at index {index} [existing term: {existing term}, conflicting term: {conflicting term}]"),
-    ("starts to restore snapshot", "log [{log}] starts to restore snapshot [index: {snapshot_index}, term: {snapshot_term}]"),
-    ("RawNode created", ""),
-    ("switched to configuration", "switched to configuration {config:config}"),
-    ("starting a new election", "is starting a new election at term {term}"),
-    ("broadcasting vote request", "[logterm: {log_term}, index: {log_index}] sent {type:type} request to {to:x} at term {term}"),
-    ("received votes response", "received {type:type} {vote:rejection}from {from:x} at term {term}\nhas received {approvals} {type:type} votes and {rejections} vote rejections"),
-    ("ignored vote from", "[logterm: {log_term}, index: {log_index}, vote: {vote:x}] ignored {msg type:type} from {from:x} [logterm: {msg_term}, index: {msg_index}] at term {term}: lease is not expired (remaining ticks: {remaining ticks})"),
-    ("cast vote for", "[logterm: {log_term}, index: {log_index}, vote: {vote:x}] cast {msg type:type} for {from:x} [logterm: {msg_term}, index: {msg_index}] at term {term}"),
-    ("rejected vote from", "[logterm: {log_term}, index: {log_index}, vote: {vote:x}] rejected {msg type:type} from {from:x} [logterm: {msg_term}, index: {msg_index}] at term {term}"),
-    ("] rejected Msg", "[logterm: {2}, index: {4}, vote: {6:x}] rejected {8:type} from {10:x} [logterm: {12}, index: {14}] at term {17}"),
-    ("with higher term", "[term: {term}] received a {msg type:type} message with higher term from {from:x} [term: {message_term}]"),
-    ("with lower term", "[term: {term}] ignored a {msg type:type} message with lower term from {from:x} [term: {msg term}]"),
-    ("cannot campaign", "cannot campaign at term {term} since there are still pending configuration changes to apply"),
-    ("after received MsgAppResp", "sent MsgTimeoutNow to {from:x} after received MsgAppResp"),
-    ("is in progress", "[term {term}] transfer leadership to {lead_transferee:x} is in progress, ignores request to same node {lead_transferee:x}"),
-    ("abort previous", "[term {term}] abort previous transferring leadership to {last_lead_transferee:x}"),
-    ("starts to transfer", "[term {term}] starts to transfer leadership to {lead_transferee:x}"),
-    ("sends MsgTimeoutNow", "sends MsgTimeoutNow to {lead_transferee:x} immediately as {lead_transferee:x} already has up-to-date log"),
-    ("and starts an election", "[term {term}] received MsgTimeoutNow from {from:x} and starts an election to get leadership."),
-    ("is not promotable", "received MsgTimeoutNow from {3:x} but is not promotable"),
-    ("] restored snapshot", "[commit: {commit}] restored snapshot [index: {snapshot_index}, term: {snapshot_term}]"),
-    ("restored snapshot", "[commit: {commit}, lastindex: {last_index}, lastterm: {last_term}] restored snapshot [index: {snapshot_index}, term: {snapshot_term}]"),
-    ("commit to snapshot", "[commit: {commit}, lastindex: {last_index}, lastterm: {last_term}] fast-forwarded commit to snapshot [index: {snapshot_index}, term: {snapshot_term}]"),
-];
+/// How etcd logs one event.
+struct Rewrite {
+    /// A part of raft-rs's message.
+    part: &'static str,
+    /// etcd's lines. `{name}` is a field of the record, and `{N}` is the Nth word of its message. After a colon, `x`
+    /// makes a member ID hexadecimal, `type` gives a message type etcd's name, and `voters` and `config` format a
+    /// configuration.
+    template: &'static str,
+    /// Each line starts with the member's own ID.
+    has_id: bool,
+}
 
-/// The number of entries at the start of [`LINES`] that do not start with the member's ID.
-const WITHOUT_ID: usize = 3;
+const fn with_id(part: &'static str, template: &'static str) -> Rewrite {
+    Rewrite { part, template, has_id: true }
+}
+
+const fn without_id(part: &'static str, template: &'static str) -> Rewrite {
+    Rewrite { part, template, has_id: false }
+}
+
+/// The first match applies.
+const REWRITES: &[Rewrite] = &[
+    without_id(
+        "newRaft",
+        "newRaft {raft_id:x} [peers: [{peers:voters}], term: {term}, commit: {commit}, applied: \
+         {applied}, lastindex: {last index}, lastterm: {last term}]",
+    ),
+    without_id(
+        "found conflict",
+        "found conflict at index {index} [existing term: {existing term}, conflicting term: \
+         {conflicting term}]",
+    ),
+    without_id(
+        "starts to restore snapshot",
+        "log [{log}] starts to restore snapshot [index: {snapshot_index}, term: {snapshot_term}]",
+    ),
+    with_id("RawNode created", ""),
+    with_id("switched to configuration", "switched to configuration {config:config}"),
+    with_id("starting a new election", "is starting a new election at term {term}"),
+    with_id(
+        "broadcasting vote request",
+        "[logterm: {log_term}, index: {log_index}] sent {type:type} request to {to:x} at term \
+         {term}",
+    ),
+    with_id(
+        "received votes response",
+        "received {type:type} {vote:rejection}from {from:x} at term {term}\n\
+         has received {approvals} {type:type} votes and {rejections} vote rejections",
+    ),
+    with_id(
+        "ignored vote from",
+        "[logterm: {log_term}, index: {log_index}, vote: {vote:x}] ignored {msg type:type} from \
+         {from:x} [logterm: {msg_term}, index: {msg_index}] at term {term}: lease is not expired \
+         (remaining ticks: {remaining ticks})",
+    ),
+    with_id(
+        "cast vote for",
+        "[logterm: {log_term}, index: {log_index}, vote: {vote:x}] cast {msg type:type} for \
+         {from:x} [logterm: {msg_term}, index: {msg_index}] at term {term}",
+    ),
+    with_id(
+        "rejected vote from",
+        "[logterm: {log_term}, index: {log_index}, vote: {vote:x}] rejected {msg type:type} from \
+         {from:x} [logterm: {msg_term}, index: {msg_index}] at term {term}",
+    ),
+    with_id(
+        "] rejected Msg",
+        "[logterm: {2}, index: {4}, vote: {6:x}] rejected {8:type} from {10:x} [logterm: {12}, \
+         index: {14}] at term {17}",
+    ),
+    with_id(
+        "with higher term",
+        "[term: {term}] received a {msg type:type} message with higher term from {from:x} [term: \
+         {message_term}]",
+    ),
+    with_id(
+        "with lower term",
+        "[term: {term}] ignored a {msg type:type} message with lower term from {from:x} [term: \
+         {msg term}]",
+    ),
+    with_id(
+        "cannot campaign",
+        "cannot campaign at term {term} since there are still pending configuration changes to \
+         apply",
+    ),
+    with_id("after received MsgAppResp", "sent MsgTimeoutNow to {from:x} after received MsgAppResp"),
+    with_id(
+        "is in progress",
+        "[term {term}] transfer leadership to {lead_transferee:x} is in progress, ignores \
+         request to same node {lead_transferee:x}",
+    ),
+    with_id(
+        "abort previous",
+        "[term {term}] abort previous transferring leadership to {last_lead_transferee:x}",
+    ),
+    with_id("starts to transfer", "[term {term}] starts to transfer leadership to {lead_transferee:x}"),
+    with_id(
+        "sends MsgTimeoutNow",
+        "sends MsgTimeoutNow to {lead_transferee:x} immediately as {lead_transferee:x} already \
+         has up-to-date log",
+    ),
+    with_id(
+        "and starts an election",
+        "[term {term}] received MsgTimeoutNow from {from:x} and starts an election to get \
+         leadership.",
+    ),
+    with_id("is not promotable", "received MsgTimeoutNow from {3:x} but is not promotable"),
+    with_id(
+        "] restored snapshot",
+        "[commit: {commit}] restored snapshot [index: {snapshot_index}, term: {snapshot_term}]",
+    ),
+    with_id(
+        "restored snapshot",
+        "[commit: {commit}, lastindex: {last_index}, lastterm: {last_term}] restored snapshot \
+         [index: {snapshot_index}, term: {snapshot_term}]",
+    ),
+    with_id(
+        "commit to snapshot",
+        "[commit: {commit}, lastindex: {last_index}, lastterm: {last_term}] fast-forwarded \
+         commit to snapshot [index: {snapshot_index}, term: {snapshot_term}]",
+    ),
+];
 
 /// The field with the member's own ID.
 const OWN_ID: &str = "raft_id";
@@ -48,14 +134,20 @@ pub(super) struct RaftRecord {
 impl RaftRecord {
     pub(super) fn lines(&self) -> Vec<String> {
         let own_id = hex(self.field(OWN_ID));
-        let Some(at) = LINES.iter().position(|(part, _)| self.message.contains(part)) else {
+        let Some(rewrite) = REWRITES.iter().find(|rewrite| self.message.contains(rewrite.part)) else {
             return vec![format!("{own_id} {}{}", self.message, self.unmentioned_fields())];
         };
-        let prefix = if at < WITHOUT_ID { String::new() } else { own_id + " " };
-        // etcd logs a request for votes once for each receiver.
+        let prefix = if rewrite.has_id { own_id + " " } else { String::new() };
+
+        // etcd logs a request for votes once for each receiver. A record without the field has one empty receiver.
         let receivers = self.field("to").trim_matches(['[', ']']).split(", ");
-        let lines = receivers.flat_map(|to| LINES[at].1.lines().map(move |template| self.fill(template, to)));
-        lines.map(|line| prefix.clone() + &line).collect()
+        let mut lines = Vec::new();
+        for to in receivers {
+            for template in rewrite.template.lines() {
+                lines.push(prefix.clone() + &self.fill(template, to));
+            }
+        }
+        lines
     }
 
     fn field(&self, name: &str) -> &str {
@@ -103,10 +195,12 @@ fn format_value(value: &str, format: &str) -> String {
         "rejection" => if value == "true" { "" } else { "rejection " }.to_owned(),
         "voters" => ids(value, "voters: {").join(","),
         "config" => {
-            let list = |name| ids(value, name).join(" ");
-            match (list("voters: {"), list("learners: {")) {
-                (voters, learners) if learners.is_empty() => format!("voters=({voters})"),
-                (voters, learners) => format!("voters=({voters}) learners=({learners})"),
+            let voters = ids(value, "voters: {").join(" ");
+            let learners = ids(value, "learners: {").join(" ");
+            if learners.is_empty() {
+                format!("voters=({voters})")
+            } else {
+                format!("voters=({voters}) learners=({learners})")
             }
         }
         _ => value.to_owned(),

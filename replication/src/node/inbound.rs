@@ -4,7 +4,7 @@ use bytes::Bytes;
 use entries::{Membership, Position};
 
 use super::Node;
-use crate::hints::Hints;
+use crate::extension::Extension;
 use crate::node::ready::{message_to_raft, snapshot_to_raft};
 use crate::node::recovery::Recovery;
 use crate::node::validate::{DropReason, LogView, validate, validate_snapshot};
@@ -13,83 +13,108 @@ use crate::transport::{Message, MessageKind};
 impl Node {
     /// Steps a peer's message, or drops it if it fails validation.
     pub fn step(&mut self, message: Message) -> Result<(), DropReason> {
-        let (message, hints) = message.decode_hints();
-        self.step_decoded(message, &hints)
+        let (message, extension) = message.decode_extension();
+        self.step_decoded(message, &extension)
     }
 
-    pub(crate) fn step_decoded(&mut self, mut message: Message, hints: &Hints) -> Result<(), DropReason> {
-        let validated = self.validate(&message, hints);
+    pub(crate) fn step_decoded(
+        &mut self,
+        mut message: Message,
+        extension: &Extension,
+    ) -> Result<(), DropReason> {
+        let validated = self.validate(&message, extension);
         let own_term = self.term();
-        if let (Some(recovery), Ok(()) | Err(DropReason::CommitBeyondLog)) = (&mut self.recovery, validated)
+        // A recovering member expects commit indexes beyond its log, and must still react to those heartbeats.
+        if matches!(validated, Ok(()) | Err(DropReason::CommitBeyondLog))
+            && let Some(recovery) = &mut self.recovery
             && !recovery.admits(&message, own_term, &mut self.reads)
         {
             return Ok(());
         }
         validated?;
+
         let Message { kind, from, term, index, .. } = message;
-        self.leader_unreachable &= from != self.leadership.leader;
+        if from == self.leadership.leader {
+            self.leader_unreachable = false;
+        }
         self.record_peer_message(&message);
-        // A recovering peer repeats its request for an election.
+
+        // Some messages end here, without raft.
         if kind == MessageKind::TimeoutNow && self.is_alone_without_witness() {
+            // A recovering peer repeats its request for an election.
             return Ok(());
         }
-        if let Hints::Notice { durable_index } = *hints {
+        if let Extension::Notice { durable_index } = *extension {
             return self.on_notice(from, term, durable_index);
         }
-        if (self.has_witness() && !self.admit_beside_witness(&message))
-            || !self.admit_to_election(&message, hints)
-        {
+        if self.has_witness() && !self.admit_beside_witness(&message) {
             return Ok(());
         }
+        if !self.admit_to_election(&message, extension) {
+            return Ok(());
+        }
+
         // This commit index assumes the acknowledged entries. After lost writes, an older leader's may be there.
         if kind == MessageKind::Heartbeat && self.raft.last_term() != term {
             message.commit = 0;
         }
-        let is_response = matches!(kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
-        if is_response && self.is_leader() && term == own_term {
-            self.on_follower_response(from);
-            self.require_snapshot_if_unknown(&message);
-            if let Hints::Response { notice_state, .. } = *hints {
-                self.on_notice_state(from, notice_state);
-            }
-            self.limit_inflight();
+        if is_follower_response(kind) && self.is_leader() && term == own_term {
+            self.track_follower(&message, extension);
         }
         match kind {
-            MessageKind::ReadRequest if self.can_respond_at_once(from, hints) => {
-                self.reads.respond(
-                    from,
-                    Bytes::copy_from_slice(&message.entries[0].data),
-                    self.min_read_index(),
-                );
-            }
-            MessageKind::ReadRequest => self.reads.on_peer_request(from, &message.entries[0].data),
+            MessageKind::ReadRequest => self.on_read_request(&message, extension),
             MessageKind::ReadResponse => self.reads.on_leader_response(&message.entries[0].data, index),
-            _ => {
-                if kind == MessageKind::Append {
-                    self.append_if_continued(&mut message);
-                }
-                let message = message_to_raft(message).expect("raft has every other kind");
-                let was_alone = self.is_acking_for_witness();
-                let stepped = match kind {
-                    MessageKind::PreVote | MessageKind::Vote => self.step_vote_request(message),
-                    MessageKind::HeartbeatResponse => self.step_heartbeat_response(message),
-                    MessageKind::AppendResponse => self.step_append_response(message),
-                    _ => self.raft.step(message),
-                };
-                self.after_input();
-                // The peer has come back with the term of an election that it could not win.
-                if was_alone && is_response && !self.is_leader() {
-                    self.campaign_now();
-                }
-                stepped.map_err(|_| DropReason::OutOfPlace)?;
-            }
+            _ => self.step_raft(message)?,
         }
         Ok(())
     }
 
+    /// Runs before raft steps the response, because raft sends the follower's next entries at once.
+    fn track_follower(&mut self, response: &Message, extension: &Extension) {
+        self.on_follower_response(response.from);
+        self.require_snapshot_if_unknown(response);
+        if let Extension::Response { notice_state, .. } = *extension {
+            self.on_notice_state(response.from, notice_state);
+        }
+        self.limit_inflight();
+    }
+
+    fn on_read_request(&mut self, request: &Message, extension: &Extension) {
+        // Validation has shown that there is exactly one entry.
+        let context = &request.entries[0].data;
+        if self.can_respond_at_once(request.from, extension) {
+            self.reads.respond(request.from, Bytes::copy_from_slice(context), self.min_read_index());
+        } else {
+            self.reads.on_peer_request(request.from, context);
+        }
+    }
+
+    fn step_raft(&mut self, mut message: Message) -> Result<(), DropReason> {
+        let kind = message.kind;
+        if kind == MessageKind::Append {
+            self.append_if_continued(&mut message);
+        }
+        let message = message_to_raft(message).expect("raft has every other kind");
+        let was_alone = self.is_acking_for_witness();
+        let stepped = match kind {
+            MessageKind::PreVote | MessageKind::Vote => self.step_vote_request(message),
+            MessageKind::HeartbeatResponse => self.step_heartbeat_response(message),
+            MessageKind::AppendResponse => self.step_append_response(message),
+            _ => self.raft.step(message),
+        };
+        self.after_input();
+        // The peer has come back with the term of an election that it could not win.
+        if was_alone && is_follower_response(kind) && !self.is_leader() {
+            self.campaign_now();
+        }
+        stepped.map_err(|_| DropReason::OutOfPlace)
+    }
+
     /// Whether a ReadIndex request needs no round of heartbeats.
-    fn can_respond_at_once(&self, reader: u64, hints: &Hints) -> bool {
-        let Hints::ReadRequest { reader_term, accepts_announced_index } = *hints else { return false };
+    fn can_respond_at_once(&self, reader: u64, extension: &Extension) -> bool {
+        let Extension::ReadRequest { reader_term, accepts_announced_index } = *extension else {
+            return false;
+        };
         // Other readers could wait forever for an index that never commits.
         self.confirms_leadership(reader, reader_term)
             && (accepts_announced_index || self.min_read_index() == self.commit())
@@ -115,7 +140,7 @@ impl Node {
         membership: Membership,
     ) -> Result<(), DropReason> {
         self.validate_snapshot(from, term, at, &membership)?;
-        let stepped = self.raft.step(snapshot_to_raft((from, term), self.id, at, &membership));
+        let stepped = self.raft.step(snapshot_to_raft(from, term, self.id, at, &membership));
         if term == self.term() {
             self.loss = None;
         }
@@ -135,16 +160,17 @@ impl Node {
         membership: &Membership,
     ) -> Result<(), DropReason> {
         let commit = self.raft.commit_position();
-        validate_snapshot((from, term), at, membership, commit, &self.view_for(from))?;
+        validate_snapshot(from, term, at, membership, commit, &self.view_for(from))?;
         if self.recovery.as_ref().is_some_and(|recovery| !recovery.trusts(term)) {
             return Err(DropReason::OutOfPlace);
         }
         Ok(())
     }
 
-    pub(crate) fn validate(&self, message: &Message, hints: &Hints) -> Result<(), DropReason> {
-        validate(message, hints, &self.view_for(message.from))?;
-        let is_too_late = message.kind == MessageKind::Propose && !self.accepts_bound_to(hints.bound_term());
+    pub(crate) fn validate(&self, message: &Message, extension: &Extension) -> Result<(), DropReason> {
+        validate(message, extension, &self.view_for(message.from))?;
+        let is_too_late =
+            message.kind == MessageKind::Propose && !self.accepts_bound_to(extension.bound_term());
         if is_too_late { Err(DropReason::NotLeader) } else { Ok(()) }
     }
 
@@ -180,4 +206,8 @@ impl Node {
     pub(crate) fn is_blank(&self) -> bool {
         self.raft.last_term() <= 1
     }
+}
+
+fn is_follower_response(kind: MessageKind) -> bool {
+    matches!(kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse)
 }

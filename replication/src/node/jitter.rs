@@ -5,21 +5,30 @@
 pub(crate) struct Jitter {
     seed: u64,
     election_ticks: usize,
-    seen: (u64, u8, u64),
+    seen: Situation,
     draws: u64,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Situation {
+    term: u64,
+    role: u8,
+    leader: u64,
 }
 
 impl Jitter {
     pub(crate) fn new(seed: u64, election_ticks: usize) -> Jitter {
-        Jitter { seed, election_ticks, seen: (0, 0, 0), draws: 0 }
+        Jitter { seed, election_ticks, seen: Situation::default(), draws: 0 }
     }
 
     pub(crate) fn timeout(&mut self, term: u64, role: u8, leader: u64) -> usize {
-        if self.seen != (term, role, leader) {
-            self.seen = (term, role, leader);
+        let situation = Situation { term, role, leader };
+        if self.seen != situation {
+            self.seen = situation;
             self.draws += 1;
         }
-        let drawn = mix(self.seed ^ mix(self.draws)) % (self.election_ticks as u64 * 2 / 3).max(2);
+        let spread = (self.election_ticks as u64 * 2 / 3).max(2);
+        let drawn = mix(self.seed ^ mix(self.draws)) % spread;
         self.election_ticks + drawn as usize
     }
 }

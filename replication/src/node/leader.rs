@@ -87,7 +87,9 @@ impl Node {
     /// Reports that messages to `member` were lost.
     pub fn unreachable(&mut self, member: u64) {
         self.leader_unreachable |= member == self.leadership.leader && member != self.id;
-        self.followers.entry(member).and_modify(|follower| follower.unreachable = true);
+        if let Some(follower) = self.followers.get_mut(&member) {
+            follower.unreachable = true;
+        }
         // Raft would send the whole window again, although the stream of entries may be intact.
         if !self.raft.progress(member).is_some_and(|progress| self.has_large_backlog(&progress)) {
             self.raft.report_unreachable(member);
@@ -101,7 +103,8 @@ impl Node {
         let Some(progress) = self.raft.progress(to).filter(waits) else { return };
         let follower = self.followers.entry(to).or_default();
         follower.attempts += 1;
-        follower.next_snapshot = self.ticks + (1 << follower.attempts.min(MAX_BACKOFF_EXPONENT));
+        let backoff_ticks = 1 << follower.attempts.min(MAX_BACKOFF_EXPONENT);
+        follower.next_snapshot = self.ticks + backoff_ticks;
         let status = match delivery {
             SnapshotDelivery::Failed => SnapshotStatus::Failure,
             SnapshotDelivery::Arrived => {
@@ -144,6 +147,7 @@ impl Node {
             }
             true
         });
+
         let pauses = |id: &u64| self.followers.get(id).is_some_and(|follower| follower.next_snapshot > now);
         self.raft.mut_store().snapshots_paused.retain(pauses);
     }
@@ -169,6 +173,8 @@ impl Node {
         let applied = self.raft.applied_index();
         self.retention.inflight_bytes = limits.inflight_bytes();
         let is_idle = self.check_idle();
+
+        // The normal window counts back from the slowest follower.
         let bytes =
             if is_idle && !self.has_entries_for_peer() { limits.idle_bytes() } else { limits.catch_up_bytes };
         let entries = if self.is_only_member() { 0 } else { limits.catch_up_entries };
@@ -178,6 +184,8 @@ impl Node {
             let entries = entries.saturating_sub(applied - slowest);
             self.raft.mut_store().keep_applied(slowest, entries, bytes);
         }
+
+        // No follower makes the log exceed this limit.
         self.raft.mut_store().keep_applied(applied, u64::MAX, limits.lag_bytes);
         self.raft.mut_store().pack(applied, if is_idle { 0 } else { limits.catch_up_bytes });
         self.trim_windows();
@@ -186,7 +194,8 @@ impl Node {
     fn check_idle(&mut self) -> bool {
         let last_index = self.last_index();
         if last_index != self.retention.last_index {
-            (self.retention.last_index, self.retention.since) = (last_index, self.ticks);
+            self.retention.last_index = last_index;
+            self.retention.since = self.ticks;
         }
         self.ticks - self.retention.since >= IDLE_ELECTION_TIMEOUTS * self.raft.election_ticks()
     }
@@ -220,23 +229,26 @@ impl Node {
 
     /// What the followers lack, for those that the log can spare a snapshot, or a second one.
     pub(crate) fn needed_entries(&self) -> impl Iterator<Item = NeededEntries> {
-        self.peers().filter_map(|peer| {
-            let follower = self.followers.get(&peer.id);
-            let live = follower.and_then(|follower| self.live_index(peer.id, follower));
-            let last_known = peer.matched.max(follower.map_or(0, |known| known.snapshot));
-            let first = live.unwrap_or(last_known) + 1;
-            let is_recent =
-                |tick| self.ticks - tick <= CATCH_UP_ELECTION_TIMEOUTS * self.raft.election_ticks();
-            let catches_up = follower.and_then(|known| known.last_catch_up).is_some_and(is_recent);
-            (first >= self.first_available().max(2))
-                .then_some(NeededEntries { first, is_live: live.is_some() || catches_up })
-        })
+        self.peers().filter_map(|peer| self.needed_by(&peer))
+    }
+
+    fn needed_by(&self, peer: &PeerProgress) -> Option<NeededEntries> {
+        let follower = self.followers.get(&peer.id);
+        let live = follower.and_then(|follower| self.live_index(peer.id, follower));
+        let last_known = peer.matched.max(follower.map_or(0, |follower| follower.snapshot));
+        let first = live.unwrap_or(last_known) + 1;
+        if first < self.raft.store().first_for_peers() {
+            return None;
+        }
+        let is_recent = |tick| self.ticks - tick <= CATCH_UP_ELECTION_TIMEOUTS * self.raft.election_ticks();
+        let catches_up = follower.and_then(|follower| follower.last_catch_up).is_some_and(is_recent);
+        Some(NeededEntries { first, is_live: live.is_some() || catches_up })
     }
 
     /// Whether a follower that responds lacks entries that have left memory.
     pub(crate) fn is_far_behind(&self, member: u64) -> bool {
-        let progress = self.raft.progress(member).filter(|_| self.is_responding(member));
-        progress.is_some_and(|progress| progress.matched + 1 < self.raft.store().first_kept())
+        let Some(progress) = self.raft.progress(member) else { return false };
+        self.is_responding(member) && progress.matched + 1 < self.raft.store().first_kept()
     }
 
     /// Whether a follower has responded within an election timeout, and has not been reported unreachable since.
@@ -252,14 +264,13 @@ impl Node {
         let election = self.raft.election_ticks();
         let timeout = if follower.unreachable { RESPONSE_TICKS } else { SILENT_ELECTION_TIMEOUTS * election };
         let is_alive = self.ticks - follower.last_response <= timeout || follower.snapshot > progress.matched;
-        Some(match progress.state {
-            ProgressState::Snapshot => progress.pending_snapshot,
-            _ if !is_alive || self.ticks - follower.last_progress > STUCK_ELECTION_TIMEOUTS * election => {
-                return None;
-            }
-            ProgressState::Replicate => progress.matched,
-            ProgressState::Probe => progress.next.saturating_sub(1).max(follower.snapshot),
-        })
+        let is_stuck = self.ticks - follower.last_progress > STUCK_ELECTION_TIMEOUTS * election;
+        match progress.state {
+            ProgressState::Snapshot => Some(progress.pending_snapshot),
+            _ if !is_alive || is_stuck => None,
+            ProgressState::Replicate => Some(progress.matched),
+            ProgressState::Probe => Some(progress.next.saturating_sub(1).max(follower.snapshot)),
+        }
     }
 
     /// The progress of all other members, without a witness. Empty unless this member leads.

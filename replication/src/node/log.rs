@@ -34,8 +34,20 @@ const MAX_UNPACKED_ENTRIES: u64 = 8192;
 /// The minimum charge for the entries of one mapping.
 const BLOCK_BYTES: u64 = 1 << 20;
 
+/// A full list of entries grows by a quarter, plus this many.
+const MIN_GROWTH_ENTRIES: usize = 64;
+/// A list with at most this capacity is not shrunk.
+const MAX_IDLE_CAPACITY: usize = 1024;
+
 /// No real entry has this type.
 const PLACEHOLDER: EntryType = EntryType::EntryConfChangeV2;
+
+/// The number of some entries, and the bytes of their data.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct EntryTotals {
+    pub(crate) count: usize,
+    pub(crate) bytes: usize,
+}
 
 pub(crate) struct MemoryLog {
     entries: VecDeque<Entry>,
@@ -91,6 +103,11 @@ impl MemoryLog {
         self.first_kept().min(self.stored.first())
     }
 
+    /// The first entry that may be sent. It is never entry 1, so a peer with an empty log gets a snapshot; see `lib.rs`.
+    pub(crate) fn first_for_peers(&self) -> u64 {
+        self.first_available().max(2)
+    }
+
     pub(crate) fn last(&self) -> u64 {
         self.before.index + self.entries.len() as u64
     }
@@ -104,15 +121,17 @@ impl MemoryLog {
         self.totals[self.entries.len()] - self.totals[skipped as usize]
     }
 
-    /// The number and data bytes of the entries with these indexes, as far as they are in memory.
-    pub(crate) fn measure(&self, indexes: Range<u64>) -> (usize, usize) {
+    /// The entries with these indexes, as far as they are in memory.
+    pub(crate) fn measure(&self, indexes: Range<u64>) -> EntryTotals {
         let first = indexes.start.max(self.first_kept());
         let end = indexes.end.min(self.last() + 1);
         if first >= end {
-            return (0, 0);
+            return EntryTotals::default();
         }
-        let bytes = self.bytes_after(first - 1) - self.bytes_after(end - 1);
-        ((end - first) as usize, (bytes - (end - first) * ENTRY_MEMORY_BYTES) as usize)
+        let count = end - first;
+        let memory = self.bytes_after(first - 1) - self.bytes_after(end - 1);
+        let bytes = memory - count * ENTRY_MEMORY_BYTES;
+        EntryTotals { count: count as usize, bytes: bytes as usize }
     }
 
     /// The entries that no output has included.
@@ -149,12 +168,13 @@ impl MemoryLog {
         self.entries.truncate(kept);
         self.totals.truncate(kept + 1);
         self.first_unwritten = self.first_unwritten.min(first);
+
         let mut total = self.totals[kept];
         for (index, entry) in (first..).zip(entries) {
             assert_eq!(entry.index, index, "entries are consecutive");
             if self.entries.len() == self.entries.capacity() {
                 // Doubling could take more memory than small entries are charged.
-                self.entries.reserve_exact(self.entries.len() / 4 + 64);
+                self.entries.reserve_exact(self.entries.len() / 4 + MIN_GROWTH_ENTRIES);
             }
             total += size_of_entry(&entry);
             self.totals.push_back(total);
@@ -177,9 +197,12 @@ impl MemoryLog {
 
     /// The entries of a message from raft that follow the index `previous`. `None` if they have left the log since.
     pub(crate) fn resolve(&self, previous: u64, entries: Vec<RaftEntry>) -> Option<Vec<Entry>> {
-        let Some(last) = entries.last().filter(|_| entries[0].entry_type == PLACEHOLDER) else {
+        let has_placeholder = entries.first().is_some_and(|first| first.entry_type == PLACEHOLDER);
+        if !has_placeholder {
             return Some(entries.into_iter().map(from_raft).collect());
-        };
+        }
+        // Raft may have added entries of its own after the placeholder.
+        let last = entries.last()?;
         // Two logs with one entry at the same position have the same entries before it.
         let is_present = previous >= self.before.index && self.term_at(last.index) == Some(last.term);
         fault!(DriverFault::ResolvesReplacedEntries, let is_present = previous >= self.before.index);
@@ -196,9 +219,9 @@ impl MemoryLog {
         self.totals.drain(..count);
         for entry in self.entries.drain(..count) {
             if entry.term != self.before.term {
-                self.stored.on_released(Position { index: entry.index, term: entry.term });
+                self.stored.on_released(entry.position());
             }
-            self.before = Position { index: entry.index, term: entry.term };
+            self.before = entry.position();
         }
     }
 
@@ -211,7 +234,8 @@ impl MemoryLog {
             let count = self.totals.partition_point(|total| *total < excess_end);
             self.release_to(applied.min(self.before.index + count as u64));
         }
-        if self.entries.capacity() > 1024 && self.entries.len() < self.entries.capacity() / 8 {
+
+        if self.entries.capacity() > MAX_IDLE_CAPACITY && self.entries.len() < self.entries.capacity() / 8 {
             self.entries.shrink_to(self.entries.len() * 2);
             self.totals.shrink_to(self.entries.capacity());
         }
@@ -223,15 +247,18 @@ impl MemoryLog {
         let position = |index: u64| index.min(self.last()).saturating_sub(self.before.index) as usize;
         let mut start = position(self.packed);
         let applied = position(applied);
+        // An entry is old enough by the number of the applied entries after it, or by their bytes.
         let by_count = applied.saturating_sub(MAX_UNPACKED_ENTRIES as usize);
         let older_bytes = self.totals[applied].saturating_sub(unpacked_bytes);
         if self.totals[by_count].max(older_bytes) < self.totals[start] + BLOCK_BYTES {
             return;
         }
+
         let end = self.totals.partition_point(|total| *total < older_bytes).max(by_count);
         while start < end {
             let full =
                 self.totals.partition_point(|total| *total < self.totals[start] + BLOCK_BYTES).min(end);
+            // A remainder of less than a block joins the last block.
             let block_end = if self.totals[end] - self.totals[full] < BLOCK_BYTES { end } else { full };
             self.pack_block(start..block_end);
             start = block_end;
@@ -271,14 +298,14 @@ impl Storage for MemoryLog {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> raft::Result<Vec<RaftEntry>> {
-        // Raft allows async reads only for entries that it sends. A peer with an empty log gets a snapshot; see
-        // `lib.rs`.
+        // Raft allows async reads only for entries that it sends.
         let for_peer = context.can_async();
-        let first = if for_peer { self.first_available().max(2) } else { self.first_kept() };
+        let first = if for_peer { self.first_for_peers() } else { self.first_kept() };
         if low < first {
             return Err(StorageError::Compacted.into());
         }
         assert!(low <= high && high <= self.last() + 1, "raft reads {low}..{high} of ..={}", self.last());
+
         let count = (high - low) as usize;
         let limit = max_size.into();
         // A step's new entries fit into one message.
@@ -293,17 +320,14 @@ impl Storage for MemoryLog {
             has_format_v1 |= is_within && entry.kind.is_format_v1();
             is_within
         };
+
         let read: Vec<RaftEntry> = if low < self.first_kept() {
             let stored = self.stored.read_from(low).ok_or(StorageError::LogTemporarilyUnavailable)?;
             stored.take(count).take_while(is_within).cloned().map(to_raft).collect()
         } else if limit.is_some() {
-            let placeholder = |&Entry { index, term, .. }: &Entry| RaftEntry {
-                entry_type: PLACEHOLDER,
-                index,
-                term,
-                ..RaftEntry::default()
-            };
-            self.range(low, count).take_while(is_within).last().map(placeholder).into_iter().collect()
+            // Raft only passes these entries on.
+            let last = self.range(low, count).take_while(is_within).last();
+            last.map(placeholder_up_to).into_iter().collect()
         } else {
             // Raft looks for membership changes.
             self.range(low, count).take_while(is_within).cloned().map(to_raft).collect()
@@ -342,6 +366,10 @@ impl Storage for MemoryLog {
         snapshot.mut_metadata().index = self.applied;
         Ok(snapshot)
     }
+}
+
+fn placeholder_up_to(last: &Entry) -> RaftEntry {
+    RaftEntry { entry_type: PLACEHOLDER, index: last.index, term: last.term, ..RaftEntry::default() }
 }
 
 /// raft-rs decodes proposed membership changes, and numbers their types differently from etcd. So it gets an empty

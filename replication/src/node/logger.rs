@@ -17,7 +17,8 @@ pub(crate) fn logger() -> Logger {
 }
 
 /// Logs the leader that member `id` knows, if it differs from the one `before`.
-pub(super) fn leader_changed(id: u64, before: u64, Leadership { leader, term, .. }: Leadership) {
+pub(super) fn leader_changed(id: u64, before: u64, leadership: Leadership) {
+    let Leadership { leader, term, .. } = leadership;
     match (before, leader) {
         _ if before == leader => {}
         (0, _) => info!(target: "raft", "raft.node: {id:x} elected leader {leader:x} at term {term}"),

@@ -6,7 +6,7 @@
 
 use super::Node;
 use super::raft_rs::StateRole;
-use crate::hints::NoticeState;
+use crate::extension::NoticeState;
 use crate::node::validate::DropReason;
 use crate::transport::Message;
 
@@ -32,7 +32,7 @@ impl Node {
     }
 
     pub(super) fn on_notice(&mut self, from: u64, term: u64, durable_index: u64) -> Result<(), DropReason> {
-        let is_from_leader = (from, term) == (self.leadership.leader, self.leadership.term);
+        let is_from_leader = from == self.leadership.leader && term == self.leadership.term;
         if !is_from_leader || self.raft.role() != StateRole::Follower {
             return Err(DropReason::OutOfPlace);
         }

@@ -1,16 +1,13 @@
 //! Builds outputs from raft's `Ready`, and decides which messages must wait for the disk.
 
-use std::mem;
-
 use entries::{Entry, Position};
 use mutants::fault;
 
 use super::Node;
-use super::raft_rs::MessageType;
-use crate::hints::Hints;
+use super::raft_rs::{MessageType, RaftMessage, Ready};
+use crate::extension::Extension;
 use crate::node::log::from_raft;
 use crate::node::ready::{Output, Persist, hard_state, message_from_raft};
-use crate::preparation::position;
 use crate::transport::{Message, MessageKind};
 use crate::witness::is_witness;
 
@@ -45,6 +42,7 @@ impl Node {
         if !self.has_ready() {
             return None;
         }
+
         let mut ready = self.raft.ready();
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
@@ -54,56 +52,86 @@ impl Node {
             self.reads.on_read_state(&state.request_ctx, state.index);
         }
         self.reads.respond_up_to(self.commit());
-        let received = ready.snapshot().metadata.as_ref();
-        let install = received.map(|at| Position { index: at.index, term: at.term });
-        let log = self.raft.mut_store();
-        if let Some(at) = install {
-            log.reset_to(at);
-            self.writes.clear();
-        }
-        log.append(ready.take_entries().into_iter().map(from_raft));
-        let unwritten = log.take_unwritten();
-        let entries = log.read(unwritten);
-        let first_committed = self.next_committed.max(first_wanted).max(log.first_kept());
-        if let Some(last) = ready.committed_entries().last() {
-            self.next_committed = last.index + 1;
-        }
-        self.writes.extend(entries.last().map(|last| (ready.number(), position(last))));
+
+        // The log in memory is updated first, because the output and the messages read their entries from it.
+        let install = self.take_snapshot(&ready);
+        let persist = self.take_persist(&mut ready);
+        let committed = self.take_committed(&ready, first_wanted);
         let mut output = Output {
             number: ready.number(),
             leadership: (!self.leadership_reported).then_some(self.leadership),
             install,
-            persist: Persist {
-                hard_state: ready.hs().map(hard_state),
-                can_wait: !ready.must_sync() && entries.is_empty(),
-                entries,
-            },
-            committed: log.read(first_committed..self.next_committed),
+            persist,
+            committed,
             reads: self.reads.take_results(),
             snapshots: snapshots.map(|message| (message.to, message.term)).collect(),
             ..Output::default()
         };
         self.leadership_reported = true;
         self.raft.advance_append_async(ready);
-        let log = self.raft.store();
-        let mut messages =
-            self.outbox.coalesce(messages.into_iter().filter_map(|message| message_from_raft(message, log)));
-        self.record_probes(&messages);
-        for response in messages.iter_mut().filter(|message| message.is_positive_response()) {
-            response.encode_hints(Hints::Response { room: None, notice_state: Some(self.notice_state()) });
-        }
+
+        let messages = self.convert_messages(messages);
         self.split_by_durability(messages, &mut output);
+        // These may step raft, which must have its `Ready` back by then.
         for message in to_witness {
             self.on_message_to_witness(message, output.number);
         }
         Some(output)
     }
 
+    /// The position of the snapshot that raft has accepted, if any. It replaces the log in memory.
+    fn take_snapshot(&mut self, ready: &Ready) -> Option<Position> {
+        let metadata = ready.snapshot().metadata.as_ref()?;
+        let at = Position { index: metadata.index, term: metadata.term };
+        self.raft.mut_store().reset_to(at);
+        self.writes.clear();
+        Some(at)
+    }
+
+    /// What must be written. The entries are raft's own, and those that the node has appended itself (`append.rs`).
+    fn take_persist(&mut self, ready: &mut Ready) -> Persist {
+        let log = self.raft.mut_store();
+        log.append(ready.take_entries().into_iter().map(from_raft));
+        let unwritten = log.take_unwritten();
+        let entries = log.read(unwritten);
+        if let Some(last) = entries.last() {
+            self.writes.push_back((ready.number(), last.position()));
+        }
+        let can_wait = !ready.must_sync() && entries.is_empty();
+        Persist { entries, hard_state: ready.hs().map(hard_state), can_wait }
+    }
+
+    /// Raft has only a placeholder for the committed entries, so they are read from the log in memory.
+    fn take_committed(&mut self, ready: &Ready, first_wanted: u64) -> Vec<Entry> {
+        let log = self.raft.store();
+        let first = self.next_committed.max(first_wanted).max(log.first_kept());
+        if let Some(last) = ready.committed_entries().last() {
+            self.next_committed = last.index + 1;
+        }
+        log.read(first..self.next_committed)
+    }
+
+    /// Converts and coalesces raft's messages, and adds the notice state to the responses.
+    fn convert_messages(&mut self, messages: Vec<RaftMessage>) -> Vec<Message> {
+        let log = self.raft.store();
+        let converted = messages.into_iter().filter_map(|message| message_from_raft(message, log));
+        let mut messages = self.outbox.coalesce(converted);
+        self.record_probes(&messages);
+        for response in messages.iter_mut().filter(|message| message.is_positive_response()) {
+            response.encode_extension(Extension::Response {
+                room: None,
+                notice_state: Some(self.notice_state()),
+            });
+        }
+        messages
+    }
+
     /// Splits messages into those sent before the write and those sent after it.
     fn split_by_durability(&mut self, mut messages: Vec<Message>, output: &mut Output) {
         // Once its term is durable, a leader sends without waiting for its write. An earlier vote must wait.
-        let leads = self.is_leader().then_some(self.term());
-        if mem::replace(&mut self.last_led_term, leads) != leads {
+        let led_term = self.is_leader().then_some(self.term());
+        if led_term != self.last_led_term {
+            self.last_led_term = led_term;
             self.barrier = output.number;
         }
         // A member stops when it learns of its removal. Persist the commit index first: after a crash, this member
@@ -113,24 +141,11 @@ impl Node {
             output.persist.can_wait = false;
             self.barrier = output.number;
         }
-        if leads.is_none() || self.barrier > self.durable_output {
-            let needs_durability = |message: &mut Message| {
-                fault!(
-                    Mutant::AckedBeforeDurable,
-                    if message.is_ack() {
-                        return false;
-                    }
-                );
-                fault!(
-                    Mutant::VotedBeforeDurable,
-                    if message.kind == MessageKind::VoteResponse {
-                        return false;
-                    }
-                );
-                !matches!(message.kind, MessageKind::HeartbeatResponse | MessageKind::Propose)
-            };
-            output.send_after = messages.extract_if(.., needs_durability).collect();
+        if led_term.is_none() || self.barrier > self.durable_output {
+            output.send_after = messages.extract_if(.., |message| needs_durability(message)).collect();
         }
+
+        // The node's own messages never wait.
         messages.append(&mut self.messages);
         messages.append(&mut self.reads.take_messages());
         if let Some(recovery) = &mut self.recovery {
@@ -166,4 +181,21 @@ impl Node {
         self.raft.advance_apply_to(index);
         self.raft.mut_store().applied = index;
     }
+}
+
+/// A response to a heartbeat and a forwarded proposal promise nothing about this member's disk.
+fn needs_durability(message: &Message) -> bool {
+    fault!(
+        Mutant::AckedBeforeDurable,
+        if message.is_ack() {
+            return false;
+        }
+    );
+    fault!(
+        Mutant::VotedBeforeDurable,
+        if message.kind == MessageKind::VoteResponse {
+            return false;
+        }
+    );
+    !matches!(message.kind, MessageKind::HeartbeatResponse | MessageKind::Propose)
 }

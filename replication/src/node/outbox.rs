@@ -10,8 +10,15 @@ pub(crate) const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
 pub(crate) struct Outbox {
-    /// Receiver, term and index of the last acknowledgment in this tick.
-    last_ack: Option<(u64, u64, u64)>,
+    /// The last acknowledgment in this tick.
+    last_ack: Option<Ack>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Ack {
+    to: u64,
+    term: u64,
+    index: u64,
 }
 
 impl Outbox {
@@ -21,11 +28,12 @@ impl Outbox {
     }
 
     pub(crate) fn coalesce(&mut self, messages: impl Iterator<Item = Message>) -> Vec<Message> {
+        // Each message has the bytes of its entries beside it.
         let mut coalesced: Vec<(Message, usize)> = Vec::new();
         for mut message in messages.filter(|message| !self.is_duplicate_ack(message)) {
             let bytes = message.entry_bytes();
             let same_stream = |other: &Message| {
-                (other.kind, other.to, other.term) == (message.kind, message.to, message.term)
+                other.kind == message.kind && other.to == message.to && other.term == message.term
             };
             match coalesced.iter_mut().rfind(|(other, _)| same_stream(other)) {
                 Some((last, size)) if continues(last, &message) && *size + bytes <= MAX_MESSAGE_BYTES => {
@@ -43,8 +51,12 @@ impl Outbox {
     }
 
     fn is_duplicate_ack(&mut self, message: &Message) -> bool {
-        let ack = (message.to, message.term, message.index);
-        message.is_ack() && self.last_ack.replace(ack) == Some(ack)
+        if !message.is_ack() {
+            return false;
+        }
+        let ack = Ack { to: message.to, term: message.term, index: message.index };
+        let previous = self.last_ack.replace(ack);
+        previous == Some(ack)
     }
 }
 

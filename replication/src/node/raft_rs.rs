@@ -10,10 +10,10 @@ use entries::{Entry, Error, HardState, Leadership, Membership, Position};
 use raft::eraftpb::ConfChangeV2;
 pub(super) use raft::eraftpb::{Entry as RaftEntry, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
-use raft::{CAMPAIGN_ELECTION, RawNode, ReadOnlyOption, Ready};
-pub(super) use raft::{Error as RaftError, ProgressState, SnapshotStatus, StateRole};
+use raft::{CAMPAIGN_ELECTION, RawNode, ReadOnlyOption};
+pub(super) use raft::{Error as RaftError, ProgressState, Ready, SnapshotStatus, StateRole};
 
-use super::log::MemoryLog;
+use super::log::{EntryTotals, MemoryLog};
 use super::outbox::MAX_MESSAGE_BYTES;
 use super::ready::hard_state;
 use super::{MAX_INFLIGHT_MESSAGES, NodeConfig, logger};
@@ -40,7 +40,7 @@ pub(super) struct Progress {
 
 /// The ordinary interface, with the names of `RawNode`.
 impl Raft {
-    /// Assumes that raft ignores the fields that hold hints (`hints.rs`), except the term of a proposal.
+    /// Assumes that raft ignores the fields that hold extensions (`extension.rs`), except the term of a proposal.
     /// Assumes that it passes a size limit to `Storage::entries` exactly if it reads entries for a message or a `Ready`,
     /// and that it then uses only the position of the last one (`log.rs`).
     pub(super) fn new(config: &NodeConfig, log: MemoryLog) -> Result<Raft, Error> {
@@ -249,13 +249,16 @@ impl Raft {
         index.min(shared.saturating_add(1))
     }
 
-    /// The number and data bytes of the entries that no `Ready` has included. Assumes that raft keeps a running total,
-    /// in which each entry counts as its data plus a constant.
-    pub(super) fn unwritten(&self) -> (usize, usize) {
+    /// The entries that no `Ready` has included. Assumes that raft keeps a running total, in which each entry counts as
+    /// its data plus a constant.
+    pub(super) fn unwritten(&self) -> EntryTotals {
         let unstable = &self.raw.raft.raft_log.unstable;
-        let fields = unstable.entries.len() * entry_approximate_size(&RaftEntry::default());
-        let (count, bytes) = self.store().measure(self.store().unwritten().start..unstable.offset);
-        (count + unstable.entries.len(), bytes + unstable.entries_size - fields)
+        let overhead = unstable.entries.len() * entry_approximate_size(&RaftEntry::default());
+        let in_store = self.store().measure(self.store().unwritten().start..unstable.offset);
+        EntryTotals {
+            count: in_store.count + unstable.entries.len(),
+            bytes: in_store.bytes + unstable.entries_size - overhead,
+        }
     }
 
     /// Whether raft's log is the store, without newer entries or a snapshot.
@@ -357,11 +360,15 @@ impl Raft {
     /// nor frees a place in the window, and still counts the response for reads and as activity.
     pub(super) fn step_without_append(&mut self, response: RaftMessage) -> Result<(), RaftError> {
         let from = response.from;
-        let progress = self.raw.raft.mut_prs().get_mut(from);
-        let before = progress.map(|it| (mem::replace(&mut it.state, ProgressState::Snapshot), it.paused));
+        let Some(progress) = self.raw.raft.mut_prs().get_mut(from) else { return self.raw.step(response) };
+        let state = mem::replace(&mut progress.state, ProgressState::Snapshot);
+        let paused = progress.paused;
+
         let stepped = self.raw.step(response);
-        if let Some((progress, before)) = self.raw.raft.mut_prs().get_mut(from).zip(before) {
-            (progress.state, progress.paused) = before;
+
+        if let Some(progress) = self.raw.raft.mut_prs().get_mut(from) {
+            progress.state = state;
+            progress.paused = paused;
         }
         stepped
     }

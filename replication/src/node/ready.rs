@@ -49,7 +49,8 @@ impl Output {
 }
 
 pub(crate) fn snapshot_to_raft(
-    (from, term): (u64, u64),
+    from: u64,
+    term: u64,
     to: u64,
     at: Position,
     membership: &Membership,
@@ -69,8 +70,10 @@ pub(crate) fn hard_state(raft: &RaftHardState) -> HardState {
 
 /// Returns `None` for local message types, snapshots, ReadIndex messages, and an append whose entries have left the log.
 pub(crate) fn message_from_raft(message: RaftMessage, log: &MemoryLog) -> Option<Message> {
-    let is_read_index = matches!(message.msg_type, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp);
-    let kind = MessageKind::from_number(message.msg_type as u64).filter(|_| !is_read_index)?;
+    if matches!(message.msg_type, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp) {
+        return None;
+    }
+    let kind = MessageKind::from_number(message.msg_type as u64)?;
     Some(Message {
         kind,
         to: message.to,

@@ -71,14 +71,17 @@ impl Recovery {
         let from = message.to;
         let to = message.from;
         self.contacted.push(to);
-        self.messages.push(match self.fence {
+        let reply = match self.fence {
+            // Step 2.
             Some(term) => Message { from, to, term, ..Message::empty(TimeoutNow) },
+            // Step 1.
             None => {
                 let (_, context) = reads.fresh_context();
                 self.sent_contexts.truncate(MAX_TRACKED_REQUESTS - 1);
                 self.sent_contexts.push_front(context.clone());
                 read_message(ReadRequest, from, to, context)
             }
-        });
+        };
+        self.messages.push(reply);
     }
 }

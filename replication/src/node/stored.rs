@@ -128,10 +128,8 @@ impl Node {
     pub(super) fn require_snapshot_if_unknown(&mut self, response: &Message) {
         let member = response.from;
         let is_unknown = !response.is_ack() && !self.has_same_history(member);
-        let lacked = is_unknown
-            .then(|| self.next_after(response))
-            .flatten()
-            .filter(|next| self.is_served_from_disk(member, *next));
+        let next = if is_unknown { self.next_after(response) } else { None };
+        let lacked = next.filter(|next| self.is_served_from_disk(member, *next));
         self.raft.require_snapshot(member, lacked);
     }
 
@@ -147,26 +145,31 @@ impl Node {
     }
 
     fn is_served_from_disk(&self, member: u64, next: u64) -> bool {
-        // A follower with an empty log gets a snapshot.
-        (self.first_available().max(2)..self.raft.store().first_kept()).contains(&next)
+        let log = self.raft.store();
+        (log.first_for_peers()..log.first_kept()).contains(&next)
             && self.raft.progress(member).is_some_and(|progress| progress.state != ProgressState::Snapshot)
             && self.is_responding(member)
     }
 
     /// A follower for which too few entries have been read, and the indexes that it lacks.
     pub(crate) fn next_read(&self) -> Option<(u64, Range<u64>)> {
+        self.followers.keys().find_map(|&member| Some((member, self.indexes_to_read(member)?)))
+    }
+
+    fn indexes_to_read(&self, member: u64) -> Option<Range<u64>> {
         let log = self.raft.store();
-        self.followers.keys().find_map(|&member| {
-            let next = self.next_on_disk(member)?;
-            let from = match log.stored.windows.get(&member) {
-                Some(window) if (window.indexes().start..=window.indexes().end).contains(&next) => {
-                    (window.bytes_from(next) < self.read_bytes()).then_some(window.indexes().end)?
+        let next = self.next_on_disk(member)?;
+        let from = match log.stored.windows.get(&member) {
+            Some(window) if (window.indexes().start..=window.indexes().end).contains(&next) => {
+                if window.bytes_from(next) >= self.read_bytes() {
+                    return None;
                 }
-                // A probe has the fingerprint of the previous entry: see `raft_core/divergence.rs`.
-                _ => self.first_available().max(next - 1),
-            };
-            (from < log.first_kept()).then(|| (member, from..log.first_kept()))
-        })
+                window.indexes().end
+            }
+            // A probe has the fingerprint of the previous entry: see `raft_core/divergence.rs`.
+            _ => self.first_available().max(next - 1),
+        };
+        (from < log.first_kept()).then(|| from..log.first_kept())
     }
 
     /// The size of one read.
@@ -188,9 +191,13 @@ impl Node {
             window.total_bytes += size_of_entry(&entry);
             window.entries.push_back((before, entry));
         }
+
+        // Raft sends one append a call, so the calls go on while the follower's next index moves.
         self.limit_inflight();
         let mut previous = None;
-        while let Some(next) = self.next_on_disk(member).filter(|next| Some(*next) != previous) {
+        while let Some(next) = self.next_on_disk(member)
+            && previous != Some(next)
+        {
             previous = Some(next);
             self.raft.send_append(member);
         }
@@ -206,7 +213,9 @@ impl Node {
             let matched = self.raft.progress(member).map_or(0, |progress| progress.matched);
             let total_bytes = window.total_bytes;
             let is_dropped = |(before, entry): &mut (u64, Entry)| {
-                entry.index + 1 < next && (entry.index < matched || total_bytes - *before > max_bytes)
+                // The entry before the next one stays, for the fingerprint in a probe.
+                let is_passed = entry.index + 1 < next;
+                is_passed && (entry.index < matched || total_bytes - *before > max_bytes)
             };
             while window.entries.pop_front_if(is_dropped).is_some() {}
             true

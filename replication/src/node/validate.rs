@@ -9,7 +9,7 @@ use std::fmt;
 use entries::{Entry, EntryKind, Membership, MembershipChange, Position};
 use mutants::fault;
 
-use crate::hints::Hints;
+use crate::extension::Extension;
 use crate::transport::Message;
 use crate::transport::MessageKind::*;
 use crate::witness::is_witness;
@@ -46,7 +46,7 @@ pub enum DropReason {
     NoMemory,
     /// A snapshot's membership cannot be decoded, has no voter, or lacks this member.
     Membership,
-    /// One of Graven's additions to the message is malformed.
+    /// Graven's extension of the message is malformed.
     Hint,
 }
 
@@ -98,8 +98,8 @@ pub(super) const MAX_TERM_OR_INDEX: u64 = 1 << 62;
 /// For ReadIndex and campaign contexts. etcd's have 8 and 16 bytes.
 const MAX_CONTEXT_BYTES: usize = 256;
 
-pub(crate) fn validate(message: &Message, hints: &Hints, view: &LogView) -> Result<(), DropReason> {
-    validate_fields(message, hints, view)?;
+pub(crate) fn validate(message: &Message, extension: &Extension, view: &LogView) -> Result<(), DropReason> {
+    validate_fields(message, extension, view)?;
     match message.kind {
         Append | Heartbeat if view.is_leader && message.term == view.term => Err(DropReason::Term),
         Append => validate_append(message),
@@ -112,7 +112,7 @@ pub(crate) fn validate(message: &Message, hints: &Hints, view: &LogView) -> Resu
         }
         AppendResponse | HeartbeatResponse if !view.sender_is_member => Err(DropReason::NotMember),
         AppendResponse => validate_ack(message, view),
-        Propose => validate_proposal(message, hints, view),
+        Propose => validate_proposal(message, extension, view),
         // A follower would forward it with a term set, which makes raft panic.
         TransferLeader if !view.is_leader || message.term != view.term => Err(DropReason::NotLeader),
         // Raft assumes that a candidate's log is persisted.
@@ -129,7 +129,7 @@ pub(crate) fn validate(message: &Message, hints: &Hints, view: &LogView) -> Resu
     }
 }
 
-fn validate_fields(message: &Message, hints: &Hints, view: &LogView) -> Result<(), DropReason> {
+fn validate_fields(message: &Message, extension: &Extension, view: &LogView) -> Result<(), DropReason> {
     // etcd forwards these with the original sender, which may have become the leader.
     let is_forwarded = matches!(message.kind, Propose | ReadRequest);
     let is_misaddressed = message.to != view.id;
@@ -142,10 +142,12 @@ fn validate_fields(message: &Message, hints: &Hints, view: &LogView) -> Result<(
     if numbers.into_iter().any(|number| number > MAX_TERM_OR_INDEX) {
         return Err(DropReason::Index);
     }
-    if is_forwarded != (message.term == 0) || message.term.max(hints.bound_term()) > MAX_TERM_OR_INDEX {
+    // Forwarded messages have no term, and all others have one.
+    let has_term = message.term != 0;
+    if has_term == is_forwarded || message.term.max(extension.bound_term()) > MAX_TERM_OR_INDEX {
         return Err(DropReason::Term);
     }
-    if matches!(hints, Hints::Malformed) {
+    if matches!(extension, Extension::Malformed) {
         return Err(DropReason::Hint);
     }
     let entries_fit = match message.kind {
@@ -160,7 +162,8 @@ fn validate_fields(message: &Message, hints: &Hints, view: &LogView) -> Result<(
 
 /// Checks that a snapshot from the leader of `term` agrees with the committed log and includes this member.
 pub(crate) fn validate_snapshot(
-    (from, term): (u64, u64),
+    from: u64,
+    term: u64,
     at: Position,
     membership: &Membership,
     commit: Position,
@@ -193,7 +196,8 @@ fn validate_append(message: &Message) -> Result<(), DropReason> {
         return Err(DropReason::Term);
     }
     for entry in &message.entries {
-        if entry.index != index + 1 || entry.term < term || entry.term == 0 || entry.term > message.term {
+        let is_term_possible = entry.term != 0 && (term..=message.term).contains(&entry.term);
+        if entry.index != index + 1 || !is_term_possible {
             return Err(DropReason::Entries);
         }
         validate_entry(entry)?;
@@ -210,7 +214,7 @@ fn validate_ack(message: &Message, view: &LogView) -> Result<(), DropReason> {
     Ok(())
 }
 
-fn validate_proposal(message: &Message, hints: &Hints, view: &LogView) -> Result<(), DropReason> {
+fn validate_proposal(message: &Message, extension: &Extension, view: &LogView) -> Result<(), DropReason> {
     if !view.sender_is_member {
         return Err(DropReason::NotMember);
     }
@@ -218,7 +222,7 @@ fn validate_proposal(message: &Message, hints: &Hints, view: &LogView) -> Result
         return Err(DropReason::Entries);
     }
     // Membership changes are never bound to a term.
-    if hints.bound_term() != 0 && message.entries.iter().any(|entry| entry.kind != EntryKind::Proposal) {
+    if extension.bound_term() != 0 && message.entries.iter().any(|entry| entry.kind != EntryKind::Proposal) {
         return Err(DropReason::Hint);
     }
     message.entries.iter().try_for_each(validate_entry)

@@ -126,10 +126,12 @@ impl Node {
         let is_alone = alone_from != 0 && self.is_leader();
         let lacked = || alone_from.max(self.peer_matched().unwrap_or(0) + 1);
         let leader = self.leadership.leader;
+        let follows = leader != 0 && leader != self.id;
         let is_reachable = id != 0 && !self.witness.requests.has_failed();
         let refuses_both = self.witness.evidence.refuses_both && leader == 0 && !self.is_accepted();
         let may_take_over = || self.witness.refusing_reads.is_some() && self.is_accepted();
         fault!(WitnessFault::ReadyAfterReturn, let is_reachable = false);
+
         let mut status = WitnessStatus::default();
         status.witness = id;
         status.is_alone = is_alone;
@@ -139,7 +141,7 @@ impl Node {
         status.refuses_both = refuses_both;
         status.is_unsettled = self.is_leader() && (self.witness.may_be_named || !self.peer_has_all());
         status.can_return = self.can_return();
-        status.awaits_return = is_reachable && ![0, self.id].contains(&leader) && !may_take_over();
+        status.awaits_return = is_reachable && follows && !may_take_over();
         status
     }
 
@@ -155,11 +157,16 @@ impl Node {
         };
         let now = self.ticks;
         let witness = &mut self.witness;
-        let operation = operation.or(witness.requests.is_read_due(now).then_some(Operation::Read))?;
+        let operation = match operation {
+            Some(operation) => operation,
+            None if witness.requests.is_read_due(now) => Operation::Read,
+            None => return None,
+        };
         Some(witness.requests.start(now, witness.id, operation))
     }
 
-    pub(crate) fn witness_responded(&mut self, Response { id, outcome }: Response) {
+    pub(crate) fn witness_responded(&mut self, response: Response) {
+        let Response { id, outcome } = response;
         if !self.witness.requests.is_for_current_witness(id) {
             return;
         }
@@ -175,7 +182,9 @@ impl Node {
         };
         fault!(WitnessFault::UnknownIsFailure, let result = result.or(Some((WitnessRecord::default(), true))));
         let result = result.filter(|(record, _)| record.term <= MAX_TERM_OR_INDEX);
-        let operation = self.witness.requests.finish(self.ticks, id, result.is_none());
+
+        let has_failed = result.is_none();
+        let operation = self.witness.requests.finish(self.ticks, id, has_failed);
         fault!(WitnessFault::LatestRequestOnly, {
             let grants_alone =
                 |(record, is_granted): (WitnessRecord, bool)| is_granted && record.alone == self.id;
@@ -185,7 +194,9 @@ impl Node {
         });
         self.witness.evidence.may_elect |= operation.is_some();
         let wants_return = std::mem::take(&mut self.witness.wants_return);
-        let Some((operation, (record, is_granted))) = operation.zip(result) else { return };
+        let Some(operation) = operation else { return };
+        let Some((record, is_granted)) = result else { return };
+
         self.witness.record = record;
         self.remember_record(record);
         match operation {
@@ -231,9 +242,9 @@ impl Node {
     pub(super) fn update_witness(&mut self) {
         let voters = || self.membership.voters.iter().copied();
         let id = voters().find(|voter| is_witness(*voter)).unwrap_or(0);
-        let peer = voters().find(|voter| id != 0 && ![id, self.id].contains(voter)).unwrap_or(0);
+        let peer = voters().find(|&voter| id != 0 && voter != id && voter != self.id).unwrap_or(0);
         let witness = &mut self.witness;
-        if (id, peer) == (witness.id, witness.peer) {
+        if id == witness.id && peer == witness.peer {
             return;
         }
         witness.peer = peer;
@@ -277,6 +288,7 @@ impl Node {
         witness.requested_mark = 0;
         witness.vote = None;
         witness.requests.on_leadership_change(self.leadership);
+
         if self.leadership.is_leader {
             if witness.record.alone == self.id {
                 witness.alone_from = witness.alone_from.max(1);
@@ -302,7 +314,11 @@ impl Node {
         }
         self.witness.requests.tick(self.ticks);
         self.wait_for_pending_write();
-        let Some(matched) = self.peer_matched().filter(|_| self.is_leader()) else { return };
+        if !self.is_leader() {
+            return;
+        }
+
+        let Some(matched) = self.peer_matched() else { return };
         let is_steady = self.witness.monitor.tick(self.ticks, matched, self.raft.durable_index());
         fault!(WitnessFault::ReturnWaitsForPeer, let is_steady = self.is_responding(self.witness.peer));
         let is_alone = self.witness.mode == Mode::Alone;
@@ -383,7 +399,8 @@ impl Node {
 
     /// Handles a message from raft to W, which the output with this number would have had.
     pub(super) fn on_message_to_witness(&mut self, message: RaftMessage, output: u64) {
-        let (term, last) = (message.term, Position { index: message.index, term: message.log_term });
+        let term = message.term;
+        let last = Position { index: message.index, term: message.log_term };
         match message.msg_type {
             _ if message.to != self.witness.id => {}
             MessageType::MsgRequestPreVote if term == self.term() + 1 => {
@@ -401,40 +418,58 @@ impl Node {
 }
 
 impl Node {
+    /// The change of the record that this leader needs, if one is due.
     fn next_write(&mut self, inputs: WitnessInputs) -> Option<Operation> {
-        let now = self.ticks;
-        let term = self.term();
-        let matched = self.peer_matched();
         // Rule return-before-stop.
         if inputs.is_stopping && self.can_return() {
             self.stop_acking_for_witness();
         }
         if self.witness.mode == Mode::Alone {
-            // Rule mark-covers-first-write: a copy of this disk from before that write must not reach the mark.
-            let Witness { record, alone_from, acked, .. } = self.witness;
-            let is_due = record.mark.index.max(matched?) < alone_from && alone_from <= acked;
-            fault!(WitnessFault::MarkCoversFirstWrite, let is_due = false);
-            fault!(WitnessFault::MarkInOwnTerm, let is_due = false);
-            return (is_due && self.witness.requests.may_return(now))
-                .then(|| Operation::GoAlone { term, mark: self.position_at(acked) });
+            return self.next_mark();
         }
-        let needed = self.return_index();
+
         let peer_has_all = self.peer_has_all();
-        if peer_has_all && std::mem::take(&mut self.witness.alone_from) != 0 {
+        if peer_has_all && self.witness.alone_from != 0 {
+            self.witness.alone_from = 0;
             tracing::info!("the other member has all entries; writes have two copies again");
         }
-        let cause = matched.map_or(Some(Cause::NoPeer), |matched| self.witness.monitor.cause(now, matched));
+        if let Some(cause) = self.cause_to_go_alone()
+            && self.may_go_alone(inputs)
+        {
+            let is_due = self.witness.requests.may_go_alone(self.ticks);
+            return is_due.then(|| self.request_alone(cause));
+        }
+
+        // Rule return-waits-for-peer.
+        let term = self.term();
+        let mark = peer_has_all.then_some(Position { index: self.return_index(), term });
+        fault!(WitnessFault::ReturnWaitsForPeer, let mark = self.peer_matched().map(|index| self.position_at(index)));
+        let mark = mark?;
+        let is_due = self.witness.mode == Mode::Unsettled && self.witness.requests.may_return(self.ticks);
+        is_due.then_some(Operation::Return { term, mark })
+    }
+
+    /// Rule mark-covers-first-write: a copy of this disk from before the first write alone must not reach the mark.
+    fn next_mark(&self) -> Option<Operation> {
+        let Witness { record, alone_from, acked, .. } = self.witness;
+        let matched = self.peer_matched()?;
+        let is_due = record.mark.index.max(matched) < alone_from && alone_from <= acked;
+        fault!(WitnessFault::MarkCoversFirstWrite, let is_due = false);
+        fault!(WitnessFault::MarkInOwnTerm, let is_due = false);
+        if !is_due || !self.witness.requests.may_return(self.ticks) {
+            return None;
+        }
+        Some(Operation::GoAlone { term: self.term(), mark: self.position_at(acked) })
+    }
+
+    fn cause_to_go_alone(&self) -> Option<Cause> {
+        let Some(matched) = self.peer_matched() else { return Some(Cause::NoPeer) };
+        if let Some(cause) = self.witness.monitor.cause(self.ticks, matched) {
+            return Some(cause);
+        }
         // A leader that is elected again does not wait for a peer that was behind.
         let was_alone = self.witness.alone_from != 0 && self.witness.mode == Mode::Together;
-        let cause = cause.or(was_alone.then_some(Cause::WasAlone));
-        if let Some(cause) = cause.filter(|_| self.may_go_alone(inputs)) {
-            return self.witness.requests.may_go_alone(now).then(|| self.request_alone(cause));
-        }
-        // Rule return-waits-for-peer.
-        let mark = peer_has_all.then_some(Position { index: needed, term });
-        fault!(WitnessFault::ReturnWaitsForPeer, let mark = matched.map(|index| self.position_at(index)));
-        let is_due = self.witness.mode == Mode::Unsettled && self.witness.requests.may_return(now);
-        mark.filter(|_| is_due).map(|mark| Operation::Return { term, mark })
+        was_alone.then_some(Cause::WasAlone)
     }
 
     /// A return never lowers the mark: a member may remember the higher one, and expects it of every later leader.

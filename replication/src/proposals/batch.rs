@@ -35,6 +35,15 @@ pub(crate) struct ProposalBatch<T> {
     pub(crate) is_validated: bool,
 }
 
+/// The result of [`ProposalBatch::retain`].
+pub(crate) struct Filtered<T> {
+    /// `None` if no proposal is left.
+    pub(crate) kept: Option<ProposalBatch<T>>,
+    /// The tickets of the other proposals, and the bytes that they have reserved.
+    pub(crate) removed: Vec<T>,
+    pub(crate) removed_bytes: usize,
+}
+
 impl<T> ProposalBatch<T> {
     /// `callers` must be empty; its allocation is reused.
     pub(crate) fn new(capacity: usize, callers: VecDeque<Caller<T>>, term: Option<u64>) -> ProposalBatch<T> {
@@ -111,11 +120,8 @@ impl<T> ProposalBatch<T> {
         self.callers
     }
 
-    /// Filters the batch. Returns the rest of it, the tickets of the removed proposals, and their reserved bytes.
-    pub(crate) fn retain(
-        self,
-        mut keep: impl FnMut(&[u8], SpaceEffect, &T) -> bool,
-    ) -> (Option<ProposalBatch<T>>, Vec<T>, usize) {
+    /// Keeps the proposals that `keep` accepts. They are copied into a new batch.
+    pub(crate) fn retain(self, mut keep: impl FnMut(&[u8], SpaceEffect, &T) -> bool) -> Filtered<T> {
         let mut kept = ProposalBatch::new(0, VecDeque::new(), self.term);
         let mut removed = Vec::new();
         let mut removed_bytes = 0;
@@ -132,7 +138,8 @@ impl<T> ProposalBatch<T> {
                 removed.push(ticket);
             }
         }
-        ((!kept.callers.is_empty()).then_some(kept), removed, removed_bytes)
+        let kept = (!kept.callers.is_empty()).then_some(kept);
+        Filtered { kept, removed, removed_bytes }
     }
 }
 
@@ -161,7 +168,8 @@ mod tests {
 
     #[test]
     fn retain_keeps_only_matching_proposals() {
-        let (kept, removed, removed_bytes) = batch().retain(|_, effect, _| effect == SpaceEffect::Frees);
+        let Filtered { kept, removed, removed_bytes } =
+            batch().retain(|_, effect, _| effect == SpaceEffect::Frees);
         let kept = kept.expect("two are left");
         assert_eq!((kept.frees.clone(), kept.bytes(), kept.term()), (vec![0, 1], 40, Some(7)));
         assert!(kept.proposals().eq([&[1u8; 10][..], &[3; 30]]));

@@ -115,7 +115,11 @@ impl<T> PendingProposals<T> {
 
     /// Like `take_by_id`, unless the proposal was last sent in a later term than `term`.
     pub(crate) fn take_sent_by(&mut self, id: u64, term: u64) -> Option<Forwarded<T>> {
-        self.forwarded.extract_if(id..=id, |_, entry| entry.sent.term <= term).next().map(|(_, entry)| entry)
+        let forwarded = self.forwarded.get(&id)?;
+        if forwarded.sent.term > term {
+            return None;
+        }
+        self.forwarded.remove(&id)
     }
 
     /// Removes the proposals that may be resent, and are bound to a term before `term`.

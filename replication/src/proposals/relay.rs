@@ -13,6 +13,12 @@ pub(crate) struct Relayed {
     arrival_tick: u64,
 }
 
+/// The oldest proposals, which make one batch.
+pub(crate) struct NextProposals {
+    pub(crate) count: usize,
+    pub(crate) bytes: usize,
+}
+
 #[derive(Default)]
 pub(crate) struct Relay {
     proposals: VecDeque<Relayed>,
@@ -35,22 +41,24 @@ impl Relay {
         !self.proposals.is_empty()
     }
 
-    /// The number and size of the oldest proposals up to `max_bytes` (at least one).
-    pub(crate) fn next_proposals(&self, max_bytes: usize) -> (usize, usize) {
+    /// The oldest proposals up to `max_bytes`. The first may be larger.
+    pub(crate) fn next_proposals(&self, max_bytes: usize) -> NextProposals {
         let mut count = 0;
         let mut bytes = 0;
         for size in self.proposals.iter().map(|next| next.entry.size()) {
             if count > 0 && bytes + size > max_bytes {
                 break;
             }
-            count = count + 1;
-            bytes = bytes + size;
+            count += 1;
+            bytes += size;
         }
-        (count, bytes)
+        NextProposals { count, bytes }
     }
 
     pub(crate) fn take_proposal(&mut self) -> Option<Relayed> {
-        self.proposals.pop_front().inspect(|next| self.bytes -= next.entry.size())
+        let next = self.proposals.pop_front()?;
+        self.bytes -= next.entry.size();
+        Some(next)
     }
 
     pub(crate) fn next_change(&self) -> Option<&Entry> {
@@ -58,7 +66,9 @@ impl Relay {
     }
 
     pub(crate) fn take_change(&mut self) -> Option<Entry> {
-        self.changes.pop_front().map(|next| next.entry).inspect(|entry| self.bytes -= entry.size())
+        let next = self.changes.pop_front()?;
+        self.bytes -= next.entry.size();
+        Some(next.entry)
     }
 
     /// Drops entries that arrived before this tick.

@@ -15,6 +15,8 @@ use crate::proposals::batch::{Caller, ProposalBatch};
 
 /// The size of a batch, unless one proposal is larger. The allocator maps much larger buffers anew each time.
 const MAX_BUFFER_BYTES: usize = 96 << 10;
+/// A new batch reserves callers for proposals of the size of its first one, but of at least this size.
+const MIN_EXPECTED_PROPOSAL_BYTES: usize = 256;
 
 /// The proposals of one turn of an event loop, for [`Proposer::propose_all`](crate::Proposer::propose_all). Its bytes
 /// count against no limit until then.
@@ -63,10 +65,12 @@ impl<T> ProposalBuffer<T> {
 
     /// A full batch does not grow, because that would copy it.
     fn start_batch(&mut self, bytes: usize) {
-        let expected = (self.previous_bytes + self.previous_bytes / 4).saturating_sub(self.bytes);
-        let capacity = expected.max(self.bytes).clamp(INITIAL_BATCH_BYTES, MAX_BUFFER_BYTES).max(bytes);
+        // The turn is expected to be a quarter larger than the previous one. Beyond that, each batch doubles the buffer.
+        let expected_total = self.previous_bytes + self.previous_bytes / 4;
+        let expected = expected_total.saturating_sub(self.bytes).max(self.bytes);
+        let capacity = expected.clamp(INITIAL_BATCH_BYTES, MAX_BUFFER_BYTES).max(bytes);
         let mut callers = self.spare_callers.take().unwrap_or_default();
-        callers.reserve(capacity / bytes.max(256));
+        callers.reserve(capacity / bytes.max(MIN_EXPECTED_PROPOSAL_BYTES));
         let mut batch = ProposalBatch::new(capacity, callers, None);
         batch.is_validated = true;
         self.batches.push(batch);
@@ -107,12 +111,15 @@ impl<T> Queue<T> {
             let admit = |batch| self.reserve_each(batch, &mut reject);
             *batches = mem::take(batches).into_iter().filter_map(admit).collect();
         }
+
         let wake = if self.forwards.load(Ordering::Relaxed) { Wake::Caller } else { Wake::Worker };
         fault!(DriverFault::BufferWakesNoWorker, let wake = Wake::Deferred);
         let put = self.put(wake, |inputs| {
             inputs.proposals.extend(batches.drain(..));
             *spare_callers = inputs.spare_callers.pop();
         });
+
+        // The queue is closed, and has not taken the batches.
         let Err(why) = put else { return };
         for caller in batches.drain(..).flat_map(ProposalBatch::into_callers) {
             reject(self.cancel_reservation(caller.length(), Some(caller.ticket), why), None);
@@ -141,15 +148,17 @@ impl<T> Queue<T> {
         reject: &mut impl FnMut(Rejected<T>, Option<(Vec<u8>, SpaceEffect)>),
     ) -> Option<ProposalBatch<T>> {
         let mut reasons = Vec::new();
-        let (kept, removed, _) = batch.retain(|proposal, effect, _| {
-            let copy = |why| (why == RejectReason::TooMany).then(|| (proposal.to_vec(), effect));
-            self.reserve(proposal.len(), effect).map_err(|why| reasons.push((why, copy(why)))).is_ok()
+        let filtered = batch.retain(|proposal, effect, _| {
+            let Err(why) = self.reserve(proposal.len(), effect) else { return true };
+            // After `TooMany` the caller may wait for room, so it gets its proposal back.
+            let copy = (why == RejectReason::TooMany).then(|| (proposal.to_vec(), effect));
+            reasons.push((why, copy));
+            false
         });
-        removed
-            .into_iter()
-            .zip(reasons)
-            .for_each(|(ticket, (why, copy))| reject(Rejected { ticket, why }, copy));
-        kept
+        for (ticket, (why, copy)) in filtered.removed.into_iter().zip(reasons) {
+            reject(Rejected { ticket, why }, copy);
+        }
+        filtered.kept
     }
 }
 

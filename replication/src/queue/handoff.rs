@@ -68,18 +68,22 @@ pub(crate) struct Wakeup {
 
 impl Wakeup {
     pub(crate) fn send(self) {
-        self.worker.into_iter().for_each(Runner::wake_worker);
-        self.timer.iter().for_each(Thread::unpark);
+        if let Some(worker) = self.worker {
+            worker.wake_worker();
+        }
+        if let Some(timer) = self.timer {
+            timer.unpark();
+        }
     }
 }
 
 /// `T` is the ticket. Every caller writes the handoff, so it shares no cache line.
 #[repr(align(128))]
 pub(crate) struct Handoff<T> {
-    shared: Mutex<Shared<T>>,
+    state: Mutex<HandoffState<T>>,
 }
 
-struct Shared<T> {
+struct HandoffState<T> {
     inputs: Inputs<T>,
     request: Request,
     active: usize,
@@ -90,19 +94,24 @@ struct Shared<T> {
     closed: Option<RejectReason>,
 }
 
-impl<T> Shared<T> {
+impl<T> HandoffState<T> {
     fn due(&self) -> Due {
         self.inputs.due(self.request.hold).min(self.request.due)
     }
 
     fn enter(&mut self) -> Entered {
-        self.runner.as_ref()?.upgrade().inspect(|_| self.active += 1)
+        let runner = self.runner.as_ref()?.upgrade()?;
+        self.active += 1;
+        Some(runner)
     }
 
     /// Makes sure that the next step takes place in time.
     fn schedule(&mut self) -> Wakeup {
+        // An active thread will schedule the step when it leaves.
         let due = if self.active > 0 { Due::Never } else { self.due() };
         let worker = if due == Due::Now { self.enter() } else { None };
+
+        // The timer is woken if it would sleep past a tick or a deadline that raft now needs.
         fault!(DriverFault::MissesDeadline, let due = Due::Never);
         let idle_ticks = self.request.idle_ticks;
         fault!(DriverFault::TicksStayOff, let idle_ticks = u32::MAX);
@@ -116,7 +125,7 @@ impl<T> Shared<T> {
 
 impl<T> Handoff<T> {
     pub(crate) fn new() -> Handoff<T> {
-        let shared = Shared {
+        let state = HandoffState {
             inputs: Inputs::default(),
             request: Request::default(),
             active: 0,
@@ -124,11 +133,11 @@ impl<T> Handoff<T> {
             timer: None,
             closed: None,
         };
-        Handoff { shared: Mutex::new(shared) }
+        Handoff { state: Mutex::new(state) }
     }
 
-    fn shared(&self) -> MutexGuard<'_, Shared<T>> {
-        self.shared.lock().expect("no thread panics under the input lock")
+    fn lock(&self) -> MutexGuard<'_, HandoffState<T>> {
+        self.state.lock().expect("no thread panics under the input lock")
     }
 
     /// Adds an input, unless the handoff is closed.
@@ -137,99 +146,101 @@ impl<T> Handoff<T> {
         wake: Wake,
         insert: impl FnOnce(&mut Inputs<T>),
     ) -> Result<Entered, RejectReason> {
-        let mut shared = self.shared();
-        if let Some(why) = shared.closed {
+        let mut state = self.lock();
+        if let Some(why) = state.closed {
             return Err(why);
         }
-        insert(&mut shared.inputs);
+        insert(&mut state.inputs);
         if wake == Wake::Deferred {
             return Ok(None);
         }
-        Ok(Self::enter_or_schedule(shared, |_| wake == Wake::Caller))
+        Ok(Self::enter_or_schedule(state, |_| wake == Wake::Caller))
     }
 
     /// Completes `Wake::Deferred`. The caller becomes active if no thread is, and `wants` accepts the inputs.
     pub(crate) fn enter_if_due(&self, wants: impl FnOnce(&Inputs<T>) -> bool) -> Entered {
-        Self::enter_or_schedule(self.shared(), wants)
+        Self::enter_or_schedule(self.lock(), wants)
     }
 
     fn enter_or_schedule(
-        mut shared: MutexGuard<'_, Shared<T>>,
+        mut state: MutexGuard<'_, HandoffState<T>>,
         wants: impl FnOnce(&Inputs<T>) -> bool,
     ) -> Entered {
-        if shared.active == 0 && shared.due() == Due::Now && wants(&shared.inputs) {
-            return shared.enter();
+        if state.active == 0 && state.due() == Due::Now && wants(&state.inputs) {
+            return state.enter();
         }
-        let wakeup = shared.schedule();
-        drop(shared);
+        let wakeup = state.schedule();
+        drop(state);
         wakeup.send();
         None
     }
 
     pub(crate) fn enter(&self) {
-        self.shared().active += 1;
+        self.lock().active += 1;
     }
 
     /// Swaps all inputs with `taken`, which is empty. Call it under raft's lock, which keeps the inputs in order.
     pub(crate) fn take(&self, taken: &mut Inputs<T>) {
-        mem::swap(&mut self.shared().inputs, taken);
+        mem::swap(&mut self.lock().inputs, taken);
     }
 
     /// Call it under raft's lock, so that the newest request counts. Without that lock, pass `None`.
     pub(crate) fn leave(&self, request: Option<Request>) -> Wakeup {
-        let mut shared = self.shared();
-        shared.request = request.unwrap_or(shared.request);
-        shared.active -= 1;
-        shared.schedule()
+        let mut state = self.lock();
+        if let Some(request) = request {
+            state.request = request;
+        }
+        state.active -= 1;
+        state.schedule()
     }
 
     /// Like `leave`, for a worker without a job. It stays active and gets `None` if a step is due.
     pub(crate) fn leave_unless_due(&self, request: Request) -> Option<Wakeup> {
-        let mut shared = self.shared();
-        shared.request = request;
-        if shared.due() == Due::Now {
+        let mut state = self.lock();
+        state.request = request;
+        if state.due() == Due::Now {
             return None;
         }
-        shared.active -= 1;
-        Some(shared.schedule())
+        state.active -= 1;
+        Some(state.schedule())
     }
 
     pub(crate) fn set_runner(&self, runner: Weak<dyn Runner>) {
-        self.shared().runner = Some(runner);
+        self.lock().runner = Some(runner);
     }
 
     /// Whether the timer thread must step raft although no tick is due: a deadline has come, or the member stops.
     pub(crate) fn needs_timer(&self, now: Duration) -> bool {
-        let shared = self.shared();
-        shared.closed.is_some() || matches!(shared.due(), Due::At(time) if time <= now)
+        let state = self.lock();
+        state.closed.is_some() || matches!(state.due(), Due::At(time) if time <= now)
     }
 
     /// Registers the timer thread. It may park until the next tick that raft needs, or an earlier deadline.
     pub(crate) fn arm_timer(&self, next_tick: Duration, interval: Duration) -> Sleep {
-        let mut shared = self.shared();
-        let idle_ticks = shared.request.idle_ticks;
+        let mut state = self.lock();
+        let idle_ticks = state.request.idle_ticks;
         let latest = next_tick + interval * idle_ticks;
-        let until = match shared.due() {
+        let until = match state.due() {
             Due::At(time) => time.min(latest),
             Due::Now | Due::Never => latest,
         };
         let sleep = Sleep { until, idle_ticks };
-        shared.timer = Some((current(), sleep));
+        state.timer = Some((current(), sleep));
         sleep
     }
 
     /// Rejects further inputs. Inputs already queued can still be taken.
     pub(crate) fn close(&self, why: RejectReason) {
-        self.shared().closed = Some(why);
+        self.lock().closed = Some(why);
     }
 
     /// Drops the inputs, and wakes no worker from now on.
     pub(crate) fn end(&self) {
-        let mut shared = self.shared();
-        shared.runner = None;
-        let left = mem::take(&mut shared.inputs);
+        let mut state = self.lock();
+        state.runner = None;
+        let left = mem::take(&mut state.inputs);
         // Destructors may run arbitrary code, so drop outside the lock.
-        drop(shared);
+        drop(state);
         drop(left);
     }
 }

@@ -2,6 +2,10 @@
 //!
 //! Proposals are copied on arrival into the buffer that the log writes from. An event loop does that without a lock
 //! (`buffer.rs`). `handoff.rs` decides which thread takes them.
+//!
+//! A proposal first reserves its place within the `Limits`, and keeps it until the apply stage ends the proposal. A
+//! proposal that is not queued gives its ticket back at once. Nothing here is durable or acknowledged, so a crash loses
+//! only requests whose callers have no response.
 
 pub(crate) mod buffer;
 pub(crate) mod handoff;
@@ -93,9 +97,12 @@ impl<T> Inputs<T> {
 
     /// The entry size, if the only input is one small proposal.
     pub(crate) fn single_small_proposal(&self) -> Option<usize> {
-        let one = |batch: &ProposalBatch<T>| batch.count() == 1 && batch.bytes() < LARGE_PROPOSAL_BYTES;
-        let only = self.proposals.len() == 1 && one(&self.proposals[0]);
-        (only && self.reads.is_empty() && !self.has_events()).then(|| self.proposals[0].size())
+        if self.proposals.len() != 1 || !self.reads.is_empty() || self.has_events() {
+            return None;
+        }
+        let batch = &self.proposals[0];
+        let is_single_small = batch.count() == 1 && batch.bytes() < LARGE_PROPOSAL_BYTES;
+        is_single_small.then(|| batch.size())
     }
 
     /// Takes empty lists for later batches, and frees those that are too many.
@@ -116,8 +123,8 @@ impl<T> Inputs<T> {
             return last.push(proposal, ticket, effect);
         }
         let callers = self.spare_callers.pop().unwrap_or_default();
-        let mut batch =
-            ProposalBatch::new(INITIAL_BATCH_BYTES.max(bytes + INITIAL_BATCH_BYTES / 4), callers, term);
+        let capacity = INITIAL_BATCH_BYTES.max(bytes + INITIAL_BATCH_BYTES / 4);
+        let mut batch = ProposalBatch::new(capacity, callers, term);
         batch.push(proposal, ticket, effect);
         self.proposals.push_back(batch);
     }
@@ -211,25 +218,49 @@ impl<T> Queue<T> {
         if let Err(why) = self.reserve(bytes, admission.effect) {
             return Err(Rejected { ticket, why });
         }
-        let put = if bytes < LARGE_PROPOSAL_BYTES {
-            let mut unsent = Some((proposal, ticket));
-            let forwards = wake == Wake::Worker && self.forwards.load(Ordering::Relaxed);
-            let put = self.put(if forwards { Wake::Caller } else { wake }, |inputs| {
-                let (proposal, ticket) = unsent.take().expect("called once");
-                inputs.pack(proposal, ticket, admission, self.limits.batch_bytes);
-            });
-            put.map_err(|why| (unsent.map(|(_, ticket)| ticket), why))
+        if bytes < LARGE_PROPOSAL_BYTES {
+            self.put_small(proposal, ticket, admission, wake)
         } else {
-            let mut batch = ProposalBatch::new(bytes + INITIAL_BATCH_BYTES, VecDeque::new(), admission.term);
-            batch.push(proposal, ticket, admission.effect);
-            let mut unsent = Some(batch);
-            let put = self.put(wake, |inputs| inputs.proposals.extend(unsent.take()));
-            put.map_err(|why| {
-                let callers = unsent.map(ProposalBatch::into_callers);
-                (callers.and_then(|mut callers| callers.pop_front()).map(|caller| caller.ticket), why)
-            })
-        };
-        put.map_err(|(ticket, why)| self.cancel_reservation(bytes, ticket, why))
+            self.put_large(proposal, ticket, admission, wake)
+        }
+    }
+
+    /// Copies a reserved proposal under the queue's lock, into the batch of the proposals before it.
+    fn put_small(
+        &self,
+        proposal: impl Buf,
+        ticket: T,
+        admission: Admission,
+        wake: Wake,
+    ) -> Result<(), Rejected<T>> {
+        let bytes = proposal.remaining();
+        let forwards = wake == Wake::Worker && self.forwards.load(Ordering::Relaxed);
+        let wake = if forwards { Wake::Caller } else { wake };
+        let mut unsent = Some((proposal, ticket));
+        let put = self.put(wake, |inputs| {
+            let (proposal, ticket) = unsent.take().expect("called once");
+            inputs.pack(proposal, ticket, admission, self.limits.batch_bytes);
+        });
+        put.map_err(|why| self.cancel_reservation(bytes, unsent.map(|(_, ticket)| ticket), why))
+    }
+
+    /// Copies a reserved proposal into a batch of its own, before it takes the queue's lock.
+    fn put_large(
+        &self,
+        proposal: impl Buf,
+        ticket: T,
+        admission: Admission,
+        wake: Wake,
+    ) -> Result<(), Rejected<T>> {
+        let bytes = proposal.remaining();
+        let mut batch = ProposalBatch::new(bytes + INITIAL_BATCH_BYTES, VecDeque::new(), admission.term);
+        batch.push(proposal, ticket, admission.effect);
+        let mut unsent = Some(batch);
+        let put = self.put(wake, |inputs| inputs.proposals.extend(unsent.take()));
+        put.map_err(|why| {
+            let caller = unsent.and_then(|batch| batch.into_callers().pop_front());
+            self.cancel_reservation(bytes, caller.map(|caller| caller.ticket), why)
+        })
     }
 
     pub(crate) fn propose_membership(&self, change: MembershipChange, ticket: T) -> Result<(), Rejected<T>> {
@@ -251,6 +282,8 @@ impl<T> Queue<T> {
             self.rejected.fetch_add(1, Ordering::Relaxed);
             return Err(RejectReason::NoSpace);
         }
+
+        // The counters are raised before they are checked, so two callers cannot both take the last place.
         let count = self.pending.count.fetch_add(1, Ordering::Relaxed);
         let waiting = self.pending.bytes.fetch_add(bytes, Ordering::Relaxed);
         let max_bytes = self.current_limits().pending_bytes_for(bytes, waiting);
@@ -299,8 +332,9 @@ impl<T> Queue<T> {
         let Some(runner) = self.handoff.enter_if_due(wants) else { return false };
         if forwards {
             runner.step();
+            return false;
         }
-        !forwards && runner.complete_proposal()
+        runner.complete_proposal()
     }
 }
 
@@ -314,7 +348,9 @@ impl<T: Send + 'static> ReadQueue for Queue<T> {
     fn enqueue(&self, callback: ReadCallback) {
         let mut unsent = Some(callback);
         let put = self.put(Wake::Caller, |inputs| inputs.reads.extend(unsent.take()));
-        if let (Err(why), Some(callback)) = (put, unsent) {
+        if let Err(why) = put
+            && let Some(callback) = unsent
+        {
             callback(Err(why));
         }
     }

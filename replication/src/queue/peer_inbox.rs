@@ -15,11 +15,11 @@ pub(crate) const MAX_INBOX_BYTES: usize = 64 << 20;
 /// Delivers peer input to the driver. `R` is `Snapshots::Received`. Cheap to clone, thread-safe, non-blocking.
 pub struct PeerInbox<R> {
     sink: Arc<dyn InboxSink>,
-    snapshot: Weak<SnapshotSlot<R>>,
+    snapshot: Weak<SnapshotCell<R>>,
 }
 
 impl<R: Send + 'static> PeerInbox<R> {
-    pub(crate) fn new(sink: Arc<dyn InboxSink>, snapshot: Weak<SnapshotSlot<R>>) -> PeerInbox<R> {
+    pub(crate) fn new(sink: Arc<dyn InboxSink>, snapshot: Weak<SnapshotCell<R>>) -> PeerInbox<R> {
         PeerInbox { sink, snapshot }
     }
 
@@ -68,16 +68,17 @@ impl<R: Send + 'static> PeerInbox<R> {
 
     /// Reports the result of [`send_snapshot`](crate::Transport::send_snapshot), with the same `to` and `term`.
     pub fn snapshot_ended(&self, to: u64, term: u64, delivery: SnapshotDelivery) {
-        self.sink.fill(Wake::Worker, &mut |inbox| inbox.deliveries.push((to, term, delivery)));
+        self.sink
+            .fill(Wake::Worker, &mut |inbox| inbox.deliveries.push(EndedSnapshot { to, term, delivery }));
     }
 
     /// Queues a snapshot from the leader of `term`. It is installed if this member needs it, and dropped otherwise.
     pub fn snapshot_received(&self, from: u64, term: u64, snapshot: Snapshot<R>) {
-        let Some(snapshot_slot) = self.snapshot.upgrade() else { return };
+        let Some(cell) = self.snapshot.upgrade() else { return };
         let mut received = Some(ReceivedSnapshot { from, term, snapshot });
         // A snapshot that was still waiting is dropped after the locks are released.
         self.sink.fill(Wake::Worker, &mut |inbox| {
-            received = snapshot_slot.replace(received.take());
+            received = cell.replace(received.take());
             inbox.has_snapshot = true;
         });
     }
@@ -119,9 +120,8 @@ pub(crate) struct Inbox {
     pub(crate) unreachable: Vec<u64>,
     pub(crate) gone: Vec<u64>,
     pub(crate) witness_responses: Vec<Response>,
-    /// Receiver, term and result of each snapshot sent.
-    pub(crate) deliveries: Vec<(u64, u64, SnapshotDelivery)>,
-    /// A snapshot was put into the [`SnapshotSlot`].
+    pub(crate) deliveries: Vec<EndedSnapshot>,
+    /// A snapshot was put into the [`SnapshotCell`].
     pub(crate) has_snapshot: bool,
     /// From [`PeerInbox::snapshot_diverged`]. The index of the difference takes the place of the state.
     pub(crate) divergence: Option<ReceivedSnapshot<u64>>,
@@ -139,6 +139,13 @@ impl Inbox {
     }
 }
 
+/// The result of a snapshot that this member has sent as the leader of `term`.
+pub(crate) struct EndedSnapshot {
+    pub(crate) to: u64,
+    pub(crate) term: u64,
+    pub(crate) delivery: SnapshotDelivery,
+}
+
 pub(crate) struct ReceivedSnapshot<R> {
     pub(crate) from: u64,
     pub(crate) term: u64,
@@ -146,9 +153,9 @@ pub(crate) struct ReceivedSnapshot<R> {
 }
 
 /// Holds the newest received snapshot. It is separate from the queue because `Proposer<T>` cannot name `R`.
-pub(crate) struct SnapshotSlot<R>(pub(crate) Mutex<Option<ReceivedSnapshot<R>>>);
+pub(crate) struct SnapshotCell<R>(pub(crate) Mutex<Option<ReceivedSnapshot<R>>>);
 
-impl<R> SnapshotSlot<R> {
+impl<R> SnapshotCell<R> {
     pub(crate) fn replace(&self, new: Option<ReceivedSnapshot<R>>) -> Option<ReceivedSnapshot<R>> {
         std::mem::replace(&mut self.0.lock().expect("no thread panics under this lock"), new)
     }

@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Buf;
-use entries::{MembershipChange, RejectReason, SpaceEffect};
+use entries::{LARGE_PROPOSAL_BYTES, MembershipChange, RejectReason, SpaceEffect};
 
 use crate::queue::buffer::ProposalBuffer;
 use crate::queue::handoff::Wake;
-use crate::queue::{Admission, LARGE_PROPOSAL_BYTES, Queue};
+use crate::queue::{Admission, Queue};
 
 /// A proposal that was not queued.
 #[derive(Debug)]
@@ -35,7 +36,7 @@ impl<T> Proposer<T> {
     /// Reports the memory of the process. The [`Limits`](crate::Limits) follow it, but never exceed the configured ones.
     #[doc(hidden)]
     pub fn set_process_memory(&self, bytes: u64) {
-        self.queue.memory_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
+        self.queue.memory_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// The proposals that were queued and have not ended. Unlike the status, it needs no step of raft.
@@ -52,7 +53,7 @@ impl<T> Proposer<T> {
 
     /// Proposes opaque bytes. They are copied once, into the buffer that the log writes from.
     pub fn propose(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
-        self.without_retry(self.try_propose(proposal, ticket, effect, true))
+        self.without_retry(self.queue.propose(proposal, ticket, effect, Wake::Worker))
     }
 
     /// `propose` or `propose_without_wake` for a caller that waits for room after `TooMany`, so that counts as no failure.
@@ -73,7 +74,7 @@ impl<T> Proposer<T> {
     /// Counts a proposal that has found no room, and is not tried again.
     #[doc(hidden)]
     pub fn count_failure(&self) {
-        self.queue.rejected.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        self.queue.rejected.fetch_add(1, Ordering::Relaxed);
     }
 
     fn without_retry(&self, result: Result<(), Rejected<T>>) -> Result<(), Rejected<T>> {
@@ -119,7 +120,8 @@ impl<T> Proposer<T> {
         ticket: T,
         effect: SpaceEffect,
     ) -> Result<(), Rejected<T>> {
-        self.without_retry(self.try_propose(proposal, ticket, effect, false))
+        let wakes = false;
+        self.without_retry(self.try_propose(proposal, ticket, effect, wakes))
     }
 
     /// Completes `propose_without_wake`. If `allow_inline` is set, nothing else is queued and the driver is idle, this

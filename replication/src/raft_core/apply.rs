@@ -2,19 +2,22 @@
 
 use std::collections::VecDeque;
 use std::mem;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use entries::{
-    Entry, EntryKind, Error, Inspect, Leadership, MIN_EARLY_APPLY_BYTES, Maintenance, MembershipChange, Position, Progress,
-    ReplicatedState, format_v1, set_flag,
+    Entry, EntryKind, Error, Inspect, Leadership, MIN_EARLY_APPLY_BYTES, Maintenance, Position, Progress,
+    ReplicatedState, decode_change_in, set_flag,
 };
 use mutants::fault;
 
 use super::RaftCore;
 use crate::apply_stage::{AppliedChange, ApplyBatch, ApplyStage, Entries, Notices};
 use crate::policy::MAX_SHORT_ENTRIES;
-use crate::preparation::position;
 use crate::storage::job::NewLog;
+
+/// An empty queue keeps memory for at most this many entries.
+const MAX_KEPT_CAPACITY: usize = 1024;
 
 /// The work that waits for the apply stage.
 #[derive(Default)]
@@ -75,26 +78,30 @@ impl ApplyQueue {
 
     /// Moves entries to `batch` up to the index `last`, a membership change, or the first that reaches `max_bytes`.
     fn take_run(&mut self, last: u64, max_bytes: u64, batch: &mut Vec<Entry>) {
+        let mut count = 0;
         let mut bytes = 0;
-        let is_taken = |entry: &&Entry| {
-            let is_taken = bytes < max_bytes && entry.index <= last && !entry.is_membership_change();
-            bytes += if is_taken { entry.data.len() as u64 } else { 0 };
-            is_taken
-        };
-        let count = self.committed.iter().take_while(is_taken).count();
+        for entry in &self.committed {
+            if bytes >= max_bytes || entry.index > last || entry.is_membership_change() {
+                break;
+            }
+            count += 1;
+            bytes += entry.data.len() as u64;
+        }
         self.bytes -= bytes;
         batch.extend(self.committed.drain(..count));
     }
 
-    fn pop_if(&mut self, accepts: impl FnOnce(&mut Entry) -> bool) -> Option<Entry> {
-        self.committed.pop_front_if(accepts).inspect(|entry| self.bytes -= entry.data.len() as u64)
+    fn pop(&mut self) -> Option<Entry> {
+        let entry = self.committed.pop_front()?;
+        self.bytes -= entry.data.len() as u64;
+        Some(entry)
     }
 }
 
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn on_leadership_change(&mut self, leadership: Leadership) {
         if !leadership.is_leader {
-            self.local_reads.permit(false);
+            self.local_reads.forbid();
         }
         if leadership.leader != 0 && leadership.leader != self.leader.current.leader {
             self.status.cells().leader_changes.fetch_add(1, Ordering::Relaxed);
@@ -126,9 +133,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         !entry.is_membership_change() || self.storage.durable_output() >= self.apply.change_barrier
     }
 
-    /// The first index and the number of the entries that may be applied while they are being written. They must be
-    /// committed as soon as they are durable here, and large enough to make it worthwhile.
-    fn early_entries(&self) -> Option<(u64, usize)> {
+    /// The indexes of the entries that may be applied while they are being written. They must be committed as soon as
+    /// they are durable here, and large enough to make it worthwhile.
+    fn early_entries(&self) -> Option<Range<u64>> {
         let min_bytes = MIN_EARLY_APPLY_BYTES;
         fault!(Mutant::AnsweredBeforeDurable, let min_bytes = 0);
         let write = self.storage.only_write().filter(|write| write.bytes >= min_bytes)?;
@@ -137,9 +144,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         let is_allowed =
             self.node.is_only_member() && self.node.applied_in_term() && !self.storage.is_blocked();
         fault!(DriverFault::AppliesEarlyWithPeers, let is_allowed = true);
+        if !is_next || !is_allowed {
+            return None;
+        }
         let is_invisible =
-            || first.kind == EntryKind::Proposal as u8 && self.state.inspect().can_apply_early(&first.data);
-        (is_next && is_allowed && is_invisible()).then_some((first.index, write.entries.len()))
+            first.kind == EntryKind::Proposal as u8 && self.state.inspect().can_apply_early(&first.data);
+        is_invisible.then_some(first.index..first.index + write.entries.len() as u64)
     }
 
     fn has_notices(&self) -> bool {
@@ -185,34 +195,52 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !self.has_apply_job() {
             return Ok(None);
         }
+
+        // 1. Whether the batch is short depends on the queue, so this is decided before entries leave it.
         let may_hold_proposals =
             self.policy.shares_log_thread(self.storage.write_latency()) && self.node.is_sole_voter();
         self.apply.is_running_short =
             may_hold_proposals && self.apply_demand().is_some_and(|demand| demand.is_short);
+
+        // 2. A membership change can only begin a batch, because the state must have all earlier entries to validate it.
         let last = only_up_to.unwrap_or(u64::MAX);
         let change = self.take_change(last)?;
         let mut batch = mem::take(self.state.batch());
         batch.change = change;
-        let max_bytes = self.limits.committed_bytes_per_turn.max(1) - u64::from(batch.change.is_some());
-        self.apply.take_run(last, max_bytes, &mut batch.committed.entries);
+
+        // 3. The committed entries follow, up to the next change. A batch takes entries until it has reached the limit,
+        // so a limit of 0 must count as 1, or no entry would ever be applied. The change counts as one byte, so that a
+        // limit of 1 means one entry a batch for changes too.
+        let batch_bytes = self.limits.committed_bytes_per_turn.max(1);
+        let change_bytes = if batch.change.is_some() { 1 } else { 0 };
+        self.apply.take_run(last, batch_bytes - change_bytes, &mut batch.committed.entries);
         self.take_tickets(&mut batch.committed);
+
+        // 4. Taking the tickets ends some proposals and rejects those that were replaced, so the outcomes move after it.
         self.apply.needs_publish |= self.has_notices();
         mem::swap(&mut batch.notices, &mut self.apply.notices);
         mem::swap(&mut batch.outcomes, &mut self.proposals.outcomes);
+
+        // 5. The batch publishes up to `started`. That is fixed before the early entries move `started` beyond the commit
+        // index. Those can follow only when no committed entry is left before them.
         if !self.is_ahead_of_commit() {
-            self.plan_publish(&mut batch, only_up_to.is_none());
+            self.plan_publish(&mut batch, only_up_to);
         }
         if only_up_to.is_none() && self.apply.committed.is_empty() {
             self.plan_early(&mut batch);
         }
+
+        // 6. The last entry of the batch is known now, and so are the preparations that belong to it.
         self.concurrent.lend_up_to(self.apply.started.index, &mut batch.preparations);
         batch.min_prepared = self.concurrent.min_prepared();
+
         *self.state.batch() = batch;
         self.check_apply()?;
         Ok(Some(self.state.borrow()))
     }
 
-    fn plan_publish(&mut self, batch: &mut ApplyBatch<S::Ticket>, may_maintain: bool) {
+    /// Decides whether the batch publishes, and whether it runs maintenance after that.
+    fn plan_publish(&mut self, batch: &mut ApplyBatch<S::Ticket>, only_up_to: Option<u64>) {
         let publishes = mem::take(&mut self.apply.needs_publish);
         if publishes {
             let at = self.apply.started;
@@ -221,11 +249,11 @@ impl<S: ReplicatedState> RaftCore<S> {
             batch.publish = Some((progress, at.term));
             self.apply.publishing = Some(at);
         }
-        if may_maintain
-            && !self.shutdown.is_stopping
-            && (mem::take(&mut self.apply.needs_maintenance) || publishes)
-        {
-            batch.maintain = Some(self.durable_commit());
+        if only_up_to.is_none() && !self.shutdown.is_stopping {
+            let is_requested = mem::take(&mut self.apply.needs_maintenance);
+            if is_requested || publishes {
+                batch.maintain = Some(self.durable_commit());
+            }
         }
         if publishes || batch.maintain.is_some() {
             self.idle.on_batch(batch.maintain);
@@ -233,10 +261,11 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     fn plan_early(&mut self, batch: &mut ApplyBatch<S::Ticket>) {
-        let Some((first, count)) = self.early_entries() else { return };
+        let Some(indexes) = self.early_entries() else { return };
+        let count = (indexes.end - indexes.start) as usize;
         let inspect = self.state.inspect();
         let entries =
-            self.node.read_entries(first, count).take_while(|entry| can_apply_early(inspect, entry));
+            self.node.read_entries(indexes.start, count).take_while(|entry| can_apply_early(inspect, entry));
         batch.early.entries.extend(entries);
         self.take_tickets(&mut batch.early);
     }
@@ -248,42 +277,42 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Applies the next entry to raft if it is a membership change at `last` or before. The state has all earlier entries.
     fn take_change(&mut self, last: u64) -> Result<Option<AppliedChange<S::Ticket>>, Error> {
-        let is_due = self
-            .apply
-            .committed
-            .front()
-            .is_some_and(|entry| entry.index <= last && self.is_applicable(entry));
-        let Some(entry) = self.apply.pop_if(|entry| is_due && entry.is_membership_change()) else {
+        let is_due =
+            |entry: &Entry| entry.is_membership_change() && entry.index <= last && self.is_applicable(entry);
+        if !self.apply.committed.front().is_some_and(is_due) {
             return Ok(None);
-        };
-        let change = match entry.kind {
-            EntryKind::FormerMembership => format_v1::decode_change(&entry.data)?,
-            _ => MembershipChange::decode(&entry.data)?,
-        };
+        }
+        let entry = self.apply.pop().expect("the queue has the change");
+        let change = decode_change_in(&entry)?.expect("the entry is a membership change");
+
         // From now on another member may acknowledge writes.
-        self.local_reads.permit(false);
+        self.local_reads.forbid();
         if self.state.machine().is_valid_conf_change(&change) {
             self.node.apply_membership(&change);
         }
-        (self.apply.members_changed, self.apply.commit_at_change) = (true, self.node.commit());
+        self.apply.members_changed = true;
+        self.apply.commit_at_change = self.node.commit();
+
         let ticket = self.take_ticket(&entry, Some(change.id));
-        let at = self.apply.started;
         let conf_state = self.node.membership().encode();
-        Ok(Some(AppliedChange { at, change, conf_state, ticket }))
+        Ok(Some(AppliedChange { at: entry.position(), change, conf_state, ticket }))
     }
 
     /// Like `take_ticket` for each entry. Only the first and the last of a batch of proposals need that much work.
-    fn take_tickets(&mut self, Entries { entries, tickets }: &mut Entries<S::Ticket>) {
+    fn take_tickets(&mut self, lists: &mut Entries<S::Ticket>) {
+        let Entries { entries, tickets } = lists;
         while let Some((entry, rest)) = entries[tickets.len()..].split_first() {
             tickets.push(self.take_ticket(entry, None));
-            if rest.last().is_none_or(|last| last.term != entry.term) {
+            // The first entry of a term needs `take_ticket`, which resends the proposals of earlier terms.
+            let is_rest_in_same_term = rest.last().is_some_and(|last| last.term == entry.term);
+            if !is_rest_in_same_term {
                 continue;
             }
             let count = if self.proposals.pending.is_empty() {
                 tickets.resize_with(entries.len(), || None);
                 rest.len()
             } else {
-                self.proposals.pending.take_run(position(&rest[0]), rest.len(), tickets)
+                self.proposals.pending.take_run(rest[0].position(), rest.len(), tickets)
             };
             self.apply.started.index += count as u64;
         }
@@ -291,7 +320,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Records that the stage gets this entry, and takes the ticket of its caller.
     fn take_ticket(&mut self, entry: &Entry, change_id: Option<u64>) -> Option<S::Ticket> {
-        let at = position(entry);
+        let at = entry.position();
         assert_eq!(at.index, self.apply.started.index + 1, "entries are applied in order");
         if at.term > self.apply.started.term {
             self.proposals.resend_forwarded(at.term, self.state.inspect(), &self.clock);
@@ -314,13 +343,20 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.concurrent.skip_up_to(self.apply.started.index);
         self.apply.stalled_ticks = 0;
         self.apply.is_running_short = false;
+
+        // The stage is back before an error returns, because the state machine must be told of the failure.
         let maintenance = result?;
-        self.apply.published = self.apply.publishing.take().unwrap_or(self.apply.published);
+        if let Some(published) = self.apply.publishing.take() {
+            self.apply.published = published;
+        }
         if mem::take(&mut self.apply.members_changed) {
             self.quorum_space.retain_voters(&self.node.membership().voters);
             self.outgoing.report_members(&self.node);
         }
-        maintenance.map_or(Ok(()), |maintenance| self.handle_maintenance(maintenance))
+        if let Some(maintenance) = maintenance {
+            self.handle_maintenance(maintenance)?;
+        }
+        Ok(())
     }
 
     fn handle_maintenance(&mut self, maintenance: Maintenance) -> Result<(), Error> {
@@ -331,15 +367,15 @@ impl<S: ReplicatedState> RaftCore<S> {
         if maintenance.short_of_space {
             self.storage.release_spares();
         }
+
         fault!(Mutant::LogReleasedEarly, self.storage.release_before(self.apply.published.index + 1)?);
         let stored = maintenance.release_before.map(|index| index.min(self.apply.published.index + 1));
         self.release_log(stored, maintenance.short_of_space)?;
+
         let Some(index) = maintenance.release_before else { return Ok(()) };
-        if (self.log_corrupt || self.storage.is_erasure_blocked(index))
-            && index > self.apply.started.index
-            && self.storage.is_idle()
-            && !self.node.has_ready()
-        {
+        let needs_restart = self.log_corrupt || self.storage.is_erasure_blocked(index);
+        let is_all_stored = index > self.apply.started.index;
+        if needs_restart && is_all_stored && self.storage.is_idle() && !self.node.has_ready() {
             self.restart_log();
         }
         self.storage.continue_erasure();
@@ -352,13 +388,17 @@ impl<S: ReplicatedState> RaftCore<S> {
         let after = self.apply.published;
         let hard_state = self.node.hard_state();
         let rest = (self.node.last_index() - after.index) as usize;
-        let entries = || self.node.read_entries(after.index + 1, rest).collect();
-        self.storage.restart((rest > 0).then(|| NewLog { after, entries: entries(), hard_state }));
+        let contents = (rest > 0).then(|| {
+            let entries = self.node.read_entries(after.index + 1, rest).collect();
+            NewLog { after, entries, hard_state }
+        });
+        self.storage.restart(contents);
     }
 
     /// Tells raft and the waiting reads what is published. Raft must have no output left.
     pub(super) fn report_applied(&mut self) {
         self.node.applied(self.apply.published.index.min(self.node.durable_index()));
+
         // The member just removed may have served any entry that was committed then.
         let is_newest = self.apply.published.index >= self.apply.commit_at_change;
         let is_permitted = self.node.is_only_member()
@@ -366,16 +406,18 @@ impl<S: ReplicatedState> RaftCore<S> {
             && is_newest
             && !self.shutdown.is_finished;
         if is_permitted != self.local_reads.permitted() {
-            self.local_reads.permit(is_permitted);
+            self.local_reads.set_permitted(is_permitted);
         }
+
         let applied = self.apply.published.index;
         fault!(Mutant::ReadBeforeApplied, let applied = self.node.commit());
         self.reads.published(applied);
+
         if mem::take(&mut self.apply.needs_trim) {
             self.limits = self.queue.current_limits();
             self.node.trim(&self.limits);
             if self.apply.committed.is_empty() {
-                self.apply.committed.shrink_to(1024);
+                self.apply.committed.shrink_to(MAX_KEPT_CAPACITY);
             }
         }
     }

@@ -1,6 +1,8 @@
 //! Decides when proposals wait for others. No timer makes a batch: proposals wait only while earlier ones keep the log
 //! or the leader busy, and the end of that work takes them all.
 
+use std::time::Duration;
+
 use entries::ReplicatedState;
 
 use super::RaftCore;
@@ -11,34 +13,45 @@ use crate::queue::handoff::Request;
 
 /// Proposals wait this far below the limit for uncommitted entries, at which raft would reject them.
 const STEP_RESERVE_BYTES: usize = 32 << 20;
+/// The batches that may wait for a member's log, or for a follower's apply stage.
+const MAX_BACKLOG_BATCHES: u64 = 8;
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// When waiting proposals may be appended or forwarded. With `Never`, the end of a job brings the next step.
     pub(super) fn proposals_due(&self) -> Due {
-        let mut max_hold = MAX_HOLD;
-        let is_busy = if !self.node.is_leader() {
-            self.proposals.awaits_append
-        } else if self.is_backlogged() || !self.incoming.held_messages.is_empty() {
+        if !self.node.is_leader() {
+            return if self.proposals.awaits_append { self.hold_for(MAX_HOLD) } else { Due::Now };
+        }
+        if self.is_backlogged() || !self.incoming.held_messages.is_empty() {
             return Due::Never;
-        } else if self.node.is_sole_voter() {
+        }
+        if self.node.is_sole_voter() {
             let is_busy = self.storage.is_busy() || self.apply.is_running_short;
             return if is_busy { Due::Never } else { Due::Now };
-        } else if self.node.has_too_much_uncommitted(STEP_RESERVE_BYTES) {
+        }
+        if self.node.has_too_much_uncommitted(STEP_RESERVE_BYTES) {
             // The acknowledgments that make room bring the next step.
             return Due::Never;
+        }
+
+        // On few cores, the messages and writes of another batch cost more than their overlap saves.
+        let uncommitted = self.node.last_index() - self.node.commit();
+        let is_loaded = uncommitted >= MIN_UNCOMMITTED_TO_HOLD
+            && self.policy.holds_until_commit(self.storage.write_latency())
+            && !self.outgoing.distances.has_distant();
+        if is_loaded {
+            self.hold_for(MAX_LOADED_HOLD)
+        } else if uncommitted > 0 && self.storage.is_busy() {
+            self.hold_for(MAX_HOLD)
         } else {
-            // On few cores, the messages and writes of another batch cost more than their overlap saves.
-            let uncommitted = self.node.last_index() - self.node.commit();
-            let is_loaded = uncommitted >= MIN_UNCOMMITTED_TO_HOLD
-                && self.policy.holds_until_commit(self.storage.write_latency())
-                && !self.outgoing.distances.has_distant();
-            if is_loaded {
-                max_hold = MAX_LOADED_HOLD;
-            }
-            is_loaded || (uncommitted > 0 && self.storage.is_busy())
-        };
+            Due::Now
+        }
+    }
+
+    /// Holds proposals until `max_hold` has passed since the previous batch, unless the member stops.
+    fn hold_for(&self, max_hold: Duration) -> Due {
         let deadline = self.proposals.last_proposed + max_hold;
-        let holds = is_busy && self.clock.now < deadline && !self.shutdown.is_stopping;
+        let holds = self.clock.now < deadline && !self.shutdown.is_stopping;
         if holds { Due::At(deadline) } else { Due::Now }
     }
 
@@ -58,7 +71,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// A follower accepts no entries while more than this waits for its apply stage or its log.
     pub(super) fn max_backlog_bytes(&self) -> u64 {
-        8 * self.limits.committed_bytes_per_turn.max(self.limits.batch_bytes as u64)
+        MAX_BACKLOG_BATCHES * self.limits.committed_bytes_per_turn.max(self.limits.batch_bytes as u64)
     }
 
     /// When the next step is due, apart from jobs, and which inputs can wait for it.

@@ -16,10 +16,11 @@ impl<S: ReplicatedState> Proposals<S> {
     /// Call this after the new proposals and membership changes have joined the waiting ones.
     pub(super) fn cancel(&mut self, callers: impl Iterator<Item = u128>, state: &State<S>) {
         self.canceled.extend(callers);
-        for (tick, change, ticket) in mem::take(&mut self.changes) {
-            match self.is_canceled(&ticket, state) {
-                true => self.reject_one(ticket, change.context.len(), RejectReason::NoLeader),
-                false => self.changes.push_back((tick, change, ticket)),
+        for waiting in mem::take(&mut self.changes) {
+            if self.is_canceled(&waiting.ticket, state) {
+                self.reject_change(waiting, RejectReason::NoLeader);
+            } else {
+                self.changes.push_back(waiting);
             }
         }
     }
@@ -37,9 +38,8 @@ impl<S: ReplicatedState> Proposals<S> {
         if self.canceled.is_empty() || !batch.tickets().any(|ticket| self.is_canceled(ticket, state)) {
             return Some(batch);
         }
-        let (kept, removed, bytes) = batch.retain(|_, _, ticket| !self.is_canceled(ticket, state));
-        self.reject_all(removed, bytes, RejectReason::NoLeader);
-        kept
+        let filtered = batch.retain(|_, _, ticket| !self.is_canceled(ticket, state));
+        self.reject_removed(filtered, RejectReason::NoLeader)
     }
 
     /// Runs every tick.
@@ -48,8 +48,9 @@ impl<S: ReplicatedState> Proposals<S> {
             return;
         }
         for (tick, batch) in mem::take(&mut self.waiting) {
-            let kept = self.reject_canceled(batch, state);
-            self.waiting.extend(kept.map(|batch| (tick, batch)));
+            if let Some(kept) = self.reject_canceled(batch, state) {
+                self.waiting.push_back((tick, kept));
+            }
         }
         self.pending
             .forbid_resending(|ticket| state.caller_id(ticket).is_some_and(|id| self.canceled.contains(&id)));

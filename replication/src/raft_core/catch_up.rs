@@ -7,8 +7,10 @@
 use entries::{Config, Error, ReplicatedState};
 
 use super::RaftCore;
+use crate::node::Node;
+use crate::storage::Storage;
 use crate::storage::job::LogWrite;
-use crate::storage::reads::{LogRead, Readers};
+use crate::storage::reads::{LogRead, ReadResult, Readers};
 use crate::transport::DiskCatchUp;
 
 pub(super) struct CatchUp {
@@ -43,9 +45,38 @@ impl CatchUp {
             segment_bytes: config.wal.segment_bytes,
         }
     }
+
+    /// The bytes that the log may keep for followers. `None` if it may keep nothing.
+    fn room(&self, storage: &Storage, tick: u64) -> Option<u64> {
+        if tick < self.full_until || storage.is_erasing() {
+            return None;
+        }
+        self.free_bytes.unwrap_or(u64::MAX).checked_sub(self.limits.min_free_bytes)
+    }
+
+    /// The first entry that is kept for a follower, or `u64::MAX`.
+    fn first_needed(&self, node: &Node, storage: &Storage, room: u64) -> u64 {
+        let limits = &self.limits;
+        let mut needed = u64::MAX;
+        for follower in node.needed_entries() {
+            let max_bytes = if follower.is_live { limits.max_bytes } else { limits.max_bytes_if_down };
+            let bytes = storage.bytes_kept_for(follower.first, self.stored);
+            let is_wanted = follower.is_live || limits.serves_returning_followers;
+            if is_wanted && bytes <= room.min(max_bytes) {
+                needed = needed.min(follower.first);
+            }
+        }
+        needed
+    }
 }
 
 impl<S: ReplicatedState> RaftCore<S> {
+    /// Releases the entries that were kept only for followers that no longer need them.
+    pub(super) fn release_unneeded_log(&mut self) -> Result<(), Error> {
+        let is_disk_full = false;
+        self.release_log(None, is_disk_full)
+    }
+
     /// Releases the entries before `stored`, or before an earlier such index, unless a follower needs them.
     pub(super) fn release_log(&mut self, stored: Option<u64>, is_disk_full: bool) -> Result<(), Error> {
         let Some(catch_up) = &mut self.catch_up else {
@@ -59,18 +90,9 @@ impl<S: ReplicatedState> RaftCore<S> {
             // A job has the log. Maintenance runs again within a tick.
             return Ok(());
         }
-        let limits = &catch_up.limits;
-        let room = catch_up.free_bytes.unwrap_or(u64::MAX).checked_sub(limits.min_free_bytes);
-        let room = room.filter(|_| self.clock.tick >= catch_up.full_until && !self.storage.is_erasing());
-        let mut needed = u64::MAX;
-        for follower in self.node.needed_entries() {
-            let max_bytes = if follower.is_live { limits.max_bytes } else { limits.max_bytes_if_down };
-            let bytes = self.storage.bytes_kept_for(follower.first, catch_up.stored);
-            let is_wanted = follower.is_live || limits.serves_returning_followers;
-            if is_wanted && room.is_some_and(|room| bytes <= room.min(max_bytes)) {
-                needed = needed.min(follower.first);
-            }
-        }
+
+        let room = catch_up.room(&self.storage, self.clock.tick);
+        let needed = room.map_or(u64::MAX, |room| catch_up.first_needed(&self.node, &self.storage, room));
         self.storage.release_before(needed.min(catch_up.stored))?;
         // The log would keep as many spare segments as it has just had.
         if catch_up.kept_bytes > catch_up.segment_bytes {
@@ -80,10 +102,15 @@ impl<S: ReplicatedState> RaftCore<S> {
         if catch_up.kept_bytes > 0 {
             catch_up.measure_at = catch_up.measure_at.min(self.clock.tick + 1);
         }
-        let (in_memory, _) = self.node.log_in_memory();
-        let in_log = self.storage.first_index().expect("no job has the log");
-        let first =
-            if limits.serves_returning_followers { in_log } else { in_log.max(needed.min(in_memory)) };
+
+        // The node learns which entries it may still send from the disk.
+        let (first_in_memory, _) = self.node.log_in_memory();
+        let first_in_log = self.storage.first_index().expect("no job has the log");
+        let first = if catch_up.limits.serves_returning_followers {
+            first_in_log
+        } else {
+            first_in_log.max(needed.min(first_in_memory))
+        };
         self.node.set_first_stored(first);
         // Memory goes on keeping the entries if it has more room for them than the disk.
         let has_more_room =
@@ -99,11 +126,9 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Whether `take_read` would return a job.
     pub(super) fn has_read(&self) -> bool {
-        self.catch_up.as_ref().is_some_and(|catch_up| {
-            (self.must_measure(catch_up) || self.node.next_read().is_some())
-                && self.storage.can_read()
-                && !self.shutdown.is_stopping
-        })
+        let Some(catch_up) = &self.catch_up else { return false };
+        let is_wanted = self.must_measure(catch_up) || self.node.next_read().is_some();
+        is_wanted && self.storage.can_read() && !self.shutdown.is_stopping
     }
 
     pub(crate) fn take_read(&mut self) -> Option<LogWrite> {
@@ -118,24 +143,29 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let max_bytes = self.node.read_bytes();
         let terms = self.node.stored_terms();
-        Some(self.storage.start_read(&mut catch_up.readers, self.node.next_read()?, max_bytes, terms))
+        let (member, indexes) = self.node.next_read()?;
+        Some(self.storage.start_read(&mut catch_up.readers, member, indexes, max_bytes, terms))
     }
 
     /// A failed read is not fatal: the follower gets a snapshot, and scrubbing deals with a corrupt log.
     pub(super) fn complete_read(&mut self, job: LogWrite) {
         let catch_up = self.catch_up.as_mut().expect("it has started the read");
-        let (member, first, result) = match self.storage.end_read(job) {
+        let ReadResult { member, first, entries } = match self.storage.end_read(job) {
             LogRead::Entries(read) => catch_up.readers.put_back(*read),
-            LogRead::FreeBytes(_, bytes) => return catch_up.free_bytes = Some(bytes.unwrap_or(0)),
+            LogRead::FreeBytes(_, bytes) => {
+                catch_up.free_bytes = Some(bytes.unwrap_or(0));
+                return;
+            }
         };
-        match result {
+        match entries {
             Ok(entries) => self.node.on_entries_read(member, entries),
             // The segment was released during the read.
             Err(_) if first < self.node.first_available() => {}
             Err(error) => {
                 let member = format_args!("{member:x}");
                 tracing::warn!(%member, %error, "cannot read the log for a follower; it gets a snapshot");
-                self.node.set_first_stored(self.node.log_in_memory().0);
+                let (first_in_memory, _) = self.node.log_in_memory();
+                self.node.set_first_stored(first_in_memory);
             }
         }
     }

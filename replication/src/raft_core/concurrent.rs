@@ -92,7 +92,10 @@ impl ConcurrentJobs {
     }
 
     pub(crate) fn take_job(&mut self) -> Option<ConcurrentJob> {
-        let work = Arc::clone(self.work.as_ref().filter(|_| self.has_job())?);
+        if !self.has_job() {
+            return None;
+        }
+        let work = Arc::clone(self.work.as_ref()?);
         let preparation = self.unstarted.pop_front()?;
         self.preparing += 1;
         Some(ConcurrentJob { work, preparation })

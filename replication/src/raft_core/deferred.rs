@@ -35,8 +35,8 @@ pub(super) struct DeferredMessages {
     last_confirmed: Option<Duration>,
     /// The voters that have confirmed ReadIndex requests, the latest first.
     responders: Vec<u64>,
-    /// Voters with the last index that they have acknowledged: the highest first, and among equal ones the earliest.
-    acks: Vec<(u64, u64)>,
+    /// The last acknowledgment of each voter: the highest index first, and among equal ones the earliest.
+    acks: Vec<Ack>,
     /// The last commit has waited for a follower, and not for the leader's own write.
     is_log_ahead: bool,
     last_deferred: Option<Duration>,
@@ -46,13 +46,29 @@ pub(super) struct DeferredMessages {
     pub(super) merged_appends: u64,
 }
 
+struct Ack {
+    voter: u64,
+    index: u64,
+}
+
+struct Deferred {
+    deadline: Duration,
+    message: Message,
+}
+
+/// What a follower knows after an append.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct AppendEnd {
+    last_index: u64,
+    commit: u64,
+}
+
 #[derive(Default)]
 struct Follower {
-    /// The deferred messages, each with its deadline.
-    append: Option<(Duration, Message)>,
-    heartbeat: Option<(Duration, Message)>,
-    /// The last index and the commit index of the last append in this tick.
-    last_append: Option<(u64, u64)>,
+    append: Option<Deferred>,
+    heartbeat: Option<Deferred>,
+    /// The end of the last append in this tick.
+    last_append: Option<AppendEnd>,
     /// When entries were last ready for it, and how many times in a row they came closely after others.
     last_entries: Option<Duration>,
     close_appends: u32,
@@ -71,7 +87,8 @@ impl DeferredMessages {
     pub(super) fn tick(&mut self) {
         self.is_tick = true;
         self.followers.retain(|_, follower| {
-            follower.last_append.take().is_some() || follower.deadline().is_some() || follower.awaited > 0
+            let has_had_append = follower.last_append.take().is_some();
+            has_had_append || follower.deadline().is_some() || follower.awaited > 0
         });
     }
 
@@ -89,12 +106,13 @@ impl DeferredMessages {
 
     /// The voter has acknowledged `index`. The leader's log is durable up to `durable`.
     pub(super) fn on_ack(&mut self, member: u64, index: u64, durable: u64, quorum: usize) {
-        if self.acks.iter().any(|(voter, acked)| *voter == member && *acked >= index) {
+        if self.acks.iter().any(|ack| ack.voter == member && ack.index >= index) {
             return;
         }
-        self.acks.retain(|(voter, _)| *voter != member);
-        let place = self.acks.partition_point(|(_, acked)| *acked >= index);
-        self.acks.insert(place, (member, index));
+        self.acks.retain(|ack| ack.voter != member);
+        let place = self.acks.partition_point(|ack| ack.index >= index);
+        self.acks.insert(place, Ack { voter: member, index });
+        // The leader, this voter and the `place` voters before it are a quorum, so a commit has waited for this one.
         if place + 2 == quorum {
             self.is_log_ahead = durable >= index;
         }
@@ -103,94 +121,117 @@ impl DeferredMessages {
     /// No ReadIndex request waits for heartbeats any more.
     pub(super) fn on_confirmed(&mut self, now: Duration) {
         self.last_confirmed = Some(now);
-        self.followers.values_mut().for_each(|follower| follower.heartbeat = None);
+        for follower in self.followers.values_mut() {
+            follower.heartbeat = None;
+        }
     }
 
     /// Passes a leader's message on to `out`, defers it, or drops it.
-    pub(super) fn route(
-        &mut self,
-        mut message: Message,
-        now: Duration,
-        quorum: usize,
-        out: &mut Vec<Message>,
-    ) {
-        let is_close = |then: Option<Duration>| then.is_some_and(|then| now < then + CLOSE);
-        let follower = self.followers.entry(message.to).or_default();
-        let defer = |slot: &mut Option<(Duration, Message)>, message| {
-            *slot = Some((slot.as_ref().map_or(now + MAX_DELAY, |(deadline, _)| *deadline), message));
-        };
-        if message.kind == MessageKind::Append {
-            let end = (message.index + message.entries.len() as u64, message.commit);
-            let is_repeated = follower.last_append.replace(end) == Some(end);
-            let is_awaited = follower.awaited > 0;
-            if message.commit.min(end.0) >= follower.awaited {
-                follower.awaited = 0;
+    pub(super) fn route(&mut self, message: Message, now: Duration, quorum: usize, out: &mut Vec<Message>) {
+        match message.kind {
+            MessageKind::Append => self.route_append(message, now, quorum, out),
+            MessageKind::Heartbeat => self.route_heartbeat(message, now, quorum, out),
+            _ => {
+                // Only a heartbeat may overtake a deferred append.
+                let follower = self.followers.entry(message.to).or_default();
+                if let Some(append) = follower.append.take() {
+                    out.push(append.message);
+                }
+                out.push(message);
             }
-            let has_new_entries = !message.entries.is_empty();
-            if has_new_entries {
-                self.append_follows = is_close(self.last_commit);
-                follower.count_append(now, self.last_commit);
-            } else if is_repeated {
-                // Raft sends one after every response to a heartbeat while entries are in flight.
-                return;
-            } else {
-                self.last_commit = Some(now);
-            }
-            let deadline = follower.append.as_ref().map_or(now + MAX_DELAY, |(deadline, _)| *deadline);
-            let index = message.index;
-            follower.merge_into(&mut message, out);
-            self.merged_appends += u64::from(has_new_entries && message.index < index);
-            let may_wait = if message.entries.is_empty() {
-                self.append_follows
-            } else {
-                let is_needless = self.acks.iter().skip(quorum - 1).any(|(voter, _)| *voter == message.to);
-                // New entries take the others along shortly before their deadline, which saves the timer a step.
-                let is_due = has_new_entries && now + CLOSE / 2 >= deadline;
-                let is_steady = follower.close_appends >= MIN_CLOSE_APPENDS;
-                is_needless && self.is_log_ahead && is_steady && !is_due && !message.is_large()
-            };
-            if may_wait && !is_awaited {
-                self.last_deferred = Some(now);
-                follower.append = Some((deadline, message));
-                return;
-            }
-        } else if message.kind == MessageKind::Heartbeat {
-            let is_needless = self.responders.len() + 1 >= quorum && !self.responders.contains(&message.to);
-            if !message.context.is_empty() && !self.is_tick && is_needless && is_close(self.last_confirmed) {
-                self.last_deferred = Some(now);
-                return defer(&mut follower.heartbeat, message);
-            }
-            follower.heartbeat = None;
-        } else {
-            out.extend(follower.append.take().map(|(_, append)| append));
         }
-        out.push(message);
+    }
+
+    fn route_append(&mut self, mut message: Message, now: Duration, quorum: usize, out: &mut Vec<Message>) {
+        let follower = self.followers.entry(message.to).or_default();
+        let end =
+            AppendEnd { last_index: message.index + message.entries.len() as u64, commit: message.commit };
+        let is_repeated = follower.last_append == Some(end);
+        follower.last_append = Some(end);
+        let is_awaited = follower.awaited > 0;
+        if end.commit.min(end.last_index) >= follower.awaited {
+            follower.awaited = 0;
+        }
+
+        let has_new_entries = !message.entries.is_empty();
+        if has_new_entries {
+            self.append_follows = is_close(self.last_commit, now);
+            follower.count_append(now, self.last_commit);
+        } else if is_repeated {
+            // Raft sends one after every response to a heartbeat while entries are in flight.
+            return;
+        } else {
+            self.last_commit = Some(now);
+        }
+
+        // The message takes the place of a deferred one, and keeps its deadline.
+        let deadline = deadline_after(follower.append.as_ref(), now);
+        let own_index = message.index;
+        follower.merge_into(&mut message, out);
+        if has_new_entries && message.index < own_index {
+            self.merged_appends += 1;
+        }
+
+        let may_wait = if message.entries.is_empty() {
+            self.append_follows
+        } else {
+            let is_needless = self.acks.iter().skip(quorum - 1).any(|ack| ack.voter == message.to);
+            // New entries take the others along shortly before their deadline, which saves the timer a step.
+            let is_due = has_new_entries && now + CLOSE / 2 >= deadline;
+            let is_steady = follower.close_appends >= MIN_CLOSE_APPENDS;
+            is_needless && self.is_log_ahead && is_steady && !is_due && !message.is_large()
+        };
+        if may_wait && !is_awaited {
+            self.last_deferred = Some(now);
+            follower.append = Some(Deferred { deadline, message });
+        } else {
+            out.push(message);
+        }
+    }
+
+    fn route_heartbeat(&mut self, message: Message, now: Duration, quorum: usize, out: &mut Vec<Message>) {
+        let follower = self.followers.entry(message.to).or_default();
+        let is_only_for_read = !message.context.is_empty() && !self.is_tick;
+        let is_needless = self.responders.len() + 1 >= quorum && !self.responders.contains(&message.to);
+        if is_only_for_read && is_needless && is_close(self.last_confirmed, now) {
+            self.last_deferred = Some(now);
+            let deadline = deadline_after(follower.heartbeat.as_ref(), now);
+            follower.heartbeat = Some(Deferred { deadline, message });
+        } else {
+            follower.heartbeat = None;
+            out.push(message);
+        }
     }
 
     /// Ends a step, and passes on the messages whose deadline is not after `now`.
     pub(super) fn flush(&mut self, now: Duration, out: &mut Vec<Message>) {
         self.is_tick = false;
         for follower in self.followers.values_mut() {
-            if let Some((_, append)) = follower.append.take_if(|(deadline, _)| *deadline <= now) {
+            if let Some(append) = follower.append.take_if(|append| append.deadline <= now) {
                 self.append_follows = false;
-                out.push(append);
+                out.push(append.message);
             }
-            out.extend(
-                follower.heartbeat.take_if(|(deadline, _)| *deadline <= now).map(|(_, heartbeat)| heartbeat),
-            );
+            if let Some(heartbeat) = follower.heartbeat.take_if(|heartbeat| heartbeat.deadline <= now) {
+                out.push(heartbeat.message);
+            }
         }
     }
 
     /// The next deadline. While messages are being deferred there always is one, so that they need not wake the timer.
     pub(super) fn due(&self, now: Duration) -> Due {
         let expected = self.last_deferred.map(|then| then + MAX_DELAY).filter(|time| *time > now);
-        self.followers
-            .values()
-            .filter_map(Follower::deadline)
-            .chain(expected)
-            .min()
-            .map_or(Due::Never, Due::At)
+        let deadlines = self.followers.values().filter_map(Follower::deadline);
+        deadlines.chain(expected).min().map_or(Due::Never, Due::At)
     }
+}
+
+fn is_close(then: Option<Duration>, now: Duration) -> bool {
+    then.is_some_and(|then| now < then + CLOSE)
+}
+
+/// The deadline of a message that replaces `earlier`.
+fn deadline_after(earlier: Option<&Deferred>, now: Duration) -> Duration {
+    earlier.map_or(now + MAX_DELAY, |earlier| earlier.deadline)
 }
 
 impl Follower {
@@ -210,10 +251,11 @@ impl Follower {
 
     /// Moves the deferred entries to the front of `next`, or to `out` if that does not continue them.
     fn merge_into(&mut self, next: &mut Message, out: &mut Vec<Message>) {
-        let Some((_, mut earlier)) = self.append.take().filter(|(_, earlier)| !earlier.entries.is_empty())
-        else {
+        let Some(Deferred { message: mut earlier, .. }) = self.append.take() else { return };
+        if earlier.entries.is_empty() {
+            // It has only a commit index, which `next` has too.
             return;
-        };
+        }
         let is_continued =
             earlier.term == next.term && earlier.index + earlier.entries.len() as u64 == next.index;
         if is_continued && !next.is_large() {
@@ -225,7 +267,7 @@ impl Follower {
     }
 
     fn deadline(&self) -> Option<Duration> {
-        self.append.iter().chain(&self.heartbeat).map(|(deadline, _)| *deadline).min()
+        self.append.iter().chain(&self.heartbeat).map(|deferred| deferred.deadline).min()
     }
 }
 

@@ -21,14 +21,20 @@ const LATER_SAMPLES: u32 = 100;
 pub(super) struct Distances {
     followers: BTreeMap<u64, Follower>,
     is_tick: bool,
-    /// The context of the last heartbeat, and when it was first sent. A tick repeats the context of a ReadIndex request
-    /// in flight, and the responses to the two heartbeats are equal.
-    last_heartbeat: (Bytes, Duration),
+    /// A tick repeats the context of a ReadIndex request in flight, and the responses to the two heartbeats are equal. So
+    /// this has the time at which its context was first sent.
+    last_heartbeat: Heartbeat,
+}
+
+#[derive(Clone, Default)]
+struct Heartbeat {
+    context: Bytes,
+    sent: Duration,
 }
 
 struct Follower {
-    /// The context of the heartbeat that is being timed, and when it was sent.
-    heartbeat: Option<(Bytes, Duration)>,
+    /// The heartbeat that is being timed.
+    heartbeat: Option<Heartbeat>,
     /// It is distant at 0.
     missing_samples: u32,
 }
@@ -43,8 +49,8 @@ impl Distances {
     pub(super) fn on_sent(&mut self, messages: &[Message], now: Duration) {
         let is_tick = mem::take(&mut self.is_tick);
         for message in messages.iter().filter(|message| message.kind == MessageKind::Heartbeat) {
-            if message.context.is_empty() || message.context != self.last_heartbeat.0 {
-                self.last_heartbeat = (message.context.clone(), now);
+            if message.context.is_empty() || message.context != self.last_heartbeat.context {
+                self.last_heartbeat = Heartbeat { context: message.context.clone(), sent: now };
             }
             if is_tick {
                 let new = Follower { heartbeat: None, missing_samples: FIRST_SAMPLES };
@@ -56,9 +62,10 @@ impl Distances {
     pub(super) fn on_received(&mut self, message: &Message, now: Duration) {
         if message.kind == MessageKind::HeartbeatResponse
             && let Some(follower) = self.followers.get_mut(&message.from)
-            && let Some((_, sent)) = follower.heartbeat.take_if(|(context, _)| *context == message.context)
+            && let Some(heartbeat) =
+                follower.heartbeat.take_if(|heartbeat| heartbeat.context == message.context)
         {
-            let is_near = now < sent + MIN_DISTANT_ROUND_TRIP;
+            let is_near = now < heartbeat.sent + MIN_DISTANT_ROUND_TRIP;
             follower.missing_samples =
                 if is_near { LATER_SAMPLES } else { follower.missing_samples.saturating_sub(1) };
         }

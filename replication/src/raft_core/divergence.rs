@@ -7,17 +7,17 @@
 //! | the leader's message has | a difference is |
 //! |---|---|
 //! | the position of an entry or a snapshot | another term than this member's committed entries allow |
-//! | an entry, or its fingerprint (`hints.rs`) | another request at the same index and term |
+//! | an entry, or its fingerprint (`extension.rs`) | another request at the same index and term |
 //! | the keys of a snapshot | found by the receiver of the snapshot, which reports it |
 //! | a read index | an index below the commit index that this member had before its request |
 //!
 //! The member then writes a marker and stops. Without the marker, a later start could accept a snapshot, which would
 //! replace what may be the only copy of acknowledged writes.
 
-use entries::{EntryKind, Error, Inspect, Markers, Membership, Position};
+use entries::{Entry, EntryKind, Error, Inspect, Markers, Membership, Position};
 use mutants::fault;
 
-use crate::hints::{Hints, History};
+use crate::extension::{Extension, History};
 use crate::node::Node;
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::ReceivedSnapshot;
@@ -34,28 +34,34 @@ pub(super) struct OwnHistory<'c> {
 }
 
 impl OwnHistory<'_> {
-    /// The hint for a heartbeat of this leader, except for that of an ordinary read.
-    pub(super) fn hint(&self, heartbeat: &Message) -> Option<History> {
+    /// What a heartbeat of this leader says about its history. The heartbeat of an ordinary read says nothing.
+    pub(super) fn for_heartbeat(&self, heartbeat: &Message) -> Option<History> {
         let first_of_term = self.node.first_of_term(heartbeat.term)?;
+        let is_ordinary_read = !heartbeat.context.is_empty() && heartbeat.commit != 0;
+        if is_ordinary_read {
+            return None;
+        }
         let commit = Position { index: self.node.commit(), term: heartbeat.term };
-        (heartbeat.context.is_empty() || heartbeat.commit == 0)
-            .then(|| History { first_of_term, commit_fingerprint: self.fingerprint_at(commit) })
+        Some(History { first_of_term, commit_fingerprint: self.fingerprint_at(commit) })
     }
 
-    /// The hint for an append of this leader, if it is a probe.
+    /// The fingerprint of the entry before an append of this leader, if that append is a probe.
     pub(super) fn previous_fingerprint(&self, append: &Message) -> Option<u64> {
         let is_probe = self.node.first_of_term(append.term).is_some() && self.node.is_probing(append.to);
-        is_probe.then(|| self.fingerprint_at(Position { index: append.index, term: append.log_term }))?
+        if !is_probe {
+            return None;
+        }
+        self.fingerprint_at(Position { index: append.index, term: append.log_term })
     }
 
     /// Call this before raft sees the message.
-    pub(super) fn compare_message(&self, message: &Message, hints: &Hints) -> Result<(), Error> {
+    pub(super) fn compare_message(&self, message: &Message, extension: &Extension) -> Result<(), Error> {
         fault!(OperatorFault::IgnoresOtherEntries, return Ok(()));
-        let is_valid =
-            || matches!(self.node.validate(message, hints), Ok(()) | Err(DropReason::CommitBeyondLog));
-        match self.find_difference(message, hints) {
-            Some(index) if is_valid() => self.on_divergence(message.from, index),
-            _ => Ok(()),
+        let Some(index) = self.find_difference(message, extension) else { return Ok(()) };
+        match self.node.validate(message, extension) {
+            Ok(()) | Err(DropReason::CommitBeyondLog) => self.on_divergence(message.from, index),
+            // An invalid message proves nothing.
+            Err(_) => Ok(()),
         }
     }
 
@@ -76,59 +82,76 @@ impl OwnHistory<'_> {
     ) -> Result<Option<DropReason>, Error> {
         let ReceivedSnapshot { from, term, snapshot } = report;
         self.compare_snapshot(from, term, snapshot.at)?;
-        let validated = match Membership::decode(&snapshot.conf_state) {
-            Ok(membership) => self.node.validate_snapshot(from, term, snapshot.at, &membership),
-            Err(_) => Err(DropReason::Membership),
+        let Ok(membership) = Membership::decode(&snapshot.conf_state) else {
+            return Ok(Some(DropReason::Membership));
         };
-        match validated {
-            Ok(()) if term >= self.node.term() => self.on_divergence(from, snapshot.state).map(|()| None),
-            _ => Ok(Some(validated.err().unwrap_or(DropReason::OutOfPlace))),
+        if let Err(why) = self.node.validate_snapshot(from, term, snapshot.at, &membership) {
+            return Ok(Some(why));
         }
+        if term < self.node.term() {
+            return Ok(Some(DropReason::OutOfPlace));
+        }
+        let index = snapshot.state;
+        self.on_divergence(from, index)?;
+        Ok(None)
     }
 
-    fn find_difference(&self, message: &Message, hints: &Hints) -> Option<u64> {
-        let commit = hints.leader_commit(message).unwrap_or(message.commit);
+    /// An index at which the message contradicts this member's history.
+    fn find_difference(&self, message: &Message, extension: &Extension) -> Option<u64> {
+        let commit = extension.leader_commit(message).unwrap_or(message.commit);
         // The uncommitted entries of a deposed leader may differ. A recovering member has lost its term.
         let is_current = message.term >= self.node.term() && !self.node.is_recovering();
         let differs = |at: Position, fingerprint: Option<u64>| {
             let has_other_request =
                 fingerprint.is_some_and(|theirs| self.fingerprint_at(at).is_some_and(|own| own != theirs));
             let has_other_term = (is_current || at.index <= commit) && self.node.contradicts_committed(at);
-            (has_other_term || has_other_request).then_some(at.index)
+            has_other_term || has_other_request
         };
-        match *hints {
-            Hints::Append { previous_fingerprint } => {
+
+        match *extension {
+            Extension::Append { previous_fingerprint } => {
                 let previous = Position { index: message.index, term: message.log_term };
+                if differs(previous, previous_fingerprint) {
+                    return Some(previous.index);
+                }
                 let mut overlap =
                     message.entries.iter().take_while(|entry| entry.index <= self.node.last_index());
-                differs(previous, previous_fingerprint).or_else(|| {
-                    overlap.find_map(|entry| {
-                        let proposal = (entry.kind == EntryKind::Proposal).then_some(&entry.data[..]);
-                        let fingerprint = proposal.and_then(|proposal| self.fingerprint(proposal));
-                        differs(Position { index: entry.index, term: entry.term }, fingerprint)
-                    })
-                })
+                let other = overlap.find(|entry| differs(entry.position(), self.fingerprint_of(entry)))?;
+                Some(other.index)
             }
-            Hints::Heartbeat { history, .. } => {
+            Extension::Heartbeat { history, .. } => {
                 let History { first_of_term, commit_fingerprint } = history?;
-                let at = |index| Position { index, term: message.term };
-                differs(at(first_of_term), None)
-                    .or_else(|| differs(at(commit.max(first_of_term)), commit_fingerprint))
+                let first = Position { index: first_of_term, term: message.term };
+                if differs(first, None) {
+                    return Some(first.index);
+                }
+                let committed = Position { index: commit.max(first_of_term), term: message.term };
+                differs(committed, commit_fingerprint).then_some(committed.index)
             }
             _ if message.kind == MessageKind::ReadResponse => self.node.commit_beyond_read_index(message),
             _ => None,
         }
     }
 
+    fn fingerprint_of(&self, entry: &Entry) -> Option<u64> {
+        if entry.kind == EntryKind::Proposal { self.fingerprint(&entry.data) } else { None }
+    }
+
     /// Each member writes the entries of term 1 itself, so they are not compared.
     fn fingerprint_at(&self, at: Position) -> Option<u64> {
-        self.fingerprint(self.node.proposal_at(at).filter(|_| at.term > 1)?)
+        if at.term <= 1 {
+            return None;
+        }
+        self.fingerprint(self.node.proposal_at(at)?)
     }
 
     /// The request ID, which unlike the bytes survives a conversion of the log. Never 0.
     fn fingerprint(&self, proposal: &[u8]) -> Option<u64> {
-        let id = (!proposal.is_empty()).then(|| self.state.request_id(proposal))??;
-        Some(id & FINGERPRINT_MASK).filter(|fingerprint| *fingerprint != 0)
+        if proposal.is_empty() {
+            return None;
+        }
+        let fingerprint = self.state.request_id(proposal)? & FINGERPRINT_MASK;
+        (fingerprint != 0).then_some(fingerprint)
     }
 
     fn on_divergence(&self, leader: u64, index: u64) -> Result<(), Error> {

@@ -18,22 +18,26 @@ use entries::{EntryKind, MembershipChange, ReplicatedState, SpaceEffect};
 
 use super::RaftCore;
 use super::quorum_space::Allowed;
-use crate::hints::Hints;
+use crate::extension::Extension;
 use crate::node::validate::DropReason;
-use crate::proposals::relay::Relayed;
+use crate::proposals::relay::{NextProposals, Relayed};
 use crate::transport::Message;
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// Accepts only proposals that can be applied. Once the leader has appended an entry, it is too late to reject it.
-    pub(super) fn accept_proposals(&mut self, message: Message, hints: &Hints) -> Result<(), DropReason> {
-        self.node.validate(&message, hints)?;
+    pub(super) fn accept_proposals(
+        &mut self,
+        message: Message,
+        extension: &Extension,
+    ) -> Result<(), DropReason> {
+        self.node.validate(&message, extension)?;
         if self.relay.bytes() + message.entry_bytes() > self.limits.pending_bytes {
             return Err(DropReason::NoMemory);
         }
         let mut accepted = Ok(());
         for entry in message.entries {
             if entry.kind == EntryKind::Membership || self.state.inspect().request_id(&entry.data).is_some() {
-                self.relay.push(self.clock.tick, message.from, hints.bound_term(), entry);
+                self.relay.push(self.clock.tick, message.from, extension.bound_term(), entry);
             } else {
                 accepted = Err(DropReason::Unknown);
             }
@@ -52,7 +56,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Must run after local proposals are staged, because those are matched to their callers by index. Adds the senders
     /// to `forwarders`.
     pub(super) fn stage_relayed(&mut self, forwarders: &mut Vec<u64>) {
-        let (count, bytes) = self.relay.next_proposals(self.limits.batch_bytes);
+        let NextProposals { count, bytes } = self.relay.next_proposals(self.limits.batch_bytes);
         let Some(allowed) = self.allowed(bytes) else { return };
         let mut rejected = BTreeMap::<u64, Vec<u64>>::new();
         for _ in 0..count {
@@ -79,15 +83,21 @@ impl<S: ReplicatedState> RaftCore<S> {
             }
         }
         for (to, ids) in rejected {
-            // etcd returns a proposal to a new leader under the name of its first sender.
-            if to == self.id {
-                self.proposals.reject_forwarded(&ids, self.node.term());
-            } else {
-                self.outgoing.messages.extend(Message::rejections(self.id, to, self.node.term(), &ids));
-            }
+            self.reject_relayed(to, &ids);
         }
     }
 
+    /// Tells the sender that there is no space for these proposals.
+    fn reject_relayed(&mut self, to: u64, ids: &[u64]) {
+        // etcd returns a proposal to a new leader under the name of its first sender.
+        if to == self.id {
+            self.proposals.reject_forwarded(ids, self.node.term());
+        } else {
+            self.outgoing.messages.extend(Message::rejections(self.id, to, self.node.term(), ids));
+        }
+    }
+
+    /// Proposes the next forwarded membership change, unless it has to wait for a transfer or for the log.
     pub(super) fn relay_change(&mut self) {
         let Some(entry) = self.relay.next_change() else { return };
         let change = MembershipChange::decode(&entry.data).ok();

@@ -10,6 +10,7 @@ use crate::storage::space::UNLIMITED;
 
 /// A minute by default.
 const MAX_IDLE_TICKS: u32 = 600;
+/// From this length on, a delay lasts one more tick; see `on_maintenance`.
 const LONG_DELAY_TICKS: u128 = 20;
 
 pub(super) struct IdleTimer {
@@ -32,9 +33,12 @@ impl IdleTimer {
     }
 
     pub(super) fn on_maintenance(&mut self, delay: Duration) {
-        let ticks = delay.as_nanos() / self.interval.as_nanos().max(1);
+        let mut ticks = delay.as_nanos() / self.interval.as_nanos().max(1);
         // A long delay ends a little late, because a tick just before its end would run maintenance twice.
-        self.ticks = (ticks + u128::from(ticks >= LONG_DELAY_TICKS)).min(MAX_IDLE_TICKS.into()) as u32;
+        if ticks >= LONG_DELAY_TICKS {
+            ticks += 1;
+        }
+        self.ticks = ticks.min(MAX_IDLE_TICKS.into()) as u32;
     }
 }
 
@@ -59,7 +63,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.idle.ticks -= 1;
         // The followers may no longer need the log.
-        self.release_log(None, false)
+        self.release_unneeded_log()
     }
 
     /// The coming ticks that would have no effect.

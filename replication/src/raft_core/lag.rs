@@ -18,6 +18,8 @@ use crate::storage::Storage;
 use crate::storage::space::UNLIMITED;
 
 const MAX_LAG_ELECTIONS: u64 = 2;
+/// A batch is long if no batch has ended for this many ticks.
+const LONG_BATCH_TICKS: u64 = 2;
 /// A log write that finds no space counts as lag after this many ticks. An earlier retry may succeed.
 const MAX_BLOCKED_TICKS: u64 = 2;
 
@@ -42,19 +44,26 @@ impl LagTracker {
             self.leader_commit = applied;
         }
         // All members apply a long transaction at the same time, so another member would not serve the callers sooner.
-        if apply.stalled_ticks >= 2 && self.excused_ticks < STALL_ELECTIONS * clock.election_ticks {
-            (self.target_tick, self.excused_ticks) = (self.target_tick + 1, self.excused_ticks + 1);
+        let is_in_long_batch = apply.stalled_ticks >= LONG_BATCH_TICKS;
+        if is_in_long_batch && self.excused_ticks < STALL_ELECTIONS * clock.election_ticks {
+            self.target_tick += 1;
+            self.excused_ticks += 1;
         }
+
         let waited = clock.tick - self.target_tick;
         if applied >= self.target.min(self.leader_commit) {
             // A member that catches up serves again only when it is close to the leader.
-            self.is_lagging &= applied < self.leader_commit && waited > clock.election_ticks / 2;
+            let is_close = applied >= self.leader_commit || waited <= clock.election_ticks / 2;
+            if is_close {
+                self.is_lagging = false;
+            }
             self.target = self.leader_commit;
             self.target_tick = clock.tick;
             self.excused_ticks = 0;
         } else if waited >= MAX_LAG_ELECTIONS * clock.election_ticks {
             self.is_lagging = true;
         }
+
         let is_blocked = storage.is_blocked() && !node.is_sole_voter();
         self.blocked_ticks = if is_blocked { self.blocked_ticks + 1 } else { 0 };
         self.is_lagging |= self.blocked_ticks >= MAX_BLOCKED_TICKS;
@@ -75,7 +84,8 @@ impl LagTracker {
     }
 
     pub(super) fn publish(&self, status: &Status, applied_index: u64, room: u64) {
-        let lag = self.is_lagging.then_some(if room == UNLIMITED { Lag::Slow } else { Lag::DiskFull });
+        let cause = if room == UNLIMITED { Lag::Slow } else { Lag::DiskFull };
+        let lag = self.is_lagging.then_some(cause);
         if lag == status.lag() {
             return;
         }

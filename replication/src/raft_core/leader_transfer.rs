@@ -18,15 +18,22 @@ pub(super) const STALL_ELECTIONS: u64 = 10;
 /// Limits the rate of automatic transfers. Times are in ticks.
 #[derive(Default)]
 pub(super) struct TransferTimers {
-    /// The term and the time of the last attempt.
-    last_attempt: Option<(u64, u64)>,
+    last_attempt: Option<Attempt>,
     /// The earliest time for a transfer that may not help, because the other members may have the same problem.
     next_optional: u64,
     next_step_down: u64,
     /// The last time at which this member could accept entries.
     last_writable: u64,
-    /// The commit index, and the last time at which it advanced or covered the whole log.
-    last_commit: (u64, u64),
+    /// The commit index at `last_committed`.
+    commit: u64,
+    /// The last time at which the commit index advanced or covered the whole log.
+    last_committed: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Attempt {
+    term: u64,
+    tick: u64,
 }
 
 impl<S: ReplicatedState> RaftCore<S> {
@@ -39,7 +46,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     fn may_transfer(&self) -> bool {
-        let is_recent = |(term, tick): (u64, u64)| {
+        let is_recent = |Attempt { term, tick }| {
             term == self.node.term() && self.clock.tick < tick + RETRY_ELECTIONS * self.clock.election_ticks
         };
         self.node.is_leader()
@@ -49,7 +56,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     fn start_transfer(&mut self, to: u64, reason: &str) {
         tracing::warn!(to = format_args!("{to:x}"), "transferring leadership: {reason}");
-        self.transfers.last_attempt = Some((self.node.term(), self.clock.tick));
+        self.transfers.last_attempt = Some(Attempt { term: self.node.term(), tick: self.clock.tick });
         self.node.transfer_leader(to);
     }
 
@@ -62,7 +69,11 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let needed = space::cost(bytes(self));
         let best = self.node.replicating_voters().max_by_key(|peer| (self.room_of(peer), peer.matched));
-        let Some(best) = best.filter(|_| self.quorum_room() >= needed) else { return };
+        let Some(best) = best else { return };
+        if self.quorum_room() < needed {
+            return;
+        }
+        // While this leader still has room, the transfer is optional.
         if own_room >= needed {
             let is_better = self.room_of(&best) == UNLIMITED && best.matched >= self.node.commit();
             if !is_better || self.clock.tick < self.transfers.next_optional {
@@ -84,22 +95,25 @@ impl<S: ReplicatedState> RaftCore<S> {
         };
         // It would not help if the other disks hang too.
         let written = (self.node.durable_index() + 1).min(self.node.last_index());
-        let keeps_up = |to: &u64| self.node.peers().any(|peer| peer.id == *to && peer.matched >= written);
-        if let Some(to) = self.node.successor().filter(keeps_up).filter(|_| self.may_transfer()) {
+        let Some(to) = self.node.successor() else { return };
+        let keeps_up = self.node.peers().any(|peer| peer.id == to && peer.matched >= written);
+        if keeps_up && self.may_transfer() {
             self.start_transfer(to, reason);
         }
     }
 
     /// Transfers if this leader has accepted no entries for an election timeout. Runs every tick.
     pub(super) fn transfer_if_unwritable(&mut self) {
-        let is_slowed = self.state.is_memory_full
-            && !self.log_corrupt
-            && self.node.is_leader()
-            && self.node.serves_long_catch_up();
-        let delay = self.clock.election_ticks * if is_slowed { CATCH_UP_ELECTIONS } else { 1 };
-        if !self.node.is_leader() || !(self.log_corrupt || self.state.is_memory_full) {
+        let is_unwritable = self.log_corrupt || self.state.is_memory_full;
+        if !self.node.is_leader() || !is_unwritable {
             self.transfers.last_writable = self.clock.tick;
-        } else if self.clock.tick >= self.transfers.next_optional.max(self.transfers.last_writable + delay)
+            return;
+        }
+
+        let is_slowed_by_catch_up = !self.log_corrupt && self.node.serves_long_catch_up();
+        let elections = if is_slowed_by_catch_up { CATCH_UP_ELECTIONS } else { 1 };
+        let due = self.transfers.last_writable + elections * self.clock.election_ticks;
+        if self.clock.tick >= due.max(self.transfers.next_optional)
             && self.may_transfer()
             && let Some(to) = self.node.successor()
             && self.own_room() == UNLIMITED
@@ -113,9 +127,10 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// leader. If the transfer fails, this leader appends the change itself.
     pub(super) fn transfer_before_removal(&mut self, change: &MembershipChange) -> bool {
         let removes_leader = change.kind == MembershipKind::Remove && change.member_id == self.id;
-        let Some(to) = self.node.successor().filter(|_| removes_leader && self.may_transfer()) else {
+        if !removes_leader || !self.may_transfer() {
             return false;
-        };
+        }
+        let Some(to) = self.node.successor() else { return false };
         self.start_transfer(to, "this member is being removed");
         true
     }
@@ -126,19 +141,22 @@ impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn step_down_if_commit_is_blocked(&mut self) {
         let commit = self.node.commit();
         let last = self.node.last_index();
-        if !self.node.is_leader() || commit == last || commit != self.transfers.last_commit.0 {
-            self.transfers.last_commit = (commit, self.clock.tick);
+        if !self.node.is_leader() || commit == last || commit != self.transfers.commit {
+            self.transfers.commit = commit;
+            self.transfers.last_committed = self.clock.tick;
         }
-        if !self.quorum_space.has_full_followers()
-            || self.clock.tick
-                < self.transfers.next_step_down.max(self.transfers.last_commit.1 + self.clock.election_ticks)
-        {
+        let due =
+            self.transfers.next_step_down.max(self.transfers.last_committed + self.clock.election_ticks);
+        if !self.quorum_space.has_full_followers() || self.clock.tick < due {
             return;
         }
+
+        // The leader itself has the entries.
         let can_store = |peer: &PeerProgress| peer.matched == last || self.room_of(peer) > 0;
         if 1 + self.node.replicating_voters().filter(can_store).count() >= self.node.quorum() {
             return;
         }
+
         let mut voters: Vec<_> =
             self.node.peers().filter(|peer| peer.is_active && !peer.is_learner).collect();
         voters.sort_unstable_by_key(|peer| peer.matched);

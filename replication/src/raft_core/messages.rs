@@ -6,11 +6,19 @@ use entries::{Entry, EntryKind, Error, MarkerFile, ReplicatedState, SpaceEffect}
 
 use super::RaftCore;
 use super::leader_transfer::STALL_ELECTIONS;
-use crate::hints::Hints;
+use crate::extension::Extension;
 use crate::node::validate::DropReason;
-use crate::queue::peer_inbox::Inbox;
+use crate::queue::peer_inbox::{EndedSnapshot, Inbox};
 use crate::storage::space::{self, Priority, UNLIMITED};
 use crate::transport::{Message, MessageKind};
+
+/// What becomes of a message from a peer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Step,
+    /// The message has to wait for a job.
+    Hold,
+}
 
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn receive(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
@@ -23,18 +31,23 @@ impl<S: ReplicatedState> RaftCore<S> {
         if mem::take(&mut inbox.has_snapshot) {
             self.incoming.accept_snapshot();
         }
+
         inbox.bytes = 0;
+        // The held messages are older than the received ones, so they go first.
         let mut held_bytes = 0;
-        let received = inbox.messages.drain(..).map(Message::decode_hints);
-        for (mut message, hints) in mem::take(&mut self.incoming.held_messages).into_iter().chain(received) {
+        let received = inbox.messages.drain(..).map(Message::decode_extension);
+        for (mut message, extension) in
+            mem::take(&mut self.incoming.held_messages).into_iter().chain(received)
+        {
             if self.is_log_hung() {
                 self.incoming.record_dropped(message.from, DropReason::OutOfPlace);
-            } else if self.admit_message(&mut message).is_some() {
-                self.step_message(message, &hints)?;
+            } else if self.admit_message(&mut message) == Verdict::Step {
+                self.step_message(message, &extension)?;
             } else {
-                self.incoming.hold(message, hints, &mut held_bytes);
+                self.incoming.hold(message, extension, &mut held_bytes);
             }
         }
+
         for member in inbox.unreachable.drain(..) {
             self.node.unreachable(member);
         }
@@ -45,7 +58,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         for response in inbox.witness_responses.drain(..) {
             self.node.witness_responded(response);
         }
-        for (to, term, delivery) in inbox.deliveries.drain(..) {
+        for EndedSnapshot { to, term, delivery } in inbox.deliveries.drain(..) {
             self.node.snapshot_ended(to, term, delivery);
         }
         Ok(())
@@ -57,25 +70,27 @@ impl<S: ReplicatedState> RaftCore<S> {
             && !self.node.is_sole_voter()
     }
 
-    /// `None` if the message has to wait for a job. Appends and `TimeoutNow` stay in order; other messages overtake them.
-    fn admit_message(&mut self, message: &mut Message) -> Option<()> {
-        if message.kind == MessageKind::Append
-            && message.index.saturating_add(message.entries.len() as u64) > self.node.last_index()
-        {
+    /// Appends and `TimeoutNow` stay in order; other messages overtake them.
+    fn admit_message(&mut self, message: &mut Message) -> Verdict {
+        let last_index = message.index.saturating_add(message.entries.len() as u64);
+        if message.kind == MessageKind::Append && last_index > self.node.last_index() {
             // The leader has given up the transfer.
             self.incoming
                 .held_messages
                 .pop_front_if(|(held, _)| held.kind == MessageKind::TimeoutNow && held.term <= message.term);
         }
+
+        // No message may truncate entries that were applied early.
+        if self.is_ahead_of_commit() {
+            return Verdict::Hold;
+        }
         let is_behind_others =
             !self.incoming.held_messages.is_empty() || self.incoming.snapshot_to_install.is_some();
         match message.kind {
-            // No message may truncate entries that were applied early.
-            _ if self.is_ahead_of_commit() => None,
-            MessageKind::Append | MessageKind::TimeoutNow if is_behind_others => None,
+            MessageKind::Append | MessageKind::TimeoutNow if is_behind_others => Verdict::Hold,
             MessageKind::Append if !message.entries.is_empty() => self.truncate_to_fit(message),
-            MessageKind::TimeoutNow => (!self.must_wait_to_campaign()).then_some(()),
-            _ => Some(()),
+            MessageKind::TimeoutNow if self.must_wait_to_campaign() => Verdict::Hold,
+            _ => Verdict::Step,
         }
     }
 
@@ -86,45 +101,62 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     pub(super) fn can_release_held_message(&self) -> bool {
-        self.incoming.held_messages.front().is_some_and(|(message, _)| match message.kind {
-            _ if self.is_ahead_of_commit() || self.incoming.snapshot_to_install.is_some() => false,
+        let Some((message, _)) = self.incoming.held_messages.front() else { return false };
+        if self.is_ahead_of_commit() || self.incoming.snapshot_to_install.is_some() {
+            return false;
+        }
+        match message.kind {
             MessageKind::TimeoutNow => !self.must_wait_to_campaign(),
             _ => !self.awaits_log,
-        })
+        }
     }
 
-    fn step_message(&mut self, message: Message, hints: &Hints) -> Result<(), Error> {
-        self.history().compare_message(&message, hints)?;
+    fn step_message(&mut self, message: Message, extension: &Extension) -> Result<(), Error> {
+        self.history().compare_message(&message, extension)?;
         let from = message.from;
-        let stepped = match hints {
-            // No acknowledgment or vote could be sent.
-            _ if self.storage.is_blocked() && !self.node.is_leader() => Err(DropReason::NoSpace),
-            _ if message.kind == MessageKind::Propose => self.accept_proposals(message, hints),
-            Hints::Rejection { ids } => self
-                .node
-                .validate(&message, hints)
-                .map(|()| self.proposals.reject_forwarded(ids, message.term)),
-            _ => self.step_node(message, hints),
-        };
-        let Err(why) = stepped else { return Ok(()) };
-        self.incoming.record_dropped(from, why);
-        if why == DropReason::CommitBeyondLog { self.on_log_loss() } else { Ok(()) }
+        if let Err(why) = self.dispatch_message(message, extension) {
+            self.incoming.record_dropped(from, why);
+            if why == DropReason::CommitBeyondLog {
+                self.on_log_loss()?;
+            }
+        }
+        Ok(())
     }
 
-    fn step_node(&mut self, message: Message, hints: &Hints) -> Result<(), DropReason> {
+    fn dispatch_message(&mut self, message: Message, extension: &Extension) -> Result<(), DropReason> {
+        // No acknowledgment or vote could be sent.
+        if self.storage.is_blocked() && !self.node.is_leader() {
+            return Err(DropReason::NoSpace);
+        }
+        if message.kind == MessageKind::Propose {
+            return self.accept_proposals(message, extension);
+        }
+        if let Extension::Rejection { ids } = extension {
+            self.node.validate(&message, extension)?;
+            self.proposals.reject_forwarded(ids, message.term);
+            return Ok(());
+        }
+        self.step_node(message, extension)
+    }
+
+    fn step_node(&mut self, message: Message, extension: &Extension) -> Result<(), DropReason> {
+        // The node consumes the message, but what the message says counts only if the node accepts it.
         let from = message.from;
         let term = message.term;
-        let commit = hints.leader_commit(&message);
+        let commit = extension.leader_commit(&message);
         let confirms_read = message.kind == MessageKind::HeartbeatResponse && !message.context.is_empty();
         let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
         let acked = message.is_ack().then_some(message.index);
         let is_awaited = self.node.awaits_heartbeats();
         self.outgoing.distances.on_received(&message, self.clock.now);
-        self.node.step_decoded(message, hints)?;
+        self.node.step_decoded(message, extension)?;
         if term != self.node.term() {
             return Ok(());
         }
-        self.proposals.awaits_append &= !has_entries;
+
+        if has_entries {
+            self.proposals.awaits_append = false;
+        }
         if confirms_read && is_awaited && self.node.membership().voters.contains(&from) {
             self.outgoing.deferred.on_response(from, self.node.quorum());
         }
@@ -135,12 +167,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         {
             self.outgoing.deferred.on_ack(from, index, self.node.durable_index(), self.node.quorum());
         }
-        if let Hints::Response { room, .. } = *hints {
+        if let Extension::Response { room, .. } = *extension {
             self.record_room(from, room.unwrap_or(UNLIMITED));
         }
         if from == self.node.leadership().leader {
             self.lag.leader_commit = commit.unwrap_or(self.lag.leader_commit);
-            if let Hints::Heartbeat { is_out_of_space, .. } = *hints {
+            if let Extension::Heartbeat { is_out_of_space, .. } = *extension {
                 self.set_exhausted(is_out_of_space);
             }
         }
@@ -148,49 +180,66 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Truncates an append to the entries that fit now, possibly none. The message still carries the leader and the
-    /// commit index, and the leader resends the rest. `None` if the message has to wait for a job.
-    fn truncate_to_fit(&mut self, message: &mut Message) -> Option<()> {
-        let max_bytes = self.storage.append_bytes();
-        let mut bytes = message.entry_bytes();
-        while space::cost(bytes) > max_bytes && message.entries.len() > 1 {
-            bytes -= message.entries.pop().map_or(0, |entry| entry.size());
+    /// commit index, and the leader resends the rest.
+    fn truncate_to_fit(&mut self, message: &mut Message) -> Verdict {
+        let bytes = truncate_to_one_write(message, self.storage.append_bytes());
+        if self.must_wait_for_stages(message) && !self.storage.is_blocked() {
+            self.awaits_log = true;
+            return Verdict::Hold;
         }
+
+        let why = if self.log_corrupt {
+            DropReason::LogDamaged
+        } else if self.state.is_memory_full {
+            DropReason::NoMemory
+        } else {
+            match self.fits_in_log(bytes, Priority::Replicated) {
+                None => return Verdict::Hold,
+                Some(true) => return Verdict::Step,
+                Some(false) => DropReason::NoSpace,
+            }
+        };
+
+        // Entries that need no space, or free some, may still fit.
+        let accepts_none = self.log_corrupt || self.state.is_memory_exhausted;
+        let fitting = if accepts_none { Some(0) } else { self.count_fitting(&message.entries) };
+        let Some(count) = fitting else { return Verdict::Hold };
+        if count < message.entries.len() {
+            self.drop_entries_from(count, message, why);
+        }
+        Verdict::Step
+    }
+
+    /// Whether an append waits because the log or the apply stage is behind, or until a checkpoint frees memory.
+    fn must_wait_for_stages(&mut self, append: &Message) -> bool {
         let unwritten = self.storage.unwritten_bytes() + space::unwritten_cost(&self.node);
         let is_backlogged = unwritten.max(self.apply.bytes) > self.max_backlog_bytes();
         let is_memory_full = self.state.is_memory_full;
-        self.incoming.awaits_memory_since.take_if(|_| !is_memory_full);
+        if !is_memory_full {
+            self.incoming.awaits_memory_since = None;
+        }
         let will_store = is_memory_full && self.state.memory_left_on_full_disk.is_none() && !self.log_corrupt;
-        let waits = is_backlogged || (will_store && self.incoming.waits_for_memory(message, &self.clock));
-        if waits && !self.storage.is_blocked() {
-            self.awaits_log = true;
-            return None;
-        }
-        if !self.log_corrupt && !is_memory_full && self.fits_in_log(bytes, Priority::Replicated)? {
-            return Some(());
-        }
-        let why = match (self.log_corrupt, is_memory_full) {
-            (true, _) => DropReason::LogDamaged,
-            (false, true) => DropReason::NoMemory,
-            (false, false) => DropReason::NoSpace,
-        };
-        let accepts_none = self.log_corrupt || self.state.is_memory_exhausted;
-        let count = if accepts_none { 0 } else { self.count_fitting(&message.entries, is_memory_full)? };
-        let Some(dropped) = message.entries.get(count).map(|entry| entry.index) else { return Some(()) };
-        message.entries.truncate(count);
-        self.incoming.record_dropped(message.from, why);
-        let leadership = self.node.leadership();
-        if (message.from, message.term) == (leadership.leader, leadership.term)
-            && (self.node.last_index() + 1..=message.commit).contains(&dropped)
-            && self.own_room() != UNLIMITED
-        {
-            self.lag.on_committed_entry_dropped(message.commit, &self.clock);
-            self.lag.publish(&self.status, self.apply.published.index, self.own_room());
-        }
-        Some(())
+        is_backlogged || (will_store && self.incoming.waits_for_memory(append, &self.clock))
     }
 
-    /// The number of leading entries that fit, each with the part of the reserve that it may use.
-    fn count_fitting(&mut self, entries: &[Entry], is_memory_full: bool) -> Option<usize> {
+    /// Keeps the first `count` entries. A member that has no room for a committed entry of its leader lags at once.
+    fn drop_entries_from(&mut self, count: usize, append: &mut Message, why: DropReason) {
+        let first_dropped = append.entries[count].index;
+        append.entries.truncate(count);
+        self.incoming.record_dropped(append.from, why);
+
+        let leadership = self.node.leadership();
+        let is_from_leader = append.from == leadership.leader && append.term == leadership.term;
+        let lacks_committed = first_dropped > self.node.last_index() && first_dropped <= append.commit;
+        if is_from_leader && lacks_committed && self.own_room() != UNLIMITED {
+            self.lag.on_committed_entry_dropped(append.commit, &self.clock);
+            self.lag.publish(&self.status, self.apply.published.index, self.own_room());
+        }
+    }
+
+    /// The number of leading entries that fit, each with the part of the reserve that it may use. `None`: ask again after
+    /// the log's next job.
+    fn count_fitting(&mut self, entries: &[Entry]) -> Option<usize> {
         let mut bytes = 0;
         for (count, entry) in entries.iter().enumerate() {
             let priority = match entry.kind {
@@ -203,7 +252,8 @@ impl<S: ReplicatedState> RaftCore<S> {
                 _ => Priority::Freeing,
             };
             bytes += entry.size();
-            if (is_memory_full && priority == Priority::Replicated) || !self.fits_in_log(bytes, priority)? {
+            let lacks_memory = self.state.is_memory_full && priority == Priority::Replicated;
+            if lacks_memory || !self.fits_in_log(bytes, priority)? {
                 return Some(count);
             }
         }
@@ -229,4 +279,16 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.node.recover();
         Ok(())
     }
+}
+
+/// Drops entries from the end until the log can take the rest with one write, or one is left. Returns their bytes.
+fn truncate_to_one_write(append: &mut Message, max_bytes: u64) -> usize {
+    let mut bytes = append.entry_bytes();
+    while space::cost(bytes) > max_bytes
+        && append.entries.len() > 1
+        && let Some(dropped) = append.entries.pop()
+    {
+        bytes -= dropped.size();
+    }
+    bytes
 }

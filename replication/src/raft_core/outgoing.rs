@@ -47,9 +47,9 @@ impl<V: 'static> Outgoing<V> {
     /// `quorum` is set on a leader, which may defer messages.
     pub(super) fn queue(&mut self, messages: Vec<Message>, quorum: Option<usize>, now: Duration) {
         let Some(quorum) = quorum else { return self.messages.extend(messages) };
-        messages
-            .into_iter()
-            .for_each(|message| self.deferred.route(message, now, quorum, &mut self.messages));
+        for message in messages {
+            self.deferred.route(message, now, quorum, &mut self.messages);
+        }
     }
 
     pub(super) fn queue_after_write(&mut self, output: u64, messages: Vec<Message>) {
@@ -61,13 +61,7 @@ impl<V: 'static> Outgoing<V> {
     pub(super) fn take_durable(&mut self, durable: u64) -> Vec<Message> {
         let mut messages = Vec::new();
         while let Some((_, message)) = self.after_write.pop_front_if(|(output, _)| *output <= durable) {
-            // The later acknowledgment includes the earlier one.
-            messages.pop_if(|last: &mut Message| {
-                last.is_ack()
-                    && message.is_ack()
-                    && (last.to, last.term) == (message.to, message.term)
-                    && last.index <= message.index
-            });
+            messages.pop_if(|last| is_included_ack(last, &message));
             messages.push(message);
         }
         messages
@@ -91,8 +85,10 @@ impl<V: 'static> Outgoing<V> {
 
     /// For a thread that will not unlock raft soon.
     pub(crate) fn flush_now(&mut self) {
-        if mem::take(&mut self.needs_flush) {
-            self.flusher.iter().for_each(|flusher| flusher.flush());
+        if mem::take(&mut self.needs_flush)
+            && let Some(flusher) = &self.flusher
+        {
+            flusher.flush();
         }
     }
 
@@ -105,4 +101,10 @@ impl<V: 'static> Outgoing<V> {
     pub(crate) fn take_merged_appends(&mut self) -> u64 {
         mem::take(&mut self.deferred.merged_appends)
     }
+}
+
+/// Whether both messages are acknowledgments, and the later one makes the earlier one needless.
+fn is_included_ack(earlier: &Message, later: &Message) -> bool {
+    let is_same_leader = earlier.to == later.to && earlier.term == later.term;
+    earlier.is_ack() && later.is_ack() && is_same_leader && earlier.index <= later.index
 }

@@ -5,7 +5,7 @@ use std::mem;
 use entries::{Error, ReplicatedState};
 
 use super::RaftCore;
-use crate::hints::Hints;
+use crate::extension::Extension;
 use crate::node::ready::Output;
 use crate::node::witness::WitnessInputs;
 use crate::storage::job::LogWrite;
@@ -25,27 +25,36 @@ impl<S: ReplicatedState> RaftCore<S> {
         if let Some(leadership) = output.leadership {
             self.on_leadership_change(leadership);
         }
-        let confirms = |message: &Message| message.kind == MessageKind::ReadResponse;
-        if self.node.is_leader()
-            && !self.node.awaits_heartbeats()
-            && (!output.reads.is_empty() || output.send.iter().any(confirms))
-        {
+        if self.confirms_all_reads(&output) {
             self.outgoing.deferred.on_confirmed(self.clock.now);
         }
+
+        // These need no disk.
         self.send(mem::take(&mut output.send));
         self.outgoing.snapshots.append(&mut output.snapshots);
         for result in output.reads.drain(..) {
             self.reads.complete(result, self.clock.now);
         }
+
         if output.changes_membership() {
             self.apply.change_barrier = output.number;
         }
         self.apply.extend(output.committed);
+
         self.state.appended(&output.persist.entries);
         self.concurrent.appended(&output.persist.entries, self.policy);
         self.storage.push(output.number, output.persist);
         self.outgoing.queue_after_write(output.number, output.send_after);
+        // An output that needs no write is durable as soon as the earlier ones are.
         self.report_durable();
+    }
+
+    /// Whether this output of a leader confirms a ReadIndex request, and no other one waits for heartbeats.
+    fn confirms_all_reads(&self, output: &Output) -> bool {
+        let is_response = |message: &Message| message.kind == MessageKind::ReadResponse;
+        self.node.is_leader()
+            && !self.node.awaits_heartbeats()
+            && (!output.reads.is_empty() || output.send.iter().any(is_response))
     }
 
     /// Committed entries are durable on a quorum, so their callers and readers need not wait for this member's disk. A
@@ -115,27 +124,28 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.outgoing.queue(messages, quorum, self.clock.now);
     }
 
-    /// Adds the hints about space, lag and history, and passes the messages of this step to the transport.
+    /// Adds the extensions about space, lag and history, and passes the messages of this step to the transport.
     pub(super) fn flush_messages(&mut self) {
         let mut messages = self.outgoing.take_due(self.clock.now);
         if messages.is_empty() {
             return;
         }
-        let room = Some(self.own_room()).filter(|room| *room != UNLIMITED);
+        let own_room = self.own_room();
+        let room = (own_room != UNLIMITED).then_some(own_room);
         for message in &mut messages {
-            let hints = match message.kind {
+            let extension = match message.kind {
                 MessageKind::Append => {
-                    Hints::Append { previous_fingerprint: self.history().previous_fingerprint(message) }
+                    Extension::Append { previous_fingerprint: self.history().previous_fingerprint(message) }
                 }
-                MessageKind::Heartbeat => Hints::Heartbeat {
+                MessageKind::Heartbeat => Extension::Heartbeat {
                     leader_commit: Some(self.node.commit()),
                     is_out_of_space: self.quorum_space.is_exhausted,
-                    history: self.history().hint(message),
+                    history: self.history().for_heartbeat(message),
                 },
-                _ if message.is_positive_response() => Hints::Response { room, notice_state: None },
-                _ => Hints::None,
+                _ if message.is_positive_response() => Extension::Response { room, notice_state: None },
+                _ => Extension::None,
             };
-            message.encode_hints(hints);
+            message.encode_extension(extension);
         }
         self.outgoing.send(messages);
     }

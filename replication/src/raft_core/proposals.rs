@@ -11,7 +11,6 @@ use mutants::fault;
 use super::clock::Clock;
 use crate::apply_stage::Outcomes;
 use crate::node::{Node, Placement};
-use crate::preparation::position;
 use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::proposals::pending::{Forwarded, Original, PendingProposals, SentAt};
 use crate::queue::{Inputs, MAX_SPARE_CALLERS};
@@ -21,8 +20,7 @@ pub(super) struct Proposals<S: ReplicatedState> {
     pub(super) waiting: VecDeque<(u64, ProposalBatch<S::Ticket>)>,
     /// Those that wait for space until the next tick.
     pub(super) without_room: Vec<ProposalBatch<S::Ticket>>,
-    /// Membership changes that wait for the previous one, with their arrival tick.
-    pub(super) changes: VecDeque<(u64, MembershipChange, S::Ticket)>,
+    pub(super) changes: VecDeque<WaitingChange<S::Ticket>>,
     /// Empty between steps.
     staged: Vec<Staged<S::Ticket>>,
     pub(super) pending: PendingProposals<S::Ticket>,
@@ -38,6 +36,13 @@ pub(super) struct Proposals<S: ReplicatedState> {
     /// How many were rejected and resent so far.
     pub(super) failed: u64,
     pub(super) resent: u64,
+}
+
+/// A membership change that waits for the previous one.
+pub(super) struct WaitingChange<T> {
+    pub(super) arrival_tick: u64,
+    pub(super) change: MembershipChange,
+    pub(super) ticket: T,
 }
 
 /// The callers of proposals that are staged in the node.
@@ -76,7 +81,9 @@ impl<S: ReplicatedState> Proposals<S> {
 
     pub(super) fn accept(&mut self, inputs: &mut Inputs<S::Ticket>, tick: u64) {
         inputs.add_spare_callers(&mut self.spare_callers);
-        self.changes.extend(inputs.changes.drain(..).map(|(change, ticket)| (tick, change, ticket)));
+        for (change, ticket) in inputs.changes.drain(..) {
+            self.changes.push_back(WaitingChange { arrival_tick: tick, change, ticket });
+        }
         self.waiting.extend(inputs.proposals.drain(..).map(|batch| (tick, batch)));
     }
 
@@ -99,6 +106,7 @@ impl<S: ReplicatedState> Proposals<S> {
         self.staged.push(Staged { callers, bytes, ids, original });
     }
 
+    /// Appends or forwards what is staged in the node, and records its callers as pending.
     pub(super) fn propose_staged(&mut self, node: &mut Node, clock: &Clock) {
         if !node.has_staged() {
             return;
@@ -106,30 +114,37 @@ impl<S: ReplicatedState> Proposals<S> {
         let mut placed = node.propose();
         self.last_proposed = clock.now;
         self.awaits_append = placed == Ok(Placement::Forwarded);
+
         let sent = SentAt { tick: clock.tick, term: node.term() };
         let mut staged = mem::take(&mut self.staged);
-        for Staged { callers, bytes, ids, mut original } in staged.drain(..) {
+        for batch in staged.drain(..) {
             match &mut placed {
                 Ok(Placement::Here(first)) => {
-                    let count = callers.len() as u64;
-                    self.pending.appended(*first, callers, bytes, original);
+                    let count = batch.callers.len() as u64;
+                    self.pending.appended(*first, batch.callers, batch.bytes, batch.original);
                     first.index += count;
                 }
-                Ok(Placement::Forwarded) => {
-                    for (id, caller) in ids.into_iter().zip(callers) {
-                        let own = original.as_mut().map(|Original { data, arrival_tick }| Original {
-                            data: data.split_to(caller.length()),
-                            arrival_tick: *arrival_tick,
-                        });
-                        let bytes = caller.length();
-                        let ticket = caller.ticket;
-                        self.forwarded(id, Forwarded { ticket, bytes, sent, original: own });
-                    }
+                Ok(Placement::Forwarded) => self.forwarded_batch(batch, sent),
+                Err(why) => {
+                    let tickets = batch.callers.into_iter().map(|caller| caller.ticket);
+                    self.reject_all(tickets, batch.bytes, *why);
                 }
-                Err(why) => self.reject_all(callers.into_iter().map(|caller| caller.ticket), bytes, *why),
             }
         }
+        // The empty list keeps its allocation.
         self.staged = staged;
+    }
+
+    /// Forwarded proposals come back one by one, so each caller gets its own part of the data.
+    fn forwarded_batch(&mut self, mut batch: Staged<S::Ticket>, sent: SentAt) {
+        for (id, caller) in batch.ids.into_iter().zip(batch.callers) {
+            let bytes = caller.length();
+            let original = batch
+                .original
+                .as_mut()
+                .map(|rest| Original { data: rest.data.split_to(bytes), arrival_tick: rest.arrival_tick });
+            self.forwarded(id, Forwarded { ticket: caller.ticket, bytes, sent, original });
+        }
     }
 
     pub(super) fn forwarded(&mut self, id: u64, forwarded: Forwarded<S::Ticket>) {
@@ -151,7 +166,7 @@ impl<S: ReplicatedState> Proposals<S> {
         state: &dyn Inspect,
         clock: &Clock,
     ) -> Option<S::Ticket> {
-        let at = position(entry);
+        let at = entry.position();
         while let Some(batch) = self.pending.pop_overwritten(at) {
             self.resend_overwritten(batch, state, clock);
         }
@@ -165,6 +180,7 @@ impl<S: ReplicatedState> Proposals<S> {
         if ticket.is_some() || !self.pending.has_forwarded() {
             return ticket;
         }
+
         let is_request = entry.is_request();
         let id = if is_request { state.request_id(&entry.data) } else { change_id };
         if is_request && id.is_none() {

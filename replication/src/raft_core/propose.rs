@@ -4,6 +4,7 @@ use entries::{ENTRY_OVERHEAD, RejectReason, ReplicatedState, SpaceEffect};
 use mutants::fault;
 
 use super::RaftCore;
+use super::proposals::WaitingChange;
 use super::quorum_space::Allowed;
 use crate::due::Due;
 use crate::node::Placement;
@@ -24,6 +25,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.transfer_if_disk_is_full(|core| {
             core.proposals.waiting.iter().map(|(_, batch)| batch.size()).sum::<usize>() + core.relay.bytes()
         });
+
         let mut forwarders = Vec::new();
         if !self.accepts_proposals() {
             self.proposals.reject_term_bound();
@@ -34,9 +36,13 @@ impl<S: ReplicatedState> RaftCore<S> {
             }
         }
         self.proposals.propose_staged(&mut self.node, &self.clock);
+
+        // These followers have callers that wait for the commit, so their commit index must not be deferred.
         if self.node.is_leader() {
             let last = self.node.last_index();
-            forwarders.into_iter().for_each(|member| self.outgoing.deferred.await_commit(member, last));
+            for member in forwarders {
+                self.outgoing.deferred.await_commit(member, last);
+            }
         }
         self.propose_change();
     }
@@ -49,14 +55,19 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Stages one step's worth of the waiting proposals.
     fn stage_waiting(&mut self) {
         let mut bytes = 0;
-        while let Some((tick, batch)) = self.proposals.waiting.pop_front_if(|(_, batch)| {
-            let first = bytes == 0;
-            bytes += batch.size();
-            first || bytes <= self.limits.batch_bytes
-        }) {
+        while let Some((_, next)) = self.proposals.waiting.front() {
+            // The first batch may have any size.
+            let is_first = bytes == 0;
+            bytes += next.size();
+            if !is_first && bytes > self.limits.batch_bytes {
+                return;
+            }
+
+            let (tick, batch) = self.proposals.waiting.pop_front().expect("there is a next batch");
             let Some(batch) = self.validate(batch) else { continue };
             let Some(allowed) = self.allowed(batch.size()) else {
-                return self.proposals.waiting.push_front((tick, batch));
+                self.proposals.waiting.push_front((tick, batch));
+                return;
             };
             let Some(batch) = self.admit(batch, allowed) else { continue };
             self.proposals.stage(batch, tick, &mut self.node, self.state.inspect());
@@ -96,9 +107,8 @@ impl<S: ReplicatedState> RaftCore<S> {
                 None
             }
             Allowed::OnlyFreeing => {
-                let (kept, removed, bytes) = batch.retain(|_, effect, _| effect == SpaceEffect::Frees);
-                self.proposals.reject_all(removed, bytes, RejectReason::NoSpace);
-                kept
+                let filtered = batch.retain(|_, effect, _| effect == SpaceEffect::Frees);
+                self.proposals.reject_removed(filtered, RejectReason::NoSpace)
             }
             Allowed::Nothing => {
                 self.proposals.reject_batch(batch, RejectReason::NoSpace);
@@ -107,27 +117,27 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
+    /// Proposes the next membership change. Those of local callers go before the forwarded ones.
     fn propose_change(&mut self) {
         if !self.can_propose_conf_change() {
             return;
         }
-        let Some((tick, change, ticket)) = self.proposals.changes.pop_front() else {
+        let Some(waiting) = self.proposals.changes.pop_front() else {
             return self.relay_change();
         };
-        let bytes = change.context.len();
-        let fits = if self.transfer_before_removal(&change) {
-            None
-        } else {
-            self.change_fits(bytes + ENTRY_OVERHEAD)
-        };
-        match fits {
-            None => return self.proposals.changes.push_front((tick, change, ticket)),
-            _ if self.log_corrupt => {
-                return self.proposals.reject_one(ticket, bytes, RejectReason::LogDamaged);
-            }
-            Some(false) => return self.proposals.reject_one(ticket, bytes, RejectReason::NoSpace),
-            Some(true) => {}
+        if self.transfer_before_removal(&waiting.change) {
+            return self.proposals.changes.push_front(waiting);
         }
+        let bytes = waiting.change.context.len();
+        let Some(fits) = self.change_fits(bytes + ENTRY_OVERHEAD) else {
+            return self.proposals.changes.push_front(waiting);
+        };
+        if !fits {
+            let why = if self.log_corrupt { RejectReason::LogDamaged } else { RejectReason::NoSpace };
+            return self.proposals.reject_change(waiting, why);
+        }
+
+        let WaitingChange { change, ticket, .. } = waiting;
         let sent = SentAt { tick: self.clock.tick, term: self.node.term() };
         match self.node.propose_membership(&change) {
             Ok(Placement::Here(at)) => {
@@ -140,10 +150,14 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    /// `None`: ask again after the log's next job.
+    /// Whether the log accepts a membership change of this size. `None`: ask again after the log's next job.
     pub(super) fn change_fits(&mut self, bytes: usize) -> Option<bool> {
-        if self.log_corrupt || !self.node.is_leader() {
-            return Some(!self.log_corrupt);
+        if self.log_corrupt {
+            return Some(false);
+        }
+        if !self.node.is_leader() {
+            // A follower only forwards the change.
+            return Some(true);
         }
         self.fits_in_log(bytes, Priority::Freeing)
     }

@@ -1,7 +1,7 @@
 //! Admission control for a cluster in which some disks are full.
 //!
 //! The module `space` of `graven-state` introduces a full disk, and a member's *room*. It is unlimited until the disk of
-//! the log or of the state is full. Followers report their room in their responses (`hints.rs`).
+//! the log or of the state is full. Followers report their room in their responses (`extension.rs`).
 //!
 //! - The leader appends an entry that needs space only if the leader and a quorum have room for it. So a quorum always
 //!   has all entries and its reserve, and can commit a compaction or a deletion.
@@ -73,9 +73,9 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// The room that a follower has left after the entries that it has not acknowledged yet.
     pub(super) fn room_of(&self, peer: &PeerProgress) -> u64 {
-        self.quorum_space.reports.get(&peer.id).map_or(UNLIMITED, |room| {
-            room.saturating_sub(self.node.bytes_after(peer.matched) + space::unwritten_cost(&self.node))
-        })
+        let Some(reported) = self.quorum_space.reports.get(&peer.id) else { return UNLIMITED };
+        let unacknowledged = self.node.bytes_after(peer.matched) + space::unwritten_cost(&self.node);
+        reported.saturating_sub(unacknowledged)
     }
 
     /// The room that a quorum has, among this leader and the voters to which it can send entries.
@@ -84,15 +84,14 @@ impl<S: ReplicatedState> RaftCore<S> {
         let witness = self.node.can_commit_alone().then_some(UNLIMITED);
         let mut rooms: Vec<u64> = followers.chain([self.own_room()]).chain(witness).collect();
         rooms.sort_unstable();
+        // The smallest room among the members that have the most.
         rooms[rooms.len().saturating_sub(self.node.quorum())]
     }
 
     /// The room for new entries that need space. The leader must be part of the quorum that stores them.
     fn leader_room(&self) -> u64 {
-        match self.quorum_space.has_full_followers() {
-            true => self.own_room().min(self.quorum_room()),
-            false => self.own_room(),
-        }
+        let own_room = self.own_room();
+        if self.quorum_space.has_full_followers() { own_room.min(self.quorum_room()) } else { own_room }
     }
 
     /// `None`: ask again after the log's next job.
@@ -115,6 +114,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if has_room && self.fits_in_log(bytes, Priority::Ordinary)? {
             return Some(Allowed::Everything);
         }
+
         self.quorum_space.rejected_cost = space::cost(bytes);
         self.update_space_state();
         let has_memory = !has_peers || !self.state.is_memory_exhausted;
@@ -149,10 +149,14 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.quorum_space.is_exhausted = is_exhausted;
         self.status.cells().is_out_of_space.store(is_exhausted, Ordering::Relaxed);
-        match is_exhausted {
-            _ if self.node.is_sole_voter() => {}
-            true => tracing::warn!("no quorum has disk space left: accepting only requests that free space"),
-            false => tracing::info!("a quorum has disk space again"),
+        // The only voter logs the state of its own log; see `update_space_state`.
+        if self.node.is_sole_voter() {
+            return;
+        }
+        if is_exhausted {
+            tracing::warn!("no quorum has disk space left: accepting only requests that free space");
+        } else {
+            tracing::info!("a quorum has disk space again");
         }
     }
 
@@ -173,19 +177,21 @@ impl<S: ReplicatedState> RaftCore<S> {
             }
             self.set_exhausted(room < self.quorum_space.rejected_cost.max(space::cost(0)));
         }
+
         let is_log_full = self.space.room(&self.storage, &self.node) == 0;
         // With other voters, the leader decides.
         self.queue.set_low_space(is_log_full && self.node.is_sole_voter());
-        if is_log_full != self.quorum_space.is_log_full {
-            self.quorum_space.is_log_full = is_log_full;
-            match is_log_full {
-                true => tracing::warn!(
-                    cause =
-                        self.storage.no_space_reason().as_deref().unwrap_or("preallocation is being retried"),
-                    "no space left for the log: accepting only requests that free space"
-                ),
-                false => tracing::info!("there is space for the log again"),
-            }
+        if is_log_full == self.quorum_space.is_log_full {
+            return;
+        }
+        self.quorum_space.is_log_full = is_log_full;
+        if is_log_full {
+            tracing::warn!(
+                cause = self.storage.no_space_reason().as_deref().unwrap_or("preallocation is being retried"),
+                "no space left for the log: accepting only requests that free space"
+            );
+        } else {
+            tracing::info!("there is space for the log again");
         }
     }
 }

@@ -3,8 +3,8 @@
 use entries::{Inspect, RejectReason, ReplicatedState};
 
 use super::clock::Clock;
-use super::proposals::Proposals;
-use crate::proposals::batch::ProposalBatch;
+use super::proposals::{Proposals, WaitingChange};
+use crate::proposals::batch::{Filtered, ProposalBatch};
 use crate::proposals::pending::{AppendedBatch, SentAt};
 
 impl<S: ReplicatedState> Proposals<S> {
@@ -32,8 +32,8 @@ impl<S: ReplicatedState> Proposals<S> {
         while let Some((_, batch)) = self.waiting.pop_front_if(|(tick, _)| *tick < before) {
             self.reject_batch(batch, why);
         }
-        while let Some((_, change, ticket)) = self.changes.pop_front_if(|(tick, ..)| *tick < before) {
-            self.reject_one(ticket, change.context.len(), why);
+        while let Some(waiting) = self.changes.pop_front_if(|waiting| waiting.arrival_tick < before) {
+            self.reject_change(waiting, why);
         }
     }
 
@@ -58,6 +58,21 @@ impl<S: ReplicatedState> Proposals<S> {
         self.reject_all(batch.into_callers().into_iter().map(|caller| caller.ticket), bytes, why);
     }
 
+    pub(super) fn reject_change(&mut self, waiting: WaitingChange<S::Ticket>, why: RejectReason) {
+        self.reject_one(waiting.ticket, waiting.change.context.len(), why);
+    }
+
+    /// Rejects the proposals that were removed from a batch, and returns the rest.
+    pub(super) fn reject_removed(
+        &mut self,
+        filtered: Filtered<S::Ticket>,
+        why: RejectReason,
+    ) -> Option<ProposalBatch<S::Ticket>> {
+        self.reject_all(filtered.removed, filtered.removed_bytes, why);
+        filtered.kept
+    }
+
+    /// `bytes` is the reservation of all these proposals in the queue.
     pub(super) fn reject_all(
         &mut self,
         tickets: impl IntoIterator<Item = S::Ticket, IntoIter: ExactSizeIterator>,
@@ -92,9 +107,8 @@ impl<S: ReplicatedState> Proposals<S> {
         if batch.is_validated || batch.proposals().all(is_known) {
             return Some(batch);
         }
-        let (kept, removed, bytes) = batch.retain(|proposal, _, _| is_known(proposal));
-        self.reject_all(removed, bytes, RejectReason::Unknown);
-        kept
+        let filtered = batch.retain(|proposal, _, _| is_known(proposal));
+        self.reject_removed(filtered, RejectReason::Unknown)
     }
 
     /// The leader of `term` has no space for these proposals. Rule current-rejection: that says nothing about a

@@ -44,14 +44,17 @@ impl<S: ReplicatedState> Proposals<S> {
         let Some(Original { data, arrival_tick }) = batch.original.take() else {
             return self.reject_appended(batch, RejectReason::Overwritten);
         };
-        let applied_bytes = data.len() - batch.callers.iter().map(|caller| caller.length()).sum::<usize>();
+        // The first proposals of the batch may have been applied, and their callers are gone from it.
+        let remaining_bytes: usize = batch.callers.iter().map(|caller| caller.length()).sum();
+        let applied_bytes = data.len() - remaining_bytes;
         self.outcomes.release(batch.count - batch.callers.len(), applied_bytes);
         let mut rest = data.slice(applied_bytes..);
         for caller in batch.callers {
             let proposal = rest.split_to(caller.length());
-            match caller.has_left {
-                true => self.reject_one(caller.ticket, proposal.len(), RejectReason::Overwritten),
-                false => self.resend(&proposal, caller.ticket, arrival_tick, state, clock),
+            if caller.has_left {
+                self.reject_one(caller.ticket, proposal.len(), RejectReason::Overwritten);
+            } else {
+                self.resend(&proposal, caller.ticket, arrival_tick, state, clock);
             }
         }
     }

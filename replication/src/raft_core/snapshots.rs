@@ -38,31 +38,48 @@ impl<S: ReplicatedState> RaftCore<S> {
         };
         self.outgoing.flush_now();
         self.history().compare_snapshot(from, term, snapshot.at)?;
-        // Raft only responds to a snapshot of committed entries, so that one needs no disk.
-        let has_space = snapshot.at.index < self.node.commit()
-            || (self.storage.is_idle()
-                && self.storage.wait_for_segment()?
-                && self.mark_installation(term, snapshot.at)?);
-        let stepped = match Membership::decode(&snapshot.conf_state) {
-            _ if !has_space => Err(DropReason::NoSpace),
-            Ok(membership) => self.node.step_snapshot(from, term, snapshot.at, membership),
-            Err(_) => Err(DropReason::Membership),
-        };
-        match stepped.map(|()| self.node.ready()) {
-            Ok(Some(output)) if output.install.is_some() => return self.install(snapshot, output),
-            Ok(Some(output)) => self.handle_output(output),
-            Ok(None) => {}
+
+        match self.step_snapshot(from, term, &snapshot)? {
+            Ok(()) => match self.node.ready() {
+                Some(output) if output.install.is_some() => return self.install(snapshot, output),
+                Some(output) => self.handle_output(output),
+                None => {}
+            },
             Err(why) => self.incoming.record_dropped(from, why),
         }
         self.markers.end_installing()
     }
 
-    /// Returns false if the disk is full. The log is idle, so it has this member's term.
-    fn mark_installation(&mut self, leader_term: u64, at: Position) -> Result<bool, Error> {
+    /// Raft cannot take back a snapshot that it has accepted, so the markers and the log's next segment come first.
+    fn step_snapshot(
+        &mut self,
+        from: u64,
+        term: u64,
+        snapshot: &Snapshot<S::Received>,
+    ) -> Result<Result<(), DropReason>, Error> {
+        // Raft only responds to a snapshot of committed entries, so that one needs no disk.
+        let needs_disk = snapshot.at.index >= self.node.commit();
+        if needs_disk && !self.reserve_installation(term, snapshot.at)? {
+            return Ok(Err(DropReason::NoSpace));
+        }
+        let Ok(membership) = Membership::decode(&snapshot.conf_state) else {
+            return Ok(Err(DropReason::Membership));
+        };
+        Ok(self.node.step_snapshot(from, term, snapshot.at, membership))
+    }
+
+    /// Waits for a segment and creates the markers. Returns false if the disk is full.
+    fn reserve_installation(&mut self, leader_term: u64, at: Position) -> Result<bool, Error> {
+        if !self.storage.is_idle() || !self.storage.wait_for_segment()? {
+            return Ok(false);
+        }
+        // The log is idle, so it has this member's term.
         let is_term_known = leader_term <= self.node.term().max(at.term);
-        Ok((is_term_known
-            || self.markers.try_set(MarkerFile::Installing(Position { term: leader_term, ..at }))?)
-            && self.markers.try_set(MarkerFile::Installing(at))?)
+        let term_marker = MarkerFile::Installing(Position { term: leader_term, ..at });
+        if !is_term_known && !self.markers.try_set(term_marker)? {
+            return Ok(false);
+        }
+        self.markers.try_set(MarkerFile::Installing(at))
     }
 
     fn install(&mut self, snapshot: Snapshot<S::Received>, mut output: Output) -> Result<(), Error> {
@@ -73,27 +90,33 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         // Rule no-resend-after-snapshot: this member cannot know whether the snapshot includes them.
         self.proposals.reject_in_flight(RejectReason::LeaderChanged);
-        self.apply_now(Some(0))?;
+        self.apply_no_entries()?;
+
         let state = self.state.machine();
         state.install_snapshot(snapshot);
         if state.last_applied() != at {
             return Err(Error::NotInstalled { index: at.index });
         }
-        self.storage.replace(NewLog {
-            after: at,
-            entries: Vec::new(),
-            hard_state: self.node.hard_state(),
-        })?;
+        let hard_state = self.node.hard_state();
+        self.storage.replace(NewLog { after: at, entries: Vec::new(), hard_state })?;
         self.markers.end_installing()?;
+
         let applied = at;
         fault!(Mutant::OldIndexAfterSnapshot, let applied = self.apply.published);
         self.apply.started = applied;
         self.apply.needs_publish = true;
         self.apply.members_changed = true;
-        self.handle_output(Output { persist: Persist { can_wait: true, ..Persist::default() }, ..output });
-        self.apply_now(Some(0))?;
+        // The new log has the output's hard state already, so the response to the leader needs no further write.
+        output.persist = Persist { can_wait: true, ..Persist::default() };
+        self.handle_output(output);
+        self.apply_no_entries()?;
         self.node.applied(at.index);
         Ok(())
+    }
+
+    /// Runs a batch that only delivers notices and rejections, and publishes.
+    fn apply_no_entries(&mut self) -> Result<(), Error> {
+        self.apply_now(Some(0))
     }
 
     /// Raft knows only of published entries, so the snapshot is at least as new as it assumes.

@@ -90,11 +90,15 @@ impl<S: ReplicatedState> State<S> {
     }
 
     pub(super) fn announce_leadership(&self, leadership: Leadership) {
-        self.detached.iter().for_each(|detached| detached.leadership_changed(leadership));
+        if let Some(detached) = &self.detached {
+            detached.leadership_changed(leadership);
+        }
     }
 
     pub(super) fn appended(&self, entries: &[Entry]) {
-        if let Some(detached) = self.detached.as_ref().filter(|_| !entries.is_empty()) {
+        if let Some(detached) = &self.detached
+            && !entries.is_empty()
+        {
             let proposals = entries.iter().filter(|entry| entry.kind == EntryKind::Proposal);
             detached.appended(&mut proposals.map(|entry| &entry.data));
         }

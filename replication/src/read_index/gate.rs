@@ -95,7 +95,11 @@ impl LocalReads {
         self.0.load(Ordering::Acquire)
     }
 
-    pub(crate) fn permit(&self, permitted: bool) {
+    pub(crate) fn set_permitted(&self, permitted: bool) {
         self.0.store(permitted, Ordering::Release);
+    }
+
+    pub(crate) fn forbid(&self) {
+        self.set_permitted(false);
     }
 }

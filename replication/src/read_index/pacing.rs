@@ -21,21 +21,28 @@ const MAX_SAMPLE_AGE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Pacing {
-    /// The duration of the shortest request, and when it ended. Load only adds to a round trip.
-    shortest: Option<(Duration, Duration)>,
+    /// The shortest request. Load only adds to a round trip.
+    shortest: Option<Sample>,
+}
+
+#[derive(Clone, Copy)]
+struct Sample {
+    round_trip: Duration,
+    ended: Duration,
 }
 
 impl Pacing {
     pub(super) fn on_confirmed(&mut self, started: Duration, now: Duration) {
         let round_trip = now.saturating_sub(started);
-        if self.shortest.is_none_or(|(shortest, at)| round_trip <= shortest || now >= at + MAX_SAMPLE_AGE) {
-            self.shortest = Some((round_trip, now));
+        let is_replaced = |old: Sample| round_trip <= old.round_trip || now >= old.ended + MAX_SAMPLE_AGE;
+        if self.shortest.is_none_or(is_replaced) {
+            self.shortest = Some(Sample { round_trip, ended: now });
         }
     }
 
     /// When a request may follow those in flight. With `Never`, one of them must end first.
     pub(super) fn due(&self, in_flight: usize, last_started: Duration, now: Duration) -> Due {
-        let round_trip = self.shortest.map_or(Duration::ZERO, |(shortest, _)| shortest);
+        let round_trip = self.shortest.map_or(Duration::ZERO, |shortest| shortest.round_trip);
         if round_trip < MIN_OVERLAP_ROUND_TRIP || in_flight >= MAX_REQUESTS_IN_FLIGHT {
             return Due::Never;
         }

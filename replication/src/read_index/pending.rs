@@ -19,19 +19,30 @@ struct Request {
     count: usize,
 }
 
+struct Read {
+    callback: ReadCallback,
+    arrival_tick: u64,
+}
+
+impl Read {
+    fn end(self, result: Result<u64, RejectReason>) {
+        (self.callback)(result);
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct PendingReads {
-    /// Reads for the next request, each with its arrival tick.
-    queued: Vec<(ReadCallback, u64)>,
+    /// Reads for the next request.
+    queued: Vec<Read>,
     /// The reads of all `requests`, in the same order.
-    in_flight: VecDeque<(ReadCallback, u64)>,
+    in_flight: VecDeque<Read>,
     requests: Vec<Request>,
     pacing: Pacing,
     /// Reads whose request has ended with a change of leader.
-    interrupted: Vec<(ReadCallback, u64)>,
+    interrupted: Vec<Read>,
     last_request: u64,
-    /// Reads that wait for their read index to be applied.
-    confirmed: VecDeque<(u64, (ReadCallback, u64))>,
+    /// Reads that wait until the read index beside them is applied.
+    confirmed: VecDeque<(u64, Read)>,
     /// The leader has changed since `interrupt_uncommitted` last ran.
     has_new_leader: bool,
 }
@@ -44,7 +55,7 @@ impl PendingReads {
     pub(crate) fn add(&mut self, callbacks: impl IntoIterator<Item = ReadCallback>, tick: u64, limit: usize) {
         for callback in callbacks {
             if self.len() < limit {
-                self.queued.push((callback, tick));
+                self.queued.push(Read { callback, arrival_tick: tick });
             } else {
                 callback(Err(RejectReason::TooMany));
             }
@@ -71,7 +82,7 @@ impl PendingReads {
             // A leader may be elected soon.
             Err(RejectReason::NoLeader) => self.queued.extend(reads),
             Err(RejectReason::LeaderChanged) => self.interrupted.extend(reads),
-            Err(why) => reads.for_each(|(callback, _)| callback(Err(why))),
+            Err(why) => reject(reads, why),
         }
     }
 
@@ -82,12 +93,14 @@ impl PendingReads {
 
     /// An index that the last leader had only announced may never be reached.
     pub(crate) fn interrupt_uncommitted(&mut self, commit: u64) {
-        if mem::take(&mut self.has_new_leader) {
-            for (index, read) in mem::take(&mut self.confirmed) {
-                match index <= commit {
-                    true => self.confirmed.push_back((index, read)),
-                    false => self.interrupted.push(read),
-                }
+        if !mem::take(&mut self.has_new_leader) {
+            return;
+        }
+        for (index, read) in mem::take(&mut self.confirmed) {
+            if index <= commit {
+                self.confirmed.push_back((index, read));
+            } else {
+                self.interrupted.push(read);
             }
         }
     }
@@ -97,7 +110,7 @@ impl PendingReads {
     }
 
     pub(crate) fn reject_interrupted(&mut self) {
-        self.interrupted.drain(..).for_each(|(callback, _)| callback(Err(RejectReason::LeaderChanged)));
+        reject(self.interrupted.drain(..), RejectReason::LeaderChanged);
     }
 
     /// When the next request may start.
@@ -117,22 +130,32 @@ impl PendingReads {
     /// Completes the reads whose index is now applied and published.
     pub(crate) fn published(&mut self, applied: u64) {
         let _wakes = threads::WakeBatch::begin();
-        while let Some((_, (callback, _))) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
-            callback(Ok(applied));
+        while let Some((_, read)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
+            read.end(Ok(applied));
         }
     }
 
     /// Rejects queued reads that arrived before this tick.
     pub(crate) fn expire(&mut self, before: u64) {
-        let late = self.queued.extract_if(.., |(_, tick)| *tick < before);
-        late.for_each(|(callback, _)| callback(Err(RejectReason::NoLeader)));
+        let late = self.queued.extract_if(.., |read| read.arrival_tick < before);
+        reject(late, RejectReason::NoLeader);
     }
 
     pub(crate) fn reject_all(&mut self, why: RejectReason) {
         self.repeat_interrupted();
-        self.requests.iter_mut().for_each(|request| request.count = 0);
-        let waiting = self.queued.drain(..).chain(self.in_flight.drain(..)).map(|(callback, _)| callback);
-        waiting.chain(self.confirmed.drain(..).map(|(_, (read, _))| read)).for_each(|read| read(Err(why)));
+        // The requests stay in flight, but their results complete no read.
+        for request in &mut self.requests {
+            request.count = 0;
+        }
+        reject(self.queued.drain(..), why);
+        reject(self.in_flight.drain(..), why);
+        reject(self.confirmed.drain(..).map(|(_, read)| read), why);
+    }
+}
+
+fn reject(reads: impl Iterator<Item = Read>, why: RejectReason) {
+    for read in reads {
+        read.end(Err(why));
     }
 }
 

@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes};
 use entries::{Entry, EntryKind, Leadership, RejectReason};
 use mutants::fault;
 
-use crate::hints::Hints;
+use crate::extension::Extension;
 use crate::read_index::ReadIndexResult;
 use crate::transport::{Message, MessageKind};
 
@@ -20,6 +20,8 @@ use crate::transport::{Message, MessageKind};
 const MAX_PEER_REQUESTS: usize = 256;
 /// A follower's retry interval. It equals etcd's at the default heartbeat.
 const RETRY_TICKS: u64 = 5;
+/// The incarnation, the member and the counter.
+const CONTEXT_BYTES: usize = 3 * 8;
 
 #[derive(Clone, Debug)]
 enum Requester {
@@ -66,7 +68,7 @@ impl ReadIndexTracker {
 
     pub(crate) fn fresh_context(&mut self) -> (u64, Bytes) {
         self.counter += 1;
-        let mut context = Vec::with_capacity(24);
+        let mut context = Vec::with_capacity(CONTEXT_BYTES);
         context.put_u64_le(self.incarnation);
         context.put_u64_le(self.id);
         context.put_u64_le(self.counter);
@@ -75,10 +77,13 @@ impl ReadIndexTracker {
 
     /// Extracts the counter from a context that this incarnation created.
     fn counter_of(&self, mut context: &[u8]) -> Option<u64> {
-        let ours = context.len() == 24
-            && context.get_u64_le() == self.incarnation
-            && context.get_u64_le() == self.id;
-        ours.then(|| context.get_u64_le())
+        if context.len() != CONTEXT_BYTES {
+            return None;
+        }
+        let incarnation = context.get_u64_le();
+        let member = context.get_u64_le();
+        let counter = context.get_u64_le();
+        (incarnation == self.incarnation && member == self.id).then_some(counter)
     }
 
     /// What this member had committed before it sent `context`, as far as waiting requests show. `None` unless this
@@ -104,8 +109,9 @@ impl ReadIndexTracker {
         let (counter, context) = self.fresh_context();
         self.ticks_since_request = 0;
         let request = read_message(MessageKind::ReadRequest, self.id, self.leadership.leader, context);
-        let hints = Hints::ReadRequest { reader_term: self.leadership.term, accepts_announced_index: true };
-        self.messages.push(request.with_hints(hints));
+        let extension =
+            Extension::ReadRequest { reader_term: self.leadership.term, accepts_announced_index: true };
+        self.messages.push(request.with_extension(extension));
         counter
     }
 
@@ -118,7 +124,8 @@ impl ReadIndexTracker {
     }
 
     pub(crate) fn on_peer_request(&mut self, member: u64, context: &[u8]) {
-        if self.queued.len().max(self.in_raft.len() + self.confirmed.len()) < MAX_PEER_REQUESTS {
+        let in_flight = self.in_raft.len() + self.confirmed.len();
+        if self.queued.len() < MAX_PEER_REQUESTS && in_flight < MAX_PEER_REQUESTS {
             self.queued.push(Requester::Peer { member, context: Bytes::copy_from_slice(context) });
         }
     }
@@ -146,8 +153,9 @@ impl ReadIndexTracker {
     }
 
     pub(crate) fn on_read_state(&mut self, context: &[u8], index: u64) {
-        let round = self.counter_of(context).and_then(|counter| self.in_raft.remove(&counter));
-        self.confirmed.extend(round.map(|(min_index, requesters)| (index.max(min_index), requesters)));
+        let Some(counter) = self.counter_of(context) else { return };
+        let Some((min_index, requesters)) = self.in_raft.remove(&counter) else { return };
+        self.confirmed.push_back((index.max(min_index), requesters));
     }
 
     /// Completes the confirmed requests whose index is committed.
@@ -172,15 +180,17 @@ impl ReadIndexTracker {
     /// Fails all local requests in flight. Peers retry their own.
     pub(crate) fn leadership_changed(&mut self, leadership: Leadership) {
         self.leadership = leadership;
-        let local = |requester: Requester| match requester {
-            Requester::Local(round) => Some(round),
-            Requester::Peer { .. } => None,
-        };
+        let failed = |round| ReadIndexResult { round, index: Err(RejectReason::LeaderChanged) };
         let started = mem::take(&mut self.in_raft).into_values().chain(self.confirmed.drain(..));
-        let requesters = self.queued.drain(..).chain(started.flat_map(|(_, requesters)| requesters));
-        let rounds = requesters.filter_map(local).chain(self.sent_to_leader.drain(..).map(|sent| sent.round));
-        self.results
-            .extend(rounds.map(|round| ReadIndexResult { round, index: Err(RejectReason::LeaderChanged) }));
+        let started = started.flat_map(|(_, requesters)| requesters);
+        for requester in self.queued.drain(..).chain(started) {
+            if let Requester::Local(round) = requester {
+                self.results.push(failed(round));
+            }
+        }
+        for sent in self.sent_to_leader.drain(..) {
+            self.results.push(failed(sent.round));
+        }
         self.messages.clear();
     }
 

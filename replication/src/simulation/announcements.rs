@@ -3,7 +3,7 @@
 use mutants::{FailoverFault, plant_fault};
 
 use super::*;
-use crate::hints::Hints;
+use crate::extension::Extension;
 use crate::read_index::tracker::read_message;
 
 /// `holds` is true, and false with the fault.
@@ -118,8 +118,9 @@ fn a_read_index_for_a_peer_covers_the_announced_index_and_is_committed_unless_th
             let request =
                 read_message(MessageKind::ReadRequest, reader as u64 + 1, leader as u64 + 1, "c".into());
             let reader_term = if tells_term { cluster.node(leader).term() } else { 0 };
-            let hints = Hints::ReadRequest { reader_term, accepts_announced_index: accepts_announced };
-            cluster.deliver_message(request.with_hints(hints)).unwrap();
+            let extension =
+                Extension::ReadRequest { reader_term, accepts_announced_index: accepts_announced };
+            cluster.deliver_message(request.with_extension(extension)).unwrap();
             for round_trips in 0..10 {
                 cluster.flush(leader).unwrap();
                 if let Some(response) = cluster.network.iter().find(|it| it.kind == MessageKind::ReadResponse)

@@ -12,14 +12,14 @@ mod witness;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use entries::{HardState, 
-    Entry, EntryKind, InitialMember, Leadership, Membership, MembershipChange, MembershipKind, Position,
-    RejectReason, bootstrap_entries, format_v1,
+use entries::{
+    Entry, EntryKind, HardState, InitialMember, Leadership, Membership, MembershipChange, MembershipKind,
+    Position, RejectReason, bootstrap_entries, format_v1,
 };
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use crate::node::ready::{ Output, Persist};
+use crate::node::ready::{Output, Persist};
 use crate::node::validate::DropReason;
 use crate::node::{InitialState, Node, NodeConfig, Placement};
 use crate::proposals::batch::Caller;

@@ -53,7 +53,8 @@ impl Pair {
     fn swap(&mut self, swap: Swap) -> bool {
         let matches = swap.generation == self.generation;
         if matches {
-            (self.record, self.generation) = (swap.record, self.generation + 1);
+            self.record = swap.record;
+            self.generation += 1;
         }
         matches
     }

@@ -26,33 +26,7 @@ pub(crate) fn remove_other_members(
     unused_witness: Option<u64>,
     log: &mut InitialState,
 ) -> Result<Option<Persist>, Error> {
-    // The state machine may reject any unapplied change, so remove every member that could be present.
-    let mut others = BTreeSet::from_iter(log.membership.members());
-    let mut is_member = others.contains(&id);
-    let mut removals = Vec::new();
-    for (offset, entry) in log.entries.iter().enumerate() {
-        if entry.index > log.applied.index
-            && let Some(change) = decode_change_in(entry)?
-        {
-            if change.member_id == id && change.kind == MembershipKind::Remove {
-                if entry.index <= log.hard_state.commit {
-                    return Err(Error::NotMember { member: id });
-                }
-                removals.push(offset);
-                continue;
-            }
-            is_member |= change.member_id == id;
-            others.insert(change.member_id);
-            // An earlier start has forced this member. A second removal would raise the revision again.
-            if is_witness(change.member_id) && change.context == FORCED_REMOVAL {
-                others.remove(&change.member_id);
-            }
-        }
-    }
-    if !is_member {
-        return Err(Error::NotMember { member: id });
-    }
-    others.remove(&id);
+    let PossibleMembers { mut others, own_removals } = find_possible_members(id, log)?;
     fault!(Mutant::ForcedKeepsLearners, others.retain(|id| !log.membership.learners.contains(id)));
     if others.is_empty() {
         return Ok(None);
@@ -60,28 +34,74 @@ pub(crate) fn remove_other_members(
     if !others.iter().copied().any(is_witness) {
         others.extend(unused_witness);
     }
-    let change = |kind, member_id, context| MembershipChange { id: 0, kind, member_id, context };
-    let votes = log.membership.voters.contains(&id);
-    let promoted = (!votes).then(|| change(MembershipKind::AddVoter, id, promotion.clone()));
-    let context = |other| if is_witness(other) { Bytes::from_static(FORCED_REMOVAL) } else { Bytes::new() };
-    let removed = others.into_iter().map(|other| change(MembershipKind::Remove, other, context(other)));
-    let kept = removals.first().copied().unwrap_or(log.entries.len());
-    let rewritten =
-        (kept..).zip(&log.entries[kept..]).map(|(offset, entry)| match removals.contains(&offset) {
-            true => (EntryKind::Proposal, Bytes::new()),
-            false => (entry.kind, entry.data.clone()),
-        });
-    let changes = promoted.into_iter().chain(removed).map(|change| (EntryKind::Membership, change.encode()));
+
+    // The entries from this member's first removal on are written again, with its removals made empty.
+    let kept = own_removals.first().copied().unwrap_or(log.entries.len());
     let first = log.before.index + kept as u64 + 1;
     let term = log.hard_state.term + 1;
-    let entries: Vec<Entry> = (first..)
-        .zip(rewritten.chain(changes))
-        .map(|(index, (kind, data))| Entry { index, term, kind, data })
-        .collect();
+    let mut entries = Vec::new();
+    let mut append =
+        |kind, data| entries.push(Entry { index: first + entries.len() as u64, term, kind, data });
+    for (offset, entry) in log.entries.iter().enumerate().skip(kept) {
+        if own_removals.contains(&offset) {
+            append(EntryKind::Proposal, Bytes::new());
+        } else {
+            append(entry.kind, entry.data.clone());
+        }
+    }
+
+    // A learner is promoted first, because a change that leaves no voter has no effect.
+    let change = |kind, member_id, context| MembershipChange { id: 0, kind, member_id, context }.encode();
+    if !log.membership.voters.contains(&id) {
+        append(EntryKind::Membership, change(MembershipKind::AddVoter, id, promotion.clone()));
+    }
+    for other in others {
+        let context = if is_witness(other) { Bytes::from_static(FORCED_REMOVAL) } else { Bytes::new() };
+        append(EntryKind::Membership, change(MembershipKind::Remove, other, context));
+    }
+
     log.entries.truncate(kept);
     log.entries.extend_from_slice(&entries);
     log.hard_state = HardState { term, vote: id, commit: first + entries.len() as u64 - 1 };
     Ok(Some(Persist { entries, hard_state: Some(log.hard_state), can_wait: false }))
+}
+
+struct PossibleMembers {
+    others: BTreeSet<u64>,
+    /// The offsets in the log of this member's uncommitted removals.
+    own_removals: Vec<usize>,
+}
+
+/// The state machine may reject any unapplied change, so every member that could be present counts. Fails unless `id` is
+/// one of them.
+fn find_possible_members(id: u64, log: &InitialState) -> Result<PossibleMembers, Error> {
+    let mut others = BTreeSet::from_iter(log.membership.members());
+    let mut is_member = others.contains(&id);
+    let mut own_removals = Vec::new();
+    for (offset, entry) in log.entries.iter().enumerate() {
+        if entry.index <= log.applied.index {
+            continue;
+        }
+        let Some(change) = decode_change_in(entry)? else { continue };
+        if change.member_id == id && change.kind == MembershipKind::Remove {
+            if entry.index <= log.hard_state.commit {
+                return Err(Error::NotMember { member: id });
+            }
+            own_removals.push(offset);
+            continue;
+        }
+        is_member |= change.member_id == id;
+        others.insert(change.member_id);
+        // An earlier start has forced this member. A second removal would raise the revision again.
+        if is_witness(change.member_id) && change.context == FORCED_REMOVAL {
+            others.remove(&change.member_id);
+        }
+    }
+    if !is_member {
+        return Err(Error::NotMember { member: id });
+    }
+    others.remove(&id);
+    Ok(PossibleMembers { others, own_removals })
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use entries::format_v1::{BatchV1, writer};
 use entries::{
     Apply, Bootstrap, Config, EntryKind, Error, Identity, InitialMember, Inspect, Leadership, LogOpener,
-    Maintain, Maintenance, Membership, MembershipChange, MembershipKind, Position,
-    Progress, RejectReason, Replay, Snapshot, Snapshots, bootstrap_entries, to_wal,
+    Maintain, Maintenance, Membership, MembershipChange, MembershipKind, Position, Progress, RejectReason,
+    Replay, Snapshot, Snapshots, bootstrap_entries, to_wal,
 };
 use mutants::{ReplayFault, plant_fault};
 use rand::{RngExt as _, SeedableRng as _};

@@ -1,9 +1,11 @@
 //! Raft's outputs on their way to the log, cut and merged into batches of one write each.
 
 use std::collections::VecDeque;
+use std::iter::Peekable;
 use std::sync::Arc;
+use std::vec;
 
-use entries::{HardState, hard_state_to_wal, to_wal};
+use entries::{Entry, HardState, hard_state_to_wal, to_wal};
 use mutants::fault;
 
 use crate::node::ready::Persist;
@@ -56,41 +58,56 @@ impl Batches {
         if persist.can_wait {
             return;
         }
+
         let hard_state = self.take_hard_state();
         let mut entries = persist.entries.into_iter().peekable();
         while let Some(first) = entries.next() {
-            let first_index = first.index;
-            let first_bytes = first.size();
-            let truncates = first_index <= self.last_index;
-            let continues = |batch: &Batch| {
-                batch
-                    .last_index()
-                    .is_none_or(|last| last + 1 == first_index && batch.bytes + first_bytes <= max_bytes)
-            };
-            let batch = self.open_batch(output, continues, entries.len() + 1);
-            let list = Arc::make_mut(&mut batch.entries);
-            list.push(to_wal(first));
-            let mut index = first_index;
-            let mut bytes = first_bytes;
-            while let Some(entry) = entries
-                .next_if(|entry| entry.index == index + 1 && batch.bytes + bytes + entry.size() <= max_bytes)
-            {
-                index = entry.index;
-                bytes += entry.size();
-                list.push(to_wal(entry));
-            }
-            batch.truncates |= truncates;
-            // Term and vote must never lag behind the entries, and the commit index must never be ahead of them.
-            let clamped = hard_state.map(|whole| HardState { commit: whole.commit.min(index), ..whole });
-            batch.hard_state = clamped.or(batch.hard_state);
-            batch.bytes += bytes;
-            self.bytes += bytes;
-            self.queued_bytes += bytes;
-            self.last_index = index;
+            self.fill_batch(output, first, &mut entries, hard_state, max_bytes);
         }
+        // The last batch follows all the entries, so it can have the whole commit index.
         if hard_state.is_some() {
             self.open_batch(output, |_| true, 0).hard_state = hard_state;
         }
+    }
+
+    /// Adds `first` to a batch, and as many entries of `rest` as continue it and fit.
+    fn fill_batch(
+        &mut self,
+        output: u64,
+        first: Entry,
+        rest: &mut Peekable<vec::IntoIter<Entry>>,
+        hard_state: Option<HardState>,
+        max_bytes: usize,
+    ) {
+        let truncates = first.index <= self.last_index;
+        let continues = |batch: &Batch| match batch.last_index() {
+            Some(last) => last + 1 == first.index && batch.bytes + first.size() <= max_bytes,
+            None => true,
+        };
+        let batch = self.open_batch(output, continues, rest.len() + 1);
+
+        let mut index = first.index;
+        let mut bytes = first.size();
+        let list = Arc::make_mut(&mut batch.entries);
+        list.push(to_wal(first));
+        while let Some(entry) =
+            rest.next_if(|entry| entry.index == index + 1 && batch.bytes + bytes + entry.size() <= max_bytes)
+        {
+            index = entry.index;
+            bytes += entry.size();
+            list.push(to_wal(entry));
+        }
+
+        // A crash may come between two batches. So the term and the vote must never lag behind the entries, and the
+        // commit index must never be ahead of them.
+        if let Some(whole) = hard_state {
+            batch.hard_state = Some(HardState { commit: whole.commit.min(index), ..whole });
+        }
+        batch.truncates |= truncates;
+        batch.bytes += bytes;
+        self.bytes += bytes;
+        self.queued_bytes += bytes;
+        self.last_index = index;
     }
 
     /// The last batch if it has not started and `accepts`; otherwise a new one.
@@ -144,7 +161,8 @@ impl Batches {
     pub(super) fn complete(&mut self, count: usize) {
         for _ in 0..count {
             let batch = self.batches.pop_front().expect("the log completes only started batches");
-            (self.started, self.bytes) = (self.started - 1, self.bytes - batch.bytes);
+            self.started -= 1;
+            self.bytes -= batch.bytes;
             fault!(Mutant::TruncatedWriteBelieved, self.mark_durable_up_to(batch.last_index()));
         }
     }
@@ -154,12 +172,15 @@ impl Batches {
         let replaces = |batch: &Batch| batch.entries.first().is_some_and(|first| Some(first.index) <= index);
         let Some(last) = self.batches.iter().rposition(replaces) else { return };
         let after = self.batches.get(last + 1).map_or(self.last_output + 1, |batch| batch.output);
-        self.batches.iter_mut().take(last + 1).for_each(|batch| batch.output = after);
+        for batch in self.batches.range_mut(..=last) {
+            batch.output = after;
+        }
     }
 
     /// The writes in flight have failed, so their batches are queued again.
     pub(super) fn restart(&mut self) {
-        (self.started, self.queued_bytes) = (0, self.bytes);
+        self.started = 0;
+        self.queued_bytes = self.bytes;
     }
 
     /// This output and all earlier ones are durable.

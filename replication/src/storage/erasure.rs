@@ -46,15 +46,16 @@ impl Storage {
 
     /// Asks for the next step, if one is due and the log has no other task.
     pub(crate) fn continue_erasure(&mut self) {
-        let Some(wal) = self.wal.as_mut().filter(|_| self.erasure.is_due && self.task.is_none()) else {
+        if !self.erasure.is_due || self.task.is_some() {
             return;
-        };
+        }
+        let Some(wal) = &mut self.wal else { return };
         if self.erasure.stage == Stage::Requested {
             wal.begin_erasure();
         }
         self.erasure.stage = Stage::Running;
         self.erasure.is_due = false;
-        self.task = Some(Task::Erase { stored: self.release_before.0, result: wal::Erasure::Pending });
+        self.task = Some(Task::Erase { stored: self.releasable_before, result: wal::Erasure::Pending });
     }
 
     pub(super) fn complete_erasure_step(&mut self, result: wal::Erasure) {

@@ -107,8 +107,14 @@ impl Task {
             Task::Seal(hard_state) => seal(wal, *hard_state),
             Task::Reserve(bytes) => wal.reserve(*bytes),
             Task::AwaitSegment => wal.await_segment(),
-            Task::ReleaseAll(hard_state) => seal(wal, *hard_state).and_then(|()| wal.release_all()),
-            Task::Erase { stored, result } => wal.continue_erasure(*stored).map(|step| *result = step),
+            Task::ReleaseAll(hard_state) => {
+                seal(wal, *hard_state)?;
+                wal.release_all()
+            }
+            Task::Erase { stored, result } => {
+                *result = wal.continue_erasure(*stored)?;
+                Ok(())
+            }
             Task::Replace(NewLog { after, entries, hard_state }) => {
                 let entries: Vec<_> = entries.drain(..).map(to_wal).collect();
                 let start = wal::Start { index: after.index, term: after.term };

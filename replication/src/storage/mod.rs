@@ -3,6 +3,10 @@
 //! [`Storage`] belongs to the raft core and never waits for the disk, except in `flush` and `replace`. It queues raft's
 //! outputs (`batches.rs`) and hands out jobs (`job.rs`). Ordinary writes may be in flight together and complete in any
 //! order; an output counts as durable only together with all earlier ones. Every other job borrows the whole log.
+//!
+//! The stage assumes that the log recovers whole batches, in order. A crash then leaves a prefix of the batches, and each
+//! prefix is a valid raft log. An output's votes and acknowledgments are sent only when `durable_output` has reached it,
+//! so no peer counts on a batch that is lost.
 
 pub(crate) mod batches;
 mod erasure;
@@ -26,7 +30,8 @@ pub(crate) struct Storage {
     /// `None` while a job has it.
     wal: Option<Box<wal::Wal>>,
     /// The log's headroom, and whether it was out of space, when a job took it.
-    borrowed_space: (u64, bool),
+    lent_headroom: u64,
+    was_out_of_space: bool,
     /// Maximum bytes of entries in one append. Larger batches are split.
     append_bytes: usize,
     batches: Batches,
@@ -48,8 +53,10 @@ pub(crate) struct Storage {
     idle_ticks: u32,
     /// Ticks for which the oldest job has been running.
     stalled_ticks: u64,
-    /// The index before which entries may be released, and for which the log has been told.
-    release_before: (u64, u64),
+    /// The entries before this index may be released.
+    releasable_before: u64,
+    /// The same, as far as the log has been told. It lags while a job has the log.
+    released_before: u64,
     erasure: Erasure,
 }
 
@@ -62,7 +69,8 @@ impl Storage {
         wal.allow_longer_segments();
         Storage {
             wal: Some(Box::new(wal)),
-            borrowed_space: (0, false),
+            lent_headroom: 0,
+            was_out_of_space: false,
             append_bytes,
             batches: Batches::default(),
             task: None,
@@ -76,7 +84,8 @@ impl Storage {
             written_since_tick: true,
             idle_ticks: 0,
             stalled_ticks: 0,
-            release_before: (0, 0),
+            releasable_before: 0,
+            released_before: 0,
             erasure: Erasure::default(),
         }
     }
@@ -115,18 +124,19 @@ impl Storage {
     /// Whether `take_job` may return one.
     pub(crate) fn has_job(&self) -> bool {
         let Some(wal) = &self.wal else { return false };
-        match self.batches.started {
-            0 => {
-                self.task.is_some() || (self.batches.has_queued() && (self.must_retry || !self.is_blocked()))
-            }
-            started => {
-                self.task.is_none()
-                    && self.batches.has_queued()
-                    && !self.is_saturated
-                    && started
-                        < wal.write_depth().min(wal::MAX_WRITES_IN_FLIGHT - usize::from(self.is_reading))
-            }
+        if self.batches.started == 0 {
+            let may_write = self.must_retry || !self.is_blocked();
+            return self.task.is_some() || (self.batches.has_queued() && may_write);
         }
+
+        // A task needs the whole log, so no further write starts while it waits.
+        if self.task.is_some() || !self.batches.has_queued() || self.is_saturated {
+            return false;
+        }
+        // A read takes the place of one write.
+        let max_writes =
+            if self.is_reading { wal::MAX_WRITES_IN_FLIGHT - 1 } else { wal::MAX_WRITES_IN_FLIGHT };
+        self.batches.started < wal.write_depth().min(max_writes)
     }
 
     pub(crate) fn take_job(&mut self) -> Result<Option<LogWrite>, Error> {
@@ -136,7 +146,10 @@ impl Storage {
         if let Some(task) = self.task.take() {
             return Ok(Some(self.lend(task, None)));
         }
-        let (Some(wal), Some(batch)) = (&mut self.wal, self.batches.next()) else { return Ok(None) };
+
+        // The usual case: the batch fits into the log's prepared space, and its write can be in flight beside others.
+        let Some(wal) = &mut self.wal else { return Ok(None) };
+        let Some(batch) = self.batches.next() else { return Ok(None) };
         let last_index = batch.last_index();
         let has_segment = space::cost(batch.bytes) <= wal.headroom() && batch.bytes <= self.append_bytes;
         self.written_since_tick = true;
@@ -151,6 +164,8 @@ impl Storage {
                 Err(error) => return Err(error.into()),
             }
         }
+
+        // Otherwise the write may have to wait for a segment. It needs the whole log, so the others must end first.
         if self.batches.started > 0 {
             self.is_saturated = true;
             return Ok(None);
@@ -163,7 +178,8 @@ impl Storage {
 
     fn lend(&mut self, task: Task, last_index: Option<u64>) -> LogWrite {
         let written = if let Task::Append(batch) = &task { space::cost(batch.bytes) } else { 0 };
-        self.borrowed_space = (self.headroom().saturating_sub(written), self.is_out_of_space());
+        self.lent_headroom = self.headroom().saturating_sub(written);
+        self.was_out_of_space = self.is_out_of_space();
         let wal = self.wal.take().expect("no job has the log");
         LogWrite { job: Job::Exclusive { wal, task, result: None }, last_index }
     }
@@ -173,6 +189,7 @@ impl Storage {
         self.is_saturated = false;
         match write.job {
             Job::Write(write) => match self.wal().complete(write) {
+                // An earlier write is still in flight, so the oldest job goes on stalling.
                 Ok(0) => return Ok(()),
                 Ok(count) => self.batches.complete(count),
                 Err(wal::Error::NoSegment { .. }) => {
@@ -185,7 +202,8 @@ impl Storage {
             Job::Exclusive { wal, task, result } => {
                 self.wal = Some(wal);
                 self.complete_task(task, result.expect("the job has run"))?;
-                self.release_before(self.release_before.0)?;
+                // A release may have been requested while the job had the log.
+                self.release_before(self.releasable_before)?;
             }
         }
         self.stalled_ticks = 0;
@@ -193,12 +211,15 @@ impl Storage {
     }
 
     fn complete_task(&mut self, task: Task, result: Result<(), wal::Error>) -> Result<(), Error> {
-        let no_space = match (result, &task) {
-            (Ok(()), _) => None,
-            (Err(error @ wal::Error::NoSegment { .. }), _) => Some(error),
-            (Err(error @ wal::Error::TooLarge { .. }), Task::Reserve(_) | Task::Replace(_)) => Some(error),
-            (Err(error), _) => return Err(error.into()),
+        // A lack of space is the only error that the member survives.
+        let may_be_too_large = matches!(task, Task::Reserve(_) | Task::Replace(_));
+        let no_space = match result {
+            Ok(()) => None,
+            Err(error @ wal::Error::NoSegment { .. }) => Some(error),
+            Err(error @ wal::Error::TooLarge { .. }) if may_be_too_large => Some(error),
+            Err(error) => return Err(error.into()),
         };
+
         let succeeded = no_space.is_none();
         match task {
             Task::Append(_) => {
@@ -217,7 +238,8 @@ impl Storage {
             Task::Reserve(bytes) => self.reservations.push((bytes, succeeded)),
             Task::AwaitSegment => self.reservations.push((0, succeeded)),
             Task::ReleaseAll(_) | Task::Replace(_) => {
-                (self.has_restarted, self.needs_seal) = (succeeded, true)
+                self.has_restarted = succeeded;
+                self.needs_seal = true;
             }
             Task::Erase { result, .. } => self.complete_erasure_step(result),
         }
@@ -290,7 +312,9 @@ impl Storage {
 
     /// After a tick without writes, persists the commit index and seals the log.
     pub(crate) fn tick(&mut self) {
-        self.stalled_ticks += u64::from(self.has_jobs_in_flight());
+        if self.has_jobs_in_flight() {
+            self.stalled_ticks += 1;
+        }
         let is_idle = !mem::take(&mut self.written_since_tick) && self.is_idle();
         self.idle_ticks = if is_idle { self.idle_ticks.saturating_add(1) } else { 0 };
         if self.idle_ticks >= IDLE_TICKS {
@@ -319,16 +343,19 @@ impl Storage {
     }
 
     pub(crate) fn release_spares(&mut self) {
-        self.wal.iter_mut().for_each(|wal| wal.trim_spares());
+        if let Some(wal) = &mut self.wal {
+            wal.trim_spares();
+        }
     }
 
     pub(crate) fn release_before(&mut self, index: u64) -> Result<(), Error> {
-        let (wanted, released) = &mut self.release_before;
-        *wanted = index.max(*wanted);
-        if let Some(wal) = self.wal.as_mut().filter(|_| wanted > released) {
-            *released = *wanted;
+        self.releasable_before = self.releasable_before.max(index);
+        if self.releasable_before > self.released_before
+            && let Some(wal) = &mut self.wal
+        {
+            self.released_before = self.releasable_before;
             self.needs_seal = true;
-            wal.release_before(*wanted)?;
+            wal.release_before(self.releasable_before)?;
             self.retry_erasure();
         }
         Ok(())
@@ -336,8 +363,10 @@ impl Storage {
 
     /// Asks an idle log to continue in a new segment, with these contents or none. See `take_restarted`.
     pub(crate) fn restart(&mut self, contents: Option<NewLog>) {
-        self.task =
-            Some(contents.map_or_else(|| Task::ReleaseAll(self.batches.take_hard_state()), Task::Replace));
+        self.task = Some(match contents {
+            Some(contents) => Task::Replace(contents),
+            None => Task::ReleaseAll(self.batches.take_hard_state()),
+        });
     }
 
     /// Whether a `restart` has succeeded since the last call.
@@ -355,7 +384,7 @@ impl Storage {
 
     /// Bytes that can certainly be appended after the writes in flight.
     pub(crate) fn headroom(&self) -> u64 {
-        self.wal.as_ref().map_or(self.borrowed_space.0, |wal| wal.headroom())
+        self.wal.as_ref().map_or(self.lent_headroom, |wal| wal.headroom())
     }
 
     pub(crate) fn append_bytes(&self) -> u64 {
@@ -364,7 +393,7 @@ impl Storage {
 
     /// Whether preallocating the next segment failed for lack of space.
     pub(crate) fn is_out_of_space(&self) -> bool {
-        self.wal.as_ref().map_or(self.borrowed_space.1, |wal| wal.is_out_of_space())
+        self.wal.as_ref().map_or(self.was_out_of_space, |wal| wal.is_out_of_space())
     }
 
     /// Why preallocation failed, with the path and the OS error.
@@ -401,8 +430,9 @@ impl Storage {
     /// Waits on this thread for the next segment of an idle log. Returns false if the disk is full.
     pub(crate) fn wait_for_segment(&mut self) -> Result<bool, Error> {
         match self.wal().await_segment() {
+            Ok(()) => Ok(true),
             Err(wal::Error::NoSegment { .. }) => Ok(false),
-            waited => Ok(waited.map(|()| true)?),
+            Err(error) => Err(error.into()),
         }
     }
 

@@ -18,25 +18,35 @@ pub(crate) enum LogRead {
 }
 
 pub(crate) struct EntriesRead {
-    pub(crate) member: u64,
-    pub(crate) indexes: Range<u64>,
-    pub(crate) result: Result<Vec<Entry>, Error>,
+    member: u64,
+    indexes: Range<u64>,
+    result: Result<Vec<Entry>, Error>,
     reader: wal::EntryReader,
     segment: u64,
     max_bytes: u64,
     terms: Terms,
 }
 
+/// What a read for the follower `member` has returned.
+pub(crate) struct ReadResult {
+    pub(crate) member: u64,
+    /// The first index that was asked for.
+    pub(crate) first: u64,
+    pub(crate) entries: Result<Vec<Entry>, Error>,
+}
+
+impl EntriesRead {
+    fn run(&mut self) -> Result<Vec<Entry>, Error> {
+        let term_at = |index| self.terms.at(index);
+        let entries = self.reader.read(self.segment, self.indexes.clone(), self.max_bytes, &term_at)?;
+        entries.into_iter().map(from_wal).collect()
+    }
+}
+
 impl LogRead {
     pub(super) fn run(&mut self) {
         match self {
-            LogRead::Entries(read) => {
-                let EntriesRead { indexes, result, reader, segment, max_bytes, terms, .. } = &mut **read;
-                *result = reader
-                    .read(*segment, indexes.clone(), *max_bytes, &|index| terms.at(index))
-                    .map_err(Error::from)
-                    .and_then(|entries| entries.into_iter().map(from_wal).collect());
-            }
+            LogRead::Entries(read) => read.result = read.run(),
             LogRead::FreeBytes(measure, result) => *result = measure(),
         }
     }
@@ -53,10 +63,10 @@ impl Readers {
         Readers { dir, idle: BTreeMap::new() }
     }
 
-    /// Returns the follower, the first index that was asked for, and the result.
-    pub(crate) fn put_back(&mut self, read: EntriesRead) -> (u64, u64, Result<Vec<Entry>, Error>) {
+    /// Keeps the reader for the follower's next read.
+    pub(crate) fn put_back(&mut self, read: EntriesRead) -> ReadResult {
         self.idle.insert(read.member, read.reader);
-        (read.member, read.indexes.start, read.result)
+        ReadResult { member: read.member, first: read.indexes.start, entries: read.result }
     }
 
     pub(crate) fn retain(&mut self, is_needed: impl Fn(u64) -> bool) {
@@ -73,7 +83,8 @@ impl Storage {
     pub(crate) fn start_read(
         &mut self,
         readers: &mut Readers,
-        (member, indexes): (u64, Range<u64>),
+        member: u64,
+        indexes: Range<u64>,
         max_bytes: u64,
         terms: Terms,
     ) -> LogWrite {

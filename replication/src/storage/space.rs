@@ -64,10 +64,8 @@ impl SpaceBudget {
         }
         // A write cannot span segments, so only one of this size is certain to fit.
         let max_bytes = if storage.is_out_of_space() { UNLIMITED } else { storage.append_bytes() };
-        storage
-            .headroom()
-            .saturating_sub(self.reserve + unwritten_cost(node) + storage.queued_cost())
-            .min(max_bytes)
+        let unavailable = self.reserve + unwritten_cost(node) + storage.queued_cost();
+        storage.headroom().saturating_sub(unavailable).min(max_bytes)
     }
 
     /// Bytes that must remain after a write.
@@ -97,15 +95,12 @@ impl SpaceBudget {
         }
         if needed > storage.append_bytes() {
             if pending > 0 {
+                // The earlier entries get a write of their own.
                 return None;
             }
-            let fits = storage.reserve(needed + self.reserve)?
-                || (floor < self.reserve && storage.reserve(needed + floor)?);
-            if !fits {
-                self.full_ticks = self.election_ticks;
-            }
-            return Some(fits);
+            return self.fits_in_longer_segment(storage, needed, floor);
         }
+
         let headroom = storage.headroom();
         if headroom >= needed + self.reserve {
             return Some(true);
@@ -113,8 +108,25 @@ impl SpaceBudget {
         if storage.is_out_of_space() {
             return Some(headroom >= needed + floor);
         }
+
         // The next segment is being preallocated, and will restore the reserve.
-        Some(headroom >= needed + self.raft_reserve || storage.await_space()? || headroom >= needed + floor)
+        if headroom >= needed + self.raft_reserve {
+            return Some(true);
+        }
+        let has_next_segment = storage.await_space()?;
+        Some(has_next_segment || headroom >= needed + floor)
+    }
+
+    /// Asks for a segment that has space for a large write and the whole reserve, or else for the write and `floor`.
+    fn fits_in_longer_segment(&mut self, storage: &mut Storage, needed: u64, floor: u64) -> Option<bool> {
+        let mut fits = storage.reserve(needed + self.reserve)?;
+        if !fits && floor < self.reserve {
+            fits = storage.reserve(needed + floor)?;
+        }
+        if !fits {
+            self.full_ticks = self.election_ticks;
+        }
+        Some(fits)
     }
 
     /// Whether an idle log can write the whole batch without waiting for a segment.
@@ -125,10 +137,11 @@ impl SpaceBudget {
 
 /// Log space needed for the entries that raft holds but has not yet written.
 pub(crate) fn unwritten_cost(node: &Node) -> u64 {
-    match node.unwritten() {
-        (0, _) => 0,
-        (entries, bytes) => cost(bytes + entries * ENTRY_OVERHEAD),
+    let unwritten = node.unwritten();
+    if unwritten.count == 0 {
+        return 0;
     }
+    cost(unwritten.bytes + unwritten.count * ENTRY_OVERHEAD)
 }
 
 #[cfg(test)]

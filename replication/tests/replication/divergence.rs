@@ -1,4 +1,4 @@
-//! A follower whose committed entries are not its leader's. The messages without hints are those of an etcd leader.
+//! A follower whose committed entries are not its leader's. The messages without an extension are those of an etcd leader.
 
 use std::path::Path;
 use std::sync::Arc;

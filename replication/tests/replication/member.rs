@@ -69,7 +69,8 @@ impl Member {
         state: Recorder,
         disk_catch_up: Option<DiskCatchUp>,
     ) -> Result<Member, Error> {
-        let ((messages, sent), (snapshots, sent_snapshots)) = (channel(), channel());
+        let (messages, sent) = channel();
+        let (snapshots, sent_snapshots) = channel();
         let (requests, sent_requests) = channel();
         let transport = ChannelTransport { messages, snapshots, requests, disk_catch_up };
         let stepper = Stepper::new(config, log, state, Box::new(transport))?;

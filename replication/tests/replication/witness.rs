@@ -114,8 +114,8 @@ impl Pair {
             }
             member.run_until_idle().unwrap();
         }
-        let (messages, requests): (Vec<_>, Vec<_>) =
-            (member.sent.try_iter().collect(), member.requests.try_iter().collect());
+        let messages: Vec<_> = member.sent.try_iter().collect();
+        let requests: Vec<_> = member.requests.try_iter().collect();
         let mut has_sent = !messages.is_empty();
         machine.delayed.extend(requests);
         let may_run = |request: &mut witness::Request| {
@@ -130,7 +130,8 @@ impl Pair {
                 Decision::Grant => Outcome::Granted(self.record),
                 Decision::Write(_) if self.is_read_only => Outcome::Failed,
                 Decision::Write(record) => {
-                    (self.record, self.writes) = (record, self.writes + 1);
+                    self.record = record;
+                    self.writes += 1;
                     Outcome::Granted(record)
                 }
             };
@@ -234,7 +235,10 @@ fn requests_in_flight_at_the_survivor_succeed_once() {
         ("frozen", |pair, at| pair.machines[at].is_frozen = true, [10, 5]),
         (
             "cut off",
-            |pair, at| (pair.is_link_cut, pair.machines[at].is_cut_from_witness) = (true, true),
+            |pair, at| {
+                pair.is_link_cut = true;
+                pair.machines[at].is_cut_from_witness = true;
+            },
             [10, 5],
         ),
         ("stalled", |pair, at| pair.machines[at].is_disk_stalled = true, [17, 6]),

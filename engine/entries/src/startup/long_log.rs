@@ -197,5 +197,3 @@ impl<'a, S: ReplicatedState> Window<'a, S> {
         false
     }
 }
-
-

@@ -89,7 +89,14 @@ impl LogOpener {
         let config = config.clone();
         if !exists(&config, &*io)? {
             let log = Log::create(&config, &io, applied)?;
-            return Ok(LogOpener { config, io, identity: log.identity, applied, open: Some(log), unopened_bytes: 0 });
+            return Ok(LogOpener {
+                config,
+                io,
+                identity: log.identity,
+                applied,
+                open: Some(log),
+                unopened_bytes: 0,
+            });
         }
 
         let (metadata, unopened_bytes) = wal::Wal::read_headers(&config.wal_dir, &io)?;
@@ -268,9 +275,11 @@ impl Log {
             );
         }
 
-        let hard_state = recovered
-            .hard_state
-            .map(|stored| HardState { term: stored.term, vote: stored.vote, commit: stored.commit });
+        let hard_state = recovered.hard_state.map(|stored| HardState {
+            term: stored.term,
+            vote: stored.vote,
+            commit: stored.commit,
+        });
         let mut log = Log {
             wal,
             identity,
@@ -313,10 +322,6 @@ impl Log {
         let start = wal::Start { index: at.index, term: at.term };
         Ok(self.wal.reset(start, &[], hard_state_to_wal(self.hard_state))?)
     }
-
-
-
-
 
     /// Rejects a state that this log does not continue.
     fn check_state(&self, applied: Position) -> Result<(), Error> {
@@ -368,15 +373,8 @@ impl std::fmt::Debug for LogOpener {
     }
 }
 
-
-
 fn exists(config: &Config, io: &dyn wal::Io) -> Result<bool, Error> {
     let dir = &config.wal_dir;
     let failed = |source| wal::Error::Io { operation: "list", path: dir.clone(), offset: 0, source };
     Ok(wal::exists(dir, io).map_err(failed)?)
 }
-
-
-
-
-

@@ -113,10 +113,10 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         let unapplied = entries.filter(|entry| entry.index > self.applied.index);
         let next: Vec<Entry> =
             unapplied.take(PREFETCH_ENTRIES).map_while(|entry| from_wal(entry.clone()).ok()).collect();
-        let (Some(first), Some(last)) = (next.first(), next.last()) else { return };
+        let Some(last) = next.last() else { return };
 
         // After a gap, `prefetched` stays, so that `apply_committed` still prefetches the entries in the gap.
-        let has_gap = first.index > self.prefetched.max(self.applied.index) + 1;
+        let has_gap = next[0].index > self.prefetched.max(self.applied.index) + 1;
         if !has_gap {
             self.prefetched = last.index;
         }
@@ -149,6 +149,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
             self.phase = Phase::Contradicted { index: before.index + 1 };
             return;
         }
+
         let kept = before.index.saturating_sub(self.applied.index) as usize;
         fault!(ReplayFault::KeepsTruncatedEntries, let kept = usize::MAX);
         self.uncommitted.truncate(kept);
@@ -194,6 +195,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
                 prefetch_without_tickets(self.state, iter::once(&entry).chain(&self.uncommitted));
                 self.prefetched = at.index + self.uncommitted.len().min(PREFETCH_ENTRIES - 1) as u64;
             }
+
             let bytes = entry.data.len();
             if !self.try_apply(at, entry) {
                 return self.stop();

@@ -58,6 +58,7 @@ impl LogOpener {
             }
         })?;
         let summary = walked.verdict?;
+
         let before = Position { index: summary.start.index, term: summary.start.term };
         let commit = summary.hard_state.map_or(0, |hard_state| hard_state.commit);
         let range = LogRange { before, last: summary.last_index, commit };

@@ -69,7 +69,8 @@ fn workers_follow_the_writes_in_flight_also_after_failed_starts() {
 fn the_required_workers_commit_and_elect_beside_a_hung_disk_and_a_long_apply() {
     let test: IdleTest = |cluster, caller| {
         keep_only_required_threads(cluster);
-        let (status, gate) = (cluster.drivers[0].status(), cluster.devices[0].lock().unwrap().gate.clone());
+        let status = cluster.drivers[0].status();
+        let gate = cluster.devices[0].lock().unwrap().gate.clone();
         let _hung_disk = gate.lock();
         propose_each(caller, FIRST_ID..FIRST_ID + 5);
         check!(successes(caller) == 5, "apply waits for the leader's disk");

@@ -54,16 +54,20 @@ impl Node {
         };
         let empty = self.empty_append(from, progress.next - 1);
         let Some(follower) = self.followers.get_mut(&from) else { return self.raft.step(response) };
-        if follower.last_probe.replace(now) != Some(now) {
-            let Some(empty) = empty else { return self.raft.step(response) };
-            if progress.awaits_probe {
-                match follower.large_probe.as_mut().filter(|probe| probe.index == empty.index) {
-                    Some(probe) => probe.is_followed = true,
-                    None => return self.raft.step(response),
-                }
-            }
-            self.messages.push(empty);
+        if follower.last_probe == Some(now) {
+            return self.raft.step_without_append(response);
         }
+        follower.last_probe = Some(now);
+
+        // Raft acts as usual if the follower needs a snapshot, or if the probe is small enough to be repeated.
+        let Some(empty) = empty else { return self.raft.step(response) };
+        if progress.awaits_probe {
+            match &mut follower.large_probe {
+                Some(probe) if probe.index == empty.index => probe.is_followed = true,
+                _ => return self.raft.step(response),
+            }
+        }
+        self.messages.push(empty);
         self.raft.step_without_append(response)
     }
 
@@ -73,13 +77,16 @@ impl Node {
         let is_ack = !response.reject;
         let is_current = response.term == self.term();
         self.raft.step(response)?;
-        let commit = self.commit();
-        let Some(follower) = self.followers.get_mut(&from).filter(|_| is_current && is_ack) else {
+        if !is_current || !is_ack {
             return Ok(());
-        };
+        }
+
+        let commit = self.commit();
+        let Some(follower) = self.followers.get_mut(&from) else { return Ok(()) };
         if index >= commit {
             follower.last_catch_up = None;
         }
+        // The follower has acknowledged the empty append, and so not the entries of the probe before it.
         let was_lost = |probe: &mut LargeProbe| *probe == LargeProbe { index, is_followed: true };
         if follower.large_probe.take_if(was_lost).is_some()
             && self.raft.progress(from).is_some_and(|progress| progress.awaits_probe)
@@ -99,7 +106,10 @@ impl Node {
 
     /// `None` if the entries after `index` are gone, so that the follower needs a snapshot.
     fn empty_append(&self, to: u64, index: u64) -> Option<Message> {
-        let log_term = self.raft.term_at(index).filter(|_| index + 1 >= self.first_available())?;
+        if index + 1 < self.first_available() {
+            return None;
+        }
+        let log_term = self.raft.term_at(index)?;
         let from = self.id;
         let term = self.term();
         let commit = self.commit();

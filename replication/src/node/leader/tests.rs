@@ -152,7 +152,8 @@ fn the_limits_follow_the_memory() {
     };
     assert_eq!([limits(0), limits(256 * MIB), limits(1024 * MIB)], [[2, 8, 1], [8, 32, 4], [32, 128, 16]]);
     assert_eq!(Limits::for_memory(u64::MAX), Limits::default());
-    let [small, large] = [256, 1024].map(|memory| Limits::for_memory(memory * MIB));
+    let small = Limits::for_memory(256 * MIB);
+    let large = Limits::for_memory(1024 * MIB);
     assert_eq!([large.within_memory(256 * MIB), small.within_memory(1024 * MIB)], [small.clone(), small]);
     let pending = |memory, proposal: usize| {
         Limits::for_memory(memory * MIB).with_proposal_bytes(proposal << 20).pending_bytes >> 20

@@ -58,6 +58,7 @@ impl Node {
         if is_starting && !self.witness.evidence.may_elect && message.kind != TimeoutNow {
             return false;
         }
+
         // Rule election-needs-accepted-log. Only a request shows the peer's log. A leader's needs no check.
         fault!(WitnessFault::ElectionNeedsAcceptedLog, return true);
         let is_accepted = self.is_accepted();
@@ -68,7 +69,8 @@ impl Node {
             let accepts_peer = message.kind == TimeoutNow || record.accepts(message.from, last);
             evidence.peer_accepted_until =
                 if accepts_peer { now + VOTE_REQUEST_ELECTIONS * election } else { 0 };
-            let was_logged = std::mem::replace(&mut evidence.refuses_both, !is_accepted && !accepts_peer);
+            let was_logged = evidence.refuses_both;
+            evidence.refuses_both = !is_accepted && !accepts_peer;
             if evidence.refuses_both && !was_logged {
                 tracing::error!(
                     "the witness's record shows that both members lack writes, as after a restore or a clone of a \

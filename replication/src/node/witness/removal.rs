@@ -29,10 +29,10 @@ impl Node {
     pub(super) fn find_own_removal(&self) -> u64 {
         let applied = self.raft.applied_index();
         let log = self.raft.store();
-        log.range(applied + 1, (log.last() - applied) as usize)
-            .filter(|entry| {
-                entry.kind == EntryKind::Membership && self.removes_leader_beside_witness(&entry.data)
-            })
-            .fold(0, |_, entry| entry.index)
+        let unapplied = log.range(applied + 1, (log.last() - applied) as usize);
+        let removals = unapplied.filter(|entry| {
+            entry.kind == EntryKind::Membership && self.removes_leader_beside_witness(&entry.data)
+        });
+        removals.last().map_or(0, |entry| entry.index)
     }
 }

@@ -119,8 +119,10 @@ impl Requests {
     }
 
     pub(super) fn tick(&mut self, now: u64) {
-        if self.pending.is_some_and(|(_, since)| now - since >= RESPONSE_SECONDS * self.ticks_per_second) {
-            self.finish(now, self.last_id, true);
+        let timeout = RESPONSE_SECONDS * self.ticks_per_second;
+        let has_failed = self.pending.is_some_and(|(_, since)| now - since >= timeout);
+        if has_failed {
+            self.finish(now, self.last_id, has_failed);
         }
     }
 }

@@ -3,7 +3,7 @@
 use entries::Position;
 use mutants::fault;
 
-use crate::hints::Hints;
+use crate::extension::Extension;
 use crate::node::Node;
 use crate::node::raft_rs::StateRole;
 use crate::transport::{Message, MessageKind};
@@ -38,6 +38,7 @@ impl Node {
     /// For the early election.
     pub(in crate::node) fn request_witness_pre_vote(&mut self) {
         let pre_vote = Operation::PreVote { term: self.term() + 1, last: self.last_position() };
+        // Output 0 is always durable, so the request does not wait.
         self.witness.vote = self.has_witness().then_some((0, pre_vote));
     }
 
@@ -62,7 +63,7 @@ impl Node {
     pub(super) fn step_vote(&mut self, kind: MessageKind, term: u64) {
         let grant = Message { term, ..self.witness_message(kind) };
         if self.durable_index() == self.last_index()
-            && self.admit_to_election(&grant, &Hints::None)
+            && self.admit_to_election(&grant, &Extension::None)
             && self.raft.role() != StateRole::Follower
         {
             self.step_as_witness(grant);

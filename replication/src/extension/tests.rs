@@ -5,25 +5,25 @@ use super::*;
 use crate::node::validate::{DropReason, LogView, validate};
 use crate::transport::MessageKind::{self, PreVoteResponse, TimeoutNow, TransferLeader, Vote};
 
-/// A message of term 7 without hints.
+/// A message of term 7 without an extension.
 fn plain(kind: MessageKind) -> Message {
     Message { from: 2, to: 1, term: 7, ..Message::empty(kind) }
 }
 
-fn response(room: Option<u64>, notice_state: Option<NoticeState>) -> Hints {
-    Hints::Response { room, notice_state }
+fn response(room: Option<u64>, notice_state: Option<NoticeState>) -> Extension {
+    Extension::Response { room, notice_state }
 }
 
-fn heartbeat(leader_commit: Option<u64>, is_out_of_space: bool, history: Option<History>) -> Hints {
-    Hints::Heartbeat { leader_commit, is_out_of_space, history }
+fn heartbeat(leader_commit: Option<u64>, is_out_of_space: bool, history: Option<History>) -> Extension {
+    Extension::Heartbeat { leader_commit, is_out_of_space, history }
 }
 
-fn read_request(reader_term: u64, accepts_announced_index: bool) -> Hints {
-    Hints::ReadRequest { reader_term, accepts_announced_index }
+fn read_request(reader_term: u64, accepts_announced_index: bool) -> Extension {
+    Extension::ReadRequest { reader_term, accepts_announced_index }
 }
 
-fn decode(message: Message) -> Hints {
-    message.decode_hints().1
+fn decode(message: Message) -> Extension {
+    message.decode_extension().1
 }
 
 /// What a follower in term 7 does with the message.
@@ -32,17 +32,17 @@ fn validated(message: Message) -> Result<(), DropReason> {
     let sender_is_member = true;
     let is_sole_voter = false;
     let view = LogView { id: 1, term: 7, last: 9, persisted: 9, is_leader, sender_is_member, is_sole_voter };
-    let (message, hints) = message.decode_hints();
-    validate(&message, &hints, &view)
+    let (message, extension) = message.decode_extension();
+    validate(&message, &extension, &view)
 }
 
 #[test]
-fn every_hint_has_its_released_encoding() {
+fn every_extension_has_its_released_encoding() {
     let history = |commit_fingerprint| Some(History { first_of_term: 4, commit_fingerprint });
     let from_leader = Message { reject: true, ..plain(HeartbeatResponse) };
     let ids = Bytes::from_static(b"\x01\x02\0\0\0\0\0\0\x03\0\0\0\0\0\0\xff");
     let cases = [
-        (Hints::Append { previous_fingerprint: Some(77) }, Message { reject_hint: 77, ..plain(Append) }),
+        (Extension::Append { previous_fingerprint: Some(77) }, Message { reject_hint: 77, ..plain(Append) }),
         (heartbeat(Some(9), false, None), Message { reject_hint: 9, ..plain(Heartbeat) }),
         (heartbeat(None, true, None), Message { reject: true, ..plain(Heartbeat) }),
         (heartbeat(None, false, history(None)), Message { index: 4, ..plain(Heartbeat) }),
@@ -52,36 +52,36 @@ fn every_hint_has_its_released_encoding() {
         (response(Some(500), None), Message { reject_hint: 501, ..plain(VoteResponse) }),
         (response(None, Some(Needed)), Message { log_term: 1, ..plain(HeartbeatResponse) }),
         (response(None, Some(Received)), Message { log_term: 2, ..plain(AppendResponse) }),
-        (Hints::EarlyPreVote, Message { context: "LeaderLost".into(), ..plain(PreVote) }),
+        (Extension::EarlyPreVote, Message { context: "LeaderLost".into(), ..plain(PreVote) }),
         (read_request(6, false), Message { log_term: 6, ..plain(ReadRequest) }),
         (read_request(0, true), Message { reject: true, ..plain(ReadRequest) }),
-        (Hints::Notice { durable_index: 0 }, Message { log_term: 7, ..from_leader.clone() }),
-        (Hints::Notice { durable_index: 9 }, Message { log_term: 7, index: 9, ..from_leader.clone() }),
+        (Extension::Notice { durable_index: 0 }, Message { log_term: 7, ..from_leader.clone() }),
+        (Extension::Notice { durable_index: 9 }, Message { log_term: 7, index: 9, ..from_leader.clone() }),
         (
-            Hints::Rejection { ids: vec![0x201, 0xff00_0000_0000_0003] },
+            Extension::Rejection { ids: vec![0x201, 0xff00_0000_0000_0003] },
             Message { context: ids, ..from_leader },
         ),
     ];
-    for (hints, on_wire) in cases {
-        assert_eq!(plain(on_wire.kind).with_hints(hints.clone()), on_wire);
-        assert_eq!(on_wire.clone().decode_hints(), (on_wire, hints));
+    for (extension, on_wire) in cases {
+        assert_eq!(plain(on_wire.kind).with_extension(extension.clone()), on_wire);
+        assert_eq!(on_wire.clone().decode_extension(), (on_wire, extension));
     }
 }
 
 #[test]
 fn a_bound_term_is_sent_as_the_term_and_does_not_reach_raft() {
     let unbound = Message { term: 0, ..plain(Propose) };
-    let hints = Hints::BoundProposal { term: 6 };
+    let extension = Extension::BoundProposal { term: 6 };
     let on_wire = Message { term: 6, ..plain(Propose) };
-    assert_eq!(unbound.clone().with_hints(hints.clone()), on_wire);
-    assert_eq!(on_wire.decode_hints(), (unbound, hints));
+    assert_eq!(unbound.clone().with_extension(extension.clone()), on_wire);
+    assert_eq!(on_wire.decode_extension(), (unbound, extension));
 }
 
 #[test]
-fn the_two_hints_of_a_response_are_added_separately() {
+fn the_two_values_of_a_response_are_added_separately() {
     let sent = |kind| {
-        let message = plain(kind).with_hints(response(None, Some(Received)));
-        let message = message.with_hints(response(Some(1 << 40), None));
+        let message = plain(kind).with_extension(response(None, Some(Received)));
+        let message = message.with_extension(response(Some(1 << 40), None));
         (message.log_term, message.reject_hint)
     };
     assert_eq!([AppendResponse, VoteResponse].map(sent), [(2, 1 << 32), (0, 1 << 32)]);
@@ -89,7 +89,8 @@ fn the_two_hints_of_a_response_are_added_separately() {
 
 #[test]
 fn the_commit_index_is_sent_only_if_raft_has_limited_it() {
-    let sent = |commit| Message { commit, ..plain(Heartbeat) }.with_hints(heartbeat(Some(9), false, None));
+    let sent =
+        |commit| Message { commit, ..plain(Heartbeat) }.with_extension(heartbeat(Some(9), false, None));
     assert_eq!([sent(8).reject_hint, sent(9).reject_hint], [9, 0]);
 }
 
@@ -98,46 +99,49 @@ fn rejections_are_split_into_messages_that_a_peer_accepts() {
     let ids: Vec<u64> = (1..=33).collect();
     let messages: Vec<Message> = Message::rejections(2, 1, 7, &ids).collect();
     assert!(messages.iter().all(|message| validated(message.clone()).is_ok()));
-    let expected = [&ids[..32], &ids[32..]].map(|ids| Hints::Rejection { ids: ids.to_vec() });
+    let expected = [&ids[..32], &ids[32..]].map(|ids| Extension::Rejection { ids: ids.to_vec() });
     assert_eq!(messages.into_iter().map(decode).collect::<Vec<_>>(), expected);
 }
 
 #[test]
-fn the_messages_of_etcd_have_no_hints() {
+fn the_messages_of_etcd_have_no_extension() {
     let cases = [
-        (Message { index: 5, log_term: 6, ..plain(Append) }, Hints::Append { previous_fingerprint: None }),
+        (
+            Message { index: 5, log_term: 6, ..plain(Append) },
+            Extension::Append { previous_fingerprint: None },
+        ),
         (Message { commit: 5, context: "read".into(), ..plain(Heartbeat) }, heartbeat(None, false, None)),
         (Message { context: "read".into(), ..plain(HeartbeatResponse) }, response(None, None)),
         (Message { index: 5, ..plain(AppendResponse) }, response(None, None)),
-        (Message { reject: true, reject_hint: 4, log_term: 2, ..plain(AppendResponse) }, Hints::None),
-        (Message { index: 5, log_term: 6, ..plain(PreVote) }, Hints::None),
-        (Message { term: 0, ..plain(Propose) }, Hints::None),
+        (Message { reject: true, reject_hint: 4, log_term: 2, ..plain(AppendResponse) }, Extension::None),
+        (Message { index: 5, log_term: 6, ..plain(PreVote) }, Extension::None),
+        (Message { term: 0, ..plain(Propose) }, Extension::None),
         (Message { term: 0, ..plain(ReadRequest) }, read_request(0, false)),
     ];
-    for (message, hints) in cases {
-        assert_eq!(message.clone().decode_hints(), (message, hints));
+    for (message, extension) in cases {
+        assert_eq!(message.clone().decode_extension(), (message, extension));
     }
 }
 
 #[test]
-fn unknown_hints_are_ignored() {
+fn unknown_extensions_are_ignored() {
     for kind in [Vote, PreVoteResponse, TransferLeader, TimeoutNow, ReadResponse] {
         let message = Message { log_term: 3, reject_hint: 4, context: "LeaderLost".into(), ..plain(kind) };
-        assert_eq!(decode(message), Hints::None);
+        assert_eq!(decode(message), Extension::None);
     }
     let cases = [
-        (Message { context: "LeaderLost2".into(), ..plain(PreVote) }, Hints::None),
+        (Message { context: "LeaderLost2".into(), ..plain(PreVote) }, Extension::None),
         (Message { log_term: 3, ..plain(VoteResponse) }, response(None, None)),
-        (Message { reject: true, reject_hint: 4, ..plain(VoteResponse) }, Hints::None),
+        (Message { reject: true, reject_hint: 4, ..plain(VoteResponse) }, Extension::None),
         (Message { log_term: 77, ..plain(Heartbeat) }, heartbeat(None, false, None)),
     ];
-    for (message, hints) in cases {
-        assert_eq!((validated(message.clone()), decode(message)), (Ok(()), hints));
+    for (message, extension) in cases {
+        assert_eq!((validated(message.clone()), decode(message)), (Ok(()), extension));
     }
 }
 
 #[test]
-fn a_message_with_a_malformed_hint_is_dropped() {
+fn a_message_with_a_malformed_extension_is_dropped() {
     let from_leader = Message { reject: true, ..plain(HeartbeatResponse) };
     let with_context = |bytes| Message { context: vec![1; bytes].into(), ..from_leader.clone() };
     let too_large = (1 << 62) + 1;

@@ -1,9 +1,10 @@
-//! Hints: Graven's additions to raft messages, in fields that etcd neither sets nor reads in these kinds of messages.
+//! Graven's extensions of raft messages, in fields that etcd neither sets nor reads in these kinds of messages.
 //!
-//! Only this module knows which field holds which hint. [`Message::decode_hints`] runs once for each received message,
-//! and all other code reads the resulting [`Hints`]. [`Message::encode_hints`] is the only code that writes them.
+//! Only this module knows which field holds which value. [`Message::decode_extension`] runs once for each received
+//! message, and all other code reads the resulting [`Extension`]. [`Message::encode_extension`] is the only code that
+//! writes one.
 //!
-//! | [`Hints`] | message | field | value |
+//! | [`Extension`] | message | field | value |
 //! |---|---|---|---|
 //! | `Append` | `Append` | `reject_hint` | `previous_fingerprint` |
 //! | `Heartbeat` | `Heartbeat` | `reject_hint` | `leader_commit`, if it exceeds `commit` |
@@ -20,13 +21,13 @@
 //! | | | `index` | `durable_index` |
 //! | `Rejection` | `HeartbeatResponse` from the leader, with `reject` | `context` | `ids`: 1 to 32, each 8 bytes, little-endian |
 //!
-//! A field that is zero or empty holds no hint. So etcd, or a release that lacks a hint, needs no negotiation: it sends
-//! none and ignores those that it receives. A receiver also ignores the spare fields that this table does not list, and
-//! any other `context` of a `PreVote`. The append stream has a short frame for an append that continues the previous
-//! one, and that frame carries no hint.
+//! A field that is zero or empty holds no value. So etcd, or a release that lacks an extension, needs no negotiation: it
+//! sends none and ignores those that it receives. A receiver also ignores the spare fields that this table does not
+//! list, and any other `context` of a `PreVote`. The append stream has a short frame for an append that continues the
+//! previous one, and that frame carries no extension.
 //!
-//! Validation (`node/validate.rs`) drops a message whose hints are [`Hints::Malformed`], or that has a number above 2^62
-//! in any field. `graven_peer_messages_dropped_total` counts it.
+//! Validation (`node/validate.rs`) drops a message whose extension is [`Extension::Malformed`], or that has a number
+//! above 2^62 in any field. `graven_peer_messages_dropped_total` counts it.
 
 use std::mem;
 
@@ -43,11 +44,11 @@ const IDS_PER_MESSAGE: usize = 32;
 
 const EARLY_PRE_VOTE: &[u8] = b"LeaderLost";
 
-/// The hints of one message.
+/// What Graven has added to one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Hints {
+pub(crate) enum Extension {
     None,
-    /// A hint has a value that no member sends.
+    /// A field has a value that no member sends.
     Malformed,
     Append {
         /// The fingerprint of the entry before those of the message (`raft_core/divergence.rs`).
@@ -106,16 +107,16 @@ pub(crate) enum NoticeState {
     Received = 2,
 }
 
-impl Hints {
+impl Extension {
     /// The term to which the proposals are bound, or 0.
     pub(crate) fn bound_term(&self) -> u64 {
-        if let Hints::BoundProposal { term } = *self { term } else { 0 }
+        if let Extension::BoundProposal { term } = *self { term } else { 0 }
     }
 
-    /// The leader's commit index, if these hints or their `message` have it.
+    /// The leader's commit index, if this extension or its `message` has it.
     pub(crate) fn leader_commit(&self, message: &Message) -> Option<u64> {
         match (self, message.kind) {
-            (Hints::Heartbeat { leader_commit, .. }, _) => *leader_commit,
+            (Extension::Heartbeat { leader_commit, .. }, _) => *leader_commit,
             (_, Append) => Some(message.commit),
             (_, ReadResponse) => Some(message.index),
             _ => None,
@@ -124,104 +125,127 @@ impl Hints {
 }
 
 impl Message {
-    /// Decodes the hints of a received message. It clears the term of a `Propose`, which raft would act on. Raft
-    /// ignores the fields of the other hints.
-    pub(crate) fn decode_hints(mut self) -> (Message, Hints) {
-        let nonzero = |field: u64| (field != 0).then_some(field);
-        let response = |notice_state| Hints::Response { room: self.reject_hint.checked_sub(1), notice_state };
-        let hints = match self.kind {
-            Append => Hints::Append { previous_fingerprint: nonzero(self.reject_hint) },
-            Heartbeat => Hints::Heartbeat {
-                leader_commit: nonzero(self.reject_hint),
-                is_out_of_space: self.reject,
-                history: nonzero(self.index).map(|first_of_term| History {
-                    first_of_term,
-                    commit_fingerprint: nonzero(self.log_term),
-                }),
-            },
-            VoteResponse if !self.reject => response(None),
-            HeartbeatResponse | AppendResponse if !self.reject => match self.log_term {
-                0 => response(None),
-                1 => response(Some(NoticeState::Needed)),
-                2 => response(Some(NoticeState::Received)),
-                _ => Hints::Malformed,
-            },
-            HeartbeatResponse => match self.context.as_chunks() {
-                ([], []) if self.log_term == self.term => Hints::Notice { durable_index: self.index },
-                // Validation drops a message with more IDs.
-                (ids @ [_, ..], []) => Hints::Rejection {
-                    ids: ids.iter().take(IDS_PER_MESSAGE).map(|id| u64::from_le_bytes(*id)).collect(),
-                },
-                _ => Hints::Malformed,
-            },
-            PreVote if self.context == EARLY_PRE_VOTE => Hints::EarlyPreVote,
-            Propose if self.term != 0 => Hints::BoundProposal { term: mem::take(&mut self.term) },
+    /// Decodes the extension of a received message. It clears the term of a `Propose`, which raft would act on. Raft
+    /// ignores the fields of the other extensions.
+    pub(crate) fn decode_extension(mut self) -> (Message, Extension) {
+        let extension = match self.kind {
+            Append => Extension::Append { previous_fingerprint: nonzero(self.reject_hint) },
+            Heartbeat => self.decode_heartbeat(),
+            _ if self.is_positive_response() => self.decode_response(),
+            HeartbeatResponse => self.decode_notice_or_rejection(),
+            PreVote if self.context == EARLY_PRE_VOTE => Extension::EarlyPreVote,
+            Propose if self.term != 0 => Extension::BoundProposal { term: mem::take(&mut self.term) },
             ReadRequest => {
-                Hints::ReadRequest { reader_term: self.log_term, accepts_announced_index: self.reject }
+                Extension::ReadRequest { reader_term: self.log_term, accepts_announced_index: self.reject }
             }
-            _ => Hints::None,
+            _ => Extension::None,
         };
-        (self, hints)
+        (self, extension)
     }
 
-    /// Writes hints into a message of their kind. An absent hint of a `Response` leaves its field as it is, because the
-    /// node adds the notice state, and the core adds the room when it sends the message.
-    pub(crate) fn encode_hints(&mut self, hints: Hints) {
-        match hints {
-            Hints::None | Hints::Malformed => {}
-            Hints::Append { previous_fingerprint } => self.reject_hint = previous_fingerprint.unwrap_or(0),
-            Hints::Heartbeat { leader_commit, is_out_of_space, history } => {
+    fn decode_heartbeat(&self) -> Extension {
+        let commit_fingerprint = nonzero(self.log_term);
+        let history = nonzero(self.index).map(|first_of_term| History { first_of_term, commit_fingerprint });
+        Extension::Heartbeat {
+            leader_commit: nonzero(self.reject_hint),
+            is_out_of_space: self.reject,
+            history,
+        }
+    }
+
+    fn decode_response(&self) -> Extension {
+        let notice_state = match self.log_term {
+            _ if self.kind == VoteResponse => None,
+            0 => None,
+            1 => Some(NoticeState::Needed),
+            2 => Some(NoticeState::Received),
+            _ => return Extension::Malformed,
+        };
+        // The room is sent plus 1, because 0 means that the field holds no value.
+        Extension::Response { room: self.reject_hint.checked_sub(1), notice_state }
+    }
+
+    fn decode_notice_or_rejection(&self) -> Extension {
+        if self.context.is_empty() && self.log_term == self.term {
+            return Extension::Notice { durable_index: self.index };
+        }
+        let (ids, rest) = self.context.as_chunks();
+        if ids.is_empty() || !rest.is_empty() {
+            return Extension::Malformed;
+        }
+        // Validation drops a message with more IDs.
+        let ids = ids.iter().take(IDS_PER_MESSAGE).map(|id| u64::from_le_bytes(*id)).collect();
+        Extension::Rejection { ids }
+    }
+
+    /// Writes an extension into a message of its kind. An absent value of a `Response` leaves its field as it is, because
+    /// the node adds the notice state, and the core adds the room when it sends the message.
+    pub(crate) fn encode_extension(&mut self, extension: Extension) {
+        match extension {
+            Extension::None | Extension::Malformed => {}
+            Extension::Append { previous_fingerprint } => {
+                self.reject_hint = previous_fingerprint.unwrap_or(0)
+            }
+            Extension::Heartbeat { leader_commit, is_out_of_space, history } => {
                 self.reject_hint = leader_commit.filter(|commit| *commit > self.commit).unwrap_or(0);
                 self.reject = is_out_of_space;
                 self.index = history.map_or(0, |history| history.first_of_term);
                 self.log_term = history.and_then(|history| history.commit_fingerprint).unwrap_or(0);
             }
-            Hints::Response { room, notice_state } => {
+            Extension::Response { room, notice_state } => {
                 if let Some(room) = room {
                     self.reject_hint = room.min(u32::MAX.into()) + 1;
                 }
-                if let Some(state) = notice_state.filter(|_| self.kind != VoteResponse) {
+                if let Some(state) = notice_state
+                    && self.kind != VoteResponse
+                {
                     self.log_term = state as u64;
                 }
             }
-            Hints::EarlyPreVote => self.context = Bytes::from_static(EARLY_PRE_VOTE),
-            Hints::BoundProposal { term } => self.term = term,
-            Hints::ReadRequest { reader_term, accepts_announced_index } => {
+            Extension::EarlyPreVote => self.context = Bytes::from_static(EARLY_PRE_VOTE),
+            Extension::BoundProposal { term } => self.term = term,
+            Extension::ReadRequest { reader_term, accepts_announced_index } => {
                 self.log_term = reader_term;
                 self.reject = accepts_announced_index;
             }
-            Hints::Notice { durable_index } => {
-                (self.reject, self.log_term, self.index) = (true, self.term, durable_index);
+            Extension::Notice { durable_index } => {
+                self.reject = true;
+                self.log_term = self.term;
+                self.index = durable_index;
             }
-            Hints::Rejection { ids } => {
+            Extension::Rejection { ids } => {
                 self.reject = true;
                 self.context = ids.iter().flat_map(|id| id.to_le_bytes()).collect();
             }
         }
     }
 
-    pub(crate) fn with_hints(mut self, hints: Hints) -> Message {
-        self.encode_hints(hints);
+    pub(crate) fn with_extension(mut self, extension: Extension) -> Message {
+        self.encode_extension(extension);
         self
     }
 
-    /// Whether this message can have [`Hints::Response`].
+    /// Whether this message can have [`Extension::Response`].
     pub(crate) fn is_positive_response(&self) -> bool {
         matches!(self.kind, HeartbeatResponse | AppendResponse | VoteResponse) && !self.reject
     }
 
     pub(crate) fn notice(from: u64, to: u64, term: u64, durable_index: u64) -> Message {
         Message { from, to, term, ..Message::empty(HeartbeatResponse) }
-            .with_hints(Hints::Notice { durable_index })
+            .with_extension(Extension::Notice { durable_index })
     }
 
     /// The messages that tell a follower which of its proposals the leader has rejected.
     pub(crate) fn rejections(from: u64, to: u64, term: u64, ids: &[u64]) -> impl Iterator<Item = Message> {
         ids.chunks(IDS_PER_MESSAGE).map(move |ids| {
             Message { from, to, term, ..Message::empty(HeartbeatResponse) }
-                .with_hints(Hints::Rejection { ids: ids.to_vec() })
+                .with_extension(Extension::Rejection { ids: ids.to_vec() })
         })
     }
+}
+
+fn nonzero(field: u64) -> Option<u64> {
+    (field != 0).then_some(field)
 }
 
 #[cfg(test)]
