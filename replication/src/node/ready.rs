@@ -1,9 +1,9 @@
 //! Raft's `Ready` and messages, translated to plain values.
 
-pub(crate) use entries::HardState;
-use entries::{Entry, EntryKind, Leadership, Membership, Position};
+use entries::{Entry, EntryKind, HardState, Leadership, Membership, Position};
 use raft::eraftpb::{HardState as RaftHardState, Message as RaftMessage, MessageType};
 
+use crate::membership::to_conf_state;
 use crate::node::log::{MemoryLog, to_raft};
 use crate::read_index::ReadIndexResult;
 use crate::transport::{Message, MessageKind};
@@ -49,7 +49,8 @@ impl Output {
 }
 
 pub(crate) fn snapshot_to_raft(
-    (from, term): (u64, u64),
+    from: u64,
+    term: u64,
     to: u64,
     at: Position,
     membership: &Membership,
@@ -59,7 +60,7 @@ pub(crate) fn snapshot_to_raft(
     let metadata = message.mut_snapshot().mut_metadata();
     metadata.index = at.index;
     metadata.term = at.term;
-    metadata.set_conf_state(crate::membership::to_conf_state(&membership));
+    metadata.set_conf_state(to_conf_state(membership));
     message
 }
 
@@ -69,8 +70,10 @@ pub(crate) fn hard_state(raft: &RaftHardState) -> HardState {
 
 /// Returns `None` for local message types, snapshots, ReadIndex messages, and an append whose entries have left the log.
 pub(crate) fn message_from_raft(message: RaftMessage, log: &MemoryLog) -> Option<Message> {
-    let is_read_index = matches!(message.msg_type, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp);
-    let kind = MessageKind::from_number(message.msg_type as u64).filter(|_| !is_read_index)?;
+    if matches!(message.msg_type, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp) {
+        return None;
+    }
+    let kind = MessageKind::from_number(message.msg_type as u64)?;
     Some(Message {
         kind,
         to: message.to,

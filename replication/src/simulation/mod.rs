@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use entries::{
-    Entry, EntryKind, InitialMember, Leadership, Membership, MembershipChange, MembershipKind, Position,
-    RejectReason, bootstrap_entries, format_v1,
+    Entry, EntryKind, HardState, InitialMember, Leadership, Membership, MembershipChange, MembershipKind,
+    Position, RejectReason, bootstrap_entries, format_v1,
 };
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use crate::node::ready::{HardState, Output, Persist};
+use crate::node::ready::{Output, Persist};
 use crate::node::validate::DropReason;
 use crate::node::{InitialState, Node, NodeConfig, Placement};
 use crate::proposals::batch::Caller;
