@@ -149,9 +149,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Shared(Arc<Mutex<Vec<u8>>>);
+    struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Shared {
+    impl Write for SharedBuffer {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().unwrap().write(bytes)
         }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     fn shown(terminal: bool) -> String {
-        let shared = Shared::default();
+        let shared = SharedBuffer::default();
         let mut progress = Progress::to(Box::new(shared.clone()), terminal, 3);
         progress.stage("method matrix");
         let summary =
@@ -197,7 +197,7 @@ mod tests {
         let mut seen = Latencies::new();
         seen.record_many(Duration::from_micros(310), 990);
         seen.record_many(Duration::from_millis(9), 10);
-        let shared = Shared::default();
+        let shared = SharedBuffer::default();
         let mut progress = Progress::to(Box::new(shared.clone()), false, 1);
         progress.update_live(0.5, &seen);
         drop(progress);

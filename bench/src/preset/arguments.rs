@@ -82,7 +82,7 @@ impl Size {
 
 /// The flags that both checks share.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Shared {
+pub(crate) struct CheckFlags {
     /// The cluster size whose load is applied.
     #[arg(long, value_enum, default_value_t = Size::S)]
     pub(super) load: Size,
@@ -106,7 +106,7 @@ pub(crate) struct Shared {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct PerfArguments {
     #[command(flatten)]
-    pub(super) shared: Shared,
+    pub(super) shared: CheckFlags,
     /// The prefix of the check's keys.
     #[arg(long, default_value = "/etcdctl-check-perf/")]
     pub(super) prefix: String,
@@ -119,7 +119,7 @@ pub(crate) struct PerfArguments {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DatascaleArguments {
     #[command(flatten)]
-    pub(super) shared: Shared,
+    pub(super) shared: CheckFlags,
     /// The prefix of the check's keys.
     #[arg(long, default_value = "/etcdctl-check-datascale/")]
     pub(super) prefix: String,
@@ -134,7 +134,7 @@ impl PerfArguments {
     }
 }
 
-impl Shared {
+impl CheckFlags {
     /// Writes the requested files.
     pub(super) fn write(&self, document: &Document) -> Result<()> {
         self.json.as_deref().map_or(Ok(()), |path| write_json(document, path))?;

@@ -35,7 +35,7 @@ struct Writer {
 }
 
 /// What the threads of a run share.
-struct Shared<'a, F> {
+struct RunState<'a, F> {
     samples: &'a mut Vec<Sample>,
     current: Sample,
     spent_bytes: u64,
@@ -88,7 +88,7 @@ impl<'a> Writers<'a> {
     ) -> Result<()> {
         let Writers { dir, write_bytes, budget_bytes, .. } = *self;
         let (started, counter) = (Instant::now(), DeviceCounter::start(dir));
-        let shared = Mutex::new(Shared {
+        let shared = Mutex::new(RunState {
             samples,
             current: Sample::default(),
             spent_bytes: 0,
@@ -119,7 +119,7 @@ impl<'a> Writers<'a> {
     }
 }
 
-impl<F: FnMut(&[Sample]) -> Result<bool>> Shared<'_, F> {
+impl<F: FnMut(&[Sample]) -> Result<bool>> RunState<'_, F> {
     fn spend(&mut self, bytes: u64, budget_bytes: u64) -> bool {
         let may_write = matches!(self.done, Ok(false)) && self.spent_bytes + bytes <= budget_bytes;
         self.spent_bytes += if may_write { bytes } else { 0 };

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use entries::SpaceEffect;
+use entries::{MIN_EARLY_APPLY_BYTES, SpaceEffect};
 
 use super::failures::io_error;
 use super::log::Log;
@@ -26,9 +26,6 @@ use super::ticket::Outcome;
 use super::{Error, Options};
 use crate::data_dir::DataDir;
 use group::Group;
-
-/// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
-const MIN_EARLY_APPLY_BYTES: u64 = 4096;
 
 /// The log and the state machine. One thread at a time has them.
 pub(super) struct Committer {
@@ -173,7 +170,7 @@ impl Committer {
     /// continues a compaction. That is safe, because readers and checkpoints see only what is published.
     fn append_and_sync(&mut self) -> Result<(), Error> {
         let Committer { log, machine, group, shared, .. } = self;
-        let applies_early = log.unwritten_bytes() >= MIN_EARLY_APPLY_BYTES
+        let applies_early = log.unwritten_bytes() >= MIN_EARLY_APPLY_BYTES as u64
             && group.has_unapplied()
             && !group.forbids_early_apply()
             && shared.applies_early.load(Ordering::Relaxed);

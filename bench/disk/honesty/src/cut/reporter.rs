@@ -23,12 +23,12 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(crate) struct Reporter {
-    shared: Arc<Shared>,
+    shared: Arc<ReporterState>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ReporterState {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -51,7 +51,7 @@ struct State {
     stopped: bool,
 }
 
-impl Shared {
+impl ReporterState {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -64,7 +64,7 @@ impl Shared {
 impl Reporter {
     /// Fails if no witness responds now. Later, the witness may be unreachable for up to `timeout`.
     pub(crate) fn connect(address: &str, run: Run, timeout: Duration) -> Result<Reporter> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ReporterState {
             state: Mutex::new(State { recorded: vec![0; run.lanes as usize], ..State::default() }),
             changed: Condvar::new(),
         });
@@ -134,7 +134,7 @@ impl Drop for Reporter {
 }
 
 /// Sends acks and reconnects as needed, until the run ends or the witness is unreachable for `timeout`.
-fn run_connections(shared: &Arc<Shared>, address: &str, run: &Run, first: TcpStream, timeout: Duration) {
+fn run_connections(shared: &Arc<ReporterState>, address: &str, run: &Run, first: TcpStream, timeout: Duration) {
     let mut connection = Some((first, None));
     let mut away: Option<Instant> = None;
     loop {
@@ -171,7 +171,7 @@ fn run_connections(shared: &Arc<Shared>, address: &str, run: &Run, first: TcpStr
 }
 
 /// Serves one connection. Returns true if the run is finished.
-fn run_connection(shared: &Arc<Shared>, run: &Run, stream: &TcpStream, last: Option<Vec<u64>>) -> bool {
+fn run_connection(shared: &Arc<ReporterState>, run: &Run, stream: &TcpStream, last: Option<Vec<u64>>) -> bool {
     {
         let mut state = shared.lock();
         (state.sent, state.lost) = (0, None);
@@ -196,7 +196,7 @@ fn run_connection(shared: &Arc<Shared>, run: &Run, stream: &TcpStream, last: Opt
 }
 
 /// Sends acks and heartbeats. Returns true once all acks are recorded and the end of the run was sent.
-fn send_acks(shared: &Shared, run: &Run, mut stream: &TcpStream) -> bool {
+fn send_acks(shared: &ReporterState, run: &Run, mut stream: &TcpStream) -> bool {
     loop {
         let mut state = shared.lock();
         if state.sent == state.pending.len()
@@ -237,7 +237,7 @@ fn send_acks(shared: &Shared, run: &Run, mut stream: &TcpStream) -> bool {
 }
 
 /// Processes confirmations until the connection ends, and returns the reason.
-fn receive_confirmations(shared: &Shared, stream: &TcpStream) -> String {
+fn receive_confirmations(shared: &ReporterState, stream: &TcpStream) -> String {
     // The witness responds to every heartbeat.
     let _ = stream.set_read_timeout(Some(4 * HEARTBEAT_INTERVAL));
     let mut from = BufReader::new(stream);
