@@ -27,6 +27,12 @@ pub(crate) const LEARNER_NOT_READY: Status = Status::fixed(
     "etcdserver: this learner is not ready: it is receiving the leader's data; use another member",
 );
 
+/// The error for Graven's own methods while a member with a witness waits for its peer after a start.
+pub(crate) const WAITS_FOR_PEER: Status = Status::fixed(
+    Code::Unavailable,
+    "etcdserver: this member is not ready: it has no leader yet; see `gravenctl witness status`",
+);
+
 /// The state is sampled this many times per election timeout.
 const SAMPLES_PER_ELECTION: u32 = 4;
 
@@ -70,7 +76,7 @@ pub(crate) struct Availability {
     is_stalled: AtomicBool,
     /// A learner accepts clients before it is ready, and serves only its status.
     is_unready_learner: AtomicBool,
-    /// So does a member that the witness does not elect.
+    /// So does a member that the witness does not elect, which also serves its diagnosis.
     waits_for_peer: AtomicBool,
     /// Whether watch streams end: those without `require-leader`, and those with it.
     ends_watches: [AtomicBool; 2],

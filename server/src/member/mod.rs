@@ -42,7 +42,7 @@ mod write_stalls;
 
 pub use crate::deprecated::member::*;
 pub(crate) use assembly::{AssembledMember, Assembly, Options, assemble};
-pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable};
+pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
 pub(crate) use continuation::Continuations;
 #[cfg(test)]
 pub(crate) use environment::{BoxFuture, Environment};

@@ -8,7 +8,30 @@ use super::key_queries::{self, KeyHistory};
 use super::usage::{usage_clients, usage_revision_times, usage_slow_requests, usage_space, usage_traffic};
 use super::{about, diagnostic_record, doctor, limit_admin, witness_admin};
 
-/// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
+/// The methods that a learner serves while it receives a snapshot, for `gravenctl endpoint status`.
+///
+/// A member that is not ready may not know yet that authentication is on. So anybody may be able to call the methods in
+/// this list and in the next.
+pub(super) const FOR_UNREADY_LEARNER: &[&str] = &["/gravenpb.About/Version", "/gravenpb.Replica/Status"];
+
+/// The methods that a member with a witness serves while it waits for its peer after a start. With them an operator
+/// decides whether to force it. None changes anything or returns a value.
+pub(super) const FOR_WAITING_MEMBER: &[&str] = &[
+    // For `gravenctl endpoint status` and `gravenctl witness status`.
+    "/gravenpb.About/Version",
+    "/gravenpb.Replica/Status",
+    "/gravenpb.Witness/Status",
+    "/gravenpb.Witness/Failover",
+    // For `gravenctl doctor`, and for the findings in the console.
+    "/gravenpb.Doctor/Diagnose",
+    "/gravenpb.Doctor/Examine",
+    "/gravenpb.Doctor/Explain",
+    "/gravenpb.Recorder/Read",
+    // `gravenctl console` starts only if this call succeeds.
+    "/gravenpb.Usage/RevisionTimes",
+];
+
+/// `path` is one of [`admin_api::calls`]. Learners that are ready serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
     match path.trim_start_matches("/gravenpb.").split_once('/').unwrap_or_default() {
         ("Doctor", "Diagnose") => {

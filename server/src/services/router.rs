@@ -55,15 +55,20 @@ impl Router {
         let is_health = matches!(call.method, Method::HealthCheck | Method::HealthList | Method::HealthWatch);
         let for_learners =
             is_health || matches!(call.method, Method::Range | Method::Status | Method::Snapshot);
-        if member.availability.is_unready_learner() && call.method != Method::Status {
+        if member.availability.is_unready_learner() && !is_for_unready_learner(call) {
             return Err(if for_learners {
                 crate::member::LEARNER_NOT_READY
             } else {
                 grpc::NOT_SUPPORTED_FOR_LEARNER
             });
         }
-        if member.availability.waits_for_peer() && !is_diagnosis(call) {
-            return Err(crate::member::NOT_PROPOSED);
+        if member.availability.waits_for_peer() && !is_for_waiting_member(call) {
+            let is_own_method = call.metadata.extension().is_some();
+            return Err(if is_own_method {
+                crate::member::WAITS_FOR_PEER
+            } else {
+                crate::member::NOT_PROPOSED
+            });
         }
         let is_maintenance = matches!(call.method, Method::Defragment | Method::Hash | Method::HashKv);
         if member.is_plain_learner() && !(for_learners || (is_maintenance && call.metadata.accepts_learner()))
@@ -207,7 +212,23 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
     }
 }
 
-/// The calls with which an operator finds out why a member is not ready. None reads values.
+/// Whether a learner serves the call while it receives a snapshot.
+fn is_for_unready_learner(call: &Call<'_>) -> bool {
+    match call.metadata.extension() {
+        Some(path) => admin::FOR_UNREADY_LEARNER.contains(&path),
+        None => call.method == Method::Status,
+    }
+}
+
+/// Whether a member serves the call while it waits for its peer after a start.
+fn is_for_waiting_member(call: &Call<'_>) -> bool {
+    match call.metadata.extension() {
+        Some(path) => admin::FOR_WAITING_MEMBER.contains(&path),
+        None => matches!(call.method, Method::Status | Method::MemberList),
+    }
+}
+
+/// The calls with which an operator finds out why a replica has diverged. None reads values.
 fn is_diagnosis(call: &Call<'_>) -> bool {
     // All of Graven's own methods arrive as `Status`.
     matches!(call.method, Method::Status | Method::MemberList)

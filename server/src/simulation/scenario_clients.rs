@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 use std::time::Instant;
 
 use api::etcdserverpb::*;
+use bytes::Bytes;
 use front::grpc::{CallId, Metadata, Method, Status};
 use prost::Message;
 
@@ -134,6 +135,19 @@ impl Scenario {
 
     pub(super) fn has_result<R>(&self, pending: &Pending<R>) -> bool {
         self.world.rpcs.result(pending.0).is_some()
+    }
+
+    /// Calls one of Graven's own methods without a token. Returns its error, if any.
+    #[track_caller]
+    pub(super) fn call_own_method(
+        &mut self,
+        member: u64,
+        path: &'static str,
+        request: Bytes,
+    ) -> Result<(), Status> {
+        let metadata = Metadata::default().with_extension(path);
+        let call = self.world.send_rpc(member, Method::EXTENSION, metadata, request);
+        self.wait(Pending(call, PhantomData))
     }
 
     /// The client leaves without a result.
