@@ -13,7 +13,7 @@ use tracing::warn;
 use super::continuous_backup::BackupLookup;
 use super::diagnostic_record::RecordedRun;
 use super::force::{ForceFiles, MODE, PEER_TIMEOUT};
-use super::force_check::check_peers;
+use super::force_check::{ClusterRuns, check_peers};
 use super::hosting::Hosting;
 use super::repair;
 use crate::Member;
@@ -118,8 +118,22 @@ impl ForceRequests {
     fn assess(&self, member: &Member, timeouts: &Timeouts) -> Result<String> {
         let backup = BackupLookup::start(self.backup.clone(), member.cluster_id, timeouts.backup);
         let identity = Identity { cluster_id: member.cluster_id, member_id: member.member_id };
-        check_peers(&self.client, identity, &member.members.get(), timeouts.peers)?;
-        // A leader that is too far away to respond in time still sends heartbeats.
+        match check_peers(&self.client, identity, &member.members.get(), timeouts.peers) {
+            Ok(()) => self.wait_until_leaderless(member)?,
+            Err(unclear @ ClusterRuns::Unclear { .. }) => {
+                // Heartbeats prove that the cluster runs, so they are the better reason.
+                self.wait_until_leaderless(member)?;
+                return Err(unclear.into());
+            }
+            Err(running) => return Err(running.into()),
+        }
+        let view = member.witness_view_for_peer();
+        let (data, backup) = (diagnosis::data_of_member(&view), backup.compare_with(view.revision)?);
+        Ok(format!("It has {data}. By forcing, later writes of the other members are lost.\n{backup}\n"))
+    }
+
+    /// A leader that is too far away to respond in time still sends heartbeats.
+    fn wait_until_leaderless(&self, member: &Member) -> Result<()> {
         let deadline = Instant::now() + SILENT_ELECTIONS * self.election;
         while member.status.leader() != 0 {
             ensure!(
@@ -128,9 +142,7 @@ impl ForceRequests {
             );
             std::thread::sleep(self.election / 20);
         }
-        let view = member.witness_view_for_peer();
-        let (data, backup) = (diagnosis::data_of_member(&view), backup.compare_with(view.revision)?);
-        Ok(format!("It has {data}. By forcing, later writes of the other members are lost.\n{backup}\n"))
+        Ok(())
     }
 
     /// Returns only after a failure.

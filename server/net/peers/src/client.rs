@@ -194,6 +194,31 @@ impl Client {
         task.join_next().await.and_then(|joined| joined.ok()).ok_or(Error::Stopped)?
     }
 
+    /// Sends one request on a new connection, to find out whether anything runs at `url`. Returns `None` if no
+    /// connection can be opened, or if the other side stays silent for `timeout`. Call it in a task of [`Client::spawn`].
+    #[doc(hidden)]
+    pub async fn probe(&self, url: &str, request: Request, timeout: Duration) -> Option<Result<Response>> {
+        let mut has_answered = false;
+        let exchange = async {
+            let url = Url::parse(url)?;
+            let Ok(socket) = self.0.dialer.open_socket(&url).await else { return Ok(None) };
+            // The kernel accepts connections for a frozen process too, but only a running one completes a handshake.
+            let stream = self.0.dialer.secure(&url, socket).await?;
+            has_answered = url.secure;
+
+            let mut connection = Connection::over(stream).await?;
+            let head = connection.requests.send_request(request.to(&url)?).await?;
+            has_answered = true;
+            Response::read(head, timeout).await.map(Some)
+        };
+        let result = time::timeout(timeout, exchange).await;
+        match result {
+            Ok(result) => result.transpose(),
+            Err(_) if has_answered => Some(Err(Error::Timeout)),
+            Err(_) => None,
+        }
+    }
+
     /// The blocking form of [`Client::request`].
     pub fn request_blocking(&self, url: &str, request: Request, timeout: Duration) -> Result<Response> {
         self.wait_for(self.clone().send_limited(Url::parse(url)?, request, timeout))?

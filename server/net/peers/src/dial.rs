@@ -1,10 +1,10 @@
 //! Dials connections to peers.
 
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use front::NetStream;
 use front::tls::{AllowedNames, Connector, Suite, Version};
@@ -66,6 +66,15 @@ pub(crate) struct Connection {
     task: AbortHandle,
 }
 
+impl Connection {
+    /// Speaks HTTP/1.1 over `stream`. Sends nothing yet.
+    pub(crate) async fn over(stream: NetStream) -> Result<Connection, Error> {
+        let (requests, connection) =
+            Builder::new().title_case_headers(true).handshake(TokioIo::new(stream)).await?;
+        Ok(Connection { requests, task: tokio::spawn(connection).abort_handle() })
+    }
+}
+
 impl Drop for Connection {
     fn drop(&mut self) {
         self.task.abort();
@@ -86,29 +95,35 @@ impl Dialer {
     }
 
     pub(crate) async fn dial(&self, url: &Url) -> Result<Connection, Error> {
-        let wire = self.connect(url).await?;
-        let (requests, connection) =
-            Builder::new().title_case_headers(true).handshake(TokioIo::new(wire)).await?;
-        Ok(Connection { requests, task: tokio::spawn(connection).abort_handle() })
+        Connection::over(self.connect(url).await?).await
     }
 
     pub(crate) async fn connect(&self, url: &Url) -> Result<NetStream, Error> {
-        let failed = |error: io::Error| Error::Dial { address: url.address.clone(), why: error.to_string() };
-        self.wire(url).await.map_err(failed)
+        let socket = self.open_socket(url).await?;
+        let secured = timeout(HANDSHAKE_TIMEOUT, self.secure(url, socket)).await;
+        secured.map_err(|elapsed| dial_error(url, &io::Error::from(elapsed)))?
     }
 
-    async fn wire(&self, url: &Url) -> io::Result<NetStream> {
-        let wire = match url.unix {
-            true => NetStream::Unix(timeout(self.options.timeout, UnixStream::connect(&url.address)).await??),
-            false => self.any_address(&url.address).await?,
-        };
+    /// The first step of [`Dialer::connect`].
+    pub(crate) async fn open_socket(&self, url: &Url) -> Result<NetStream, Error> {
+        let opened =
+            if url.unix { self.unix(&url.address).await } else { self.any_address(&url.address).await };
+        opened.map_err(|error| dial_error(url, &error))
+    }
+
+    /// The second step: the TLS handshake, if the URL asks for one. It has no timeout of its own.
+    pub(crate) async fn secure(&self, url: &Url, socket: NetStream) -> Result<NetStream, Error> {
         if !url.secure {
-            return Ok(wire);
+            return Ok(socket);
         }
         let host = self.options.server_name.as_deref().unwrap_or(url.host());
-        timeout(HANDSHAKE_TIMEOUT, Arc::clone(&self.tls).connect(wire, host, &self.options.allowed))
-            .await?
-            .map_err(io::Error::other)
+        let secured = Arc::clone(&self.tls).connect(socket, host, &self.options.allowed).await;
+        secured.map_err(|error| dial_error(url, &error))
+    }
+
+    async fn unix(&self, path: &str) -> io::Result<NetStream> {
+        let stream = timeout(self.options.timeout, UnixStream::connect(path)).await??;
+        Ok(NetStream::Unix(stream))
     }
 
     async fn any_address(&self, name: &str) -> io::Result<NetStream> {
@@ -133,4 +148,8 @@ impl Dialer {
         }
         NetStream::dialed(stream)
     }
+}
+
+fn dial_error(url: &Url, why: &impl fmt::Display) -> Error {
+    Error::Dial { address: url.address.clone(), why: why.to_string() }
 }

@@ -45,7 +45,9 @@ pub enum Error {
 impl From<hyper::Error> for Error {
     fn from(error: hyper::Error) -> Error {
         let cause = std::error::Error::source(&error);
-        Error::Broken(match cause.and_then(|cause| tls_error_text(cause.downcast_ref()?)) {
+        // If an alert arrives before the request is sent, hyper wraps it in a second error.
+        let mut causes = std::iter::successors(cause, |cause| cause.source());
+        Error::Broken(match causes.find_map(|cause| tls_error_text(cause.downcast_ref()?)) {
             Some(text) => text,
             None => cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")),
         })
