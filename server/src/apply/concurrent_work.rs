@@ -12,10 +12,10 @@ pub(super) struct ApplyWork {
 }
 
 impl ConcurrentWork for ApplyWork {
-    /// The result is the engine's hints. They belong to keys, so they are harmless for other entries.
+    /// The result is the engine's cached positions. They belong to keys, so they are harmless for other entries.
     fn prepare(&self, entries: &[Entry]) -> Option<Prepared> {
         let proposals = entries.iter().filter(|entry| entry.kind == EntryKind::Proposal);
-        let hints = state::apply::prepare_writes(&self.reader, proposals.map(|entry| &entry.data[..]));
-        Some(Box::new(hints))
+        let positions = state::apply::prepare_writes(&self.reader, proposals.map(|entry| &entry.data[..]));
+        Some(Box::new(positions))
     }
 }

@@ -195,10 +195,10 @@ fn random_simple_write(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Ve
 enum Mode {
     /// An unknown field makes each write take the general path.
     General,
-    WithoutHints,
-    WithHints,
-    /// The hints are of other entries, of too few, or of an older view.
-    WithWrongHints,
+    WithoutPositions,
+    WithPositions,
+    /// The cached positions are of other entries, of too few, or of an older view.
+    WithWrongPositions,
 }
 
 /// The responses, the events, the hash and the counted operations of the same requests.
@@ -229,16 +229,16 @@ fn results(seed: u64, mode: Mode) -> Results {
     let mut stale = None;
     for (round, entries) in batches.iter().enumerate() {
         let next = &batches[(round + 1) % batches.len()];
-        let hints = match (mode, round % 3) {
-            (Mode::General | Mode::WithoutHints, _) => None,
-            (Mode::WithHints, _) => work.prepare(entries),
-            (Mode::WithWrongHints, 0) => work.prepare(next),
-            (Mode::WithWrongHints, 1) => work.prepare(&entries[..entries.len() / 2]),
-            (Mode::WithWrongHints, _) => stale.take(),
+        let positions = match (mode, round % 3) {
+            (Mode::General | Mode::WithoutPositions, _) => None,
+            (Mode::WithPositions, _) => work.prepare(entries),
+            (Mode::WithWrongPositions, 0) => work.prepare(next),
+            (Mode::WithWrongPositions, 1) => work.prepare(&entries[..entries.len() / 2]),
+            (Mode::WithWrongPositions, _) => stale.take(),
         };
-        stale = if mode == Mode::WithWrongHints { work.prepare(next) } else { None };
-        if let Some(hints) = hints {
-            fixture.machine.offer_prepared(hints);
+        stale = if mode == Mode::WithWrongPositions { work.prepare(next) } else { None };
+        if let Some(positions) = positions {
+            fixture.machine.offer_prepared(positions);
         }
         fixture.apply_entries(entries.clone(), |_| ());
         fixture.machine.publish_batch(Progress::default());
@@ -252,11 +252,11 @@ fn results(seed: u64, mode: Mode) -> Results {
 }
 
 #[test]
-fn simple_writes_with_any_hints_have_the_results_of_the_general_path() {
+fn simple_writes_with_any_cached_positions_have_the_results_of_the_general_path() {
     let rounds: u64 = variable("GRAVEN_APPLY_SEEDS").unwrap_or(sized(2, 3));
     for seed in 0..rounds {
         let expected = results(seed, Mode::General);
-        for mode in [Mode::WithoutHints, Mode::WithHints, Mode::WithWrongHints] {
+        for mode in [Mode::WithoutPositions, Mode::WithPositions, Mode::WithWrongPositions] {
             assert!(results(seed, mode) == expected, "seed {seed}, {mode:?}");
         }
     }
@@ -267,6 +267,6 @@ fn finds_simple_writes_with_other_results() {
     let expected = results(0, Mode::General);
     for fault in [ApplyFault::ComparesPublishedView, ApplyFault::SkipsLeaseCheck] {
         fault.plant();
-        assert!(results(0, Mode::WithHints) != expected, "{fault:?}");
+        assert!(results(0, Mode::WithPositions) != expected, "{fault:?}");
     }
 }

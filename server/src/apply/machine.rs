@@ -257,9 +257,9 @@ impl Apply for Applier {
 
     fn offer_prepared(&mut self, prepared: Prepared) {
         if !self.failed.get()
-            && let Ok(hints) = prepared.downcast::<WriteHints>()
+            && let Ok(positions) = prepared.downcast::<WriteHints>()
         {
-            self.machine.offer_hints(*hints);
+            self.machine.offer_hints(*positions);
         }
     }
 

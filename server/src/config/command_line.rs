@@ -321,10 +321,10 @@ pub(super) fn checked(flag: &Flag, value: &str) -> Result<String, String> {
         Kind::OneOf(choices) if choices.contains(&value) => Ok(owned()),
         Kind::OneOf(choices) => Err(format!("invalid value (it must be one of {})", choices.join(", "))),
     };
-    read.map_err(|reason| with_quote_hint(reason, value))
+    read.map_err(|reason| with_quoting_advice(reason, value))
 }
 
-pub(super) fn with_quote_hint(reason: String, value: &str) -> String {
+pub(super) fn with_quoting_advice(reason: String, value: &str) -> String {
     match is_quoted(value) {
         true => format!("{reason} (the quotes are part of the value, as docker --env-file passes them on)"),
         false => reason,

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_for_bitnamis_image_get_a_hint_at_the_variant() {
+    fn settings_for_bitnamis_image_get_advice_to_use_the_variant() {
         let flags = parse("", &[("ALLOW_NONE_AUTHENTICATION", "yes")]).unwrap();
         assert!(flags.warnings[0].contains("bitnami tag") && !flags.is_given("listen-client-urls"));
     }

@@ -11,17 +11,17 @@ use crate::limits::MAX_SNAPSHOTS;
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotSlots(Arc<AtomicUsize>);
 
-/// Releases its slot on drop.
+/// Counts as one snapshot in progress until it is dropped.
 pub(crate) struct SnapshotPermit(SnapshotSlots);
 
 impl SnapshotSlots {
-    /// A client sets the pace of its download, so no other work may have to wait for these threads. The slots bound them.
+    /// A client sets the pace of its download, so no other work may have to wait for these threads. The permits bound them.
     pub(crate) fn pool() -> &'static Pool {
         static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Job, usize::MAX));
         &POOL
     }
 
-    /// `None` if all slots are in use.
+    /// `None` if all permits are in use.
     pub(crate) fn begin(&self) -> Option<SnapshotPermit> {
         let one_more = |running| (running < MAX_SNAPSHOTS).then_some(running + 1);
         let started = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);

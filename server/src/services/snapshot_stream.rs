@@ -49,7 +49,7 @@ struct Sending {
     sent: usize,
     consumed: usize,
     changed: Instant,
-    slots: SnapshotSlots,
+    permits: SnapshotSlots,
 }
 
 enum Chunk {
@@ -95,8 +95,8 @@ impl Handler<SnapshotRequest> for SnapshotStream {
         let (view, waiting) = (self.member.reader.view(), Arc::new(()));
         match self.begin(view.clone(), Arc::downgrade(&waiting)) {
             Ok(chunks) => {
-                let (changed, slots) = (out.now(), self.member.snapshots.clone());
-                let sending = Sending { chunks, _waiting: waiting, sent: 0, consumed: 0, changed, slots };
+                let (changed, permits) = (out.now(), self.member.snapshots.clone());
+                let sending = Sending { chunks, _waiting: waiting, sent: 0, consumed: 0, changed, permits };
                 self.sending = Some((sending, view));
             }
             Err(status) => return out.finish(status),
@@ -123,7 +123,7 @@ impl Sending {
         if waiting == 0 || consumed != self.consumed {
             (self.consumed, self.changed) = (consumed, out.now());
         }
-        if out.now() - self.changed >= SNAPSHOT_IDLE_TIMEOUT && self.slots.is_full() {
+        if out.now() - self.changed >= SNAPSHOT_IDLE_TIMEOUT && self.permits.is_full() {
             let message = format!(
                 "etcdserver: snapshot given up: nothing of it was taken for {SNAPSHOT_IDLE_TIMEOUT:?}"
             );
@@ -243,13 +243,13 @@ mod tests {
         fn new() -> Fixture {
             let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
             let now = Instant::now();
-            let (_waiting, slots) = Default::default();
-            let sending = Sending { chunks, _waiting, sent: 0, consumed: 0, changed: now, slots };
+            let (_waiting, permits) = Default::default();
+            let sending = Sending { chunks, _waiting, sent: 0, consumed: 0, changed: now, permits };
             Fixture { out, sending, client: FakeStreamClient::new(1), now }
         }
 
-        fn take_all_slots(&self) -> impl Sized + use<> {
-            std::iter::from_fn(|| self.sending.slots.begin()).collect::<Vec<_>>()
+        fn take_all_permits(&self) -> impl Sized + use<> {
+            std::iter::from_fn(|| self.sending.permits.begin()).collect::<Vec<_>>()
         }
 
         fn make(&self) {
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn s28_a_slow_client_is_served_while_it_reads() {
         let mut fixture = Fixture::new();
-        let _others = fixture.take_all_slots();
+        let _others = fixture.take_all_permits();
         for _ in 0..10 {
             fixture.make();
             assert_eq!(fixture.after(SNAPSHOT_IDLE_TIMEOUT - Duration::from_secs(1)), None);
@@ -289,9 +289,9 @@ mod tests {
     }
 
     #[test]
-    fn s28_an_idle_client_times_out_after_a_minute_if_no_slot_is_free() {
+    fn s28_an_idle_client_times_out_after_a_minute_if_no_permit_is_free() {
         let mut fixture = Fixture::new();
-        let _others = fixture.take_all_slots();
+        let _others = fixture.take_all_permits();
         fixture.make();
         fixture.make();
         assert_eq!(fixture.after(Duration::ZERO), None);
@@ -304,7 +304,7 @@ mod tests {
     #[test]
     fn a_slow_first_pass_does_not_count_as_idle() {
         let mut fixture = Fixture::new();
-        let _others = fixture.take_all_slots();
+        let _others = fixture.take_all_permits();
         assert_eq!(fixture.after(10 * SNAPSHOT_IDLE_TIMEOUT), None);
         drop(fixture.out);
         let client = &mut fixture.client;

@@ -108,21 +108,21 @@ pub(super) struct Process {
     pub(super) has_ticked: bool,
     /// A snapshot has arrived since raft's last step.
     pub(super) has_new_snapshot: bool,
-    pub(super) shared: Shared,
+    pub(super) shared: ClientAccess,
     pub(super) staging: StagingDir,
     pub(super) calls: BTreeMap<u64, front::grpc::CallId>,
     pub(super) read_calls: Vec<(Read, Receiver<Result<u64, RejectReason>>)>,
 }
 
 /// What the simulated clients use. It dereferences to the member's [`Handles`].
-pub(super) struct Shared {
+pub(super) struct ClientAccess {
     pub(super) port: Port,
     pub(super) loops: PreparedLoops,
     pub(super) watcher: Watcher,
     handles: Handles,
 }
 
-impl Deref for Shared {
+impl Deref for ClientAccess {
     type Target = Handles;
 
     fn deref(&self) -> &Handles {
@@ -181,7 +181,7 @@ impl Process {
             start_raft,
         )?;
         let watcher = Watcher::new(Arc::clone(&member.hub), host.clock());
-        let shared = Shared { port, loops, watcher, handles: Handles::clone(&member) };
+        let shared = ClientAccess { port, loops, watcher, handles: Handles::clone(&member) };
         if settings.has_replicas && host.id > settings.voters {
             crate::tasks::start_replica(&member);
         }

@@ -21,9 +21,9 @@ use crate::logging::events;
 use crate::metrics::Metrics;
 
 #[derive(Clone)]
-pub(crate) struct RaftTransport(Arc<Inner>);
+pub(crate) struct RaftTransport(Arc<RaftTransportState>);
 
-struct Inner {
+struct RaftTransportState {
     peers: Peers,
     /// Snapshots do not compress the keys with these prefixes.
     secret_prefixes: Vec<Vec<u8>>,
@@ -49,7 +49,7 @@ impl RaftTransport {
         fail_stop: FailStop,
     ) -> RaftTransport {
         let staging = StagingDir::clear(directory, file_setup);
-        RaftTransport(Arc::new(Inner {
+        RaftTransport(Arc::new(RaftTransportState {
             peers,
             secret_prefixes,
             staging,

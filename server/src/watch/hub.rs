@@ -57,7 +57,7 @@ pub struct Hub {
     routing: Mutex<()>,
     /// One stream moves at a time, because that locks two loops.
     pub(super) moving: Mutex<()>,
-    loops: Box<[LoopSlot]>,
+    loops: Box<[HubLoop]>,
     numbers: AtomicU64,
     /// Only the released `Hub::drain_posts` uses it.
     pub(crate) released_member: OnceLock<Weak<dyn Any + Send + Sync>>,
@@ -66,7 +66,7 @@ pub struct Hub {
 /// Aligned so that two loops do not share a cache line.
 #[derive(Default)]
 #[repr(align(128))]
-struct LoopSlot {
+struct HubLoop {
     /// The events that this loop has sent.
     events: AtomicU64,
     /// Locked only on the loop's own thread, for a move, and for a report of the clients.
@@ -90,7 +90,7 @@ pub(super) struct LoopState {
 impl Hub {
     /// A hub without watchers.
     pub fn new(reader: Reader, inbox: LoopInbox, header: Box<HeaderOf>, options: WatchOptions) -> Hub {
-        let loops = (0..inbox.loops()).map(|_| LoopSlot::default()).collect();
+        let loops = (0..inbox.loops()).map(|_| HubLoop::default()).collect();
         let counters = WatchCounters::default();
         Hub {
             reader,
@@ -242,8 +242,8 @@ impl Hub {
     pub(crate) fn for_each_stream(&self, mut each: impl FnMut(CallId, u64, (u64, u64))) {
         let next = self.reader.view().revision() + 1;
         let _moving = lock(&self.moving);
-        for slot in &*self.loops {
-            for stream in lock(&slot.state).streams.values() {
+        for hub_loop in &*self.loops {
+            for stream in lock(&hub_loop.state).streams.values() {
                 let behind = stream.unsynced_watchers().filter(|(_, watcher)| watcher.next < next);
                 let lags = behind.map(|(_, watcher)| next.abs_diff(watcher.next));
                 let lag = lags.fold((0, 0), |(count, max), lag| (count + 1, lag.max(max)));
@@ -254,7 +254,7 @@ impl Hub {
 
     /// Counters for the metrics. Each call updates `events`.
     pub fn counters(&self) -> &WatchCounters {
-        let events = self.loops.iter().map(|slot| slot.events.load(Ordering::Relaxed)).sum();
+        let events = self.loops.iter().map(|hub_loop| hub_loop.events.load(Ordering::Relaxed)).sum();
         self.counters.events.fetch_max(events, Ordering::Relaxed);
         &self.counters
     }

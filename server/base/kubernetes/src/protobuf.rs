@@ -49,9 +49,9 @@ impl Decoder {
                     tree.entry(format!("#{number}")).or_insert(Value::Null),
                     self.guess(raw, depth + 1),
                 ) {
-                    (slot @ Value::Null, value) => *slot = value,
+                    (entry @ Value::Null, value) => *entry = value,
                     (Value::Array(values), value) => values.push(value),
-                    (slot, value) => *slot = vec![slot.take(), value].into(),
+                    (entry, value) => *entry = vec![entry.take(), value].into(),
                 },
             }
         }

@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::point::Time;
 use crate::remote::Remote;
 use crate::retention;
-use crate::shared::{Shared, Task, WriterSession};
+use crate::shared::{BackupState, Task, WriterSession};
 
 /// Maximum time between two rounds.
 const MAX_ROUND_INTERVAL: Duration = Duration::from_secs(15 * 60);
@@ -30,7 +30,7 @@ const MAX_LOG_BYTES: u64 = 256 << 20;
 const MAX_ABANDONED: u32 = 3;
 
 pub(crate) struct Checkpointer {
-    shared: Arc<Shared>,
+    shared: Arc<BackupState>,
     remote: Remote,
     /// The session in which the last round ran.
     session_id: Option<u64>,
@@ -42,7 +42,7 @@ pub(crate) struct Checkpointer {
 }
 
 impl Checkpointer {
-    pub(crate) fn new(shared: Arc<Shared>, remote: Remote) -> Checkpointer {
+    pub(crate) fn new(shared: Arc<BackupState>, remote: Remote) -> Checkpointer {
         Checkpointer {
             shared,
             remote,

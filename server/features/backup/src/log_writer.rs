@@ -9,11 +9,11 @@ use crate::head::if_valid;
 use crate::object::TARGET_OBJECT_BYTES;
 use crate::point::{Point, Time};
 use crate::remote::Remote;
-use crate::shared::{Shared, WriterSession};
+use crate::shared::{BackupState, WriterSession};
 
 /// Advances a session with each object that it stores.
 pub(crate) struct LogWriter<'a> {
-    pub(crate) shared: &'a Shared,
+    pub(crate) shared: &'a BackupState,
     pub(crate) remote: &'a Remote,
     pub(crate) session: &'a mut WriterSession,
 }

@@ -35,7 +35,7 @@ struct Header<'a> {
 }
 
 /// `secrets` are the parts of `contents` that must not be compressed, ascending.
-pub(crate) fn seal(
+pub(crate) fn finish(
     name: &str,
     contents: &[u8],
     secrets: &[Range<usize>],
@@ -50,8 +50,8 @@ pub(crate) fn seal(
     object.put_u16(u16::try_from(name.len()).expect("names are a few numbers"));
     object.put_slice(name.as_bytes());
     if let Some(key) = key {
-        let sealed = key.derive(&salt).seal_in_place_append_tag(nonce(), Aad::from(&object), &mut body);
-        sealed.expect("an object is smaller than GCM's 64 GiB");
+        let encrypted = key.derive(&salt).seal_in_place_append_tag(nonce(), Aad::from(&object), &mut body);
+        encrypted.expect("an object is smaller than GCM's 64 GiB");
     }
     object.reserve_exact(body.len() + SHA256_OUTPUT_LEN);
     paced_chunks(&body).for_each(|chunk| object.put_slice(chunk));

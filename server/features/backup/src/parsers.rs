@@ -21,9 +21,10 @@ pub fn examples() -> Vec<Vec<u8>> {
     Effect::System(SystemBucket::Lease, b"id", Some(b"lease")).encode(&mut effects);
     Effect::Compact(4).encode(&mut effects);
     Entry { point, source: Source::Live, effects: &effects }.encode(&mut entry);
-    let sealed =
-        [None, Key::parse(&KEY)].into_iter().flat_map(|key| object::seal("name", &entry, &[], key.as_ref()));
-    let mut all: Vec<Vec<u8>> = sealed.map(|object| object[..object.len() - 32].to_vec()).collect();
+    let stored = [None, Key::parse(&KEY)]
+        .into_iter()
+        .flat_map(|key| object::finish("name", &entry, &[], key.as_ref()));
+    let mut all: Vec<Vec<u8>> = stored.map(|object| object[..object.len() - 32].to_vec()).collect();
     let names = [Name::Log { from: point, to: point }, Name::Part { at: point, number: 3, is_last: true }];
     all.extend(names.map(|name| name.path("history").into_bytes()));
     all.extend(["s3://bucket/a/b", "file:///a%20b", "2026-01-31T15:05:00,5+01:00"].map(Vec::from));

@@ -36,7 +36,7 @@ const ABANDON_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 type Condition = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// Seals the objects that it writes, and verifies those that it reads.
+/// Finishes the objects that it writes, and verifies those that it reads.
 pub(crate) struct Remote {
     pub(crate) location: Location,
     /// The keys with these prefixes are not compressed.
@@ -173,13 +173,13 @@ impl Remote {
         contents: &[u8],
         secrets: &[Range<usize>],
     ) -> Result<u64> {
-        let sealed = Bytes::from(object::seal(name, contents, secrets, self.key.as_ref())?);
+        let stored = Bytes::from(object::finish(name, contents, secrets, self.key.as_ref())?);
         let attempt = async |store: &dyn ObjectStore| {
             let is_retry = lock(&self.failed_write).replace(name.to_owned()).is_some_and(|last| last == name);
             if is_retry && if_found(store.get(&name.into()).await)?.is_some() {
                 return Ok(());
             }
-            store.put(&name.into(), sealed.clone().into()).await.map(drop)
+            store.put(&name.into(), stored.clone().into()).await.map(drop)
         };
         self.request("write", name, async |store| {
             let mut backoff = self.policy.backoff();
@@ -193,12 +193,12 @@ impl Remote {
             }
         })?;
         *lock(&self.failed_write) = None;
-        Ok(sealed.len() as u64)
+        Ok(stored.len() as u64)
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        let sealed = self.block_on(self.fetch(name))?;
-        sealed.map(|sealed| object::open(name, &sealed, self.key.as_ref())).transpose()
+        let stored = self.block_on(self.fetch(name))?;
+        stored.map(|stored| object::open(name, &stored, self.key.as_ref())).transpose()
     }
 
     pub(crate) fn get_existing(&self, name: &str) -> Result<Vec<u8>> {
@@ -211,15 +211,15 @@ impl Remote {
 
     /// Whether the object exists and was written with a different key. Having no key counts as a key.
     pub(crate) fn is_of_other_key(&self, name: &str) -> Result<bool> {
-        let id = self.block_on(self.fetch(name))?.and_then(|sealed| object::key_id(&sealed));
+        let id = self.block_on(self.fetch(name))?.and_then(|stored| object::key_id(&stored));
         Ok(id.is_some_and(|id| id != self.key.as_ref().map_or(0, Key::id)))
     }
 
     /// Fetches concurrently, and decodes one object at a time.
     pub(crate) fn get_all(&self, names: &[String]) -> impl Iterator<Item = Result<Vec<u8>>> {
         let fetched = self.block_on(future::join_all(names.iter().map(|name| self.fetch(name))));
-        names.iter().zip(fetched).map(|(name, sealed)| {
-            object::open(name, &sealed?.ok_or_else(|| Error::object(name, "is missing"))?, self.key.as_ref())
+        names.iter().zip(fetched).map(|(name, stored)| {
+            object::open(name, &stored?.ok_or_else(|| Error::object(name, "is missing"))?, self.key.as_ref())
         })
     }
 

@@ -19,7 +19,7 @@ use crate::history::HistoryRange;
 use crate::key::Key;
 use crate::remote::Remote;
 use crate::risk::Risk;
-use crate::shared::{Health, Member, Options, Shared, Task};
+use crate::shared::{BackupState, Health, Member, Options, Task};
 use crate::shipper::Shipper;
 
 /// How often the threads check for due work.
@@ -44,7 +44,7 @@ pub struct Prepared {
 
 /// A running backup. Dropping it uploads the remaining entries, for at most a few seconds.
 pub struct Backup {
-    shared: Arc<Shared>,
+    shared: Arc<BackupState>,
     shipping: Thread,
     ended: Receiver<()>,
 }
@@ -86,7 +86,7 @@ impl Prepared {
     pub fn start(self, member: Member, buffer: ChangeBuffer) -> Result<Backup, Error> {
         let Prepared { options, encrypted, for_log, for_checkpoints } = self;
         info!(url = %options.location, encrypted, max_lag = ?options.max_lag, "continuous backup is on; this member writes it only while it leads");
-        let shared = Arc::new(Shared::new(options, member, buffer));
+        let shared = Arc::new(BackupState::new(options, member, buffer));
         let (running, ended) = channel();
         let (poll, polls) = sync_channel(1);
         let mut shipper = Shipper::new(Arc::clone(&shared), for_log);

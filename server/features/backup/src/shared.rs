@@ -80,7 +80,8 @@ pub struct Health {
     pub gaps: u64,
 }
 
-pub(crate) struct Shared {
+/// What the threads of one backup share.
+pub(crate) struct BackupState {
     pub(crate) options: Options,
     pub(crate) member: Member,
     pub(crate) buffer: ChangeBuffer,
@@ -127,10 +128,10 @@ pub(crate) enum Task {
     Retention,
 }
 
-impl Shared {
-    pub(crate) fn new(options: Options, member: Member, buffer: ChangeBuffer) -> Shared {
+impl BackupState {
+    pub(crate) fn new(options: Options, member: Member, buffer: ChangeBuffer) -> BackupState {
         buffer.go_live();
-        Shared {
+        BackupState {
             options,
             member,
             buffer,

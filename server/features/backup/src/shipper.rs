@@ -20,7 +20,7 @@ use crate::object::TARGET_OBJECT_BYTES;
 use crate::point::{Point, Time};
 use crate::remote::Remote;
 use crate::schedule::{Progress, Schedule};
-use crate::shared::{Role, Shared, Task, WriterSession};
+use crate::shared::{BackupState, Role, Task, WriterSession};
 use crate::store_clock;
 use crate::timeline::Timeline;
 
@@ -28,7 +28,7 @@ use crate::timeline::Timeline;
 const STORE_CLOCK_INTERVAL: Duration = Duration::from_secs(3600);
 
 pub(crate) struct Shipper {
-    shared: Arc<Shared>,
+    shared: Arc<BackupState>,
     clock: Arc<dyn Clock>,
     remote: Remote,
     lineage: Lineage,
@@ -54,7 +54,7 @@ pub(crate) enum IdleHead {
 }
 
 impl Shipper {
-    pub(crate) fn new(shared: Arc<Shared>, remote: Remote) -> Shipper {
+    pub(crate) fn new(shared: Arc<BackupState>, remote: Remote) -> Shipper {
         let clock = Arc::clone(&shared.buffer.clock);
         Shipper {
             lineage: Lineage::open(shared.member.history_file.clone(), shared.buffer.clone()),

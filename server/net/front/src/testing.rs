@@ -17,7 +17,7 @@ pub use crate::deprecated::testing::*;
 
 /// A call id on loop 0. Different numbers give different ids.
 pub fn call(number: u32) -> CallId {
-    CallId { loop_id: LoopId(0), connection: 0, slot: number, generation: 0 }
+    CallId { loop_id: LoopId(0), connection: 0, stream_index: number, generation: 0 }
 }
 
 /// Takes the completions that were sent to loop 0.

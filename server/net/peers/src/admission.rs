@@ -6,7 +6,7 @@ use replication::{Message, MessageKind};
 use crate::options::Options;
 use crate::peer::{Peer, PeerKind};
 use crate::rejection::Rejection;
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::{headers, lock};
 
 pub(crate) fn check_cluster(head: &HeaderMap, options: &Options) -> Result<(), Rejection> {
@@ -20,16 +20,20 @@ pub(crate) fn check_cluster(head: &HeaderMap, options: &Options) -> Result<(), R
 }
 
 /// Records whether the peer can run beside a witness, and rejects it if it would have to.
-pub(crate) fn check_witness(shared: &Shared, peer: &Peer, head: &HeaderMap) -> Result<(), Rejection> {
+pub(crate) fn check_witness(shared: &TransportState, peer: &Peer, head: &HeaderMap) -> Result<(), Rejection> {
     peer.set_supports_witness(headers::supports_witness(head));
     require_witness_support(shared, peer)
 }
 
-fn require_witness_support(shared: &Shared, peer: &Peer) -> Result<(), Rejection> {
+fn require_witness_support(shared: &TransportState, peer: &Peer) -> Result<(), Rejection> {
     if shared.has_witness() && !peer.supports_witness() { Err(Rejection::Witness) } else { Ok(()) }
 }
 
-pub(crate) fn check_message(shared: &Shared, peer: &Peer, message: Message) -> Result<Message, Rejection> {
+pub(crate) fn check_message(
+    shared: &TransportState,
+    peer: &Peer,
+    message: Message,
+) -> Result<Message, Rejection> {
     use MessageKind::{Append, Heartbeat, PreVote, Propose, ReadRequest, ReadResponse, TransferLeader, Vote};
     if message.to != shared.options.member_id {
         return Err(Rejection::Receiver);

@@ -140,9 +140,9 @@ impl Response {
 
 /// Sends requests to peers. Cheap to clone; its thread stops when the last clone is dropped.
 #[derive(Clone)]
-pub struct Client(Arc<Inner>);
+pub struct Client(Arc<ClientState>);
 
-struct Inner {
+struct ClientState {
     runtime: Handle,
     dialer: Dialer,
     pools: Mutex<HashMap<Url, Arc<Pool>>>,
@@ -171,7 +171,7 @@ impl Client {
         let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());
         let thread = threads::spawn(threads::Kind::Peers, move || _ = runtime.block_on(stopped))?;
         let (dialer, thread) = (Dialer::new(options), Mutex::new(Some((stop, thread))));
-        Ok(Client(Arc::new(Inner { runtime: handle, dialer, pools: Mutex::default(), thread })))
+        Ok(Client(Arc::new(ClientState { runtime: handle, dialer, pools: Mutex::default(), thread })))
     }
 
     /// Cancels the tasks of all clones, and joins the thread. Later requests fail. Do not call it from such a task.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use crate::client::{Request, Response};
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::tasks::probe;
 use crate::url::Url;
 use crate::{headers, lock};
@@ -25,14 +25,14 @@ pub(crate) fn new_process_id(member_id: u64) -> String {
 }
 
 /// Whether another process with this member's ID has sent `response`. `None` if it lacks the header.
-pub(crate) fn is_from_duplicate(shared: &Shared, response: &Response) -> Option<bool> {
+pub(crate) fn is_from_duplicate(shared: &TransportState, response: &Response) -> Option<bool> {
     let process = response.header(headers::PROCESS)?;
     let has_same_id = process.split_once('-').is_some_and(|(member, _)| member == shared.label);
     Some(has_same_id && process != shared.process && response.cluster_id() == Some(shared.options.cluster_id))
 }
 
 /// Returns the URL of this member at which another process has its ID. Searches after each rejection by a peer.
-pub(crate) async fn find(shared: Arc<Shared>) -> Url {
+pub(crate) async fn find(shared: Arc<TransportState>) -> Url {
     loop {
         shared.rejected_as_duplicate.notified().await;
         let urls = lock(&shared.membership).local_urls();

@@ -22,7 +22,7 @@ use crate::options::Options;
 use crate::peer::PeerKind;
 use crate::rejection::LogLimiter;
 use crate::server::Server;
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::stream_writer::{MAX_UNSENT_BYTES, StreamCompression};
 use crate::{duplicate, lock, snapshot, tasks};
 
@@ -31,7 +31,7 @@ const MAX_INLINE_BYTES: usize = 32 << 10;
 
 /// The transport of one member. Cheap to clone; it runs until [`Peers::stop`].
 #[derive(Clone)]
-pub struct Peers(Arc<Shared>);
+pub struct Peers(Arc<TransportState>);
 
 impl Peers {
     /// Creates a transport without peers.
@@ -43,7 +43,7 @@ impl Peers {
     #[doc(hidden)]
     pub fn with_cores(client: Client, options: Options, metrics: Metrics, cores: CoreCount) -> Peers {
         let offloads = WritePolicy::of(cores).offloads_sending();
-        Peers(Arc::new(Shared {
+        Peers(Arc::new(TransportState {
             unflushed: Mutex::default(),
             max_inline_bytes: if offloads { MAX_INLINE_BYTES } else { usize::MAX },
             client,

@@ -68,7 +68,7 @@ impl Open {
     }
 }
 
-/// Adds a hint for no-break spaces and `//` comments, which make the parser fail a line or two later.
+/// Adds advice for no-break spaces and `//` comments, which make the parser fail a line or two later.
 fn explain(text: &str, line: usize, reason: &str) -> Malformed {
     let cause = text.lines().zip(1..=line).skip(line.saturating_sub(3)).find_map(|(text, number)| {
         if text.contains(":\u{a0}") || text.starts_with('\u{a0}') {

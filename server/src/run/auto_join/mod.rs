@@ -20,7 +20,7 @@
 //!    raft. The cluster removes the earlier member at its URLs and adds the new id as a learner. So no vote or
 //!    acknowledgment is ever given under an id whose promises were lost. Both changes need the quorum of the members
 //!    that still have their data: if a majority has lost its data, nothing happens.
-//! 4. **A request to join is only a hint.** The admitting member dials the URL from its own list or membership, and
+//! 4. **A request to join is not trusted.** The admitting member dials the URL from its own list or membership, and
 //!    takes the id from that response. A caller can neither add an address nor displace a member that has its data,
 //!    so the request needs no user, and gives nothing to a caller that the peer listener accepts.
 //! 5. **Data is never deleted.** A removed member's data is set aside once a cluster with the same id has admitted its

@@ -42,7 +42,7 @@ use crate::point::{Point, Target, Time};
 use crate::remote::Remote;
 use crate::replay::Restored;
 use crate::service::{CHECKPOINT_RETRY_PERIOD, LOG_RETRY_PERIOD};
-use crate::shared::{Member, Options, Role, Shared};
+use crate::shared::{BackupState, Member, Options, Role};
 use crate::shipper::{IdleHead, Shipper};
 use crate::time_target::RetainedTimeline;
 
@@ -73,7 +73,7 @@ struct Data {
 struct Running {
     data: Data,
     role: Arc<Mutex<Role>>,
-    shared: Arc<Shared>,
+    shared: Arc<BackupState>,
     shipper: Shipper,
     checkpointer: Checkpointer,
 }
@@ -164,7 +164,7 @@ impl Site {
         let buffer =
             ChangeBuffer::attach_with_clock(&mut data.store, self.buffer_bytes, Arc::clone(machine) as _);
         replay(&mut data);
-        let shared = Arc::new(Shared::new(options, member, buffer));
+        let shared = Arc::new(BackupState::new(options, member, buffer));
         let shipper =
             Shipper::new(Arc::clone(&shared), self.remote_on(machine, LOG_RETRY_PERIOD).without_threads());
         let checkpointer = Checkpointer::new(

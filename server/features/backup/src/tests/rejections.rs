@@ -37,18 +37,21 @@ fn errors_name_each_corrupt_missing_or_swapped_object() {
 #[test]
 fn an_object_needs_the_right_key_and_every_byte_is_verified() {
     let (key, other) = (Key::parse(&[b'a'; 64]), Key::parse(&[b'b'; 64]));
-    let [plain, sealed] = [&None, &key].map(|key| object::seal("n", b"secret", &[], key.as_ref()).unwrap());
+    let [plain, encrypted] =
+        [&None, &key].map(|key| object::finish("n", b"secret", &[], key.as_ref()).unwrap());
     let leaks = |object: &[u8]| object.windows(6).any(|bytes| bytes == b"secret");
-    assert!(leaks(&plain) && !leaks(&sealed));
-    assert_eq!(object::open("n", &sealed, key.as_ref()).unwrap(), b"secret");
-    for (object, key, expected) in
-        [(&sealed, &other, "another key"), (&sealed, &None, "name its key"), (&plain, &key, "not encrypted")]
-    {
+    assert!(leaks(&plain) && !leaks(&encrypted));
+    assert_eq!(object::open("n", &encrypted, key.as_ref()).unwrap(), b"secret");
+    for (object, key, expected) in [
+        (&encrypted, &other, "another key"),
+        (&encrypted, &None, "name its key"),
+        (&plain, &key, "not encrypted"),
+    ] {
         assert!(object::open("n", object, key.as_ref()).unwrap_err().to_string().contains(expected));
     }
     let changed = |object: &[u8], at: usize| [&object[..at], &[object[at] ^ 1], &object[at + 1..]].concat();
     assert!((0..plain.len()).all(|at| object::open("n", &changed(&plain, at), None).is_err()));
-    let covered = &sealed[..sealed.len() - 32];
+    let covered = &encrypted[..encrypted.len() - 32];
     assert!((0..covered.len()).all(|at| object::decode("n", &changed(covered, at), key.as_ref()).is_err()));
 }
 

@@ -1,4 +1,4 @@
-//! Replicas that are behind, full or wrong, and the learners' slots that they take.
+//! Replicas that are behind, full or wrong, or that use up `--max-learners`.
 
 use admin_api::gravenpb::MemberFacts;
 use admin_api::gravenpb::finding::Severity::{Critical, Warning};
@@ -14,7 +14,7 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     findings.for_each(cluster, diverged);
     findings.for_each(cluster, |facts| stale(cluster, facts));
     findings.for_each(cluster, over_quota);
-    learner_slots(cluster, findings);
+    learner_limit(cluster, findings);
 }
 
 fn setting(cluster: &Cluster, id: u64, flag: &str) -> Option<u64> {
@@ -52,12 +52,12 @@ fn over_quota(facts: &MemberFacts) -> Option<Problem> {
 }
 
 /// Each member checks its own flag, so the lowest counts.
-fn learner_slots(cluster: &Cluster, findings: &mut Findings) {
+fn learner_limit(cluster: &Cluster, findings: &mut Findings) {
     let replicas: Vec<_> =
         cluster.examined().filter(|(_, facts)| is_replica(facts)).map(|(member, _)| member).collect();
-    let slots =
+    let max_learners =
         cluster.members().iter().filter_map(|member| setting(cluster, member.id, "max-learners")).min();
-    if !replicas.is_empty() && slots.is_some_and(|slots| slots <= replicas.len() as u64) {
+    if !replicas.is_empty() && max_learners.is_some_and(|max| max <= replicas.len() as u64) {
         let cause = "replicas take every slot of --max-learners, so no member can join as a learner, as with \
                      --auto-join or kubeadm";
         let remedy = format!(

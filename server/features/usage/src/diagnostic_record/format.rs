@@ -1,8 +1,8 @@
-//! The format of the record's file: slots of 2 KiB in any order, each valid by itself.
+//! The format of the record's file: blocks of 2 KiB in any order, each valid by itself.
 //!
 //! | bytes | content, little endian |
 //! |---|---|
-//! | 4 | CRC-32 of the rest of the slot |
+//! | 4 | CRC-32 of the rest of the block |
 //! | 1, 1 | the format, and the [`Kind`] |
 //! | 2 | the length of the body |
 //! | 5 x 8 | the other fields of [`Header`] |
@@ -14,14 +14,14 @@ use prost::Message;
 use super::figures::{Figure, Figures};
 use super::{loads, shortened};
 
-pub(super) const SLOT_BYTES: usize = 2048;
+pub(super) const BLOCK_BYTES: usize = 2048;
 pub(super) const HEADER_BYTES: usize = 48;
-const MAX_BODY_BYTES: usize = SLOT_BYTES - HEADER_BYTES;
+const MAX_BODY_BYTES: usize = BLOCK_BYTES - HEADER_BYTES;
 const FORMAT: u8 = 1;
 /// Thousands of years. Larger numbers are invalid, so that no sum of times overflows.
 const MAX_NUMBER: i64 = 1 << 48;
 
-/// With these, an event and a run fit into a slot.
+/// With these, an event and a run fit into a block.
 pub(super) const MAX_SOURCE_BYTES: usize = 100;
 pub(super) const MAX_TEXT_BYTES: usize = 300;
 pub(super) const MAX_DETAIL_BYTES: usize = 400;
@@ -57,31 +57,31 @@ pub(super) struct Header {
     pub(super) group: i64,
 }
 
-pub(super) fn encode_slot(header: &Header, body: &[u8]) -> Vec<u8> {
+pub(super) fn encode_block(header: &Header, body: &[u8]) -> Vec<u8> {
     let body = &body[..body.len().min(MAX_BODY_BYTES)];
-    let mut slot = vec![0, 0, 0, 0, FORMAT, header.kind as u8];
-    slot.extend((body.len() as u16).to_le_bytes());
+    let mut block = vec![0, 0, 0, 0, FORMAT, header.kind as u8];
+    block.extend((body.len() as u16).to_le_bytes());
     let numbers = [header.run, header.start_ms, header.end_ms, header.offset_ms, header.group];
-    slot.extend(numbers.into_iter().flat_map(i64::to_le_bytes));
-    slot.extend_from_slice(body);
-    slot.resize(SLOT_BYTES, 0);
-    seal(&mut slot);
-    slot
+    block.extend(numbers.into_iter().flat_map(i64::to_le_bytes));
+    block.extend_from_slice(body);
+    block.resize(BLOCK_BYTES, 0);
+    set_checksum(&mut block);
+    block
 }
 
-pub(super) fn seal(slot: &mut [u8]) {
-    let checksum = crc32fast::hash(&slot[4..]);
-    slot[..4].copy_from_slice(&checksum.to_le_bytes());
+pub(super) fn set_checksum(block: &mut [u8]) {
+    let checksum = crc32fast::hash(&block[4..]);
+    block[..4].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// `None` for a slot that is unused, torn, corrupt or of another format.
-pub(super) fn decode_slot(slot: &[u8; SLOT_BYTES]) -> Option<(Header, &[u8])> {
-    if slot[4] != FORMAT || slot[..4] != crc32fast::hash(&slot[4..]).to_le_bytes() {
+/// `None` for a block that is unused, torn, corrupt or of another format.
+pub(super) fn decode_block(block: &[u8; BLOCK_BYTES]) -> Option<(Header, &[u8])> {
+    if block[4] != FORMAT || block[..4] != crc32fast::hash(&block[4..]).to_le_bytes() {
         return None;
     }
-    let kind = *Kind::ALL.get(usize::from(slot[5]))?;
-    let body = slot[HEADER_BYTES..].get(..usize::from(u16::from_le_bytes([slot[6], slot[7]])))?;
-    let (words, _) = slot[8..HEADER_BYTES].as_chunks::<8>();
+    let kind = *Kind::ALL.get(usize::from(block[5]))?;
+    let body = block[HEADER_BYTES..].get(..usize::from(u16::from_le_bytes([block[6], block[7]])))?;
+    let (words, _) = block[8..HEADER_BYTES].as_chunks::<8>();
     let numbers: [i64; 5] = std::array::from_fn(|at| i64::from_le_bytes(words[at]));
     let [run, start_ms, end_ms, offset_ms, group] = numbers;
     let is_valid = numbers.iter().all(|number| (-MAX_NUMBER..MAX_NUMBER).contains(number))
@@ -97,7 +97,7 @@ pub(super) struct Run {
     /// The flags that differ from their defaults.
     #[prost(message, repeated, tag = "2")]
     pub(super) settings: Vec<Setting>,
-    /// False if they are unknown, or too many for a slot.
+    /// False if they are unknown, or too many for a block.
     #[prost(bool, tag = "3")]
     pub(super) has_settings: bool,
     #[prost(bool, tag = "4")]
@@ -172,7 +172,7 @@ impl Frame {
         self.loads.extend_from_slice(&next.loads);
     }
 
-    /// Merges the smallest labels and loads until the frame fits into a slot.
+    /// Merges the smallest labels and loads until the frame fits into a block.
     pub(super) fn encode(&mut self) -> Vec<u8> {
         let mut stored = StoredFrame::default();
         for (max_labels, max_loads) in [(12, 12), (12, 8), (8, 6), (4, 4), (2, 2), (1, 1)] {

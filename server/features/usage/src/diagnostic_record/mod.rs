@@ -7,17 +7,17 @@
 //!   the flags, and how the process ended ----------> 400 runs
 //! ```
 //!
-//! Each entry has a slot with a checksum in one file (`format.rs`), so a torn or corrupt slot loses only itself. Nothing
+//! Each entry has a block with a checksum in one file (`format.rs`), so a torn or corrupt block loses only itself. Nothing
 //! else depends on the file.
 //!
 //! An idle member records nothing. Its next frame covers the whole idle period, so only downtime leaves a gap. Entries
 //! are ordered and evicted by the number of their run and the time within it, never by the wall clock.
 
+mod block_file;
 mod figures;
 mod format;
 mod loads;
 mod report;
-mod slots;
 #[cfg(test)]
 mod tests;
 
@@ -32,10 +32,10 @@ use prost::Message;
 use rustix::time::{ClockId, clock_gettime};
 use threads::lock;
 
+use block_file::{BlockFile, Entry, FreeSpace, THIS_RUN};
 pub use figures::{Figure, Figures};
-use format::{Frame, Header, Kind, MAX_DETAIL_BYTES, MAX_SOURCE_BYTES, MAX_TEXT_BYTES, Run, SLOT_BYTES};
+use format::{BLOCK_BYTES, Frame, Header, Kind, MAX_DETAIL_BYTES, MAX_SOURCE_BYTES, MAX_TEXT_BYTES, Run};
 pub use report::restrict_record;
-use slots::{Entry, FreeSpace, Slots, THIS_RUN};
 
 use crate::statistics::Statistics;
 use crate::times::wall_ms;
@@ -74,7 +74,7 @@ pub struct DiagnosticRecord {
     // In the order of locking.
     progress: Mutex<Progress>,
     recent_events: Mutex<Vec<RecentEvent>>,
-    slots: Arc<Slots>,
+    block_file: Arc<BlockFile>,
     /// The warnings and the unsuccessful responses since the start.
     totals: Mutex<Figures>,
 }
@@ -128,7 +128,7 @@ impl DiagnosticRecord {
             clock,
             progress: Mutex::new(Progress { run: Run::new(settings), ..Progress::default() }),
             recent_events: Mutex::default(),
-            slots: Arc::new(Slots::new(free_space)),
+            block_file: Arc::new(BlockFile::new(free_space)),
             totals: Mutex::default(),
         };
         record.change_run(|_| {});
@@ -138,11 +138,11 @@ impl DiagnosticRecord {
     /// Reads the earlier runs from this locked file, and saves to it from now on. After an error the record stays in
     /// memory. Only the first call counts.
     pub fn attach(&self, open: impl FnOnce() -> Result<File, String>) {
-        if self.slots.index().is_attached {
+        if self.block_file.index().is_attached {
             return;
         }
         let opened = open();
-        let mut index = self.slots.index();
+        let mut index = self.block_file.index();
         index.is_attached = true;
         match opened {
             Ok(file) => index.file = Some(Arc::new(file)),
@@ -154,14 +154,14 @@ impl DiagnosticRecord {
 
     /// From now on, the recorded free space is also at most that of this directory's disk.
     pub fn set_log_dir(&self, dir: Option<PathBuf>) {
-        self.slots.index().log_dir = dir;
+        self.block_file.index().log_dir = dir;
     }
 
     /// The member serves clients from now on. Waits briefly for the file, so that a kill after this counts as a crash.
     pub fn mark_serving(&self) {
         self.change_run(|run| run.has_served = true);
         self.save();
-        drop(self.slots.wait_until_saved(DISK_TIMEOUT / 10));
+        drop(self.block_file.wait_until_saved(DISK_TIMEOUT / 10));
     }
 
     /// Ends the run, with its error if it has failed, and waits at most a second for the disk. Only the first call counts.
@@ -172,7 +172,7 @@ impl DiagnosticRecord {
         });
         self.close_minute(&mut lock(&self.progress));
         self.save();
-        self.slots.close(DISK_TIMEOUT);
+        self.block_file.close(DISK_TIMEOUT);
     }
 
     /// Adds an event, or counts a repeat. `RecordedEvent` in `recorder.proto` describes the arguments.
@@ -273,10 +273,10 @@ impl DiagnosticRecord {
 
     /// Responds to a valid request as for the root role, with the interval up to `reading`.
     pub fn read(&self, request: &RecordRequest, reading: Figures, statistics: &Statistics) -> RecordedMember {
-        self.slots.wait_until_loaded(DISK_TIMEOUT);
+        self.block_file.wait_until_loaded(DISK_TIMEOUT);
         self.store_events();
         let (reading, progress) = (self.complete(reading), lock(&self.progress));
-        let (now, last, index) = ((self.clock)(), progress.last.clone(), self.slots.index());
+        let (now, last, index) = ((self.clock)(), progress.last.clone(), self.block_file.index());
         let (mut entries, file, save_error) =
             (index.entries.clone(), index.file.clone(), index.error.clone());
         drop(index);
@@ -305,7 +305,7 @@ impl DiagnosticRecord {
             }
             let mut frame = frame(&last, (now, &reading), samples);
             let (header, body) = (now.header(Kind::Step, last.0.run_ms, i64::from(is_idle)), frame.encode());
-            self.slots.index().put(None, header, &body);
+            self.block_file.index().put(None, header, &body);
             let minute_of = |frame: &Frame| self.interval(frame.at_ms, MINUTE_MS);
             if progress.minute.as_ref().is_some_and(|(_, open)| minute_of(open) < minute_of(&frame)) {
                 self.close_minute(&mut progress);
@@ -318,14 +318,14 @@ impl DiagnosticRecord {
     fn close_minute(&self, progress: &mut Progress) {
         if let (Some((start_ms, mut minute)), Some((last, _))) = (progress.minute.take(), &progress.last) {
             let body = minute.encode();
-            self.slots.index().put(None, last.header(Kind::Minute, start_ms, 0), &body);
+            self.block_file.index().put(None, last.header(Kind::Minute, start_ms, 0), &body);
         }
     }
 
     /// Adds the figures that only the record knows.
     fn complete(&self, mut reading: Figures) -> Figures {
         reading.0.extend(lock(&self.totals).0.clone());
-        let index = self.slots.index();
+        let index = self.block_file.index();
         reading.add(
             Figure::DiskFreeBytes,
             "",
@@ -347,7 +347,7 @@ impl DiagnosticRecord {
                 Run { error: progress.run.error.as_ref().map(|_| String::new()), ..progress.run.clone() };
             let header = (self.clock)().header(Kind::Run, 0, crc32fast::hash(&alike.encode_to_vec()).into());
             progress.run_id =
-                Some(self.slots.index().put(progress.run_id, header, &progress.run.encode_to_vec()));
+                Some(self.block_file.index().put(progress.run_id, header, &progress.run.encode_to_vec()));
         }
     }
 
@@ -358,7 +358,7 @@ impl DiagnosticRecord {
             let group = crc32fast::hash(format!("{} {}", event.kind, event.source).as_bytes());
             let header =
                 Header { end_ms: event.last_ms, ..now.header(Kind::Event, event.time_ms, group.into()) };
-            *id = Some(self.slots.index().put(*id, header, &event.encode_to_vec()));
+            *id = Some(self.block_file.index().put(*id, header, &event.encode_to_vec()));
             *is_changed = false;
         }
         recent.retain(|known| now.run_ms - known.event.last_ms < MINUTE_MS);
@@ -366,7 +366,7 @@ impl DiagnosticRecord {
 
     fn save(&self) {
         self.store_events();
-        self.slots.save();
+        self.block_file.save();
     }
 }
 
@@ -386,14 +386,14 @@ fn shortened(text: &str, max_bytes: usize) -> String {
     format!("{}...", &text[..end])
 }
 
-/// For the fuzz test: builds a response from any bytes as slots, whose checksums it corrects.
+/// For the fuzz test: builds a response from any bytes as blocks, whose checksums it corrects.
 pub fn fuzz_record(bytes: &[u8]) {
     let mut entries = Vec::new();
-    for chunk in bytes.chunks(SLOT_BYTES) {
-        let mut slot = [0; SLOT_BYTES];
-        slot[..chunk.len()].copy_from_slice(chunk);
-        format::seal(&mut slot);
-        entries.extend(format::decode_slot(&slot).map(|(header, body)| Entry::in_memory(header, body)));
+    for chunk in bytes.chunks(BLOCK_BYTES) {
+        let mut block = [0; BLOCK_BYTES];
+        block[..chunk.len()].copy_from_slice(chunk);
+        format::set_checksum(&mut block);
+        entries.extend(format::decode_block(&block).map(|(header, body)| Entry::in_memory(header, body)));
     }
     let now = Time { run_ms: 1000, offset_ms: 2 * MINUTE_MS };
     for step_seconds in [30, 60] {
@@ -403,16 +403,16 @@ pub fn fuzz_record(bytes: &[u8]) {
     }
 }
 
-/// For the fuzz test: a valid slot of each kind, without the zeros at its end.
+/// For the fuzz test: a valid block of each kind, without the zeros at its end.
 pub fn record_examples() -> Vec<Vec<u8>> {
     let mut frame = Frame { at_ms: 2500, loads: vec![Default::default(); 2], ..Frame::default() };
     frame.figures.add(Figure::Requests, "Put", 7);
     frame.figures.add_latencies(Figure::SyncLatency, "", 900, [(1000, 2)]);
     let run = Run::new(Some(&[("name", "a".to_owned())])).encode_to_vec();
     let event = RecordedEvent { kind: "warning".to_owned(), count: 2, ..Default::default() }.encode_to_vec();
-    let slot = |(kind, body): (Kind, Vec<u8>)| {
+    let block = |(kind, body): (Kind, Vec<u8>)| {
         let header = Header { kind, run: 1, start_ms: 0, end_ms: STEP_MS, offset_ms: MINUTE_MS, group: 1 };
-        format::encode_slot(&header, &body)[..format::HEADER_BYTES + body.len()].to_vec()
+        format::encode_block(&header, &body)[..format::HEADER_BYTES + body.len()].to_vec()
     };
-    Kind::ALL.into_iter().zip([run, event, frame.encode(), frame.encode()]).map(slot).collect()
+    Kind::ALL.into_iter().zip([run, event, frame.encode(), frame.encode()]).map(block).collect()
 }

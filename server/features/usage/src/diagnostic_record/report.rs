@@ -9,9 +9,9 @@ use admin_api::gravenpb::{RecordRequest, RecordedEvent, RecordedMember, Recorded
 use engine::KeyRange;
 use prost::Message;
 
+use super::block_file::{Entry, THIS_RUN};
 use super::figures::{Figures, summarize_latencies};
 use super::format::{Frame, Header, Kind, Run};
-use super::slots::{Entry, THIS_RUN};
 use super::{CALL, LOG_KINDS, MINUTE_MS, STEP_MS, Time, loads};
 use crate::limits::or_default;
 use crate::scope::Scope;

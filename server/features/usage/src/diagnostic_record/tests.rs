@@ -83,7 +83,7 @@ fn reading(puts: u64) -> Figures {
 /// After this, dropping the record is like a kill.
 fn save(record: &DiagnosticRecord) {
     record.save();
-    while record.slots.index().is_saving {
+    while record.block_file.index().is_saving {
         std::thread::yield_now();
     }
 }
@@ -170,7 +170,7 @@ fn an_end_during_a_start_or_before_corruption_is_no_crash() {
     save(&starting);
     drop([machine.start(&[]), machine.start(&[])]);
     let record = machine.start(&[]);
-    record.add_event("warning", "slots.rs:1 [corrupt-record]", "", String::new);
+    record.add_event("warning", "block_file.rs:1 [corrupt-record]", "", String::new);
     let expected = ["start", "end", "start", "crash", "start", "end", "start", "warning"];
     assert_eq!(kinds(&read(&record, 5, 0)), expected);
 }
@@ -183,7 +183,7 @@ fn two_days_fit_and_a_flood_replaces_only_itself() {
     record.add_event("warning", "rare.rs:1", "rare", String::new);
     for minute in 121_u64..50 * 60 {
         // They are a minute apart, so they are not folded.
-        if minute <= 121 + slots::QUOTAS[Kind::Event as usize] as u64 + 20 {
+        if minute <= 121 + block_file::QUOTAS[Kind::Event as usize] as u64 + 20 {
             record.add_event("warning", "flood.rs:1", "flood", String::new);
             record.store_events();
         }
@@ -193,7 +193,7 @@ fn two_days_fit_and_a_flood_replaces_only_itself() {
         }
     }
     end(&record, None);
-    assert!((15_000_000..16 << 20).contains(&(machine.file_bytes() + 400 * SLOT_BYTES as u64)));
+    assert!((15_000_000..16 << 20).contains(&(machine.file_bytes() + 400 * BLOCK_BYTES as u64)));
     let found = read(&machine.start(&[]), 48 * 3600, 0);
     assert_eq!((found.step_ms, found.recorded_ms.len(), found.save_error.as_str()), (240_000, 721, ""));
     assert!(found.recorded_ms[..720].iter().all(|ms| *ms == 240_000));
@@ -243,17 +243,17 @@ fn a_clock_that_jumps_neither_erases_nor_reorders() {
 }
 
 #[test]
-fn a_corrupt_or_torn_slot_loses_only_itself() {
+fn a_corrupt_or_torn_block_loses_only_itself() {
     let machine = Machine::new();
     let record = machine.start(&[]);
     for total in 1..=4 {
         machine.run(&record, STEP_MS, [total]);
         save(&record);
     }
-    // The run has the first slot.
+    // The run has the first block.
     let file = File::options().write(true).open(machine.path()).unwrap();
-    file.write_all_at(b"x", 2 * SLOT_BYTES as u64 + 100).unwrap();
-    file.set_len(4 * SLOT_BYTES as u64 + 60).unwrap();
+    file.write_all_at(b"x", 2 * BLOCK_BYTES as u64 + 100).unwrap();
+    file.set_len(4 * BLOCK_BYTES as u64 + 60).unwrap();
     let found = read(&machine.start(&[]), 20, 0);
     assert_eq!(found.recorded_ms, [5000, 0, 5000, 0, 0]);
     file.set_len(1 << 30).unwrap();
@@ -266,13 +266,13 @@ fn on_a_full_disk_the_file_does_not_grow_and_the_record_waits_in_memory() {
     let machine = Machine::new();
     let record = machine.start(&[]);
     let before = machine.file_bytes();
-    machine.free_bytes.store(slots::MIN_FREE_BYTES - 1, Ordering::Relaxed);
+    machine.free_bytes.store(block_file::MIN_FREE_BYTES - 1, Ordering::Relaxed);
     machine.run(&record, STEP_MS, [7]);
     save(&record);
     let found = read(&record, 5, 0);
     assert_eq!((machine.file_bytes(), series(&found, "puts").values[0]), (before, 7));
     assert!(found.save_error.contains("free space"));
-    machine.free_bytes.store(slots::MIN_FREE_BYTES, Ordering::Relaxed);
+    machine.free_bytes.store(block_file::MIN_FREE_BYTES, Ordering::Relaxed);
     save(&record);
     assert_eq!(series(&read(&machine.start(&[]), 5, 0), "puts").values[0], 7);
 }

@@ -3,9 +3,9 @@
 //! The statistics keep weighted samples of requests, and no table of prefixes. So their memory does not depend on the
 //! number of prefixes, and each report can choose its own prefix, separator and rights.
 
+mod intervals;
 mod rows;
 mod sampler;
-mod slots;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex};
 use admin_api::gravenpb as pb;
 use threads::lock;
 
+use intervals::Intervals;
 pub(crate) use sampler::Sampler;
-use slots::Slots;
 
 use crate::limits::{MAX_TRAFFIC_SECONDS, or_default};
 use crate::request_key::RequestKey;
@@ -25,7 +25,7 @@ use crate::scope::Scope;
 
 const DEFAULT_SECONDS: usize = 10;
 const SHORT_STEP_MS: u64 = 2000;
-const LONG_STEP_MS: u64 = MAX_TRAFFIC_SECONDS as u64 * 1000 / Slots::KEPT;
+const LONG_STEP_MS: u64 = MAX_TRAFFIC_SECONDS as u64 * 1000 / Intervals::KEPT;
 /// The samples in a step. An eighth of a step's load is known to 3%, or better.
 const SHORT_STEP_SAMPLES: usize = 256;
 /// The samples in a new long step, and in all of them. So the memory stops growing after eight minutes, and after an
@@ -85,18 +85,22 @@ pub(crate) struct Traffic {
     /// The only lock that the event loops take.
     uncollected: Mutex<Vec<Sample>>,
     /// The same samples in short and in long steps.
-    slots: Mutex<[Slots; 2]>,
+    intervals: Mutex<[Intervals; 2]>,
     /// The same samples until the next frame of the record takes them.
     pub(crate) unrecorded: Mutex<Vec<Sample>>,
 }
 
 impl Default for Traffic {
     fn default() -> Traffic {
-        let slots = [
-            Slots::new(SHORT_STEP_MS, SHORT_STEP_SAMPLES, SHORT_STEP_SAMPLES * Slots::KEPT as usize),
-            Slots::new(LONG_STEP_MS, LONG_STEP_SAMPLES, ALL_LONG_STEP_SAMPLES),
+        let intervals = [
+            Intervals::new(SHORT_STEP_MS, SHORT_STEP_SAMPLES, SHORT_STEP_SAMPLES * Intervals::KEPT as usize),
+            Intervals::new(LONG_STEP_MS, LONG_STEP_SAMPLES, ALL_LONG_STEP_SAMPLES),
         ];
-        Traffic { uncollected: Mutex::default(), slots: Mutex::new(slots), unrecorded: Mutex::default() }
+        Traffic {
+            uncollected: Mutex::default(),
+            intervals: Mutex::new(intervals),
+            unrecorded: Mutex::default(),
+        }
     }
 }
 
@@ -110,13 +114,13 @@ impl Traffic {
 
     /// Assigns the recorded samples to the current time.
     pub(crate) fn collect(&self, now_ms: u64) {
-        let mut slots = lock(&self.slots);
+        let mut intervals = lock(&self.intervals);
         let samples = std::mem::take(&mut *lock(&self.uncollected));
-        slots.iter_mut().for_each(|slots| slots.add(&samples, now_ms));
+        intervals.iter_mut().for_each(|intervals| intervals.add(&samples, now_ms));
         let mut unrecorded = lock(&self.unrecorded);
         unrecorded.extend(samples);
         if unrecorded.len() > 4 * SHORT_STEP_SAMPLES {
-            slots::reduce(&mut unrecorded, SHORT_STEP_SAMPLES, &Cell::new(now_ms));
+            intervals::reduce(&mut unrecorded, SHORT_STEP_SAMPLES, &Cell::new(now_ms));
         }
     }
 
@@ -129,11 +133,12 @@ impl Traffic {
     ) -> pb::TrafficResponse {
         self.collect(now_ms);
         let window_ms = or_default(request.seconds, DEFAULT_SECONDS) as u64 * 1000;
-        let both = lock(&self.slots);
-        let slots = &both[usize::from(window_ms > SHORT_STEP_MS * Slots::KEPT)];
-        let (step_ms, first) = (slots.step_ms, now_ms.saturating_sub(window_ms) / slots.step_ms);
+        let both = lock(&self.intervals);
+        let intervals = &both[usize::from(window_ms > SHORT_STEP_MS * Intervals::KEPT)];
+        let (step_ms, first) = (intervals.step_ms, now_ms.saturating_sub(window_ms) / intervals.step_ms);
         let steps = (now_ms / step_ms - first + 1) as usize;
-        let below = slots.since(first).filter(|(_, sample)| sample.key.bytes.starts_with(&request.prefix));
+        let below =
+            intervals.since(first).filter(|(_, sample)| sample.key.bytes.starts_with(&request.prefix));
         // Another thread may have collected at a later time.
         let mut samples: Vec<_> = below.map(|(step, sample)| (step.min(steps - 1), sample.clone())).collect();
         drop(both);

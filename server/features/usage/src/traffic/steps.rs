@@ -18,8 +18,8 @@ impl Traffic {
         let first = now_ms.saturating_sub(seconds * 1000) / SHORT_STEP_MS;
         let last = (now_ms / SHORT_STEP_MS - first) as usize;
         let mut steps = vec![pb::LimitStep::default(); last + 1];
-        let slots = lock(&self.slots);
-        for (step, sample) in slots[0].since(first).filter(|(_, sample)| !sample.key.is_deletion) {
+        let intervals = lock(&self.intervals);
+        for (step, sample) in intervals[0].since(first).filter(|(_, sample)| !sample.key.is_deletion) {
             let pb::ClientName { address, user } = &*sample.client;
             if covers(user, &sample.key.bytes) {
                 let pb::TrafficSums { reads, writes, read_bytes, write_bytes } = sample.sums.to_message();

@@ -75,7 +75,7 @@ fn memory_is_bounded_and_sums_are_kept() {
         }
         traffic.collect(second * 1000);
     }
-    let kept = lock(&traffic.slots).each_ref().map(|slots| slots.since(0).count());
+    let kept = lock(&traffic.intervals).each_ref().map(|intervals| intervals.since(0).count());
     assert!(kept[0] <= 64 * SHORT_STEP_SAMPLES && kept[1] <= 12 * LONG_STEP_SAMPLES, "{kept:?}");
     let request = pb::TrafficRequest { seconds: 3600, with_steps: true, ..pb::TrafficRequest::default() };
     let response = traffic.report(&request, &Scope::ROOT, 3_799_000);
@@ -111,7 +111,7 @@ mod long {
                 record(&traffic, (&key, ""), 0, Sums::of_requests(1, false, 0));
             }
             traffic.collect(minute * 60_000);
-            kept.push(lock(&traffic.slots)[1].since(0).count());
+            kept.push(lock(&traffic.intervals)[1].since(0).count());
         }
         assert!(kept[10..].iter().all(|count| count.abs_diff(kept[10]) <= LONG_STEP_SAMPLES / 2), "{kept:?}");
         let request = pb::TrafficRequest {

@@ -28,7 +28,7 @@ impl HttpContext {
 
     pub(super) fn next_id(&self) -> CallId {
         let generation = self.event_loop.next_generation();
-        CallId { loop_id: self.event_loop.id, connection: self.mailbox.index, slot: 0, generation }
+        CallId { loop_id: self.event_loop.id, connection: self.mailbox.index, stream_index: 0, generation }
     }
 
     pub(crate) async fn handle(&self, mut request: HttpRequest) -> HttpResponse {

@@ -163,8 +163,8 @@ impl Call<'_> {
 pub struct CallId {
     pub(crate) loop_id: LoopId,
     pub(crate) connection: u32,
-    pub(crate) slot: u32,
-    /// Distinguishes calls that reuse a slot.
+    pub(crate) stream_index: u32,
+    /// Distinguishes calls that reuse an index.
     pub(crate) generation: u32,
 }
 
@@ -183,13 +183,13 @@ impl CallId {
 
     /// The id as a number below 2^112. Different ids give different numbers.
     pub fn to_bits(self) -> u128 {
-        let parts = [self.loop_id.0.into(), self.connection, self.slot, self.generation];
+        let parts = [self.loop_id.0.into(), self.connection, self.stream_index, self.generation];
         parts.into_iter().fold(0, |bits, part| bits << 32 | u128::from(part))
     }
 
     /// An id of no call, for calls made inside the server and for tests. Completing it does nothing.
     pub fn none() -> CallId {
-        CallId { loop_id: LoopId(u16::MAX), connection: u32::MAX, slot: u32::MAX, generation: 0 }
+        CallId { loop_id: LoopId(u16::MAX), connection: u32::MAX, stream_index: u32::MAX, generation: 0 }
     }
 }
 

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use http2::frame::code;
 use http2::server::{Event, Fields, StreamKey};
 
+use super::call_table::{CallEntry, Reading, State};
 use super::connection::Connection;
 use super::deframe::Deframer;
 use super::heads::{Request, TimedHead};
-use super::slots::{Reading, Slot, State};
 use super::{plain_http, response};
 use crate::call::{CLIENT_CANCELED, CallId, DEADLINE_EXPIRED, Frame, Metadata, Method, Status, StreamEvent};
 
-/// A call whose state is out of its slot.
+/// A call whose state is out of the table.
 #[derive(Clone, Copy)]
 pub(super) struct CallKey {
     pub(super) stream: StreamKey,
@@ -48,10 +48,10 @@ impl Connection {
                 stream
             }
         };
-        if !self.request_bytes.set(self.slots.request_bytes()) {
+        if !self.request_bytes.set(self.call_table.request_bytes()) {
             self.protocol.reset(stream, code::ENHANCE_YOUR_CALM);
             self.cancel(stream);
-            self.request_bytes.set(self.slots.request_bytes());
+            self.request_bytes.set(self.call_table.request_bytes());
         }
     }
 
@@ -94,7 +94,7 @@ impl Connection {
         let key = self.new_key(stream);
         let can_start = request.head.runs_as_stream || end_stream;
         let max = self.event_loop.options.max_receive_bytes;
-        // Usually the whole message follows at once, and the call needs no slot until it is pending.
+        // Usually the whole message follows at once, and the call needs no entry in the table until it is pending.
         if !can_start
             && !self.must_wait()
             && let Some(message) =
@@ -102,7 +102,9 @@ impl Connection {
         {
             return self.dispatch(key, request, input.slice_ref(message));
         }
-        if can_start && self.slots.occupied() + 1 == self.event_loop.options.max_concurrent_streams as usize {
+        if can_start
+            && self.call_table.occupied() + 1 == self.event_loop.options.max_concurrent_streams as usize
+        {
             self.report_refusal("Full", "");
         }
         let reading = Reading { request, body: None, has_ended: end_stream, is_waiting: false };
@@ -163,9 +165,10 @@ impl Connection {
 
     pub(super) fn wait(&mut self, stream: StreamKey) {
         // Calls that the client resets while they wait must not pile up.
-        if self.waiting.len() > 2 * self.slots.occupied() {
-            self.waiting
-                .retain(|stream| self.slots.at(stream.slot()).is_some_and(|call| call.stream == *stream));
+        if self.waiting.len() > 2 * self.call_table.occupied() {
+            self.waiting.retain(|stream| {
+                self.call_table.at(stream.slot()).is_some_and(|call| call.stream == *stream)
+            });
         }
         self.waiting.push_back(stream);
     }
@@ -199,7 +202,7 @@ impl Connection {
 
     /// Handles a result that was sent through `Completions`.
     pub(super) fn on_completion(&mut self, id: CallId, result: Result<Frame, Status>) {
-        let Some(Slot { stream, state, .. }) = self.slots.take_by_id(id) else { return };
+        let Some(CallEntry { stream, state, .. }) = self.call_table.take_by_id(id) else { return };
         let key = CallKey { stream, id };
         match state {
             State::Pending(pending) => self.respond(key, pending.active, &pending.head, result),
@@ -209,7 +212,7 @@ impl Connection {
     }
 
     pub(super) fn on_wake(&mut self, id: CallId) {
-        let Some(Slot { stream, state, .. }) = self.slots.take_by_id(id) else { return };
+        let Some(CallEntry { stream, state, .. }) = self.call_table.take_by_id(id) else { return };
         let key = CallKey { stream, id };
         match state {
             State::Stream(call) => self.notify_stream(key, call, StreamEvent::Woken),
@@ -269,8 +272,8 @@ impl Connection {
     /// Ends all calls because the connection closes. The client gets no status, so that it sees a lost connection.
     pub(super) fn cancel_all(&mut self) {
         self.protocol.close_streams();
-        for slot in self.slots.indices() {
-            if let Some(call) = self.slots.at(slot) {
+        for index in self.call_table.indices() {
+            if let Some(call) = self.call_table.at(index) {
                 self.cancel(call.stream);
             }
         }
@@ -293,12 +296,12 @@ impl Connection {
     fn new_key(&self, stream: StreamKey) -> CallKey {
         let generation = self.event_loop.next_generation();
         let (loop_id, connection) = (self.event_loop.id, self.mailbox.index);
-        CallKey { stream, id: CallId { loop_id, connection, slot: stream.slot(), generation } }
+        CallKey { stream, id: CallId { loop_id, connection, stream_index: stream.slot(), generation } }
     }
 
     #[inline]
     fn take(&mut self, stream: StreamKey) -> Option<(CallKey, State)> {
-        let Slot { id, state, .. } = self.slots.take(stream)?;
+        let CallEntry { id, state, .. } = self.call_table.take(stream)?;
         Some((CallKey { stream, id }, state))
     }
 
@@ -308,6 +311,6 @@ impl Connection {
         if let Some(due) = state.due() {
             self.timeouts.schedule(due);
         }
-        self.slots.put(Slot { stream: key.stream, id: key.id, state });
+        self.call_table.put(CallEntry { stream: key.stream, id: key.id, state });
     }
 }

@@ -17,8 +17,8 @@ use bytes::BytesMut;
 use http2::server::{Config, Connection as Protocol, StreamKey};
 use tokio::time::timeout;
 
+use super::call_table::CallTable;
 use super::heads::Heads;
-use super::slots::Slots;
 use super::socket::Socket;
 use super::timeouts::{SHUTDOWN_GRACE, Timeouts};
 use super::turn::TimeSlice;
@@ -47,7 +47,7 @@ pub(super) struct Connection {
     pub(super) protocol: Protocol,
     pub(super) socket: Socket,
     pub(super) heads: Heads,
-    pub(super) slots: Slots,
+    pub(super) call_table: CallTable,
     /// Calls that wait for the client to read earlier responses, oldest first. Some may have ended.
     pub(super) waiting: VecDeque<StreamKey>,
     pub(super) unsent: UnsentBytes,
@@ -56,7 +56,7 @@ pub(super) struct Connection {
     pub(super) has_inline_work: bool,
     pub(super) turn: TimeSlice,
     pub(super) timeouts: Timeouts,
-    /// The slot of the call that last kept the connection from moving.
+    /// The index of the call that last kept the connection from moving.
     pub(super) pinned_by: u32,
 }
 
@@ -99,7 +99,7 @@ impl Connection {
             protocol,
             socket,
             heads: Heads::default(),
-            slots: Slots::default(),
+            call_table: CallTable::default(),
             waiting: VecDeque::new(),
             unsent: UnsentBytes::for_loop(&event_loop),
             request_bytes: RequestBytes::for_loop(&event_loop),
@@ -161,8 +161,8 @@ impl Connection {
             self.handle_wakes();
         }
         let written = self.socket.poll_write(&mut self.protocol, cx).map_err(|_| End::Abrupt)?;
-        self.slots.shrink();
-        self.request_bytes.set(self.slots.request_bytes());
+        self.call_table.shrink();
+        self.request_bytes.set(self.call_table.request_bytes());
         self.count_unsent();
         self.check_slow_reader()?;
         if written.is_ready() && self.protocol.is_finished() {
@@ -260,7 +260,7 @@ impl Connection {
     /// Runs the work that this turn's calls queued, or wakes the driver for it.
     fn run_inline_work(&mut self) {
         if std::mem::take(&mut self.has_inline_work) {
-            let here = self.slots.occupied() == 1 && self.event_loop.has_one_connection();
+            let here = self.call_table.occupied() == 1 && self.event_loop.has_one_connection();
             self.turn.timed_until = None;
             self.event_loop.services.work_alone(here);
         }

@@ -3,6 +3,7 @@
 //! The protocol itself is `http2::server`. This directory connects it to a socket on one side, and through
 //! `call/lifecycle.rs` to the services on the other. Start with `connection.rs`.
 
+mod call_table;
 mod calls;
 mod connection;
 mod deframe;
@@ -15,7 +16,6 @@ mod pieces;
 mod plain_http;
 mod request;
 mod response;
-mod slots;
 mod socket;
 mod streaming;
 mod timeouts;

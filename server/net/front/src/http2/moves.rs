@@ -3,9 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::call_table::{CallEntry, CallTable, Pending, Reading, State};
 use super::connection::Connection;
 use super::heads::Request;
-use super::slots::{Pending, Reading, Slot, Slots, State};
 use crate::call::{ActiveCall, ConnectionGuard, LoopId, Mailbox, Move};
 
 /// A move waits this long for a moment without a sampled call, whose response the statistics would miss.
@@ -18,9 +18,11 @@ impl Connection {
     #[inline]
     pub(super) fn begin_move(&mut self) -> Option<Move> {
         let waited = self.event_loop.move_wanted_for(&self.mailbox)?;
-        let is_pinned = |slot: &u32| self.slots.at(*slot).is_some_and(|call| !call.state.can_move(waited));
-        if let Some(slot) = std::iter::once(self.pinned_by).chain(self.slots.indices()).find(is_pinned) {
-            self.pinned_by = slot;
+        let is_pinned =
+            |index: &u32| self.call_table.at(*index).is_some_and(|call| !call.state.can_move(waited));
+        if let Some(index) = std::iter::once(self.pinned_by).chain(self.call_table.indices()).find(is_pinned)
+        {
+            self.pinned_by = index;
             return None;
         }
         self.event_loop.begin_move(&self.mailbox, &mut self.socket.stream)
@@ -30,12 +32,15 @@ impl Connection {
         let Connection { origin, protocol, socket, waiting, unsent, request_bytes, turn, timeouts, .. } =
             self;
         let heads = self.heads.depart();
-        let calls: Vec<_> =
-            self.slots.into_calls().map(|call| (call.stream, call.id, call.state.depart(begun.to))).collect();
+        let calls: Vec<_> = self
+            .call_table
+            .into_calls()
+            .map(|call| (call.stream, call.id, call.state.depart(begun.to)))
+            .collect();
         self.event_loop.complete_move(begun, &self.mailbox, guard, move |event_loop, mailbox, guard| {
-            let mut slots = Slots::default();
+            let mut call_table = CallTable::default();
             for (stream, id, call) in calls {
-                slots.put(Slot { stream, id, state: call(&mailbox) });
+                call_table.put(CallEntry { stream, id, state: call(&mailbox) });
             }
             let connection = Connection {
                 event_loop,
@@ -44,7 +49,7 @@ impl Connection {
                 protocol,
                 socket,
                 heads: heads(),
-                slots,
+                call_table,
                 waiting,
                 unsent,
                 request_bytes,

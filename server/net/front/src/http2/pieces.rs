@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
+use super::call_table::State;
 use super::calls::CallKey;
 use super::connection::Connection;
 use super::moves::MovedCall;
 use super::response;
-use super::slots::State;
 use crate::call::{ActiveCall, LoopId, Pieces, Status, WakeTarget};
 
 pub(super) struct PiecesCall {

@@ -12,13 +12,13 @@ use http2::frame::code;
 use http2::server::{Fields, Headers};
 use tokio::task::JoinHandle;
 
+use super::call_table::State;
 use super::calls::CallKey;
 use super::connection::Connection;
 use super::exchange::{Exchange, Pipe, ResponseEnd};
 use super::gateway::Http2Gateway;
 use super::request::is_grpc;
 use super::response::plain_head;
-use super::slots::State;
 use crate::call::{
     EventLoop, GatewayCall, HttpContext, HttpRequest, HttpResponse, Method, UnsentBytes, Wait,
 };

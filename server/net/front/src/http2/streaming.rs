@@ -6,13 +6,13 @@ use std::time::Instant;
 use bytes::Bytes;
 use http2::server::StreamKey;
 
+use super::call_table::{Reading, State};
 use super::calls::CallKey;
 use super::connection::Connection;
 use super::deframe::Deframer;
 use super::heads::Head;
 use super::moves::MovedCall;
 use super::response;
-use super::slots::{Reading, State};
 use super::unary::NO_MESSAGE;
 use crate::call::{
     ActiveCall, Code, Dispatch, Frame, Kind, LoopId, Method, STOPPED, Status, StreamEvent, StreamHandler,

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use http2::frame::code;
 use tokio::time::{Sleep, sleep_until};
 
+use super::call_table::State;
 use super::connection::{Connection, End};
-use super::slots::State;
 use crate::call::{REPORT_STEP, STOPPED, Wait};
 
 /// How often a client that does not read, or does not complete its requests, is checked.
@@ -85,7 +85,7 @@ impl Connection {
         if self.request_bytes.held_since().is_some() {
             timeouts.schedule(self.turn.now + STALL_CHECK_INTERVAL);
         }
-        if self.slots.needs_trim() {
+        if self.call_table.needs_trim() {
             let at = *timeouts.trim_at.get_or_insert_with(|| self.turn.now + threads::IDLE_TIMEOUT);
             timeouts.schedule(at);
         }
@@ -130,12 +130,12 @@ impl Connection {
         self.handle_completions();
         self.reset_stalled_requests();
         if self.timeouts.trim_at.take_if(|at| *at <= now).is_some() {
-            self.slots.trim();
+            self.call_table.trim();
             self.waiting.shrink_to_fit();
             self.mailbox.completions.borrow_mut().shrink_to_fit();
         }
-        for slot in self.slots.indices() {
-            match self.slots.at(slot).and_then(|call| Some((call.stream, call.state.due()?))) {
+        for index in self.call_table.indices() {
+            match self.call_table.at(index).and_then(|call| Some((call.stream, call.state.due()?))) {
                 Some((stream, due)) if due <= now => self.on_due(stream),
                 Some((_, due)) => self.timeouts.schedule(due),
                 None => {}
@@ -162,11 +162,11 @@ impl Connection {
         if !is_stalled || !self.request_bytes.is_over_limit() {
             return;
         }
-        for slot in self.slots.indices() {
+        for index in self.call_table.indices() {
             let is_incomplete =
                 |state: &State| matches!(state, State::Reading(_)) || state.request_bytes() >= REPORT_STEP;
             if let Some(stream) =
-                self.slots.at(slot).filter(|call| is_incomplete(&call.state)).map(|call| call.stream)
+                self.call_table.at(index).filter(|call| is_incomplete(&call.state)).map(|call| call.stream)
             {
                 self.protocol.reset(stream, code::ENHANCE_YOUR_CALM);
                 self.cancel(stream);
@@ -175,8 +175,8 @@ impl Connection {
     }
 
     fn stop_calls(&mut self, is_selected: impl Fn(&State) -> bool) {
-        for slot in self.slots.indices() {
-            if let Some(call) = self.slots.at(slot).filter(|call| is_selected(&call.state)) {
+        for index in self.call_table.indices() {
+            if let Some(call) = self.call_table.at(index).filter(|call| is_selected(&call.state)) {
                 self.abort(call.stream, &STOPPED);
             }
         }
@@ -237,7 +237,7 @@ impl Connection {
         );
         for (stream, _) in stalled {
             // etcd's client resumes a watch after `Internal`, and gives it up after `ResourceExhausted`.
-            let state = self.slots.at(stream.slot()).map(|call| &call.state);
+            let state = self.call_table.at(stream.slot()).map(|call| &call.state);
             let can_resume = matches!(state, Some(State::Stream(call)) if call.method().is_long_lived());
             self.protocol
                 .reset(stream, if can_resume { code::INTERNAL_ERROR } else { code::ENHANCE_YOUR_CALM });

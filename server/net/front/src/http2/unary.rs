@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use http2::server::{Connection as Protocol, StreamKey};
 
+use super::call_table::{Pending, Reading, State};
 use super::calls::CallKey;
 use super::connection::Connection;
 use super::heads::{Head, Request};
 use super::response;
-use super::slots::{Pending, Reading, State};
 use crate::call::{
     ActiveCall, CallId, CallTimer, Code, Dispatch, Expiry, Frame, Outcome, PREFIX_BYTES, Status,
 };
@@ -41,7 +41,7 @@ impl Connection {
     pub(super) fn dispatch(&mut self, key: CallKey, request: Request, message: Bytes) {
         let (event_loop, origin, connection) = (&*self.event_loop, &self.origin, self.mailbox.index);
         let (method, now, length) = (request.head.method, self.turn.now, message.len());
-        let is_only_call = self.slots.occupied() == 0;
+        let is_only_call = self.call_table.occupied() == 0;
         let is_single_client = is_only_call
             && event_loop.has_one_connection()
             && event_loop.single_client.is_single_client(connection);
@@ -85,14 +85,14 @@ impl Connection {
     /// Ends a pending call without moving its state or its response. Returns false if it is not that simple.
     #[inline]
     pub(super) fn complete_at_once(&mut self, id: CallId, frame: &Frame) -> bool {
-        let Some((stream, pending)) = self.slots.pending(id) else { return false };
+        let Some((stream, pending)) = self.call_table.pending(id) else { return false };
         if pending.active.staleness_ms.is_some()
             || !send_at_once(&mut self.protocol, stream, &pending.head, frame)
         {
             return false;
         }
         self.record_success(&pending.active, frame);
-        self.slots.remove(stream);
+        self.call_table.remove(stream);
         true
     }
 

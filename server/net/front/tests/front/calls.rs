@@ -176,7 +176,7 @@ async fn a_completion_never_reaches_another_call() {
     body.send_reset(h2::Reason::CANCEL);
     drop(first);
     server.wait_for_metric(CANCELED, 1).await;
-    // The next call reuses the slot.
+    // The next call reuses the index.
     let (second, _body) = client.call(HOLD, b"", true).await;
     let new = server.held().await;
     complete(&server, old, b"too late");

@@ -70,7 +70,7 @@ async fn timers_and_wakers() {
     body.send_data(frame(b"finish"), false).expect("open");
     assert_eq!(inbound.status().await.expect("trailers"), (15, "finished by the service".to_string()));
     next_drop(&mut server).await;
-    // Waking an ended stream does nothing, even if another stream reuses its slot.
+    // Waking an ended stream does nothing, even if another stream reuses its index.
     waker.wake();
     let (response, _body) = client.call(WATCH, b"next", true).await;
     waker.wake();

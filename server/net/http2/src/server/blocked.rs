@@ -36,17 +36,17 @@ impl Connection {
         timeout: Duration,
         now: Instant,
     ) -> impl Iterator<Item = (StreamKey, usize)> {
-        (0..self.streams.slots()).filter_map(move |slot| {
-            let (key, stream) = self.streams.at(slot);
+        (0..self.streams.entry_count()).filter_map(move |index| {
+            let (key, stream) = self.streams.at(index);
             let queue = stream.queue.as_mut()?;
             let waited = now.saturating_duration_since(queue.last_progress(min_bytes, now));
             (stream.send_window <= 0 && waited >= timeout).then_some((key, queue.len()))
         })
     }
 
-    /// Updates `blocked_bytes` for the stream in `slot`. Sending shortens queue and window alike, so needs no update.
-    pub(super) fn count_blocked(&mut self, slot: u32) {
-        let (_, stream) = self.streams.at(slot);
+    /// Updates `blocked_bytes` for the stream at `index`. Sending shortens queue and window alike, so needs no update.
+    pub(super) fn count_blocked(&mut self, index: u32) {
+        let (_, stream) = self.streams.at(index);
         let Some(queue) = &mut stream.queue else { return };
         let window = stream.send_window.max(0) as usize;
         let may_be_blocked = stream.response == Response::Open || self.initial_send_window >= DEFAULT_WINDOW;

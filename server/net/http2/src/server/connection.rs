@@ -47,7 +47,7 @@ pub struct Connection {
     pub(super) send_window: i64,
     /// The client's SETTINGS_INITIAL_WINDOW_SIZE.
     pub(super) initial_send_window: i64,
-    /// The slots of streams that have queued bytes and stream window, in the order of their turns.
+    /// The indices of streams that have queued bytes and stream window, in the order of their turns.
     pub(super) scheduled: VecDeque<u32>,
     pub(super) queued_bytes: usize,
     /// The part of `queued_bytes` that delays no other stream. See `blocked.rs`.

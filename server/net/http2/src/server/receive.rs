@@ -165,10 +165,10 @@ impl Connection {
         if change == 0 {
             return Ok(());
         }
-        self.floods.control_frames(self.streams.slots() / STREAMS_PER_CONTROL_FRAME, self.now)?;
+        self.floods.control_frames(self.streams.entry_count() / STREAMS_PER_CONTROL_FRAME, self.now)?;
         let max_window = self.max_send_window();
-        for slot in 0..self.streams.slots() {
-            let (key, stream) = self.streams.at(slot);
+        for index in 0..self.streams.entry_count() {
+            let (key, stream) = self.streams.at(index);
             if key.id() == 0 {
                 continue;
             }
@@ -176,7 +176,7 @@ impl Connection {
             if stream.send_window > max_window {
                 return Err(ConnectionError::flow_control("a stream's window is too large"));
             }
-            self.schedule_stream(slot);
+            self.schedule_stream(index);
         }
         Ok(())
     }

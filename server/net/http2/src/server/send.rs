@@ -132,9 +132,9 @@ impl Connection {
     pub fn schedule(&mut self) {
         while self.send_window > 0
             && self.output.len() < MAX_SCHEDULED_BYTES
-            && let Some(slot) = self.scheduled.pop_front()
+            && let Some(index) = self.scheduled.pop_front()
         {
-            self.write_queued(slot);
+            self.write_queued(index);
         }
         if self.streams.is_oversized() {
             self.close_streams();
@@ -198,18 +198,18 @@ impl Connection {
         self.drained.len()
     }
 
-    /// Gives the stream in `slot` a turn, if it can send. Must follow every change of its queue or its window.
-    pub(super) fn schedule_stream(&mut self, slot: u32) {
-        self.count_blocked(slot);
-        let (_, stream) = self.streams.at(slot);
+    /// Gives the stream at `index` a turn, if it can send. Must follow every change of its queue or its window.
+    pub(super) fn schedule_stream(&mut self, index: u32) {
+        self.count_blocked(index);
+        let (_, stream) = self.streams.at(index);
         if stream.queue.is_some() && stream.send_window > 0 && !stream.is_scheduled {
             stream.is_scheduled = true;
-            self.scheduled.push_back(slot);
+            self.scheduled.push_back(index);
         }
     }
 
-    fn write_queued(&mut self, slot: u32) {
-        let (key, stream) = self.streams.at(slot);
+    fn write_queued(&mut self, index: u32) {
+        let (key, stream) = self.streams.at(index);
         stream.is_scheduled = false;
         let window = stream.send_window.min(self.send_window);
         let Some(queue) = stream.queue.as_mut().filter(|_| window > 0) else { return };
@@ -233,7 +233,7 @@ impl Connection {
                 self.queued_bytes -= queue.memory();
                 self.write_end(key, queue.trailers.as_ref());
             }
-            _ => self.schedule_stream(slot),
+            _ => self.schedule_stream(index),
         }
     }
 

@@ -6,14 +6,14 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use super::queue::SendQueue;
 use super::window::ReceiveWindow;
 
-/// A table with more slots is freed when its last stream closes.
-const MAX_IDLE_SLOTS: usize = 1024;
+/// A table with more entries is freed when its last stream closes.
+const MAX_IDLE_ENTRIES: usize = 1024;
 
 /// Identifies a stream. After the stream has closed, calls with its key do nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StreamKey {
     id: u32,
-    slot: u32,
+    index: u32,
 }
 
 impl StreamKey {
@@ -26,19 +26,19 @@ impl StreamKey {
     /// A small number that no other open stream has, for the caller's own table.
     #[inline]
     pub fn slot(self) -> u32 {
-        self.slot
+        self.index
     }
 }
 
 #[derive(Default)]
 pub(super) struct Stream {
-    /// Zero in a vacant slot.
+    /// Zero in a vacant entry.
     id: u32,
     /// The client has sent END_STREAM.
     pub(super) remote_closed: bool,
     pub(super) response: Response,
-    /// The slot is in the connection's list of streams that can send. This outlives the stream, so that the list has
-    /// each slot at most once.
+    /// The index is in the connection's list of streams that can send. This outlives the stream, so that the list has
+    /// each index at most once.
     pub(super) is_scheduled: bool,
     /// Negative after the client has lowered its initial window.
     pub(super) send_window: i64,
@@ -74,7 +74,7 @@ impl Stream {
 
 #[derive(Default)]
 pub(super) struct Streams {
-    slots: Vec<Stream>,
+    entries: Vec<Stream>,
     vacant: Vec<u32>,
     /// Not in `by_id`. Most calls end before the next one starts, and then never touch the map.
     newest: Option<StreamKey>,
@@ -84,53 +84,53 @@ pub(super) struct Streams {
 impl Streams {
     #[inline]
     pub(super) fn len(&self) -> usize {
-        self.slots.len() - self.vacant.len()
+        self.entries.len() - self.vacant.len()
     }
 
-    /// The number of slots, vacant ones too.
-    pub(super) fn slots(&self) -> u32 {
-        self.slots.len() as u32
+    /// The number of entries, vacant ones too.
+    pub(super) fn entry_count(&self) -> u32 {
+        self.entries.len() as u32
     }
 
     /// Opens a stream in its default state.
     #[inline]
     pub(super) fn insert(&mut self, id: u32) -> (StreamKey, &mut Stream) {
-        let slot = self.vacant.pop().unwrap_or_else(|| {
-            self.slots.push(Stream::default());
-            self.slots() - 1
+        let index = self.vacant.pop().unwrap_or_else(|| {
+            self.entries.push(Stream::default());
+            self.entry_count() - 1
         });
-        let key = StreamKey { id, slot };
+        let key = StreamKey { id, index };
         if let Some(previous) = self.newest.replace(key) {
-            self.by_id.insert(previous.id, previous.slot);
+            self.by_id.insert(previous.id, previous.index);
         }
-        let stream = &mut self.slots[slot as usize];
+        let stream = &mut self.entries[index as usize];
         stream.id = id;
         (key, stream)
     }
 
     #[inline]
     pub(super) fn find(&mut self, id: u32) -> Option<(StreamKey, &mut Stream)> {
-        let slot = match self.newest {
-            Some(newest) if newest.id == id => newest.slot,
+        let index = match self.newest {
+            Some(newest) if newest.id == id => newest.index,
             _ => *self.by_id.get(&id)?,
         };
-        Some((StreamKey { id, slot }, &mut self.slots[slot as usize]))
+        Some((StreamKey { id, index }, &mut self.entries[index as usize]))
     }
 
     #[inline]
     pub(super) fn get(&self, key: StreamKey) -> Option<&Stream> {
-        self.slots.get(key.slot as usize).filter(|stream| stream.id == key.id)
+        self.entries.get(key.index as usize).filter(|stream| stream.id == key.id)
     }
 
     #[inline]
     pub(super) fn get_mut(&mut self, key: StreamKey) -> Option<&mut Stream> {
-        self.slots.get_mut(key.slot as usize).filter(|stream| stream.id == key.id)
+        self.entries.get_mut(key.index as usize).filter(|stream| stream.id == key.id)
     }
 
-    /// The content of a slot, which may be vacant.
-    pub(super) fn at(&mut self, slot: u32) -> (StreamKey, &mut Stream) {
-        let stream = &mut self.slots[slot as usize];
-        (StreamKey { id: stream.id, slot }, stream)
+    /// The entry at this index, which may be vacant.
+    pub(super) fn at(&mut self, index: u32) -> (StreamKey, &mut Stream) {
+        let stream = &mut self.entries[index as usize];
+        (StreamKey { id: stream.id, index }, stream)
     }
 
     #[inline]
@@ -138,7 +138,7 @@ impl Streams {
         let stream = self.get_mut(key)?;
         let vacant = Stream { is_scheduled: stream.is_scheduled, ..Stream::default() };
         let removed = std::mem::replace(stream, vacant);
-        self.vacant.push(key.slot);
+        self.vacant.push(key.index);
         if self.newest.take_if(|newest| *newest == key).is_none() {
             self.by_id.remove(&key.id);
         }
@@ -148,7 +148,7 @@ impl Streams {
     /// Whether the table is empty and large enough to be worth freeing.
     #[inline]
     pub(super) fn is_oversized(&self) -> bool {
-        self.slots.len() > MAX_IDLE_SLOTS && self.len() == 0
+        self.entries.len() > MAX_IDLE_ENTRIES && self.len() == 0
     }
 }
 

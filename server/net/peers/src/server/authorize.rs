@@ -8,7 +8,7 @@ use http::HeaderMap;
 use crate::admission::{check_cluster, check_witness};
 use crate::peer::{Peer, PeerKind};
 use crate::rejection::Rejection;
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::{headers, lock, tasks};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(crate) enum Access {
 
 /// Identifies and authorizes the calling peer from the request headers.
 pub(crate) fn check_caller(
-    shared: &Arc<Shared>,
+    shared: &Arc<TransportState>,
     head: &HeaderMap,
     certificate: Option<&PeerCertificate>,
     access: Access,

@@ -26,7 +26,7 @@ use self::routes::{Caller, Outcome, Stream};
 use crate::codec::StreamKind;
 use crate::handlers::{HttpHandler, Raft};
 use crate::rejection::Rejection;
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::stream_writer::{MAX_UNSENT_BYTES, StreamWriter};
 use crate::{headers, snapshot};
 
@@ -40,21 +40,25 @@ const BUFFER_BYTES: usize = 128 << 10;
 const MAX_CONCURRENT_MESSAGES: usize = 2;
 
 pub(crate) struct Server {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<TransportState>,
     pub(crate) raft: Arc<dyn Raft>,
     pub(crate) handler: Arc<dyn HttpHandler>,
     /// In KiB.
     pub(crate) message_budget: Semaphore,
-    pub(crate) snapshot_slot: snapshot::Slot,
+    pub(crate) current_reception: snapshot::CurrentReception,
     connections: Arc<Semaphore>,
 }
 
 impl Server {
-    pub(crate) fn new(shared: Arc<Shared>, raft: Arc<dyn Raft>, handler: Arc<dyn HttpHandler>) -> Server {
+    pub(crate) fn new(
+        shared: Arc<TransportState>,
+        raft: Arc<dyn Raft>,
+        handler: Arc<dyn HttpHandler>,
+    ) -> Server {
         let options = &shared.options;
         Server {
             message_budget: Semaphore::new(MAX_CONCURRENT_MESSAGES * (options.max_message_bytes() >> 10)),
-            snapshot_slot: snapshot::Slot::default(),
+            current_reception: snapshot::CurrentReception::default(),
             connections: Arc::new(Semaphore::new(options.max_connections.min(Semaphore::MAX_PERMITS))),
             shared,
             raft,

@@ -63,7 +63,7 @@ impl Server {
             (snapshot::PROGRESS_PATH, "GET") => {
                 let peer =
                     check_caller(&self.shared, &head.headers, caller.certificate.as_ref(), Access::Post);
-                peer.map(|peer| self.snapshot_slot.progress(peer.id))
+                peer.map(|peer| self.current_reception.progress(peer.id))
             }
             (path, "GET") if path.starts_with(STREAMS) => match self.stream(caller, &head) {
                 Ok(stream) => return Outcome::Stream(stream),
@@ -125,7 +125,7 @@ impl Server {
                 return Err(Rejection::StoredForm(form.chars().take(MAX_FORM_CHARS).collect()));
             }
             let history = headers::range(&head.headers, headers::HISTORY).unwrap_or_default();
-            let reception = self.snapshot_slot.take(peer.id, timeout, Instant::now())?;
+            let reception = self.current_reception.take(peer.id, timeout, Instant::now())?;
             let encoding = compression(head, headers::ENCODING);
             return snapshot::receive(&self.shared, &self.raft, reception, peer, encoding, history, body)
                 .await;

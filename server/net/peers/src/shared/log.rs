@@ -4,7 +4,7 @@
 use http::HeaderMap;
 use tracing::warn;
 
-use super::Shared;
+use super::TransportState;
 use crate::client::Response;
 use crate::error::Error;
 use crate::headers::{self, hex};
@@ -13,7 +13,7 @@ use crate::rejection::{Rejection, Topic};
 
 /// A stream could not be opened. Each kind of error has its own rate limit: a peer that was down a moment ago must not
 /// hide that it rejects this member.
-pub(crate) fn unreachable(shared: &Shared, peer: &Peer, error: &Error) {
+pub(crate) fn unreachable(shared: &TransportState, peer: &Peer, error: &Error) {
     let topic = match error {
         Error::Refused { .. } => Topic::ErrorResponse,
         _ if error.to_string().contains("tls: ") => Topic::Tls,
@@ -25,7 +25,7 @@ pub(crate) fn unreachable(shared: &Shared, peer: &Peer, error: &Error) {
 }
 
 /// A peer responded to a stream request with an error.
-pub(crate) fn stream_rejected(shared: &Shared, peer: &Peer, response: &Response) {
+pub(crate) fn stream_rejected(shared: &TransportState, peer: &Peer, response: &Response) {
     let (local_member_id, remote_peer_id, error) = (&shared.label, &peer.label, response.text());
     let is_due = |rejection: Rejection| {
         error == rejection.to_string() && shared.log_limiter.is_due(Topic::Ignored, peer.id)
@@ -46,7 +46,7 @@ pub(crate) fn stream_rejected(shared: &Shared, peer: &Peer, response: &Response)
 }
 
 /// A caller that claims to be `from` was rejected. `head` has the headers of its request, if it made one.
-pub(crate) fn rejected(shared: &Shared, from: u64, rejection: &Rejection, head: Option<&HeaderMap>) {
+pub(crate) fn rejected(shared: &TransportState, from: u64, rejection: &Rejection, head: Option<&HeaderMap>) {
     let (local_member_id, cluster_id, from) = (&shared.label, hex(shared.options.cluster_id), hex(from));
     let header = |name| head.and_then(|head| headers::text(head, name));
     // Only a stream request has this header.

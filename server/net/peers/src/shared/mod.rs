@@ -20,7 +20,7 @@ use crate::rejection::{DUPLICATE_STATUS, LogLimiter, Rejection, Topic};
 use crate::stream_writer::StreamCompression;
 use crate::{headers, lock};
 
-pub(crate) struct Shared {
+pub(crate) struct TransportState {
     pub(crate) client: Client,
     pub(crate) options: Options,
     /// The limit of each `msgapp` stream.
@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     pub(crate) tasks: Mutex<Option<JoinSet<()>>>,
 }
 
-impl Shared {
+impl TransportState {
     pub(crate) fn has_witness(&self) -> bool {
         self.has_witness.load(Ordering::Relaxed)
     }

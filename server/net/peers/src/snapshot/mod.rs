@@ -11,14 +11,14 @@
 
 mod compress;
 mod receive;
+mod reception;
 mod send;
-mod slot;
 mod watchdog;
 
 pub(crate) use receive::receive;
+pub(crate) use reception::CurrentReception;
 pub use send::SnapshotSink;
 pub(crate) use send::send;
-pub(crate) use slot::Slot;
 
 pub(crate) const PATH: &str = "/raft/snapshot";
 /// Only Graven has it.

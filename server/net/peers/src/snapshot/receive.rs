@@ -10,14 +10,14 @@ use hyper::body::Incoming;
 use tokio::sync::mpsc;
 
 use super::MAX_BUFFERED_CHUNKS;
-use super::slot::Reception;
+use super::reception::Reception;
 use crate::body::{self, Chunk};
 use crate::codec::{DecodeError, SnapshotHeader, check_size};
 use crate::error::Error;
 use crate::handlers::Raft;
 use crate::peer::Peer;
 use crate::rejection::Rejection;
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::stream_writer::Compression;
 use crate::timeouts::MAX_SILENT_TIMEOUTS;
 
@@ -28,7 +28,7 @@ const MAX_HEADER_BYTES: usize = 64 << 20;
 const MAX_WINDOW_LOG: u32 = 23;
 
 pub(crate) async fn receive(
-    shared: &Arc<Shared>,
+    shared: &Arc<TransportState>,
     raft: &Arc<dyn Raft>,
     reception: Arc<Reception>,
     peer: Arc<Peer>,

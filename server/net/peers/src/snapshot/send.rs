@@ -16,13 +16,13 @@ use crate::client::{Request, Response};
 use crate::codec::SnapshotHeader;
 use crate::error::Error;
 use crate::peer::Peer;
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::stream_writer::Compression;
 use crate::url::Url;
 use crate::{headers, lock};
 
 pub(crate) fn send(
-    shared: &Arc<Shared>,
+    shared: &Arc<TransportState>,
     head: &SnapshotHeader,
     form: SnapshotForm,
     database: impl FnOnce(&mut SnapshotSink<'_>) -> io::Result<()>,
@@ -131,7 +131,7 @@ fn request_for(head: &SnapshotHeader, compression: Compression) -> Request {
 }
 
 async fn post(
-    shared: &Shared,
+    shared: &TransportState,
     peer: &Peer,
     url: Url,
     request: Request,

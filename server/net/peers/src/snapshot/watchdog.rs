@@ -12,7 +12,7 @@ use super::PROGRESS_PATH;
 use crate::client::Request;
 use crate::error::Error;
 use crate::peer::Peer;
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::timeouts::MAX_SILENT_TIMEOUTS;
 use crate::url::Url;
 
@@ -51,7 +51,7 @@ impl Stall {
 }
 
 /// Returns only to abort the transfer.
-pub(super) async fn watch(shared: &Shared, peer: &Peer, url: &Url, sent: &Sent) -> Error {
+pub(super) async fn watch(shared: &TransportState, peer: &Peer, url: &Url, sent: &Sent) -> Error {
     let (mut stall, mut sent_bytes, mut received_bytes) = (Stall::default(), 0, 0);
     let timeout = shared.options.write_timeout;
     while !peer.is_stopped() {
@@ -89,7 +89,7 @@ enum Report {
     Unknown,
 }
 
-async fn query(shared: &Shared, url: &Url) -> Report {
+async fn query(shared: &TransportState, url: &Url) -> Report {
     let request = Request::get(PROGRESS_PATH).with_identity(&shared.options).with_process(&shared.process);
     match shared.client.send_unlimited(url, request, shared.options.write_timeout).await {
         Ok(response) if response.status == 200 => {

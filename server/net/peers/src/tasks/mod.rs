@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use crate::codec::StreamKind;
 use crate::peer::{Peer, PeerKind};
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::url::Url;
 
-pub(crate) fn start_peer(shared: &Arc<Shared>, id: u64, urls: Vec<Url>, kind: PeerKind) -> Arc<Peer> {
+pub(crate) fn start_peer(shared: &Arc<TransportState>, id: u64, urls: Vec<Url>, kind: PeerKind) -> Arc<Peer> {
     let (peer, queued) = Peer::new(id, urls, kind, &shared.label, &shared.metrics);
     let mut tasks = vec![shared.spawn(pipeline::run(shared.clone(), peer.clone(), queued))];
     if kind == PeerKind::Member {

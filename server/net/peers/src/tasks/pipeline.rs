@@ -11,14 +11,14 @@ use crate::client::Request;
 use crate::codec::message;
 use crate::error::Error;
 use crate::peer::Peer;
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::timeouts::{self, AdaptiveTimeout};
 use crate::url::Url;
 
 /// A larger message may take longer than the configured timeout. The messages behind it wait meanwhile.
 const MAX_SMALL_BYTES: usize = 4 << 10;
 
-pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, mut queued: mpsc::Receiver<Message>) {
+pub(crate) async fn run(shared: Arc<TransportState>, peer: Arc<Peer>, mut queued: mpsc::Receiver<Message>) {
     let (configured, mut for_large) = (shared.options.write_timeout, AdaptiveTimeout::default());
     while let Some(message) = queued.recv().await {
         let (mut body, began) = (BytesMut::new(), Instant::now());
@@ -46,7 +46,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, mut queued: mpsc::
     }
 }
 
-async fn post(shared: &Shared, url: Url, body: Bytes, timeout: Duration) -> Result<(), Error> {
+async fn post(shared: &TransportState, url: Url, body: Bytes, timeout: Duration) -> Result<(), Error> {
     let request = Request::post("/raft").header("Content-Type", "application/protobuf").body(body);
     let request =
         shared.with_stored_form(request).with_identity(&shared.options).with_process(&shared.process);

@@ -11,7 +11,7 @@ use crate::client::{self, Request};
 use crate::error::Error;
 use crate::peer::Peer;
 use crate::rejection::Topic;
-use crate::shared::Shared;
+use crate::shared::TransportState;
 use crate::url::Url;
 
 pub(crate) const PATH: &str = "/raft/probing";
@@ -30,7 +30,7 @@ pub(crate) fn response() -> HttpResponse {
     HttpResponse::text(200, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
 }
 
-pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
+pub(crate) async fn run(shared: Arc<TransportState>, peer: Arc<Peer>) {
     let round_trips = shared.metrics.round_trip.with_label_values(&[&peer.label]);
     let drift_series = DriftSeries { shared: &shared, label: &peer.label };
     let mut last_round_trip = Duration::ZERO;
@@ -65,7 +65,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
 
 /// A peer's series of the clock drift metric. It exists only while the peer is a member and responds.
 struct DriftSeries<'a> {
-    shared: &'a Shared,
+    shared: &'a TransportState,
     label: &'a str,
 }
 
@@ -86,7 +86,7 @@ impl Drop for DriftSeries<'_> {
 }
 
 /// Returns the round-trip time, and the clock drift in seconds.
-async fn probe(shared: &Shared, url: Url) -> Result<(Duration, f64), Error> {
+async fn probe(shared: &TransportState, url: Url) -> Result<(Duration, f64), Error> {
     let started = Instant::now();
     let response =
         shared.client.send_unlimited(&url, Request::get(PATH), shared.options.read_timeout).await?;

@@ -18,7 +18,7 @@ use crate::handlers::Raft;
 use crate::peer::Peer;
 use crate::peer::log::{self, StreamEnd};
 use crate::rejection::Rejection;
-use crate::shared::{self, Shared};
+use crate::shared::{self, TransportState};
 use crate::stream_reader::StreamReader;
 use crate::timeouts::{AdaptiveTimeout, Transfer};
 use crate::url::Url;
@@ -33,7 +33,7 @@ const QUICK_DIALS: u32 = 3;
 /// Messages from a compressed stream are delivered after this many bytes, even if the read has more.
 const MAX_DELIVERY_BYTES: usize = 256 << 10;
 
-pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) {
+pub(crate) async fn run(shared: Arc<TransportState>, peer: Arc<Peer>, kind: StreamKind) {
     let Some(raft) = shared.raft().await else { return };
     let mut reader = Reader {
         shared: &shared,
@@ -69,7 +69,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
 }
 
 struct Reader<'a> {
-    shared: &'a Shared,
+    shared: &'a TransportState,
     peer: &'a Peer,
     raft: Arc<dyn Raft>,
     kind: StreamKind,

@@ -98,7 +98,7 @@ fn a_stalled_receiver_times_out() {
 }
 
 #[test]
-fn a_stalled_sender_times_out_and_frees_the_slot() {
+fn a_stalled_sender_times_out_and_lets_the_next_one_in() {
     let one = Member::with(Options { read_timeout: Duration::from_millis(50), ..options(1) });
     one.add_peer_without_url(2);
     for _ in 0..2 {

@@ -6,51 +6,57 @@ use std::collections::VecDeque;
 use super::Sample;
 use super::sampler::next_random;
 
-pub(super) struct Slots {
+pub(super) struct Intervals {
     pub(super) step_ms: u64,
-    /// The number of samples in a completed slot.
+    /// The number of samples in a completed interval.
     capacity: usize,
-    /// The number of samples in all completed slots.
+    /// The number of samples in all completed intervals.
     total_capacity: usize,
-    /// Oldest first, each with its start in steps. Slots without samples are absent.
-    slots: VecDeque<(u64, Vec<Sample>)>,
+    /// Oldest first, each with its start in steps. Intervals without samples are absent.
+    intervals: VecDeque<(u64, Vec<Sample>)>,
     random: Cell<u64>,
 }
 
-impl Slots {
-    /// The number of completed slots.
+impl Intervals {
+    /// The number of completed intervals.
     pub(super) const KEPT: u64 = 60;
 
-    pub(super) fn new(step_ms: u64, capacity: usize, total_capacity: usize) -> Slots {
-        Slots { step_ms, capacity, total_capacity, slots: VecDeque::new(), random: Cell::new(step_ms) }
+    pub(super) fn new(step_ms: u64, capacity: usize, total_capacity: usize) -> Intervals {
+        Intervals {
+            step_ms,
+            capacity,
+            total_capacity,
+            intervals: VecDeque::new(),
+            random: Cell::new(step_ms),
+        }
     }
 
     pub(super) fn add(&mut self, samples: &[Sample], now_ms: u64) {
         let step = now_ms / self.step_ms;
-        while self.slots.pop_front_if(|(start, _)| *start + Slots::KEPT < step).is_some() {}
+        while self.intervals.pop_front_if(|(start, _)| *start + Intervals::KEPT < step).is_some() {}
         if samples.is_empty() {
             return;
         }
-        if self.slots.back().is_none_or(|(start, _)| *start < step) {
-            if let Some((_, completed)) = self.slots.back_mut() {
+        if self.intervals.back().is_none_or(|(start, _)| *start < step) {
+            if let Some((_, completed)) = self.intervals.back_mut() {
                 reduce(completed, self.capacity, &self.random);
                 completed.shrink_to_fit();
             }
             self.limit_total();
-            self.slots.push_back((step, Vec::new()));
+            self.intervals.push_back((step, Vec::new()));
         }
-        let (_, open) = self.slots.back_mut().expect("one was just added");
+        let (_, open) = self.intervals.back_mut().expect("one was just added");
         open.extend_from_slice(samples);
         if open.len() > 4 * self.capacity {
             reduce(open, self.capacity, &self.random);
         }
     }
 
-    /// Halves the largest slots, oldest first. Each reduction adds an error, so few large ones beat many small ones.
+    /// Halves the largest intervals, oldest first. Each reduction adds an error, so few large ones beat many small ones.
     fn limit_total(&mut self) {
-        while self.slots.iter().map(|(_, samples)| samples.len()).sum::<usize>() > self.total_capacity {
-            let slots = self.slots.iter_mut().rev().map(|(_, samples)| samples);
-            let largest = slots.max_by_key(|samples| samples.len()).expect("there are samples");
+        while self.intervals.iter().map(|(_, samples)| samples.len()).sum::<usize>() > self.total_capacity {
+            let intervals = self.intervals.iter_mut().rev().map(|(_, samples)| samples);
+            let largest = intervals.max_by_key(|samples| samples.len()).expect("there are samples");
             let half = largest.len() / 2;
             reduce(largest, half, &self.random);
             largest.shrink_to_fit();
@@ -59,8 +65,9 @@ impl Slots {
 
     /// The samples from step `first` on, each with its number of steps after that.
     pub(super) fn since(&self, first: u64) -> impl Iterator<Item = (usize, &Sample)> {
-        let slots = self.slots.iter().filter(move |(start, _)| *start >= first);
-        slots.flat_map(move |(start, all)| all.iter().map(move |sample| ((start - first) as usize, sample)))
+        let intervals = self.intervals.iter().filter(move |(start, _)| *start >= first);
+        intervals
+            .flat_map(move |(start, all)| all.iter().map(move |sample| ((start - first) as usize, sample)))
     }
 }
 

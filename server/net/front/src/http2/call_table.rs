@@ -1,4 +1,4 @@
-//! The table of a connection's calls in flight. A call has the slot of its HTTP/2 stream.
+//! The table of a connection's calls in flight. A call has the index of its HTTP/2 stream.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -12,10 +12,10 @@ use super::plain_http::PlainCall;
 use super::streaming::StreamCall;
 use crate::call::{ActiveCall, CallId, Expiry};
 
-/// A table with more slots is freed when its last call ends.
-const MAX_IDLE_SLOTS: usize = 1024;
+/// A table with more entries is freed when its last call ends.
+const MAX_IDLE_ENTRIES: usize = 1024;
 /// With up to this many, trimming is not worth a timer.
-const MAX_UNTRIMMED_SLOTS: usize = 16;
+const MAX_UNTRIMMED_ENTRIES: usize = 16;
 
 pub(super) enum State {
     /// A gRPC call that has not reached its service.
@@ -70,31 +70,31 @@ impl State {
     }
 }
 
-pub(super) struct Slot {
+pub(super) struct CallEntry {
     pub(super) stream: StreamKey,
-    /// Distinguishes the calls that have used the slot.
+    /// Distinguishes the calls that have used the entry.
     pub(super) id: CallId,
     pub(super) state: State,
 }
 
 /// A call is taken out to work on it, and put back unless it has ended.
 #[derive(Default)]
-pub(super) struct Slots {
-    slots: Vec<Option<Slot>>,
+pub(super) struct CallTable {
+    entries: Vec<Option<CallEntry>>,
     occupied: usize,
     request_bytes: usize,
 }
 
-impl Slots {
+impl CallTable {
     #[inline(always)]
-    pub(super) fn put(&mut self, call: Slot) {
+    pub(super) fn put(&mut self, call: CallEntry) {
         let index = call.stream.slot() as usize;
-        if self.slots.len() <= index {
-            self.slots.resize_with(index + 1, || None);
+        if self.entries.len() <= index {
+            self.entries.resize_with(index + 1, || None);
         }
         self.occupied += 1;
         self.request_bytes += call.state.request_bytes();
-        let place = &mut self.slots[index];
+        let place = &mut self.entries[index];
         assert!(place.is_none(), "a call ends no later than its stream");
         *place = Some(call);
     }
@@ -102,36 +102,36 @@ impl Slots {
     /// The unary call that waits for this completion.
     #[inline]
     pub(super) fn pending(&self, id: CallId) -> Option<(StreamKey, &Pending)> {
-        match self.at(id.slot)? {
-            Slot { stream, id: known, state: State::Pending(pending) } if *known == id => {
+        match self.at(id.stream_index)? {
+            CallEntry { stream, id: known, state: State::Pending(pending) } if *known == id => {
                 Some((*stream, pending))
             }
             _ => None,
         }
     }
 
-    /// Drops the call of an occupied slot in place.
+    /// Drops the call of an occupied entry in place.
     #[inline]
     pub(super) fn remove(&mut self, stream: StreamKey) {
-        let place = &mut self.slots[stream.slot() as usize];
-        self.request_bytes -= place.as_ref().expect("the slot is occupied").state.request_bytes();
+        let place = &mut self.entries[stream.slot() as usize];
+        self.request_bytes -= place.as_ref().expect("the entry is occupied").state.request_bytes();
         self.occupied -= 1;
         *place = None;
     }
 
     #[inline]
-    pub(super) fn take(&mut self, stream: StreamKey) -> Option<Slot> {
+    pub(super) fn take(&mut self, stream: StreamKey) -> Option<CallEntry> {
         self.take_if(stream.slot(), |call| call.stream == stream)
     }
 
     #[inline]
-    pub(super) fn take_by_id(&mut self, id: CallId) -> Option<Slot> {
-        self.take_if(id.slot, |call| call.id == id)
+    pub(super) fn take_by_id(&mut self, id: CallId) -> Option<CallEntry> {
+        self.take_if(id.stream_index, |call| call.id == id)
     }
 
     #[inline]
-    fn take_if(&mut self, slot: u32, matches: impl FnOnce(&mut Slot) -> bool) -> Option<Slot> {
-        let call = self.slots.get_mut(slot as usize)?.take_if(matches)?;
+    fn take_if(&mut self, index: u32, matches: impl FnOnce(&mut CallEntry) -> bool) -> Option<CallEntry> {
+        let call = self.entries.get_mut(index as usize)?.take_if(matches)?;
         self.occupied -= 1;
         self.request_bytes -= call.state.request_bytes();
         Some(call)
@@ -139,27 +139,27 @@ impl Slots {
 
     /// Frees the table after a burst.
     pub(super) fn shrink(&mut self) {
-        if self.slots.len() > MAX_IDLE_SLOTS && self.occupied == 0 {
-            self.slots = Vec::new();
+        if self.entries.len() > MAX_IDLE_ENTRIES && self.occupied == 0 {
+            self.entries = Vec::new();
         }
     }
 
     pub(super) fn needs_trim(&self) -> bool {
-        self.slots.len() > MAX_UNTRIMMED_SLOTS && self.slots.last().is_some_and(Option::is_none)
+        self.entries.len() > MAX_UNTRIMMED_ENTRIES && self.entries.last().is_some_and(Option::is_none)
     }
 
-    /// Frees the slots after the last call.
+    /// Frees the entries after the last call.
     pub(super) fn trim(&mut self) {
-        while self.slots.pop_if(|slot| slot.is_none()).is_some() {}
-        self.slots.shrink_to_fit();
+        while self.entries.pop_if(|entry| entry.is_none()).is_some() {}
+        self.entries.shrink_to_fit();
     }
 
-    pub(super) fn into_calls(self) -> impl Iterator<Item = Slot> {
-        self.slots.into_iter().flatten()
+    pub(super) fn into_calls(self) -> impl Iterator<Item = CallEntry> {
+        self.entries.into_iter().flatten()
     }
 
-    pub(super) fn at(&self, slot: u32) -> Option<&Slot> {
-        self.slots.get(slot as usize)?.as_ref()
+    pub(super) fn at(&self, index: u32) -> Option<&CallEntry> {
+        self.entries.get(index as usize)?.as_ref()
     }
 
     pub(super) fn occupied(&self) -> usize {
@@ -170,8 +170,8 @@ impl Slots {
         self.request_bytes
     }
 
-    /// Indices of all slots, vacant ones too.
+    /// Indices of all entries, vacant ones too.
     pub(super) fn indices(&self) -> std::ops::Range<u32> {
-        0..self.slots.len() as u32
+        0..self.entries.len() as u32
     }
 }

@@ -14,9 +14,9 @@ use crate::rejection::Rejection;
 const MAX_REJECTED_TIMEOUTS: u32 = 3;
 
 #[derive(Default)]
-pub(crate) struct Slot(Mutex<Weak<Reception>>);
+pub(crate) struct CurrentReception(Mutex<Weak<Reception>>);
 
-/// The slot is free again when this is dropped.
+/// The next snapshot is admitted once this is dropped.
 pub(crate) struct Reception {
     from: u64,
     /// The member that was rejected last, and since when.
@@ -25,7 +25,7 @@ pub(crate) struct Reception {
     pub(super) superseded: Notify,
 }
 
-impl Slot {
+impl CurrentReception {
     /// A leader sends one snapshot at a time. So one that keeps asking means that the first sender has given up or
     /// was deposed, and that slow or silent transfer must not block it. A deposed leader does not keep asking.
     pub(crate) fn take(
@@ -72,9 +72,9 @@ mod tests {
 
     #[test]
     fn only_a_member_that_keeps_asking_supersedes_a_transfer() {
-        let (slot, start) = (Slot::default(), Instant::now());
+        let (current, start) = (CurrentReception::default(), Instant::now());
         let take =
-            |from, seconds| slot.take(from, Duration::from_secs(5), start + Duration::from_secs(seconds));
+            |from, seconds| current.take(from, Duration::from_secs(5), start + Duration::from_secs(seconds));
         let first = take(1, 0).unwrap();
         for (from, seconds, is_superseded) in
             [(3, 100, false), (2, 200, false), (2, 214, false), (2, 215, true)]

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use threads::lock;
 
-use super::format::{Header, Kind, SLOT_BYTES, decode_slot, encode_slot};
+use super::format::{BLOCK_BYTES, Header, Kind, decode_block, encode_block};
 
-/// The slots of each [`Kind`]. Steps last four hours, and minutes two days.
+/// The blocks of each [`Kind`]. Steps last four hours, and minutes two days.
 pub(super) const QUOTAS: [usize; 4] = [400, 1800, 2900, 2900];
-const MAX_SLOTS: usize = QUOTAS[0] + QUOTAS[1] + QUOTAS[2] + QUOTAS[3];
-const _: () = assert!(MAX_SLOTS * SLOT_BYTES < 16 << 20);
+const MAX_BLOCKS: usize = QUOTAS[0] + QUOTAS[1] + QUOTAS[2] + QUOTAS[3];
+const _: () = assert!(MAX_BLOCKS * BLOCK_BYTES < 16 << 20);
 /// With less free space, the file does not grow.
 pub(super) const MIN_FREE_BYTES: u64 = 64 << 20;
 /// The number of this run in memory. Its number in the file is known only once the file is read.
@@ -32,24 +32,24 @@ pub(super) struct Entry {
     /// 0 for those of earlier runs.
     id: u64,
     pub(super) header: Header,
-    slot: Option<usize>,
-    /// The body, until the slot has it.
+    block: Option<usize>,
+    /// The body, until the block has it.
     unsaved: Option<Arc<[u8]>>,
 }
 
 impl Entry {
     pub(super) fn in_memory(header: Header, body: &[u8]) -> Entry {
-        Entry { id: 0, header, slot: None, unsaved: Some(body.into()) }
+        Entry { id: 0, header, block: None, unsaved: Some(body.into()) }
     }
 
-    /// `None` if the slot is corrupt, or has been reused.
+    /// `None` if the block is corrupt, or has been reused.
     pub(super) fn body(&self, file: Option<&File>) -> Option<Vec<u8>> {
         if let Some(body) = &self.unsaved {
             return Some(body.to_vec());
         }
-        let mut bytes = [0; SLOT_BYTES];
-        file?.read_exact_at(&mut bytes, (self.slot? * SLOT_BYTES) as u64).ok()?;
-        let (found, body) = decode_slot(&bytes)?;
+        let mut bytes = [0; BLOCK_BYTES];
+        file?.read_exact_at(&mut bytes, (self.block? * BLOCK_BYTES) as u64).ok()?;
+        let (found, body) = decode_block(&bytes)?;
         (found.kind == self.header.kind && found.start_ms == self.header.start_ms).then(|| body.to_vec())
     }
 }
@@ -68,8 +68,8 @@ pub(super) struct Index {
     pub(super) log_free_bytes: Option<u64>,
     counts: [usize; 4],
     last_id: u64,
-    file_slots: usize,
-    unused_slots: Vec<usize>,
+    file_blocks: usize,
+    unused_blocks: Vec<usize>,
     /// The number of this run. `None` until the file is read.
     run: Option<i64>,
     pub(super) is_saving: bool,
@@ -117,14 +117,14 @@ impl Index {
         largest.and_then(|own| own.get(1).copied()).unwrap_or(oldest)
     }
 
-    /// Adds the entries of earlier runs. `slots` has the header of each valid slot.
-    fn load(&mut self, slots: Vec<Option<Header>>) {
-        self.file_slots = slots.len();
+    /// Adds the entries of earlier runs. `blocks` has the header of each valid block.
+    fn load(&mut self, blocks: Vec<Option<Header>>) {
+        self.file_blocks = blocks.len();
         let mut earlier = Vec::new();
-        for (slot, header) in slots.into_iter().enumerate() {
+        for (block, header) in blocks.into_iter().enumerate() {
             match header {
-                Some(header) => earlier.push(Entry { id: 0, header, slot: Some(slot), unsaved: None }),
-                None => self.unused_slots.push(slot),
+                Some(header) => earlier.push(Entry { id: 0, header, block: Some(block), unsaved: None }),
+                None => self.unused_blocks.push(block),
             }
         }
         earlier.sort_by_key(|entry| std::cmp::Reverse((entry.header.run, entry.header.start_ms)));
@@ -134,12 +134,12 @@ impl Index {
             let kind = entry.header.kind as usize;
             let fits = counts[kind] < QUOTAS[kind];
             counts[kind] += usize::from(fits);
-            self.unused_slots.extend(entry.slot.filter(|_| !fits));
+            self.unused_blocks.extend(entry.block.filter(|_| !fits));
             fits
         });
         self.counts = std::array::from_fn(|kind| self.counts[kind] + counts[kind]);
         self.entries.splice(..0, earlier.into_iter().rev());
-        // With a full file, the new entries need the slots of old ones now.
+        // With a full file, the new entries need the blocks of old ones now.
         for kind in Kind::ALL {
             while self.counts[kind as usize] > QUOTAS[kind as usize] {
                 self.evict(kind);
@@ -149,42 +149,42 @@ impl Index {
 
     fn evict(&mut self, kind: Kind) {
         let at = self.least_needed(kind);
-        self.unused_slots.extend(self.entries.remove(at).slot);
+        self.unused_blocks.extend(self.entries.remove(at).block);
         self.counts[kind as usize] -= 1;
     }
 
-    /// The newest entry that is not saved, and that has a slot or can get one.
+    /// The newest entry that is not saved, and that has a block or can get one.
     fn next_to_save(&mut self) -> Option<(Entry, usize)> {
-        let may_grow = self.free_bytes >= MIN_FREE_BYTES && self.file_slots < MAX_SLOTS;
-        let spare = self.unused_slots.last().copied().or(may_grow.then_some(self.file_slots));
+        let may_grow = self.free_bytes >= MIN_FREE_BYTES && self.file_blocks < MAX_BLOCKS;
+        let spare = self.unused_blocks.last().copied().or(may_grow.then_some(self.file_blocks));
         let mut unsaved = self.entries.iter().rev().filter(|entry| entry.unsaved.is_some());
-        unsaved.find_map(|entry| entry.slot.or(spare).map(|slot| (entry.clone(), slot)))
+        unsaved.find_map(|entry| entry.block.or(spare).map(|block| (entry.clone(), block)))
     }
 
     /// The entry may have been replaced or evicted during the write.
-    fn mark_saved(&mut self, saved: &Entry, slot: usize) {
-        if slot == self.file_slots {
-            self.file_slots += 1;
-            self.unused_slots.push(slot);
+    fn mark_saved(&mut self, saved: &Entry, block: usize) {
+        if block == self.file_blocks {
+            self.file_blocks += 1;
+            self.unused_blocks.push(block);
         }
         let Some(entry) = self.find(saved.id) else { return };
-        entry.slot = Some(slot);
+        entry.block = Some(block);
         if (&entry.unsaved, entry.header.end_ms) == (&saved.unsaved, saved.header.end_ms) {
             entry.unsaved = None;
         }
-        self.unused_slots.retain(|unused| *unused != slot);
+        self.unused_blocks.retain(|unused| *unused != block);
     }
 }
 
-pub(super) struct Slots {
+pub(super) struct BlockFile {
     index: Mutex<Index>,
     changed: Condvar,
     free_space: FreeSpace,
 }
 
-impl Slots {
-    pub(super) fn new(free_space: FreeSpace) -> Slots {
-        Slots { index: Mutex::default(), changed: Condvar::new(), free_space }
+impl BlockFile {
+    pub(super) fn new(free_space: FreeSpace) -> BlockFile {
+        BlockFile { index: Mutex::default(), changed: Condvar::new(), free_space }
     }
 
     pub(super) fn index(&self) -> MutexGuard<'_, Index> {
@@ -197,10 +197,10 @@ impl Slots {
         let Some(file) = index.file.clone().filter(|_| !index.is_saving) else { return };
         index.is_saving = true;
         drop(index);
-        let slots = Arc::clone(self);
+        let block_file = Arc::clone(self);
         threads::io().run(move || {
-            if let Err(error) = slots.write_all(&file) {
-                slots.finish(slots.index(), error.to_string());
+            if let Err(error) = block_file.write_all(&file) {
+                block_file.finish(block_file.index(), error.to_string());
             }
         });
     }
@@ -233,7 +233,7 @@ impl Slots {
     fn write_all(&self, file: &File) -> io::Result<()> {
         if self.index().run.is_none() {
             let headers = read_headers(file)?;
-            let is_cut = !file.metadata()?.len().is_multiple_of(SLOT_BYTES as u64);
+            let is_cut = !file.metadata()?.len().is_multiple_of(BLOCK_BYTES as u64);
             if is_cut || headers.iter().any(Option::is_none) {
                 tracing::warn!(
                     name: "corrupt-record",
@@ -250,13 +250,13 @@ impl Slots {
         let mut index = self.index();
         index.free_bytes = free_bytes;
         index.log_free_bytes = log_disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize).max(1));
-        while let Some((entry, slot)) = index.next_to_save() {
+        while let Some((entry, block)) = index.next_to_save() {
             let header = Header { run: index.run.unwrap_or(0), ..entry.header };
             drop(index);
-            let bytes = encode_slot(&header, entry.unsaved.as_deref().unwrap_or_default());
-            file.write_all_at(&bytes, (slot * SLOT_BYTES) as u64)?;
+            let bytes = encode_block(&header, entry.unsaved.as_deref().unwrap_or_default());
+            file.write_all_at(&bytes, (block * BLOCK_BYTES) as u64)?;
             index = self.index();
-            index.mark_saved(&entry, slot);
+            index.mark_saved(&entry, block);
         }
         let is_saved = index.entries.iter().all(|entry| entry.unsaved.is_none());
         let error = match (is_deleted, is_saved) {
@@ -274,16 +274,16 @@ impl Slots {
     }
 }
 
-/// A slot that cannot be read counts as unused.
+/// A block that cannot be read counts as unused.
 fn read_headers(file: &File) -> io::Result<Vec<Option<Header>>> {
-    let (len, max_len) = (file.metadata()?.len(), (MAX_SLOTS * SLOT_BYTES) as u64);
+    let (len, max_len) = (file.metadata()?.len(), (MAX_BLOCKS * BLOCK_BYTES) as u64);
     if len > max_len {
         file.set_len(max_len)?;
     }
-    let mut bytes = [0; SLOT_BYTES];
-    let read = |slot: u64| {
-        file.read_exact_at(&mut bytes, slot * SLOT_BYTES as u64).ok()?;
-        decode_slot(&bytes).map(|(header, _)| header)
+    let mut bytes = [0; BLOCK_BYTES];
+    let read = |block: u64| {
+        file.read_exact_at(&mut bytes, block * BLOCK_BYTES as u64).ok()?;
+        decode_block(&bytes).map(|(header, _)| header)
     };
-    Ok((0..len.min(max_len) / SLOT_BYTES as u64).map(read).collect())
+    Ok((0..len.min(max_len) / BLOCK_BYTES as u64).map(read).collect())
 }
