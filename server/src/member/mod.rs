@@ -1,66 +1,46 @@
 //! The state and operations that all services share. `running.rs` has the struct, which is imported as `crate::Member`,
-//! and `assembly.rs` builds it. Writes start in `propose.rs`, and reads in `key_reads.rs`.
+//! and `assembly.rs` builds it.
+//!
+//! | folder | subject | start with |
+//! |---|---|---|
+//! | `writes/` | proposals, their bounds, and the quota | `propose.rs` |
+//! | `reads/` | ranges, ReadIndex requests, and the threads for long reads | `key_reads.rs` |
+//! | `cluster/` | leadership, membership, lease renewals, replicas and the witness | `peer_requests.rs` |
+//! | `health/` | availability, metrics, and the facts for `gravenctl doctor` | `availability.rs` |
+//!
+//! Each folder has one struct for its state, whose fields are private to it. An operation that needs several parts is a
+//! method of `Member`, in the folder of its subject. The other files say where and when work runs: on an event loop
+//! (`continuation.rs`), as a task (`task_queue.rs`, `idle.rs`), and with which clock and peers (`environment.rs`).
 
 mod assembly;
-mod availability;
+mod cluster;
 mod continuation;
 mod environment;
-mod health_history;
-mod health_settings;
+mod health;
 mod idle;
 #[cfg(test)]
 mod install_tests;
-mod key_reads;
-mod large_write_responses;
-mod leadership;
-mod learner_lag;
-mod lease_renewal;
-mod limit_checks;
-mod limited_reads;
-mod log_disk;
-mod loop_batches;
-mod membership;
-mod metrics_scrape;
-mod peer_requests;
-mod propose;
-mod quota_alarm;
-mod quota_compaction;
-mod read_index;
-mod read_threads;
-mod recording;
-mod renewal_batches;
-mod replica;
+mod reads;
 mod request_limits;
 pub(crate) mod running;
-mod snapshot_slots;
 mod task_queue;
-mod waiting_writes;
-mod witness_changes;
-mod witness_status;
-mod write_bounds;
-mod write_stalls;
+mod writes;
 
 pub use crate::deprecated::member::*;
 pub(crate) use assembly::{AssembledMember, Assembly, Options, assemble};
-pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
+pub(crate) use cluster::{
+    CHECK_FAILED, EXPIRING, PROMOTION_ERRORS, RENEWALS_PATH, REPLICA_STATUS_PATH, RenewResult, WAITS_HEADER,
+    WITNESS_CARRY_ON_PATH, WITNESS_FAILOVER_PATH, WITNESS_STORE_PATH, WITNESS_VIEW_PATH,
+};
 pub(crate) use continuation::Continuations;
 #[cfg(test)]
 pub(crate) use environment::{BoxFuture, Environment};
 pub(crate) use environment::{ServerEnvironment, WitnessHost};
+pub use health::LogDisk;
+pub(crate) use health::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER, advance_counter};
 pub(crate) use idle::IDLE_INTERVAL;
-pub(crate) use key_reads::Consistency;
-pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
-pub(crate) use limit_checks::Puts;
-pub(crate) use limited_reads::{LimitedCall, ReadLimits};
-pub use log_disk::LogDisk;
-pub(crate) use membership::PROMOTION_ERRORS;
-pub(crate) use metrics_scrape::advance_counter;
-pub(crate) use read_index::{ReadCaller, read_rejection};
-pub(crate) use read_threads::Start;
-pub(crate) use renewal_batches::RENEWALS_PATH;
-pub(crate) use replica::REPLICA_STATUS_PATH;
+pub use reads::SnapshotSlots;
+pub(crate) use reads::{Consistency, LimitedCall, ReadCaller, ReadLimits, Start, read_rejection};
 pub use request_limits::RequestLimits;
 pub(crate) use running::RaftHandles;
-pub use snapshot_slots::SnapshotSlots;
-pub(crate) use witness_changes::{CHECK_FAILED, WITNESS_CARRY_ON_PATH, WITNESS_STORE_PATH};
-pub(crate) use witness_status::{WITNESS_FAILOVER_PATH, WITNESS_VIEW_PATH};
+pub(crate) use writes::Puts;

@@ -1,4 +1,4 @@
-//! Finds the limits on reads that cover a request, and admits it again after its wait (`member/limited_reads.rs`).
+//! Finds the limits on reads that cover a request, and admits it again after its wait (`member/reads/limited_reads.rs`).
 
 use std::sync::Arc;
 

@@ -16,11 +16,11 @@ use replication::{ReadGate, RejectReason};
 use state::apply::rejection;
 use tokio::sync::oneshot;
 
-use super::availability::NOT_PROPOSED;
-use super::continuation::ParkedRead;
 use crate::Member;
 use crate::kv::request_log::{self, Measure, Phases, RequestStats};
 use crate::logging::events;
+use crate::member::NOT_PROPOSED;
+use crate::member::continuation::ParkedRead;
 use crate::metrics::{ReadTimes, Request};
 
 /// A read that waits this long for its read index counts as slow. etcd resends the request at this point.
@@ -151,7 +151,7 @@ impl Member {
         self.request_timeout()
     }
 
-    pub(super) fn request_read_index(&self, loop_id: LoopId, parked: ParkedRead) {
+    pub(in crate::member) fn request_read_index(&self, loop_id: LoopId, parked: ParkedRead) {
         let continuations = self.continuations.clone();
         let finish = move |result| continuations.post_read(loop_id, parked, result);
         match self.reads.read_index() {

@@ -18,8 +18,8 @@ use front::grpc::{self, Status};
 use state::kv::{Operation, QuotaCost};
 use tokio::sync::{Mutex, oneshot};
 
-use super::IDLE_INTERVAL;
 use crate::Member;
+use crate::member::IDLE_INTERVAL;
 
 const START_PERCENT: u64 = 90;
 const TARGET_PERCENT: u64 = 80;

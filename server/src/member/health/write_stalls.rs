@@ -6,12 +6,12 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use super::log_disk::STALL_THRESHOLD;
-use super::write_bounds::memory_overload;
 use crate::Member;
+use crate::member::writes::memory_overload;
 
 /// For each kind of stall: a number that any progress changes, and since when it is the same.
 #[derive(Default)]
-pub(super) struct WriteStalls(Mutex<[Option<(u64, Instant)>; 2]>);
+pub(in crate::member) struct WriteStalls(Mutex<[Option<(u64, Instant)>; 2]>);
 
 impl Member {
     /// Also takes a sample. A stall counts from the first sample that sees it.

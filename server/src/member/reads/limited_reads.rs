@@ -37,7 +37,7 @@ pub(crate) struct LimitedCall {
 
 /// The calls that wait or have waited, until they end.
 #[derive(Clone, Default)]
-pub(super) struct WaitingCalls(Arc<Mutex<HashMap<CallId, Wait>>>);
+pub(in crate::member) struct WaitingCalls(Arc<Mutex<HashMap<CallId, Wait>>>);
 
 struct Wait {
     call: Weak<LimitedCall>,
@@ -55,7 +55,7 @@ fn require_turn(turn: Turn) -> Result<(), Status> {
 }
 
 impl LimitedCall {
-    pub(super) fn read(&self) -> MutexGuard<'_, LimitedRead> {
+    pub(in crate::member) fn read(&self) -> MutexGuard<'_, LimitedRead> {
         lock(&self.read)
     }
 

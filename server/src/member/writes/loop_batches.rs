@@ -16,10 +16,10 @@ use mutants::fault;
 use replication::{LARGE_PROPOSAL_BYTES, ProposalBuffer, Proposer, Rejected, SpaceEffect};
 use state::apply::rejection;
 
-use super::continuation::ParkedRead;
 use super::write_bounds::Class;
 use crate::Member;
 use crate::apply::Waiter;
+use crate::member::continuation::ParkedRead;
 
 /// No limit counts the collected bytes, so they are handed over at this size.
 const MAX_COLLECTED_BYTES: usize = 256 << 10;
@@ -28,7 +28,7 @@ const ID_BLOCK: u64 = 256;
 /// Raft's limit counts the reads of a batch as one. So only this many reads of a loop wait in batches.
 const MAX_BATCHED_READS: usize = 1024;
 
-pub(super) struct LoopBatches(Box<[LoopBatch]>);
+pub(in crate::member) struct LoopBatches(Box<[LoopBatch]>);
 
 /// Another loop locks it only to cancel a call whose connection has moved.
 #[repr(align(128))]
@@ -46,7 +46,7 @@ pub(super) struct Batch {
 }
 
 impl LoopBatches {
-    pub(super) fn new(loops: usize, proposer: &Proposer<Waiter>) -> LoopBatches {
+    pub(in crate::member) fn new(loops: usize, proposer: &Proposer<Waiter>) -> LoopBatches {
         let batch = |_| {
             LoopBatch(Mutex::new(Batch {
                 is_open: false,
@@ -67,7 +67,7 @@ impl LoopBatches {
 
     /// `None` if the loop has no open batch.
     #[inline]
-    pub(super) fn open(&self, id: LoopId) -> Option<MutexGuard<'_, Batch>> {
+    pub(in crate::member) fn open(&self, id: LoopId) -> Option<MutexGuard<'_, Batch>> {
         self.lock(id).filter(|batch| batch.is_open)
     }
 }
@@ -95,7 +95,7 @@ impl Member {
     }
 
     /// Runs `read` on the loop after a ReadIndex request.
-    pub(super) fn queue_read(&self, id: LoopId, read: ParkedRead) {
+    pub(in crate::member) fn queue_read(&self, id: LoopId, read: ParkedRead) {
         match self.batches.open(id).filter(|batch| batch.batched_reads < MAX_BATCHED_READS) {
             Some(mut batch) => {
                 batch.batched_reads += 1;

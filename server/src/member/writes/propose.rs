@@ -22,11 +22,11 @@ use spans::Span;
 use state::apply::rejection;
 use state::kv::{Operation, Proposal};
 
-use super::availability::NOT_PROPOSED;
 use super::write_bounds::Class;
 use crate::Member;
 use crate::apply::{InternalProposal, InternalTicket, Ticket, Waiter};
 use crate::auth::Caller;
+use crate::member::NOT_PROPOSED;
 use crate::metrics;
 
 impl Member {

@@ -15,10 +15,10 @@ use state::apply::rejection;
 use threads::lock;
 use tokio::sync::Notify;
 
-use super::NOT_PROPOSED;
 use super::write_bounds::{CALL_BYTES, Class, max_wait, memory_overload};
 use crate::Member;
 use crate::apply::Waiter;
+use crate::member::NOT_PROPOSED;
 
 /// The task polls while writes wait, so that the stages that make room need not know of it.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const SLICE_BYTES: usize = 512 << 10;
 
 #[derive(Default)]
-pub(super) struct WaitingWrites {
+pub(in crate::member) struct WaitingWrites {
     /// By class. Only the holder of the lock changes them.
     has_any: [AtomicBool; Class::COUNT],
     queue: Mutex<Queue>,
@@ -123,7 +123,7 @@ impl Member {
     }
 
     /// Returns whether the call's write was waiting.
-    pub(super) fn cancel_waiting_write(&self, call: CallId) -> bool {
+    pub(in crate::member) fn cancel_waiting_write(&self, call: CallId) -> bool {
         let mut queue = lock(&self.waiting_writes.queue);
         let Some(&place) = queue.by_call.get(&call) else { return false };
         self.waiting_writes.remove(&mut queue, place);

@@ -28,7 +28,7 @@ pub(crate) const REPLICA_STATUS_PATH: &str = "/graven/replica";
 const MAX_CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 const NEVER: i64 = i64::MIN;
 
-pub(super) struct Replica {
+pub(in crate::member) struct Replica {
     /// Set if the member has the flag.
     pub(super) renewals: OnceLock<RenewalQueue>,
     /// The replica has every write up to this time, in milliseconds after `Member::created`.

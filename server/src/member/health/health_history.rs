@@ -12,12 +12,12 @@ use front::tls::{Endpoint, Tls};
 use threads::lock;
 use tokio::sync::Semaphore;
 
-use super::IDLE_INTERVAL;
 use super::health_settings::fixed_details;
 use super::recording::Recording;
 use crate::Member;
 use crate::config::flag_table::DEFAULT_PEER_URL;
 use crate::config::{AutoCompaction, Config, Security};
+use crate::member::IDLE_INTERVAL;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Between readings, the task sleeps in steps of this length. A step that ends late by as much again is a pause.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use front::grpc::{self, Code, Status};
 use tokio::time::{sleep, timeout};
 
-use super::task_queue::RETRY_INTERVAL;
 use crate::Member;
 use crate::logging::events;
+use crate::member::task_queue::RETRY_INTERVAL;
 
 /// Keeps leadership from circulating when all disks are slow.
 const STALL_TRANSFER_INTERVAL: Duration = Duration::from_secs(60);

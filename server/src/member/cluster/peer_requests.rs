@@ -16,9 +16,9 @@ use peers::{Request, Response};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use super::environment::BoxFuture;
-use super::task_queue::RETRY_INTERVAL;
 use crate::Member;
+use crate::member::environment::BoxFuture;
+use crate::member::task_queue::RETRY_INTERVAL;
 
 /// The maximum number of concurrent requests that are not slow.
 const MAX_FAST: usize = 32;
@@ -26,17 +26,17 @@ const MAX_FAST: usize = 32;
 /// After this time a request counts as slow.
 const SLOW: Duration = Duration::from_millis(20);
 
-pub(super) struct ForwardLimiter {
+pub(in crate::member) struct ForwardLimiter {
     fast: Semaphore,
     slow: Semaphore,
 }
 
 impl ForwardLimiter {
-    pub(super) fn new(max_slow: usize) -> ForwardLimiter {
+    pub(in crate::member) fn new(max_slow: usize) -> ForwardLimiter {
         ForwardLimiter { fast: Semaphore::new(MAX_FAST), slow: Semaphore::new(max_slow) }
     }
 
-    pub(super) async fn run<T>(&self, request: impl Future<Output = T>) -> T {
+    pub(in crate::member) async fn run<T>(&self, request: impl Future<Output = T>) -> T {
         let permit = self.fast.acquire().await;
         let move_to_slow = async {
             sleep(SLOW).await;

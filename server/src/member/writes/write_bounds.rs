@@ -48,7 +48,7 @@ impl Class {
     pub(super) const COUNT: usize = Class::Large as usize + 1;
 
     #[inline]
-    pub(super) fn of(waiter: &Waiter, effect: SpaceEffect, bytes: usize) -> Class {
+    pub(in crate::member) fn of(waiter: &Waiter, effect: SpaceEffect, bytes: usize) -> Class {
         match effect {
             SpaceEffect::Needs if bytes <= MAX_SMALL_BYTES => Class::Small,
             SpaceEffect::Needs if bytes < LARGE_PROPOSAL_BYTES => Class::Medium,
@@ -58,7 +58,7 @@ impl Class {
         }
     }
 
-    pub(super) fn space_effect(self) -> SpaceEffect {
+    pub(in crate::member) fn space_effect(self) -> SpaceEffect {
         if matches!(self, Class::Revocation | Class::Freeing) {
             SpaceEffect::Frees
         } else {
@@ -79,13 +79,13 @@ pub(super) fn max_wait(now: Instant, deadline: Option<Instant>, request_timeout:
 
 /// Why writes that add data are stopped, if they are.
 #[inline]
-pub(super) fn memory_overload(memory: &MemoryPressure) -> Option<Overload> {
+pub(in crate::member) fn memory_overload(memory: &MemoryPressure) -> Option<Overload> {
     let cause = || if memory.is_due_to_compaction() { Overload::Compaction } else { Overload::Checkpoint };
     memory.rejects(MemoryEffect::Grows).then(cause)
 }
 
 #[derive(Default)]
-pub(super) struct WriteBounds {
+pub(in crate::member) struct WriteBounds {
     /// Those that were admitted since other writes were stopped.
     small_writes: AtomicU32,
 }

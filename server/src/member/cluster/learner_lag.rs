@@ -12,11 +12,11 @@ const MAX_SAMPLES: usize = 1024;
 
 /// Commit indexes that some learner lacks, each with a time at which it was committed already. Oldest first.
 #[derive(Default)]
-pub(super) struct CommitTimes(Mutex<Vec<(u64, Instant)>>);
+pub(in crate::member) struct CommitTimes(Mutex<Vec<(u64, Instant)>>);
 
 impl Member {
     /// Empty unless this member leads. The times are as exact as the calls are frequent.
-    pub(super) fn measure_learners(&self) -> Vec<LearnerLag> {
+    pub(in crate::member) fn measure_learners(&self) -> Vec<LearnerLag> {
         let mut samples = self.commit_times.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (commit, mut learners) = (self.status.commit(), self.status.peers());
         learners.retain(|peer| peer.is_learner);

@@ -16,8 +16,8 @@ use state::kv::{Operation, Proposal};
 use state::lease::Renewal;
 use tokio::time::{sleep, timeout};
 
-use super::task_queue::RETRY_INTERVAL;
 use crate::Member;
+use crate::member::task_queue::RETRY_INTERVAL;
 
 /// With this header a follower offers to wait for a revocation locally. An etcd follower would keep retrying.
 pub(crate) const WAITS_HEADER: &str = "x-graven-waits";

@@ -10,10 +10,10 @@ use front::grpc::{Call, CallTimer, Outcome, Reservation};
 use replication::SpaceEffect;
 use state::kv::{Failure, Operation, WriteReads, effective_revision};
 
-use super::read_threads::Start;
 use crate::Member;
 use crate::auth::Caller;
 use crate::kv::{Layout, LongResponse};
+use crate::member::Start;
 
 /// Apply collects the keys, and then copies them into the message.
 const COPIES: usize = 2;

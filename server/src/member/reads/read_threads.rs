@@ -42,7 +42,7 @@ type Job = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 /// them all.
 type Worker = mpsc::UnboundedSender<Option<Job>>;
 
-pub(super) struct ReadThreads {
+pub(in crate::member) struct ReadThreads {
     pool: Pool,
     required: OnceLock<Worker>,
     workers: Mutex<Vec<mpsc::WeakUnboundedSender<Option<Job>>>>,
@@ -57,7 +57,7 @@ struct LoopReads {
 }
 
 impl ReadThreads {
-    pub(super) fn new(loops: usize) -> ReadThreads {
+    pub(in crate::member) fn new(loops: usize) -> ReadThreads {
         ReadThreads {
             pool: Pool::new(Kind::Read, loops.clamp(MIN_THREADS, MAX_THREADS)),
             required: OnceLock::new(),
@@ -102,7 +102,7 @@ impl ReadThreads {
     }
 
     /// Cancels the reads, and waits for their threads.
-    pub(super) fn join(&self) {
+    pub(in crate::member) fn join(&self) {
         lock(&self.workers)
             .drain(..)
             .filter_map(|worker| worker.upgrade())
@@ -195,7 +195,7 @@ impl Member {
     }
 
     /// Runs `rest` on the call's event loop, unless the call has ended. From then on the read is not canceled.
-    pub(super) fn finish_long_read(
+    pub(in crate::member) fn finish_long_read(
         self: &Arc<Self>,
         id: CallId,
         rest: impl FnOnce(&Arc<Member>) + Send + 'static,

@@ -104,7 +104,7 @@ impl Availability {
         self.leader_losses.load(Ordering::Acquire)
     }
 
-    pub(super) fn report_leader_loss(&self) {
+    pub(in crate::member) fn report_leader_loss(&self) {
         self.leader_losses.fetch_add(1, Ordering::Release);
         self.wake_listeners();
     }

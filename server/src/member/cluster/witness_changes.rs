@@ -13,10 +13,10 @@ use replication::witness::WitnessRecord;
 use state::cluster::{GRAVEN_HEADER, Witness, validate_with_witness};
 use witness::{Identity, Location, Problem, Store};
 
-use super::NOT_PROPOSED;
-use super::task_queue::RETRY_INTERVAL;
 use super::witness_status::WITNESS_VIEW_PATH;
 use crate::Member;
+use crate::member::NOT_PROPOSED;
+use crate::member::task_queue::RETRY_INTERVAL;
 
 /// How long a leader that stops waits for the write of its return.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
