@@ -100,7 +100,7 @@ impl Components {
             RequestLimits::new(clients.max_request_bytes, clients.max_txn_ops, config.cluster.election);
         let environment = Box::new(ServerEnvironment::default());
         let (member, loops) = self.assembly.finish(RaftHandles::of(driver, log), limits, environment);
-        let handles = Handles::clone(&member);
+        let handles = member.handles().clone();
         let member = Member {
             cluster_id: handles.cluster_id,
             member_id: handles.member_id,

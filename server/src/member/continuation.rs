@@ -78,9 +78,9 @@ impl Member {
         W: FnOnce(&Arc<Member>) + Send + 'static,
     {
         let member = Arc::clone(self);
-        self.authorizer.passwords.run(move || match slow(&member) {
+        self.authorizer().passwords.run(move || match slow(&member) {
             Ok(rest) => member.resume_on_loop(call, rest),
-            Err(status) => member.completions.complete(call, Err(status)),
+            Err(status) => member.completions().complete(call, Err(status)),
         })
     }
 }

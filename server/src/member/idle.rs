@@ -17,14 +17,14 @@ impl Member {
 
     /// Whether the cluster has no other member.
     pub(crate) fn is_sole_member(&self) -> bool {
-        self.members.get().others(self.member_id).next().is_none()
+        self.members().get().others(self.member_id()).next().is_none()
     }
 
     /// Decides when the member is idle. A change of leadership or membership counts as activity. Never returns.
     pub(crate) async fn track_activity(&self) {
-        let (activity, mut leadership) = (&self.activity, self.notifier.leadership());
+        let (activity, mut leadership) = (self.activity(), self.notifier().leadership());
         let observer = Arc::clone(activity);
-        self.members.on_change(move |_| observer.record());
+        self.members().on_change(move |_| observer.record());
         let checks = async {
             loop {
                 self.sleep(QUIET_PERIOD).await;
@@ -47,9 +47,9 @@ impl Member {
     /// wake together, or until it is active and `interval` has passed.
     pub(crate) async fn next_poll(&self, interval: Duration, idle_interval: Duration) {
         let started = self.now();
-        if self.activity.is_idle() {
+        if self.activity().is_idle() {
             let age = started.saturating_duration_since(self.created);
-            if self.within(time_to_multiple(age, idle_interval), self.activity.resumed()).await.is_none() {
+            if self.within(time_to_multiple(age, idle_interval), self.activity().resumed()).await.is_none() {
                 return;
             }
         }

@@ -109,7 +109,7 @@ impl Member {
         call: CallId,
         task: impl FnOnce(Arc<Member>) -> F,
     ) -> Outcome {
-        let (task, completions) = (task(Arc::clone(self)), self.completions.clone());
+        let (task, completions) = (task(Arc::clone(self)), self.completions().clone());
         self.tasks.spawn_for_call(call, async move {
             let response = task.await.map(|message| Frame::encode(&message, &mut BytesMut::new()));
             completions.complete(call, response);

@@ -208,7 +208,7 @@ pub(super) fn assemble(
         write_mode = raft.driver.policy().name(),
         loops = loops.inbox().loops(),
         compression_threads,
-        password_threads = member.authorizer.passwords.max_threads(),
+        password_threads = member.authorizer().passwords.max_threads(),
         offloads_peer_writes = links.peers.offloads_writes(),
         "configured threads"
     );
@@ -254,7 +254,7 @@ pub(super) fn assemble(
 fn connect_role_metrics(member: &Arc<Member>) {
     // The member owns the metrics.
     let weak = Arc::downgrade(member);
-    member.metrics.on_render(move |text| {
+    member.metrics().on_render(move |text| {
         let Some(member) = weak.upgrade() else { return };
         render_replicas(&member.replica_status(), text);
         if let Some(view) = member.witness_view() {
@@ -326,7 +326,7 @@ fn start_watchdog(
             stalled.disk_stalled();
         }
     });
-    let metrics = &member.metrics;
+    let metrics = member.metrics();
     let watched = vec![
         WatchedDisk { writes: Writes::Log, watch: log, stalls: metrics.disk_stalls_total.clone() },
         WatchedDisk {

@@ -58,8 +58,8 @@ impl BackupSetup {
         let Some(((prepared, _), tap)) = self.prepared.zip(self.tap) else { return Ok(None) };
         let status = member.status.clone();
         let backed_up = backup::Member {
-            cluster_id: member.cluster_id,
-            member_id: member.member_id,
+            cluster_id: member.cluster_id(),
+            member_id: member.member_id(),
             history_file: self.history_file,
             doubt: STALE_LEADER_ELECTIONS * config.cluster.election,
             role: Box::new(move || match status.leader() {
@@ -68,7 +68,7 @@ impl BackupSetup {
             }),
         };
         let backup = prepared.start(backed_up, tap).context("cannot start the backup thread")?;
-        member.metrics.attach_backup(&backup);
+        member.metrics().attach_backup(&backup);
         Ok(Some(backup))
     }
 }

@@ -89,7 +89,7 @@ impl ForceRequests {
     fn check_own_state(&self, member: &Member) -> Result<()> {
         if !is_learner(member) {
             ensure!(
-                member.members.witness().is_some(),
+                member.members().witness().is_some(),
                 "the member is not a learner and has no witness, as after it has been forced. If a voter has lost its \
                  quorum, use --force-new-cluster"
             );
@@ -98,7 +98,11 @@ impl ForceRequests {
                 "the member has a leader, so it needs no forcing. To replace a lost member, use `gravenctl member remove`"
             );
             ensure!(
-                !member.members.get().others(member.member_id).any(|peer| member.is_connected_to(peer.id)),
+                !member
+                    .members()
+                    .get()
+                    .others(member.member_id())
+                    .any(|peer| member.is_connected_to(peer.id)),
                 "the member is connected to its peer, which may have later writes. Repair the peer, or stop it first"
             );
         }
@@ -116,9 +120,9 @@ impl ForceRequests {
 
     /// Asks the peers and the backup. Returns lines that say what forcing loses.
     fn assess(&self, member: &Member, timeouts: &Timeouts) -> Result<String> {
-        let backup = BackupLookup::start(self.backup.clone(), member.cluster_id, timeouts.backup);
-        let identity = Identity { cluster_id: member.cluster_id, member_id: member.member_id };
-        match check_peers(&self.client, identity, &member.members.get(), timeouts.peers) {
+        let backup = BackupLookup::start(self.backup.clone(), member.cluster_id(), timeouts.backup);
+        let identity = Identity { cluster_id: member.cluster_id(), member_id: member.member_id() };
+        match check_peers(&self.client, identity, &member.members().get(), timeouts.peers) {
             Ok(()) => self.wait_until_leaderless(member)?,
             Err(unclear @ ClusterRuns::Unclear { .. }) => {
                 // Heartbeats prove that the cluster runs, so they are the better reason.
@@ -174,5 +178,5 @@ fn is_locked(request: &Path) -> bool {
 }
 
 fn is_learner(member: &Member) -> bool {
-    member.members.get().member(member.member_id).is_some_and(|own| own.is_learner)
+    member.members().get().member(member.member_id()).is_some_and(|own| own.is_learner)
 }

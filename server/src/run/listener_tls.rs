@@ -80,10 +80,10 @@ impl ListenerTls {
         for (endpoint, port, tls) in
             [(Endpoint::Client, "client", &self.clients), (Endpoint::Peer, "peer", &self.peers)]
         {
-            let counter = member.metrics.private.failed_handshakes_total.with_label_values(&[port]);
+            let counter = member.metrics().private.failed_handshakes_total.with_label_values(&[port]);
             if let Some(tls) = tls.clone() {
                 listeners.push((endpoint, Arc::clone(&tls)));
-                member.metrics.on_scrape(move |_| advance_counter(&counter, tls.failed_handshakes().total));
+                member.metrics().on_scrape(move |_| advance_counter(&counter, tls.failed_handshakes().total));
             }
         }
         member.health.tls.get_or_init(|| listeners);

@@ -157,12 +157,12 @@ impl Server {
             assembly::assemble(config, opened, client, Arc::new(authorizer), metrics, hosting)?;
         listener_tls.report_failures(&assembled.member);
         record.attach(config, &assembled.member, &assembled.data_dir);
-        let dropped = assembled.member.metrics.private.audit_dropped_lines_total.clone();
+        let dropped = assembled.member.metrics().private.audit_dropped_lines_total.clone();
         let audit = audit.map(|file| AuditWriter::start(file, dropped)).transpose()?;
         let mut server = Server::run_loops(config, assembled, loops, audit, sockets.of_clients(), record)?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
-        start_log::now_serving(config, server.assembled.member.member_id);
+        start_log::now_serving(config, server.assembled.member.member_id());
         server.assembled.wait_until_ready(config, || {
             server.loops.listen(sockets.share(Audience::Clients, &listener_tls)?);
             Ok(())
@@ -197,7 +197,7 @@ impl Server {
         record: &Arc<RecordedRun>,
     ) -> Result<Server> {
         let mut router = Router::for_member(Arc::clone(&assembled.member), config.clients.http.clone());
-        router.call_log = audit::call_log(audit.as_ref(), Arc::clone(&assembled.member.authorizer));
+        router.call_log = audit::call_log(audit.as_ref(), Arc::clone(assembled.member.authorizer()));
         let services =
             Arc::new(if config.clients.console { router.with_console(&config.clients) } else { router });
         let (tracer, exporter) = match &config.traces {
@@ -209,7 +209,7 @@ impl Server {
             }
             None => (None, None),
         };
-        let unsent_bytes = assembled.member.budget.limit();
+        let unsent_bytes = assembled.member.budget().limit();
         let options = Options { tracer, unsent_bytes, ..sockets::options(config) };
         let test_moves = std::env::var("GRAVEN_TEST_MOVES").ok().filter(|_| cfg!(debug_assertions));
         let loops = match test_moves.and_then(|turns| turns.parse().ok()) {
@@ -217,7 +217,7 @@ impl Server {
             Some(turns) => loops.moving_connections(turns),
             None => loops.following_load(),
         };
-        let loops = loops.start(options, Vec::new(), services, assembled.member.metrics.front())?;
+        let loops = loops.start(options, Vec::new(), services, assembled.member.metrics().front())?;
         Ok(Server {
             loops,
             audit,
@@ -263,7 +263,7 @@ impl Server {
         crate::tasks::clear_checkpoints_before_stop(&self.assembled.member);
         self.assembled.member.transfer_leadership_before_stop();
         // A defragmentation may take minutes, so do not wait for it.
-        self.assembled.member.defragments.close();
+        self.assembled.member.defragments().close();
         self.loops.stop(self.grace);
         drop(self.audit);
         self.assembled.member.settle_witness_before_stop();

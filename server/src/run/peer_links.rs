@@ -132,9 +132,9 @@ impl PeerLinks {
 
     /// A member that has not applied its own addition yet knows its role from the list with which it has joined.
     pub(super) fn is_learner(&self, member: &Member) -> bool {
-        let membership = member.members.get();
-        let joined_as = || self.first.members.iter().find(|known| known.id == member.member_id);
-        membership.member(member.member_id).or_else(joined_as).is_some_and(|known| known.is_learner)
+        let membership = member.members().get();
+        let joined_as = || self.first.members.iter().find(|known| known.id == member.member_id());
+        membership.member(member.member_id()).or_else(joined_as).is_some_and(|known| known.is_learner)
     }
 
     /// A peer may report this member's removal before these changes of its log are applied.

@@ -97,22 +97,23 @@ pub(super) fn wait(
     if check_is_due {
         check_initial_hashes(member, timeout)?;
     }
-    start_log::published(config, Identity { cluster_id: member.cluster_id, member_id: member.member_id });
+    start_log::published(config, Identity { cluster_id: member.cluster_id(), member_id: member.member_id() });
     Ok(())
 }
 
 /// A member publishes its name only once it has caught up, so this state is one that it could serve before.
 pub(crate) fn can_serve_alone(member: &Member) -> bool {
     fault!(ReplicaFault::WaitsForLeader, return member.status.leader() != 0);
-    let is_published = member.members.get().member(member.member_id).is_some_and(|own| !own.name.is_empty());
+    let is_published =
+        member.members().get().member(member.member_id()).is_some_and(|own| !own.name.is_empty());
     member.is_replica() && is_published && !member.status.is_recovering()
 }
 
 fn receives_long_snapshot(member: &Member) -> bool {
     member
-        .metrics
+        .metrics()
         .transfers
-        .receiving_since(member.member_id)
+        .receiving_since(member.member_id())
         .is_some_and(|began| began.elapsed() >= EARLY_CLIENTS_DELAY)
 }
 
@@ -124,8 +125,8 @@ fn waits_for_peer(member: &Member) -> bool {
 /// Warns if the cluster lists other peer URLs than the member advertises. It keeps them, because they may come from
 /// `member update`. Returns false if the member is not listed yet.
 fn compare_peer_urls(config: &Config, member: &Member) -> bool {
-    let membership = member.members.get();
-    let Some(known) = membership.member(member.member_id) else { return false };
+    let membership = member.members().get();
+    let Some(known) = membership.member(member.member_id()) else { return false };
     let (mut listed, advertised) = (known.peer_urls.clone(), config.cluster.peer_urls.join(","));
     listed.sort();
     // The flag may be left out after the first start.
@@ -135,7 +136,7 @@ fn compare_peer_urls(config: &Config, member: &Member) -> bool {
             initial_advertise_peer_urls = advertised,
             "the cluster lists other peer URLs for this member than it advertises, and peers dial the listed ones; to \
              change them: gravenctl member update {:x} --peer-urls {advertised}",
-            member.member_id
+            member.member_id()
         );
     }
     true
@@ -146,7 +147,7 @@ fn compare_peer_urls(config: &Config, member: &Member) -> bool {
 fn check_hashes_before_raft(config: &Config, member: &Arc<Member>) -> Result<bool> {
     // Without a live key, the hash differs from a peer's cached hash of a compaction at this revision.
     let has_keys = {
-        let view = member.reader.view();
+        let view = member.reader().view();
         view.count(&KeyRange::all(), view.revision())? > 0
     };
     Ok(has_keys && !is_single_member(member) && check_initial_hashes(member, 2 * config.cluster.election)?)
@@ -162,8 +163,8 @@ pub(crate) fn not_ready_reason(
     // Read first, because these entries may change the membership. With a full disk, no read index is available.
     let has_applied_log =
         member.status.has_applied_initial_log() || matches!(member.reads.read_index(), ReadGate::Now);
-    let membership = member.members.get();
-    let is_published = membership.member(member.member_id).is_some_and(|known| {
+    let membership = member.members().get();
+    let is_published = membership.member(member.member_id()).is_some_and(|known| {
         // A single member with a full disk cannot publish new URLs, and needs a client to delete data.
         let has_urls =
             known.client_urls == client_urls || is_single_member(member) && !known.client_urls.is_empty();
@@ -184,8 +185,8 @@ pub(crate) fn not_ready_reason(
 
 /// Whether the member is a quorum by itself.
 fn is_single_member(member: &Member) -> bool {
-    matches!(member.members.get().members.as_slice(), [only] if only.id == member.member_id)
-        && member.members.witness().is_none()
+    matches!(member.members().get().members.as_slice(), [only] if only.id == member.member_id())
+        && member.members().witness().is_none()
 }
 
 fn has_caught_up(member: &Member, timeout: Duration) -> bool {

@@ -37,7 +37,7 @@ impl ReplicaFile {
     /// Without a valid file, the age is unknown until the replica reaches a leader.
     pub(crate) fn load(path: PathBuf, member: &Member) -> ReplicaFile {
         let stored = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice::<Contents>(&bytes).ok());
-        let contents = stored.filter(|stored| stored.member_id == member.member_id).unwrap_or_default();
+        let contents = stored.filter(|stored| stored.member_id == member.member_id()).unwrap_or_default();
         member.set_diverged(contents.is_diverged);
         for (index, time) in contents.complete.into_iter().flatten() {
             // The committed entries are applied before any client is accepted.
@@ -58,7 +58,7 @@ impl ReplicaFile {
         });
         if member.is_replica() && (is_due || is_diverged != self.contents.is_diverged) {
             let complete = [self.contents.complete[1], latest];
-            self.contents = Contents { member_id: member.member_id, is_diverged, complete };
+            self.contents = Contents { member_id: member.member_id(), is_diverged, complete };
             self.saved = Some((member.now(), has_leader));
             let bytes = serde_json::to_vec(&self.contents).expect("it is plain data");
             if let Err(error) = files::write_atomic(&self.path, 0o600, &bytes) {

@@ -19,17 +19,17 @@ pub(super) fn start(
     member: &Member,
     data_dir: &DataDir,
 ) -> Result<usage::StatisticsUpdater> {
-    let statistics = Arc::clone(&member.metrics.statistics);
+    let statistics = Arc::clone(&member.metrics().statistics);
     if !config.clients.count_requests {
         statistics.stop_counting_requests();
     }
     let path = data_dir.member().resolve(&data_dir.member().path().join(REVISION_TIMES))?;
-    let file = (path, [member.cluster_id, member.member_id]);
+    let file = (path, [member.cluster_id(), member.member_id()]);
     let reads = member.reads.clone();
     let read_index = Box::new(move || start_read_index(&reads));
-    let activity = Arc::clone(&member.activity);
+    let activity = Arc::clone(member.activity());
     let last_idle = Box::new(move || activity.last_idle_ms());
-    Ok(usage::StatisticsUpdater::open(statistics, member.reader.clone(), file, read_index, last_idle))
+    Ok(usage::StatisticsUpdater::open(statistics, member.reader().clone(), file, read_index, last_idle))
 }
 
 /// Starts a ReadIndex request that confirms the time of a revision. `None` if the member needs no confirmation.

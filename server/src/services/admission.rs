@@ -177,7 +177,7 @@ impl Admission<'_> {
 
     #[inline]
     fn exceeds_quota(&self, request: &(impl QuotaCost + Puts)) -> bool {
-        !self.member.quota.has_capacity(self.member.quota_cost(request))
+        !self.member.quota().has_capacity(self.member.quota_cost(request))
             && self.attempt != Attempt::AfterQuota
     }
 
@@ -209,7 +209,7 @@ impl Admission<'_> {
         let Admission { member, call, .. } = self;
         if member.limiter.is_active()
             && let Ok(caller) =
-                member.authorizer.admit(Credentials::of(call), access(request), &member.reader)
+                member.authorizer().admit(Credentials::of(call), access(request), member.reader())
         {
             return member.check_write(call, &caller, request);
         }
@@ -243,13 +243,13 @@ impl Admission<'_> {
         }
         let access = access(&admitted.request);
         // A token may date from after authentication was enabled, which this member does not know yet.
-        if self.member.authorizer.is_enabled() || self.call.metadata.token().is_some() {
+        if self.member.authorizer().is_enabled() || self.call.metadata.token().is_some() {
             admitted.caller = self.authorize(access)?;
         }
         if matches!(access, Access::DeleteRange(_) | Access::Txn(_)) {
             self.fetch_deleted_keys(access)?;
         }
-        if !matches!(access, Access::Range(_)) && self.member.reader.is_cold() {
+        if !matches!(access, Access::Range(_)) && self.member.reader().is_cold() {
             self.fetch_written_keys(access)?;
         }
         mem::swap(&mut admitted.bytes, &mut self.request);
@@ -261,13 +261,13 @@ impl Admission<'_> {
         let Admission { member, ref call, request: ref bytes, attempt, .. } = *self;
         let credentials = Credentials::of(call);
         let admitted = match member
-            .reader
-            .if_cached(|view| member.authorizer.admit_in_view(credentials, access, view))
+            .reader()
+            .if_cached(|view| member.authorizer().admit_in_view(credentials, access, view))
         {
             Ok(admitted) => admitted,
             Err(not_cached) => {
                 self.fetch_pages(not_cached)?;
-                member.authorizer.admit(credentials, access, &member.reader)
+                member.authorizer().admit(credentials, access, member.reader())
             }
         };
         let admitted = admitted.map_err(|failure| member.status_of(failure));
@@ -287,17 +287,17 @@ impl Admission<'_> {
             }
             Err(status) => {
                 let method = call.metadata.extension().unwrap_or(call.method.name());
-                if let Some(caller) = member.authorizer.caller(credentials) {
+                if let Some(caller) = member.authorizer().caller(credentials) {
                     usage::note_user(call.id, caller.name());
                 }
-                member.authorizer.log_denial(credentials, method, call.address, &status);
+                member.authorizer().log_denial(credentials, method, call.address, &status);
                 ControlFlow::Break(alarm_error_or(member, call.method, bytes.clone(), status).into())
             }
         }
     }
 
     fn fetch_deleted_keys(&self, access: Access<'_>) -> ControlFlow<Outcome> {
-        match self.member.reader.if_cached(|view| count_deleted_keys(view, access)) {
+        match self.member.reader().if_cached(|view| count_deleted_keys(view, access)) {
             Ok(()) => ControlFlow::Continue(()),
             Err(not_cached) => self.fetch_pages(not_cached),
         }
@@ -315,8 +315,8 @@ impl Admission<'_> {
         let Admission { member, ref call, request: ref bytes, attempt, .. } = *self;
         if attempt == Attempt::First
             && bytes.len() <= MAX_FETCHED_WRITE_BYTES
-            && let Some(operation) = uncached_write(&member.reader, access)
-            && member.fetch.has_idle_thread()
+            && let Some(operation) = uncached_write(member.reader(), access)
+            && member.fetch().has_idle_thread()
         {
             let (body, next) = (bytes.clone(), Attempt::AfterFetch(1));
             let fetch = move |reader: &Reader| fetch_write(reader, operation, body);

@@ -106,7 +106,7 @@ fn propose_hashed(
         tracing::warn!("a new password has fewer than {ADVISED_PASSWORD_CHARS} characters");
     }
     let taken = member.run_on_password_thread(call.id, move |member| {
-        let request = request(STANDARD.encode(member.authorizer.passwords.hash(&password)?));
+        let request = request(STANDARD.encode(member.authorizer().passwords.hash(&password)?));
         Ok(move |member: &Arc<Member>| member.propose_deferred(waiter, &caller, operation, &request))
     });
     match taken {
@@ -134,7 +134,7 @@ pub(super) fn authenticate(
                 let read_index = read_index.map_err(read_rejection);
                 owned.resume_on_loop(waiting.call, move |member| {
                     if let Err(status) = read_index.and_then(|_| log_in(member, waiting, &request, from)) {
-                        member.completions.complete(waiting.call, Err(status));
+                        member.completions().complete(waiting.call, Err(status));
                     }
                 });
             });
@@ -149,8 +149,8 @@ fn log_in(
     request: &AuthenticateRequest,
     from: Option<IpAddr>,
 ) -> Result<(), Status> {
-    let policy = member.authorizer.policy();
-    let passwords = &member.authorizer.passwords;
+    let policy = member.authorizer().policy();
+    let passwords = &member.authorizer().passwords;
     if !policy.enabled {
         return Err(grpc::AUTH_NOT_ENABLED);
     }
@@ -170,7 +170,7 @@ fn log_in(
     let queued = Arc::clone(&login);
     if !passwords.run(move || verify_password(&owned, queued)) {
         for LoginWaiter { call, .. } in passwords.abandon(&login) {
-            member.completions.complete(call, Err(grpc::REQUEST_TOO_MANY_REQUESTS));
+            member.completions().complete(call, Err(grpc::REQUEST_TOO_MANY_REQUESTS));
         }
     }
     Ok(())
@@ -178,17 +178,17 @@ fn log_in(
 
 /// Runs in the queue for passwords.
 fn verify_password(member: &Arc<Member>, login: Arc<LoginRequest>) {
-    let (result, all) = member.authorizer.passwords.verify(&login);
+    let (result, all) = member.authorizer().passwords.verify(&login);
     for waiting in all {
         let login = Arc::clone(&login);
         match &result {
             // Sign here, so that the caller does not queue for a second thread.
-            Ok(()) if member.authorizer.token_prefix().is_none() => {
+            Ok(()) if member.authorizer().token_prefix().is_none() => {
                 let response = signed_token(member, login.name(), login.password_id());
-                member.completions.complete(waiting.call, response);
+                member.completions().complete(waiting.call, response);
             }
             Ok(()) => member.resume_on_loop(waiting.call, move |member| issue_token(member, waiting, &login)),
-            Err(status) => member.completions.complete(waiting.call, Err(status.clone())),
+            Err(status) => member.completions().complete(waiting.call, Err(status.clone())),
         }
     }
 }
@@ -198,11 +198,11 @@ fn verify_password(member: &Arc<Member>, login: Arc<LoginRequest>) {
 fn issue_token(member: &Arc<Member>, waiting: LoginWaiter, login: &LoginRequest) {
     let LoginWaiter { call, since } = waiting;
     let (name, password) = (Arc::clone(login.name()), login.password_id());
-    let Some(simple_token) = member.authorizer.token_prefix() else {
+    let Some(simple_token) = member.authorizer().token_prefix() else {
         let owned = Arc::clone(member);
-        let sign = move || owned.completions.complete(call, signed_token(&owned, &name, password));
-        if !member.authorizer.passwords.run_signing(sign) {
-            member.completions.complete(call, Err(grpc::REQUEST_TOO_MANY_REQUESTS));
+        let sign = move || owned.completions().complete(call, signed_token(&owned, &name, password));
+        if !member.authorizer().passwords.run_signing(sign) {
+            member.completions().complete(call, Err(grpc::REQUEST_TOO_MANY_REQUESTS));
         }
         return;
     };
@@ -214,11 +214,11 @@ fn issue_token(member: &Arc<Member>, waiting: LoginWaiter, login: &LoginRequest)
 
 /// Signs a token at the current auth revision, unless the password changed after it was verified.
 fn signed_token(member: &Member, name: &str, password: u64) -> Result<Frame, Status> {
-    let policy = member.authorizer.policy();
+    let policy = member.authorizer().policy();
     if policy.user(name).is_none_or(|user| user.password_id() != password) {
         return Err(grpc::AUTH_OLD_REVISION);
     }
-    let token = member.authorizer.sign(name, policy.revision)?;
+    let token = member.authorizer().sign(name, policy.revision)?;
     let response = AuthenticateResponse { header: Some(member.header_now()), token };
     Ok(Frame::encode(&response, &mut BytesMut::new()))
 }

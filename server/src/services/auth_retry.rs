@@ -51,7 +51,7 @@ pub(super) fn retry_after<F: Future<Output = Result<(), Status>> + Send + 'stati
     member.tasks.spawn_for_call(id, async move {
         match wait.await {
             Ok(()) => owned.resume_on_loop(id, move |member| retry(member, None)),
-            Err(status) => owned.completions.complete(id, Err(status)),
+            Err(status) => owned.completions().complete(id, Err(status)),
         }
     });
     pending(member, call.method)
@@ -67,11 +67,11 @@ pub(super) fn retry_after_fetch(
     fetch: impl FnOnce(&engine::Reader) + Send + 'static,
 ) -> Outcome {
     let (owned, id, retry) = (Arc::clone(member), call.id, retry_of(call, request, attempt));
-    member.fetch.suspend(id);
-    member.fetch.run(Some(id), move || {
-        fetch(&owned.reader);
+    member.fetch().suspend(id);
+    member.fetch().run(Some(id), move || {
+        fetch(owned.reader());
         owned.resume_on_loop(id, move |member| {
-            if member.fetch.resume(id) {
+            if member.fetch().resume(id) {
                 retry(member, None);
             }
         });
@@ -94,7 +94,7 @@ pub(super) fn retry_of(
         let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
         let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
         if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt, resumed }) {
-            member.completions.complete(id, response);
+            member.completions().complete(id, response);
         }
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn member_add(
         let id = member.unused_member_id(&peer_urls);
         let new = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
         member.add_member(&new).await?;
-        let members = member.members.get().listed();
+        let members = member.members().get().listed();
         Ok(MemberAddResponse { header: Some(member.header(0)), member: Some(listed(&new)), members })
     })
 }
@@ -54,7 +54,7 @@ pub(super) fn member_remove(
 ) -> Outcome {
     member.respond_from_task(call.id, async move |member| {
         member.remove_member(admitted.request.id).await?;
-        let mut members = member.members.get().listed();
+        let mut members = member.members().get().listed();
         members.retain(|listed| listed.id != admitted.request.id);
         Ok(MemberRemoveResponse { header: Some(member.header(0)), members })
     })
@@ -67,7 +67,7 @@ pub(super) fn member_update(
 ) -> Outcome {
     member.respond_from_task(call.id, async move |member| {
         member.update_member(admitted.request.id, peer_urls(&admitted.request.peer_urls)?).await?;
-        Ok(MemberUpdateResponse { header: Some(member.header(0)), members: member.members.get().listed() })
+        Ok(MemberUpdateResponse { header: Some(member.header(0)), members: member.members().get().listed() })
     })
 }
 
@@ -98,6 +98,6 @@ pub(super) fn member_list(
 }
 
 fn member_list_response(member: &Member, buffer: &mut BytesMut) -> Frame {
-    let members = member.members.get().listed();
+    let members = member.members().get().listed();
     Frame::encode(&MemberListResponse { header: Some(member.header(0)), members }, buffer)
 }

@@ -9,7 +9,7 @@ use crate::descriptors;
 pub(super) fn vars(member: &Member) -> String {
     let status = &member.status;
     let hex = |id: u64| format!("{id:x}");
-    let (id, commit) = (hex(member.member_id), status.commit());
+    let (id, commit) = (hex(member.member_id()), status.commit());
     let state = if status.is_leader() { "StateLeader" } else { "StateFollower" };
     // Only a leader reports progress. It has voted for itself, and only its own progress is shown, at the commit index.
     let (vote, progress) = match status.is_leader() {

@@ -32,10 +32,10 @@ const CHECKS_LIFETIME: Duration = Duration::from_secs(10);
 pub(super) fn read(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<RecordRequest>) -> Outcome {
     let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
     member.respond_from_task(call.id, async move |member| {
-        let readable = member.authorizer.readable(&admitted.caller)?;
+        let readable = member.authorizer().readable(&admitted.caller)?;
         let root_token = token.as_deref().filter(|_| readable.is_none());
         let members = records(&member, &admitted.request, &Scope::new(readable), root_token).await;
-        member.authorizer.confirm(&admitted.caller)?;
+        member.authorizer().confirm(&admitted.caller)?;
         Ok(RecordResponse { header: Some(member.header_now()), members })
     })
 }
@@ -47,8 +47,8 @@ pub(super) async fn records(
     scope: &Scope,
     root_token: Option<&str>,
 ) -> Vec<RecordedMember> {
-    let (membership, mut requests) = (member.members.get(), JoinSet::new());
-    for id in membership.others(member.member_id).map(|peer| peer.id).filter(|_| request.all_members) {
+    let (membership, mut requests) = (member.members().get(), JoinSet::new());
+    for id in membership.others(member.member_id()).map(|peer| peer.id).filter(|_| request.all_members) {
         let member = Arc::clone(member);
         let mut request = Request::post(RECORD_PATH).body(request.encode_to_vec());
         // A connected peer receives all data anyway. Anybody may listen at the URL of another one.
@@ -59,7 +59,7 @@ pub(super) async fn records(
     }
     let own = own_record(member, request).await;
     let mut found: HashMap<_, _> = requests.join_all().await.into_iter().collect();
-    found.insert(member.member_id, own);
+    found.insert(member.member_id(), own);
     let listed = membership.members.iter().filter_map(|listed| {
         let mut record =
             RecordedMember { id: listed.id, name: listed.name.clone(), ..found.remove(&listed.id)? };
@@ -84,7 +84,7 @@ pub(super) async fn record_for_peer(member: &Arc<Member>, http: &HttpRequest) ->
 pub(super) fn peer_may_see_names(member: &Member, http: &HttpRequest) -> bool {
     let is_root = Metadata::from_http(http).is_ok_and(|metadata| {
         let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), member.now());
-        member.authorizer.admit(credentials, Access::Admin, &member.reader).is_ok()
+        member.authorizer().admit(credentials, Access::Admin, member.reader()).is_ok()
     });
     is_root || member.health.settings().peers_need_certificates
 }
@@ -102,11 +102,11 @@ async fn record_of(member: &Member, id: u64, request: Request) -> Result<Recorde
 
 async fn own_record(member: &Arc<Member>, request: &RecordRequest) -> RecordedMember {
     let Some(recording) = member.health.recording.get() else {
-        return RecordedMember { id: member.member_id, ..missing(format!("it {NO_RECORDER}")) };
+        return RecordedMember { id: member.member_id(), ..missing(format!("it {NO_RECORDER}")) };
     };
     let read = async {
         let permit = Arc::clone(&recording.reading).acquire_owned().await.ok()?;
-        let (record, statistics) = (Arc::clone(&recording.record), Arc::clone(&member.metrics.statistics));
+        let (record, statistics) = (Arc::clone(&recording.record), Arc::clone(&member.metrics().statistics));
         let (request, reading) = (request.clone(), member.read_figures(recording));
         let read = move || {
             let _permit = permit;
@@ -122,7 +122,7 @@ async fn own_record(member: &Arc<Member>, request: &RecordRequest) -> RecordedMe
         checks.unwrap_or_else(|| vec![StartCheck { name: "timeout".to_owned(), ..StartCheck::default() }])
     });
     RecordedMember {
-        id: member.member_id,
+        id: member.member_id(),
         start_checks: checks,
         backup_flags: recording.backup_flags.clone(),
         ..record.flatten().unwrap_or_else(|| missing("it could not read its record in time".to_owned()))

@@ -12,7 +12,7 @@ use crate::Member;
 
 /// Returns the error of an active alarm if etcd would return that first, and otherwise `rejection`.
 pub(super) fn alarm_error_or(member: &Member, method: Method, request: Bytes, rejection: Status) -> Status {
-    let active = member.alarms.get();
+    let active = member.alarms().get();
     let permission_errors = [grpc::USER_EMPTY, grpc::PERMISSION_DENIED, grpc::AUTH_OLD_REVISION];
     if active.all().is_empty() || !permission_errors.contains(&rejection) {
         return rejection;

@@ -87,7 +87,7 @@ pub(super) fn rejection(options: &HttpOptions, request: &HttpRequest) -> Option<
 }
 
 fn is_auth_enabled(member: &Member) -> bool {
-    member.authorizer.policy().enabled
+    member.authorizer().policy().enabled
 }
 
 fn host(request: &HttpRequest) -> String {
@@ -141,7 +141,7 @@ fn cors(options: &HttpOptions, request: &HttpRequest) -> Vec<(&'static str, Stri
 fn serve_endpoint(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     match (request.path.as_str(), request.method.as_str()) {
         ("/metrics", "GET" | "HEAD") => {
-            let mut response = HttpResponse::text(200, member.metrics.render());
+            let mut response = HttpResponse::text(200, member.metrics().render());
             response.content_type = Metrics::CONTENT_TYPE.into();
             response.into()
         }

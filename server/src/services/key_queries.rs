@@ -62,7 +62,7 @@ pub(super) fn deletions(
     let owned = Arc::clone(member);
     let times = move |revisions| {
         let request = RevisionTimesRequest { revisions, times_ms: Vec::new() };
-        owned.metrics.statistics.revision_times(&request, &owned.reader).1.times
+        owned.metrics().statistics.revision_times(&request, owned.reader()).1.times
     };
     query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
         Ok(DeletionsResponse {
@@ -90,16 +90,16 @@ where
     Q: AsyncFnOnce(Contents<'_>, &[KeyRange], Pacer, Option<ResponseHeader>) -> Result<R, engine::Error>,
     Q: Send + 'static,
 {
-    let readable = match member.authorizer.readable(&caller) {
+    let readable = match member.authorizer().readable(&caller) {
         Ok(readable) => readable.unwrap_or_else(|| vec![KeyRange::all()]),
         Err(status) => return status.into(),
     };
     let id = call.id;
     member.spawn_long_read(id, Start::InOrder, move |member| async move {
-        let (view, pacer) = (member.reader.view().for_random_reads(), Pacer::new(member.metrics.front()));
+        let (view, pacer) = (member.reader().view().for_random_reads(), Pacer::new(member.metrics().front()));
         let response = query(view.contents(), &readable, pacer, Some(member.header(view.revision()))).await;
         let response = response.map_err(|error| member.status_of(error.into())).and_then(|response| {
-            member.authorizer.confirm(&caller)?;
+            member.authorizer().confirm(&caller)?;
             Ok(Frame::encode(&response, &mut BytesMut::new()))
         });
         member.complete_long_read(id, response);

@@ -60,7 +60,7 @@ pub(super) fn delete_range(
         tracing_spans::delete_range(&admitted.request)
     });
     let Admitted { request, bytes, caller, .. } = admitted;
-    if let Err(failure) = request.check_room(|| member.reader.view()) {
+    if let Err(failure) = request.check_room(|| member.reader().view()) {
         return member.status_of(failure).into();
     }
     let (operation, bytes) = (Operation::DeleteRange, request.canonical(&bytes));
@@ -74,18 +74,18 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
     tracing_spans::begin(call.metadata.span(), "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
     if !request.is_read_only() {
         if let Err(status) = check_kept_keys(&request)
-            && member.members.may_have_etcd(member.member_id)
+            && member.members().may_have_etcd(member.member_id())
         {
             return status.into();
         }
         // An outdated etcd would apply it in spite of the alarm.
         if request.has_only_nested_puts()
-            && member.alarms.get().any(AlarmType::Nospace)
-            && member.members.may_have_outdated_etcd()
+            && member.alarms().get().any(AlarmType::Nospace)
+            && member.members().may_have_outdated_etcd()
         {
             return grpc::NO_SPACE.into();
         }
-        if let Err(failure) = request.check_room(|| member.reader.view()) {
+        if let Err(failure) = request.check_room(|| member.reader().view()) {
             return member.status_of(failure).into();
         }
         if let Err(status) = member.admit_write(&call, &caller, &request) {

@@ -53,7 +53,7 @@ pub(super) fn time_to_live(
     };
     if member.can_read_locally() {
         let read = move |member: &Member| {
-            let view = member.reader.view().for_random_reads();
+            let view = member.reader().view().for_random_reads();
             Ok(response(member, member.local_time_to_live(request, &view)?))
         };
         return match request.keys {
@@ -66,7 +66,7 @@ pub(super) fn time_to_live(
         // The leader may return keys that admission did not check.
         for key in found.iter().flat_map(|found| &found.keys) {
             let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-            let allowed = member.authorizer.recheck(&caller, Access::Range(&range), &member.reader);
+            let allowed = member.authorizer().recheck(&caller, Access::Range(&range), member.reader());
             allowed.map_err(|failure| member.status_of(failure))?;
         }
         Ok(response(&member, found))
@@ -75,7 +75,7 @@ pub(super) fn time_to_live(
 
 pub(super) fn leases(member: &Arc<Member>, call: Call<'_>, _: Admitted<LeaseLeasesRequest>) -> Outcome {
     member.respond_from_read_thread(call.id, |member| {
-        let leases = member.lessor.list().into_iter().map(|id| LeaseStatus { id }).collect();
+        let leases = member.lessor().list().into_iter().map(|id| LeaseStatus { id }).collect();
         Ok(LeaseLeasesResponse { header: Some(member.header_now()), leases })
     })
 }

@@ -62,7 +62,7 @@ fn set_for(
         Ok(pb::SetLimitResponse {
             header: Some(member.header_now()),
             limit: member.limiter.status(&target, member.now()),
-            may_have_etcd: member.members.may_have_etcd(member.member_id),
+            may_have_etcd: member.members().may_have_etcd(member.member_id()),
             accepts_unnamed_clients: is_unnamed && target.client().is_some(),
         })
     })
@@ -124,17 +124,17 @@ async fn current_versions(
     member.catch_up().await?;
     // The member proposes as root, so apply does not check the caller.
     member
-        .authorizer
-        .recheck(caller, Access::Admin, &member.reader)
+        .authorizer()
+        .recheck(caller, Access::Admin, member.reader())
         .map_err(|failure| member.status_of(failure))?;
-    Ok(StoredLimit::versions(&member.authorizer.policy(), target))
+    Ok(StoredLimit::versions(&member.authorizer().policy(), target))
 }
 
 /// Repeats until the version that holds has the bounds, because a concurrent change may take the same number.
 async fn store(member: &Member, caller: &Caller, limit: Limit) -> Result<(), Status> {
     // A change of roles makes clients with a JWT log in again, so expired roles stay until there is one anyway.
     current_versions(member, caller, &limit.target).await?;
-    let expired = StoredLimit::expired(&member.authorizer.policy(), member.environment.unix_time());
+    let expired = StoredLimit::expired(&member.authorizer().policy(), member.environment.unix_time());
     for versions in expired.iter().take(MAX_DELETED_EXPIRED) {
         delete(member, versions).await?;
     }
@@ -143,7 +143,7 @@ async fn store(member: &Member, caller: &Caller, limit: Limit) -> Result<(), Sta
         let Some(next) = StoredLimit::next(&versions, &limit) else {
             return delete(member, &StoredLimit::obsolete(versions, &limit)).await;
         };
-        if versions.is_empty() && limit_roles(&member.authorizer.policy()).count() >= MAX_LIMITS {
+        if versions.is_empty() && limit_roles(&member.authorizer().policy()).count() >= MAX_LIMITS {
             return Err(Status::new(
                 Code::OutOfRange,
                 format!("graven: a cluster has at most {MAX_LIMITS} limits"),

@@ -32,7 +32,7 @@ struct Object {
 pub(super) async fn check_kubernetes(member: &Arc<Member>, target: &Target) -> Result<(), Status> {
     let (owned, copy) = (Arc::clone(member), target.clone());
     let search = move || {
-        let view = owned.reader.view().for_random_reads();
+        let view = owned.reader().view().for_random_reads();
         match copy.client() {
             Some(name) => risk_of_client(&owned, &view, &String::from_utf8_lossy(name)),
             None => risk_of_keys(&view, &copy)?.map(|risk| with_advice(&view, &copy, risk)).transpose(),
@@ -159,8 +159,8 @@ fn risk_of_client(member: &Member, view: &View, name: &str) -> Result<Option<Str
         limit: 1000,
         ..Default::default()
     };
-    let rows = member.metrics.statistics.traffic(&request, &Scope::ROOT).rows;
-    let (policy, place) = (member.authorizer.policy(), quote(root));
+    let rows = member.metrics().statistics.traffic(&request, &Scope::ROOT).rows;
+    let (policy, place) = (member.authorizer().policy(), quote(root));
     let may_read = |key: &[u8]| match policy.readable(Principal { name, revision: policy.revision }) {
         Ok(Some(ranges)) => ranges.iter().any(|range| range.contains(key)),
         readable => readable.is_ok(),

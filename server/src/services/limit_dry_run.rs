@@ -42,10 +42,10 @@ pub(super) fn dry_run(
         let work = move || {
             let sizes = if with_sizes { sizes(&owned, &limit, &task) } else { Ok(Vec::new()) };
             let covers = |user: &str, key: &[u8]| limit.target.covers(user, key);
-            (sizes, owned.metrics.statistics.traffic_steps(RECENT_SECONDS, covers))
+            (sizes, owned.metrics().statistics.traffic_steps(RECENT_SECONDS, covers))
         };
         let (sizes, (steps, step_seconds)) = member.run_blocking(work).await.ok_or(grpc::STOPPED)?;
-        member.authorizer.confirm(&caller)?;
+        member.authorizer().confirm(&caller)?;
         Ok(pb::DryRunLimitResponse {
             header: Some(member.header_now()),
             steps,
@@ -57,11 +57,11 @@ pub(super) fn dry_run(
 }
 
 fn sizes(member: &Member, limit: &Limit, task: &Weak<()>) -> Result<Vec<pb::LimitUsage>, Status> {
-    let mut pacer = Pacer::new(member.metrics.front());
+    let mut pacer = Pacer::new(member.metrics().front());
     let pause = || {
         pacer.pause();
         if task.strong_count() == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    let sizes = largest_sizes(limit, &member.reader.view(), pause);
+    let sizes = largest_sizes(limit, &member.reader().view(), pause);
     sizes.map_err(|error| member.status_of(error.into()))?.ok_or(grpc::TIMEOUT)
 }

@@ -28,15 +28,15 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusRequest>) -> Outcome {
     let leader = member.status.leader();
-    let membership = member.members.get();
+    let membership = member.members().get();
     let no_leader = (leader == 0).then(|| grpc::NO_LEADER.message.into_owned());
     let is_unready_learner = member.availability.is_unready_learner();
     let not_ready = is_unready_learner.then(|| crate::member::LEARNER_NOT_READY.message.into_owned());
-    let alarms = member.alarms.get();
-    let (file_bytes, in_use_bytes) = member.sizes.uncompressed_file_and_in_use_bytes();
+    let alarms = member.alarms().get();
+    let (file_bytes, in_use_bytes) = member.sizes().uncompressed_file_and_in_use_bytes();
     let response = StatusResponse {
         header: Some(member.header_now()),
-        version: member.members.options().version.clone(),
+        version: member.members().options().version.clone(),
         db_size: file_bytes.max(MIN_FILE_BYTES).cast_signed(),
         leader,
         raft_index: member.status.commit(),
@@ -50,7 +50,7 @@ pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusReq
         db_size_in_use: in_use_bytes.max(MIN_FILE_BYTES).cast_signed(),
         is_learner: is_unready_learner || member.status.is_learner(),
         storage_version: membership.storage_version().unwrap_or_default(),
-        db_size_quota: member.quota.bytes(),
+        db_size_quota: member.quota().bytes(),
         downgrade_info: Some(DowngradeInfo {
             enabled: membership.downgrade.is_some(),
             target_version: membership.downgrade.clone().unwrap_or_default(),
@@ -88,7 +88,7 @@ pub(super) fn downgrade(
     };
     member.respond_from_task(call.id, async move |member| {
         member.catch_up().await?;
-        let membership = member.members.get();
+        let membership = member.members().get();
         target.map_or(Ok(()), |target| membership.may_downgrade(target))?;
         // In etcd, canceling without a downgrade in progress is not an error.
         if action != DowngradeAction::Validate && target.is_some() != membership.downgrade.is_some() {
@@ -101,7 +101,7 @@ pub(super) fn downgrade(
 
 /// Even listing alarms goes through the log, as in etcd.
 pub(super) fn alarm(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<AlarmRequest>) -> Outcome {
-    if let Err(status) = member.members.get().may_propose_alarm(&admitted.request) {
+    if let Err(status) = member.members().get().may_propose_alarm(&admitted.request) {
         return status.into();
     }
     member.propose(
@@ -114,7 +114,7 @@ pub(super) fn alarm(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Ala
 
 /// Defragments this member only, as in etcd. Unlike etcd, it keeps serving meanwhile.
 pub(super) fn defragment(member: &Arc<Member>, call: Call<'_>, _: Admitted<DefragmentRequest>) -> Outcome {
-    match member.defragments.enqueue(call.id, call.now) {
+    match member.defragments().enqueue(call.id, call.now) {
         Ok(()) => {
             member.proposer.request_maintenance();
             Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT })
@@ -125,12 +125,12 @@ pub(super) fn defragment(member: &Arc<Member>, call: Call<'_>, _: Admitted<Defra
 
 pub(super) fn hash_kv(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<HashKvRequest>) -> Outcome {
     let revision = admitted.request.revision;
-    let current = member.reader.view().revision();
+    let current = member.reader().view().revision();
     in_background(member, call, move |member, header| {
-        let hashing = member.hashes.at(revision).is_none().then(|| member.now());
-        let response = state::kv::hash_kv(&member.reader, &member.hashes, revision)?;
+        let hashing = member.hashes().at(revision).is_none().then(|| member.now());
+        let response = state::kv::hash_kv(member.reader(), member.hashes(), revision)?;
         if let Some(started) = hashing {
-            member.metrics.mvcc_hash_rev_duration_seconds.observe(member.elapsed(started).as_secs_f64());
+            member.metrics().mvcc_hash_rev_duration_seconds.observe(member.elapsed(started).as_secs_f64());
         }
         // Without a requested revision, the hash is at the revision that was current when hashing started.
         let revision = current.max(response.hash_revision);
@@ -141,9 +141,9 @@ pub(super) fn hash_kv(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<H
 
 pub(super) fn hash(member: &Arc<Member>, call: Call<'_>, _: Admitted<HashRequest>) -> Outcome {
     in_background(member, call, |member, header| {
-        let (view, started) = (member.reader.view(), member.now());
+        let (view, started) = (member.reader().view(), member.now());
         let response = hash_all(&view);
-        member.metrics.mvcc_hash_duration_seconds.observe(member.elapsed(started).as_secs_f64());
+        member.metrics().mvcc_hash_duration_seconds.observe(member.elapsed(started).as_secs_f64());
         let response = response?;
         let header = Some(ResponseHeader { revision: view.revision(), ..header });
         Ok(Frame::encode(&api::etcdserverpb::HashResponse { header, ..response }, &mut BytesMut::new()))
@@ -163,8 +163,8 @@ fn in_background(
     let (Call { id, method, now, .. }, header) = (call, member.header(0));
     jobs.run(move || {
         let response = work(&member, header).map_err(|failure| member.status_of(failure));
-        warn_if_slow_maintenance(method.path(), (id, now), &member.completions, &member.metrics);
-        member.completions.complete(id, response);
+        warn_if_slow_maintenance(method.path(), (id, now), member.completions(), member.metrics());
+        member.completions().complete(id, response);
     });
     Outcome::Pending(Timeout { limit: HASH_TIMEOUT, late: grpc::TIMEOUT })
 }

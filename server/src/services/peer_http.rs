@@ -51,7 +51,7 @@ impl peers::HttpHandler for PeerHttpHandler {
 }
 
 async fn response(member: Arc<Member>, request: HttpRequest) -> HttpResponse {
-    let cluster = format!("{:x}", member.cluster_id);
+    let cluster = format!("{:x}", member.cluster_id());
     let (Ok(mut response) | Err(mut response)) = route(&member, &request).await;
     response.headers.push(("X-Etcd-Cluster-ID", cluster));
     response
@@ -65,7 +65,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             response.headers.push((GRAVEN_HEADER, env!("CARGO_PKG_VERSION").to_owned()));
             Ok(response)
         }
-        ("GET", "/members") => Ok(HttpResponse::json(members_to_json(&member.members.get().members))),
+        ("GET", "/members") => Ok(HttpResponse::json(members_to_json(&member.members().get().members))),
         // etcd and older releases would stop all writes if this hash differed.
         ("GET", "/members/hashkv") if member.is_replica() => {
             Err(plain_error(503, "a replica checks its own hash"))
@@ -78,7 +78,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
         }
         ("GET", "/downgrade/enabled") => {
             member.catch_up().await.map_err(unavailable)?;
-            Ok(HttpResponse::text(200, member.members.get().downgrade.is_some().to_string()))
+            Ok(HttpResponse::text(200, member.members().get().downgrade.is_some().to_string()))
         }
         ("GET", FACTS_PATH) => Ok(encoded_protobuf(facts_for_peer(member, request).await)),
         ("POST", RECORD_PATH) => {
@@ -163,8 +163,8 @@ async fn promote(member: &Member, request: &HttpRequest) -> Result<HttpResponse,
     member.catch_up().await?;
     let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), member.now());
     member
-        .authorizer
-        .admit(credentials, Access::Admin, &member.reader)
+        .authorizer()
+        .admit(credentials, Access::Admin, member.reader())
         .map_err(|failure| member.status_of(failure))?;
     let members = member.promote_as_leader(id).await.unwrap_or(Err(grpc::NOT_LEADER))?;
     Ok(HttpResponse::json(members_to_json(&members)))

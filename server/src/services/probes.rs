@@ -66,7 +66,7 @@ pub(super) fn respond(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcom
         _ => match check_path(path) {
             Some(_) => http_checks,
             None => {
-                member.metrics.statistics.record_unknown_path(path);
+                member.metrics().statistics.record_unknown_path(path);
                 return HttpResponse::not_found().into();
             }
         },
@@ -78,7 +78,7 @@ pub(super) fn respond(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcom
 }
 
 pub(super) fn http_version(member: &Member) -> HttpResponse {
-    let (membership, server) = (member.members.get(), &member.members.options().version);
+    let (membership, server) = (member.members().get(), &member.members().options().version);
     let cluster = membership.cluster_version.as_deref().unwrap_or("not_decided");
     let storage = membership.storage_version().unwrap_or_else(|| "unknown".to_owned());
     let body = serde_json::json!({ "etcdserver": server, "etcdcluster": cluster, "storage": storage });
@@ -93,7 +93,7 @@ pub(super) fn http_version(member: &Member) -> HttpResponse {
 /// The query parameter `exclude` names alarms to ignore.
 fn http_health(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     let excluded = request.query_values("exclude");
-    let alarms = member.alarms.get();
+    let alarms = member.alarms().get();
     let counts = |kind: &i32| !excluded.contains(&AlarmName(*kind).to_string());
     if let Some(kind) = alarms.all().iter().map(|alarm| alarm.alarm).find(counts) {
         let known = AlarmType::try_from(kind).is_ok();
@@ -126,7 +126,7 @@ fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     let whole = !request.path[1..].contains('/');
     let excluded = if whole { request.query_values("exclude") } else { Vec::new() };
     let mut kept = checks.to_vec();
-    kept.retain(|check| *check != Check::Witness || member.members.witness().is_some());
+    kept.retain(|check| *check != Check::Witness || member.members().witness().is_some());
     kept.retain(|check| !excluded.iter().any(|name| name == check.name()));
     for name in excluded.iter().filter(|name| !name.is_empty()) {
         if !checks.iter().any(|check| check.name() == name) {
@@ -137,7 +137,7 @@ fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     let kind = if checks_livez(&request.path) { "livez" } else { "readyz" };
     let (id, reads) = (request.id, kept.contains(&Check::LinearizableRead));
     let asks_leader =
-        kept.contains(&Check::Witness) && ![0, member.member_id].contains(&member.status.leader());
+        kept.contains(&Check::Witness) && ![0, member.member_id()].contains(&member.status.leader());
     let respond = move |member: &Member, read_index, awaits_return| {
         run_checks(member, id, kind, &kept, Awaited { read_index, awaits_return }, verbose)
     };
@@ -156,7 +156,7 @@ fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     member.tasks.spawn_for_call(id, async move {
         let read = if reads { in_task.catch_up().await } else { Ok(()) };
         found.store(read.is_ok() && in_task.awaits_return().await, Ordering::Release);
-        in_task.completions.complete(id, read.map(|()| Frame::build(&mut BytesMut::new()).finish()));
+        in_task.completions().complete(id, read.map(|()| Frame::build(&mut BytesMut::new()).finish()));
     });
     HttpOutcome::Pending(
         Timeout { limit: member.limits.request_timeout, late: TIMEOUT },
@@ -180,8 +180,8 @@ fn check_available(member: &Member) -> Result<(), String> {
 fn note_check(member: &Member, kind: &str, check: Check, healthy: bool) {
     let status = if healthy { "success" } else { "error" };
     let name = check.name();
-    member.metrics.server_healthcheck.with_label_values(&[kind, name]).set(i64::from(healthy));
-    member.metrics.server_healthchecks_total.with_label_values(&[kind, name, status]).inc();
+    member.metrics().server_healthcheck.with_label_values(&[kind, name]).set(i64::from(healthy));
+    member.metrics().server_healthchecks_total.with_label_values(&[kind, name, status]).inc();
 }
 
 fn run_checks(
@@ -196,7 +196,7 @@ fn run_checks(
     let mut healthy = true;
     for check in checks {
         let result = match check {
-            Check::DataCorruption if member.alarms.get().any(AlarmType::Corrupt) => {
+            Check::DataCorruption if member.alarms().get().any(AlarmType::Corrupt) => {
                 Err(format!("alarm activated: {}", AlarmType::Corrupt.as_str_name()))
             }
             Check::DataCorruption => Ok(()),
@@ -237,11 +237,11 @@ fn run_checks(
 fn health(member: &Member, result: Result<(), String>) -> HttpResponse {
     match result {
         Ok(()) => {
-            member.metrics.server_health_success.inc();
+            member.metrics().server_health_success.inc();
             HttpResponse::text(200, r#"{"health":"true","reason":""}"#)
         }
         Err(reason) => {
-            member.metrics.server_health_failures.inc();
+            member.metrics().server_health_failures.inc();
             let quoted = serde_json::Value::from(reason.as_str());
             let body = format!("{{\"health\":\"false\",\"reason\":{quoted}}}\n");
             events::health::unhealthy(&reason, &body);
@@ -253,9 +253,9 @@ fn health(member: &Member, result: Result<(), String>) -> HttpResponse {
 }
 
 fn check_read(member: &Member, id: CallId) -> Result<(), String> {
-    member.metrics.report_operations(Operations { ranges: 1, ..Operations::default() });
+    member.metrics().report_operations(Operations { ranges: 1, ..Operations::default() });
     let caller = ReadCaller { id, kind: Some(Request::Range), received_at: member.now() };
-    let read = || match member.reader.view().get(b"health", 0) {
+    let read = || match member.reader().view().get(b"health", 0) {
         Ok(_) => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
         Err(error) => Err(member.status_of(error.into())),
     };

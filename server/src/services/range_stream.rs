@@ -106,7 +106,7 @@ impl RangeStream {
         self.member.spawn_long_read(id, start, move |member| async move {
             let started = member.now();
             let chunk = cursor.next_chunk(&member).await.map_err(|failure| member.status_of(failure));
-            let chunk = chunk.and_then(|chunk| member.authorizer.confirm(&caller).map(|()| chunk));
+            let chunk = chunk.and_then(|chunk| member.authorizer().confirm(&caller).map(|()| chunk));
             let next = chunk.as_ref().is_ok_and(|chunk| !chunk.last).then_some(cursor);
             // The stream may have ended.
             let _ = sender.send((next, member.elapsed(started)));
@@ -162,7 +162,7 @@ impl Handler<RangeRequest> for RangeStream {
         if self.member.limiter.is_active() {
             let read = Read {
                 client: self.member.client_limit(&self.caller, self.common_name.as_deref()),
-                reader: &self.member.reader,
+                reader: self.member.reader(),
                 request_bytes: request.encoded_len(),
                 now: out.now(),
                 deadline: self.deadline,
@@ -185,7 +185,7 @@ impl Handler<RangeRequest> for RangeStream {
             (State::Waiting(request, ..), Ok(_)) => self.continue_at(Some(Cursor::new(request)), out),
             (State::Reading(mut receiver), chunk) => {
                 let (next, took) = receiver.try_recv().unwrap_or_default();
-                self.member.metrics.of_loop(self.waker.loop_id()).range(chunk.is_ok(), took);
+                self.member.metrics().of_loop(self.waker.loop_id()).range(chunk.is_ok(), took);
                 match (&chunk, &mut self.limits) {
                     (Ok(frame), Some(limits)) => limits.count_chunk(frame.len(), out.now()),
                     (Err(status), Some(limits)) if *status == grpc::COMPACTED => {
@@ -263,13 +263,13 @@ impl Cursor {
 
     /// Waits for memory, and reads.
     async fn next_chunk(&mut self, member: &Member) -> Result<Chunk, Failure> {
-        member.metrics.report_operations(Operations { ranges: 1, ..Operations::default() });
-        let budget = &member.budget;
+        member.metrics().report_operations(Operations { ranges: 1, ..Operations::default() });
+        let budget = member.budget();
         let max_bytes = (MAX_CHUNK_FACTOR * member.limits.max_request_bytes).min(budget.limit() / 4);
         let is_sorted = self.request.sort_target != SortTarget::Key as i32 && !self.request.count_only;
         let mut granted = None;
         while is_sorted && self.sorted.is_none() {
-            let view = member.reader.view().for_random_reads();
+            let view = member.reader().view().for_random_reads();
             // Nothing was sent yet, so the revision may change after a wait.
             self.pinned = None;
             self.pin(view.contents())?;
@@ -285,7 +285,7 @@ impl Cursor {
         }
         // The reservation for sorted keys includes one chunk.
         let reservation = if is_sorted { budget.charge(0) } else { budget.reserve(max_bytes).await? };
-        let view = member.reader.view().for_random_reads();
+        let view = member.reader().view().for_random_reads();
         let Chunk { frame, last } = self.chunk(view.contents(), member, max_bytes)?;
         Ok(Chunk { frame: frame.with_reservation(reservation), last })
     }

@@ -36,7 +36,7 @@ pub(super) fn of_read(member: &Member, call: &Call<'_>, admitted: &Admitted<impl
     };
     let read = Read {
         client: member.client_limit(&admitted.caller, call.common_name),
-        reader: &member.reader,
+        reader: member.reader(),
         request_bytes: admitted.bytes.len(),
         now: call.now,
         deadline: call.metadata.deadline(),

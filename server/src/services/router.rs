@@ -44,14 +44,14 @@ pub struct Router {
 
 impl Router {
     pub(crate) fn for_member(member: Arc<Member>, http_options: HttpOptions) -> Router {
-        probes::begin(&member.metrics);
+        probes::begin(member.metrics());
         Router { member, http_options: Arc::new(http_options), console: None, call_log: None }
     }
 
     /// The checks of etcd's gRPC interceptors.
     fn admit(&self, call: &Call<'_>) -> Result<(), Status> {
         let member = &self.member;
-        member.activity.record();
+        member.activity().record();
         let is_health = matches!(call.method, Method::HealthCheck | Method::HealthList | Method::HealthWatch);
         let for_learners =
             is_health || matches!(call.method, Method::Range | Method::Status | Method::Snapshot);
@@ -253,7 +253,7 @@ impl Services for Router {
     }
 
     fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
-        self.member.metrics.statistics.observe(&connection)
+        self.member.metrics().statistics.observe(&connection)
     }
 
     fn call_log(&self) -> Option<grpc::CallLog> {

@@ -79,7 +79,7 @@ impl SnapshotStream {
                 Err(error) => Status::new(Code::Internal, format!("etcdserver: {error}")),
             };
             member
-                .metrics
+                .metrics()
                 .disk_backend_snapshot_duration_seconds
                 .observe(member.elapsed(started).as_secs_f64());
             // This fails only if the client has left.
@@ -92,7 +92,7 @@ impl SnapshotStream {
 
 impl Handler<SnapshotRequest> for SnapshotStream {
     fn request(&mut self, _: SnapshotRequest, out: &mut StreamOut<'_>) {
-        let (view, waiting) = (self.member.reader.view(), Arc::new(()));
+        let (view, waiting) = (self.member.reader().view(), Arc::new(()));
         match self.begin(view.clone(), Arc::downgrade(&waiting)) {
             Ok(chunks) => {
                 let (changed, permits) = (out.now(), self.member.snapshots.clone());

@@ -26,7 +26,7 @@ pub(super) fn usage_space(
 ) -> Outcome {
     if admitted.request.count_only {
         return report(member, call, admitted, |member, request, scope| {
-            let view = member.reader.view().for_random_reads();
+            let view = member.reader().view().for_random_reads();
             let response = usage::count_children(&view, request, scope);
             let response = response.map_err(|error| member.status_of(error.into()))?;
             Ok(pb::SpaceResponse { header: Some(member.header(view.revision())), ..response })
@@ -36,7 +36,7 @@ pub(super) fn usage_space(
     let id = call.id;
     member.tasks.spawn_for_call(id, async move {
         let response = space(&owned, admitted.request, &admitted.caller).await;
-        owned.completions.complete(id, response);
+        owned.completions().complete(id, response);
     });
     Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, ..member.request_timeout() })
 }
@@ -48,7 +48,7 @@ pub(super) fn usage_traffic(
 ) -> Outcome {
     report(member, call, admitted, |member, request, scope| {
         require_counting(member)?;
-        let response = member.metrics.statistics.traffic(request, scope);
+        let response = member.metrics().statistics.traffic(request, scope);
         Ok(pb::TrafficResponse { header: Some(member.header_now()), ..response })
     })
 }
@@ -71,8 +71,8 @@ pub(super) fn usage_slow_requests(
     report(member, call, admitted, |member, request, scope| {
         Ok(pb::SlowRequestsResponse {
             header: Some(member.header_now()),
-            requests: member.metrics.statistics.slow_requests(request.limit, scope),
-            threshold_us: member.metrics.slow_request().as_micros() as u64,
+            requests: member.metrics().statistics.slow_requests(request.limit, scope),
+            threshold_us: member.metrics().slow_request().as_micros() as u64,
         })
     })
 }
@@ -83,7 +83,7 @@ pub(super) fn usage_revision_times(
     admitted: Admitted<pb::RevisionTimesRequest>,
 ) -> Outcome {
     report(member, call, admitted, |member, request, _| {
-        let (revision, response) = member.metrics.statistics.revision_times(request, &member.reader);
+        let (revision, response) = member.metrics().statistics.revision_times(request, member.reader());
         Ok(pb::RevisionTimesResponse { header: Some(member.header(revision)), ..response })
     })
 }
@@ -98,16 +98,16 @@ pub(super) fn clients(member: &Member, request: &pb::ClientsRequest) -> pb::Clie
     });
     pb::ClientsResponse {
         header: Some(member.header_now()),
-        ..member.metrics.statistics.clients(request, &watchers)
+        ..member.metrics().statistics.clients(request, &watchers)
     }
 }
 
 async fn space(member: &Member, request: pb::SpaceRequest, caller: &Caller) -> Result<Frame, Status> {
-    let scope = Scope::new(member.authorizer.readable(caller)?);
+    let scope = Scope::new(member.authorizer().readable(caller)?);
     // Canceling this task drops `waiting`, which stops the work.
     let ((sender, result), waiting) = (oneshot::channel(), Arc::new(()));
     let respond = Box::new(move |result| _ = sender.send(result));
-    let source = (&member.reader, member.metrics.front());
+    let source = (member.reader(), member.metrics().front());
     member.space.submit(source, (request, scope), Arc::downgrade(&waiting), respond)?;
     let result = result.await.map_err(|_| grpc::STOPPED)?;
     let (revision, response) = result.map_err(|error| member.status_of(error.into()))?;
@@ -123,7 +123,7 @@ pub(super) fn report<Q: Send + 'static, R: Message + 'static>(
 ) -> Outcome {
     let id = call.id;
     member.spawn_long_read(id, Start::InOrder, move |member| async move {
-        let scope = member.authorizer.readable(&caller).map(Scope::new);
+        let scope = member.authorizer().readable(&caller).map(Scope::new);
         let response = scope.and_then(|scope| build(&member, &request, &scope));
         member.complete_long_read(id, response.and_then(|response| encode_for(&member, &caller, &response)));
     });
@@ -132,9 +132,9 @@ pub(super) fn report<Q: Send + 'static, R: Message + 'static>(
 
 /// Fails if the caller's permissions may have changed since it was admitted.
 fn encode_for(member: &Member, caller: &Caller, response: &impl Message) -> Result<Frame, Status> {
-    member.authorizer.confirm(caller).map(|()| Frame::encode(response, &mut BytesMut::new()))
+    member.authorizer().confirm(caller).map(|()| Frame::encode(response, &mut BytesMut::new()))
 }
 
 pub(super) fn require_counting(member: &Member) -> Result<(), Status> {
-    if member.metrics.statistics.counts_requests() { Ok(()) } else { Err(NOT_COUNTED) }
+    if member.metrics().statistics.counts_requests() { Ok(()) } else { Err(NOT_COUNTED) }
 }

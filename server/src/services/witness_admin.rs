@@ -40,7 +40,7 @@ pub(super) fn status(
 ) -> Outcome {
     member.respond_from_task(call.id, async move |member| {
         let mut response = member.witness_status(admitted.request.local).await;
-        if member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_err() {
+        if member.authorizer().recheck(&admitted.caller, Access::Admin, member.reader()).is_err() {
             hide_store(&mut response);
         }
         Ok(response)

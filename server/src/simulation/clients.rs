@@ -200,7 +200,7 @@ impl World {
         if self.host(member).may_read_wrongly() {
             return;
         }
-        let view = self.process(member).member.reader.view();
+        let view = self.process(member).member.reader().view();
         if let Err(error) = self.oracle.read(key, floor, &view) {
             assert!(self.host(member).has_flipped_bit(), "member {member} cannot read: {error}");
         }

@@ -24,7 +24,9 @@ impl World {
     fn check_staleness(&mut self, id: u64) {
         let member = &self.process(id).member;
         assert!(!member.is_diverged(), "replica {id} calls itself corrupt");
-        let (Some(age), revision) = (member.staleness_ms(), member.reader.view().revision()) else { return };
+        let (Some(age), revision) = (member.staleness_ms(), member.reader().view().revision()) else {
+            return;
+        };
         let due = self.acknowledged_at.range(..=self.now.saturating_sub(age)).next_back();
         assert!(due.is_none_or(|(_, due)| revision >= *due), "replica {id} is more than {age} ms behind");
         self.count("replicas: ages checked");

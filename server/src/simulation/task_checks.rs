@@ -166,7 +166,7 @@ impl World {
     /// Every member has published its name, the cluster has its members' version, and no revocation is in flight.
     pub(super) fn have_tasks_finished(&self) -> bool {
         self.hosts.values().filter_map(|host| host.process.as_ref()).all(|process| {
-            let membership = process.member.members.get();
+            let membership = process.member.members().get();
             membership.members.iter().all(|member| !member.name.is_empty())
                 && membership.version() == Some(self.lowest_version())
                 && process.shared.lessor.revocations_in_flight() == 0

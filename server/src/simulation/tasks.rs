@@ -101,8 +101,8 @@ pub(super) struct Tasks {
 impl Tasks {
     pub(super) fn start(member: &Arc<Member>, settings: &Settings) -> Tasks {
         let retention = settings.retention.map(Duration::from_millis);
-        let (now, own) = (member.lessor.now(), Arc::clone(member));
-        let attributes = Attributes { name: format!("m{}", member.member_id), client_urls: Vec::new() };
+        let (now, own) = (member.lessor().now(), Arc::clone(member));
+        let attributes = Attributes { name: format!("m{}", member.member_id()), client_urls: Vec::new() };
         Tasks {
             local: LocalTasks::new(
                 member,
@@ -126,7 +126,7 @@ impl Tasks {
 
     /// Runs the tasks until they all wait.
     pub(super) fn run(&mut self, member: &Member) {
-        let now = member.lessor.now();
+        let now = member.lessor().now();
         if now >= self.next_step && !self.local.can_rest(member, now) {
             self.next_step = now + self.local.step(member, now);
         }

@@ -23,7 +23,7 @@ pub(super) struct AutoCompactor(Option<Compactor>);
 
 impl AutoCompactor {
     pub(super) fn new(member: &Member, retention: AutoCompaction, now: Instant) -> AutoCompactor {
-        AutoCompactor(Compactor::new(retention, now, member.reader.view().revision()))
+        AutoCompactor(Compactor::new(retention, now, member.reader().view().revision()))
     }
 
     /// Zero while a compaction is in flight.
@@ -34,8 +34,8 @@ impl AutoCompactor {
     /// Proposes a compaction if one is due, and returns the time until the next check.
     pub(super) fn step(&mut self, member: &Member, now: Instant) -> Duration {
         let Some(compactor) = &mut self.0 else { return IDLE };
-        let revision = || member.reader.view().revision();
-        if let Some(outcome) = member.compactions.take() {
+        let revision = || member.reader().view().revision();
+        if let Some(outcome) = member.compactions().take() {
             compactor.ended(now, revision(), &outcome);
         }
         if compactor.time_to_next_check(now) == Some(Duration::ZERO)
@@ -50,10 +50,10 @@ impl AutoCompactor {
 fn propose(member: &Member, revision: i64) {
     let operation = Operation::Compaction;
     let request = CompactionRequest { revision, physical: false }.encode_to_vec();
-    let caller = member.authorizer.internal_caller();
+    let caller = member.authorizer().internal_caller();
     let proposal = Proposal::wrap(caller.header(member.ids.next()), operation, &request);
     let ticket = member.waiter(InternalTicket(InternalProposal::Compact), operation);
     if let Err(rejected) = member.proposer.propose(proposal, ticket, operation.space_effect()) {
-        member.compactions.set(Err(rejection(rejected.why)));
+        member.compactions().set(Err(rejection(rejected.why)));
     }
 }

@@ -35,7 +35,7 @@ pub(super) enum PeerChecksum {
 
 /// The response body of [`CHECKSUM_PATH`].
 pub(crate) fn local_checksum(member: &Member, revision: i64) -> String {
-    let body = ChecksumBody { hash: member.hashes.checksum_at(revision), hash_revision: revision };
+    let body = ChecksumBody { hash: member.hashes().checksum_at(revision), hash_revision: revision };
     serde_json::to_string(&body).expect("numbers have a JSON form")
 }
 

@@ -101,9 +101,9 @@ async fn on_blocking_thread<T: Send + 'static>(
 }
 
 fn hash_history(member: &Member, revision: i64) -> Result<HashKvBody, Status> {
-    let current = member.reader.view().revision();
+    let current = member.reader().view().revision();
     let made =
-        hash_kv(&member.reader, &member.hashes, revision).map_err(|failure| member.status_of(failure))?;
+        hash_kv(member.reader(), member.hashes(), revision).map_err(|failure| member.status_of(failure))?;
     Ok(HashKvBody {
         header: RevisionBody { revision: current.max(made.hash_revision) },
         hash: made.hash,
@@ -135,14 +135,14 @@ async fn newest_hashes(
 ) -> Result<(MemberHash, Vec<Option<MemberHash>>), Status> {
     let started = member.now();
     let hash_both = |member: &Member| {
-        let other = hash_after_compaction(&member.reader.view());
+        let other = hash_after_compaction(&member.reader().view());
         Ok((other.map_err(|error| member.status_of(error.into()))?, hash_history(member, 0)?))
     };
     let (other, own) = on_blocking_thread(member, hash_both).await?;
     let limit = member.elapsed(started) + timeout;
     let mut peers = hashes_of_peers(member, own.hash_revision, limit).await;
     let other = other.filter(|other| other.revision == own.hash_revision);
-    let own = own.of(member.member_id);
+    let own = own.of(member.member_id());
     accept_other_hash(&own, other, &mut peers);
     Ok((own, peers))
 }
@@ -158,7 +158,7 @@ pub(crate) fn check_initial_hashes(
     let hashes = member.tasks.wait_for(async move { newest_hashes(&owned, timeout).await });
     let (own, peers) = hashes
         .unwrap_or(Err(grpc::STOPPED))
-        .map_err(|status| StartupCheckError::NoHash(member.member_id, status))?;
+        .map_err(|status| StartupCheckError::NoHash(member.member_id(), status))?;
     let agrees = |peer: &&MemberHash| (peer.hash, peer.compact_revision) == (own.hash, own.compact_revision);
     let agreeing = peers.iter().flatten().filter(agrees).count();
     if let Some(peer) = peers.iter().flatten().find(|peer| peer.contradicts(&own)) {
@@ -175,7 +175,11 @@ pub(crate) fn check_initial_hashes(
         );
         // If the majority agrees with this member, the peer is the corrupt one.
         let has_majority = 2 * (1 + agreeing) > 1 + peers.len();
-        return if has_majority { Ok(true) } else { Err(StartupCheckError::Inconsistent(member.member_id)) };
+        return if has_majority {
+            Ok(true)
+        } else {
+            Err(StartupCheckError::Inconsistent(member.member_id()))
+        };
     }
     events::storage::initial_check_passed(agreeing);
     Ok(agreeing > 0)
@@ -183,7 +187,7 @@ pub(crate) fn check_initial_hashes(
 
 /// `--corrupt-check-time`
 pub(super) async fn monitor_hashes(member: &Arc<Member>) {
-    let interval = member.members.options().corrupt_check;
+    let interval = member.members().options().corrupt_check;
     if !interval.is_zero() {
         events::storage::periodic_check_enabled(interval);
     }
@@ -198,7 +202,7 @@ pub(super) async fn monitor_hashes(member: &Arc<Member>) {
 async fn check_hashes(member: &Arc<Member>) -> Result<(), Status> {
     let (before, peers) = newest_hashes(member, member.limits.request_timeout).await?;
     member.catch_up().await?;
-    let after = local_hash(member, 0).await?.of(member.member_id);
+    let after = local_hash(member, 0).await?.of(member.member_id());
     if let Some(offender) = first_offender(&before, &peers, &after) {
         tracing::error!(?before, ?peers, ?after, "found hash mismatch");
         raise_corrupt(member, offender).await;
@@ -216,12 +220,12 @@ pub(super) async fn monitor_replica_hash(member: Arc<Member>) {
     let mut pause = MIN_REPLICA_PAUSE;
     while !member.is_voter() {
         // The voters hash this compaction during the pause.
-        let compaction = member.hashes.checksums_after(checked_revision).first().copied();
+        let compaction = member.hashes().checksums_after(checked_revision).first().copied();
         member.sleep(pause).await;
         let mut backoff = MIN_REPLICA_PAUSE;
         let started = member.now();
         let interval =
-            if member.is_diverged() { DIVERGED_INTERVAL } else { member.members.options().corrupt_check };
+            if member.is_diverged() { DIVERGED_INTERVAL } else { member.members().options().corrupt_check };
         let follows = member.is_replica() && member.status.leader() != 0 && member.status.lag().is_none();
         if follows && hashed_at.is_none_or(|at| !interval.is_zero() && member.elapsed(at) >= interval) {
             let hashes = newest_hashes(&member, member.limits.request_timeout).await;
@@ -256,10 +260,10 @@ fn compare_as_replica(member: &Member, own: &MemberHash, voters: &[Option<Member
 pub(super) async fn monitor_compaction_hashes(member: &Arc<Member>) {
     let (mut verified_revision, mut compared) = (0, ComparedPeers::default());
     loop {
-        next_leader_tick(member, member.members.options().compact_hash_check).await;
+        next_leader_tick(member, member.members().options().compact_hash_check).await;
         events::storage::compaction_check_starting(member.limits.request_timeout);
         let mut checked = 0;
-        for (changes, checksum) in member.hashes.checksums_after(verified_revision) {
+        for (changes, checksum) in member.hashes().checksums_after(verified_revision) {
             checked += 1;
             match check_compaction(member, &mut compared, changes, checksum).await {
                 Comparison::Incomplete => continue,
@@ -295,7 +299,7 @@ async fn check_compaction(
         log(0);
         return Comparison::Incomplete;
     };
-    accept_other_hash(&own, member.hashes.before_compaction(revision), &mut peers);
+    accept_other_hash(&own, member.hashes().before_compaction(revision), &mut peers);
     let comparable = peers.iter().flatten().filter(|peer| peer.compact_revision == own.compact_revision);
     for peer in comparable.clone().filter(|peer| peer.hash == own.hash) {
         compared.record(peer.member, revision, &checksums);
@@ -308,7 +312,7 @@ async fn check_compaction(
     match comparison {
         Comparison::Equal | Comparison::Incomplete => log(comparable.count()),
         Comparison::Corrupt(_) => tracing::error!(
-            leader_id = format!("{:x}", member.member_id),
+            leader_id = format!("{:x}", member.member_id()),
             leader_revision = revision,
             leader_compact_revision = own.compact_revision,
             leader_hash = own.hash,
@@ -326,13 +330,13 @@ async fn compaction_hashes(
     revision: i64,
 ) -> Result<(MemberHash, Vec<Option<MemberHash>>), Status> {
     let (started, timeout) = (member.now(), member.limits.request_timeout);
-    if member.hashes.at(revision).is_none() && member.reader.view().compact_revision() <= revision {
+    if member.hashes().at(revision).is_none() && member.reader().view().compact_revision() <= revision {
         // Peers must begin to read their stores before the next compaction. They go on after the timeout.
         tokio::join!(local_hash(member, revision), hashes_of_peers(member, revision, timeout)).0?;
     }
-    let HashKv { hash, compact_revision, .. } = member.hashes.at(revision).ok_or(grpc::COMPACTED)?;
+    let HashKv { hash, compact_revision, .. } = member.hashes().at(revision).ok_or(grpc::COMPACTED)?;
     let peers = hashes_of_peers(member, revision, member.elapsed(started) + timeout).await;
-    Ok((MemberHash { member: member.member_id, hash, compact_revision, revision }, peers))
+    Ok((MemberHash { member: member.member_id(), hash, compact_revision, revision }, peers))
 }
 
 /// If this fails, the next check finds the mismatch again.

@@ -23,7 +23,7 @@ const LONG_TTL: Duration = Duration::from_secs(500);
 
 /// On the leader, proposes checkpoints of the remaining TTLs.
 pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
-    let (mut last, mut before) = (member.lessor.now(), None);
+    let (mut last, mut before) = (member.lessor().now(), None);
     let mut added = watch_added_members(member);
     loop {
         // A new member may be etcd, and may be the leader in less than an interval.
@@ -37,9 +37,9 @@ pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
             continue;
         }
         let wanted = checkpoints_wanted(member, peer_kinds, &added.borrow());
-        let Some((term, wanted)) = member.lessor.term().zip(wanted) else { continue };
-        let now = member.lessor.now();
-        if before == Some((term, wanted)) && now < last + checkpoint_interval(member.lessor.count()) {
+        let Some((term, wanted)) = member.lessor().term().zip(wanted) else { continue };
+        let now = member.lessor().now();
+        if before == Some((term, wanted)) && now < last + checkpoint_interval(member.lessor().count()) {
             continue;
         }
         (last, before) = (now, Some((term, wanted)));
@@ -48,7 +48,7 @@ pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
 }
 
 async fn next_pass(member: &Member) {
-    let (lessor, interval) = (&member.lessor, checkpoint_interval(0));
+    let (lessor, interval) = (member.lessor(), checkpoint_interval(0));
     let has_only_long_leases = || lessor.time_to_next_expiry().is_some_and(|time| time > LONG_TTL);
     if lessor.count() == 0 || (member.is_sole_member() && has_only_long_leases()) {
         member.next_poll(interval, IDLE_INTERVAL).await;
@@ -60,7 +60,7 @@ async fn next_pass(member: &Member) {
 /// The current members that had not started yet at some time during this run.
 fn watch_added_members(member: &Member) -> watch::Receiver<BTreeSet<u64>> {
     let (sender, receiver) = watch::channel(BTreeSet::new());
-    member.members.on_change(move |membership| {
+    member.members().on_change(move |membership| {
         sender.send_if_modified(|added| {
             added.retain(|id| membership.member(*id).is_some());
             let known = added.len();
@@ -74,13 +74,13 @@ fn watch_added_members(member: &Member) -> watch::Receiver<BTreeSet<u64>> {
 /// On a voting follower, clears the checkpoints that an etcd leader has inherited, because it never clears them itself. A
 /// Graven leader leaves them if it crashes before it notices an etcd member.
 async fn clear_checkpoints_under_etcd(member: &Member, peer_kinds: &PeerKinds) {
-    if member.members.options().lease_checkpoint_gate
+    if member.members().options().lease_checkpoint_gate
         || !member.is_voter()
         || peer_kinds.is_graven(member.status.leader()) != Some(false)
     {
         return;
     }
-    for ids in member.lessor.with_checkpoints().chunks(batch_size(member)) {
+    for ids in member.lessor().with_checkpoints().chunks(batch_size(member)) {
         let checkpoints = ids.iter().map(|&id| LeaseCheckpoint { id, remaining_ttl: 0 }).collect();
         let request = LeaseCheckpointRequest { checkpoints };
         let cleared = member.propose_and_wait(Operation::LeaseCheckpoint, &request, None);
@@ -98,16 +98,17 @@ pub(crate) fn clear_checkpoints_before_stop(member: &Arc<Member>) {
     let leader = Arc::clone(member);
     member.tasks.wait_for(async move {
         let versions =
-            leader.request_voters(&Request::get("/version"), leader.members.options().election).await;
+            leader.request_voters(&Request::get("/version"), leader.members().options().election).await;
         clear_checkpoints_beside_etcd(&leader, term, versions).await;
     });
 }
 
 /// Clears the leader's checkpoints if its successor `to` has become etcd.
 pub(crate) async fn clear_checkpoints_before_transfer(leader: &Member, to: u64) {
-    let is_peer = leader.members.get().others(leader.member_id).any(|peer| peer.id == to);
+    let is_peer = leader.members().get().others(leader.member_id()).any(|peer| peer.id == to);
     let Some(term) = term_with_checkpoints(leader).filter(|_| is_peer) else { return };
-    let version = leader.request_peer(to, Request::get("/version"), leader.members.options().election).await;
+    let version =
+        leader.request_peer(to, Request::get("/version"), leader.members().options().election).await;
     clear_checkpoints_beside_etcd(leader, term, vec![(to, version)]).await;
 }
 
@@ -115,13 +116,13 @@ pub(crate) async fn clear_checkpoints_before_transfer(leader: &Member, to: u64) 
 async fn clear_checkpoints_beside_etcd(leader: &Member, term: u64, versions: Vec<(u64, Option<Response>)>) {
     for (id, response) in versions {
         if let Some(response) = response {
-            leader.members.set_release(id, crate::version::etcd_release_of(&response));
+            leader.members().set_release(id, crate::version::etcd_release_of(&response));
         }
     }
-    if leader.members.has_etcd(|_| true) {
+    if leader.members().has_etcd(|_| true) {
         leader
             .within(
-                leader.members.options().election,
+                leader.members().options().election,
                 update_checkpoints(leader, CheckpointMode::Cleared, term),
             )
             .await;
@@ -130,11 +131,11 @@ async fn clear_checkpoints_beside_etcd(leader: &Member, term: u64, versions: Vec
 
 /// The term of a leader that has checkpoints which an etcd member must not inherit.
 fn term_with_checkpoints(member: &Member) -> Option<u64> {
-    let is_gate_on = member.members.options().lease_checkpoint_gate;
+    let is_gate_on = member.members().options().lease_checkpoint_gate;
     member
-        .lessor
+        .lessor()
         .term()
-        .filter(|_| !is_gate_on && !member.lessor.outdated(CheckpointMode::Cleared).is_empty())
+        .filter(|_| !is_gate_on && !member.lessor().outdated(CheckpointMode::Cleared).is_empty())
 }
 
 fn batch_size(member: &Member) -> usize {
@@ -143,19 +144,19 @@ fn batch_size(member: &Member) -> usize {
 
 async fn update_checkpoints(member: &Member, wanted: CheckpointMode, term: u64) {
     // In the order of the store, and the same in every run.
-    let mut outdated = member.lessor.outdated(wanted);
+    let mut outdated = member.lessor().outdated(wanted);
     outdated.sort_unstable();
     for ids in outdated.chunks(batch_size(member)) {
         // A transfer may have found an etcd member meanwhile. It has cleared only the checkpoints so far.
         if wanted == CheckpointMode::Kept
-            && !member.members.options().lease_checkpoint_gate
-            && member.members.has_etcd(|_| true)
+            && !member.members().options().lease_checkpoint_gate
+            && member.members().has_etcd(|_| true)
         {
             break;
         }
         // Renewals clear checkpoints on this same thread, so their entries follow these in the log.
-        let outcome = member.checkpoint(member.lessor.begin_checkpoints(ids, wanted), term).await;
-        member.lessor.end_checkpoints(ids);
+        let outcome = member.checkpoint(member.lessor().begin_checkpoints(ids, wanted), term).await;
+        member.lessor().end_checkpoints(ids);
         if let Err(status) = outcome {
             tracing::debug!(error = %status.message, "failed to checkpoint leases");
             break;
@@ -169,14 +170,14 @@ fn checkpoints_wanted(
     peer_kinds: &PeerKinds,
     added: &BTreeSet<u64>,
 ) -> Option<CheckpointMode> {
-    if member.members.options().lease_checkpoint_gate {
+    if member.members().options().lease_checkpoint_gate {
         return Some(CheckpointMode::Kept);
     }
-    if member.members.has_etcd(|_| true) {
+    if member.members().has_etcd(|_| true) {
         return Some(CheckpointMode::Cleared);
     }
     let mut wanted = Some(CheckpointMode::Kept);
-    for peer in member.members.get().others(member.member_id) {
+    for peer in member.members().get().others(member.member_id()) {
         match peer_kinds.is_graven(peer.id) {
             Some(true) => {}
             // It cannot lead before it responds.

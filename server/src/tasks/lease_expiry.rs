@@ -37,7 +37,7 @@ impl LeaseExpiry {
         if now >= self.next_scan {
             self.next_scan = now + SCAN_INTERVAL;
             // Unrelated to leases: the authorizer's tokens and login failures expire on the same timer.
-            member.authorizer.remove_expired();
+            member.authorizer().remove_expired();
             self.has_backlog = true;
         }
         self.has_backlog = self.has_backlog && revoke_expired(member, &mut self.pacer);
@@ -49,13 +49,13 @@ impl LeaseExpiry {
 fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
     // The pacer uses the raft driver's clock. The lessor has a separate clock, for TTLs.
     let now = member.now();
-    while pacer.admits(now, member.lessor.revocations_in_flight()) {
-        let Some(expired) = member.lessor.next_expired() else {
+    while pacer.admits(now, member.lessor().revocations_in_flight()) {
+        let Some(expired) = member.lessor().next_expired() else {
             pacer.idle();
             return false;
         };
         // The number of keys only sets the pace. A read error is ignored: apply reads the same pages and handles it.
-        let keys = member.reader.view().lease_keys(expired.id).map_or(0, |keys| keys.len());
+        let keys = member.reader().view().lease_keys(expired.id).map_or(0, |keys| keys.len());
         pacer.proposed(now, keys);
         revoke(member, expired);
     }
@@ -66,12 +66,12 @@ fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
 fn revoke(member: &Member, expired: ExpiredLease) {
     let operation = Operation::LeaseRevoke;
     let request = LeaseRevokeRequest { id: expired.id }.encode_to_vec();
-    let caller = member.authorizer.internal_caller();
+    let caller = member.authorizer().internal_caller();
     let proposal = Proposal::wrap(caller.header(member.ids.next()), operation, &request);
     // No client waits for this proposal. With this ticket, the state machine reports the result to the lessor.
     let waiter = member.waiter(InternalTicket(InternalProposal::ExpireLease), operation);
     let space_effect = operation.space_effect();
     if let Err(rejected) = member.proposer.propose_in_term(proposal, waiter, space_effect, expired.term) {
-        member.lessor.revocation_ended(Err(rejection(rejected.why)));
+        member.lessor().revocation_ended(Err(rejection(rejected.why)));
     }
 }

@@ -33,7 +33,7 @@ pub(crate) async fn maintain_limits(member: &Arc<Member>) {
     let mut swept_at = member.now();
     let mut active_at = member.now();
     loop {
-        if !member.activity.is_idle() {
+        if !member.activity().is_idle() {
             active_at = member.now();
         }
         // Sleeping must delay neither the end of a reservation nor that of a bound.
@@ -45,7 +45,7 @@ pub(crate) async fn maintain_limits(member: &Arc<Member>) {
         let expires_in = member.limiter.time_to_expiry(member.environment.unix_time());
         tokio::select! {
             biased;
-            () = member.authorizer.limits_changed.notified() => member.load_limits(),
+            () = member.authorizer().limits_changed.notified() => member.load_limits(),
             () = member.next_poll(INTERVAL, idle_interval), if member.limiter.is_active() => {}
             () = member.sleep(expires_in), if expires_in < idle_interval => {}
         }
@@ -65,7 +65,7 @@ fn is_done(work: &mut Option<oneshot::Receiver<()>>) -> bool {
 
 /// Starts the work that grows with the number of keys, if any is due. Dropping the result stops it.
 fn measure(member: &Arc<Member>, swept_at: &mut Instant) -> Option<oneshot::Receiver<()>> {
-    let is_behind = member.limiter.is_behind(member.reader.view().revision());
+    let is_behind = member.limiter.is_behind(member.reader().view().revision());
     let sweeps = member.elapsed(*swept_at) >= SWEEP_INTERVAL;
     if sweeps {
         *swept_at = member.now();
@@ -75,13 +75,13 @@ fn measure(member: &Arc<Member>, swept_at: &mut Instant) -> Option<oneshot::Rece
     let (running, done) = oneshot::channel();
     let owned = Arc::clone(member);
     member.environment.run_blocking(Box::new(move || {
-        let mut pacer = Pacer::new(owned.metrics.front());
+        let mut pacer = Pacer::new(owned.metrics().front());
         let pause = || {
             pacer.pause();
             if running.is_closed() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
-        if is_behind && let Err(error) = owned.limiter.measure(&owned.reader, pause) {
-            (owned.fail_stop)(&error);
+        if is_behind && let Err(error) = owned.limiter.measure(owned.reader(), pause) {
+            (owned.fail_stop())(&error);
         }
         if sweeps {
             // A write that waits for room keeps its reservation.
@@ -114,13 +114,13 @@ fn report(member: &Arc<Member>, peers: &mut BTreeMap<u64, Peer>) {
     let reports = member.limiter.take_reports();
     // A long stream uses its limit without further calls.
     if !reports.is_empty() {
-        member.activity.record();
+        member.activity().record();
     }
-    let membership = member.members.get();
+    let membership = member.members().get();
     peers.retain(|id, _| membership.member(*id).is_some());
     // Reports name keys. A connected peer receives all data anyway, but anybody may listen at the URL of another one.
     let is_connected = |id: &u64| member.environment.peers().is_none() || member.is_connected_to(*id);
-    for id in membership.others(member.member_id).map(|peer| peer.id).filter(is_connected) {
+    for id in membership.others(member.member_id()).map(|peer| peer.id).filter(is_connected) {
         let peer = peers.entry(id).or_default();
         reports.iter().for_each(|report| peer.queue(report));
         if !peer.queued.is_empty() && is_done(&mut peer.sending) {

@@ -62,7 +62,7 @@ impl BackgroundTasks {
         retention: AutoCompaction,
     ) -> std::io::Result<BackgroundTasks> {
         member.start_read_thread()?;
-        let lessor = Arc::clone(&member.lessor);
+        let lessor = Arc::clone(member.lessor());
         let leases = LocalTasks::new(&member, retention, lessor.now());
         Ok(BackgroundTasks { lessor, _cluster_thread: ClusterThread::start(member, attributes, leases)? })
     }
@@ -93,9 +93,9 @@ impl LocalTasks {
                 Some(tasks) => self = tasks,
                 None => return std::future::pending().await,
             }
-            while self.can_rest(member, member.lessor.now()) {
+            while self.can_rest(member, member.lessor().now()) {
                 member.next_poll(Duration::ZERO, IDLE_INTERVAL).await;
-                member.authorizer.remove_expired();
+                member.authorizer().remove_expired();
             }
         }
     }
@@ -103,9 +103,9 @@ impl LocalTasks {
     /// `None` once the lessor is closed.
     fn step_until_rest(mut self, member: &Member) -> Option<LocalTasks> {
         let mut pause = Duration::ZERO;
-        while member.lessor.wait(pause) {
-            pause = self.step(member, member.lessor.now());
-            if self.can_rest(member, member.lessor.now()) {
+        while member.lessor().wait(pause) {
+            pause = self.step(member, member.lessor().now());
+            if self.can_rest(member, member.lessor().now()) {
                 return Some(self);
             }
         }
@@ -115,7 +115,7 @@ impl LocalTasks {
     /// Does what is due at `now` on the lessor's clock, and returns the time until the next step.
     pub(crate) fn step(&mut self, member: &Member, now: Instant) -> Duration {
         let next_revocation = self.expiry.step(member, now);
-        if !member.compacts_before_quota() && member.quota.take_exceeded() {
+        if !member.compacts_before_quota() && member.quota().take_exceeded() {
             member.raise_no_space();
         }
         next_revocation.min(self.compactor.step(member, now))
@@ -125,9 +125,9 @@ impl LocalTasks {
     pub(crate) fn can_rest(&self, member: &Member, now: Instant) -> bool {
         let is_distant = |time: Duration| time > 2 * IDLE_INTERVAL;
         // A new leader gets the deadlines only once it has applied an entry of its term.
-        member.activity.is_idle()
-            && member.status.is_leader() == member.lessor.is_primary()
-            && member.lessor.time_to_next_expiry().is_none_or(is_distant)
+        member.activity().is_idle()
+            && member.status.is_leader() == member.lessor().is_primary()
+            && member.lessor().time_to_next_expiry().is_none_or(is_distant)
             && is_distant(self.compactor.time_to_next_check(now))
     }
 }

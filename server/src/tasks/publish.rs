@@ -9,13 +9,13 @@ use crate::Member;
 /// Publishes the member's name and client URLs, unless the cluster already has them.
 pub(super) async fn publish(member: &Member, attributes: Attributes) {
     let request = ClusterMemberAttrSetRequest {
-        member_id: member.member_id,
+        member_id: member.member_id(),
         member_attributes: Some(attributes.clone()),
     };
     let is_match =
         |known: &MemberRecord| known.name == attributes.name && known.client_urls == attributes.client_urls;
-    let is_known = || member.members.get().member(member.member_id).is_some_and(is_match);
-    let mut leadership = member.notifier.leadership();
+    let is_known = || member.members().get().member(member.member_id()).is_some_and(is_match);
+    let mut leadership = member.notifier().leadership();
     loop {
         _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
         member.wait_until_available().await;
@@ -38,18 +38,18 @@ pub(super) async fn publish(member: &Member, attributes: Attributes) {
                 )
             }
         }
-        member.sleep(member.members.options().election / 2).await;
+        member.sleep(member.members().options().election / 2).await;
     }
 }
 
 /// `--learner-auto-promote`. A learner that completes a linearizable read within an election timeout has caught up,
 /// so it needs neither the leader's check nor a user's token.
 pub(super) async fn promote_itself(member: &Member) {
-    let options = member.members.options();
-    let is_learner = || member.members.get().member(member.member_id).is_some_and(|own| own.is_learner);
+    let options = member.members().options();
+    let is_learner = || member.members().get().member(member.member_id()).is_some_and(|own| own.is_learner);
     while options.auto_promote && is_learner() {
         if let Some(Ok(())) = member.within(options.election, member.catch_up()).await
-            && let Err(status) = member.propose_promotion(member.member_id).await
+            && let Err(status) = member.propose_promotion(member.member_id()).await
         {
             tracing::warn!(name: "starting", error = %status.message, "failed to promote the local member");
         }

@@ -36,8 +36,8 @@ impl PeerKinds {
 
 /// Fails if this member reports a version lower than the cluster version.
 pub(crate) fn check_version(member: &Member) -> Result<(), StartupCheckError> {
-    let server = member.members.options().version.clone();
-    match member.members.get().version() {
+    let server = member.members().options().version.clone();
+    match member.members().get().version() {
         Some(cluster) if Version::parse(&server) < Some(cluster) => {
             Err(StartupCheckError::Version { server, cluster: cluster.to_string() })
         }
@@ -47,7 +47,7 @@ pub(crate) fn check_version(member: &Member) -> Result<(), StartupCheckError> {
 
 /// Followers poll too: when one becomes leader, its predecessor may no longer respond.
 pub(super) async fn monitor_versions(member: &Member, peer_kinds: &PeerKinds) {
-    let mut leadership = member.notifier.leadership();
+    let mut leadership = member.notifier().leadership();
     loop {
         if !leadership.borrow_and_update().is_leader {
             reported_versions(member, peer_kinds).await;
@@ -55,10 +55,10 @@ pub(super) async fn monitor_versions(member: &Member, peer_kinds: &PeerKinds) {
         } else if let Err(status) = decide_version(member, peer_kinds).await {
             tracing::warn!(name: "starting", error = %status.message, "failed to update cluster version");
         }
-        let is_decided = member.members.get().version() > Some(Version::PROVISIONAL);
+        let is_decided = member.members().get().version() > Some(Version::PROVISIONAL);
         member.within(if is_decided { INTERVAL } else { UNDECIDED_INTERVAL }, leadership.changed()).await;
         if is_decided && member.is_sole_member() {
-            member.activity.resumed().await;
+            member.activity().resumed().await;
         }
     }
 }
@@ -66,7 +66,7 @@ pub(super) async fn monitor_versions(member: &Member, peer_kinds: &PeerKinds) {
 /// Copies the leader's cluster version if this member has none. etcdutl's restore keeps the version and gravenutl's
 /// does not, so an etcd leader may have one that is in no log entry.
 async fn learn_version(member: &Member) -> Option<()> {
-    let is_missing = || member.members.get().version().is_none().then_some(());
+    let is_missing = || member.members().get().version().is_none().then_some(());
     is_missing()?;
     let response = member.request_peer(member.status.leader(), Request::get("/version"), INTERVAL).await?;
     let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
@@ -78,13 +78,13 @@ async fn learn_version(member: &Member) -> Option<()> {
 
 async fn decide_version(member: &Member, peer_kinds: &PeerKinds) -> Result<(), Status> {
     member.catch_up().await?;
-    let ids = || member.members.get().members.iter().map(|record| record.id).collect::<Vec<_>>();
-    let (queried, term) = (ids(), member.lessor.term());
+    let ids = || member.members().get().members.iter().map(|record| record.id).collect::<Vec<_>>();
+    let (queried, term) = (ids(), member.lessor().term());
     let reported = reported_versions(member, peer_kinds).await;
     // A member that was added meanwhile may have a lower version.
-    let next = member.members.get().next_version(&reported).filter(|_| term.is_some() && queried == ids());
+    let next = member.members().get().next_version(&reported).filter(|_| term.is_some() && queried == ids());
     let Some(next) = next else { return Ok(()) };
-    events::cluster::version_proposed(member.members.get().version(), next);
+    events::cluster::version_proposed(member.members().get().version(), next);
     let request = ClusterVersionSetRequest { ver: next.with_patch() };
     member.propose_and_wait(Operation::ClusterVersionSet, &request, term).await?;
     events::cluster::version_accepted(next);
@@ -93,13 +93,13 @@ async fn decide_version(member: &Member, peer_kinds: &PeerKinds) -> Result<(), S
 
 pub(super) async fn monitor_downgrade(member: &Member, peer_kinds: &PeerKinds) {
     loop {
-        if member.members.get().downgrade.is_none() {
-            member.activity.resumed().await;
+        if member.members().get().downgrade.is_none() {
+            member.activity().resumed().await;
         }
-        next_leader_tick(member, member.members.options().downgrade_check).await;
-        let Some(target) = member.members.get().downgrade.clone() else { continue };
+        next_leader_tick(member, member.members().options().downgrade_check).await;
+        let Some(target) = member.members().get().downgrade.clone() else { continue };
         let reported = reported_versions(member, peer_kinds).await;
-        if member.members.get().is_downgraded(&reported) {
+        if member.members().get().is_downgraded(&reported) {
             match set_downgrade(member, None).await {
                 Ok(()) => tracing::info!("cluster-version" = target, "the cluster has been downgraded"),
                 Err(status) => tracing::warn!(error = %status.message, "failed to cancel downgrade"),
@@ -117,19 +117,19 @@ pub(crate) async fn set_downgrade(member: &Member, target: Option<Version>) -> R
 /// The versions of all members; `None` for one that does not respond. A silent learner that has run before counts with
 /// its last version. If that is unknown it is left out, so that a lost learner blocks no upgrade of the voters.
 async fn reported_versions(member: &Member, peer_kinds: &PeerKinds) -> Vec<Option<Version>> {
-    let options = member.members.options();
+    let options = member.members().options();
     let mut responses =
         member.request_all_peers(&Request::get("/version"), Duration::from_secs(1) + options.election).await;
-    let membership = member.members.get();
+    let membership = member.members().get();
     let is_optional = |id| membership.member(id).is_some_and(|peer| peer.is_learner && !peer.name.is_empty());
     let silent = responses.extract_if(.., |(id, response)| response.is_none() && is_optional(*id));
     let remembered: Vec<_> = silent.filter_map(|(id, _)| peer_kinds.version(id)).map(Some).collect();
     // A new cluster polls often, and its members are still starting.
-    let warns = member.status.is_leader() && member.members.get().version() > Some(Version::PROVISIONAL);
+    let warns = member.status.is_leader() && member.members().get().version() > Some(Version::PROVISIONAL);
     let of_peers = responses.into_iter().map(|(id, response)| {
         if warns
             && response.is_none()
-            && let Some(record) = member.members.get().member(id)
+            && let Some(record) = member.members().get().member(id)
         {
             events::cluster::version_unknown(record);
         }
@@ -141,7 +141,7 @@ async fn reported_versions(member: &Member, peer_kinds: &PeerKinds) -> Vec<Optio
             events::cluster::higher_version_found(&options.version, id, reported);
         }
         peer_kinds.0.borrow_mut().insert(id, (response.header(GRAVEN_HEADER).is_some(), version));
-        member.members.set_release(id, crate::version::etcd_release_of(&response));
+        member.members().set_release(id, crate::version::etcd_release_of(&response));
         Some(version)
     });
     of_peers.chain(remembered).chain([Version::parse(&options.version)]).collect()

@@ -24,7 +24,7 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Never returns.
 pub(super) async fn probe_store(member: &Member, host: &dyn WitnessHost, witness: &Witness) {
-    let (handle, mut due, mut failures, mut probed) = (&member.witness, member.now(), 0, Ok(0));
+    let (handle, mut due, mut failures, mut probed) = (member.witness(), member.now(), 0, Ok(0));
     let mut due_after_outage = due;
     loop {
         handle.served.notified().await;

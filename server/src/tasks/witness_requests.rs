@@ -22,19 +22,19 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Never returns if the member can have a witness.
 pub(super) async fn serve_witness(member: &Member) {
     let Some(host) = member.environment.witness_host() else { return };
-    let handle = Arc::clone(&member.witness);
-    member.members.on_change(move |_| handle.wake());
-    member.witness.report().has_format = host.had_format();
+    let handle = Arc::clone(member.witness());
+    member.members().on_change(move |_| handle.wake());
+    member.witness().report().has_format = host.had_format();
     let task = Task { member, host };
     loop {
-        match member.members.witness() {
+        match member.members().witness() {
             Some(witness) => tokio::select! {
                 biased;
-                () = task.serve(&witness) => member.witness.report().access = StoreAccess::default(),
+                () = task.serve(&witness) => member.witness().report().access = StoreAccess::default(),
                 () = probe_store(member, &*task.host, &witness) => {}
             },
             None if task.has_format() => task.finish_removal().await,
-            None => member.witness.woken().await,
+            None => member.witness().woken().await,
         }
     }
 }
@@ -56,8 +56,8 @@ struct Stored {
 impl Task<'_> {
     /// Returns when the cluster no longer has this witness.
     async fn serve(&self, witness: &Witness) {
-        let (member, handle) = (self.member, &self.member.witness);
-        let is_current = || member.members.witness().as_deref() == Some(witness);
+        let (member, handle) = (self.member, self.member.witness());
+        let is_current = || member.members().witness().as_deref() == Some(witness);
         let store = match member.open_witness(&witness.url) {
             Ok(store) => store,
             Err(problem) => {
@@ -68,7 +68,7 @@ impl Task<'_> {
         let seen = self.host.load_seen();
         // A member that recovers has lost its term.
         let term = if member.status.is_recovering() { u64::MAX } else { member.status.term() };
-        let mut client = Client::new(store, member.witness_identity(witness), member.member_id, seen)
+        let mut client = Client::new(store, member.witness_identity(witness), member.member_id(), seen)
             .in_process(self.host.new_instance(), term);
         let is_of_later_witness = seen.last.is_some_and(|last| last.identity.witness > witness.id);
         let mut stored = Stored { seen: client.seen(), is_of_later_witness, has_two_copies: None };
@@ -96,7 +96,7 @@ impl Task<'_> {
     /// Rule distrust-with-peer: only the member in whose name a clone has written can tell that it was a clone.
     async fn has_peer_found_copy(&self) -> bool {
         fault!(WitnessFault::DistrustWithPeer, return false);
-        let (handle, status) = (&self.member.witness, self.member.status.witness());
+        let (handle, status) = (self.member.witness(), self.member.status.witness());
         (status.refuses_both || status.awaits_return)
             && tokio::select! {
                 biased;
@@ -106,11 +106,11 @@ impl Task<'_> {
     }
 
     async fn execute(&self, client: &mut Client, stored: &mut Stored, request: Request) -> Outcome {
-        let (member, handle) = (self.member, &self.member.witness);
+        let (member, handle) = (self.member, self.member.witness());
         let is_read = request.operation == Operation::Read;
         // No request to a slow store may delay a removal, and no periodic read may delay a failover.
         let is_superseded = || {
-            member.members.witness().is_none_or(|witness| witness.id != request.witness)
+            member.members().witness().is_none_or(|witness| witness.id != request.witness)
                 || (is_read && handle.has_urgent_request())
         };
         let is_write = !is_read && !matches!(request.operation, Operation::PreVote { .. });
@@ -130,7 +130,7 @@ impl Task<'_> {
         // Only a record that was just read or written shows that this member is not alone.
         let has_two_copies = match outcome {
             Outcome::Granted(record) | Outcome::Refused(record) => {
-                Some(record.alone != member.member_id && !member.status.witness().is_alone)
+                Some(record.alone != member.member_id() && !member.status.witness().is_alone)
             }
             Outcome::Revoked => Some(false),
             Outcome::Failed | Outcome::Remembered(_) => stored.has_two_copies,
@@ -157,7 +157,7 @@ impl Task<'_> {
 
     fn record_access(&self, operation: Operation, outcome: Outcome) {
         let is_served = matches!(outcome, Outcome::Granted(_) | Outcome::Refused(_));
-        let access = &mut self.member.witness.report().access;
+        let access = &mut self.member.witness().report().access;
         match access.reading_since.take() {
             Some(started) => {
                 access.read_time = self.member.elapsed(started);
@@ -167,18 +167,18 @@ impl Task<'_> {
         }
         // The other operations belong to a failover or a return, which a probe would delay.
         if is_served && operation == Operation::Read {
-            self.member.witness.served.notify_one();
+            self.member.witness().served.notify_one();
         }
     }
 
     /// Lowers the format once a checkpoint has the removal. An older release then replays no entry from the time of
     /// the witness, and so accepts no member that this release has rejected.
     async fn finish_removal(&self) {
-        let (member, handle) = (self.member, &self.member.witness);
-        let has_no_witness = || member.members.witness().is_none();
+        let (member, handle) = (self.member, self.member.witness());
+        let has_no_witness = || member.members().witness().is_none();
         // The rest of the log may add a witness.
         if self.write(|host| host.set_two_copies(false)).await && member.status.has_applied_initial_log() {
-            handle.request_checkpoint(member.reader.view().applied().index);
+            handle.request_checkpoint(member.reader().view().applied().index);
             member.proposer.request_maintenance();
             handle.wait_until(|| !handle.wants_checkpoint() || !has_no_witness()).await;
             if !has_no_witness() || self.set_format(false).await {
@@ -189,13 +189,13 @@ impl Task<'_> {
     }
 
     fn has_format(&self) -> bool {
-        self.member.witness.report().has_format
+        self.member.witness().report().has_format
     }
 
     async fn set_format(&self, has_witness: bool) -> bool {
         let is_written = self.write(move |host| host.set_format(has_witness)).await;
         if is_written {
-            self.member.witness.report().has_format = has_witness;
+            self.member.witness().report().has_format = has_witness;
         }
         is_written
     }
@@ -212,7 +212,7 @@ impl Task<'_> {
         match result.await.ok() {
             Some(Ok(())) => true,
             Some(Err(error)) => {
-                if self.member.witness.report().disk_error.replace(error.to_string()).is_none() {
+                if self.member.witness().report().disk_error.replace(error.to_string()).is_none() {
                     tracing::warn!(%error, "failed to write the files for the witness in the data directory");
                 }
                 false

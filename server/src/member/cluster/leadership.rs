@@ -25,7 +25,7 @@ impl Member {
         if !self.status.is_leader() {
             return Err(grpc::NOT_LEADER);
         }
-        if !self.members.get().voters().any(|voter| voter.id == to) {
+        if !self.members().get().voters().any(|voter| voter.id == to) {
             return Err(grpc::BAD_LEADER_TRANSFEREE);
         }
         self.transfer(to, self.limits.request_timeout, |leader| leader == to).await
@@ -35,11 +35,11 @@ impl Member {
     /// election timeouts.
     pub(crate) fn transfer_leadership_before_stop(self: &Arc<Self>) {
         let Some(to) = self.status.successor() else {
-            return events::cluster::transfer_skipped(&self.status, self.members.get().voters().count());
+            return events::cluster::transfer_skipped(&self.status, self.members().get().voters().count());
         };
-        let (member, limit) = (Arc::clone(self), 2 * self.members.options().election);
+        let (member, limit) = (Arc::clone(self), 2 * self.members().options().election);
         let task = async move {
-            member.transfer(to, limit, |leader| leader != 0 && leader != member.member_id).await
+            member.transfer(to, limit, |leader| leader != 0 && leader != member.member_id()).await
         };
         if let Some(Err(status)) = self.tasks.wait_for(task) {
             events::cluster::transfer_failed(&status.message);
@@ -77,12 +77,12 @@ impl Member {
 
     /// Ends the streams with `require-leader` when there has been no leader for a while.
     pub(crate) async fn monitor_leader(&self) {
-        let mut leadership = self.notifier.leadership();
+        let mut leadership = self.notifier().leadership();
         loop {
             _ = leadership.wait_for(|leadership| leadership.leader == 0).await;
             // A replica takes no part in elections, and has already waited for one.
             let elections = if self.is_replica() { 1 } else { LEADER_LOSS_ELECTIONS };
-            let limit = elections * self.members.options().election;
+            let limit = elections * self.members().options().election;
             if timeout(limit, leadership.wait_for(|leadership| leadership.leader != 0)).await.is_err() {
                 self.availability.report_leader_loss();
             }

@@ -42,13 +42,13 @@ fn post(path: &'static str, request: &impl Message) -> Request {
 impl Member {
     /// Renews a lease if that is possible without waiting. Returns its TTL, or 0 if it does not exist.
     pub(crate) fn try_renew(&self, id: i64) -> Option<i64> {
-        self.can_read_locally().then(|| self.acknowledge(self.lessor.renew(id)))?
+        self.can_read_locally().then(|| self.acknowledge(self.lessor().renew(id)))?
     }
 
     fn acknowledge(&self, renewal: Renewal) -> Option<i64> {
         match renewal {
             Renewal::Renewed(ttl) => {
-                self.metrics.debugging_lease_renewed_total.inc();
+                self.metrics().debugging_lease_renewed_total.inc();
                 Some(ttl)
             }
             Renewal::Unknown => Some(0),
@@ -94,7 +94,7 @@ impl Member {
     /// together, their renewals would otherwise occupy the few connections to the leader.
     pub(crate) async fn wait_for_revocation(&self, id: i64, term: u64) {
         sleep(RETRY_INTERVAL).await;
-        while self.lessor.remaining(id).is_some() && self.status.term() == term {
+        while self.lessor().remaining(id).is_some() && self.status.term() == term {
             sleep(RETRY_INTERVAL).await;
         }
     }
@@ -102,12 +102,12 @@ impl Member {
     /// `None` if this member is not the leader, or cannot confirm that it is.
     pub(crate) async fn renew_as_leader(&self, id: i64) -> Option<RenewResult> {
         // Renew first, so that the lease does not expire during the ReadIndex request. Extending it is always safe.
-        if self.lessor.renew(id) == Renewal::NotPrimary {
+        if self.lessor().renew(id) == Renewal::NotPrimary {
             return None;
         }
         self.catch_up().await.ok()?;
         loop {
-            match self.lessor.renew(id) {
+            match self.lessor().renew(id) {
                 Renewal::Expiring => return Some(RenewResult::Expiring),
                 Renewal::Checkpointed { term } => {
                     self.checkpoint(vec![LeaseCheckpoint { id, remaining_ttl: 0 }], term).await.ok()?
@@ -133,9 +133,9 @@ impl Member {
 
     /// `None` if this member is not the leader.
     pub(crate) async fn time_to_live_as_leader(&self, request: LeaseTimeToLiveRequest) -> Option<TimeToLive> {
-        let term = self.catch_up().await.ok().and(self.lessor.term())?;
-        let found = self.local_time_to_live(request, &self.reader.view());
-        (self.lessor.term() == Some(term)).then_some(found)
+        let term = self.catch_up().await.ok().and(self.lessor().term())?;
+        let found = self.local_time_to_live(request, &self.reader().view());
+        (self.lessor().term() == Some(term)).then_some(found)
     }
 
     pub(crate) fn local_time_to_live(
@@ -144,7 +144,7 @@ impl Member {
         view: &engine::View,
     ) -> TimeToLive {
         let id = request.id;
-        let Some(left) = self.lessor.remaining(id) else { return Ok(None) };
+        let Some(left) = self.lessor().remaining(id) else { return Ok(None) };
         let keys = if request.keys { view.lease_keys(id) } else { Ok(Vec::new()) };
         let keys = keys.map_err(|error| self.status_of(error.into()))?;
         // The member that responds to the client fills in the header. etcd followers require it to be present.

@@ -50,25 +50,25 @@ impl Member {
         let now = self.environment.unix_time().as_secs().cast_signed();
         // A member that is replaced in the same second in which it was added would get the removed id.
         let mut ids = (now..).map(|second| member_id(peer_urls, "", Some(second)));
-        ids.find(|id| !self.members.get().removed.contains(id)).expect("the timestamp is in range")
+        ids.find(|id| !self.members().get().removed.contains(id)).expect("the timestamp is in range")
     }
 
     pub(crate) async fn add_member(&self, new: &MemberRecord) -> Result<(), Status> {
         // etcd and older releases would apply this entry if they joined later, so it must stay out of the log.
-        if self.members.witness().is_some() {
+        if self.members().witness().is_some() {
             self.catch_up().await?;
-            check_room(&self.members.get(), self.members.witness().as_deref())?;
+            check_room(&self.members().get(), self.members().witness().as_deref())?;
         }
-        self.check_strict_reconfig("add", new.id, self.members.get().may_add(new, &self.connections()))?;
+        self.check_strict_reconfig("add", new.id, self.members().get().may_add(new, &self.connections()))?;
         if !new.is_learner {
             return self.change(MembershipKind::AddVoter, new.id, encode_member(new)).await;
         }
-        let (kind, max_learners) = (MembershipKind::AddLearner, self.members.options().max_learners);
+        let (kind, max_learners) = (MembershipKind::AddLearner, self.members().options().max_learners);
         let change =
             MembershipChange { id: 0, kind, member_id: new.id, context: learner_context(new, max_learners) };
         // A learner beyond the limit stays out of the log, because etcd members would apply their own limit to it.
         let is_over_limit =
-            || validate(&self.members.get(), &change, max_learners) == Err(grpc::TOO_MANY_LEARNERS);
+            || validate(&self.members().get(), &change, max_learners) == Err(grpc::TOO_MANY_LEARNERS);
         if is_over_limit() {
             self.catch_up().await?;
             if is_over_limit() {
@@ -79,14 +79,14 @@ impl Member {
     }
 
     pub(crate) async fn remove_member(&self, id: u64) -> Result<(), Status> {
-        self.check_strict_reconfig("remove", id, self.members.get().may_remove(id, &self.connections()))?;
-        if self.members.options().strict_reconfig_check {
+        self.check_strict_reconfig("remove", id, self.members().get().may_remove(id, &self.connections()))?;
+        if self.members().options().strict_reconfig_check {
             self.check_strict_reconfig("remove", id, self.check_removal_beside_witness(id).await)?;
         }
         let removed = self.change(MembershipKind::Remove, id, Bytes::new()).await;
-        let leads_with_witness = || self.status.is_leader() && self.members.witness().is_some();
+        let leads_with_witness = || self.status.is_leader() && self.members().witness().is_some();
         match removed {
-            _ if id != self.member_id => removed,
+            _ if id != self.member_id() => removed,
             // A peer may report this member's removal before the entry is applied here.
             Err(_) if self.availability.is_removed() => Ok(()),
             Err(status) if status == grpc::NO_LEADER && leads_with_witness() => Err(REMOVES_LEADER_ALONE),
@@ -97,7 +97,7 @@ impl Member {
     pub(crate) async fn update_member(&self, id: u64, peer_urls: Vec<String>) -> Result<(), Status> {
         // Older versions of etcd also take `is_learner` from the change.
         self.catch_up().await?;
-        let is_learner = self.members.get().member(id).is_some_and(|member| member.is_learner);
+        let is_learner = self.members().get().member(id).is_some_and(|member| member.is_learner);
         let updated = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
         self.change(MembershipKind::Update, id, encode_member(&updated)).await
     }
@@ -129,9 +129,9 @@ impl Member {
     pub(crate) async fn promote_as_leader(&self, id: u64) -> Option<Result<Vec<MemberRecord>, Status>> {
         // Read before the ReadIndex request, during which a healthy learner reaches this index.
         let goal = self.status.commit();
-        self.catch_up().await.ok().and(self.lessor.term())?;
+        self.catch_up().await.ok().and(self.lessor().term())?;
         let matched = self.status.matched(id).unwrap_or_default();
-        let outcome = match self.members.get().member(id).map(|member| member.is_learner) {
+        let outcome = match self.members().get().member(id).map(|member| member.is_learner) {
             None => Err(grpc::MEMBER_NOT_FOUND),
             Some(false) => Err(grpc::MEMBER_NOT_LEARNER),
             Some(true) if !is_caught_up(matched, goal) => Err(grpc::LEARNER_NOT_READY),
@@ -139,16 +139,16 @@ impl Member {
             Some(true) => self.propose_promotion(id).await,
         };
         match &outcome {
-            Ok(()) => self.metrics.server_learner_promote_successes.inc(),
+            Ok(()) => self.metrics().server_learner_promote_successes.inc(),
             Err(status) => {
-                self.metrics.server_learner_promote_failures.with_label_values(&[&*status.message]).inc()
+                self.metrics().server_learner_promote_failures.with_label_values(&[&*status.message]).inc()
             }
         }
-        Some(outcome.map(|()| self.members.get().members.clone()))
+        Some(outcome.map(|()| self.members().get().members.clone()))
     }
 
     pub(crate) async fn propose_promotion(&self, id: u64) -> Result<(), Status> {
-        self.check_strict_reconfig("promote", id, self.members.get().may_promote())?;
+        self.check_strict_reconfig("promote", id, self.members().get().may_promote())?;
         self.change(MembershipKind::AddVoter, id, promotion_context(id)).await
     }
 
@@ -174,7 +174,7 @@ impl Member {
 
     /// Returns the result of a check if `--strict-reconfig-check` is on.
     fn check_strict_reconfig(&self, what: &str, id: u64, result: Result<(), Status>) -> Result<(), Status> {
-        if !self.members.options().strict_reconfig_check {
+        if !self.members().options().strict_reconfig_check {
             return Ok(());
         }
         result.inspect_err(|status| events::cluster::change_rejected(what, id, status))
@@ -184,11 +184,11 @@ impl Member {
         let age = |peer: &MemberRecord| {
             Some((peer.id, self.elapsed(self.environment.peers()?.active_since(peer.id)?)))
         };
-        self.members
+        self.members()
             .get()
-            .others(self.member_id)
+            .others(self.member_id())
             .filter_map(age)
-            .chain([(self.member_id, Duration::MAX)])
+            .chain([(self.member_id(), Duration::MAX)])
             .collect()
     }
 }

@@ -59,7 +59,7 @@ impl Member {
         request: Request,
         limit: Duration,
     ) -> BoxFuture<Option<Response>> {
-        let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
+        let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id()));
         self.environment.request(id, request, limit)
     }
 
@@ -71,7 +71,7 @@ impl Member {
         limit: Duration,
     ) -> Result<Response, peers::Error> {
         let peers = self.environment.peers().ok_or(peers::Error::Stopped)?;
-        let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
+        let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id()));
         let response = timeout(limit, peers.request(id, &request, limit)).await;
         response.unwrap_or(Err(peers::Error::Timeout))
     }
@@ -105,10 +105,10 @@ impl Member {
         limit: Duration,
         is_wanted: fn(&MemberRecord) -> bool,
     ) -> Vec<(u64, Option<Response>)> {
-        let (membership, mut responses) = (self.members.get(), Vec::new());
+        let (membership, mut responses) = (self.members().get(), Vec::new());
         let send = |id| (id, self.request_peer(id, request.clone(), limit));
         let mut pending: Vec<_> = membership
-            .others(self.member_id)
+            .others(self.member_id())
             .filter(|peer| is_wanted(peer))
             .map(|peer| send(peer.id))
             .collect();
@@ -131,14 +131,14 @@ impl Member {
         request: impl Fn() -> Request,
         read: impl Fn(Response) -> Option<Result<T, Status>>,
     ) -> Result<T, Status> {
-        let mut leadership = self.notifier.leadership();
+        let mut leadership = self.notifier().leadership();
         let attempts = async {
             loop {
                 if self.availability.is_removed() {
                     return Err(grpc::STOPPED);
                 }
                 let leader = leadership.borrow_and_update().leader;
-                let outcome = if leader == self.member_id {
+                let outcome = if leader == self.member_id() {
                     here().await
                 } else {
                     // A hung leader must not keep the request from its successor.

@@ -47,7 +47,7 @@ impl Member {
                     member.tasks.spawn(Arc::clone(&member).send_renewals(batch));
                     member.sleep(BATCH_INTERVAL).await;
                 } else {
-                    for _ in 0..member.lessor.count().min(OPEN_CONNECTIONS) {
+                    for _ in 0..member.lessor().count().min(OPEN_CONNECTIONS) {
                         member.tasks.spawn(Arc::clone(&member).send_renewals(Vec::new()));
                     }
                 }
@@ -69,11 +69,11 @@ impl Member {
     async fn send_renewals(self: Arc<Self>, batch: Vec<Waiting>) {
         let (ids, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let request = Request::post(RENEWALS_PATH).body(serde_json::to_vec(&ids).expect("they are numbers"));
-        let mut leadership = self.notifier.leadership();
+        let mut leadership = self.notifier().leadership();
         let known = *leadership.borrow_and_update();
         let response = tokio::select! {
             biased;
-            response = self.request_peer(known.leader, request, self.members.options().election) => response,
+            response = self.request_peer(known.leader, request, self.members().options().election) => response,
             _ = leadership.changed() => None,
         };
         let Some((response, queue)) = response.zip(self.replica.renewals.get()) else { return };

@@ -45,7 +45,7 @@ impl Default for Replica {
 impl Member {
     /// False also for a member that has not applied its own addition yet.
     pub(crate) fn is_voter(&self) -> bool {
-        self.members.get().voters().any(|voter| voter.id == self.member_id)
+        self.members().get().voters().any(|voter| voter.id == self.member_id())
     }
 
     #[inline]
@@ -68,14 +68,14 @@ impl Member {
 
     pub(crate) fn set_diverged(&self, is_diverged: bool) {
         if self.replica.is_diverged.swap(is_diverged, Ordering::Relaxed) != is_diverged {
-            self.activity.record();
+            self.activity().record();
         }
     }
 
     /// False also if the peer does not say.
     pub(super) async fn is_peer_diverged(&self, id: u64) -> bool {
         let request = Request::get(REPLICA_STATUS_PATH);
-        let response = self.request_peer(id, request, self.members.options().election).await;
+        let response = self.request_peer(id, request, self.members().options().election).await;
         let body = response.filter(|response| response.status == 200).map(|response| response.body);
         body.and_then(|body| ReplicaStatusResponse::decode(body).ok()).is_some_and(|peer| peer.is_diverged)
     }
@@ -98,8 +98,8 @@ impl Member {
 
     /// Returns when this member is a voter.
     pub(crate) async fn measure_staleness(&self) {
-        let mut leadership = self.notifier.leadership();
-        let interval = MAX_CONFIRM_INTERVAL.min(self.members.options().election / 2);
+        let mut leadership = self.notifier().leadership();
+        let interval = MAX_CONFIRM_INTERVAL.min(self.members().options().election / 2);
         while !self.is_voter() {
             _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
             let (started, pause) = (self.uptime_ms(), self.environment.sleep(interval));
@@ -115,13 +115,13 @@ impl Member {
         let is_replica = self.is_replica();
         let staleness = self.staleness_ms().filter(|_| is_replica);
         ReplicaStatusResponse {
-            member_id: self.member_id,
+            member_id: self.member_id(),
             is_replica,
             is_staleness_known: staleness.is_some(),
             staleness_ms: staleness.unwrap_or(0),
             is_diverged: self.is_diverged(),
             learners: self.measure_learners(),
-            is_over_quota: is_replica && !self.quota.has_capacity(1),
+            is_over_quota: is_replica && !self.quota().has_capacity(1),
         }
     }
 }

@@ -50,7 +50,7 @@ fn with_remedy(problem: &Problem) -> String {
 
 impl Member {
     pub(crate) fn witness_identity(&self, witness: &Witness) -> Identity {
-        Identity { cluster: self.cluster_id, witness: witness.id, instance: witness.instance }
+        Identity { cluster: self.cluster_id(), witness: witness.id, instance: witness.instance }
     }
 
     /// Does no I/O.
@@ -64,17 +64,17 @@ impl Member {
     pub(crate) async fn add_witness(&self, url: &str) -> Result<AddWitnessResponse, Status> {
         let invalid = |problem: Problem| Status::new(Code::InvalidArgument, format!("etcdserver: {problem}"));
         let url = url.parse::<Location>().map_err(invalid)?.to_string();
-        let _turn = self.witness.admin.lock().await;
+        let _turn = self.witness().admin.lock().await;
         self.catch_up().await?;
         let instance = self.environment.witness_host().map_or(0, |host| host.new_instance());
-        let witness = Witness::next(&self.members.get(), instance, url);
+        let witness = Witness::next(&self.members().get(), instance, url);
         let witness = witness.ok_or_else(|| refusal("the cluster has used all IDs for witnesses"))?;
         let peer = self.validate_addition(&witness)?;
         self.check_peer_release(peer).await?;
         let store = self.open_witness(&witness.url).map_err(invalid)?;
         // A store that does not respond gets no second timeout, which would delay the reason.
         if let Err(problem) = store.read().await {
-            return Err(self.cannot_use_witness(self.member_id, &with_remedy(&problem)));
+            return Err(self.cannot_use_witness(self.member_id(), &with_remedy(&problem)));
         }
         if let Err(status) = self.create_record(&*store, &witness, peer).await {
             self.discard_record(&*store, &witness).await;
@@ -93,13 +93,13 @@ impl Member {
 
     /// Returns the peer.
     fn validate_addition(&self, witness: &Witness) -> Result<u64, Status> {
-        let membership = self.members.get();
-        validate_with_witness(&membership, self.members.witness().as_deref(), &witness.addition(), 0)?;
-        Ok(membership.others(self.member_id).next().expect("a valid addition has two members").id)
+        let membership = self.members().get();
+        validate_with_witness(&membership, self.members().witness().as_deref(), &witness.addition(), 0)?;
+        Ok(membership.others(self.member_id()).next().expect("a valid addition has two members").id)
     }
 
     async fn check_peer_release(&self, peer: u64) -> Result<(), Status> {
-        let get = |path| self.request_peer(peer, Request::get(path), 2 * self.members.options().election);
+        let get = |path| self.request_peer(peer, Request::get(path), 2 * self.members().options().election);
         let is_graven = match get(WITNESS_VIEW_PATH).await {
             Some(response) if response.status == 200 => return Ok(()),
             Some(response) if response.status == 404 => {
@@ -117,13 +117,13 @@ impl Member {
 
     /// Lets the first of two members that stop start alone: a follower acknowledges its log, and a leader returns.
     pub(crate) fn settle_witness_before_stop(self: &Arc<Self>) {
-        if self.members.witness().is_none() {
+        if self.members().witness().is_none() {
             return;
         }
         let (member, last, started) = (Arc::clone(self), self.status.last_index(), self.now());
         self.tasks.wait_for(async move {
             let status = &member.status;
-            let limit = if status.is_leader() { RETURN_TIMEOUT } else { member.members.options().election };
+            let limit = if status.is_leader() { RETURN_TIMEOUT } else { member.members().options().election };
             let is_behind = || status.leader() != 0 && !status.is_leader() && status.commit() < last;
             while (status.witness().can_return || is_behind()) && member.elapsed(started) < limit {
                 member.sleep(RETRY_INTERVAL).await;
@@ -135,13 +135,13 @@ impl Member {
     async fn create_record(&self, store: &dyn Store, witness: &Witness, peer: u64) -> Result<(), Status> {
         let (identity, now) = (self.witness_identity(witness), self.environment.unix_time());
         // Both members have these entries once the addition commits.
-        let Applied { index, term } = self.reader.view().applied();
+        let Applied { index, term } = self.reader().view().applied();
         let record = WitnessRecord { mark: Position { index, term }, ..WitnessRecord::default() };
         let here = async {
             witness::create(store, identity, record, now).await?;
             witness::check_conditions(store, identity, now).await
         };
-        here.await.map_err(|problem| self.cannot_use_witness(self.member_id, &with_remedy(&problem)))?;
+        here.await.map_err(|problem| self.cannot_use_witness(self.member_id(), &with_remedy(&problem)))?;
         let request = Request::post(WITNESS_STORE_PATH).body(witness.addition().context);
         let checked = self.check_on_peer(peer, request, PEER_CHECK_TIMEOUT).await;
         checked.map_err(|reason| self.cannot_use_witness(peer, &reason))?;
@@ -158,7 +158,7 @@ impl Member {
     }
 
     async fn discard_record(&self, store: &dyn Store, witness: &Witness) {
-        if self.members.witness().as_deref() == Some(witness) {
+        if self.members().witness().as_deref() == Some(witness) {
             return;
         }
         let discarded = witness::discard(store, self.witness_identity(witness), self.environment.unix_time());
@@ -170,7 +170,7 @@ impl Member {
     /// Checks that this member reaches the record that its peer has created, and that the store honors conditions.
     pub(crate) async fn check_witness_store(&self, witness: &Witness) -> Result<(), String> {
         // The check writes to the record, which must not be in use.
-        if self.members.witness().is_some_and(|current| current.id == witness.id) {
+        if self.members().witness().is_some_and(|current| current.id == witness.id) {
             return Err("it has a witness already".into());
         }
         let store = self.open_witness(&witness.url).map_err(|problem| with_remedy(&problem))?;
@@ -198,12 +198,12 @@ impl Member {
 
     /// Succeeds without a change if the cluster has no witness.
     pub(crate) async fn remove_witness(&self) -> Result<RemoveWitnessResponse, Status> {
-        let _turn = self.witness.admin.lock().await;
-        if self.status.leader() == 0 && self.members.witness().is_some() {
+        let _turn = self.witness().admin.lock().await;
+        if self.status.leader() == 0 && self.members().witness().is_some() {
             return Err(refusal("this member has no leader; see `gravenctl witness status`"));
         }
         self.catch_up().await?;
-        let Some(witness) = self.members.witness() else {
+        let Some(witness) = self.members().witness() else {
             return Ok(RemoveWitnessResponse { header: Some(self.header_now()), ..Default::default() });
         };
         self.check_runs_without_witness().await?;
@@ -222,7 +222,7 @@ impl Member {
 
     /// Without the witness, a commit needs every voter.
     async fn check_runs_without_witness(&self) -> Result<(), Status> {
-        if self.members.get().voters().count() < 2 {
+        if self.members().get().voters().count() < 2 {
             return Ok(());
         }
         let views = self.witness_views().await;
@@ -256,14 +256,14 @@ impl Member {
 
     /// After the removal of one of two voters, every commit of the other one needs the witness.
     pub(super) async fn check_removal_beside_witness(&self, leaving: u64) -> Result<(), Status> {
-        let voters: Vec<_> = self.members.get().voters().map(|voter| voter.id).collect();
+        let voters: Vec<_> = self.members().get().voters().map(|voter| voter.id).collect();
         let remaining = match voters[..] {
-            _ if self.members.witness().is_none() => return Ok(()),
+            _ if self.members().witness().is_none() => return Ok(()),
             [first, second] if first == leaving => second,
             [first, second] if second == leaving => first,
             _ => return Ok(()),
         };
-        let checked = if remaining == self.member_id {
+        let checked = if remaining == self.member_id() {
             self.check_carries_on(leaving).await
         } else {
             let request = Request::post(WITNESS_CARRY_ON_PATH).body(leaving.to_string());
@@ -277,9 +277,9 @@ impl Member {
     /// Checks that this member is alone, or could go alone now.
     pub(crate) async fn check_carries_on(&self, leaving: u64) -> Result<(), String> {
         let is_alone = self.status.witness().is_alone;
-        let Some(witness) = self.members.witness().filter(|_| !is_alone) else { return Ok(()) };
-        let known = self.witness.report().health.problem.clone();
-        let probe = self.witness.report().access.probe.clone();
+        let Some(witness) = self.members().witness().filter(|_| !is_alone) else { return Ok(()) };
+        let known = self.witness().report().health.problem.clone();
+        let probe = self.witness().report().access.probe.clone();
         let record = async {
             probe.transpose()?;
             let store = self.open_witness(&witness.url)?;
@@ -302,7 +302,7 @@ impl Member {
     }
 
     fn describe_member(&self, id: u64) -> String {
-        match self.members.get().member(id).filter(|member| !member.name.is_empty()) {
+        match self.members().get().member(id).filter(|member| !member.name.is_empty()) {
             Some(member) => format!("member {} ({id:x})", member.name),
             None => format!("member {id:x}"),
         }

@@ -27,27 +27,28 @@ struct ProblemCode {
 impl Member {
     /// The body of [`WITNESS_VIEW_PATH`].
     pub(crate) fn encoded_witness_view(&self) -> Vec<u8> {
-        let WitnessReport { health, access, .. } = self.witness.report().clone();
+        let WitnessReport { health, access, .. } = self.witness().report().clone();
         let is_copied = Some(health.problem.or_else(|| access.problem(self.now())) == Some(Problem::Copied));
         [self.witness_view_for_peer().encode_to_vec(), ProblemCode { is_copied }.encode_to_vec()].concat()
     }
 
     /// Whether any member has found that another copy of this cluster writes the record.
     pub(crate) async fn is_witness_copied(&self) -> bool {
-        let (request, timeout) = (Request::get(WITNESS_VIEW_PATH), self.members.options().election);
+        let (request, timeout) = (Request::get(WITNESS_VIEW_PATH), self.members().options().election);
         let mut responses = self.request_all_peers(&request, timeout).await.into_iter();
         responses.any(|(id, one)| one.is_some_and(|one| one.status == 200 && reports_copy(id, &one.body)))
-            || reports_copy(self.member_id, &self.encoded_witness_view())
+            || reports_copy(self.member_id(), &self.encoded_witness_view())
     }
 
     /// This member's view. `None` if the cluster has no witness.
     pub(crate) fn witness_view(&self) -> Option<WitnessView> {
-        self.members.witness().map(|_| self.witness_view_for_peer())
+        self.members().witness().map(|_| self.witness_view_for_peer())
     }
 
     pub(crate) fn witness_view_for_peer(&self) -> WitnessView {
-        let WitnessReport { health, writes, disk_error, has_format, access } = self.witness.report().clone();
-        let (raft, membership, leader) = (self.status.witness(), self.members.get(), self.status.leader());
+        let WitnessReport { health, writes, disk_error, has_format, access } =
+            self.witness().report().clone();
+        let (raft, membership, leader) = (self.status.witness(), self.members().get(), self.status.leader());
         let problem = health.problem.clone().or_else(|| access.problem(self.now()));
         let (problem, problem_text, remedy) = match (&problem, disk_error) {
             (Some(problem), _) => (kind_of(problem), problem.to_string(), problem.remedy()),
@@ -59,16 +60,17 @@ impl Member {
             (None, None) => (ProblemKind::None, String::new(), ""),
         };
         // A member that was removed while it was alone is only in the record.
-        let alone = health.last.map(|last| last.record.alone).filter(|id| ![0, self.member_id].contains(id));
-        let other = alone.or_else(|| membership.others(self.member_id).next().map(|peer| peer.id));
+        let alone =
+            health.last.map(|last| last.record.alone).filter(|id| ![0, self.member_id()].contains(id));
+        let other = alone.or_else(|| membership.others(self.member_id()).next().map(|peer| peer.id));
         let last_contact = health.last_contact.filter(|_| access.probe.is_some());
         let age = last_contact.map(|time| self.environment.unix_time().saturating_sub(time));
-        let revision = self.reader.view().revision();
+        let revision = self.reader().view().revision();
         let is_unsettled = raft.is_unsettled || self.status.is_recovering();
         fault!(TakeoverFault::NoNewTerm, let is_unsettled = is_unsettled && problem == ProblemKind::None);
         WitnessView {
-            member_id: self.member_id,
-            name: membership.member(self.member_id).map(|own| own.name.clone()).unwrap_or_default(),
+            member_id: self.member_id(),
+            name: membership.member(self.member_id()).map(|own| own.name.clone()).unwrap_or_default(),
             responded: true,
             leader,
             is_alone: raft.is_alone,
@@ -90,17 +92,18 @@ impl Member {
     /// a write each for the vote and for going alone. `None` if this member cannot rely on the witness.
     pub(crate) fn witness_failover_time(&self) -> Option<Duration> {
         self.witness_view().filter(|view| view.problem() == ProblemKind::None)?;
-        let access = self.witness.report().access.clone();
+        let access = self.witness().report().access.clone();
         let write_time = access.probe?.ok()?.max(access.read_time);
         // Google accepts one write a second for each object.
-        let throttle = Duration::from_secs(self.members.witness()?.url.starts_with("gs:").into());
-        Some(self.members.options().election + access.read_time + write_time + write_time.max(throttle))
+        let throttle = Duration::from_secs(self.members().witness()?.url.starts_with("gs:").into());
+        Some(self.members().options().election + access.read_time + write_time + write_time.max(throttle))
     }
 
     /// The longer of both members' times, in milliseconds. `None` unless both have one.
     pub(crate) async fn longest_failover_ms(&self) -> Option<u64> {
         let (own, request) = (self.witness_failover_time()?, Request::get(WITNESS_FAILOVER_PATH));
-        let (_, response) = self.request_all_peers(&request, self.members.options().election).await.pop()?;
+        let (_, response) =
+            self.request_all_peers(&request, self.members().options().election).await.pop()?;
         let of_peer: u64 = str::from_utf8(&response?.body).ok()?.parse().ok()?;
         (of_peer > 0).then(|| of_peer.max(own.as_millis() as u64))
     }
@@ -115,14 +118,14 @@ impl Member {
 
     fn earliest_time_of(&self, revision: i64) -> i64 {
         let request = RevisionTimesRequest { revisions: vec![revision], ..RevisionTimesRequest::default() };
-        let (_, response) = self.metrics.statistics.revision_times(&request, &self.reader);
+        let (_, response) = self.metrics().statistics.revision_times(&request, self.reader());
         response.times.first().map_or(0, |time| time.earliest_ms)
     }
 
     /// With `is_local` it does not ask the peer.
     pub(crate) async fn witness_status(&self, is_local: bool) -> WitnessStatusResponse {
         let header = Some(self.header_now());
-        let Some(witness) = self.members.witness() else {
+        let Some(witness) = self.members().witness() else {
             return WitnessStatusResponse { header, ..WitnessStatusResponse::default() };
         };
         let members = if is_local { vec![self.witness_view_for_peer()] } else { self.witness_views().await };
@@ -131,8 +134,8 @@ impl Member {
 
     /// The views of all members, with this one's first.
     pub(crate) async fn witness_views(&self) -> Vec<WitnessView> {
-        let (request, membership) = (Request::get(WITNESS_VIEW_PATH), self.members.get());
-        let responses = self.request_all_peers(&request, self.members.options().election).await;
+        let (request, membership) = (Request::get(WITNESS_VIEW_PATH), self.members().get());
+        let responses = self.request_all_peers(&request, self.members().options().election).await;
         let of_peers = responses.into_iter().map(|(member_id, response)| {
             let response = response.filter(|response| response.status == 200);
             let view = response.and_then(|response| WitnessView::decode(response.body).ok());

@@ -155,20 +155,20 @@ impl Member {
     /// Fails the requests in progress and all later ones. Does not block.
     pub(crate) fn on_removed(&self) {
         self.availability.is_removed.store(true, Ordering::Relaxed);
-        self.activity.record();
+        self.activity().record();
         self.proposer.report_removal();
     }
 
     pub(crate) async fn wait_until_available(&self) {
         while self.unavailable().is_some() {
-            self.sleep(self.members.options().election / SAMPLES_PER_ELECTION).await;
+            self.sleep(self.members().options().election / SAMPLES_PER_ELECTION).await;
         }
     }
 
     /// Detects a hung log disk, samples the lag of learners, and wakes the streams after each change.
     pub(crate) async fn monitor_availability(&self) {
         let availability = &self.availability;
-        let election = self.members.options().election;
+        let election = self.members().options().election;
         let mut unavailable_since = None;
         loop {
             let interval = election / SAMPLES_PER_ELECTION;
@@ -180,7 +180,9 @@ impl Member {
             } else {
                 self.next_poll(interval, self.idle_interval_with_peers().max(interval)).await;
             }
-            availability.is_stalled.store(is_stalled(&self.members.get(), &self.log_disk), Ordering::Relaxed);
+            availability
+                .is_stalled
+                .store(is_stalled(&self.members().get(), &self.log_disk), Ordering::Relaxed);
             // Only the probes need the result.
             let _ = self.check_write_progress();
             self.measure_learners();

@@ -175,7 +175,7 @@ impl Member {
                 let (now, failures) = (member.now(), member.failure_counts());
                 lock(&member.health.readings).record(now, counters, member.status.term());
                 lock(&member.health.readings).failures.push_back((now, failures));
-                let is_idle = member.activity.is_idle();
+                let is_idle = member.activity().is_idle();
                 member.advance_record(is_idle);
                 if is_idle {
                     // Meanwhile `run/periodic_thread.rs` detects pauses.
@@ -197,7 +197,7 @@ impl Member {
         if delay >= STEP {
             lock(&self.health.readings).pauses.push_back((self.now(), delay));
             self.health.paused_us.fetch_add(delay.as_micros() as u64, Ordering::Relaxed);
-            self.activity.record();
+            self.activity().record();
         } else if delay >= STEP / 5 {
             self.health.cpu_wait_us.fetch_add(delay.as_micros() as u64, Ordering::Relaxed);
         }
@@ -214,7 +214,7 @@ impl Member {
         let (failures, mut readings) = (self.failure_counts(), lock(&self.health.readings));
         readings.expire(self.now());
         MemberDetails {
-            member_id: self.member_id,
+            member_id: self.member_id(),
             paused_ms: readings.pauses.iter().map(|(_, pause)| pause.as_millis() as u64).sum(),
             leader_losses: readings.leader_losses.iter().map(|(_, count)| count).sum(),
             failed_requests: readings
@@ -228,7 +228,7 @@ impl Member {
 
     fn failure_counts(&self) -> FailureCounts {
         FailureCounts::new(
-            self.metrics.rejected_writes().into_iter().chain(self.metrics.front().failed_calls()),
+            self.metrics().rejected_writes().into_iter().chain(self.metrics().front().failed_calls()),
         )
     }
 
@@ -237,11 +237,11 @@ impl Member {
         let micros = |bound: Option<Duration>| bound.map_or(u64::MAX, |bound| bound.as_micros() as u64);
         Counters {
             syncs: syncs.buckets().map(|(bound, count)| (micros(bound), count)).collect(),
-            quota_used_bytes: self.sizes.data_bytes(),
-            revision: self.reader.view().revision().unsigned_abs(),
+            quota_used_bytes: self.sizes().data_bytes(),
+            revision: self.reader().view().revision().unsigned_abs(),
             leader_changes: self.status.leader_changes(),
-            rejected_for_memory: self.metrics.refused_for_memory_total.get(),
-            rejected_logins: self.authorizer.passwords.rejected(),
+            rejected_for_memory: self.metrics().refused_for_memory_total.get(),
+            rejected_logins: self.authorizer().passwords.rejected(),
             slow_watchers: self.hub.counters().lagging.load(Ordering::Relaxed).max(0).unsigned_abs(),
         }
     }

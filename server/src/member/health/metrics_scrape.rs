@@ -12,11 +12,11 @@ use crate::metrics::{
 impl Member {
     /// Registers the callbacks that sample the member's state at each scrape.
     pub(crate) fn connect_metrics(&self, gates: &[FeatureGate]) {
-        let metrics = &self.metrics;
-        let id = format!("{:x}", self.member_id);
+        let metrics = self.metrics();
+        let id = format!("{:x}", self.member_id());
         metrics.server_id.with_label_values(&[&id]).set(1);
         init_for_member(metrics, &id);
-        metrics.server_quota_backend_bytes.set(self.quota.bytes());
+        metrics.server_quota_backend_bytes.set(self.quota().bytes());
         self.show_membership(id);
         for cause in diagnosis::Overload::ALL {
             metrics.private.writes_delayed_total.with_label_values(&[cause.label()]);
@@ -26,10 +26,10 @@ impl Member {
             let labels = [gate.name, gate.stage];
             metrics.server_feature_enabled.with_label_values(&labels).set(gate.enabled.into());
         }
-        let (status, reader) = (self.status.clone(), self.reader.clone());
-        let (sizes, hub) = (Arc::clone(&self.sizes), Arc::clone(&self.hub));
+        let (status, reader) = (self.status.clone(), self.reader().clone());
+        let (sizes, hub) = (Arc::clone(self.sizes()), Arc::clone(&self.hub));
         let log_disk = self.log_disk.clone();
-        let authorizer = Arc::clone(&self.authorizer);
+        let authorizer = Arc::clone(self.authorizer());
         let log = status.clone();
         metrics.on_render(move |text| {
             if let Some(wal) = log.wal() {
@@ -41,7 +41,7 @@ impl Member {
         metrics.on_render(move |text| render_stages(&workers.stage_cpu_times(), text));
         self.show_budget();
         self.show_device_reads();
-        let (limiter, clock) = (Arc::clone(&self.limiter), Arc::clone(&self.clock));
+        let (limiter, clock) = (Arc::clone(&self.limiter), Arc::clone(self.clock()));
         metrics.on_render(move |text| render_limits(&limiter.list(clock()), text));
         let quota_used_bytes = metrics.private.quota_used_bytes.clone();
         let dropped = metrics.private.peer_messages_dropped_total.clone();
@@ -102,10 +102,10 @@ impl Member {
     }
 
     fn show_device_reads(&self) {
-        let families = &self.metrics.private;
+        let families = &self.metrics().private;
         let counters = [families.db_device_reads_total.clone(), families.db_device_read_bytes_total.clone()];
-        let (reader, seen) = (self.reader.clone(), Mutex::new([0; 2]));
-        self.metrics.on_scrape(move |_| {
+        let (reader, seen) = (self.reader().clone(), Mutex::new([0; 2]));
+        self.metrics().on_scrape(move |_| {
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
             let totals: [u64; 2] = reader.view().device_reads().into();
             for ((counter, total), seen) in counters.iter().zip(totals).zip(&mut *seen) {
@@ -116,13 +116,13 @@ impl Member {
     }
 
     fn show_budget(&self) {
-        let budget = Arc::clone(&self.budget);
-        let families = &self.metrics.private;
+        let budget = Arc::clone(self.budget());
+        let families = &self.metrics().private;
         let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         families.response_memory_limit_bytes.set(signed(budget.limit()));
         let (used, waiting) =
             (families.response_memory_used_bytes.clone(), families.response_memory_waiting.clone());
-        self.metrics.on_scrape(move |_| {
+        self.metrics().on_scrape(move |_| {
             used.set(signed(budget.used_bytes()));
             waiting.set(signed(budget.waiting()));
         });
@@ -130,8 +130,8 @@ impl Member {
 
     /// Keeps the cluster version and the known peers up to date.
     fn show_membership(&self, own: String) {
-        let (metrics, own_id) = (Arc::clone(&self.metrics), self.member_id);
-        self.members.on_change(move |membership| {
+        let (metrics, own_id) = (Arc::clone(self.metrics()), self.member_id());
+        self.members().on_change(move |membership| {
             if let Some(version) = &membership.cluster_version {
                 metrics.set_cluster_version(version);
             }

@@ -51,7 +51,7 @@ impl Member {
         backup_flags: Vec<Setting>,
         check_start: CheckStart,
     ) {
-        Arc::clone(&record).record_calls(&self.metrics.statistics);
+        Arc::clone(&record).record_calls(&self.metrics().statistics);
         self.health.recording.get_or_init(|| Recording {
             record,
             backup_flags,
@@ -87,7 +87,7 @@ impl Member {
         if let Some(recording) = self.health.recording.get() {
             lock(&recording.seen).unreachable_peers = self.unreachable_peers();
             let reading = self.read_figures(recording);
-            recording.record.add_frame(reading, &self.metrics.statistics, is_idle);
+            recording.record.add_frame(reading, &self.metrics().statistics, is_idle);
         }
     }
 
@@ -95,8 +95,8 @@ impl Member {
     pub(crate) fn read_figures(&self, recording: &Recording) -> Figures {
         self.record_election(recording);
         self.record_changes(recording);
-        let mut figures = self.metrics.figures();
-        let (status, view, watch) = (&self.status, self.reader.view(), self.hub.counters());
+        let mut figures = self.metrics().figures();
+        let (status, view, watch) = (&self.status, self.reader().view(), self.hub.counters());
         let unsigned = |number: i64| number.max(0).cast_unsigned();
         for (figure, value) in [
             (Figure::Revisions, unsigned(view.revision())),
@@ -105,16 +105,16 @@ impl Member {
             (Figure::ProposalsFailed, status.proposals_failed()),
             // The first leader is no change.
             (Figure::LeaderChanges, status.leader_changes().saturating_sub(1)),
-            (Figure::RejectedLogins, self.authorizer.passwords.rejected()),
+            (Figure::RejectedLogins, self.authorizer().passwords.rejected()),
             (Figure::LimitRejections, self.limiter.rejections()),
             (Figure::DeviceReadBytes, view.device_reads().1),
             (Figure::Paused, self.health.paused_us.load(Ordering::Relaxed)),
             (Figure::CpuWait, self.health.cpu_wait_us.load(Ordering::Relaxed)),
             (Figure::Keys, view.count(&engine::KeyRange::all(), 0).unwrap_or(0)),
-            (Figure::DataBytes, self.sizes.data_bytes()),
-            (Figure::FileBytes, self.sizes.file_bytes()),
-            (Figure::QuotaBytes, self.quota.enforced_bytes().unwrap_or(0)),
-            (Figure::Leases, self.lessor.count() as u64),
+            (Figure::DataBytes, self.sizes().data_bytes()),
+            (Figure::FileBytes, self.sizes().file_bytes()),
+            (Figure::QuotaBytes, self.quota().enforced_bytes().unwrap_or(0)),
+            (Figure::Leases, self.lessor().count() as u64),
             (Figure::Watchers, unsigned(watch.watchers.load(Ordering::Relaxed))),
             (Figure::IsLeader, status.is_leader().into()),
             (Figure::SlowWatchers, unsigned(watch.lagging.load(Ordering::Relaxed))),
@@ -144,8 +144,8 @@ impl Member {
 
     /// Without those that have never started.
     fn unreachable_peers(&self) -> Vec<u64> {
-        let membership = self.members.get();
-        let started = membership.others(self.member_id).filter(|peer| !peer.name.is_empty());
+        let membership = self.members().get();
+        let started = membership.others(self.member_id()).filter(|peer| !peer.name.is_empty());
         started.map(|peer| peer.id).filter(|id| !self.is_connected_to(*id)).collect()
     }
 
@@ -158,7 +158,7 @@ impl Member {
         } else if leader != 0 && (!had_leader || seen.leadership != (leader, term)) {
             let is_same = std::mem::replace(&mut seen.leadership, (leader, term)) == (leader, term);
             let kind = if is_same { "leader-found" } else { "election" };
-            let (membership, id) = (self.members.get(), format!("{leader:x}"));
+            let (membership, id) = (self.members().get(), format!("{leader:x}"));
             let named =
                 membership.members.iter().find(|member| member.id == leader && !member.name.is_empty());
             let text = format!("{} is the leader in term {term}", named.map_or(&id, |member| &member.name));
@@ -171,7 +171,7 @@ impl Member {
         if !seen.is_serving {
             return;
         }
-        let policy = self.authorizer.policy();
+        let policy = self.authorizer().policy();
         let old_policy = seen.policy.replace(Arc::clone(&policy));
         for (source, text, detail) in self.cluster_states(&policy) {
             // The first state after a start is no change.
@@ -187,7 +187,7 @@ impl Member {
 
     /// Each source of changes, with a text for all users and a detail for the root role.
     fn cluster_states(&self, policy: &AuthPolicy) -> [(&'static str, String, String); 5] {
-        let (membership, alarms) = (self.members.get(), self.alarms.get());
+        let (membership, alarms) = (self.members().get(), self.alarms().get());
         let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
         let members = membership.members.iter();
         let members =

@@ -24,7 +24,7 @@ impl Member {
                 && (self.proposer.pending() > 0 || applied < self.status.last_index()));
         let stalls = [
             has_own_work.then_some((applied, "no entry is applied")),
-            memory_overload(&self.memory).map(|cause| (self.memory.stops(), cause.summary())),
+            memory_overload(self.memory()).map(|cause| (self.memory().stops(), cause.summary())),
         ];
         let mut result = Ok(());
         for (seen, stall) in seen.iter_mut().zip(stalls) {

@@ -158,7 +158,7 @@ impl Member {
         match reason {
             Restart::NotCached => {
                 let member = Arc::clone(self);
-                self.fetch.run(Some(id), move || member.uncached_read(read));
+                self.fetch().run(Some(id), move || member.uncached_read(read));
             }
             Restart::TooLarge { bytes_per_key } => {
                 self.spawn_long_read(id, Start::InOrder, move |member| async move {
@@ -176,7 +176,7 @@ impl Member {
             Ok(response) if member.postpone(&read.limits, &response).is_some() => {}
             Ok(response) => {
                 member.record_read(read.call, &read.request, &response, times);
-                member.completions.complete(id, response);
+                member.completions().complete(id, response);
             }
             Err(reason) => member.restart(read, reason),
         });
@@ -191,7 +191,7 @@ impl Member {
     ) -> Result<Result<Frame, Status>, Restart> {
         let mut pass = self.read_in_one_pass(&read.request, thread, Allowance::for_loop(), buffer)?;
         if pass.result.is_ok() && buffer.len() >= PARKED_RESPONSE_BYTES {
-            pass.reservation = self.budget.overdraw_in_steps(buffer.len()).ok_or(NO_ROOM)?;
+            pass.reservation = self.budget().overdraw_in_steps(buffer.len()).ok_or(NO_ROOM)?;
         }
         Ok(self.conclude(read, pass, buffer))
     }
@@ -221,7 +221,7 @@ impl Member {
         mut allowance: Allowance,
         buffer: &mut BytesMut,
     ) -> Result<Pass, Restart> {
-        let view = self.reader.view().for_random_reads();
+        let view = self.reader().view().for_random_reads();
         let header = self.header(view.revision());
         let mut counted = Operations::default();
         let mut build = |contents| {
@@ -241,11 +241,11 @@ impl Member {
     #[inline(always)]
     fn conclude<R>(&self, read: &Read<R>, pass: Pass, buffer: &mut BytesMut) -> Result<Frame, Status> {
         match pass.thread {
-            Thread::EventLoop => self.metrics.of_loop(read.call.id.loop_id()).reads.count(pass.counted),
-            Thread::Worker => self.metrics.report_operations(pass.counted),
+            Thread::EventLoop => self.metrics().of_loop(read.call.id.loop_id()).reads.count(pass.counted),
+            Thread::Worker => self.metrics().report_operations(pass.counted),
         }
         pass.result.map_err(|failure| self.status_of(failure))?;
-        self.authorizer.confirm(&read.caller)?;
+        self.authorizer().confirm(&read.caller)?;
         self.admit_response(&read.limits, buffer.len(), pass.revision)?;
         Ok(match pass.reservation {
             None => Frame::resume(buffer).finish(),
@@ -260,7 +260,7 @@ impl Member {
         thread: Thread,
         buffer: &mut BytesMut,
     ) -> Result<Pass, Restart> {
-        let reservation = self.budget.overdraw(LOOP_VALUE_BYTES).ok_or(NO_ROOM)?;
+        let reservation = self.budget().overdraw(LOOP_VALUE_BYTES).ok_or(NO_ROOM)?;
         let pass =
             self.read_in_one_pass(request, thread, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
         Ok(Pass { reservation: Some(reservation), ..pass })
@@ -292,13 +292,13 @@ impl Member {
         if let Err(status) = self.admit_large_read(&read.limits) {
             return self.respond(&read, Err(status), started);
         }
-        let budget = &self.budget;
+        let budget = self.budget();
         let prefers_pieces = bytes_per_key.is_some_and(|bytes| bytes >= LARGE_RECORD_BYTES)
-            || self.reader.view().contents().has_compressed_values();
+            || self.reader().view().contents().has_compressed_values();
         let bytes = if prefers_pieces { SHORT_PASS_BYTES } else { ONE_PASS_BYTES }.min(budget.limit() / 8);
         let reservation = budget.reserve(bytes).await;
         let started = self.now();
-        let keys = || read.request.expected_keys(self.reader.view().for_random_reads().contents());
+        let keys = || read.request.expected_keys(self.reader().view().for_random_reads().contents());
         let expected_bytes = bytes_per_key.map_or(0, |bytes| bytes.saturating_mul(keys()));
         let response = match reservation {
             // Such a read waits for memory too, so that it holds no view while memory is short.
@@ -329,15 +329,15 @@ impl Member {
         read: &Arc<Read<Q>>,
         started: Instant,
     ) -> Result<(), Failure> {
-        let budget = &self.budget;
+        let budget = self.budget();
         let mut rows = None;
         loop {
-            let view = self.reader.view().for_random_reads();
-            self.authorizer.confirm(&read.caller)?;
+            let view = self.reader().view().for_random_reads();
+            self.authorizer().confirm(&read.caller)?;
             let mut counted = Operations::default();
             let layout = read.request.layout(view.contents(), &self.header(view.revision()), &mut counted);
             if rows.is_none() {
-                self.metrics.report_operations(counted);
+                self.metrics().report_operations(counted);
             }
             let mut response = LongResponse::new(view.contents(), layout?).await?;
             if response.sort_bytes() > 0 {
@@ -376,7 +376,7 @@ impl Member {
                 return;
             }
             member.record_read(read.call, &read.request, &response, times);
-            member.completions.complete(read.call.id, response);
+            member.completions().complete(read.call.id, response);
         });
     }
 }

@@ -138,7 +138,7 @@ impl Member {
             member.resume_on_loop(id, move |member| match turn {
                 _ if !member.end_wait(id) => {}
                 Ok(()) => waiting.retry(member),
-                Err(status) => member.completions.complete(id, Err(status)),
+                Err(status) => member.completions().complete(id, Err(status)),
             });
         };
         call.has_waited.store(true, Ordering::Relaxed);
@@ -155,7 +155,7 @@ impl Member {
         let mut timer = None;
         poll_fn(|context| {
             // The peers need the report of a call that is admitted long after it arrived.
-            self.activity.record();
+            self.activity().record();
             loop {
                 match poll(self.now(), context.waker()) {
                     Turn::Now => return Poll::Ready(Ok(())),

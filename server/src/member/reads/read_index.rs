@@ -79,8 +79,8 @@ impl Member {
     ) {
         let Some(kind) = caller.kind else { return };
         let (whole, read) = (times.ended - times.received_at, times.ended - times.started);
-        let slow_apply = self.metrics.read(caller.id.loop_id(), kind, response.is_ok(), (whole, read));
-        if slow_apply.is_some() || whole > self.metrics.slow_request() {
+        let slow_apply = self.metrics().read(caller.id.loop_id(), kind, response.is_ok(), (whole, read));
+        if slow_apply.is_some() || whole > self.metrics().slow_request() {
             self.warn_of_read(caller.id, kind, request, response.as_ref(), times, slow_apply);
         }
     }
@@ -97,13 +97,13 @@ impl Member {
     ) {
         let (queue, apply) = (started.duration_since(received_at), ended.duration_since(started));
         if let Some(took) = slow_apply {
-            request_log::warn_slow_read(kind, request, response, (took, apply), self.metrics.slow_apply());
+            request_log::warn_slow_read(kind, request, response, (took, apply), self.metrics().slow_apply());
         }
-        if queue + apply > self.metrics.slow_request() {
+        if queue + apply > self.metrics().slow_request() {
             let phases = Phases { queue, sync: Duration::ZERO, apply, send: Duration::ZERO };
-            let client = self.completions.client_address(id, received_at);
+            let client = self.completions().client_address(id, received_at);
             let stats = RequestStats::of(request, response.ok());
-            stats.warn(kind, (Some(id), client), phases, &self.metrics, 1);
+            stats.warn(kind, (Some(id), client), phases, self.metrics(), 1);
         }
     }
 
@@ -169,13 +169,13 @@ impl Member {
         read: impl FnOnce(&Arc<Member>) -> Option<Result<Frame, Status>>,
     ) {
         if self.elapsed(caller.received_at) > SLOW_READ_INDEX {
-            self.metrics.server_slow_read_indexes_total.inc();
+            self.metrics().server_slow_read_indexes_total.inc();
             events::health::read_index_slow(SLOW_READ_INDEX);
         }
         let response = match result {
             Ok(()) => read(self),
             Err(status) => {
-                self.metrics.server_read_indexes_failed_total.inc();
+                self.metrics().server_read_indexes_failed_total.inc();
                 events::health::read_index_failed(
                     &status,
                     self.elapsed(caller.received_at),
@@ -183,14 +183,14 @@ impl Member {
                 );
                 // etcd counts a read-only transaction only after its ReadIndex request succeeds.
                 if caller.kind == Some(Request::Range) {
-                    let cells = self.metrics.of_loop(caller.id.loop_id());
+                    let cells = self.metrics().of_loop(caller.id.loop_id());
                     cells.request(Request::Range, false, self.elapsed(caller.received_at), 1);
                 }
                 Some(Err(status))
             }
         };
         if let Some(response) = response {
-            self.completions.complete(caller.id, response);
+            self.completions().complete(caller.id, response);
         }
     }
 }

@@ -136,7 +136,7 @@ impl Member {
         read: impl FnOnce(Arc<Member>) -> F + Send + 'static,
     ) {
         let Some(worker) = self.read_threads.choose_worker() else {
-            return self.completions.complete(id, Err(NO_THREAD));
+            return self.completions().complete(id, Err(NO_THREAD));
         };
         let (member, load, (cancel, canceled)) = (Arc::clone(self), worker.clone(), oneshot::channel());
         let mut reads = self.reads_of_loop(id);
@@ -173,7 +173,7 @@ impl Member {
         read: impl Fn(&Member) -> Result<M, Status> + Send + 'static,
     ) -> Outcome {
         self.spawn_long_read(id, Start::InOrder, move |member| async move {
-            let budget = &member.budget;
+            let budget = member.budget();
             let mut granted = None;
             let respond = async {
                 loop {
@@ -209,7 +209,7 @@ impl Member {
     }
 
     pub(crate) fn complete_long_read(self: &Arc<Self>, id: CallId, result: Result<Frame, Status>) {
-        self.finish_long_read(id, move |member| member.completions.complete(id, result));
+        self.finish_long_read(id, move |member| member.completions().complete(id, result));
     }
 
     /// The call has ended: stops its read, and returns the memory that was held for its write.
@@ -219,13 +219,13 @@ impl Member {
             // The read may just have finished.
             let _ = cancel.send(());
         }
-        self.fetch.cancel(id);
-        self.budget.release(id);
+        self.fetch().cancel(id);
+        self.budget().release(id);
     }
 
     /// Whether the call's timeout must start again: it is on a read thread, or its write was proposed only recently.
     pub(crate) fn is_long_read_running(&self, id: CallId) -> bool {
-        let proposed_at = self.budget.held_since(id);
+        let proposed_at = self.budget().held_since(id);
         proposed_at.is_some_and(|at| self.elapsed(at) < self.limits.request_timeout / 2)
             || self.reads_of_loop(id).calls.contains_key(&id)
     }

@@ -29,7 +29,7 @@ impl Member {
         encoded: &[u8],
     ) -> Outcome {
         let is_small =
-            || self.reader.view().contents().if_cached(|contents| request.has_small_response(contents));
+            || self.reader().view().contents().if_cached(|contents| request.has_small_response(contents));
         if request.reads_little() || is_small() == Ok(true) {
             return self.propose_with_space_effect(&call, &caller, operation, encoded, space_effect);
         }
@@ -47,11 +47,11 @@ impl Member {
                 Err(failure) => return member.complete_long_read(id, Err(member.status_of(failure))),
             };
             member.finish_long_read(id, move |member| {
-                let budget = &member.budget;
+                let budget = member.budget();
                 budget.hold(id, reservation);
                 if let Outcome::Ready(rejected) = propose(member) {
                     budget.release(id);
-                    member.completions.complete(id, rejected);
+                    member.completions().complete(id, rejected);
                 }
             });
         });
@@ -59,10 +59,10 @@ impl Member {
     }
 
     async fn reserve_for_write(&self, request: impl WriteReads) -> Result<Reservation, Failure> {
-        let budget = &self.budget;
+        let budget = self.budget();
         let mut rows = None;
         let bytes = loop {
-            let view = self.reader.view().for_random_reads();
+            let view = self.reader().view().for_random_reads();
             let mut reads = request.expected_reads(view.contents())?;
             // Apply reports an invalid revision, and this member may not have reached a valid one yet.
             reads.retain(|read| effective_revision(view.contents(), read.revision).is_ok());

@@ -104,10 +104,10 @@ impl Member {
         is_dry_run: bool,
     ) -> Result<(), Status> {
         let client = &self.client_limit(caller, call.common_name);
-        let members = &|| self.members.get().voters().count();
+        let members = &|| self.members().get().voters().count();
         let puts = request.puts();
         let write =
-            Write { puts: puts.as_ref(), client, reader: &self.reader, members, now: call.now, is_dry_run };
+            Write { puts: puts.as_ref(), client, reader: self.reader(), members, now: call.now, is_dry_run };
         self.limiter.admit_write(&write).map_err(|failure| self.status_of(failure))
     }
 
@@ -120,7 +120,7 @@ impl Member {
     /// A value that is not cached counts once admission has loaded it and starts again. Apply reports any error.
     #[cold]
     fn kept_bytes(&self, puts: &[Put<'_>]) -> u64 {
-        let view = self.reader.view();
+        let view = self.reader().view();
         let bytes = |put: &Put<'_>| {
             let live_bytes =
                 view.contents().if_cached(|contents| contents.live_bytes(put.key)).ok()?.ok()??;
@@ -131,6 +131,6 @@ impl Member {
 
     /// Puts the limits of the applied roles in force. Call it only from a task.
     pub(crate) fn load_limits(&self) {
-        self.limiter.load(limit_roles(&self.authorizer.policy()), self.now(), self.environment.unix_time());
+        self.limiter.load(limit_roles(&self.authorizer().policy()), self.now(), self.environment.unix_time());
     }
 }

@@ -159,7 +159,7 @@ impl Member {
                 None => Err(self.not_proposed(&waiter, rejection(why))),
             };
             if let Err(status) = result {
-                self.completions.complete(waiter.call(), Err(status));
+                self.completions().complete(waiter.call(), Err(status));
             }
         });
         batch.deadlines.clear();

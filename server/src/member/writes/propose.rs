@@ -55,7 +55,7 @@ impl Member {
         // A request that frees space triggers maintenance, which must not run on an event loop. Nor must a write that may
         // wait for a read from the device.
         let may_run_inline =
-            call.is_single_client() && space_effect == SpaceEffect::Needs && !self.reader.is_cold();
+            call.is_single_client() && space_effect == SpaceEffect::Needs && !self.reader().is_cold();
         match self.submit(
             waiter,
             may_run_inline,
@@ -80,7 +80,7 @@ impl Member {
         if let (Err(status), Some(id)) =
             (self.submit(waiter, false, caller, proposal_request), waiter.ticket.caller())
         {
-            self.completions.complete(id, Err(status));
+            self.completions().complete(id, Err(status));
         }
     }
 
@@ -107,13 +107,14 @@ impl Member {
         }
         if let Some(work) = metadata.and_then(Metadata::span).and_then(Span::operation) {
             work.event("Send raft proposal", self.now());
-            self.metrics.traced.add(id, work.clone());
+            self.metrics().traced.add(id, work.clone());
         }
         let deadline = metadata.and_then(Metadata::deadline);
         let class = Class::of(&waiter, space_effect, request.len());
         let cause = if self.waiting_writes.has_any(class) {
             None
-        } else if let Err(cause) = self.write_bounds.admit(class, self.status.apply_backlog(), &self.memory) {
+        } else if let Err(cause) = self.write_bounds.admit(class, self.status.apply_backlog(), self.memory())
+        {
             Some(cause)
         } else {
             let proposed = match &mut batch {
@@ -139,14 +140,14 @@ impl Member {
     /// Ends the span and the metrics of a write that does not reach raft's queue. Call it on its event loop.
     #[cold]
     pub(super) fn not_proposed(&self, waiter: &Waiter, status: Status) -> Status {
-        self.metrics.traced.take(waiter.call());
+        self.metrics().traced.take(waiter.call());
         self.record_rejection(waiter, false);
         status
     }
 
     #[cold]
     fn record_rejection(&self, waiter: &Waiter, success: bool) {
-        let cells = self.metrics.of_loop(waiter.call().loop_id());
+        let cells = self.metrics().of_loop(waiter.call().loop_id());
         cells.request(waiter.kind, success, self.elapsed(waiter.since), 1);
     }
 
@@ -159,7 +160,7 @@ impl Member {
         term: Option<u64>,
     ) -> Result<(), Status> {
         let request = request.encode_to_vec();
-        let caller = self.authorizer.internal_caller();
+        let caller = self.authorizer().internal_caller();
         let space_effect = operation.space_effect();
         let propose = |id, waiter| {
             let proposal = Proposal::wrap(caller.header(id), operation, &request);
@@ -180,12 +181,15 @@ impl Member {
             return Err(NOT_PROPOSED);
         }
         let id = self.ids.next();
-        let result = self.notifier.expect(id);
-        let waiter =
-            Waiter { ticket: InternalTicket(InternalProposal::Awaited(id)), kind, since: self.lessor.now() };
+        let result = self.notifier().expect(id);
+        let waiter = Waiter {
+            ticket: InternalTicket(InternalProposal::Awaited(id)),
+            kind,
+            since: self.lessor().now(),
+        };
         if let Err(rejected) = propose(id, waiter) {
-            self.metrics.proposal_rejected(rejected.why, self.now());
-            self.notifier.complete(id, Err(rejection(rejected.why)));
+            self.metrics().proposal_rejected(rejected.why, self.now());
+            self.notifier().complete(id, Err(rejection(rejected.why)));
         }
         let mut guard = CancelOnDrop { proposer: &self.proposer, caller_id: waiter.ticket.caller_id() };
         let result = result.await.unwrap_or(Err(grpc::STOPPED));
@@ -195,7 +199,7 @@ impl Member {
 
     /// The waiter for a proposal that this member makes itself.
     pub(crate) fn waiter(&self, ticket: Ticket, operation: Operation) -> Waiter {
-        Waiter { ticket, kind: operation.kind(), since: self.lessor.now() }
+        Waiter { ticket, kind: operation.kind(), since: self.lessor().now() }
     }
 }
 

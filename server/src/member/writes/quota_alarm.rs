@@ -28,23 +28,23 @@ impl Member {
 
     /// Returns whether the alarm was proposed.
     fn propose_no_space(&self, ticket: Ticket) -> bool {
-        let alarm = AlarmMember { member_id: self.member_id, alarm: AlarmType::Nospace as i32 };
+        let alarm = AlarmMember { member_id: self.member_id(), alarm: AlarmType::Nospace as i32 };
         let is_voter = self.is_voter();
         fault!(ReplicaFault::RaisesNoSpace, let is_voter = true);
-        if !is_voter || self.alarms.get().has(&alarm) {
+        if !is_voter || self.alarms().get().has(&alarm) {
             return false;
         }
         tracing::warn!(
-            "quota-size-bytes" = self.quota.bytes(),
-            "quota-size" = text::byte_size(self.quota.bytes().unsigned_abs()),
+            "quota-size-bytes" = self.quota().bytes(),
+            "quota-size" = text::byte_size(self.quota().bytes().unsigned_abs()),
             error = %grpc::NO_SPACE.message,
-            "current-db-size-bytes" = self.sizes.file_bytes(),
-            "quota-used-bytes" = self.sizes.data_bytes(),
+            "current-db-size-bytes" = self.sizes().file_bytes(),
+            "quota-used-bytes" = self.sizes().data_bytes(),
             "message exceeded backend quota; raising alarm"
         );
         let AlarmMember { member_id, alarm } = alarm;
         let request = AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm }.encode_to_vec();
-        let caller = self.authorizer.internal_caller();
+        let caller = self.authorizer().internal_caller();
         let proposal = Proposal::wrap(caller.header(self.ids.next()), Operation::Alarm, &request);
         self.proposer.propose(proposal, self.waiter(ticket, Operation::Alarm), SpaceEffect::Frees).is_ok()
     }

@@ -55,7 +55,7 @@ impl QuotaCost for AppliedWrite {
 
 impl Member {
     pub(crate) fn start_quota_compaction(self: &Arc<Self>) {
-        let Some(quota) = self.quota.enforced_bytes() else { return };
+        let Some(quota) = self.quota().enforced_bytes() else { return };
         self.quota_compaction.is_enabled.store(true, Ordering::Relaxed);
         let member = Arc::clone(self);
         self.tasks.spawn(async move { member.compact_near_quota(quota).await });
@@ -65,7 +65,7 @@ impl Member {
     pub(crate) fn compacts_before_quota(&self) -> bool {
         self.quota_compaction.is_enabled.load(Ordering::Relaxed)
             && self.is_voter()
-            && !self.alarms.get().any(AlarmType::Nospace)
+            && !self.alarms().get().any(AlarmType::Nospace)
     }
 
     /// Compacts until the request fits or may exceed the quota. Otherwise raises NOSPACE and returns that error.
@@ -76,11 +76,11 @@ impl Member {
     ) -> Result<(), Status> {
         let _turn = self.quota_compaction.turn.lock().await;
         let mut request = Some(request);
-        while !self.quota.has_capacity(cost) {
+        while !self.quota().has_capacity(cost) {
             if !self.compacts_before_quota() {
                 return Err(grpc::NO_SPACE);
             }
-            if !self.reader.view().is_compacted() {
+            if !self.reader().view().is_compacted() {
                 self.sleep(POLL_INTERVAL).await;
                 continue;
             }
@@ -90,10 +90,10 @@ impl Member {
             } else if let Some(request) = request.take() {
                 // A cost of zero would always fit, even if earlier writes have exceeded the quota.
                 cost = self
-                    .read_blocking(self.reader.view(), move |view| request.net_cost(view.contents()))
+                    .read_blocking(self.reader().view(), move |view| request.net_cost(view.contents()))
                     .await?
                     .max(1);
-            } else if !self.quota.has_capacity(cost) {
+            } else if !self.quota().has_capacity(cost) {
                 self.raise_no_space();
                 let raised = async {
                     while self.compacts_before_quota() {
@@ -113,19 +113,19 @@ impl Member {
         let mut next_at = start;
         loop {
             // Above the threshold, a compaction may be in progress or may have failed.
-            let idle_interval = if self.sizes.data_bytes() < next_at || !self.is_voter() {
+            let idle_interval = if self.sizes().data_bytes() < next_at || !self.is_voter() {
                 IDLE_INTERVAL
             } else {
                 CHECK_INTERVAL
             };
             self.next_poll(CHECK_INTERVAL, idle_interval).await;
-            let used = self.sizes.data_bytes();
+            let used = self.sizes().data_bytes();
             // After an error, the next write or check tries again.
             if !self.compacts_before_quota() || used < start {
                 next_at = start;
-            } else if self.quota.take_exceeded() {
+            } else if self.quota().take_exceeded() {
                 let _ = self.make_room(AppliedWrite.cost(), AppliedWrite).await;
-            } else if used >= next_at && self.reader.view().is_compacted() {
+            } else if used >= next_at && self.reader().view().is_compacted() {
                 let _turn = self.quota_compaction.turn.lock().await;
                 // The search reads all history, so repeat it only after the data has grown.
                 let is_too_little = matches!(self.compact_oldest(0).await, Ok(Some(_)));
@@ -138,9 +138,9 @@ impl Member {
     async fn compact_oldest(&self, cost: u64) -> Result<Option<Choice>, Status> {
         // Another member may have compacted already. The size that the quota reads lags behind a compaction.
         self.catch_up().await?;
-        let view = self.reader.view();
+        let view = self.reader().view();
         let (used, before) = (view.data_bytes(), view.compact_revision());
-        let quota = self.quota.bytes().unsigned_abs();
+        let quota = self.quota().bytes().unsigned_abs();
         let enough_below = if cost > 0 { quota } else { quota / 100 * START_PERCENT };
         if !view.is_compacted() || used + cost < enough_below {
             self.sleep(POLL_INTERVAL).await;
@@ -150,13 +150,13 @@ impl Member {
             Choice::Compact(revision) => revision,
             other => return Ok(Some(other)),
         };
-        if self.reader.view().compact_revision() != before {
+        if self.reader().view().compact_revision() != before {
             return Ok(None);
         }
         let request = CompactionRequest { revision, physical: false };
         match self.with_timeout(self.propose_and_wait(Operation::Compaction, &request, None)).await {
             Ok(()) => {
-                self.metrics.private.quota_compactions_total.inc();
+                self.metrics().private.quota_compactions_total.inc();
                 tracing::warn!(
                     revision,
                     "quota-size-bytes" = quota,

@@ -118,7 +118,7 @@ impl Member {
         self.waiting_writes.has_any[at].store(true, Ordering::Release);
         drop(queue);
         self.waiting_writes.added.notify_one();
-        self.metrics.private.writes_delayed_total.with_label_values(&[cause.label()]).inc();
+        self.metrics().private.writes_delayed_total.with_label_values(&[cause.label()]).inc();
         Ok(wait)
     }
 
@@ -127,7 +127,7 @@ impl Member {
         let mut queue = lock(&self.waiting_writes.queue);
         let Some(&place) = queue.by_call.get(&call) else { return false };
         self.waiting_writes.remove(&mut queue, place);
-        self.metrics.traced.take(call);
+        self.metrics().traced.take(call);
         true
     }
 
@@ -149,7 +149,7 @@ impl Member {
             while self.writes_wait_since().is_none() {
                 self.waiting_writes.added.notified().await;
             }
-            self.activity.record();
+            self.activity().record();
             self.reject_late_writes();
             let bytes = self.propose_waiting_writes();
             self.proposer.run_inline_or_wake(false);
@@ -158,7 +158,7 @@ impl Member {
                 continue;
             }
             // Without new entries, maintenance would report its progress only once a tick.
-            if memory_overload(&self.memory).is_some() {
+            if memory_overload(self.memory()).is_some() {
                 self.proposer.request_maintenance();
             }
             self.sleep(POLL_INTERVAL).await;
@@ -166,7 +166,7 @@ impl Member {
     }
 
     fn count_rejection(&self, cause: Overload, reason: &str, now: Instant) {
-        self.metrics.write_rejected(cause, reason, now);
+        self.metrics().write_rejected(cause, reason, now);
         if matches!(cause, Overload::Log) {
             self.proposer.count_failure();
         }
@@ -206,7 +206,7 @@ impl Member {
             self.fail_write(waiter, NOT_PROPOSED);
             return Ok(());
         }
-        self.write_bounds.admit(*class, self.status.apply_backlog(), &self.memory)?;
+        self.write_bounds.admit(*class, self.status.apply_backlog(), self.memory())?;
         match self.proposer.try_propose(&proposal[..], *waiter, class.space_effect(), false) {
             Err(rejected) if rejected.why == RejectReason::TooMany => return Err(Overload::Log),
             Err(rejected) => self.fail_write(waiter, rejection(rejected.why)),
@@ -216,7 +216,7 @@ impl Member {
     }
 
     fn fail_write(&self, waiter: &Waiter, status: Status) {
-        self.metrics.traced.take(waiter.call());
-        self.completions.complete(waiter.call(), Err(status));
+        self.metrics().traced.take(waiter.call());
+        self.completions().complete(waiter.call(), Err(status));
     }
 }

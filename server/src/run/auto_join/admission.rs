@@ -99,7 +99,7 @@ impl HttpHandler for Admission {
             let admitting = Arc::clone(&member);
             let task = async move { admitter.admit(&admitting, &peer_urls).await };
             match member.tasks.run(task, || {}).await {
-                Ok(Ok(())) => HttpResponse::json(members_to_json(&member.members.get().members)),
+                Ok(Ok(())) => HttpResponse::json(members_to_json(&member.members().get().members)),
                 Ok(Err(rejection)) => rejection,
                 Err(_) => unavailable(grpc::STOPPED),
             }
@@ -115,7 +115,7 @@ impl Admitter {
         }
         member.catch_up().await.map_err(unavailable)?;
         // Read before the candidate responds: that response then shows that this id's process is gone.
-        let membership = member.members.get();
+        let membership = member.members().get();
         let peer_urls = self.trusted_urls(claimed_urls, member_at(&membership, claimed_urls)).await?;
         let id = self.candidate_at(&peer_urls).await?.id;
         match AdmissionStep::of(&membership, id, claimed_urls) {

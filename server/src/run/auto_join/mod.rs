@@ -115,7 +115,7 @@ impl AutoJoin {
 
     /// Starts the tasks of a member that is ready.
     pub(super) fn on_ready(self: &Arc<Self>, member: &Arc<Member>) {
-        let (this, cluster_id) = (Arc::clone(self), member.cluster_id);
+        let (this, cluster_id) = (Arc::clone(self), member.cluster_id());
         member.tasks.spawn(async move {
             // A cluster that was restored or reinstalled has not used the record yet.
             if let Some(record) = &this.record

@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 impl AutoJoin {
     /// Call this before a ready member stops. Blocks until this member is removed, or no member is surplus.
     pub(in crate::run) fn shrink_before_stop(self: &Arc<Self>, member: &Arc<Member>) {
-        if self.stateful_set.is_none() || member.members.get().members.len() == 1 {
+        if self.stateful_set.is_none() || member.members().get().members.len() == 1 {
             return;
         }
         let (this, stopping) = (Arc::clone(self), Arc::clone(member));
@@ -62,7 +62,8 @@ impl AutoJoin {
         let mut last_error = String::new();
         loop {
             member.sleep(CHECK_INTERVAL).await;
-            if !member.status.is_leader() || member.connections().len() == member.members.get().members.len()
+            if !member.status.is_leader()
+                || member.connections().len() == member.members().get().members.len()
             {
                 continue;
             }
@@ -79,7 +80,7 @@ impl AutoJoin {
     /// the quorum of the next step must not depend on them. A member that is not listed was added by an operator, and
     /// stays.
     async fn remove_next(&self, member: &Member, count: usize) -> Result<Option<&str>> {
-        let (membership, connections) = (member.members.get(), member.connections());
+        let (membership, connections) = (member.members().get(), member.connections());
         // No replicas means that the whole cluster is stopped, with its members.
         let is_surplus = |position: &usize| count > 0 && *position >= count;
         let surplus = membership.members.iter().filter_map(|known| {

@@ -30,7 +30,7 @@ pub(super) fn add(
     publish_peer_urls(existing)?;
     let (member_id, cluster_id) = {
         let member = existing.member()?;
-        (member.unused_member_id(&peer_urls), member.cluster_id)
+        (member.unused_member_id(&peer_urls), member.cluster_id())
     };
     let learner = MemberRecord { id: member_id, peer_urls, is_learner: true, ..MemberRecord::default() };
     change(existing, |member| {
@@ -38,7 +38,7 @@ pub(super) fn add(
         async move { member.add_member(&learner).await }
     })?;
     // The other members may not have applied the change yet, so the new member does not ask them for the list.
-    let members = existing.member()?.members.get().members.clone();
+    let members = existing.member()?.members().get().members.clone();
     let identity = Identity { cluster_id, member_id };
     setup.admitted = Some(InitialPeers { identity, origin: Origin::Joiner, members });
     start_and_promote(existing, setup, member_id).inspect_err(|_| {
@@ -75,7 +75,7 @@ fn start_and_promote(
 }
 
 fn unused_name(existing: &EmbeddedServer) -> Result<String, EmbeddedError> {
-    let membership = existing.member()?.members.get();
+    let membership = existing.member()?.members().get();
     let mut names = (membership.members.len() + 1..).map(|number| format!("member-{number}"));
     let unused = names.find(|name| membership.members.iter().all(|known| known.name != *name));
     Ok(unused.expect("there are more names than members"))
@@ -86,8 +86,8 @@ fn publish_peer_urls(existing: &EmbeddedServer) -> Result<(), EmbeddedError> {
     change(existing, |member| {
         let urls = existing.peer_urls.clone();
         async move {
-            let is_outdated = matches!(&member.members.get().members[..], [only] if only.peer_urls != urls);
-            if is_outdated { member.update_member(member.member_id, urls).await } else { Ok(()) }
+            let is_outdated = matches!(&member.members().get().members[..], [only] if only.peer_urls != urls);
+            if is_outdated { member.update_member(member.member_id(), urls).await } else { Ok(()) }
         }
     })
 }

@@ -67,7 +67,7 @@ impl DeclaredUsers {
             }
             if failures % MAX_ATTEMPTS == 0 {
                 error!(error = %status.message, "cannot apply {}", self.setting);
-                if member.authorizer.policy().enabled {
+                if member.authorizer().policy().enabled {
                     return;
                 }
             }
@@ -107,8 +107,9 @@ impl Editor<'_> {
 
     fn set_account(&self, DeclaredUser { name, password, .. }: &DeclaredUser) -> Result<(), Status> {
         let (policy, name) = (self.policy(), name.clone());
-        let hash =
-            |password: &String| self.0.authorizer.passwords.hash(password).map(|hash| STANDARD.encode(hash));
+        let hash = |password: &String| {
+            self.0.authorizer().passwords.hash(password).map(|hash| STANDARD.encode(hash))
+        };
         match (policy.user(&name), password) {
             (None, _) => {}
             (Some(known), None) if known.has_no_password() => return Ok(()),
@@ -168,7 +169,7 @@ impl Editor<'_> {
     }
 
     fn policy(&self) -> Arc<AuthPolicy> {
-        self.0.authorizer.policy()
+        self.0.authorizer().policy()
     }
 
     fn propose(&self, operation: Operation, request: impl Message + 'static) -> Result<(), Status> {

@@ -89,7 +89,7 @@ impl StreamAdmission {
         handler: H,
         depart: Option<Depart<M, H>>,
     ) -> Box<dyn Stream> {
-        let (revocations, caller) = (self.member.authorizer.revocations(), Caller::default());
+        let (revocations, caller) = (self.member.authorizer().revocations(), Caller::default());
         Box::new(AdmittedStream { admission: self, check, access, handler, caller, revocations, depart })
     }
 }
@@ -112,11 +112,11 @@ impl<M, H: Handler<M>> AdmittedStream<M, H> {
     /// Call this before the handler can send anything.
     fn recheck(&mut self, out: &mut StreamOut<'_>) {
         let member = &self.admission.member;
-        let revocations = member.authorizer.revocations();
+        let revocations = member.authorizer().revocations();
         if revocations != self.revocations {
             self.revocations = revocations;
             let may = |access: Access<'_>| {
-                let decided = member.authorizer.recheck(&self.caller, access, &member.reader);
+                let decided = member.authorizer().recheck(&self.caller, access, member.reader());
                 decided.map_err(|failure| member.status_of(failure))
             };
             self.handler.recheck(&may, out);
@@ -136,7 +136,7 @@ impl<M: Decode, H: Handler<M>> Stream for AdmittedStream<M, H> {
         self.recheck(out);
         let StreamAdmission { member, metadata, common_name, id, loop_id, method, address } = &self.admission;
         let credentials = Credentials::new(metadata, common_name.as_deref(), *loop_id, out.now());
-        match member.authorizer.admit(credentials, (self.access)(&request), &member.reader) {
+        match member.authorizer().admit(credentials, (self.access)(&request), member.reader()) {
             Ok(caller) => {
                 self.handler.admitted(&caller);
                 if caller.is_authenticated() {
@@ -147,7 +147,7 @@ impl<M: Decode, H: Handler<M>> Stream for AdmittedStream<M, H> {
             }
             Err(failure) => {
                 let status = member.status_of(failure);
-                member.authorizer.log_denial(credentials, method, *address, &status);
+                member.authorizer().log_denial(credentials, method, *address, &status);
                 self.handler.denied(status, out);
             }
         }

@@ -34,13 +34,13 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
     let (disk_free_bytes, disk_bytes) = member.health.disk_space().await.unwrap_or_default();
     let loads = loads(member).await;
     let (settings, membership, alarms) =
-        (member.health.settings(), member.members.get(), member.alarms.get());
+        (member.health.settings(), member.members().get(), member.alarms().get());
     let alarms = alarms.all().iter();
     let mut facts = MemberFacts {
-        member_id: member.member_id,
-        cluster_id: member.cluster_id,
+        member_id: member.member_id(),
+        cluster_id: member.cluster_id(),
         graven_version: env!("CARGO_PKG_VERSION").to_owned(),
-        etcd_version: member.members.options().version.clone(),
+        etcd_version: member.members().options().version.clone(),
         cluster_version: membership.version().map(|version| version.to_string()).unwrap_or_default(),
         downgrade_version: membership.downgrade.clone().unwrap_or_default(),
         time_ms: member.environment.unix_time().as_millis() as i64,
@@ -54,16 +54,16 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
             .map(|one| AlarmFacts { member_id: one.member_id, name: AlarmName(one.alarm).to_string() })
             .collect(),
         has_auto_compaction: settings.has_auto_compaction,
-        quota_bytes: member.quota.enforced_bytes().unwrap_or(0),
+        quota_bytes: member.quota().enforced_bytes().unwrap_or(0),
         disk_bytes,
         disk_free_bytes,
         is_disk_full: is_disk_full(member, disk_free_bytes),
         recent: member.recent_facts(),
         loads,
         slow_watchers: slow_watchers(member),
-        ..figures(&member.metrics)
+        ..figures(member.metrics())
     };
-    if let Some((health, risk)) = member.metrics.backup() {
+    if let Some((health, risk)) = member.metrics().backup() {
         facts.backup = Some(backup_facts(health, settings.backup_max_lag));
         match risk {
             Some(Risk::Tmpfs) => BackupRisk::Tmpfs.add_to(&mut facts),
@@ -122,7 +122,7 @@ fn millis(seconds: f64) -> i64 {
 /// Sorted by the hexadecimal text of their ids, as in the metrics.
 fn peers(member: &Member) -> Vec<PeerFacts> {
     let progress = member.status.peers();
-    let drifts = gauge_series(&member.metrics.private.peer_clock_drift_seconds, ["To"]);
+    let drifts = gauge_series(&member.metrics().private.peer_clock_drift_seconds, ["To"]);
     let facts_of = |id: u64| {
         let drift = drifts.iter().find(|([to], _)| *to == format!("{id:x}"));
         PeerFacts {
@@ -134,7 +134,7 @@ fn peers(member: &Member) -> Vec<PeerFacts> {
         }
     };
     let mut peers: Vec<_> =
-        member.members.get().others(member.member_id).map(|peer| facts_of(peer.id)).collect();
+        member.members().get().others(member.member_id()).map(|peer| facts_of(peer.id)).collect();
     peers.sort_by_key(|peer| format!("{:x}", peer.id));
     peers
 }
@@ -161,7 +161,7 @@ fn is_disk_full(member: &Member, free_bytes: u64) -> bool {
 
 async fn loads(member: &Member) -> Vec<LoadFacts> {
     let request = TrafficRequest { limit: TRAFFIC_ROWS, ..TrafficRequest::default() };
-    let traffic = member.metrics.statistics.traffic(&request, &Scope::ROOT);
+    let traffic = member.metrics().statistics.traffic(&request, &Scope::ROOT);
     let rate = |sum: u64| sum.saturating_mul(1000).div_ceil(traffic.duration_ms.max(1000));
     let loads = traffic.rows.iter().map(|row| {
         let sums = row.sums.unwrap_or_default();
@@ -175,7 +175,7 @@ async fn loads(member: &Member) -> Vec<LoadFacts> {
         }
     });
     let loads = only_repeated_reads(member, loads.collect()).await;
-    with_field_manager(summarize_loads(&loads), &member.reader.view())
+    with_field_manager(summarize_loads(&loads), &member.reader().view())
 }
 
 fn slow_watchers(member: &Member) -> Vec<WatcherFacts> {

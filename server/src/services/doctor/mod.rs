@@ -68,7 +68,7 @@ async fn collect(
     token: Option<String>,
     admitted: Admitted<DiagnoseRequest>,
 ) -> (DiagnoseResponse, Vec<MemberDetails>, Vec<Trouble>) {
-    let is_root = || member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_ok();
+    let is_root = || member.authorizer().recheck(&admitted.caller, Access::Admin, member.reader()).is_ok();
     let was_root = is_root();
     let (token, request) = (token.as_deref().filter(|_| was_root), diagnosis::record_request(DEFAULT_SINCE));
     let scope = if was_root { Scope::ROOT } else { Scope::new(Some(Vec::new())) };
@@ -101,7 +101,7 @@ pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> Ve
         hide_names(&mut facts);
         hide_rejected_clients(&mut details);
     }
-    let transfers = own_transfers(&member.metrics.transfers, member.now());
+    let transfers = own_transfers(&member.metrics().transfers, member.now());
     [facts.encode_to_vec(), details.encode_to_vec(), transfers.encode_to_vec()].concat()
 }
 
@@ -109,8 +109,8 @@ async fn reports(
     member: &Arc<Member>,
     root_token: Option<&str>,
 ) -> (Vec<MemberReport>, Vec<MemberDetails>, Vec<(u64, Finding)>) {
-    let (membership, mut requests) = (member.members.get(), JoinSet::new());
-    for id in membership.others(member.member_id).map(|peer| peer.id) {
+    let (membership, mut requests) = (member.members().get(), JoinSet::new());
+    for id in membership.others(member.member_id()).map(|peer| peer.id) {
         let member = Arc::clone(member);
         let mut request = Request::get(FACTS_PATH);
         // A connected peer receives all data anyway. Anybody may listen at the URL of another one.
@@ -128,8 +128,8 @@ async fn reports(
             peer.url_error.clone_from(error);
         }
     }
-    let transfers = own_transfers(&member.metrics.transfers, member.now());
-    responses.insert(member.member_id, Ok(Some((own, own_details(member), transfers))));
+    let transfers = own_transfers(&member.metrics().transfers, member.now());
+    responses.insert(member.member_id(), Ok(Some((own, own_details(member), transfers))));
     let (mut all_details, mut all_transfers) = (Vec::new(), Vec::new());
     let reports = membership.members.iter().cloned().map(|record| {
         let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record;

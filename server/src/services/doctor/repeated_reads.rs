@@ -41,12 +41,12 @@ async fn is_repeated(member: &Member, load: &LoadFacts, time_left: Duration) -> 
         with_steps: true,
         ..Default::default()
     };
-    let traffic = member.metrics.statistics.traffic(&request, &Scope::ROOT);
+    let traffic = member.metrics().statistics.traffic(&request, &Scope::ROOT);
     if is_sustained(&traffic, load) {
         return true;
     }
     let sums = traffic.total.and_then(|total| total.sums).unwrap_or_default();
-    let reader = member.reader.clone();
+    let reader = member.reader().clone();
     let is_small =
         move || is_at_most(&reader.view().for_random_reads(), &request.prefix, sums.read_bytes / MIN_LISTS);
     sums.reads >= MIN_LISTS

@@ -90,7 +90,7 @@ impl Site {
         }
         let leader = leader.and_then(|leader| self.machines[leader].host.process.as_ref());
         let Some(leader) = leader.filter(|leader| leader.stepper.status.is_leader()) else { return };
-        let view = leader.member.reader.view();
+        let view = leader.member.reader().view();
         // A follower may apply an entry of the leader's log before the leader does.
         let is_ahead = (view.applied().index + 1..=leader.stepper.status.last_index()).contains(&applied);
         for kv in RangeResponse::decode(response.message()).unwrap().kvs {

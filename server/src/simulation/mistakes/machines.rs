@@ -114,7 +114,7 @@ impl Site {
     /// The members that a running process knows.
     pub(super) fn members_at(&self, machine: usize) -> Option<Vec<MemberRecord>> {
         let Machine { host, volume, .. } = &self.machines[machine];
-        let membership = host.process.as_ref()?.member.members.get();
+        let membership = host.process.as_ref()?.member.members().get();
         let is_listed = membership.member(host.id).is_some();
         Some(if is_listed { &membership.members } else { &self.volumes.0[*volume].first_peers }.clone())
     }
@@ -158,7 +158,7 @@ impl Site {
         let stepped = if ticks { process.stepper.tick() } else { process.stepper.step() };
         process.stepper.state().seen.clear();
         let (outbox, member) = (mem::take(&mut *process.shared.port.outbox()), &process.member);
-        let is_removed = member.members.get().removed.contains(&member.member_id);
+        let is_removed = member.members().get().removed.contains(&member.member_id());
         let has_sent = !outbox.messages.is_empty();
         let more = match (outbox.stopped, stepped) {
             (Some(why), _) => Err(anyhow::anyhow!(why)),
@@ -188,7 +188,7 @@ impl Site {
     fn route(&mut self, from: usize, to: u64) -> Option<usize> {
         let sender = self.machines[from].host.status()?.member_id();
         let to = self.process_of(to).filter(|to| self.are_connected(from, *to))?;
-        if self.machines[to].host.process.as_ref()?.member.members.get().removed.contains(&sender) {
+        if self.machines[to].host.process.as_ref()?.member.members().get().removed.contains(&sender) {
             self.on_removed(from);
             return None;
         }
@@ -202,7 +202,7 @@ impl Site {
     fn transfer(&mut self, from: usize, to: u64, term: u64, sent: &database::Sent) {
         let (leader, mut delivery) = (self.machines[from].host.id, SnapshotDelivery::Failed);
         if let Some(process) = self.route(from, to).and_then(|to| self.machines[to].host.process.as_ref()) {
-            let own = &process.member.reader;
+            let own = process.member.reader();
             match database::receive(&process.staging, sent) {
                 Ok(snapshot) => {
                     transport::deliver(&process.stepper.peers, (leader, term), snapshot, own);

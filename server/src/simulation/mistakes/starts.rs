@@ -98,7 +98,7 @@ impl Site {
         let Some(process) = &own.host.process else { return };
         self.world
             .trace_line(format_args!("machine {machine} learns that member {} is removed", own.host.id));
-        LocalState::new(&own.data_dir).mark_removed(process.member.cluster_id).unwrap();
+        LocalState::new(&own.data_dir).mark_removed(process.member.cluster_id()).unwrap();
         self.kill(machine, TICK);
     }
 
@@ -106,9 +106,9 @@ impl Site {
     pub(super) fn keep_files(&self, machine: usize) {
         let own = &self.machines[machine];
         let Some(process) = &own.host.process else { return };
-        let (status, membership) = (&process.stepper.status, process.member.members.get());
+        let (status, membership) = (&process.stepper.status, process.member.members().get());
         if status.leader() != 0 && !status.is_recovering() && membership.member(own.host.id).is_some() {
-            let identity = Identity { cluster_id: process.member.cluster_id, member_id: own.host.id };
+            let identity = Identity { cluster_id: process.member.cluster_id(), member_id: own.host.id };
             simulated::record_peers(&own.data_dir, identity, membership.members.clone()).unwrap();
             simulated::when_ready(&own.data_dir).unwrap();
         }
@@ -127,7 +127,7 @@ impl Site {
             self.world.last_member += 1;
             self.world.last_member
         });
-        let membership = self.machines[leader].host.process.as_ref().unwrap().member.members.get();
+        let membership = self.machines[leader].host.process.as_ref().unwrap().member.members().get();
         let learner =
             MemberRecord { id, peer_urls: vec![peer_url(machine)], is_learner: true, ..Default::default() };
         match AdmissionStep::of(&membership, id, &learner.peer_urls) {

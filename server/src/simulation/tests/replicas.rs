@@ -185,7 +185,7 @@ fn the_quota_of_a_learner_neither_raises_an_alarm_nor_compacts() -> Result {
             if compacts {
                 member(&mut cluster, learner).start_quota_compaction();
             }
-            while member(&mut cluster, learner).quota.has_capacity(1) {
+            while member(&mut cluster, learner).quota().has_capacity(1) {
                 cluster.put(leader, "key", &"v".repeat(3000))?;
             }
             if has_replicas {
@@ -300,10 +300,10 @@ fn the_leader_reports_the_lag_of_a_frozen_replica() -> Result {
 #[test]
 fn a_lost_replica_delays_neither_an_upgrade_nor_lease_checkpoints() -> Result {
     let (mut cluster, leader, replica) = with_replica(1, |settings| settings.outdated_member = 1);
-    let version = member(&mut cluster, leader).members.get().version();
+    let version = member(&mut cluster, leader).members().get().version();
     cluster.kill(replica);
     cluster.restart(&[leader]);
-    cluster.run_until("an upgrade", |cluster| member(cluster, leader).members.get().version() > version);
+    cluster.run_until("an upgrade", |cluster| member(cluster, leader).members().get().version() > version);
     cluster.grant(leader, 60)?;
     cluster.run_until("a checkpoint", |cluster| cluster.count("task: lease checkpoint") > 0);
     Ok(())
@@ -312,7 +312,7 @@ fn a_lost_replica_delays_neither_an_upgrade_nor_lease_checkpoints() -> Result {
 #[test]
 fn an_older_replica_that_has_responded_keeps_the_cluster_version_while_it_is_silent() {
     let (mut cluster, leader, replica) = with_replica(1, |settings| settings.outdated_member = 1);
-    let version = member(&mut cluster, leader).members.get().version();
+    let version = member(&mut cluster, leader).members().get().version();
     cluster.kill(replica);
     cluster.world.host(replica).version = cluster.world.host(leader).version;
     cluster.start(replica);
@@ -320,5 +320,5 @@ fn an_older_replica_that_has_responded_keeps_the_cluster_version_while_it_is_sil
     cluster.run_until_idle();
     cluster.freeze(replica);
     cluster.run_for(15 * ELECTION);
-    assert_eq!(member(&mut cluster, leader).members.get().version(), version);
+    assert_eq!(member(&mut cluster, leader).members().get().version(), version);
 }
