@@ -125,7 +125,7 @@ impl RequestTimer {
         let WaiterGroup { caller, kind, since, .. } = slowest.group;
         let client = caller.and_then(|id| self.completions.client_address(id, since));
         let phases = phases_of(since, log, slowest.ended, responded);
-        slowest.stats.warn(kind, (caller, client), phases, &self.metrics, count);
+        slowest.stats.warn(kind, caller, client, phases, &self.metrics, count);
     }
 
     pub(super) fn rejected(&self, waiter: &Waiter, may_have_committed: bool) {
@@ -139,7 +139,7 @@ impl RequestTimer {
             let phases =
                 Phases { queue: took, sync: Duration::ZERO, apply: Duration::ZERO, send: Duration::ZERO };
             let client = self.completions.client_address(id, waiter.since);
-            RequestStats::unknown().warn(waiter.kind, (Some(id), client), phases, &self.metrics, 1);
+            RequestStats::unknown().warn(waiter.kind, Some(id), client, phases, &self.metrics, 1);
         }
     }
 }

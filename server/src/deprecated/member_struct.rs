@@ -18,7 +18,9 @@ use state::maintenance::MemoryPressure;
 use crate::apply::{FailStop, Handles, TaskNotifier, Waiter};
 use crate::auth::Authorizer;
 use crate::maintenance::DefragmentRequests;
-use crate::member::{LogDisk, RaftHandles, RequestLimits, ServerEnvironment, SnapshotSlots};
+use crate::member::{
+    HealthState, LogDisk, RaftHandles, ReadState, RequestLimits, ServerEnvironment, SnapshotSlots, WriteState,
+};
 use crate::metrics::Metrics;
 use crate::services::{PeerHttpHandler, Router};
 use crate::tasks::{self, BackgroundTasks, StartupCheckError};
@@ -189,9 +191,10 @@ impl Member {
         let environment = Box::new(self.peering.environment.clone());
         let mut member =
             crate::Member::new(handles, raft, Arc::clone(&self.hub), &self.inbox, self.limits, environment);
-        member.ids = self.ids.clone();
-        member.log_disk = self.log_disk.clone();
-        member.snapshots = self.snapshots.clone();
+        let loops = self.inbox.loops();
+        member.writes = WriteState::new(self.proposer.clone(), self.ids.clone(), loops);
+        member.reads = ReadState::new(self.reads.clone(), self.snapshots.clone(), loops);
+        member.health = HealthState::new(self.log_disk.clone());
         member
     }
 }

@@ -220,7 +220,8 @@ impl RequestStats {
     pub(crate) fn warn(
         &self,
         kind: Request,
-        (caller, client): (Option<CallId>, Option<SocketAddr>),
+        caller: Option<CallId>,
+        client: Option<SocketAddr>,
         phases: Phases,
         metrics: &Metrics,
         slow_requests: u64,
@@ -280,7 +281,8 @@ pub(crate) fn warn_slow_read(
     kind: Request,
     request: &impl Describe,
     response: Result<&Frame, &Status>,
-    (took, apply): (Duration, Duration),
+    took: Duration,
+    apply: Duration,
     expected: Duration,
 ) {
     let summary = response.ok().map(|frame| {

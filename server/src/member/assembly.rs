@@ -108,9 +108,11 @@ impl Assembly {
             .context("cannot start the maintenance thread")?;
         // Without entries to apply, each few MiB of background work would otherwise wait for a tick.
         let proposer = Arc::clone(&self.proposer);
-        maintainer
-            .work
-            .on_done(move || proposer.get().into_iter().for_each(replication::Proposer::request_maintenance));
+        maintainer.work.on_done(move || {
+            if let Some(proposer) = proposer.get() {
+                proposer.request_maintenance();
+            }
+        });
         let database_writes = maintainer.writes();
         let mut applier = Applier::open(store, &self.handles, maintainer, Box::new(Arc::clone(&self.hub)))?;
         if let Some(file) = learner_limits_file {
@@ -132,6 +134,7 @@ impl Assembly {
     ) -> (Member, PreparedLoops) {
         self.status.set(raft.status.clone()).expect("set once, here");
         self.proposer.get_or_init(|| raft.proposer.clone());
-        (Member::new(self.handles, raft, self.hub, &self.loops.inbox(), limits, environment), self.loops)
+        let member = Member::new(self.handles, raft, self.hub, &self.loops.inbox(), limits, environment);
+        (member, self.loops)
     }
 }

@@ -22,7 +22,8 @@ impl Member {
 
     /// Decides when the member is idle. A change of leadership or membership counts as activity. Never returns.
     pub(crate) async fn track_activity(&self) {
-        let (activity, mut leadership) = (self.activity(), self.notifier().leadership());
+        let activity = self.activity();
+        let mut leadership = self.notifier().leadership();
         let observer = Arc::clone(activity);
         self.members().on_change(move |_| observer.record());
         let checks = async {

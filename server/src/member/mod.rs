@@ -37,10 +37,14 @@ pub(crate) use continuation::Continuations;
 pub(crate) use environment::{BoxFuture, Environment};
 pub(crate) use environment::{ServerEnvironment, WitnessHost};
 pub use health::LogDisk;
-pub(crate) use health::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER, advance_counter};
+pub(crate) use health::{
+    HealthState, LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER, advance_counter,
+};
 pub(crate) use idle::IDLE_INTERVAL;
 pub use reads::SnapshotSlots;
-pub(crate) use reads::{Consistency, LimitedCall, ReadCaller, ReadLimits, Start, read_rejection};
+pub(crate) use reads::{
+    AdmittedRead, Consistency, LimitedCall, ReadCaller, ReadLimits, ReadState, Start, read_rejection,
+};
 pub use request_limits::RequestLimits;
 pub(crate) use running::RaftHandles;
-pub(crate) use writes::Puts;
+pub(crate) use writes::{Puts, WriteState};

@@ -1,6 +1,6 @@
 //! The state of a running member.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use api::etcdserverpb::ResponseHeader;
@@ -16,17 +16,16 @@ use state::kv::{CompactionHashes, Failure, Quota, RequestIds, StoreSizes};
 use state::lease::{Clock, Lessor};
 use state::maintenance::MemoryPressure;
 
-use super::cluster::{CommitTimes, ForwardLimiter, Replica};
+use super::cluster::ClusterState;
 use super::environment::Environment;
-use super::health::{Availability, HealthHistory, WriteStalls};
-use super::reads::{ReadThreads, WaitingCalls};
+use super::health::HealthState;
+use super::reads::ReadState;
 use super::task_queue::TaskQueue;
-use super::writes::{LoopBatches, QuotaCompaction, WaitingWrites, WriteBounds};
+use super::writes::WriteState;
 use super::{Continuations, LogDisk, RequestLimits, SnapshotSlots};
 use crate::activity::Activity;
 use crate::apply::{Applier, FailStop, Handles, TaskNotifier, Waiter};
 use crate::auth::Authorizer;
-use crate::descriptors;
 use crate::fetch::FetchThreads;
 use crate::maintenance::DefragmentRequests;
 use crate::metrics::Metrics;
@@ -35,41 +34,24 @@ use crate::witness_handle::WitnessHandle;
 
 /// What handlers and tasks use.
 pub(crate) struct Member {
+    pub(crate) writes: WriteState,
+    pub(crate) reads: ReadState,
+    pub(super) cluster: ClusterState,
+    pub(crate) health: HealthState,
+
     pub(crate) limits: RequestLimits,
     /// The limits of `gravenctl limit`.
     pub(crate) limiter: Arc<limiter::Limiter>,
-    pub(super) waiting_calls: WaitingCalls,
-    pub(super) quota_compaction: QuotaCompaction,
-    /// Generates ids for proposals and leases.
-    pub(crate) ids: RequestIds,
-    pub(crate) proposer: Proposer<Waiter>,
-    pub(super) batches: LoopBatches,
-    /// Makes ReadIndex requests.
-    pub(crate) reads: Reads,
     pub(crate) status: replication::Status,
-    pub(crate) log_disk: LogDisk,
+    /// The watchers.
     pub(crate) hub: Arc<Hub>,
+
     pub(crate) environment: Box<dyn Environment>,
     /// The polls of an idle member count from this time.
     pub(super) created: Instant,
     pub(crate) tasks: TaskQueue,
     pub(crate) continuations: Continuations,
-    pub(super) read_threads: ReadThreads,
-    /// Reads keys for `du`.
-    pub(crate) space: usage::SpaceWorker,
-    /// The hashes that clients have asked for.
-    pub(crate) hash_jobs: threads::JobQueue,
-    pub(crate) snapshots: SnapshotSlots,
-    pub(super) forwarding: ForwardLimiter,
-    pub(crate) availability: Availability,
-    pub(super) replica: Replica,
-    pub(super) commit_times: CommitTimes,
-    pub(crate) health: HealthHistory,
-    /// When a disk stall last caused a leader transfer.
-    pub(super) last_stall_transfer: Mutex<Option<Instant>>,
-    pub(super) write_bounds: WriteBounds,
-    pub(super) waiting_writes: WaitingWrites,
-    pub(super) write_stalls: WriteStalls,
+
     /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
     handles: Handles,
 }
@@ -103,36 +85,21 @@ impl Member {
         limits: RequestLimits,
         environment: Box<dyn Environment>,
     ) -> Member {
+        let ids = RequestIds::new(handles.member_id, environment.unix_time());
+        let log_disk = LogDisk::new(raft.log_writes, Arc::clone(&handles.clock));
         Member {
+            writes: WriteState::new(raft.proposer, ids, inbox.loops()),
+            reads: ReadState::new(raft.reads, SnapshotSlots::default(), inbox.loops()),
+            cluster: ClusterState::new(),
+            health: HealthState::new(log_disk),
             limits,
             limiter: Arc::default(),
-            waiting_calls: WaitingCalls::default(),
-            quota_compaction: QuotaCompaction::default(),
-            write_bounds: WriteBounds::default(),
-            waiting_writes: WaitingWrites::default(),
-            write_stalls: WriteStalls::default(),
-            ids: RequestIds::new(handles.member_id, environment.unix_time()),
-            batches: LoopBatches::new(inbox.loops(), &raft.proposer),
-            proposer: raft.proposer,
-            reads: raft.reads,
             status: raft.status,
-            log_disk: LogDisk::new(raft.log_writes, Arc::clone(&handles.clock)),
             hub,
             created: environment.now(),
             environment,
             tasks: TaskQueue::new(),
             continuations: Continuations::new(inbox),
-            read_threads: ReadThreads::new(inbox.loops()),
-            space: usage::SpaceWorker::default(),
-            hash_jobs: threads::JobQueue::new(threads::jobs(), crate::limits::MAX_HASHES),
-            snapshots: SnapshotSlots::default(),
-            // No member forwards to a follower, so a follower has these descriptors to spare.
-            forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
-            availability: Availability::default(),
-            replica: Replica::default(),
-            commit_times: CommitTimes::default(),
-            health: HealthHistory::default(),
-            last_stall_transfer: Mutex::default(),
             handles,
         }
     }
@@ -164,9 +131,7 @@ impl Member {
     /// Ends the work that requests have started. Call it after the event loops have stopped.
     pub(crate) fn join_threads(&self) {
         self.fetch().join();
-        self.read_threads.join();
-        self.hash_jobs.clear();
-        self.space.join();
+        self.reads.join_threads();
         self.authorizer().passwords.join_threads();
     }
 

@@ -4,12 +4,13 @@
 //! check. All tasks run on the one thread `graven-cluster`, so they interleave only at `.await`.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use front::grpc::{self, CallId, Frame, Outcome, Status, Timeout};
 use prost::Message;
+use threads::lock;
 use tokio::sync::{mpsc, oneshot};
 
 use super::environment::BoxFuture;
@@ -34,7 +35,7 @@ impl TaskQueue {
     }
 
     pub(crate) fn take_receiver(&self) -> mpsc::UnboundedReceiver<Task> {
-        self.receiver.lock().unwrap_or_else(PoisonError::into_inner).take().expect("one thread runs them")
+        lock(&self.receiver).take().expect("one thread runs them")
     }
 
     /// Starts a task. It is dropped when the member stops.
@@ -44,8 +45,9 @@ impl TaskQueue {
 
     /// Starts a task that is canceled if the call is [abandoned](Member::abandon).
     pub(crate) fn spawn_for_call(&self, call: CallId, task: impl Future<Output = ()> + Send + 'static) {
-        let ((sender, abandoned), calls) = (oneshot::channel(), Arc::clone(&self.calls));
-        calls.lock().unwrap_or_else(PoisonError::into_inner).insert(call, sender);
+        let (sender, abandoned) = oneshot::channel();
+        lock(&self.calls).insert(call, sender);
+        let calls = Arc::clone(&self.calls);
         self.spawn(async move {
             tokio::select! {
                 biased;
@@ -53,11 +55,19 @@ impl TaskQueue {
                 () = task => {}
             }
             // The call may already have its next task.
-            let mut calls = calls.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut calls = lock(&calls);
             if calls.get(&call).is_some_and(oneshot::Sender::is_closed) {
                 calls.remove(&call);
             }
         });
+    }
+
+    /// Cancels the task that [`TaskQueue::spawn_for_call`] has started, if any.
+    pub(super) fn cancel(&self, call: CallId) {
+        if let Some(task) = lock(&self.calls).remove(&call) {
+            // The task may just have finished.
+            let _ = task.send(());
+        }
     }
 
     /// Starts a task that is canceled when the receiver is dropped. Calls `done` when the result is ready.
@@ -91,25 +101,14 @@ impl TaskQueue {
 }
 
 impl Member {
-    /// The call's client has left. Cancels its task, and its proposal unless raft already has it.
-    pub(crate) fn abandon(&self, call: CallId) {
-        if let Some(task) = self.tasks.calls.lock().unwrap_or_else(PoisonError::into_inner).remove(&call) {
-            // The task may just have finished.
-            let _ = task.send(());
-        }
-        // The only member never waits for a leader, so its queue counts as proposed.
-        if !self.cancel_waiting_write(call) && !self.can_read_locally() {
-            self.proposer.cancel(call.to_bits());
-        }
-    }
-
     /// Responds to a call with the result of a task. The task enforces its own timeouts.
     pub(crate) fn respond_from_task<M: Message, F: Future<Output = Result<M, Status>> + Send + 'static>(
         self: &Arc<Self>,
         call: CallId,
         task: impl FnOnce(Arc<Member>) -> F,
     ) -> Outcome {
-        let (task, completions) = (task(Arc::clone(self)), self.completions().clone());
+        let task = task(Arc::clone(self));
+        let completions = self.completions().clone();
         self.tasks.spawn_for_call(call, async move {
             let response = task.await.map(|message| Frame::encode(&message, &mut BytesMut::new()));
             completions.complete(call, response);

@@ -57,7 +57,8 @@ impl Metrics {
         at: LoopId,
         kind: Request,
         success: bool,
-        (whole, read): (Duration, Duration),
+        whole: Duration,
+        read: Duration,
     ) -> Option<Duration> {
         let cells = self.of_loop(at);
         // etcd times a read-only transaction from when its read index arrives.

@@ -86,7 +86,7 @@ impl ListenerTls {
                 member.metrics().on_scrape(move |_| advance_counter(&counter, tls.failed_handshakes().total));
             }
         }
-        member.health.tls.get_or_init(|| listeners);
+        member.health.set_tls_listeners(listeners);
     }
 
     pub(super) fn clients(&self) -> Option<&Arc<Tls>> {

@@ -178,8 +178,8 @@ impl Server {
         repair::remove_old_quarantines(&server.assembled.data_dir);
         takeover::keep_version(config, &server.assembled.data_dir);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
-        server.assembled.member.availability.set_unready_learner(false);
-        server.assembled.member.availability.set_waits_for_peer(false);
+        server.assembled.member.health.availability().set_unready_learner(false);
+        server.assembled.member.health.availability().set_waits_for_peer(false);
         server.assembled.member.record_serving();
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);
@@ -259,7 +259,7 @@ impl Server {
             }
         }
         info!("closing etcd server");
-        self.assembled.member.proposer.report_stopping();
+        self.assembled.member.writes.proposer().report_stopping();
         crate::tasks::clear_checkpoints_before_stop(&self.assembled.member);
         self.assembled.member.transfer_leadership_before_stop();
         // A defragmentation may take minutes, so do not wait for it.

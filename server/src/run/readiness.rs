@@ -71,13 +71,13 @@ pub(super) fn wait(
         if let Some(accept) =
             accept_clients.take_if(|_| receives_long_snapshot(member) && links.is_learner(member))
         {
-            member.availability.set_unready_learner(true);
+            member.health.availability().set_unready_learner(true);
             accept()?;
         }
         if let Some(accept) =
             accept_clients.take_if(|_| started.elapsed() >= EARLY_CLIENTS_DELAY && waits_for_peer(member))
         {
-            member.availability.set_waits_for_peer(true);
+            member.health.availability().set_waits_for_peer(true);
             accept()?;
         }
         if warned.elapsed() > timeout {

@@ -26,8 +26,6 @@ pub(super) const RECORD_PATH: &str = "/graven/record";
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Less than a peer waits, so that it learns the reason.
 const DISK_TIMEOUT: Duration = Duration::from_millis(2500);
-/// The console asks for the checks every few seconds.
-const CHECKS_LIFETIME: Duration = Duration::from_secs(10);
 
 pub(super) fn read(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<RecordRequest>) -> Outcome {
     let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
@@ -101,42 +99,23 @@ async fn record_of(member: &Member, id: u64, request: Request) -> Result<Recorde
 }
 
 async fn own_record(member: &Arc<Member>, request: &RecordRequest) -> RecordedMember {
-    let Some(recording) = member.health.recording.get() else {
+    let Some(recording) = member.health.recording() else {
         return RecordedMember { id: member.member_id(), ..missing(format!("it {NO_RECORDER}")) };
     };
-    let read = async {
-        let permit = Arc::clone(&recording.reading).acquire_owned().await.ok()?;
-        let (record, statistics) = (Arc::clone(&recording.record), Arc::clone(&member.metrics().statistics));
-        let (request, reading) = (request.clone(), member.read_figures(recording));
-        let read = move || {
-            let _permit = permit;
-            record.read(&request, reading, &statistics)
-        };
-        threads::io().call(read).await
-    };
+    let read = member.read_record(recording, request);
     let (record, checks) = tokio::join!(member.within(DISK_TIMEOUT, read), async {
         if !request.with_start_checks {
             return Vec::new();
         }
-        let checks = member.within(DISK_TIMEOUT, start_checks(member)).await.flatten();
+        let checks = member.within(DISK_TIMEOUT, member.start_checks(recording)).await.flatten();
         checks.unwrap_or_else(|| vec![StartCheck { name: "timeout".to_owned(), ..StartCheck::default() }])
     });
     RecordedMember {
         id: member.member_id(),
         start_checks: checks,
-        backup_flags: recording.backup_flags.clone(),
+        backup_flags: recording.backup_flags().to_vec(),
         ..record.flatten().unwrap_or_else(|| missing("it could not read its record in time".to_owned()))
     }
-}
-
-async fn start_checks(member: &Member) -> Option<Vec<StartCheck>> {
-    let recording = member.health.recording.get()?;
-    let mut last = Arc::clone(&recording.last_checks).lock_owned().await;
-    if let Some((_, checks)) = last.as_ref().filter(|(at, _)| member.elapsed(*at) < CHECKS_LIFETIME) {
-        return Some(checks.clone());
-    }
-    let (check_start, now) = (Arc::clone(&recording.check_start), member.now());
-    threads::jobs().call(move || last.insert((now, check_start())).1.clone()).await
 }
 
 fn missing(error: String) -> RecordedMember {

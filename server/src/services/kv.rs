@@ -15,7 +15,7 @@ use super::admission::Admitted;
 use super::{read_limits, tracing_spans};
 use crate::Member;
 use crate::limits::MAINTENANCE_TIMEOUT;
-use crate::member::Consistency;
+use crate::member::{AdmittedRead, Consistency};
 use crate::metrics::Request;
 
 #[inline]
@@ -30,8 +30,9 @@ pub(super) fn range(
     if member.is_plain_learner() && !request.serializable {
         return grpc::NOT_SUPPORTED_FOR_LEARNER.into();
     }
-    let kind = (Request::Range, consistency(request.serializable));
-    member.read_keys(call, kind, (request, mem::take::<RangeRequest>), mem::take(caller), limits)
+    let consistency = consistency(request.serializable);
+    let read = AdmittedRead { kind: Request::Range, consistency, request, caller: mem::take(caller), limits };
+    member.read_keys(call, read, mem::take::<RangeRequest>)
 }
 
 #[inline]
@@ -64,7 +65,7 @@ pub(super) fn delete_range(
         return member.status_of(failure).into();
     }
     let (operation, bytes) = (Operation::DeleteRange, request.canonical(&bytes));
-    member.propose_within_budget(call, caller, (operation, operation.space_effect()), request, &bytes)
+    member.propose_within_budget(call, caller, operation, operation.space_effect(), request, &bytes)
 }
 
 pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<Txn>) -> Outcome {
@@ -93,10 +94,11 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
         }
         let bytes = request.canonical(&bytes);
         let space_effect = if request.may_put() { SpaceEffect::Needs } else { SpaceEffect::Frees };
-        return member.propose_within_budget(call, caller, (Operation::Txn, space_effect), request, &bytes);
+        return member.propose_within_budget(call, caller, Operation::Txn, space_effect, request, &bytes);
     }
-    let kind = (Request::ReadonlyTxn, consistency(request.is_serializable()));
-    member.read_keys(&mut call, kind, (request, identity::<Txn>), caller, limits)
+    let consistency = consistency(request.is_serializable());
+    let read = AdmittedRead { kind: Request::ReadonlyTxn, consistency, request, caller, limits };
+    member.read_keys(&mut call, read, identity::<Txn>)
 }
 
 pub(super) fn compact(

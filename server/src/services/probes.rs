@@ -173,7 +173,7 @@ struct Awaited {
 }
 
 fn check_available(member: &Member) -> Result<(), String> {
-    member.log_disk.check()?;
+    member.health.log_disk().check()?;
     member.unavailable().map_or_else(|| member.check_write_progress(), |why| Err(why.to_string()))
 }
 

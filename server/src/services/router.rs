@@ -55,14 +55,14 @@ impl Router {
         let is_health = matches!(call.method, Method::HealthCheck | Method::HealthList | Method::HealthWatch);
         let for_learners =
             is_health || matches!(call.method, Method::Range | Method::Status | Method::Snapshot);
-        if member.availability.is_unready_learner() && !is_for_unready_learner(call) {
+        if member.health.availability().is_unready_learner() && !is_for_unready_learner(call) {
             return Err(if for_learners {
                 crate::member::LEARNER_NOT_READY
             } else {
                 grpc::NOT_SUPPORTED_FOR_LEARNER
             });
         }
-        if member.availability.waits_for_peer() && !is_for_waiting_member(call) {
+        if member.health.availability().waits_for_peer() && !is_for_waiting_member(call) {
             let is_own_method = call.metadata.extension().is_some();
             return Err(if is_own_method {
                 crate::member::WAITS_FOR_PEER
@@ -237,7 +237,7 @@ fn is_diagnosis(call: &Call<'_>) -> bool {
 
 impl Services for Router {
     fn begin_batch(&self, id: LoopId) {
-        self.member.begin_batch(id);
+        self.member.writes.begin_batch(id);
     }
 
     fn end_batch(&self, id: LoopId) {
@@ -245,7 +245,7 @@ impl Services for Router {
     }
 
     fn work_alone(&self, here: bool) -> bool {
-        self.member.proposer.run_inline_or_wake(here)
+        self.member.writes.proposer().run_inline_or_wake(here)
     }
 
     fn find_extension(&self, path: &[u8]) -> Option<&'static str> {
@@ -275,7 +275,7 @@ impl Services for Router {
 
     fn abandoned(&self, method: Method, id: CallId) {
         self.member.cancel_long_read(id);
-        self.member.cancel_wait(id);
+        self.member.reads.cancel_wait(id);
         if method != Method::Range {
             self.member.flush_batch(id.loop_id());
             self.member.abandon(id);
@@ -301,7 +301,7 @@ impl Services for Router {
     fn http(&self, request: HttpRequest) -> HttpOutcome {
         match request.listener {
             METRICS_TAG => http::for_metrics_listener(&self.member, &request),
-            _ if self.member.availability.is_unready_learner() => {
+            _ if self.member.health.availability().is_unready_learner() => {
                 http::for_unready_learner(&self.member, &self.http_options, &request)
             }
             _ if let Some(response) = self.console_response(&request) => response.into(),

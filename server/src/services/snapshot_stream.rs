@@ -63,7 +63,7 @@ impl SnapshotStream {
     }
 
     fn begin(&self, view: View, waiting: Weak<()>) -> Result<Receiver<Chunk>, Status> {
-        let running = self.member.snapshots.begin().ok_or_else(|| {
+        let running = self.member.reads.snapshots().begin().ok_or_else(|| {
             let text = format!("etcdserver: no further snapshot: {MAX_SNAPSHOTS} are being sent");
             Status::new(Code::ResourceExhausted, text)
         })?;
@@ -95,7 +95,7 @@ impl Handler<SnapshotRequest> for SnapshotStream {
         let (view, waiting) = (self.member.reader().view(), Arc::new(()));
         match self.begin(view.clone(), Arc::downgrade(&waiting)) {
             Ok(chunks) => {
-                let (changed, permits) = (out.now(), self.member.snapshots.clone());
+                let (changed, permits) = (out.now(), self.member.reads.snapshots().clone());
                 let sending = Sending { chunks, _waiting: waiting, sent: 0, consumed: 0, changed, permits };
                 self.sending = Some((sending, view));
             }

@@ -85,7 +85,7 @@ fn measure(member: &Arc<Member>, swept_at: &mut Instant) -> Option<oneshot::Rece
         }
         if sweeps {
             // A write that waits for room keeps its reservation.
-            owned.limiter.sweep(owned.writes_wait_since().unwrap_or_else(|| owned.now()));
+            owned.limiter.sweep(owned.writes.waiting_since().unwrap_or_else(|| owned.now()));
         }
     }));
     Some(done)

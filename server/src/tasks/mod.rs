@@ -61,7 +61,7 @@ impl BackgroundTasks {
         attributes: Attributes,
         retention: AutoCompaction,
     ) -> std::io::Result<BackgroundTasks> {
-        member.start_read_thread()?;
+        member.reads.start_thread()?;
         let lessor = Arc::clone(member.lessor());
         let leases = LocalTasks::new(&member, retention, lessor.now());
         Ok(BackgroundTasks { lessor, _cluster_thread: ClusterThread::start(member, attributes, leases)? })

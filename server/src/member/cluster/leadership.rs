@@ -1,9 +1,10 @@
 //! Leader transfer, and detection of leader loss.
 
-use std::sync::{Arc, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use front::grpc::{self, Code, Status};
+use threads::lock;
 use tokio::time::{sleep, timeout};
 
 use crate::Member;
@@ -18,6 +19,22 @@ const LEADER_LOSS_ELECTIONS: u32 = 3;
 
 const TRANSFER_TOO_LONG: Status =
     Status::fixed(Code::Unknown, "etcdserver: request timed out, leader transfer took too long");
+
+/// When a disk stall last caused a leader transfer.
+#[derive(Default)]
+pub(super) struct StallTransfers(Mutex<Option<Instant>>);
+
+impl StallTransfers {
+    /// Records a transfer, unless the last one is too recent.
+    fn try_begin(&self, now: Instant) -> bool {
+        let mut last = lock(&self.0);
+        if last.is_some_and(|last| now.saturating_duration_since(last) < STALL_TRANSFER_INTERVAL) {
+            return false;
+        }
+        *last = Some(now);
+        true
+    }
+}
 
 impl Member {
     /// Transfers leadership to a voter, and waits until it is leader.
@@ -37,7 +54,8 @@ impl Member {
         let Some(to) = self.status.successor() else {
             return events::cluster::transfer_skipped(&self.status, self.members().get().voters().count());
         };
-        let (member, limit) = (Arc::clone(self), 2 * self.members().options().election);
+        let member = Arc::clone(self);
+        let limit = 2 * self.members().options().election;
         let task = async move {
             member.transfer(to, limit, |leader| leader != 0 && leader != member.member_id()).await
         };
@@ -49,7 +67,7 @@ impl Member {
     async fn transfer(&self, to: u64, limit: Duration, is_done: impl Fn(u64) -> bool) -> Result<(), Status> {
         let started = self.now();
         events::cluster::transfer_starting(to);
-        self.proposer.transfer_leader(to);
+        self.writes.proposer().transfer_leader(to);
         while !is_done(self.status.leader()) {
             if self.elapsed(started) > limit {
                 return Err(TRANSFER_TOO_LONG);
@@ -63,16 +81,14 @@ impl Member {
     /// Reports a slow log write. A leader then transfers leadership, at most once a minute. Does not block.
     pub(crate) fn disk_stalled(&self) {
         let Some(to) = self.status.successor() else { return };
-        let mut last = self.last_stall_transfer.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_some_and(|last| self.elapsed(last) < STALL_TRANSFER_INTERVAL) {
+        if !self.cluster.stall_transfers.try_begin(self.now()) {
             return;
         }
-        *last = Some(self.now());
         tracing::warn!(
             "transferee-member-id" = format!("{to:x}"),
             "handing over leadership: the disk stalls"
         );
-        self.proposer.transfer_leader(to);
+        self.writes.proposer().transfer_leader(to);
     }
 
     /// Ends the streams with `require-leader` when there has been no leader for a while.
@@ -84,7 +100,7 @@ impl Member {
             let elections = if self.is_replica() { 1 } else { LEADER_LOSS_ELECTIONS };
             let limit = elections * self.members().options().election;
             if timeout(limit, leadership.wait_for(|leadership| leadership.leader != 0)).await.is_err() {
-                self.availability.report_leader_loss();
+                self.health.availability().report_leader_loss();
             }
         }
     }

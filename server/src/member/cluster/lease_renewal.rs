@@ -42,7 +42,10 @@ fn post(path: &'static str, request: &impl Message) -> Request {
 impl Member {
     /// Renews a lease if that is possible without waiting. Returns its TTL, or 0 if it does not exist.
     pub(crate) fn try_renew(&self, id: i64) -> Option<i64> {
-        self.can_read_locally().then(|| self.acknowledge(self.lessor().renew(id)))?
+        if !self.can_read_locally() {
+            return None;
+        }
+        self.acknowledge(self.lessor().renew(id))
     }
 
     fn acknowledge(&self, renewal: Renewal) -> Option<i64> {
@@ -71,17 +74,11 @@ impl Member {
             _ => None,
         };
         let here = || async { self.renew_as_leader(id).await.map(Ok) };
+        let forwarded = || post("/leases", &LeaseKeepAliveRequest { id }).header(WAITS_HEADER, "true");
         // No retry limit: the revocation of an expired lease may be queued for a while.
         loop {
             let term = self.status.term();
-            match self
-                .run_on_leader(
-                    here,
-                    || post("/leases", &LeaseKeepAliveRequest { id }).header(WAITS_HEADER, "true"),
-                    read,
-                )
-                .await?
-            {
+            match self.run_on_leader(here, forwarded, read).await? {
                 RenewResult::Seconds(ttl) => return Ok(ttl),
                 RenewResult::Expiring => {
                     _ = timeout(self.limits.request_timeout, self.wait_for_revocation(id, term)).await
@@ -133,7 +130,8 @@ impl Member {
 
     /// `None` if this member is not the leader.
     pub(crate) async fn time_to_live_as_leader(&self, request: LeaseTimeToLiveRequest) -> Option<TimeToLive> {
-        let term = self.catch_up().await.ok().and(self.lessor().term())?;
+        self.catch_up().await.ok()?;
+        let term = self.lessor().term()?;
         let found = self.local_time_to_live(request, &self.reader().view());
         (self.lessor().term() == Some(term)).then_some(found)
     }
@@ -161,10 +159,15 @@ impl Member {
         let clears = checkpoints.iter().all(|checkpoint| checkpoint.remaining_ttl == 0);
         let space_effect =
             if clears { replication::SpaceEffect::Frees } else { replication::SpaceEffect::Needs };
-        let (operation, request) =
-            (Operation::LeaseCheckpoint, LeaseCheckpointRequest { checkpoints }.encode_to_vec());
+        let operation = Operation::LeaseCheckpoint;
+        let request = LeaseCheckpointRequest { checkpoints }.encode_to_vec();
         let propose = |id: u64, waiter| {
-            self.proposer.propose_in_term(Proposal::wrap(id, operation, &request), waiter, space_effect, term)
+            self.writes.proposer().propose_in_term(
+                Proposal::wrap(id, operation, &request),
+                waiter,
+                space_effect,
+                term,
+            )
         };
         self.wait_for_proposal(operation.kind(), propose).await
     }

@@ -63,7 +63,8 @@ impl Member {
         if !new.is_learner {
             return self.change(MembershipKind::AddVoter, new.id, encode_member(new)).await;
         }
-        let (kind, max_learners) = (MembershipKind::AddLearner, self.members().options().max_learners);
+        let kind = MembershipKind::AddLearner;
+        let max_learners = self.members().options().max_learners;
         let change =
             MembershipChange { id: 0, kind, member_id: new.id, context: learner_context(new, max_learners) };
         // A learner beyond the limit stays out of the log, because etcd members would apply their own limit to it.
@@ -88,7 +89,7 @@ impl Member {
         match removed {
             _ if id != self.member_id() => removed,
             // A peer may report this member's removal before the entry is applied here.
-            Err(_) if self.availability.is_removed() => Ok(()),
+            Err(_) if self.health.availability().is_removed() => Ok(()),
             Err(status) if status == grpc::NO_LEADER && leads_with_witness() => Err(REMOVES_LEADER_ALONE),
             _ => removed,
         }
@@ -129,7 +130,9 @@ impl Member {
     pub(crate) async fn promote_as_leader(&self, id: u64) -> Option<Result<Vec<MemberRecord>, Status>> {
         // Read before the ReadIndex request, during which a healthy learner reaches this index.
         let goal = self.status.commit();
-        self.catch_up().await.ok().and(self.lessor().term())?;
+        self.catch_up().await.ok()?;
+        // The lessor has a term only on the leader.
+        self.lessor().term()?;
         let matched = self.status.matched(id).unwrap_or_default();
         let outcome = match self.members().get().member(id).map(|member| member.is_learner) {
             None => Err(grpc::MEMBER_NOT_FOUND),
@@ -166,7 +169,7 @@ impl Member {
         }
         let MembershipChange { kind, member_id, .. } = change;
         let propose =
-            |id, waiter| self.proposer.propose_membership(MembershipChange { id, ..change }, waiter);
+            |id, waiter| self.writes.proposer().propose_membership(MembershipChange { id, ..change }, waiter);
         self.with_timeout(self.wait_for_proposal(metrics::Request::ConfChange, propose)).await?;
         events::cluster::change_applied(kind, member_id);
         Ok(())
@@ -182,13 +185,11 @@ impl Member {
 
     pub(crate) fn connections(&self) -> Connections {
         let age = |peer: &MemberRecord| {
-            Some((peer.id, self.elapsed(self.environment.peers()?.active_since(peer.id)?)))
+            let active_since = self.environment.peers()?.active_since(peer.id)?;
+            Some((peer.id, self.elapsed(active_since)))
         };
-        self.members()
-            .get()
-            .others(self.member_id())
-            .filter_map(age)
-            .chain([(self.member_id(), Duration::MAX)])
-            .collect()
+        let membership = self.members().get();
+        let of_peers = membership.others(self.member_id()).filter_map(age);
+        of_peers.chain([(self.member_id(), Duration::MAX)]).collect()
     }
 }

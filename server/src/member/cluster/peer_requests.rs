@@ -26,17 +26,17 @@ const MAX_FAST: usize = 32;
 /// After this time a request counts as slow.
 const SLOW: Duration = Duration::from_millis(20);
 
-pub(in crate::member) struct ForwardLimiter {
+pub(super) struct ForwardLimiter {
     fast: Semaphore,
     slow: Semaphore,
 }
 
 impl ForwardLimiter {
-    pub(in crate::member) fn new(max_slow: usize) -> ForwardLimiter {
+    pub(super) fn new(max_slow: usize) -> ForwardLimiter {
         ForwardLimiter { fast: Semaphore::new(MAX_FAST), slow: Semaphore::new(max_slow) }
     }
 
-    pub(in crate::member) async fn run<T>(&self, request: impl Future<Output = T>) -> T {
+    pub(super) async fn run<T>(&self, request: impl Future<Output = T>) -> T {
         let permit = self.fast.acquire().await;
         let move_to_slow = async {
             sleep(SLOW).await;
@@ -105,16 +105,21 @@ impl Member {
         limit: Duration,
         is_wanted: fn(&MemberRecord) -> bool,
     ) -> Vec<(u64, Option<Response>)> {
-        let (membership, mut responses) = (self.members().get(), Vec::new());
+        let membership = self.members().get();
         let send = |id| (id, self.request_peer(id, request.clone(), limit));
         let mut pending: Vec<_> = membership
             .others(self.member_id())
             .filter(|peer| is_wanted(peer))
             .map(|peer| send(peer.id))
             .collect();
+        let mut responses = Vec::new();
         poll_fn(|context| {
-            pending.retain_mut(|(id, response)| {
-                response.as_mut().poll(context).map(|response| responses.push((*id, response))).is_pending()
+            pending.retain_mut(|(id, response)| match response.as_mut().poll(context) {
+                Poll::Ready(response) => {
+                    responses.push((*id, response));
+                    false
+                }
+                Poll::Pending => true,
             });
             if pending.is_empty() { Poll::Ready(()) } else { Poll::Pending }
         })
@@ -134,7 +139,7 @@ impl Member {
         let mut leadership = self.notifier().leadership();
         let attempts = async {
             loop {
-                if self.availability.is_removed() {
+                if self.health.availability().is_removed() {
                     return Err(grpc::STOPPED);
                 }
                 let leader = leadership.borrow_and_update().leader;
@@ -158,7 +163,7 @@ impl Member {
     }
 
     async fn forward(&self, leader: u64, request: Request) -> Option<Response> {
-        self.forwarding.run(self.request_peer(leader, request, self.limits.request_timeout)).await
+        self.cluster.forwarding.run(self.request_peer(leader, request, self.limits.request_timeout)).await
     }
 }
 

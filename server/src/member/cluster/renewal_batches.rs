@@ -34,30 +34,30 @@ pub(super) struct RenewalQueue {
 impl Member {
     /// Makes this member a replica for as long as it is a learner.
     pub(crate) fn enable_replica(self: &Arc<Self>) {
-        let ((sender, mut receiver), member) = (mpsc::unbounded_channel(), Arc::clone(self));
-        self.replica.renewals.get_or_init(|| RenewalQueue { sender, unsupported_term: 0.into() });
-        self.tasks.spawn(async move {
-            while !member.is_voter() {
-                let mut batch = Vec::new();
-                if member
-                    .within(KEEP_OPEN_INTERVAL, receiver.recv_many(&mut batch, MAX_BATCH))
-                    .await
-                    .is_some()
-                {
-                    member.tasks.spawn(Arc::clone(&member).send_renewals(batch));
-                    member.sleep(BATCH_INTERVAL).await;
-                } else {
-                    for _ in 0..member.lessor().count().min(OPEN_CONNECTIONS) {
-                        member.tasks.spawn(Arc::clone(&member).send_renewals(Vec::new()));
-                    }
+        let (sender, receiver) = mpsc::unbounded_channel();
+        self.cluster.replica.enable(RenewalQueue { sender, unsupported_term: 0.into() });
+        self.tasks.spawn(Arc::clone(self).collect_renewals(receiver));
+    }
+
+    /// Returns when this member is a voter.
+    async fn collect_renewals(self: Arc<Self>, mut receiver: mpsc::UnboundedReceiver<Waiting>) {
+        while !self.is_voter() {
+            let mut batch = Vec::new();
+            let received = self.within(KEEP_OPEN_INTERVAL, receiver.recv_many(&mut batch, MAX_BATCH)).await;
+            if received.is_some() {
+                self.tasks.spawn(Arc::clone(&self).send_renewals(batch));
+                self.sleep(BATCH_INTERVAL).await;
+            } else {
+                for _ in 0..self.lessor().count().min(OPEN_CONNECTIONS) {
+                    self.tasks.spawn(Arc::clone(&self).send_renewals(Vec::new()));
                 }
             }
-        });
+        }
     }
 
     /// The new TTL, or 0 if the lease does not exist.
     pub(super) async fn renew_in_batch(&self, id: i64) -> Option<i64> {
-        let queue = self.replica.renewals.get()?;
+        let queue = self.cluster.replica.renewals()?;
         if !self.is_replica() || queue.unsupported_term.load(Ordering::Relaxed) == self.status.term() {
             return None;
         }
@@ -76,22 +76,27 @@ impl Member {
             response = self.request_peer(known.leader, request, self.members().options().election) => response,
             _ = leadership.changed() => None,
         };
-        let Some((response, queue)) = response.zip(self.replica.renewals.get()) else { return };
+        let Some(response) = response else { return };
+        let Some(queue) = self.cluster.replica.renewals() else { return };
         if response.status == 404 {
             queue.unsupported_term.store(known.term, Ordering::Relaxed);
         }
         let ttls: Vec<Option<i64>> = serde_json::from_slice(&response.body).unwrap_or_default();
-        callers.into_iter().zip(ttls).for_each(|(caller, ttl)| _ = caller.send(ttl));
+        for (caller, ttl) in callers.into_iter().zip(ttls) {
+            // The caller may have left.
+            let _ = caller.send(ttl);
+        }
     }
 
     /// The leader's side. `None` for an invalid request.
     pub(crate) async fn renew_batch(self: &Arc<Self>, request: &[u8]) -> Option<Vec<u8>> {
         let ids = serde_json::from_slice::<Vec<i64>>(request).ok().filter(|ids| ids.len() <= MAX_BATCH)?;
-        let (mut renewals, mut ttls) = (Vec::new(), Vec::new());
+        let mut renewals = Vec::new();
         for id in ids {
             let member = Arc::clone(self);
             renewals.push(self.tasks.run(async move { member.renew_as_leader(id).await }, || {}));
         }
+        let mut ttls = Vec::new();
         for renewal in renewals {
             ttls.push(if let Ok(Some(RenewResult::Seconds(ttl))) = renewal.await { Some(ttl) } else { None });
         }

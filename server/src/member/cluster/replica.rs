@@ -28,9 +28,9 @@ pub(crate) const REPLICA_STATUS_PATH: &str = "/graven/replica";
 const MAX_CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 const NEVER: i64 = i64::MIN;
 
-pub(in crate::member) struct Replica {
+pub(super) struct Replica {
     /// Set if the member has the flag.
-    pub(super) renewals: OnceLock<RenewalQueue>,
+    renewals: OnceLock<RenewalQueue>,
     /// The replica has every write up to this time, in milliseconds after `Member::created`.
     complete_at_ms: AtomicI64,
     is_diverged: AtomicBool,
@@ -42,6 +42,42 @@ impl Default for Replica {
     }
 }
 
+impl Replica {
+    /// The member has `--replica`.
+    pub(super) fn enable(&self, renewals: RenewalQueue) {
+        self.renewals.get_or_init(|| renewals);
+    }
+
+    #[inline]
+    fn is_enabled(&self) -> bool {
+        self.renewals.get().is_some()
+    }
+
+    /// `None` without `--replica`.
+    pub(super) fn renewals(&self) -> Option<&RenewalQueue> {
+        self.renewals.get()
+    }
+
+    fn complete_at_ms(&self) -> Option<i64> {
+        let complete_at = self.complete_at_ms.load(Ordering::Acquire);
+        (complete_at != NEVER).then_some(complete_at)
+    }
+
+    fn mark_complete_at(&self, ms: i64) {
+        self.complete_at_ms.fetch_max(ms, Ordering::Release);
+    }
+
+    #[inline]
+    fn is_diverged(&self) -> bool {
+        self.is_diverged.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether that is a change.
+    fn set_diverged(&self, is_diverged: bool) -> bool {
+        self.is_diverged.swap(is_diverged, Ordering::Relaxed) != is_diverged
+    }
+}
+
 impl Member {
     /// False also for a member that has not applied its own addition yet.
     pub(crate) fn is_voter(&self) -> bool {
@@ -50,24 +86,24 @@ impl Member {
 
     #[inline]
     pub(crate) fn is_replica(&self) -> bool {
-        self.status.is_learner() && self.replica.renewals.get().is_some()
+        self.status.is_learner() && self.cluster.replica.is_enabled()
     }
 
     /// Whether this member serves only what a learner of etcd serves.
     #[inline]
     pub(crate) fn is_plain_learner(&self) -> bool {
         fault!(ReplicaFault::RejectsClients, return self.status.is_learner());
-        self.status.is_learner() && self.replica.renewals.get().is_none()
+        self.status.is_learner() && !self.cluster.replica.is_enabled()
     }
 
     /// Whether this is a replica whose hash differs from those of the voters.
     #[inline]
     pub(crate) fn is_diverged(&self) -> bool {
-        self.status.is_learner() && self.replica.is_diverged.load(Ordering::Relaxed)
+        self.status.is_learner() && self.cluster.replica.is_diverged()
     }
 
     pub(crate) fn set_diverged(&self, is_diverged: bool) {
-        if self.replica.is_diverged.swap(is_diverged, Ordering::Relaxed) != is_diverged {
+        if self.cluster.replica.set_diverged(is_diverged) {
             self.activity().record();
         }
     }
@@ -76,8 +112,8 @@ impl Member {
     pub(super) async fn is_peer_diverged(&self, id: u64) -> bool {
         let request = Request::get(REPLICA_STATUS_PATH);
         let response = self.request_peer(id, request, self.members().options().election).await;
-        let body = response.filter(|response| response.status == 200).map(|response| response.body);
-        body.and_then(|body| ReplicaStatusResponse::decode(body).ok()).is_some_and(|peer| peer.is_diverged)
+        let Some(response) = response.filter(|response| response.status == 200) else { return false };
+        ReplicaStatusResponse::decode(response.body).is_ok_and(|peer| peer.is_diverged)
     }
 
     fn uptime_ms(&self) -> i64 {
@@ -86,14 +122,14 @@ impl Member {
 
     /// A view taken after this call has every write that was acknowledged at least this long ago. Never 0.
     pub(crate) fn staleness_ms(&self) -> Option<u64> {
-        let complete_at = self.replica.complete_at_ms.load(Ordering::Acquire);
-        (complete_at != NEVER).then(|| self.uptime_ms().abs_diff(complete_at) + 1)
+        let complete_at = self.cluster.replica.complete_at_ms()?;
+        Some(self.uptime_ms().abs_diff(complete_at) + 1)
     }
 
     /// For a bound that an earlier run has stored.
     pub(crate) fn restore_staleness(&self, staleness_ms: u64) {
         let complete_at = self.uptime_ms().saturating_sub_unsigned(staleness_ms);
-        self.replica.complete_at_ms.fetch_max(complete_at, Ordering::Release);
+        self.cluster.replica.mark_complete_at(complete_at);
     }
 
     /// Returns when this member is a voter.
@@ -102,10 +138,11 @@ impl Member {
         let interval = MAX_CONFIRM_INTERVAL.min(self.members().options().election / 2);
         while !self.is_voter() {
             _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
-            let (started, pause) = (self.uptime_ms(), self.environment.sleep(interval));
+            let started = self.uptime_ms();
+            let pause = self.environment.sleep(interval);
             fault!(ReplicaFault::TrustsHeartbeats, self.restore_staleness(0));
             if self.catch_up().await.is_ok() {
-                self.replica.complete_at_ms.fetch_max(started, Ordering::Release);
+                self.cluster.replica.mark_complete_at(started);
             }
             pause.await;
         }

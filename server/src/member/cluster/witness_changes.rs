@@ -120,7 +120,9 @@ impl Member {
         if self.members().witness().is_none() {
             return;
         }
-        let (member, last, started) = (Arc::clone(self), self.status.last_index(), self.now());
+        let member = Arc::clone(self);
+        let last = self.status.last_index();
+        let started = self.now();
         self.tasks.wait_for(async move {
             let status = &member.status;
             let limit = if status.is_leader() { RETURN_TIMEOUT } else { member.members().options().election };
@@ -133,7 +135,8 @@ impl Member {
 
     /// Creates the record, and checks it from both members.
     async fn create_record(&self, store: &dyn Store, witness: &Witness, peer: u64) -> Result<(), Status> {
-        let (identity, now) = (self.witness_identity(witness), self.environment.unix_time());
+        let identity = self.witness_identity(witness);
+        let now = self.environment.unix_time();
         // Both members have these entries once the addition commits.
         let Applied { index, term } = self.reader().view().applied();
         let record = WitnessRecord { mark: Position { index, term }, ..WitnessRecord::default() };
@@ -147,10 +150,10 @@ impl Member {
         checked.map_err(|reason| self.cannot_use_witness(peer, &reason))?;
         // The checks have taken time, and the result holds only for this peer.
         self.catch_up().await?;
-        match self.validate_addition(witness)? == peer {
-            true => Ok(()),
-            false => Err(refusal("the members have changed meanwhile; try again")),
+        if self.validate_addition(witness)? != peer {
+            return Err(refusal("the members have changed meanwhile; try again"));
         }
+        Ok(())
     }
 
     fn cannot_use_witness(&self, id: u64, reason: &str) -> Status {
@@ -174,11 +177,12 @@ impl Member {
             return Err("it has a witness already".into());
         }
         let store = self.open_witness(&witness.url).map_err(|problem| with_remedy(&problem))?;
-        let (identity, now) = (self.witness_identity(witness), self.environment.unix_time());
+        let identity = self.witness_identity(witness);
+        let now = self.environment.unix_time();
         witness::check_conditions(&*store, identity, now).await.map_err(|problem| match problem {
             Problem::Missing => {
                 "it does not find the record that its peer has created; the URL and the flags must \
-                                 lead both members to the same store"
+                 lead both members to the same store"
                     .into()
             }
             problem => with_remedy(&problem),
@@ -209,14 +213,16 @@ impl Member {
         self.check_runs_without_witness().await?;
         self.propose_change(witness.removal()).await?;
         let retire = async {
-            let (identity, now) = (self.witness_identity(&witness), self.environment.unix_time());
+            let identity = self.witness_identity(&witness);
+            let now = self.environment.unix_time();
             witness::retire(&*self.open_witness(&witness.url)?, identity, now).await
         };
         let (retired, unfinished_members) =
             tokio::join!(self.within(STORE_TIMEOUT, retire), self.wait_for_formats(false));
         let problem = retired.map_or_else(|| Some(no_response()), Result::err);
         let not_retired = problem.map(|problem| problem.to_string()).unwrap_or_default();
-        let (header, url) = (Some(self.header_now()), witness.url.clone());
+        let header = Some(self.header_now());
+        let url = witness.url.clone();
         Ok(RemoveWitnessResponse { header, url, not_retired, unfinished_members })
     }
 
@@ -293,7 +299,7 @@ impl Member {
         match self.within(STORE_TIMEOUT, record).await.unwrap_or_else(|| Err(no_response())) {
             Ok(record) if record.alone == leaving => {
                 Err("the member to remove runs alone, and may have the only \
-                                                          copy of writes; wait until both have caught up"
+                 copy of writes; wait until both have caught up"
                     .into())
             }
             Ok(_) => Ok(()),

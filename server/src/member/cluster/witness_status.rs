@@ -34,10 +34,14 @@ impl Member {
 
     /// Whether any member has found that another copy of this cluster writes the record.
     pub(crate) async fn is_witness_copied(&self) -> bool {
-        let (request, timeout) = (Request::get(WITNESS_VIEW_PATH), self.members().options().election);
-        let mut responses = self.request_all_peers(&request, timeout).await.into_iter();
-        responses.any(|(id, one)| one.is_some_and(|one| one.status == 200 && reports_copy(id, &one.body)))
-            || reports_copy(self.member_id(), &self.encoded_witness_view())
+        let request = Request::get(WITNESS_VIEW_PATH);
+        let timeout = self.members().options().election;
+        for (id, response) in self.request_all_peers(&request, timeout).await {
+            if response.is_some_and(|response| response.status == 200 && reports_copy(id, &response.body)) {
+                return true;
+            }
+        }
+        reports_copy(self.member_id(), &self.encoded_witness_view())
     }
 
     /// This member's view. `None` if the cluster has no witness.
@@ -48,7 +52,9 @@ impl Member {
     pub(crate) fn witness_view_for_peer(&self) -> WitnessView {
         let WitnessReport { health, writes, disk_error, has_format, access } =
             self.witness().report().clone();
-        let (raft, membership, leader) = (self.status.witness(), self.members().get(), self.status.leader());
+        let raft = self.status.witness();
+        let membership = self.members().get();
+        let leader = self.status.leader();
         let problem = health.problem.clone().or_else(|| access.problem(self.now()));
         let (problem, problem_text, remedy) = match (&problem, disk_error) {
             (Some(problem), _) => (kind_of(problem), problem.to_string(), problem.remedy()),
@@ -95,13 +101,15 @@ impl Member {
         let access = self.witness().report().access.clone();
         let write_time = access.probe?.ok()?.max(access.read_time);
         // Google accepts one write a second for each object.
-        let throttle = Duration::from_secs(self.members().witness()?.url.starts_with("gs:").into());
+        let is_google = self.members().witness()?.url.starts_with("gs:");
+        let throttle = if is_google { Duration::from_secs(1) } else { Duration::ZERO };
         Some(self.members().options().election + access.read_time + write_time + write_time.max(throttle))
     }
 
     /// The longer of both members' times, in milliseconds. `None` unless both have one.
     pub(crate) async fn longest_failover_ms(&self) -> Option<u64> {
-        let (own, request) = (self.witness_failover_time()?, Request::get(WITNESS_FAILOVER_PATH));
+        let own = self.witness_failover_time()?;
+        let request = Request::get(WITNESS_FAILOVER_PATH);
         let (_, response) =
             self.request_all_peers(&request, self.members().options().election).await.pop()?;
         let of_peer: u64 = str::from_utf8(&response?.body).ok()?.parse().ok()?;
@@ -134,7 +142,8 @@ impl Member {
 
     /// The views of all members, with this one's first.
     pub(crate) async fn witness_views(&self) -> Vec<WitnessView> {
-        let (request, membership) = (Request::get(WITNESS_VIEW_PATH), self.members().get());
+        let request = Request::get(WITNESS_VIEW_PATH);
+        let membership = self.members().get();
         let responses = self.request_all_peers(&request, self.members().options().election).await;
         let of_peers = responses.into_iter().map(|(member_id, response)| {
             let response = response.filter(|response| response.status == 200);
@@ -179,7 +188,8 @@ fn kind_of(problem: &Problem) -> ProblemKind {
     }
 }
 
-fn record_of(Document { generation, record, changed, .. }: Document) -> WitnessRecord {
+fn record_of(document: Document) -> WitnessRecord {
+    let Document { generation, record, changed, .. } = document;
     WitnessRecord {
         generation,
         term: record.term,

@@ -78,8 +78,10 @@ pub(crate) struct Availability {
     is_unready_learner: AtomicBool,
     /// So does a member that the witness does not elect, which also serves its diagnosis.
     waits_for_peer: AtomicBool,
-    /// Whether watch streams end: those without `require-leader`, and those with it.
-    ends_watches: [AtomicBool; 2],
+    /// Whether the watch streams without `require-leader` end.
+    ends_plain_watches: AtomicBool,
+    /// Whether those with it end.
+    ends_leader_watches: AtomicBool,
     /// How often the member has had no leader for a while.
     leader_losses: AtomicU64,
     /// The streams that are woken after a change.
@@ -128,12 +130,28 @@ impl Availability {
     pub(crate) fn is_removed(&self) -> bool {
         self.is_removed.load(Ordering::Relaxed)
     }
+
+    fn ends_watches(&self, requires_leader: bool) -> &AtomicBool {
+        if requires_leader { &self.ends_leader_watches } else { &self.ends_plain_watches }
+    }
+
+    /// Decides which watch streams end. `outage` is why the member is unavailable and for how long, if it is. Returns
+    /// whether the decision has changed.
+    fn update_watches(&self, outage: Option<(Unavailable, Duration)>, election: Duration) -> bool {
+        let mut has_changed = false;
+        for requires_leader in [false, true] {
+            let ends = outage.is_some_and(|(why, time)| time >= why.watch_grace(requires_leader, election));
+            let ended = self.ends_watches(requires_leader).swap(ends, Ordering::AcqRel);
+            has_changed |= ended != ends;
+        }
+        has_changed
+    }
 }
 
 impl Member {
     /// Why this member rejects writes and linearizable reads, if it does. Takes no lock and reads no clock.
     pub(crate) fn unavailable(&self) -> Option<Unavailable> {
-        let availability = &self.availability;
+        let availability = &self.health.availability;
         if availability.is_removed() {
             Some(Unavailable::Removed)
         } else if self.is_diverged() {
@@ -147,16 +165,18 @@ impl Member {
 
     /// The error with which a watch stream must end now, if any.
     pub(crate) fn watch_rejection(&self, requires_leader: bool) -> Option<Status> {
-        let ends = self.availability.ends_watches[usize::from(requires_leader)].load(Ordering::Acquire);
-        let why = ends.then(|| self.unavailable())??;
+        if !self.health.availability.ends_watches(requires_leader).load(Ordering::Acquire) {
+            return None;
+        }
+        let why = self.unavailable()?;
         Some(if requires_leader { grpc::NO_LEADER } else { why.status() })
     }
 
     /// Fails the requests in progress and all later ones. Does not block.
     pub(crate) fn on_removed(&self) {
-        self.availability.is_removed.store(true, Ordering::Relaxed);
+        self.health.availability.is_removed.store(true, Ordering::Relaxed);
         self.activity().record();
-        self.proposer.report_removal();
+        self.writes.proposer().report_removal();
     }
 
     pub(crate) async fn wait_until_available(&self) {
@@ -167,38 +187,36 @@ impl Member {
 
     /// Detects a hung log disk, samples the lag of learners, and wakes the streams after each change.
     pub(crate) async fn monitor_availability(&self) {
-        let availability = &self.availability;
+        let availability = &self.health.availability;
         let election = self.members().options().election;
         let mut unavailable_since = None;
         loop {
             let interval = election / SAMPLES_PER_ELECTION;
             // A stall and a lag take several samples to develop, and these show their start.
-            let is_waiting =
-                !self.log_disk.stall_duration().is_zero() || self.status.applied() < self.status.commit();
+            let is_waiting = !self.health.log_disk.stall_duration().is_zero()
+                || self.status.applied() < self.status.commit();
             if is_waiting || unavailable_since.is_some() {
                 self.sleep(interval).await;
             } else {
                 self.next_poll(interval, self.idle_interval_with_peers().max(interval)).await;
             }
-            availability
-                .is_stalled
-                .store(is_stalled(&self.members().get(), &self.log_disk), Ordering::Relaxed);
+
+            let is_stalled = is_stalled(&self.members().get(), &self.health.log_disk);
+            availability.is_stalled.store(is_stalled, Ordering::Relaxed);
             // Only the probes need the result.
             let _ = self.check_write_progress();
             self.measure_learners();
+
             let unavailable = self.unavailable();
-            let mut has_changed = unavailable.is_some() != unavailable_since.is_some();
+            let has_changed = unavailable.is_some() != unavailable_since.is_some();
             if has_changed {
                 events::health::serving_status_changed(unavailable.map(|why| why.to_string()));
             }
             unavailable_since = unavailable.map(|_| unavailable_since.unwrap_or_else(|| self.now()));
-            for (requires_leader, ends_watches) in [false, true].into_iter().zip(&availability.ends_watches) {
-                let ends = unavailable.zip(unavailable_since).is_some_and(|(why, since)| {
-                    self.elapsed(since) >= why.watch_grace(requires_leader, election)
-                });
-                has_changed |= ends_watches.swap(ends, Ordering::AcqRel) != ends;
-            }
-            if has_changed {
+
+            let outage = unavailable.zip(unavailable_since.map(|since| self.elapsed(since)));
+            let have_watches_changed = availability.update_watches(outage, election);
+            if has_changed || have_watches_changed {
                 availability.wake_listeners();
             }
         }

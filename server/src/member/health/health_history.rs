@@ -8,12 +8,10 @@ use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::{MemberDetails, RecentFacts};
 use diagnosis::{Counters, FailureCounts};
-use front::tls::{Endpoint, Tls};
 use threads::lock;
 use tokio::sync::Semaphore;
 
 use super::health_settings::fixed_details;
-use super::recording::Recording;
 use crate::Member;
 use crate::config::flag_table::DEFAULT_PEER_URL;
 use crate::config::{AutoCompaction, Config, Security};
@@ -22,6 +20,8 @@ use crate::member::IDLE_INTERVAL;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Between readings, the task sleeps in steps of this length. A step that ends late by as much again is a pause.
 const STEP: Duration = Duration::from_millis(100);
+/// A step that ends late by less than this does not count as a wait for a core.
+const MIN_CPU_WAIT: Duration = Duration::from_millis(20);
 const WINDOW: Duration = Duration::from_secs(30);
 const LEADER_CHANGE_WINDOW: Duration = Duration::from_secs(300);
 
@@ -41,41 +41,59 @@ pub(crate) struct HealthSettings {
     pub(crate) backup_max_lag: Duration,
 }
 
-pub(crate) struct HealthHistory {
+pub(super) struct HealthHistory {
     settings: OnceLock<HealthSettings>,
     readings: Mutex<Readings>,
-    pub(crate) tls: OnceLock<Vec<(Endpoint, Arc<Tls>)>>,
-    pub(crate) recording: OnceLock<Recording>,
     /// The sum of all pauses.
-    pub(super) paused_us: AtomicU64,
+    paused_us: AtomicU64,
     /// The sum of the shorter delays, such as those of a CPU quota.
-    pub(super) cpu_wait_us: AtomicU64,
+    cpu_wait_us: AtomicU64,
     /// Held by the thread that asks the file system, so that a hung one blocks no second thread.
     disk_query: Arc<Semaphore>,
 }
 
 impl Default for HealthHistory {
     fn default() -> HealthHistory {
-        let disk_query = Arc::new(Semaphore::new(1));
         HealthHistory {
             settings: OnceLock::new(),
             readings: Mutex::default(),
-            tls: OnceLock::new(),
-            recording: OnceLock::new(),
             paused_us: AtomicU64::new(0),
             cpu_wait_us: AtomicU64::new(0),
-            disk_query,
+            disk_query: Arc::new(Semaphore::new(1)),
         }
     }
 }
 
 impl HealthHistory {
-    pub(crate) fn settings(&self) -> HealthSettings {
+    pub(super) fn settings(&self) -> HealthSettings {
         self.settings.get().cloned().unwrap_or_default()
     }
 
+    pub(super) fn paused_us(&self) -> u64 {
+        self.paused_us.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn cpu_wait_us(&self) -> u64 {
+        self.cpu_wait_us.load(Ordering::Relaxed)
+    }
+
+    fn add_reading(&self, now: Instant, counters: Counters, failures: FailureCounts, term: u64) {
+        let mut readings = lock(&self.readings);
+        readings.record(now, counters, term);
+        readings.failures.push_back((now, failures));
+    }
+
+    fn add_pause(&self, now: Instant, pause: Duration) {
+        lock(&self.readings).pauses.push_back((now, pause));
+        self.paused_us.fetch_add(pause.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    fn add_cpu_wait(&self, wait: Duration) {
+        self.cpu_wait_us.fetch_add(wait.as_micros() as u64, Ordering::Relaxed);
+    }
+
     /// The free and total bytes of the member's fullest file system.
-    pub(crate) async fn disk_space(&self) -> Option<(u64, u64)> {
+    pub(super) async fn disk_space(&self) -> Option<(u64, u64)> {
         let directories = self.settings().directories;
         let query = async {
             let permit = Arc::clone(&self.disk_query).acquire_owned().await.ok()?;
@@ -117,7 +135,9 @@ impl Readings {
             let new_terms = if before == 0 { 0 } else { term.saturating_sub(self.leader_term) };
             self.leader_changes.push_back((now, rise.min(new_terms)));
             // The term of the first leader is unknown, so what follows it in the same reading counts as neither.
-            self.leader_losses.extend((before > 0).then_some((now, rise.saturating_sub(new_terms))));
+            if before > 0 {
+                self.leader_losses.push_back((now, rise.saturating_sub(new_terms)));
+            }
             self.leader_term = term;
         }
         self.slow_watchers_since =
@@ -158,7 +178,7 @@ impl Member {
     /// Reads the counters every second, or less often while the member is idle, until it stops. Also advances the record.
     pub(crate) fn start_health_history(self: &Arc<Self>, config: &Config) {
         let peer_urls = config.cluster.peer_urls.iter();
-        self.health.settings.get_or_init(|| HealthSettings {
+        self.health.history.settings.get_or_init(|| HealthSettings {
             directories: config.storage.wal_dir.iter().chain([&config.storage.data_dir]).cloned().collect(),
             details: fixed_details(config),
             started: Some(self.now()),
@@ -169,49 +189,52 @@ impl Member {
             backup_max_lag: config.backup.as_ref().map_or(Duration::ZERO, |backup| backup.options.max_lag),
         });
         let member = Arc::clone(self);
-        self.tasks.spawn(async move {
-            loop {
-                let counters = member.health_counters();
-                let (now, failures) = (member.now(), member.failure_counts());
-                lock(&member.health.readings).record(now, counters, member.status.term());
-                lock(&member.health.readings).failures.push_back((now, failures));
-                let is_idle = member.activity().is_idle();
-                member.advance_record(is_idle);
-                if is_idle {
-                    // Meanwhile `run/periodic_thread.rs` detects pauses.
-                    member.next_poll(Duration::ZERO, IDLE_INTERVAL).await;
-                    continue;
-                }
-                while member.elapsed(now) < INTERVAL {
-                    let before = member.now();
-                    member.sleep(STEP).await;
-                    member.record_delay(member.elapsed(before).saturating_sub(STEP));
-                    member.advance_record(false);
-                }
+        self.tasks.spawn(async move { member.read_counters_regularly().await });
+    }
+
+    /// Never returns.
+    async fn read_counters_regularly(&self) {
+        loop {
+            let counters = self.health_counters();
+            let now = self.now();
+            self.health.history.add_reading(now, counters, self.failure_counts(), self.status.term());
+
+            let is_idle = self.activity().is_idle();
+            self.advance_record(is_idle);
+            if is_idle {
+                // Meanwhile `run/periodic_thread.rs` detects pauses.
+                self.next_poll(Duration::ZERO, IDLE_INTERVAL).await;
+                continue;
             }
-        });
+            while self.elapsed(now) < INTERVAL {
+                let before = self.now();
+                self.sleep(STEP).await;
+                self.record_delay(self.elapsed(before).saturating_sub(STEP));
+                self.advance_record(false);
+            }
+        }
     }
 
     /// A sleep has ended `delay` too late. A pause counts as activity, so that short steps measure the next ones.
     pub(crate) fn record_delay(&self, delay: Duration) {
         if delay >= STEP {
-            lock(&self.health.readings).pauses.push_back((self.now(), delay));
-            self.health.paused_us.fetch_add(delay.as_micros() as u64, Ordering::Relaxed);
+            self.health.history.add_pause(self.now(), delay);
             self.activity().record();
-        } else if delay >= STEP / 5 {
-            self.health.cpu_wait_us.fetch_add(delay.as_micros() as u64, Ordering::Relaxed);
+        } else if delay >= MIN_CPU_WAIT {
+            self.health.history.add_cpu_wait(delay);
         }
     }
 
     /// `None` before the first reading.
     pub(crate) fn recent_facts(&self) -> Option<RecentFacts> {
         let counters = self.health_counters();
-        lock(&self.health.readings).expire(self.now()).recent(self.now(), &counters)
+        lock(&self.health.history.readings).expire(self.now()).recent(self.now(), &counters)
     }
 
     /// All but the rejected connections.
     pub(crate) fn health_details(&self) -> MemberDetails {
-        let (failures, mut readings) = (self.failure_counts(), lock(&self.health.readings));
+        let failures = self.failure_counts();
+        let mut readings = lock(&self.health.history.readings);
         readings.expire(self.now());
         MemberDetails {
             member_id: self.member_id(),

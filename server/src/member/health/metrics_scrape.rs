@@ -1,7 +1,9 @@
 //! Metrics that are sampled at each scrape.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use threads::lock;
 
 use crate::Member;
 use crate::config::FeatureGate;
@@ -26,32 +28,46 @@ impl Member {
             let labels = [gate.name, gate.stage];
             metrics.server_feature_enabled.with_label_values(&labels).set(gate.enabled.into());
         }
-        let (status, reader) = (self.status.clone(), self.reader().clone());
-        let (sizes, hub) = (Arc::clone(self.sizes()), Arc::clone(&self.hub));
-        let log_disk = self.log_disk.clone();
-        let authorizer = Arc::clone(self.authorizer());
-        let log = status.clone();
-        metrics.on_render(move |text| {
-            if let Some(wal) = log.wal() {
+
+        self.show_log_syncs();
+        self.show_stages();
+        self.show_budget();
+        self.show_device_reads();
+        self.show_limits();
+        self.show_raft();
+        self.show_store();
+        self.show_auth();
+        self.show_watchers();
+        self.show_log();
+    }
+
+    fn show_log_syncs(&self) {
+        let status = self.status.clone();
+        self.metrics().on_render(move |text| {
+            if let Some(wal) = status.wal() {
                 render_wal_sync(&wal.sync_latency, text);
             }
         });
+    }
+
+    fn show_stages(&self) {
         count_ending_threads();
-        let workers = status.clone();
-        metrics.on_render(move |text| render_stages(&workers.stage_cpu_times(), text));
-        self.show_budget();
-        self.show_device_reads();
-        let (limiter, clock) = (Arc::clone(&self.limiter), Arc::clone(self.clock()));
-        metrics.on_render(move |text| render_limits(&limiter.list(clock()), text));
-        let quota_used_bytes = metrics.private.quota_used_bytes.clone();
+        let status = self.status.clone();
+        self.metrics().on_render(move |text| render_stages(&status.stage_cpu_times(), text));
+    }
+
+    fn show_limits(&self) {
+        let limiter = Arc::clone(&self.limiter);
+        let clock = Arc::clone(self.clock());
+        self.metrics().on_render(move |text| render_limits(&limiter.list(clock()), text));
+    }
+
+    fn show_raft(&self) {
+        let metrics = self.metrics();
+        let status = self.status.clone();
         let dropped = metrics.private.peer_messages_dropped_total.clone();
         let resent = metrics.private.proposals_resent_total.clone();
-        let compressed_bytes = metrics.private.db_compressed_bytes.clone();
-        let stored_file_bytes = metrics.private.db_file_bytes.clone();
-        let stored_in_use_bytes = metrics.private.db_in_use_bytes.clone();
-        let syncs_seen = Mutex::new(Vec::new());
         metrics.on_scrape(move |families| {
-            let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
             families.server_has_leader.set(i64::from(status.leader() != 0));
             families.server_is_leader.set(i64::from(status.is_leader()));
             families.server_is_learner.set(i64::from(status.is_learner()));
@@ -64,6 +80,18 @@ impl Member {
             advance_counter(&families.loop_turns_total, status.inline_iterations());
             advance_counter(&dropped, status.messages_dropped());
             advance_counter(&resent, status.proposals_resent());
+        });
+    }
+
+    fn show_store(&self) {
+        let metrics = self.metrics();
+        let reader = self.reader().clone();
+        let sizes = Arc::clone(self.sizes());
+        let quota_used_bytes = metrics.private.quota_used_bytes.clone();
+        let compressed_bytes = metrics.private.db_compressed_bytes.clone();
+        let stored_file_bytes = metrics.private.db_file_bytes.clone();
+        let stored_in_use_bytes = metrics.private.db_in_use_bytes.clone();
+        metrics.on_scrape(move |families| {
             let (file_bytes, in_use_bytes) = sizes.uncompressed_file_and_in_use_bytes();
             families.mvcc_db_total_size_in_bytes.set(signed(file_bytes));
             families.mvcc_db_total_size_in_use_in_bytes.set(signed(in_use_bytes));
@@ -71,27 +99,48 @@ impl Member {
             stored_in_use_bytes.set(signed(sizes.in_use_bytes()));
             quota_used_bytes.set(signed(sizes.data_bytes()));
             compressed_bytes.set(signed(sizes.compressed_bytes()));
-            families.disk_stall_seconds.set(log_disk.stall_duration().as_secs_f64());
+
             let view = reader.view();
             families.debugging_mvcc_current_revision.set(view.revision());
             families.debugging_mvcc_compact_revision.set(view.compact_revision());
             if let Ok(keys) = view.count(&engine::KeyRange::all(), 0) {
                 families.debugging_mvcc_keys_total.set(signed(keys));
             }
+        });
+    }
+
+    fn show_auth(&self) {
+        let authorizer = Arc::clone(self.authorizer());
+        self.metrics().on_scrape(move |families| {
             families.debugging_auth_revision.set(signed(authorizer.policy().revision));
             advance_counter(&families.passwords_compared_total, authorizer.passwords.compared());
             advance_counter(&families.logins_refused_total, authorizer.passwords.rejected());
+        });
+    }
+
+    fn show_watchers(&self) {
+        let hub = Arc::clone(&self.hub);
+        self.metrics().on_scrape(move |families| {
             let watch = hub.counters();
             families.debugging_mvcc_watch_stream_total.set(watch.streams.load(Ordering::Relaxed));
             families.debugging_mvcc_watcher_total.set(watch.watchers.load(Ordering::Relaxed));
             families.debugging_mvcc_slow_watcher_total.set(watch.lagging.load(Ordering::Relaxed));
             advance_counter(&families.debugging_mvcc_events_total, watch.events.load(Ordering::Relaxed));
+        });
+    }
+
+    fn show_log(&self) {
+        let status = self.status.clone();
+        let log_disk = self.health.log_disk.clone();
+        let syncs_seen = Mutex::new(Vec::new());
+        self.metrics().on_scrape(move |families| {
+            families.disk_stall_seconds.set(log_disk.stall_duration().as_secs_f64());
             if let Some(wal) = status.wal() {
                 families.disk_wal_write_bytes_total.set(signed(wal.bytes));
                 // The method changes if the file system starts to reject it.
                 families.wal_sync_method.reset();
                 families.wal_sync_method.with_label_values(&[wal.chosen.method.name()]).set(1);
-                let mut seen = syncs_seen.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut seen = lock(&syncs_seen);
                 observe_new_samples(&wal.sync_latency, &mut seen, |seconds| {
                     families.disk_wal_fsync_duration_seconds.observe(seconds);
                     // One call writes and syncs, so both of etcd's histograms get the same samples.
@@ -104,13 +153,15 @@ impl Member {
     fn show_device_reads(&self) {
         let families = &self.metrics().private;
         let counters = [families.db_device_reads_total.clone(), families.db_device_read_bytes_total.clone()];
-        let (reader, seen) = (self.reader().clone(), Mutex::new([0; 2]));
+        let reader = self.reader().clone();
+        let seen = Mutex::new([0; 2]);
         self.metrics().on_scrape(move |_| {
-            let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut seen = lock(&seen);
             let totals: [u64; 2] = reader.view().device_reads().into();
             for ((counter, total), seen) in counters.iter().zip(totals).zip(&mut *seen) {
                 // The store of a snapshot counts from zero.
-                counter.inc_by(total.checked_sub(std::mem::replace(seen, total)).unwrap_or(total));
+                counter.inc_by(total.checked_sub(*seen).unwrap_or(total));
+                *seen = total;
             }
         });
     }
@@ -118,10 +169,9 @@ impl Member {
     fn show_budget(&self) {
         let budget = Arc::clone(self.budget());
         let families = &self.metrics().private;
-        let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         families.response_memory_limit_bytes.set(signed(budget.limit()));
-        let (used, waiting) =
-            (families.response_memory_used_bytes.clone(), families.response_memory_waiting.clone());
+        let used = families.response_memory_used_bytes.clone();
+        let waiting = families.response_memory_waiting.clone();
         self.metrics().on_scrape(move |_| {
             used.set(signed(budget.used_bytes()));
             waiting.set(signed(budget.waiting()));
@@ -130,17 +180,29 @@ impl Member {
 
     /// Keeps the cluster version and the known peers up to date.
     fn show_membership(&self, own: String) {
-        let (metrics, own_id) = (Arc::clone(self.metrics()), self.member_id());
+        let metrics = Arc::clone(self.metrics());
+        let own_id = self.member_id();
         self.members().on_change(move |membership| {
             if let Some(version) = &membership.cluster_version {
                 metrics.set_cluster_version(version);
             }
             let known = |id: u64| metrics.network_known_peers.with_label_values(&[&own, &format!("{id:x}")]);
-            membership.members.iter().for_each(|member| known(member.id).set(1));
-            membership.removed.iter().for_each(|id| known(*id).set(0));
-            membership.others(own_id).for_each(|peer| init_for_peer(&metrics, &format!("{:x}", peer.id)));
+            for member in &membership.members {
+                known(member.id).set(1);
+            }
+            for id in &membership.removed {
+                known(*id).set(0);
+            }
+            for peer in membership.others(own_id) {
+                init_for_peer(&metrics, &format!("{:x}", peer.id));
+            }
         });
     }
+}
+
+/// The value of a gauge.
+fn signed(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
 }
 
 /// Observes the samples that a histogram of the log gained since the last scrape, at its bucket resolution.

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::{Setting, StartCheck};
+use admin_api::gravenpb::{RecordRequest, RecordedMember, Setting, StartCheck};
 use state::alarm::AlarmName;
 use state::auth::AuthPolicy;
 use threads::lock;
@@ -14,6 +14,9 @@ use usage::{DiagnosticRecord, Figure, Figures};
 
 use crate::Member;
 
+/// The console asks for the checks every few seconds.
+const CHECKS_LIFETIME: Duration = Duration::from_secs(10);
+
 /// Reads again what a start reads. It may wait for a disk.
 pub(crate) type CheckStart = Arc<dyn Fn() -> Vec<StartCheck> + Send + Sync>;
 
@@ -21,12 +24,12 @@ pub(crate) type CheckStart = Arc<dyn Fn() -> Vec<StartCheck> + Send + Sync>;
 type LastChecks = Option<(Instant, Vec<StartCheck>)>;
 
 pub(crate) struct Recording {
-    pub(crate) record: Arc<DiagnosticRecord>,
-    pub(crate) backup_flags: Vec<Setting>,
-    pub(crate) check_start: CheckStart,
+    record: Arc<DiagnosticRecord>,
+    backup_flags: Vec<Setting>,
+    check_start: CheckStart,
     /// Each is held by the thread that uses the files, so that a hung disk blocks no second thread.
-    pub(crate) reading: Arc<Semaphore>,
-    pub(crate) last_checks: Arc<AsyncMutex<LastChecks>>,
+    reading: Arc<Semaphore>,
+    last_checks: Arc<AsyncMutex<LastChecks>>,
     seen: Mutex<Seen>,
 }
 
@@ -41,6 +44,12 @@ struct Seen {
     /// The text and the detail of each source of changes.
     states: BTreeMap<&'static str, (String, String)>,
     policy: Option<Arc<AuthPolicy>>,
+}
+
+impl Recording {
+    pub(crate) fn backup_flags(&self) -> &[Setting] {
+        &self.backup_flags
+    }
 }
 
 impl Member {
@@ -65,7 +74,7 @@ impl Member {
 
     /// The member serves clients. Changes of the cluster are recorded from now on.
     pub(crate) fn record_serving(&self) {
-        if let Some(recording) = self.health.recording.get() {
+        if let Some(recording) = self.health.recording() {
             lock(&recording.seen).is_serving = true;
             self.record_changes(recording);
             recording.record.mark_serving();
@@ -74,7 +83,7 @@ impl Member {
 
     /// Records a change of leader, and a frame if one is due.
     pub(super) fn advance_record(&self, is_idle: bool) {
-        let Some(recording) = self.health.recording.get() else { return };
+        let Some(recording) = self.health.recording() else { return };
         self.record_election(recording);
         // An idle member has no other reason to record that a peer is back.
         let have_peers_changed = || self.unreachable_peers() != lock(&recording.seen).unreachable_peers;
@@ -84,19 +93,55 @@ impl Member {
     }
 
     pub(crate) fn record_frame(&self, is_idle: bool) {
-        if let Some(recording) = self.health.recording.get() {
+        if let Some(recording) = self.health.recording() {
             lock(&recording.seen).unreachable_peers = self.unreachable_peers();
             let reading = self.read_figures(recording);
             recording.record.add_frame(reading, &self.metrics().statistics, is_idle);
         }
     }
 
+    /// Reads the record on another thread. The caller needs a timeout, because the disk may hang.
+    pub(crate) async fn read_record(
+        &self,
+        recording: &Recording,
+        request: &RecordRequest,
+    ) -> Option<RecordedMember> {
+        let permit = Arc::clone(&recording.reading).acquire_owned().await.ok()?;
+        let record = Arc::clone(&recording.record);
+        let statistics = Arc::clone(&self.metrics().statistics);
+        let request = request.clone();
+        let reading = self.read_figures(recording);
+        let read = move || {
+            let _permit = permit;
+            record.read(&request, reading, &statistics)
+        };
+        threads::io().call(read).await
+    }
+
+    /// Checks on another thread whether a start would succeed, unless recent results exist. It too needs a timeout.
+    pub(crate) async fn start_checks(&self, recording: &Recording) -> Option<Vec<StartCheck>> {
+        let mut last = Arc::clone(&recording.last_checks).lock_owned().await;
+        if let Some((_, checks)) = last.as_ref().filter(|(at, _)| self.elapsed(*at) < CHECKS_LIFETIME) {
+            return Some(checks.clone());
+        }
+        let check_start = Arc::clone(&recording.check_start);
+        let now = self.now();
+        let check = move || {
+            let checks = check_start();
+            *last = Some((now, checks.clone()));
+            checks
+        };
+        threads::jobs().call(check).await
+    }
+
     /// Also records the elections and the changes since the last call.
-    pub(crate) fn read_figures(&self, recording: &Recording) -> Figures {
+    fn read_figures(&self, recording: &Recording) -> Figures {
         self.record_election(recording);
         self.record_changes(recording);
         let mut figures = self.metrics().figures();
-        let (status, view, watch) = (&self.status, self.reader().view(), self.hub.counters());
+        let status = &self.status;
+        let view = self.reader().view();
+        let watch = self.hub.counters();
         let unsigned = |number: i64| number.max(0).cast_unsigned();
         for (figure, value) in [
             (Figure::Revisions, unsigned(view.revision())),
@@ -108,8 +153,8 @@ impl Member {
             (Figure::RejectedLogins, self.authorizer().passwords.rejected()),
             (Figure::LimitRejections, self.limiter.rejections()),
             (Figure::DeviceReadBytes, view.device_reads().1),
-            (Figure::Paused, self.health.paused_us.load(Ordering::Relaxed)),
-            (Figure::CpuWait, self.health.cpu_wait_us.load(Ordering::Relaxed)),
+            (Figure::Paused, self.health.history.paused_us()),
+            (Figure::CpuWait, self.health.history.cpu_wait_us()),
             (Figure::Keys, view.count(&engine::KeyRange::all(), 0).unwrap_or(0)),
             (Figure::DataBytes, self.sizes().data_bytes()),
             (Figure::FileBytes, self.sizes().file_bytes()),
@@ -120,7 +165,7 @@ impl Member {
             (Figure::SlowWatchers, unsigned(watch.lagging.load(Ordering::Relaxed))),
             (Figure::ApplyLag, status.commit().saturating_sub(status.applied())),
             (Figure::ProposalsPending, status.proposals_pending()),
-            (Figure::DiskStall, self.log_disk.stall_duration().as_micros() as u64),
+            (Figure::DiskStall, self.health.log_disk.stall_duration().as_micros() as u64),
             (Figure::NoLeader, (status.leader() == 0).into()),
         ] {
             figures.add(figure, "", value);
@@ -128,7 +173,7 @@ impl Member {
         for id in self.unreachable_peers() {
             figures.add(Figure::PeerUnreachable, &format!("{id:x}"), 1);
         }
-        for (_, tls) in self.health.tls.get().into_iter().flatten() {
+        for (_, tls) in self.health.tls_listeners() {
             figures.add(Figure::FailedHandshakes, "", tls.failed_handshakes().total);
         }
         if let Some(wal) = status.wal() {
@@ -151,14 +196,16 @@ impl Member {
 
     fn record_election(&self, recording: &Recording) {
         let mut seen = lock(&recording.seen);
-        let (leader, term) = (self.status.leader(), self.status.term());
+        let leader = self.status.leader();
+        let term = self.status.term();
         let had_leader = std::mem::replace(&mut seen.has_leader, leader != 0);
         if leader == 0 && had_leader {
             recording.record.add_event("election", "", "there is no leader", String::new);
         } else if leader != 0 && (!had_leader || seen.leadership != (leader, term)) {
             let is_same = std::mem::replace(&mut seen.leadership, (leader, term)) == (leader, term);
             let kind = if is_same { "leader-found" } else { "election" };
-            let (membership, id) = (self.members().get(), format!("{leader:x}"));
+            let membership = self.members().get();
+            let id = format!("{leader:x}");
             let named =
                 membership.members.iter().find(|member| member.id == leader && !member.name.is_empty());
             let text = format!("{} is the leader in term {term}", named.map_or(&id, |member| &member.name));
@@ -187,7 +234,8 @@ impl Member {
 
     /// Each source of changes, with a text for all users and a detail for the root role.
     fn cluster_states(&self, policy: &AuthPolicy) -> [(&'static str, String, String); 5] {
-        let (membership, alarms) = (self.members().get(), self.alarms().get());
+        let membership = self.members().get();
+        let alarms = self.alarms().get();
         let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
         let members = membership.members.iter();
         let members =

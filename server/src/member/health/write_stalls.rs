@@ -2,42 +2,69 @@
 //!
 //! An overloaded member that makes progress is not stalled. A full disk has its own check, which a probe may exclude.
 
-use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use threads::lock;
 
 use super::log_disk::STALL_THRESHOLD;
 use crate::Member;
 use crate::member::writes::memory_overload;
 
-/// For each kind of stall: a number that any progress changes, and since when it is the same.
 #[derive(Default)]
-pub(in crate::member) struct WriteStalls(Mutex<[Option<(u64, Instant)>; 2]>);
+pub(super) struct WriteStalls(Mutex<Stalls>);
+
+#[derive(Default)]
+struct Stalls {
+    apply: Stall,
+    memory: Stall,
+}
+
+/// One kind of stall: a number that any progress changes, and since when it is the same.
+#[derive(Default)]
+struct Stall(Option<(u64, Instant)>);
+
+impl Stall {
+    /// `progress` is `None` while no write waits. Returns how long the number has been the same, if that is too long.
+    fn sample(&mut self, progress: Option<u64>, now: impl Fn() -> Instant) -> Option<Duration> {
+        let before = self.0.take();
+        let progress = progress?;
+        let since = match before {
+            Some((old, since)) if old == progress => since,
+            _ => now(),
+        };
+        self.0 = Some((progress, since));
+        let time = now().saturating_duration_since(since);
+        (time >= STALL_THRESHOLD).then_some(time)
+    }
+}
 
 impl Member {
     /// Also takes a sample. A stall counts from the first sample that sees it.
     pub(crate) fn check_write_progress(&self) -> Result<(), String> {
-        let mut seen = self.write_stalls.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stalls = lock(&self.health.write_stalls.0);
+        if self.status.is_out_of_space() {
+            *stalls = Stalls::default();
+            return Ok(());
+        }
+
         let applied = self.status.applied();
         // With peers, an uncommitted entry may be waiting for them.
         let has_own_work = applied < self.status.commit()
             || (self.can_read_locally()
-                && (self.proposer.pending() > 0 || applied < self.status.last_index()));
-        let stalls = [
-            has_own_work.then_some((applied, "no entry is applied")),
-            memory_overload(self.memory()).map(|cause| (self.memory().stops(), cause.summary())),
-        ];
-        let mut result = Ok(());
-        for (seen, stall) in seen.iter_mut().zip(stalls) {
-            let before = seen.take();
-            let Some((progress, why)) = stall.filter(|_| !self.status.is_out_of_space()) else { continue };
-            let since =
-                before.filter(|(old, _)| *old == progress).map_or_else(|| self.now(), |(_, since)| since);
-            *seen = Some((progress, since));
-            if self.elapsed(since) >= STALL_THRESHOLD {
-                result =
-                    Err(format!("writes have been stopped for {}s: {why}", self.elapsed(since).as_secs()));
-            }
+                && (self.writes.proposer().pending() > 0 || applied < self.status.last_index()));
+        let overload = memory_overload(self.memory());
+        let apply_stall = stalls.apply.sample(has_own_work.then_some(applied), || self.now());
+        let memory_stall = stalls.memory.sample(overload.map(|_| self.memory().stops()), || self.now());
+
+        let stopped =
+            |time: Duration, why| Err(format!("writes have been stopped for {}s: {why}", time.as_secs()));
+        if let Some((cause, time)) = overload.zip(memory_stall) {
+            return stopped(time, cause.summary());
         }
-        result
+        if let Some(time) = apply_stall {
+            return stopped(time, "no entry is applied");
+        }
+        Ok(())
     }
 }

@@ -39,6 +39,8 @@ const ONE_PASS_BYTES: usize = 4 << 20;
 const SHORT_PASS_BYTES: usize = 256 << 10;
 const LARGE_RECORD_BYTES: usize = 2 << 10;
 const ONE_PASS_KEYS: usize = 16 << 10;
+/// One pass reserves at most this fraction of the memory for responses.
+const BUDGET_DIVISOR: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Consistency {
@@ -46,6 +48,17 @@ pub(crate) enum Consistency {
     Linearizable,
 }
 
+/// A range or a read-only transaction that has passed admission. `R` is the request, or a reference to it.
+pub(crate) struct AdmittedRead<R> {
+    /// Its label in the metrics.
+    pub(crate) kind: Request,
+    pub(crate) consistency: Consistency,
+    pub(crate) request: R,
+    pub(crate) caller: Caller,
+    pub(crate) limits: ReadLimits,
+}
+
+/// A read in progress.
 struct Read<Q> {
     call: ReadCaller,
     request: Q,
@@ -96,11 +109,10 @@ impl Member {
     pub(crate) fn read_keys<Q: KeyRead, R: Borrow<Q>>(
         self: &Arc<Self>,
         call: &mut Call<'_>,
-        (kind, consistency): (Request, Consistency),
-        (request, into_owned): (R, impl FnOnce(R) -> Q),
-        caller: Caller,
-        limits: ReadLimits,
+        admitted: AdmittedRead<R>,
+        into_owned: impl FnOnce(R) -> Q,
     ) -> Outcome {
+        let AdmittedRead { kind, consistency, request, caller, limits } = admitted;
         // A single key is cheap to read, and is checked only with its response.
         if let Some(limits) = &limits
             && !Q::is_single_key(request.borrow())
@@ -108,24 +120,24 @@ impl Member {
         {
             return outcome;
         }
-        let read = Read {
-            call: ReadCaller { id: call.id, kind: Some(kind), received_at: call.now },
-            request,
-            caller,
-            limits,
-        };
+
+        let read_caller = ReadCaller { id: call.id, kind: Some(kind), received_at: call.now };
+        let read = Read { call: read_caller, request, caller, limits };
         if consistency == Consistency::Linearizable && !self.can_read_locally() {
-            let (caller, read) = (read.call, read.map(into_owned));
-            return Outcome::Pending(self.park(caller, |member, buffer| member.read_parked(read, buffer)));
+            let read = read.map(into_owned);
+            let timeout = self.park(read_caller, |member, buffer| member.read_parked(read, buffer));
+            return Outcome::Pending(timeout);
         }
-        let (started, request): (_, &Q) = (call.laps.begin(), read.request.borrow());
+
+        let started = call.laps.begin();
+        let request: &Q = read.request.borrow();
         match self.read_short(request, Thread::EventLoop, Allowance::for_loop(), call.buffer) {
             Ok(pass) => {
                 let response = self.conclude(&read, pass, call.buffer);
                 if let Some(timeout) = self.postpone(&read.limits, &response) {
                     return Outcome::Pending(timeout);
                 }
-                self.record_short_read((read.call, request), &response, started, call.laps);
+                self.record_short_read(read.call, request, &response, started, call.laps);
                 Outcome::Ready(response)
             }
             Err(reason) => {
@@ -135,6 +147,7 @@ impl Member {
         }
     }
 
+    /// Runs a read on its event loop after its ReadIndex request. `None` if its result follows later.
     fn read_parked<Q: KeyRead>(
         self: &Arc<Self>,
         read: Read<Q>,
@@ -142,13 +155,18 @@ impl Member {
     ) -> Option<Result<Frame, Status>> {
         let timer = CallTimer::default();
         let started = timer.begin();
-        let response = self.read_deferred(&read, Thread::EventLoop, buffer);
-        match &response {
-            Ok(response) if self.postpone(&read.limits, response).is_some() => return None,
-            Ok(response) => self.record_short_read((read.call, &read.request), response, started, &timer),
-            Err(reason) => self.restart(read, *reason),
+        let response = match self.read_deferred(&read, Thread::EventLoop, buffer) {
+            Ok(response) => response,
+            Err(reason) => {
+                self.restart(read, reason);
+                return None;
+            }
+        };
+        if self.postpone(&read.limits, &response).is_some() {
+            return None;
         }
-        response.ok()
+        self.record_short_read(read.call, &read.request, &response, started, &timer);
+        Some(response)
     }
 
     /// Starts a read again on another thread. Call it on the read's event loop.
@@ -168,18 +186,30 @@ impl Member {
         }
     }
 
+    /// Runs on a fetch thread.
     fn uncached_read<Q: KeyRead>(&self, read: Read<Q>) {
-        let (id, started) = (read.call.id, self.now());
+        let started = self.now();
         let response = self.read_deferred(&read, Thread::Worker, &mut BytesMut::new());
         let times = ReadTimes { received_at: read.call.received_at, started, ended: self.now() };
-        self.resume_on_loop(id, move |member| match response {
-            Ok(response) if member.postpone(&read.limits, &response).is_some() => {}
-            Ok(response) => {
-                member.record_read(read.call, &read.request, &response, times);
-                member.completions().complete(id, response);
-            }
+        self.resume_on_loop(read.call.id, move |member| match response {
+            Ok(response) => member.complete_read(&read, response, times),
             Err(reason) => member.restart(read, reason),
         });
+    }
+
+    /// Sends the response of a read that has run on another thread, unless it must wait for its turn. Call it on the
+    /// read's event loop, to which its metrics belong.
+    fn complete_read<Q: KeyRead>(
+        self: &Arc<Self>,
+        read: &Read<Q>,
+        response: Result<Frame, Status>,
+        times: ReadTimes,
+    ) {
+        if self.postpone(&read.limits, &response).is_some() {
+            return;
+        }
+        self.record_read(read.call, &read.request, &response, times);
+        self.completions().complete(read.call.id, response);
     }
 
     /// For a response that waits in a queue before its connection counts it.
@@ -238,6 +268,7 @@ impl Member {
         }
     }
 
+    /// Counts the pass, checks the permission and the limits again, and finishes the response.
     #[inline(always)]
     fn conclude<R>(&self, read: &Read<R>, pass: Pass, buffer: &mut BytesMut) -> Result<Frame, Status> {
         match pass.thread {
@@ -269,7 +300,8 @@ impl Member {
     #[inline]
     fn record_short_read(
         &self,
-        (call, request): (ReadCaller, &impl KeyRead),
+        call: ReadCaller,
+        request: &impl KeyRead,
         response: &Result<Frame, Status>,
         started: Instant,
         timer: &CallTimer,
@@ -279,10 +311,13 @@ impl Member {
         self.record_read(call, request, response, times);
     }
 
+    /// Runs on a read thread. `bytes_per_key` is what an earlier pass has found.
     async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>, mut bytes_per_key: Option<usize>) {
+        // The response may be small although the read has too many keys for an event loop. It then needs no reservation.
         let started = self.now();
         if bytes_per_key.is_none() || read.request.is_single_key() {
-            let (allowance, buffer) = (Allowance::without_reservation(ONE_PASS_KEYS), &mut BytesMut::new());
+            let allowance = Allowance::without_reservation(ONE_PASS_KEYS);
+            let buffer = &mut BytesMut::new();
             match self.read_short(&read.request, Thread::Worker, allowance, buffer) {
                 Ok(pass) => return self.respond(&read, self.conclude(&*read, pass, buffer), started),
                 Err(Restart::TooLarge { bytes_per_key: found }) => bytes_per_key = found,
@@ -292,35 +327,47 @@ impl Member {
         if let Err(status) = self.admit_large_read(&read.limits) {
             return self.respond(&read, Err(status), started);
         }
-        let budget = self.budget();
-        let prefers_pieces = bytes_per_key.is_some_and(|bytes| bytes >= LARGE_RECORD_BYTES)
-            || self.reader().view().contents().has_compressed_values();
-        let bytes = if prefers_pieces { SHORT_PASS_BYTES } else { ONE_PASS_BYTES }.min(budget.limit() / 8);
-        let reservation = budget.reserve(bytes).await;
+
+        // A read that is too large for one pass waits for this memory too, so that it holds no view while memory is short.
+        let bytes = self.one_pass_bytes(bytes_per_key);
+        let reservation = self.budget().reserve(bytes).await;
         let started = self.now();
         let keys = || read.request.expected_keys(self.reader().view().for_random_reads().contents());
         let expected_bytes = bytes_per_key.map_or(0, |bytes| bytes.saturating_mul(keys()));
-        let response = match reservation {
-            // Such a read waits for memory too, so that it holds no view while memory is short.
-            Ok(reservation) if expected_bytes > bytes => {
-                drop(reservation);
-                None
-            }
-            Ok(reservation) => {
-                let (allowance, buffer) = (Allowance::new(bytes, ONE_PASS_KEYS), &mut BytesMut::new());
-                let pass = self.read_in_one_pass(&read.request, Thread::Worker, allowance, buffer).ok();
-                pass.map(|pass| {
-                    self.conclude(&*read, Pass { reservation: Some(reservation), ..pass }, buffer)
-                })
-            }
-            Err(status) => Some(Err(status)),
+        let reservation = match reservation {
+            Ok(reservation) => reservation,
+            Err(status) => return self.respond(&read, Err(status), started),
         };
-        if let Some(response) = response {
+        if expected_bytes > bytes {
+            drop(reservation);
+        } else if let Some(response) = self.read_within_reservation(&read, reservation, bytes) {
             return self.respond(&read, response, started);
         }
+
         if let Err(failure) = self.read_in_two_passes(&read, started).await {
             self.respond(&read, Err(self.status_of(failure)), started);
         }
+    }
+
+    /// The size up to which a read thread builds a response in one pass.
+    fn one_pass_bytes(&self, bytes_per_key: Option<usize>) -> usize {
+        let prefers_pieces = bytes_per_key.is_some_and(|bytes| bytes >= LARGE_RECORD_BYTES)
+            || self.reader().view().contents().has_compressed_values();
+        let bytes = if prefers_pieces { SHORT_PASS_BYTES } else { ONE_PASS_BYTES };
+        bytes.min(self.budget().limit() / BUDGET_DIVISOR)
+    }
+
+    /// `None` if the response exceeds the reserved `bytes`, or has too many keys.
+    fn read_within_reservation<Q: KeyRead>(
+        &self,
+        read: &Read<Q>,
+        reservation: Reservation,
+        bytes: usize,
+    ) -> Option<Result<Frame, Status>> {
+        let allowance = Allowance::new(bytes, ONE_PASS_KEYS);
+        let buffer = &mut BytesMut::new();
+        let pass = self.read_in_one_pass(&read.request, Thread::Worker, allowance, buffer).ok()?;
+        Some(self.conclude(read, Pass { reservation: Some(reservation), ..pass }, buffer))
     }
 
     /// Responds, unless it returns an error.
@@ -330,29 +377,35 @@ impl Member {
         started: Instant,
     ) -> Result<(), Failure> {
         let budget = self.budget();
+        // The memory in which the keys are sorted, if the request needs that.
         let mut rows = None;
         loop {
             let view = self.reader().view().for_random_reads();
             self.authorizer().confirm(&read.caller)?;
             let mut counted = Operations::default();
             let layout = read.request.layout(view.contents(), &self.header(view.revision()), &mut counted);
+            // A read that starts again after its wait is already counted.
             if rows.is_none() {
                 self.metrics().report_operations(counted);
             }
+
             let mut response = LongResponse::new(view.contents(), layout?).await?;
             if response.sort_bytes() > 0 {
                 let bytes = response.sort_bytes() + SENDER_BYTES;
                 rows = budget.try_reserve_with_overdraft(rows, bytes)?;
                 if rows.is_none() {
+                    // The read holds no view while it waits for memory, and then starts again.
                     drop(response);
                     drop(view);
                     rows = Some(budget.reserve_with_overdraft(bytes).await?);
                     continue;
                 }
             }
+
             let memory = if rows.is_some() { PieceMemory::Reserved } else { PieceMemory::Claimed };
             let length = response.measure().await?;
             self.admit_response(&read.limits, length, view.revision())?;
+
             let (sender, frame) = PieceSender::new(budget, memory, length);
             self.respond(read, Ok(frame.with_outline(response.outline())), started);
             let write =
@@ -362,7 +415,7 @@ impl Member {
         }
     }
 
-    /// The metrics of a read belong to its event loop.
+    /// Passes the result from a read thread to the read's event loop.
     fn respond<Q: KeyRead>(
         self: &Arc<Self>,
         read: &Arc<Read<Q>>,
@@ -371,12 +424,6 @@ impl Member {
     ) {
         let read = Arc::clone(read);
         let times = ReadTimes { received_at: read.call.received_at, started, ended: self.now() };
-        self.finish_long_read(read.call.id, move |member| {
-            if member.postpone(&read.limits, &response).is_some() {
-                return;
-            }
-            member.record_read(read.call, &read.request, &response, times);
-            member.completions().complete(read.call.id, response);
-        });
+        self.finish_long_read(read.call.id, move |member| member.complete_read(&read, response, times));
     }
 }

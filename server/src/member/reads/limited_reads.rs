@@ -37,7 +37,7 @@ pub(crate) struct LimitedCall {
 
 /// The calls that wait or have waited, until they end.
 #[derive(Clone, Default)]
-pub(in crate::member) struct WaitingCalls(Arc<Mutex<HashMap<CallId, Wait>>>);
+pub(super) struct WaitingCalls(Arc<Mutex<HashMap<CallId, Wait>>>);
 
 struct Wait {
     call: Weak<LimitedCall>,
@@ -54,8 +54,39 @@ fn require_turn(turn: Turn) -> Result<(), Status> {
     }
 }
 
+impl WaitingCalls {
+    fn add(&self, id: CallId, wait: Wait) {
+        lock(&self.0).insert(id, wait);
+    }
+
+    /// False if the call has ended.
+    fn end_wait(&self, id: CallId, now: Instant) -> bool {
+        let mut calls = lock(&self.0);
+        let Some(wait) = calls.get_mut(&id) else { return false };
+        wait.ended_at = Some(now);
+        true
+    }
+
+    /// Whether the call waits, or its wait has ended at a time that `is_recent`.
+    fn waits(&self, id: CallId, is_recent: impl FnOnce(Instant) -> bool) -> bool {
+        lock(&self.0).get(&id).is_some_and(|wait| wait.ended_at.is_none_or(is_recent))
+    }
+
+    pub(super) fn cancel(&self, id: CallId) {
+        lock(&self.0).remove(&id);
+    }
+
+    /// The steps of a lock or an election share one id, so the entry may be that of a later step, which stays.
+    fn remove_if_dropped(&self, id: CallId) {
+        let mut calls = lock(&self.0);
+        if calls.get(&id).is_some_and(|wait| wait.call.strong_count() == 0) {
+            calls.remove(&id);
+        }
+    }
+}
+
 impl LimitedCall {
-    pub(in crate::member) fn read(&self) -> MutexGuard<'_, LimitedRead> {
+    pub(super) fn read(&self) -> MutexGuard<'_, LimitedRead> {
         lock(&self.read)
     }
 
@@ -67,11 +98,7 @@ impl LimitedCall {
 impl Drop for LimitedCall {
     fn drop(&mut self) {
         if *self.has_waited.get_mut() {
-            let mut calls = lock(&self.waiting_calls.0);
-            // The steps of a lock or an election share one id.
-            if calls.get(&self.id).is_some_and(|wait| wait.call.strong_count() == 0) {
-                calls.remove(&self.id);
-            }
+            self.waiting_calls.remove_if_dropped(self.id);
         }
     }
 }
@@ -82,7 +109,7 @@ impl Member {
             id,
             read: Mutex::new(read),
             retry,
-            waiting_calls: self.waiting_calls.clone(),
+            waiting_calls: self.reads.waiting_calls.clone(),
             has_waited: AtomicBool::new(false),
         })
     }
@@ -132,18 +159,25 @@ impl Member {
     fn wait_and_retry(self: &Arc<Self>, call: &Arc<LimitedCall>) -> Timeout {
         let timeout = self.request_timeout();
         let limit = timeout.limit + call.read().time_left(self.now());
-        let (member, waiting, id) = (Arc::clone(self), Arc::clone(call), call.id);
-        let wait = async move {
+        let id = call.id;
+        let member = Arc::clone(self);
+        let waiting = Arc::clone(call);
+        let task = async move {
             let turn = member.wait_for_turn(|now, waker| waiting.read().poll(now, waker)).await;
-            member.resume_on_loop(id, move |member| match turn {
-                _ if !member.end_wait(id) => {}
-                Ok(()) => waiting.retry(member),
-                Err(status) => member.completions().complete(id, Err(status)),
+            member.resume_on_loop(id, move |member| {
+                if !member.reads.waiting_calls.end_wait(id, member.now()) {
+                    return;
+                }
+                match turn {
+                    Ok(()) => waiting.retry(member),
+                    Err(status) => member.completions().complete(id, Err(status)),
+                }
             });
         };
+
         call.has_waited.store(true, Ordering::Relaxed);
-        let wait = Wait { call: Arc::downgrade(call), _task: self.tasks.run(wait, || {}), ended_at: None };
-        lock(&self.waiting_calls.0).insert(id, wait);
+        let wait = Wait { call: Arc::downgrade(call), _task: self.tasks.run(task, || {}), ended_at: None };
+        self.reads.waiting_calls.add(id, wait);
         Timeout { limit, ..timeout }
     }
 
@@ -161,7 +195,8 @@ impl Member {
                     Turn::Now => return Poll::Ready(Ok(())),
                     Turn::Rejected(status) => return Poll::Ready(Err(status)),
                     Turn::Wait(time) => {
-                        std::task::ready!(timer.insert(self.environment.sleep(time)).as_mut().poll(context))
+                        let sleep = timer.insert(self.environment.sleep(time));
+                        std::task::ready!(sleep.as_mut().poll(context));
                     }
                 }
             }
@@ -169,19 +204,9 @@ impl Member {
         .await
     }
 
-    /// False if the call has ended.
-    fn end_wait(&self, id: CallId) -> bool {
-        lock(&self.waiting_calls.0).get_mut(&id).map(|wait| wait.ended_at = Some(self.now())).is_some()
-    }
-
-    /// The call has ended, so it gives its turn back.
-    pub(crate) fn cancel_wait(&self, id: CallId) {
-        lock(&self.waiting_calls.0).remove(&id);
-    }
-
     /// Whether the call's timeout must start again: it waits, or has only just begun to run.
     pub(crate) fn is_waiting_for_turn(&self, id: CallId) -> bool {
         let is_recent = |at: Instant| self.elapsed(at) < self.limits.request_timeout / 2;
-        lock(&self.waiting_calls.0).get(&id).is_some_and(|wait| wait.ended_at.is_none_or(is_recent))
+        self.reads.waiting_calls.waits(id, is_recent)
     }
 }

@@ -1,4 +1,8 @@
-//! The read path of a member.
+//! The read path of a member. `key_reads.rs` shows where a range runs, and `read_index.rs` what makes it linearizable.
+//!
+//! A read of keys sees one view of the published state and changes nothing, so it can be discarded and started again.
+//! That is how it leaves its event loop when it needs the device, much time (`read_threads.rs`), or its turn under a
+//! limit (`limited_reads.rs`).
 
 mod key_reads;
 mod limited_reads;
@@ -6,10 +10,84 @@ mod read_index;
 mod read_threads;
 mod snapshot_slots;
 
-pub(crate) use key_reads::Consistency;
-pub(super) use limited_reads::WaitingCalls;
+use std::io;
+
+use front::grpc::CallId;
+use replication::{ReadGate, Reads};
+use threads::JobQueue;
+use usage::SpaceWorker;
+
+use crate::limits::MAX_HASHES;
+pub(crate) use key_reads::{AdmittedRead, Consistency};
+use limited_reads::WaitingCalls;
 pub(crate) use limited_reads::{LimitedCall, ReadLimits};
 pub(crate) use read_index::{ReadCaller, read_rejection};
-pub(super) use read_threads::ReadThreads;
+use read_threads::ReadThreads;
 pub(crate) use read_threads::Start;
 pub use snapshot_slots::SnapshotSlots;
+
+/// The reads that wait, and those that run outside of the event loops.
+pub(crate) struct ReadState {
+    raft_reads: Reads,
+    waiting_calls: WaitingCalls,
+    threads: ReadThreads,
+    space: SpaceWorker,
+    hash_jobs: JobQueue,
+    snapshots: SnapshotSlots,
+}
+
+impl ReadState {
+    /// `loops` is the number of event loops.
+    pub(crate) fn new(raft_reads: Reads, snapshots: SnapshotSlots, loops: usize) -> ReadState {
+        ReadState {
+            raft_reads,
+            waiting_calls: WaitingCalls::default(),
+            threads: ReadThreads::new(loops),
+            space: SpaceWorker::default(),
+            hash_jobs: JobQueue::new(threads::jobs(), MAX_HASHES),
+            snapshots,
+        }
+    }
+
+    /// Makes a ReadIndex request, unless the member may read now.
+    #[inline]
+    pub(crate) fn read_index(&self) -> ReadGate {
+        self.raft_reads.read_index()
+    }
+
+    /// For a thread that makes ReadIndex requests without holding the member.
+    pub(crate) fn raft_reads(&self) -> &Reads {
+        &self.raft_reads
+    }
+
+    /// Reads keys for `du`.
+    pub(crate) fn space(&self) -> &SpaceWorker {
+        &self.space
+    }
+
+    /// The hashes that clients have asked for.
+    pub(crate) fn hash_jobs(&self) -> &JobQueue {
+        &self.hash_jobs
+    }
+
+    /// The snapshots that clients download.
+    pub(crate) fn snapshots(&self) -> &SnapshotSlots {
+        &self.snapshots
+    }
+
+    /// The call has ended, so it gives back its turn under a limit.
+    pub(crate) fn cancel_wait(&self, id: CallId) {
+        self.waiting_calls.cancel(id);
+    }
+
+    /// Starts the one read thread that a member requires.
+    pub(crate) fn start_thread(&self) -> io::Result<()> {
+        self.threads.start_required()
+    }
+
+    pub(super) fn join_threads(&self) {
+        self.threads.join();
+        self.hash_jobs.clear();
+        self.space.join();
+    }
+}

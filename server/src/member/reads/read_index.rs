@@ -38,7 +38,7 @@ impl Member {
     /// Whether a linearizable read needs no ReadIndex request: this is the only member, and it is up to date.
     #[inline]
     pub(crate) fn can_read_locally(&self) -> bool {
-        self.reads.is_local()
+        self.reads.raft_reads.is_local()
     }
 
     /// ReadIndex for async tasks: waits until this member has published every write that was acknowledged before the
@@ -78,8 +78,9 @@ impl Member {
         times: ReadTimes,
     ) {
         let Some(kind) = caller.kind else { return };
-        let (whole, read) = (times.ended - times.received_at, times.ended - times.started);
-        let slow_apply = self.metrics().read(caller.id.loop_id(), kind, response.is_ok(), (whole, read));
+        let whole = times.ended - times.received_at;
+        let read = times.ended - times.started;
+        let slow_apply = self.metrics().read(caller.id.loop_id(), kind, response.is_ok(), whole, read);
         if slow_apply.is_some() || whole > self.metrics().slow_request() {
             self.warn_of_read(caller.id, kind, request, response.as_ref(), times, slow_apply);
         }
@@ -92,18 +93,20 @@ impl Member {
         kind: Request,
         request: &impl Measure,
         response: Result<&Frame, &Status>,
-        ReadTimes { received_at, started, ended }: ReadTimes,
+        times: ReadTimes,
         slow_apply: Option<Duration>,
     ) {
-        let (queue, apply) = (started.duration_since(received_at), ended.duration_since(started));
+        let ReadTimes { received_at, started, ended } = times;
+        let queue = started.duration_since(received_at);
+        let apply = ended.duration_since(started);
         if let Some(took) = slow_apply {
-            request_log::warn_slow_read(kind, request, response, (took, apply), self.metrics().slow_apply());
+            request_log::warn_slow_read(kind, request, response, took, apply, self.metrics().slow_apply());
         }
         if queue + apply > self.metrics().slow_request() {
             let phases = Phases { queue, sync: Duration::ZERO, apply, send: Duration::ZERO };
             let client = self.completions().client_address(id, received_at);
             let stats = RequestStats::of(request, response.ok());
-            stats.warn(kind, (Some(id), client), phases, self.metrics(), 1);
+            stats.warn(kind, Some(id), client, phases, self.metrics(), 1);
         }
     }
 

@@ -42,7 +42,7 @@ type Job = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 /// them all.
 type Worker = mpsc::UnboundedSender<Option<Job>>;
 
-pub(in crate::member) struct ReadThreads {
+pub(super) struct ReadThreads {
     pool: Pool,
     required: OnceLock<Worker>,
     workers: Mutex<Vec<mpsc::WeakUnboundedSender<Option<Job>>>>,
@@ -57,13 +57,82 @@ struct LoopReads {
 }
 
 impl ReadThreads {
-    pub(in crate::member) fn new(loops: usize) -> ReadThreads {
+    pub(super) fn new(loops: usize) -> ReadThreads {
         ReadThreads {
             pool: Pool::new(Kind::Read, loops.clamp(MIN_THREADS, MAX_THREADS)),
             required: OnceLock::new(),
             workers: Mutex::default(),
             by_loop: (0..loops.max(1)).map(|_| Mutex::default()).collect(),
         }
+    }
+
+    pub(super) fn start_required(&self) -> io::Result<()> {
+        match self.choose_worker() {
+            Some(_) => Ok(()),
+            None => Err(io::Error::other(NO_THREAD.message)),
+        }
+    }
+
+    /// Runs `read` on a read thread, unless [`ReadThreads::cancel`] comes first.
+    fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        id: CallId,
+        start: Start,
+        read: impl FnOnce() -> F + Send + 'static,
+    ) -> Result<(), Status> {
+        let worker = self.choose_worker().ok_or(NO_THREAD)?;
+        // `choose_worker` counts the reads of a thread by these clones.
+        let load = worker.clone();
+
+        let (cancel, canceled) = oneshot::channel();
+        let mut reads = self.reads_of_loop(id);
+        let permits = reads.permits_of(id);
+        reads.calls.insert(id, cancel);
+        drop(reads);
+
+        let job: Job = Box::new(move || {
+            Box::pin(async move {
+                let _load = load;
+                let permit = Cell::new(None);
+                let run = async {
+                    if start == Start::InOrder {
+                        permit.set(permits.acquire().await.ok());
+                    }
+                    Box::pin(read()).await;
+                };
+                // `finish` drops the sender. The read then goes on without its permit.
+                let canceled = async { canceled.await.inspect_err(|_| permit.set(None)) };
+                tokio::select! {
+                    biased;
+                    Ok(()) = canceled => {}
+                    () = run => {}
+                }
+            })
+        });
+        // This fails only after the member has stopped.
+        let _ = worker.send(Some(job));
+        Ok(())
+    }
+
+    /// The read has its result, and can no longer be canceled. False if it was canceled before.
+    fn finish(&self, id: CallId) -> bool {
+        self.reads_of_loop(id).calls.remove(&id).is_some()
+    }
+
+    fn cancel(&self, id: CallId) {
+        let cancel = self.reads_of_loop(id).calls.remove(&id);
+        if let Some(cancel) = cancel {
+            // The read may just have finished.
+            let _ = cancel.send(());
+        }
+    }
+
+    fn is_running(&self, id: CallId) -> bool {
+        self.reads_of_loop(id).calls.contains_key(&id)
+    }
+
+    fn reads_of_loop(&self, id: CallId) -> MutexGuard<'_, LoopReads> {
+        lock(&self.by_loop[id.loop_id().index() % self.by_loop.len()])
     }
 
     /// `None` only if the required thread has not started, and cannot.
@@ -77,10 +146,15 @@ impl ReadThreads {
         if required.strong_count() == 1 {
             return Some(required.clone());
         }
-        self.add_worker().or_else(|| {
-            let reads = |worker: &Worker| worker.strong_count() - usize::from(worker.same_channel(required));
-            lock(&self.workers).iter().filter_map(|worker| worker.upgrade()).min_by_key(reads)
-        })
+        if let Some(worker) = self.add_worker() {
+            return Some(worker);
+        }
+        // One clone of the required worker belongs to no read.
+        let reads = |worker: &Worker| {
+            let clones = worker.strong_count();
+            if worker.same_channel(required) { clones - 1 } else { clones }
+        };
+        lock(&self.workers).iter().filter_map(|worker| worker.upgrade()).min_by_key(reads)
     }
 
     fn add_worker(&self) -> Option<Worker> {
@@ -93,20 +167,20 @@ impl ReadThreads {
                 }
             });
         };
-        self.pool.try_run(serve).then(|| {
-            let mut workers = lock(&self.workers);
-            workers.retain(|worker| worker.strong_count() > 0);
-            workers.push(worker.downgrade());
-            worker
-        })
+        if !self.pool.try_run(serve) {
+            return None;
+        }
+        let mut workers = lock(&self.workers);
+        workers.retain(|worker| worker.strong_count() > 0);
+        workers.push(worker.downgrade());
+        Some(worker)
     }
 
     /// Cancels the reads, and waits for their threads.
-    pub(in crate::member) fn join(&self) {
-        lock(&self.workers)
-            .drain(..)
-            .filter_map(|worker| worker.upgrade())
-            .for_each(|worker| _ = worker.send(None));
+    pub(super) fn join(&self) {
+        for worker in lock(&self.workers).drain(..).filter_map(|worker| worker.upgrade()) {
+            let _ = worker.send(None);
+        }
         self.pool.join();
     }
 }
@@ -122,11 +196,6 @@ impl LoopReads {
 }
 
 impl Member {
-    /// Starts the required thread.
-    pub(crate) fn start_read_thread(&self) -> io::Result<()> {
-        self.read_threads.choose_worker().map(drop).ok_or_else(|| io::Error::other(NO_THREAD.message))
-    }
-
     /// Runs `read` on a read thread, unless the call ends first. `read` must call `finish_long_read` or
     /// `complete_long_read`, and should use `View::for_random_reads`.
     pub(crate) fn spawn_long_read<F: Future<Output = ()> + 'static>(
@@ -135,35 +204,10 @@ impl Member {
         start: Start,
         read: impl FnOnce(Arc<Member>) -> F + Send + 'static,
     ) {
-        let Some(worker) = self.read_threads.choose_worker() else {
-            return self.completions().complete(id, Err(NO_THREAD));
-        };
-        let (member, load, (cancel, canceled)) = (Arc::clone(self), worker.clone(), oneshot::channel());
-        let mut reads = self.reads_of_loop(id);
-        let permits = reads.permits_of(id);
-        reads.calls.insert(id, cancel);
-        drop(reads);
-        let job: Job = Box::new(move || {
-            Box::pin(async move {
-                let _load = load;
-                let permit = Cell::new(None);
-                let run = async {
-                    if start == Start::InOrder {
-                        permit.set(permits.acquire().await.ok());
-                    }
-                    Box::pin(read(member)).await;
-                };
-                // `finish_long_read` drops the sender.
-                let canceled = async { canceled.await.inspect_err(|_| permit.set(None)) };
-                tokio::select! {
-                    biased;
-                    Ok(()) = canceled => {}
-                    () = run => {}
-                }
-            })
-        });
-        // This fails only after the member has stopped.
-        let _ = worker.send(Some(job));
+        let member = Arc::clone(self);
+        if let Err(status) = self.reads.threads.spawn(id, start, move || read(member)) {
+            self.completions().complete(id, Err(status));
+        }
     }
 
     /// For a response whose size is known only once it is built. A large one is built again after waiting for memory.
@@ -201,8 +245,7 @@ impl Member {
         rest: impl FnOnce(&Arc<Member>) + Send + 'static,
     ) {
         self.resume_on_loop(id, move |member| {
-            let is_running = member.reads_of_loop(id).calls.remove(&id).is_some();
-            if is_running {
+            if member.reads.threads.finish(id) {
                 rest(member);
             }
         });
@@ -214,11 +257,7 @@ impl Member {
 
     /// The call has ended: stops its read, and returns the memory that was held for its write.
     pub(crate) fn cancel_long_read(&self, id: CallId) {
-        let cancel = self.reads_of_loop(id).calls.remove(&id);
-        if let Some(cancel) = cancel {
-            // The read may just have finished.
-            let _ = cancel.send(());
-        }
+        self.reads.threads.cancel(id);
         self.fetch().cancel(id);
         self.budget().release(id);
     }
@@ -227,12 +266,7 @@ impl Member {
     pub(crate) fn is_long_read_running(&self, id: CallId) -> bool {
         let proposed_at = self.budget().held_since(id);
         proposed_at.is_some_and(|at| self.elapsed(at) < self.limits.request_timeout / 2)
-            || self.reads_of_loop(id).calls.contains_key(&id)
-    }
-
-    fn reads_of_loop(&self, id: CallId) -> MutexGuard<'_, LoopReads> {
-        let by_loop = &self.read_threads.by_loop;
-        lock(&by_loop[id.loop_id().index() % by_loop.len()])
+            || self.reads.threads.is_running(id)
     }
 }
 

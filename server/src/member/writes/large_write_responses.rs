@@ -24,7 +24,8 @@ impl Member {
         self: &Arc<Self>,
         call: Call<'_>,
         caller: Caller,
-        (operation, space_effect): (Operation, SpaceEffect),
+        operation: Operation,
+        space_effect: SpaceEffect,
         request: impl WriteReads,
         encoded: &[u8],
     ) -> Outcome {
@@ -33,12 +34,23 @@ impl Member {
         if request.reads_little() || is_small() == Ok(true) {
             return self.propose_with_space_effect(&call, &caller, operation, encoded, space_effect);
         }
+
+        // The write is proposed later, so it needs its own copy of the call.
         let Call { method, id, now, address, .. } = call;
-        let (metadata, encoded) = (call.metadata.clone(), encoded.to_vec());
+        let metadata = call.metadata.clone();
+        let encoded = encoded.to_vec();
         let propose = move |member: &Member| {
-            let (metadata, laps, buffer) = (&metadata, &CallTimer::default(), &mut BytesMut::new());
-            let call =
-                Call { method, id, metadata, common_name: None, address, now, alone: false, laps, buffer };
+            let call = Call {
+                method,
+                id,
+                metadata: &metadata,
+                common_name: None,
+                address,
+                now,
+                alone: false,
+                laps: &CallTimer::default(),
+                buffer: &mut BytesMut::new(),
+            };
             member.propose_with_space_effect(&call, &caller, operation, &encoded, space_effect)
         };
         self.spawn_long_read(id, Start::InOrder, move |member| async move {
@@ -74,6 +86,7 @@ impl Member {
             if sort_bytes > 0 {
                 rows = budget.try_reserve_with_overdraft(rows, sort_bytes)?;
                 if rows.is_none() {
+                    // The read holds no view while it waits for memory, and then starts again.
                     drop(response);
                     drop(view);
                     rows = Some(budget.reserve_with_overdraft(sort_bytes).await?);

@@ -65,14 +65,18 @@ impl Puts for DeleteRangeRequest {}
 
 impl Puts for LeaseGrantRequest {}
 
+/// Whether a checked write counts toward its limits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Check {
+    Counts,
+    DryRun,
+}
+
 impl Member {
     /// A client is its user, or without authentication the name in its certificate.
     pub(crate) fn client_limit(&self, caller: &Caller, common_name: Option<&str>) -> ClientLimit {
-        self.limiter.client(if caller.is_authenticated() {
-            caller.name()
-        } else {
-            common_name.unwrap_or_default()
-        })
+        let name = if caller.is_authenticated() { caller.name() } else { common_name.unwrap_or_default() };
+        self.limiter.client(name)
     }
 
     /// Counts a write, or returns the error that names its limit.
@@ -83,7 +87,7 @@ impl Member {
         caller: &Caller,
         request: &impl Puts,
     ) -> Result<(), Status> {
-        if self.limiter.is_active() { self.limit_write(call, caller, request, false) } else { Ok(()) }
+        if self.limiter.is_active() { self.limit_write(call, caller, request, Check::Counts) } else { Ok(()) }
     }
 
     /// Like [`Member::admit_write`], but does not count the write.
@@ -93,7 +97,7 @@ impl Member {
         caller: &Caller,
         request: &impl Puts,
     ) -> Result<(), Status> {
-        self.limit_write(call, caller, request, true)
+        self.limit_write(call, caller, request, Check::DryRun)
     }
 
     fn limit_write(
@@ -101,11 +105,12 @@ impl Member {
         call: &Call<'_>,
         caller: &Caller,
         request: &impl Puts,
-        is_dry_run: bool,
+        check: Check,
     ) -> Result<(), Status> {
         let client = &self.client_limit(caller, call.common_name);
         let members = &|| self.members().get().voters().count();
         let puts = request.puts();
+        let is_dry_run = check == Check::DryRun;
         let write =
             Write { puts: puts.as_ref(), client, reader: self.reader(), members, now: call.now, is_dry_run };
         self.limiter.admit_write(&write).map_err(|failure| self.status_of(failure))
@@ -122,8 +127,8 @@ impl Member {
     fn kept_bytes(&self, puts: &[Put<'_>]) -> u64 {
         let view = self.reader().view();
         let bytes = |put: &Put<'_>| {
-            let live_bytes =
-                view.contents().if_cached(|contents| contents.live_bytes(put.key)).ok()?.ok()??;
+            let cached = view.contents().if_cached(|contents| contents.live_bytes(put.key));
+            let Ok(Ok(Some(live_bytes))) = cached else { return None };
             Some(live_bytes.unsigned_abs().saturating_sub((put.key.len() + put.value.len()) as u64))
         };
         puts.iter().filter(|put| put.keeps_value).filter_map(bytes).sum()

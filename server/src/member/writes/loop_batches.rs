@@ -5,7 +5,7 @@
 //! of a batch wait for one read index, which is requested after the last of them has arrived.
 
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
 use bytes::Buf;
@@ -15,6 +15,8 @@ use front::loops::LoopId;
 use mutants::fault;
 use replication::{LARGE_PROPOSAL_BYTES, ProposalBuffer, Proposer, Rejected, SpaceEffect};
 use state::apply::rejection;
+use state::kv::RequestIds;
+use threads::lock;
 
 use super::write_bounds::Class;
 use crate::Member;
@@ -28,7 +30,7 @@ const ID_BLOCK: u64 = 256;
 /// Raft's limit counts the reads of a batch as one. So only this many reads of a loop wait in batches.
 const MAX_BATCHED_READS: usize = 1024;
 
-pub(in crate::member) struct LoopBatches(Box<[LoopBatch]>);
+pub(super) struct LoopBatches(Box<[LoopBatch]>);
 
 /// Another loop locks it only to cancel a call whose connection has moved.
 #[repr(align(128))]
@@ -46,7 +48,7 @@ pub(super) struct Batch {
 }
 
 impl LoopBatches {
-    pub(in crate::member) fn new(loops: usize, proposer: &Proposer<Waiter>) -> LoopBatches {
+    pub(super) fn new(loops: usize, proposer: &Proposer<Waiter>) -> LoopBatches {
         let batch = |_| {
             LoopBatch(Mutex::new(Batch {
                 is_open: false,
@@ -62,41 +64,52 @@ impl LoopBatches {
 
     #[inline]
     fn lock(&self, id: LoopId) -> Option<MutexGuard<'_, Batch>> {
-        Some(self.0.get(id.index())?.0.lock().unwrap_or_else(PoisonError::into_inner))
+        let batch = self.0.get(id.index())?;
+        Some(lock(&batch.0))
     }
 
-    /// `None` if the loop has no open batch.
-    #[inline]
-    pub(in crate::member) fn open(&self, id: LoopId) -> Option<MutexGuard<'_, Batch>> {
-        self.lock(id).filter(|batch| batch.is_open)
-    }
-}
-
-impl Member {
-    pub(crate) fn begin_batch(&self, id: LoopId) {
-        if let Some(mut batch) = self.batches.lock(id) {
+    pub(super) fn begin(&self, id: LoopId) {
+        if let Some(mut batch) = self.lock(id) {
             batch.is_open = true;
         }
     }
 
-    pub(crate) fn end_batch(&self, id: LoopId) {
-        if let Some(mut batch) = self.batches.open(id) {
-            batch.is_open = false;
-            self.hand_over(&mut batch);
-            fault!(BatchFault::LeavesReadsWaiting, return);
-            if batch.reads.is_empty() {
-                return;
-            }
-            let next = Vec::with_capacity(batch.reads.len());
-            let reads = all_reads(id, std::mem::replace(&mut batch.reads, next));
-            fault!(BatchFault::SkipsReadIndex, return self.continuations.post_read(id, reads, Ok(())));
-            self.request_read_index(id, reads);
+    /// `None` if the loop has no open batch.
+    #[inline]
+    pub(super) fn open(&self, id: LoopId) -> Option<MutexGuard<'_, Batch>> {
+        self.lock(id).filter(|batch| batch.is_open)
+    }
+
+    /// The id of the next proposal in `batch`.
+    #[inline]
+    pub(super) fn next_id(&self, batch: &mut Batch, ids: &RequestIds) -> u64 {
+        let has_several_loops = self.0.len() > 1;
+        if batch.ids.is_empty() && has_several_loops {
+            batch.ids = ids.next_block(ID_BLOCK);
         }
+        batch.ids.next().unwrap_or_else(|| ids.next())
+    }
+}
+
+impl Member {
+    pub(crate) fn end_batch(&self, id: LoopId) {
+        let Some(mut batch) = self.writes.batches.open(id) else { return };
+        batch.is_open = false;
+        self.hand_over(&mut batch);
+
+        fault!(BatchFault::LeavesReadsWaiting, return);
+        if batch.reads.is_empty() {
+            return;
+        }
+        let next = Vec::with_capacity(batch.reads.len());
+        let reads = all_reads(id, std::mem::replace(&mut batch.reads, next));
+        fault!(BatchFault::SkipsReadIndex, return self.continuations.post_read(id, reads, Ok(())));
+        self.request_read_index(id, reads);
     }
 
     /// Runs `read` on the loop after a ReadIndex request.
     pub(in crate::member) fn queue_read(&self, id: LoopId, read: ParkedRead) {
-        match self.batches.open(id).filter(|batch| batch.batched_reads < MAX_BATCHED_READS) {
+        match self.writes.batches.open(id).filter(|batch| batch.batched_reads < MAX_BATCHED_READS) {
             Some(mut batch) => {
                 batch.batched_reads += 1;
                 batch.reads.push(read);
@@ -107,17 +120,9 @@ impl Member {
 
     /// Queues what the loop has collected, so that a cancellation finds it.
     pub(crate) fn flush_batch(&self, id: LoopId) {
-        if let Some(mut batch) = self.batches.open(id) {
+        if let Some(mut batch) = self.writes.batches.open(id) {
             self.hand_over(&mut batch);
         }
-    }
-
-    #[inline]
-    pub(super) fn next_id_in(&self, batch: &mut Batch) -> u64 {
-        if batch.ids.is_empty() && self.batches.0.len() > 1 {
-            batch.ids = self.ids.next_block(ID_BLOCK);
-        }
-        batch.ids.next().unwrap_or_else(|| self.ids.next())
     }
 
     /// Like `Proposer::propose`, but a rejection may also follow as the call's completion.
@@ -132,45 +137,49 @@ impl Member {
     ) -> Result<(), Rejected<Waiter>> {
         if proposal.remaining() >= LARGE_PROPOSAL_BYTES {
             self.hand_over(batch);
-            return self.proposer.try_propose(proposal, waiter, space_effect, true);
+            return self.writes.proposer.try_propose(proposal, waiter, space_effect, true);
         }
         batch.proposals.push(proposal, waiter, space_effect);
-        batch.deadlines.extend(deadline.map(|deadline| (waiter.call(), deadline)));
+        if let Some(deadline) = deadline {
+            batch.deadlines.push((waiter.call(), deadline));
+        }
         if batch.proposals.bytes() >= MAX_COLLECTED_BYTES {
             self.hand_over(batch);
         }
         Ok(())
     }
 
+    /// Passes the collected proposals to raft's queue. Those that find no room there wait for it.
     fn hand_over(&self, batch: &mut Batch) {
-        self.proposer.propose_all(&mut batch.proposals, |Rejected { ticket: waiter, why }, proposal| {
-            let result = match proposal {
-                Some((proposal, effect)) => {
-                    let class = Class::of(&waiter, effect, proposal.len());
-                    let deadline = batch.deadlines.iter().find(|(call, _)| *call == waiter.call());
-                    self.wait_for_room(
-                        waiter,
-                        class,
-                        proposal,
-                        deadline.map(|(_, at)| *at),
-                        Some(Overload::Log),
-                    )
+        self.writes.proposer.propose_all(
+            &mut batch.proposals,
+            |Rejected { ticket: waiter, why }, proposal| {
+                let result = match proposal {
+                    Some((proposal, effect)) => {
+                        let class = Class::of(&waiter, effect, proposal.len());
+                        let entry = batch.deadlines.iter().find(|(call, _)| *call == waiter.call());
+                        let deadline = entry.map(|(_, deadline)| *deadline);
+                        self.wait_for_room(waiter, class, proposal, deadline, Some(Overload::Log))
+                    }
+                    None => Err(self.not_proposed(&waiter, rejection(why))),
+                };
+                if let Err(status) = result {
+                    self.completions().complete(waiter.call(), Err(status));
                 }
-                None => Err(self.not_proposed(&waiter, rejection(why))),
-            };
-            if let Err(status) = result {
-                self.completions().complete(waiter.call(), Err(status));
-            }
-        });
+            },
+        );
         batch.deadlines.clear();
     }
 }
 
+/// Joins the reads of a batch into one, so that they need one ReadIndex request.
 fn all_reads(id: LoopId, reads: Vec<ParkedRead>) -> ParkedRead {
     Box::new(move |member, result, buffer| {
-        if let Some(mut batch) = member.batches.lock(id) {
+        if let Some(mut batch) = member.writes.batches.lock(id) {
             batch.batched_reads -= reads.len();
         }
-        reads.into_iter().for_each(|read| read(member, result.clone(), buffer));
+        for read in reads {
+            read(member, result.clone(), buffer);
+        }
     })
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use diagnosis::Overload;
-use front::grpc::{self, Call, Metadata, Outcome, Status, Timeout};
+use front::grpc::{self, Call, CallId, Metadata, Outcome, Status, Timeout};
 use prost::Message;
 use replication::{Proposer, RejectReason, Rejected, SpaceEffect};
 use spans::Span;
@@ -56,12 +56,9 @@ impl Member {
         // wait for a read from the device.
         let may_run_inline =
             call.is_single_client() && space_effect == SpaceEffect::Needs && !self.reader().is_cold();
-        match self.submit(
-            waiter,
-            may_run_inline,
-            caller,
-            ProposalRequest { operation, request, space_effect, metadata: Some(call.metadata) },
-        ) {
+        let metadata = Some(call.metadata);
+        let write = ClientWrite { operation, request, space_effect, metadata, may_run_inline };
+        match self.submit(waiter, caller, write) {
             Ok(limit) => Outcome::Pending(Timeout { limit, late: grpc::TIMEOUT }),
             Err(status) => status.into(),
         }
@@ -75,30 +72,29 @@ impl Member {
         operation: Operation,
         request: &[u8],
     ) {
-        let proposal_request =
-            ProposalRequest { operation, request, space_effect: operation.space_effect(), metadata: None };
-        if let (Err(status), Some(id)) =
-            (self.submit(waiter, false, caller, proposal_request), waiter.ticket.caller())
+        let space_effect = operation.space_effect();
+        let write = ClientWrite { operation, request, space_effect, metadata: None, may_run_inline: false };
+        if let Err(status) = self.submit(waiter, caller, write)
+            && let Some(id) = waiter.ticket.caller()
         {
             self.completions().complete(id, Err(status));
         }
     }
 
-    /// Returns the call's timeout. Runs on its event loop.
-    fn submit(
-        &self,
-        waiter: Waiter,
-        may_run_inline: bool,
-        caller: &Caller,
-        proposal_request: ProposalRequest<'_>,
-    ) -> Result<Duration, Status> {
-        let ProposalRequest { operation, request, space_effect, metadata } = proposal_request;
+    /// Queues the write for raft, or lets it wait for room. Returns the call's timeout. Runs on its event loop.
+    fn submit(&self, waiter: Waiter, caller: &Caller, write: ClientWrite<'_>) -> Result<Duration, Status> {
+        let ClientWrite { operation, request, space_effect, metadata, may_run_inline } = write;
         if self.unavailable().is_some() {
             return Err(NOT_PROPOSED);
         }
+
+        let writes = &self.writes;
         let id = waiter.call();
-        let mut batch = if may_run_inline { None } else { self.batches.open(id.loop_id()) };
-        let proposal_id = batch.as_mut().map_or_else(|| self.ids.next(), |batch| self.next_id_in(batch));
+        let mut batch = if may_run_inline { None } else { writes.batches.open(id.loop_id()) };
+        let proposal_id = match &mut batch {
+            Some(batch) => writes.batches.next_id(batch, &writes.ids),
+            None => writes.ids.next(),
+        };
         let proposal = Proposal::wrap(caller.header(proposal_id), operation, request);
         if proposal.remaining() > self.limits.max_request_bytes {
             // etcd's metrics count an oversized request as a success.
@@ -109,17 +105,18 @@ impl Member {
             work.event("Send raft proposal", self.now());
             self.metrics().traced.add(id, work.clone());
         }
+
         let deadline = metadata.and_then(Metadata::deadline);
         let class = Class::of(&waiter, space_effect, request.len());
-        let cause = if self.waiting_writes.has_any(class) {
+        let cause = if writes.waiting.has_any(class) {
+            // The writes of one class keep their order, so this one waits even if there is room now.
             None
-        } else if let Err(cause) = self.write_bounds.admit(class, self.status.apply_backlog(), self.memory())
-        {
+        } else if let Err(cause) = writes.bounds.admit(class, self.status.apply_backlog(), self.memory()) {
             Some(cause)
         } else {
             let proposed = match &mut batch {
                 Some(batch) => self.propose_in(batch, proposal, waiter, space_effect, deadline),
-                None => self.proposer.try_propose(proposal, waiter, space_effect, !may_run_inline),
+                None => writes.proposer.try_propose(proposal, waiter, space_effect, !may_run_inline),
             };
             match proposed.map_err(|rejected| rejected.why) {
                 Ok(()) => return Ok(self.limits.request_timeout),
@@ -127,14 +124,30 @@ impl Member {
                 Err(why) => return Err(self.not_proposed(&waiter, rejection(why))),
             }
         };
+
         // The earlier writes of the batch stay ahead of this one.
         drop(batch);
         self.flush_batch(id.loop_id());
+
+        // The request is only borrowed, so a write that waits needs a copy.
         let proposal = Proposal::wrap(caller.header(proposal_id), operation, request);
         let mut copy = Vec::with_capacity(proposal.remaining());
         copy.put(proposal);
         let wait = self.wait_for_room(waiter, class, copy, deadline, cause)?;
         Ok(wait + self.limits.request_timeout)
+    }
+
+    /// The call's client has left. Cancels its task, and its proposal unless raft already has it.
+    pub(crate) fn abandon(&self, call: CallId) {
+        self.tasks.cancel(call);
+        if self.writes.waiting.cancel(call) {
+            self.metrics().traced.take(call);
+            return;
+        }
+        // The only member never waits for a leader, so its queue counts as proposed.
+        if !self.can_read_locally() {
+            self.writes.proposer.cancel(call.to_bits());
+        }
     }
 
     /// Ends the span and the metrics of a write that does not reach raft's queue. Call it on its event loop.
@@ -165,8 +178,8 @@ impl Member {
         let propose = |id, waiter| {
             let proposal = Proposal::wrap(caller.header(id), operation, &request);
             match term {
-                Some(term) => self.proposer.propose_in_term(proposal, waiter, space_effect, term),
-                None => self.proposer.propose(proposal, waiter, space_effect),
+                Some(term) => self.writes.proposer.propose_in_term(proposal, waiter, space_effect, term),
+                None => self.writes.proposer.propose(proposal, waiter, space_effect),
             }
         };
         self.wait_for_proposal(operation.kind(), propose).await
@@ -180,7 +193,7 @@ impl Member {
         if self.unavailable().is_some() {
             return Err(NOT_PROPOSED);
         }
-        let id = self.ids.next();
+        let id = self.writes.ids.next();
         let result = self.notifier().expect(id);
         let waiter = Waiter {
             ticket: InternalTicket(InternalProposal::Awaited(id)),
@@ -191,7 +204,8 @@ impl Member {
             self.metrics().proposal_rejected(rejected.why, self.now());
             self.notifier().complete(id, Err(rejection(rejected.why)));
         }
-        let mut guard = CancelOnDrop { proposer: &self.proposer, caller_id: waiter.ticket.caller_id() };
+        let mut guard =
+            CancelOnDrop { proposer: &self.writes.proposer, caller_id: waiter.ticket.caller_id() };
         let result = result.await.unwrap_or(Err(grpc::STOPPED));
         guard.caller_id = None;
         result
@@ -217,10 +231,14 @@ impl Drop for CancelOnDrop<'_> {
     }
 }
 
+/// A client's request that is about to become a proposal.
 #[derive(Clone, Copy)]
-struct ProposalRequest<'r> {
+struct ClientWrite<'r> {
     operation: Operation,
     request: &'r [u8],
     space_effect: SpaceEffect,
+    /// `None` if the call is already pending.
     metadata: Option<&'r Metadata>,
+    /// Whether the event loop may run the write itself, instead of waking raft's thread.
+    may_run_inline: bool,
 }

@@ -15,10 +15,10 @@ use crate::apply::{InternalProposal, InternalTicket, Ticket};
 impl Member {
     /// Rejects a request that exceeds the quota. As in etcd, the caller gets the error only after the alarm is active.
     pub(crate) fn reject_over_quota(&self, call: CallId) -> Outcome {
-        match self.propose_no_space(Ticket::OverQuota(call)) {
-            true => Outcome::Pending(Timeout { late: grpc::NO_SPACE, ..self.request_timeout() }),
-            false => grpc::NO_SPACE.into(),
+        if !self.propose_no_space(Ticket::OverQuota(call)) {
+            return grpc::NO_SPACE.into();
         }
+        Outcome::Pending(Timeout { late: grpc::NO_SPACE, ..self.request_timeout() })
     }
 
     /// Activates the alarm without a caller, after a write proposed by another member exceeded the local quota.
@@ -45,7 +45,8 @@ impl Member {
         let AlarmMember { member_id, alarm } = alarm;
         let request = AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm }.encode_to_vec();
         let caller = self.authorizer().internal_caller();
-        let proposal = Proposal::wrap(caller.header(self.ids.next()), Operation::Alarm, &request);
-        self.proposer.propose(proposal, self.waiter(ticket, Operation::Alarm), SpaceEffect::Frees).is_ok()
+        let proposal = Proposal::wrap(caller.header(self.writes.ids.next()), Operation::Alarm, &request);
+        let waiter = self.waiter(ticket, Operation::Alarm);
+        self.writes.proposer.propose(proposal, waiter, SpaceEffect::Frees).is_ok()
     }
 }

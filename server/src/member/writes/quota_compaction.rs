@@ -27,7 +27,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
-pub(crate) struct QuotaCompaction {
+pub(super) struct QuotaCompaction {
     is_enabled: AtomicBool,
     /// Held while a compaction is chosen and proposed.
     turn: Mutex<()>,
@@ -56,14 +56,14 @@ impl QuotaCost for AppliedWrite {
 impl Member {
     pub(crate) fn start_quota_compaction(self: &Arc<Self>) {
         let Some(quota) = self.quota().enforced_bytes() else { return };
-        self.quota_compaction.is_enabled.store(true, Ordering::Relaxed);
+        self.writes.quota_compaction.is_enabled.store(true, Ordering::Relaxed);
         let member = Arc::clone(self);
         self.tasks.spawn(async move { member.compact_near_quota(quota).await });
     }
 
     /// Whether a write that exceeds the quota should wait for [`Member::make_room`].
     pub(crate) fn compacts_before_quota(&self) -> bool {
-        self.quota_compaction.is_enabled.load(Ordering::Relaxed)
+        self.writes.quota_compaction.is_enabled.load(Ordering::Relaxed)
             && self.is_voter()
             && !self.alarms().get().any(AlarmType::Nospace)
     }
@@ -74,7 +74,7 @@ impl Member {
         mut cost: u64,
         request: impl QuotaCost + Send + 'static,
     ) -> Result<(), Status> {
-        let _turn = self.quota_compaction.turn.lock().await;
+        let _turn = self.writes.quota_compaction.turn.lock().await;
         let mut request = Some(request);
         while !self.quota().has_capacity(cost) {
             if !self.compacts_before_quota() {
@@ -87,24 +87,31 @@ impl Member {
             let Some(choice) = self.compact_oldest(cost).await? else { continue };
             if choice == Choice::WriteFirst {
                 break;
-            } else if let Some(request) = request.take() {
+            }
+            // The history is too small. The request may still fit without the bytes that it replaces.
+            if let Some(request) = request.take() {
+                let view = self.reader().view();
+                let net_cost =
+                    self.read_blocking(view, move |view| request.net_cost(view.contents())).await?;
                 // A cost of zero would always fit, even if earlier writes have exceeded the quota.
-                cost = self
-                    .read_blocking(self.reader().view(), move |view| request.net_cost(view.contents()))
-                    .await?
-                    .max(1);
+                cost = net_cost.max(1);
             } else if !self.quota().has_capacity(cost) {
-                self.raise_no_space();
-                let raised = async {
-                    while self.compacts_before_quota() {
-                        self.sleep(POLL_INTERVAL).await;
-                    }
-                };
-                self.within(self.limits.request_timeout, raised).await;
+                self.raise_no_space_and_wait().await;
                 return Err(grpc::NO_SPACE);
             }
         }
         Ok(())
+    }
+
+    /// Returns when the alarm is active, or after the request timeout.
+    async fn raise_no_space_and_wait(&self) {
+        self.raise_no_space();
+        let raised = async {
+            while self.compacts_before_quota() {
+                self.sleep(POLL_INTERVAL).await;
+            }
+        };
+        self.within(self.limits.request_timeout, raised).await;
     }
 
     /// Never returns.
@@ -126,7 +133,7 @@ impl Member {
             } else if self.quota().take_exceeded() {
                 let _ = self.make_room(AppliedWrite.cost(), AppliedWrite).await;
             } else if used >= next_at && self.reader().view().is_compacted() {
-                let _turn = self.quota_compaction.turn.lock().await;
+                let _turn = self.writes.quota_compaction.turn.lock().await;
                 // The search reads all history, so repeat it only after the data has grown.
                 let is_too_little = matches!(self.compact_oldest(0).await, Ok(Some(_)));
                 next_at = if is_too_little { used + 1 + quota.saturating_sub(used) / 4 } else { start };
@@ -139,7 +146,8 @@ impl Member {
         // Another member may have compacted already. The size that the quota reads lags behind a compaction.
         self.catch_up().await?;
         let view = self.reader().view();
-        let (used, before) = (view.data_bytes(), view.compact_revision());
+        let used = view.data_bytes();
+        let compacted_before = view.compact_revision();
         let quota = self.quota().bytes().unsigned_abs();
         let enough_below = if cost > 0 { quota } else { quota / 100 * START_PERCENT };
         if !view.is_compacted() || used + cost < enough_below {
@@ -150,7 +158,7 @@ impl Member {
             Choice::Compact(revision) => revision,
             other => return Ok(Some(other)),
         };
-        if self.reader().view().compact_revision() != before {
+        if self.reader().view().compact_revision() != compacted_before {
             return Ok(None);
         }
         let request = CompactionRequest { revision, physical: false };

@@ -48,7 +48,7 @@ impl Class {
     pub(super) const COUNT: usize = Class::Large as usize + 1;
 
     #[inline]
-    pub(in crate::member) fn of(waiter: &Waiter, effect: SpaceEffect, bytes: usize) -> Class {
+    pub(super) fn of(waiter: &Waiter, effect: SpaceEffect, bytes: usize) -> Class {
         match effect {
             SpaceEffect::Needs if bytes <= MAX_SMALL_BYTES => Class::Small,
             SpaceEffect::Needs if bytes < LARGE_PROPOSAL_BYTES => Class::Medium,
@@ -58,7 +58,7 @@ impl Class {
         }
     }
 
-    pub(in crate::member) fn space_effect(self) -> SpaceEffect {
+    pub(super) fn space_effect(self) -> SpaceEffect {
         if matches!(self, Class::Revocation | Class::Freeing) {
             SpaceEffect::Frees
         } else {
@@ -74,18 +74,21 @@ impl Class {
 
 /// The last fifth of the client's time is for the write itself, or for the error to reach the client.
 pub(super) fn max_wait(now: Instant, deadline: Option<Instant>, request_timeout: Duration) -> Duration {
-    deadline.map_or(request_timeout, |deadline| MAX_WAIT.min(deadline.saturating_duration_since(now) / 5 * 4))
+    let Some(deadline) = deadline else { return request_timeout };
+    MAX_WAIT.min(deadline.saturating_duration_since(now) / 5 * 4)
 }
 
 /// Why writes that add data are stopped, if they are.
 #[inline]
 pub(in crate::member) fn memory_overload(memory: &MemoryPressure) -> Option<Overload> {
-    let cause = || if memory.is_due_to_compaction() { Overload::Compaction } else { Overload::Checkpoint };
-    memory.rejects(MemoryEffect::Grows).then(cause)
+    if !memory.rejects(MemoryEffect::Grows) {
+        return None;
+    }
+    Some(if memory.is_due_to_compaction() { Overload::Compaction } else { Overload::Checkpoint })
 }
 
 #[derive(Default)]
-pub(in crate::member) struct WriteBounds {
+pub(super) struct WriteBounds {
     /// Those that were admitted since other writes were stopped.
     small_writes: AtomicU32,
 }
@@ -99,7 +102,9 @@ impl WriteBounds {
         unapplied: u64,
         memory: &MemoryPressure,
     ) -> Result<(), Overload> {
-        if unapplied > MAX_UNAPPLIED_ENTRIES * if class == Class::Revocation { 2 } else { 1 } {
+        let max_unapplied =
+            if class == Class::Revocation { 2 * MAX_UNAPPLIED_ENTRIES } else { MAX_UNAPPLIED_ENTRIES };
+        if unapplied > max_unapplied {
             return Err(Overload::Apply);
         }
         let Some(cause) = memory_overload(memory) else {
@@ -108,14 +113,20 @@ impl WriteBounds {
             }
             return Ok(());
         };
-        let next = |used| (used < RESERVED_SMALL_WRITES).then(|| used + 1);
-        let take_reserve = || self.small_writes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        if memory.rejects(MemoryEffect::Frees) {
+            return Err(cause);
+        }
         match class {
-            _ if memory.rejects(MemoryEffect::Frees) => Err(cause),
             Class::Revocation | Class::Freeing => Ok(()),
-            Class::Small if take_reserve().is_ok() => Ok(()),
+            Class::Small if self.take_reserved_write() => Ok(()),
             _ => Err(cause),
         }
+    }
+
+    /// False if all [`RESERVED_SMALL_WRITES`] are used up.
+    fn take_reserved_write(&self) -> bool {
+        let one_more = |used| (used < RESERVED_SMALL_WRITES).then(|| used + 1);
+        self.small_writes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
     }
 }
 

@@ -62,7 +62,7 @@ impl DeclaredUsers {
         let mut failures = 0;
         while let Err(status) = Editor(member).apply(&self) {
             failures += 1;
-            if member.availability.is_removed() || hosting.check().is_err() {
+            if member.health.availability().is_removed() || hosting.check().is_err() {
                 return;
             }
             if failures % MAX_ATTEMPTS == 0 {

@@ -13,7 +13,7 @@ const REJECTION_WINDOW: Duration = Duration::from_secs(120);
 
 pub(super) fn own_details(member: &Member) -> MemberDetails {
     let mut details = member.health_details();
-    for (endpoint, tls) in member.health.tls.get().into_iter().flatten() {
+    for (endpoint, tls) in member.health.tls_listeners() {
         let mut by_address = BTreeMap::<_, RejectedConnections>::new();
         for (at, address, error) in tls.failed_handshakes().last {
             if member.elapsed(at) <= REJECTION_WINDOW {

@@ -13,7 +13,7 @@ use state::kv::{Allowance, Describe, Failure};
 use crate::auth::Caller;
 use crate::kv::request_log::{Measure, Sizes};
 use crate::kv::{KeyRead, Layout};
-use crate::member::Consistency;
+use crate::member::{AdmittedRead, Consistency};
 use crate::metrics::{Operations, Request};
 use crate::simulation::scenario::cluster;
 use crate::simulation::scenario_clients::get_request;
@@ -89,9 +89,14 @@ fn read(keys: usize, value_bytes: usize, budget_bytes: usize) -> (usize, bool) {
         buffer: &mut BytesMut::new(),
     };
     let range = RangeRequest { range_end: "\0".into(), ..get_request(PREFIX) };
-    let request = (CountedRange(range, Arc::clone(&discarded)), identity::<CountedRange>);
-    let kind = (Request::Range, Consistency::Serializable);
-    let outcome = member.read_keys(&mut call, kind, request, Caller::default(), None);
+    let read = AdmittedRead {
+        kind: Request::Range,
+        consistency: Consistency::Serializable,
+        request: CountedRange(range, Arc::clone(&discarded)),
+        caller: Caller::default(),
+        limits: None,
+    };
+    let outcome = member.read_keys(&mut call, read, identity::<CountedRange>);
     assert!(matches!(outcome, Outcome::Pending(_)));
     // The read thread is a real one.
     let completion = test_support::poll(|| {

@@ -51,7 +51,7 @@ fn a_learner_that_is_not_ready_serves_only_what_endpoint_status_shows() -> Resul
     let learner = cluster.add_learner();
     cluster.start(learner);
     cluster.run_until_idle();
-    cluster.world.process(learner).member.availability.set_unready_learner(true);
+    cluster.world.process(learner).member.health.availability().set_unready_learner(true);
 
     let admitted = admitted_methods(&mut cluster, learner, &LEARNER_NOT_READY);
     assert_eq!(admitted, ["About/Version", "Replica/Status"]);
@@ -62,7 +62,7 @@ fn a_learner_that_is_not_ready_serves_only_what_endpoint_status_shows() -> Resul
 #[test]
 fn a_member_that_waits_for_its_peer_serves_only_its_diagnosis() -> Result {
     let mut cluster = cluster(1);
-    cluster.world.process(1).member.availability.set_waits_for_peer(true);
+    cluster.world.process(1).member.health.availability().set_waits_for_peer(true);
 
     let expected = [
         "About/Version",
