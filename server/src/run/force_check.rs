@@ -1,7 +1,7 @@
 //! Asks the peers before a member is forced. Any of them that reaches a forced member exits as removed.
 //!
-//! A voter counts as lost only if no connection to it can be opened, or if it stays silent. Any other answer may come from
-//! a healthy voter: one that rejects this member's certificate still accepts writes.
+//! A voter counts as lost only if no connection to it can be opened, or if it stays silent. Any other answer may come
+//! from a healthy voter: one that rejects this member's certificate still accepts writes.
 
 use std::sync::mpsc;
 use std::time::Duration;

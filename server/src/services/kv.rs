@@ -1,4 +1,4 @@
-//! The KV service. Writes continue in `member/writes/propose.rs` (on a follower too), reads in `member/reads/key_reads.rs`.
+//! The KV service. Writes continue in `member/writes/` (on a follower too), reads in `member/reads/`.
 
 use std::convert::identity;
 use std::mem;

@@ -1,5 +1,5 @@
 //! HTTP requests to other members, and forwarding of lease renewals, TTL queries and promotions to the leader.
-//! Proposals do not come here: raft forwards them (`propose.rs`).
+//! Proposals do not come here: raft forwards them (`writes/propose.rs`).
 //!
 //! Each forwarded request needs a connection, so their number is limited. A few suffice while the leader responds
 //! quickly. But an etcd leader holds the renewal of an expired lease until the revocation, which may take many seconds,

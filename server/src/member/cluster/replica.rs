@@ -5,7 +5,7 @@
 //! | It serves every call as a follower does, and never promotes itself | `services/router.rs`, `renewal_batches.rs` |
 //! | It forgets a silent leader | `replication/src/node/election.rs` |
 //! | It restarts without a leader, and says how old its data is | `run/readiness.rs`, `run/replica_file.rs` |
-//! | Its quota and its hash concern only its own clients | `quota_alarm.rs`, `tasks/corruption_check.rs` |
+//! | Its quota and its hash concern only its own clients | `writes/quota_alarm.rs`, `tasks/corruption_check.rs` |
 //!
 //! The age of the data comes from periodic ReadIndex requests: once one completes, the replica has every write that was
 //! acknowledged before its start. That needs no synchronized clocks, and holds beside a deposed leader or a slow link.

@@ -313,7 +313,7 @@ impl Member {
 
     /// Runs on a read thread. `bytes_per_key` is what an earlier pass has found.
     async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>, mut bytes_per_key: Option<usize>) {
-        // The response may be small although the read has too many keys for an event loop. It then needs no reservation.
+        // A read with too many keys for an event loop may still have a small response, which needs no reservation.
         let started = self.now();
         if bytes_per_key.is_none() || read.request.is_single_key() {
             let allowance = Allowance::without_reservation(ONE_PASS_KEYS);
@@ -328,7 +328,7 @@ impl Member {
             return self.respond(&read, Err(status), started);
         }
 
-        // A read that is too large for one pass waits for this memory too, so that it holds no view while memory is short.
+        // A read that needs two passes waits for this memory too, so that it holds no view while memory is short.
         let bytes = self.one_pass_bytes(bytes_per_key);
         let reservation = self.budget().reserve(bytes).await;
         let started = self.now();

@@ -1,5 +1,5 @@
 //! Checks writes against the limits of `gravenctl limit`. Without a limit, each check is one atomic load. Reads are in
-//! `limited_reads.rs`.
+//! `reads/limited_reads.rs`.
 
 use std::cmp::Reverse;
 
