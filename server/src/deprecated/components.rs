@@ -100,17 +100,17 @@ impl Components {
             RequestLimits::new(clients.max_request_bytes, clients.max_txn_ops, config.cluster.election);
         let environment = Box::new(ServerEnvironment::default());
         let (member, loops) = self.assembly.finish(RaftHandles::of(driver, log), limits, environment);
-        let handles = Handles::clone(&member);
+        let handles = member.handles().clone();
         let member = Member {
             cluster_id: handles.cluster_id,
             member_id: handles.member_id,
             limits,
             rights: handles.authorizer,
-            ids: member.ids,
+            ids: member.writes.ids().clone(),
             reader: handles.reader,
-            proposer: member.proposer,
-            reads: member.reads,
-            status: member.status,
+            proposer: member.writes.proposer().clone(),
+            reads: member.reads.raft_reads().clone(),
+            status: member.status.clone(),
             lessor: handles.lessor,
             members: handles.members,
             peering: Peering::new(handles.notifier),
@@ -118,13 +118,13 @@ impl Components {
             hashes: handles.hashes,
             compactions: handles.compactions,
             sizes: handles.sizes,
-            log_disk: member.log_disk,
+            log_disk: member.health.log_disk().clone(),
             quota: handles.quota,
             memory: handles.memory,
             defragments: handles.defragments,
-            snapshots: member.snapshots,
+            snapshots: member.reads.snapshots().clone(),
             metrics: handles.metrics,
-            hub: member.hub,
+            hub: Arc::clone(&member.hub),
             completions: handles.completions,
             inbox: loops.inbox(),
             fail_stop: handles.fail_stop,

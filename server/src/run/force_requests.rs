@@ -13,7 +13,7 @@ use tracing::warn;
 use super::continuous_backup::BackupLookup;
 use super::diagnostic_record::RecordedRun;
 use super::force::{ForceFiles, MODE, PEER_TIMEOUT};
-use super::force_check::check_peers;
+use super::force_check::{ClusterRuns, check_peers};
 use super::hosting::Hosting;
 use super::repair;
 use crate::Member;
@@ -89,7 +89,7 @@ impl ForceRequests {
     fn check_own_state(&self, member: &Member) -> Result<()> {
         if !is_learner(member) {
             ensure!(
-                member.members.witness().is_some(),
+                member.members().witness().is_some(),
                 "the member is not a learner and has no witness, as after it has been forced. If a voter has lost its \
                  quorum, use --force-new-cluster"
             );
@@ -98,7 +98,11 @@ impl ForceRequests {
                 "the member has a leader, so it needs no forcing. To replace a lost member, use `gravenctl member remove`"
             );
             ensure!(
-                !member.members.get().others(member.member_id).any(|peer| member.is_connected_to(peer.id)),
+                !member
+                    .members()
+                    .get()
+                    .others(member.member_id())
+                    .any(|peer| member.is_connected_to(peer.id)),
                 "the member is connected to its peer, which may have later writes. Repair the peer, or stop it first"
             );
         }
@@ -116,10 +120,24 @@ impl ForceRequests {
 
     /// Asks the peers and the backup. Returns lines that say what forcing loses.
     fn assess(&self, member: &Member, timeouts: &Timeouts) -> Result<String> {
-        let backup = BackupLookup::start(self.backup.clone(), member.cluster_id, timeouts.backup);
-        let identity = Identity { cluster_id: member.cluster_id, member_id: member.member_id };
-        check_peers(&self.client, identity, &member.members.get(), timeouts.peers)?;
-        // A leader that is too far away to respond in time still sends heartbeats.
+        let backup = BackupLookup::start(self.backup.clone(), member.cluster_id(), timeouts.backup);
+        let identity = Identity { cluster_id: member.cluster_id(), member_id: member.member_id() };
+        match check_peers(&self.client, identity, &member.members().get(), timeouts.peers) {
+            Ok(()) => self.wait_until_leaderless(member)?,
+            Err(unclear @ ClusterRuns::Unclear { .. }) => {
+                // Heartbeats prove that the cluster runs, so they are the better reason.
+                self.wait_until_leaderless(member)?;
+                return Err(unclear.into());
+            }
+            Err(running) => return Err(running.into()),
+        }
+        let view = member.witness_view_for_peer();
+        let (data, backup) = (diagnosis::data_of_member(&view), backup.compare_with(view.revision)?);
+        Ok(format!("It has {data}. By forcing, later writes of the other members are lost.\n{backup}\n"))
+    }
+
+    /// A leader that is too far away to respond in time still sends heartbeats.
+    fn wait_until_leaderless(&self, member: &Member) -> Result<()> {
         let deadline = Instant::now() + SILENT_ELECTIONS * self.election;
         while member.status.leader() != 0 {
             ensure!(
@@ -128,9 +146,7 @@ impl ForceRequests {
             );
             std::thread::sleep(self.election / 20);
         }
-        let view = member.witness_view_for_peer();
-        let (data, backup) = (diagnosis::data_of_member(&view), backup.compare_with(view.revision)?);
-        Ok(format!("It has {data}. By forcing, later writes of the other members are lost.\n{backup}\n"))
+        Ok(())
     }
 
     /// Returns only after a failure.
@@ -162,5 +178,5 @@ fn is_locked(request: &Path) -> bool {
 }
 
 fn is_learner(member: &Member) -> bool {
-    member.members.get().member(member.member_id).is_some_and(|own| own.is_learner)
+    member.members().get().member(member.member_id()).is_some_and(|own| own.is_learner)
 }

@@ -47,8 +47,8 @@ pub(crate) struct HealthWatch {
 
 impl HealthWatch {
     pub(super) fn new(member: &Arc<Member>, waker: StreamWaker) -> HealthWatch {
-        let id = member.ids.next();
-        member.availability.listen(id, waker);
+        let id = member.writes.ids().next();
+        member.health.availability().listen(id, waker);
         HealthWatch { member: Arc::clone(member), id, sent: None }
     }
 
@@ -62,7 +62,7 @@ impl HealthWatch {
     /// The member only samples its state, so it may not report the end of a short outage.
     fn schedule_check(&self, out: &mut StreamOut<'_>) {
         if self.sent == Some(ServingStatus::NotServing) {
-            out.wake_at(out.now() + self.member.members.options().election);
+            out.wake_at(out.now() + self.member.members().options().election);
         }
     }
 }
@@ -96,7 +96,7 @@ impl Handler<HealthCheckRequest> for HealthWatch {
 
 impl Drop for HealthWatch {
     fn drop(&mut self) {
-        self.member.availability.forget(self.id);
+        self.member.health.availability().forget(self.id);
     }
 }
 

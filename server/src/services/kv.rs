@@ -1,4 +1,4 @@
-//! The KV service. Writes continue in `member/propose.rs` (on a follower too), reads in `member/key_reads.rs`.
+//! The KV service. Writes continue in `member/writes/` (on a follower too), reads in `member/reads/`.
 
 use std::convert::identity;
 use std::mem;
@@ -15,7 +15,7 @@ use super::admission::Admitted;
 use super::{read_limits, tracing_spans};
 use crate::Member;
 use crate::limits::MAINTENANCE_TIMEOUT;
-use crate::member::Consistency;
+use crate::member::{AdmittedRead, Consistency};
 use crate::metrics::Request;
 
 #[inline]
@@ -30,8 +30,9 @@ pub(super) fn range(
     if member.is_plain_learner() && !request.serializable {
         return grpc::NOT_SUPPORTED_FOR_LEARNER.into();
     }
-    let kind = (Request::Range, consistency(request.serializable));
-    member.read_keys(call, kind, (request, mem::take::<RangeRequest>), mem::take(caller), limits)
+    let consistency = consistency(request.serializable);
+    let read = AdmittedRead { kind: Request::Range, consistency, request, caller: mem::take(caller), limits };
+    member.read_keys(call, read, mem::take::<RangeRequest>)
 }
 
 #[inline]
@@ -60,11 +61,11 @@ pub(super) fn delete_range(
         tracing_spans::delete_range(&admitted.request)
     });
     let Admitted { request, bytes, caller, .. } = admitted;
-    if let Err(failure) = request.check_room(|| member.reader.view()) {
+    if let Err(failure) = request.check_room(|| member.reader().view()) {
         return member.status_of(failure).into();
     }
     let (operation, bytes) = (Operation::DeleteRange, request.canonical(&bytes));
-    member.propose_within_budget(call, caller, (operation, operation.space_effect()), request, &bytes)
+    member.propose_within_budget(call, caller, operation, operation.space_effect(), request, &bytes)
 }
 
 pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<Txn>) -> Outcome {
@@ -74,18 +75,18 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
     tracing_spans::begin(call.metadata.span(), "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
     if !request.is_read_only() {
         if let Err(status) = check_kept_keys(&request)
-            && member.members.may_have_etcd(member.member_id)
+            && member.members().may_have_etcd(member.member_id())
         {
             return status.into();
         }
         // An outdated etcd would apply it in spite of the alarm.
         if request.has_only_nested_puts()
-            && member.alarms.get().any(AlarmType::Nospace)
-            && member.members.may_have_outdated_etcd()
+            && member.alarms().get().any(AlarmType::Nospace)
+            && member.members().may_have_outdated_etcd()
         {
             return grpc::NO_SPACE.into();
         }
-        if let Err(failure) = request.check_room(|| member.reader.view()) {
+        if let Err(failure) = request.check_room(|| member.reader().view()) {
             return member.status_of(failure).into();
         }
         if let Err(status) = member.admit_write(&call, &caller, &request) {
@@ -93,10 +94,11 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
         }
         let bytes = request.canonical(&bytes);
         let space_effect = if request.may_put() { SpaceEffect::Needs } else { SpaceEffect::Frees };
-        return member.propose_within_budget(call, caller, (Operation::Txn, space_effect), request, &bytes);
+        return member.propose_within_budget(call, caller, Operation::Txn, space_effect, request, &bytes);
     }
-    let kind = (Request::ReadonlyTxn, consistency(request.is_serializable()));
-    member.read_keys(&mut call, kind, (request, identity::<Txn>), caller, limits)
+    let consistency = consistency(request.is_serializable());
+    let read = AdmittedRead { kind: Request::ReadonlyTxn, consistency, request, caller, limits };
+    member.read_keys(&mut call, read, identity::<Txn>)
 }
 
 pub(super) fn compact(

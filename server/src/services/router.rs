@@ -44,26 +44,31 @@ pub struct Router {
 
 impl Router {
     pub(crate) fn for_member(member: Arc<Member>, http_options: HttpOptions) -> Router {
-        probes::begin(&member.metrics);
+        probes::begin(member.metrics());
         Router { member, http_options: Arc::new(http_options), console: None, call_log: None }
     }
 
     /// The checks of etcd's gRPC interceptors.
     fn admit(&self, call: &Call<'_>) -> Result<(), Status> {
         let member = &self.member;
-        member.activity.record();
+        member.activity().record();
         let is_health = matches!(call.method, Method::HealthCheck | Method::HealthList | Method::HealthWatch);
         let for_learners =
             is_health || matches!(call.method, Method::Range | Method::Status | Method::Snapshot);
-        if member.availability.is_unready_learner() && call.method != Method::Status {
+        if member.health.availability().is_unready_learner() && !is_for_unready_learner(call) {
             return Err(if for_learners {
                 crate::member::LEARNER_NOT_READY
             } else {
                 grpc::NOT_SUPPORTED_FOR_LEARNER
             });
         }
-        if member.availability.waits_for_peer() && !is_diagnosis(call) {
-            return Err(crate::member::NOT_PROPOSED);
+        if member.health.availability().waits_for_peer() && !is_for_waiting_member(call) {
+            let is_own_method = call.metadata.extension().is_some();
+            return Err(if is_own_method {
+                crate::member::WAITS_FOR_PEER
+            } else {
+                crate::member::NOT_PROPOSED
+            });
         }
         let is_maintenance = matches!(call.method, Method::Defragment | Method::Hash | Method::HashKv);
         if member.is_plain_learner() && !(for_learners || (is_maintenance && call.metadata.accepts_learner()))
@@ -207,7 +212,23 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
     }
 }
 
-/// The calls with which an operator finds out why a member is not ready. None reads values.
+/// Whether a learner serves the call while it receives a snapshot.
+fn is_for_unready_learner(call: &Call<'_>) -> bool {
+    match call.metadata.extension() {
+        Some(path) => admin::FOR_UNREADY_LEARNER.contains(&path),
+        None => call.method == Method::Status,
+    }
+}
+
+/// Whether a member serves the call while it waits for its peer after a start.
+fn is_for_waiting_member(call: &Call<'_>) -> bool {
+    match call.metadata.extension() {
+        Some(path) => admin::FOR_WAITING_MEMBER.contains(&path),
+        None => matches!(call.method, Method::Status | Method::MemberList),
+    }
+}
+
+/// The calls with which an operator finds out why a replica has diverged. None reads values.
 fn is_diagnosis(call: &Call<'_>) -> bool {
     // All of Graven's own methods arrive as `Status`.
     matches!(call.method, Method::Status | Method::MemberList)
@@ -216,7 +237,7 @@ fn is_diagnosis(call: &Call<'_>) -> bool {
 
 impl Services for Router {
     fn begin_batch(&self, id: LoopId) {
-        self.member.begin_batch(id);
+        self.member.writes.begin_batch(id);
     }
 
     fn end_batch(&self, id: LoopId) {
@@ -224,7 +245,7 @@ impl Services for Router {
     }
 
     fn work_alone(&self, here: bool) -> bool {
-        self.member.proposer.run_inline_or_wake(here)
+        self.member.writes.proposer().run_inline_or_wake(here)
     }
 
     fn find_extension(&self, path: &[u8]) -> Option<&'static str> {
@@ -232,7 +253,7 @@ impl Services for Router {
     }
 
     fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
-        self.member.metrics.statistics.observe(&connection)
+        self.member.metrics().statistics.observe(&connection)
     }
 
     fn call_log(&self) -> Option<grpc::CallLog> {
@@ -254,7 +275,7 @@ impl Services for Router {
 
     fn abandoned(&self, method: Method, id: CallId) {
         self.member.cancel_long_read(id);
-        self.member.cancel_wait(id);
+        self.member.reads.cancel_wait(id);
         if method != Method::Range {
             self.member.flush_batch(id.loop_id());
             self.member.abandon(id);
@@ -280,7 +301,7 @@ impl Services for Router {
     fn http(&self, request: HttpRequest) -> HttpOutcome {
         match request.listener {
             METRICS_TAG => http::for_metrics_listener(&self.member, &request),
-            _ if self.member.availability.is_unready_learner() => {
+            _ if self.member.health.availability().is_unready_learner() => {
                 http::for_unready_learner(&self.member, &self.http_options, &request)
             }
             _ if let Some(response) = self.console_response(&request) => response.into(),

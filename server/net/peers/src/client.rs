@@ -140,9 +140,9 @@ impl Response {
 
 /// Sends requests to peers. Cheap to clone; its thread stops when the last clone is dropped.
 #[derive(Clone)]
-pub struct Client(Arc<Inner>);
+pub struct Client(Arc<ClientState>);
 
-struct Inner {
+struct ClientState {
     runtime: Handle,
     dialer: Dialer,
     pools: Mutex<HashMap<Url, Arc<Pool>>>,
@@ -171,7 +171,7 @@ impl Client {
         let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());
         let thread = threads::spawn(threads::Kind::Peers, move || _ = runtime.block_on(stopped))?;
         let (dialer, thread) = (Dialer::new(options), Mutex::new(Some((stop, thread))));
-        Ok(Client(Arc::new(Inner { runtime: handle, dialer, pools: Mutex::default(), thread })))
+        Ok(Client(Arc::new(ClientState { runtime: handle, dialer, pools: Mutex::default(), thread })))
     }
 
     /// Cancels the tasks of all clones, and joins the thread. Later requests fail. Do not call it from such a task.
@@ -192,6 +192,31 @@ impl Client {
         let mut task = JoinSet::new();
         task.spawn_on(self.clone().send_limited(url, request, timeout), self.runtime());
         task.join_next().await.and_then(|joined| joined.ok()).ok_or(Error::Stopped)?
+    }
+
+    /// Sends one request on a new connection, to find out whether anything runs at `url`. Returns `None` if no
+    /// connection can be opened, or if the other side stays silent for `timeout`. Call it in a task of [`Client::spawn`].
+    #[doc(hidden)]
+    pub async fn probe(&self, url: &str, request: Request, timeout: Duration) -> Option<Result<Response>> {
+        let mut has_answered = false;
+        let exchange = async {
+            let url = Url::parse(url)?;
+            let Ok(socket) = self.0.dialer.open_socket(&url).await else { return Ok(None) };
+            // The kernel accepts connections for a frozen process too, but only a running one completes a handshake.
+            let stream = self.0.dialer.secure(&url, socket).await?;
+            has_answered = url.secure;
+
+            let mut connection = Connection::over(stream).await?;
+            let head = connection.requests.send_request(request.to(&url)?).await?;
+            has_answered = true;
+            Response::read(head, timeout).await.map(Some)
+        };
+        let result = time::timeout(timeout, exchange).await;
+        match result {
+            Ok(result) => result.transpose(),
+            Err(_) if has_answered => Some(Err(Error::Timeout)),
+            Err(_) => None,
+        }
     }
 
     /// The blocking form of [`Client::request`].

@@ -62,12 +62,12 @@ impl DeclaredUsers {
         let mut failures = 0;
         while let Err(status) = Editor(member).apply(&self) {
             failures += 1;
-            if member.availability.is_removed() || hosting.check().is_err() {
+            if member.health.availability().is_removed() || hosting.check().is_err() {
                 return;
             }
             if failures % MAX_ATTEMPTS == 0 {
                 error!(error = %status.message, "cannot apply {}", self.setting);
-                if member.authorizer.policy().enabled {
+                if member.authorizer().policy().enabled {
                     return;
                 }
             }
@@ -107,8 +107,9 @@ impl Editor<'_> {
 
     fn set_account(&self, DeclaredUser { name, password, .. }: &DeclaredUser) -> Result<(), Status> {
         let (policy, name) = (self.policy(), name.clone());
-        let hash =
-            |password: &String| self.0.authorizer.passwords.hash(password).map(|hash| STANDARD.encode(hash));
+        let hash = |password: &String| {
+            self.0.authorizer().passwords.hash(password).map(|hash| STANDARD.encode(hash))
+        };
         match (policy.user(&name), password) {
             (None, _) => {}
             (Some(known), None) if known.has_no_password() => return Ok(()),
@@ -168,7 +169,7 @@ impl Editor<'_> {
     }
 
     fn policy(&self) -> Arc<AuthPolicy> {
-        self.0.authorizer.policy()
+        self.0.authorizer().policy()
     }
 
     fn propose(&self, operation: Operation, request: impl Message + 'static) -> Result<(), Status> {

@@ -1,0 +1,107 @@
+//! Leader transfer, and detection of leader loss.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use front::grpc::{self, Code, Status};
+use threads::lock;
+use tokio::time::{sleep, timeout};
+
+use crate::Member;
+use crate::logging::events;
+use crate::member::task_queue::RETRY_INTERVAL;
+
+/// Keeps leadership from circulating when all disks are slow.
+const STALL_TRANSFER_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Streams with `require-leader` close after this many election timeouts without a leader, as in etcd.
+const LEADER_LOSS_ELECTIONS: u32 = 3;
+
+const TRANSFER_TOO_LONG: Status =
+    Status::fixed(Code::Unknown, "etcdserver: request timed out, leader transfer took too long");
+
+/// When a disk stall last caused a leader transfer.
+#[derive(Default)]
+pub(super) struct StallTransfers(Mutex<Option<Instant>>);
+
+impl StallTransfers {
+    /// Records a transfer, unless the last one is too recent.
+    fn try_begin(&self, now: Instant) -> bool {
+        let mut last = lock(&self.0);
+        if last.is_some_and(|last| now.saturating_duration_since(last) < STALL_TRANSFER_INTERVAL) {
+            return false;
+        }
+        *last = Some(now);
+        true
+    }
+}
+
+impl Member {
+    /// Transfers leadership to a voter, and waits until it is leader.
+    pub(crate) async fn move_leader(&self, to: u64) -> Result<(), Status> {
+        if !self.status.is_leader() {
+            return Err(grpc::NOT_LEADER);
+        }
+        if !self.members().get().voters().any(|voter| voter.id == to) {
+            return Err(grpc::BAD_LEADER_TRANSFEREE);
+        }
+        self.transfer(to, self.limits.request_timeout, |leader| leader == to).await
+    }
+
+    /// Transfers leadership before a shutdown, which saves the cluster an election timeout. Blocks for at most two
+    /// election timeouts.
+    pub(crate) fn transfer_leadership_before_stop(self: &Arc<Self>) {
+        let Some(to) = self.status.successor() else {
+            return events::cluster::transfer_skipped(&self.status, self.members().get().voters().count());
+        };
+        let member = Arc::clone(self);
+        let limit = 2 * self.members().options().election;
+        let task = async move {
+            member.transfer(to, limit, |leader| leader != 0 && leader != member.member_id()).await
+        };
+        if let Some(Err(status)) = self.tasks.wait_for(task) {
+            events::cluster::transfer_failed(&status.message);
+        }
+    }
+
+    async fn transfer(&self, to: u64, limit: Duration, is_done: impl Fn(u64) -> bool) -> Result<(), Status> {
+        let started = self.now();
+        events::cluster::transfer_starting(to);
+        self.writes.proposer().transfer_leader(to);
+        while !is_done(self.status.leader()) {
+            if self.elapsed(started) > limit {
+                return Err(TRANSFER_TOO_LONG);
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+        events::cluster::transfer_finished(self.status.leader(), self.elapsed(started));
+        Ok(())
+    }
+
+    /// Reports a slow log write. A leader then transfers leadership, at most once a minute. Does not block.
+    pub(crate) fn disk_stalled(&self) {
+        let Some(to) = self.status.successor() else { return };
+        if !self.cluster.stall_transfers.try_begin(self.now()) {
+            return;
+        }
+        tracing::warn!(
+            "transferee-member-id" = format!("{to:x}"),
+            "handing over leadership: the disk stalls"
+        );
+        self.writes.proposer().transfer_leader(to);
+    }
+
+    /// Ends the streams with `require-leader` when there has been no leader for a while.
+    pub(crate) async fn monitor_leader(&self) {
+        let mut leadership = self.notifier().leadership();
+        loop {
+            _ = leadership.wait_for(|leadership| leadership.leader == 0).await;
+            // A replica takes no part in elections, and has already waited for one.
+            let elections = if self.is_replica() { 1 } else { LEADER_LOSS_ELECTIONS };
+            let limit = elections * self.members().options().election;
+            if timeout(limit, leadership.wait_for(|leadership| leadership.leader != 0)).await.is_err() {
+                self.health.availability().report_leader_loss();
+            }
+        }
+    }
+}

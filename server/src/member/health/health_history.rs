@@ -1,0 +1,317 @@
+//! The last readings of the member's counters, so that `Diagnose` reports recent figures instead of totals.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use admin_api::gravenpb::{MemberDetails, RecentFacts};
+use diagnosis::{Counters, FailureCounts};
+use threads::lock;
+use tokio::sync::Semaphore;
+
+use super::health_settings::fixed_details;
+use crate::Member;
+use crate::config::flag_table::DEFAULT_PEER_URL;
+use crate::config::{AutoCompaction, Config, Security};
+use crate::member::IDLE_INTERVAL;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Between readings, the task sleeps in steps of this length. A step that ends late by as much again is a pause.
+const STEP: Duration = Duration::from_millis(100);
+/// A step that ends late by less than this does not count as a wait for a core.
+const MIN_CPU_WAIT: Duration = Duration::from_millis(20);
+const WINDOW: Duration = Duration::from_secs(30);
+const LEADER_CHANGE_WINDOW: Duration = Duration::from_secs(300);
+
+/// A hung file system may not report its space.
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The settings that findings depend on.
+#[derive(Clone, Default)]
+pub(crate) struct HealthSettings {
+    directories: Vec<PathBuf>,
+    details: MemberDetails,
+    pub(crate) started: Option<Instant>,
+    pub(crate) advertised_peer_urls: Vec<String>,
+    /// Every peer listener has TLS, and verifies the caller's certificate.
+    pub(crate) peers_need_certificates: bool,
+    pub(crate) has_auto_compaction: bool,
+    pub(crate) backup_max_lag: Duration,
+}
+
+pub(super) struct HealthHistory {
+    settings: OnceLock<HealthSettings>,
+    readings: Mutex<Readings>,
+    /// The sum of all pauses.
+    paused_us: AtomicU64,
+    /// The sum of the shorter delays, such as those of a CPU quota.
+    cpu_wait_us: AtomicU64,
+    /// Held by the thread that asks the file system, so that a hung one blocks no second thread.
+    disk_query: Arc<Semaphore>,
+}
+
+impl Default for HealthHistory {
+    fn default() -> HealthHistory {
+        HealthHistory {
+            settings: OnceLock::new(),
+            readings: Mutex::default(),
+            paused_us: AtomicU64::new(0),
+            cpu_wait_us: AtomicU64::new(0),
+            disk_query: Arc::new(Semaphore::new(1)),
+        }
+    }
+}
+
+impl HealthHistory {
+    pub(super) fn settings(&self) -> HealthSettings {
+        self.settings.get().cloned().unwrap_or_default()
+    }
+
+    pub(super) fn paused_us(&self) -> u64 {
+        self.paused_us.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn cpu_wait_us(&self) -> u64 {
+        self.cpu_wait_us.load(Ordering::Relaxed)
+    }
+
+    fn add_reading(&self, now: Instant, counters: Counters, failures: FailureCounts, term: u64) {
+        let mut readings = lock(&self.readings);
+        readings.record(now, counters, term);
+        readings.failures.push_back((now, failures));
+    }
+
+    fn add_pause(&self, now: Instant, pause: Duration) {
+        lock(&self.readings).pauses.push_back((now, pause));
+        self.paused_us.fetch_add(pause.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    fn add_cpu_wait(&self, wait: Duration) {
+        self.cpu_wait_us.fetch_add(wait.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    /// The free and total bytes of the member's fullest file system.
+    pub(super) async fn disk_space(&self) -> Option<(u64, u64)> {
+        let directories = self.settings().directories;
+        let query = async {
+            let permit = Arc::clone(&self.disk_query).acquire_owned().await.ok()?;
+            let fullest = move || {
+                let _permit = permit;
+                let disks = directories.iter().filter_map(|directory| rustix::fs::statvfs(directory).ok());
+                let bytes = |blocks: u64, size| blocks.saturating_mul(size);
+                disks
+                    .map(|disk| (bytes(disk.f_bavail, disk.f_frsize), bytes(disk.f_blocks, disk.f_frsize)))
+                    .min()
+            };
+            threads::io().call(fullest).await?
+        };
+        tokio::time::timeout(DISK_TIMEOUT, query).await.ok()?
+    }
+}
+
+#[derive(Default)]
+struct Readings {
+    /// Oldest first.
+    counters: VecDeque<(Instant, Counters)>,
+    /// When the count of leader changes rose, and by how much. The first leader after the start is no change.
+    leader_changes: VecDeque<(Instant, u64)>,
+    /// The same for rises without a new term: etcd's counter also counts a leader that is lost and found again.
+    leader_losses: VecDeque<(Instant, u64)>,
+    /// The term at the last rise.
+    leader_term: u64,
+    slow_watchers_since: Option<Instant>,
+    failures: VecDeque<(Instant, FailureCounts)>,
+    /// When each pause ended, and its length.
+    pauses: VecDeque<(Instant, Duration)>,
+}
+
+impl Readings {
+    fn record(&mut self, now: Instant, counters: Counters, term: u64) {
+        let before = self.counters.back().map_or(0, |(_, last)| last.leader_changes);
+        if counters.leader_changes > before {
+            let rise = counters.leader_changes - before.max(1);
+            let new_terms = if before == 0 { 0 } else { term.saturating_sub(self.leader_term) };
+            self.leader_changes.push_back((now, rise.min(new_terms)));
+            // The term of the first leader is unknown, so what follows it in the same reading counts as neither.
+            if before > 0 {
+                self.leader_losses.push_back((now, rise.saturating_sub(new_terms)));
+            }
+            self.leader_term = term;
+        }
+        self.slow_watchers_since =
+            (counters.slow_watchers > 0).then(|| self.slow_watchers_since.unwrap_or(now));
+        self.counters.push_back((now, counters));
+        self.expire(now);
+    }
+
+    /// Also call it before a report, because an idle member records only rarely.
+    fn expire(&mut self, now: Instant) -> &Readings {
+        self.leader_losses.retain(|(at, _)| now - *at <= LEADER_CHANGE_WINDOW);
+        self.leader_changes.retain(|(at, _)| now - *at <= LEADER_CHANGE_WINDOW);
+        self.failures.retain(|(at, _)| now - *at <= WINDOW);
+        self.pauses.retain(|(at, _)| now - *at <= WINDOW);
+        // The next reading is compared with the last one.
+        let last = self.counters.back().map(|(at, _)| *at);
+        self.counters.retain(|(at, _)| now - *at <= WINDOW || Some(*at) == last);
+        self
+    }
+
+    fn recent(&self, now: Instant, counters: &Counters) -> Option<RecentFacts> {
+        let (start, oldest) = self.counters.front()?;
+        let slow_since = self.slow_watchers_since.filter(|_| counters.slow_watchers > 0);
+        // Between compactions the size rises and falls. Only what exceeds the earlier peaks is growth.
+        let sizes = || self.counters.iter().map(|(_, reading)| reading.quota_used_bytes);
+        let peaks = sizes().zip(sizes().skip(1)).filter(|(size, next)| next < size).map(|(size, _)| size);
+        let baseline = peaks.fold(oldest.quota_used_bytes, u64::max);
+        Some(RecentFacts {
+            growth_bytes: counters.quota_used_bytes.cast_signed() - baseline.cast_signed(),
+            leader_changes: self.leader_changes.iter().map(|(_, count)| count).sum(),
+            slow_watchers_ms: slow_since.map_or(0, |since| (now - since).as_millis() as u64),
+            ..counters.since(oldest, now - *start)
+        })
+    }
+}
+
+impl Member {
+    /// Reads the counters every second, or less often while the member is idle, until it stops. Also advances the record.
+    pub(crate) fn start_health_history(self: &Arc<Self>, config: &Config) {
+        let peer_urls = config.cluster.peer_urls.iter();
+        self.health.history.settings.get_or_init(|| HealthSettings {
+            directories: config.storage.wal_dir.iter().chain([&config.storage.data_dir]).cloned().collect(),
+            details: fixed_details(config),
+            started: Some(self.now()),
+            advertised_peer_urls: peer_urls.filter(|url| *url != DEFAULT_PEER_URL).cloned().collect(),
+            peers_need_certificates: config.peer_tls.settings.callers.is_some()
+                && config.cluster.listeners.iter().all(|listener| listener.security == Security::Tls),
+            has_auto_compaction: config.auto_compaction != AutoCompaction::Off,
+            backup_max_lag: config.backup.as_ref().map_or(Duration::ZERO, |backup| backup.options.max_lag),
+        });
+        let member = Arc::clone(self);
+        self.tasks.spawn(async move { member.read_counters_regularly().await });
+    }
+
+    /// Never returns.
+    async fn read_counters_regularly(&self) {
+        loop {
+            let counters = self.health_counters();
+            let now = self.now();
+            self.health.history.add_reading(now, counters, self.failure_counts(), self.status.term());
+
+            let is_idle = self.activity().is_idle();
+            self.advance_record(is_idle);
+            if is_idle {
+                // Meanwhile `run/periodic_thread.rs` detects pauses.
+                self.next_poll(Duration::ZERO, IDLE_INTERVAL).await;
+                continue;
+            }
+            while self.elapsed(now) < INTERVAL {
+                let before = self.now();
+                self.sleep(STEP).await;
+                self.record_delay(self.elapsed(before).saturating_sub(STEP));
+                self.advance_record(false);
+            }
+        }
+    }
+
+    /// A sleep has ended `delay` too late. A pause counts as activity, so that short steps measure the next ones.
+    pub(crate) fn record_delay(&self, delay: Duration) {
+        if delay >= STEP {
+            self.health.history.add_pause(self.now(), delay);
+            self.activity().record();
+        } else if delay >= MIN_CPU_WAIT {
+            self.health.history.add_cpu_wait(delay);
+        }
+    }
+
+    /// `None` before the first reading.
+    pub(crate) fn recent_facts(&self) -> Option<RecentFacts> {
+        let counters = self.health_counters();
+        lock(&self.health.history.readings).expire(self.now()).recent(self.now(), &counters)
+    }
+
+    /// All but the rejected connections.
+    pub(crate) fn health_details(&self) -> MemberDetails {
+        let failures = self.failure_counts();
+        let mut readings = lock(&self.health.history.readings);
+        readings.expire(self.now());
+        MemberDetails {
+            member_id: self.member_id(),
+            paused_ms: readings.pauses.iter().map(|(_, pause)| pause.as_millis() as u64).sum(),
+            leader_losses: readings.leader_losses.iter().map(|(_, count)| count).sum(),
+            failed_requests: readings
+                .failures
+                .front()
+                .map(|(_, oldest)| failures.since(oldest))
+                .unwrap_or_default(),
+            ..self.health.settings().details
+        }
+    }
+
+    fn failure_counts(&self) -> FailureCounts {
+        FailureCounts::new(
+            self.metrics().rejected_writes().into_iter().chain(self.metrics().front().failed_calls()),
+        )
+    }
+
+    fn health_counters(&self) -> Counters {
+        let syncs = self.status.wal().map(|wal| wal.sync_latency).unwrap_or_default();
+        let micros = |bound: Option<Duration>| bound.map_or(u64::MAX, |bound| bound.as_micros() as u64);
+        Counters {
+            syncs: syncs.buckets().map(|(bound, count)| (micros(bound), count)).collect(),
+            quota_used_bytes: self.sizes().data_bytes(),
+            revision: self.reader().view().revision().unsigned_abs(),
+            leader_changes: self.status.leader_changes(),
+            rejected_for_memory: self.metrics().refused_for_memory_total.get(),
+            rejected_logins: self.authorizer().passwords.rejected(),
+            slow_watchers: self.hub.counters().lagging.load(Ordering::Relaxed).max(0).unsigned_abs(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_leaves_its_window_without_a_new_reading() {
+        let (now, mut readings) = (Instant::now(), Readings::default());
+        readings.pauses.push_back((now, STEP));
+        assert_eq!([WINDOW, WINDOW + STEP].map(|age| readings.expire(now + age).pauses.len()), [1, 0]);
+    }
+
+    #[test]
+    fn history_that_is_compacted_again_and_again_is_no_growth() {
+        let growth = |size: fn(u64) -> u64| {
+            let (start, mut readings) = (Instant::now(), Readings::default());
+            let reading = |second: u64| Counters { quota_used_bytes: size(second), ..Counters::default() };
+            (0..=19)
+                .for_each(|second| readings.record(start + Duration::from_secs(second), reading(second), 1));
+            readings.recent(start + Duration::from_secs(19), &reading(19)).unwrap().growth_bytes
+        };
+        assert_eq!([growth(|second| second), growth(|second| second % 10)], [19, 0]);
+    }
+
+    #[test]
+    fn troubles_leave_their_windows() {
+        let (start, mut readings) = (Instant::now(), Readings::default());
+        let mut at = |second: u64| {
+            let counters = Counters {
+                leader_changes: second.min(5),
+                rejected_logins: second.min(10),
+                slow_watchers: u64::from(second < 50 && second != 3),
+                ..Counters::default()
+            };
+            let now = start + Duration::from_secs(second);
+            readings.record(now, counters.clone(), second);
+            let recent = readings.recent(now, &counters).unwrap();
+            (recent.leader_changes, recent.rejected_logins, recent.slow_watchers_ms)
+        };
+        let all: Vec<_> = (0..=306).map(&mut at).collect();
+        assert_eq!(
+            [all[1], all[10], all[40], all[306]],
+            [(0, 1, 1000), (4, 10, 6000), (4, 0, 36_000), (0, 0, 0)]
+        );
+    }
+}

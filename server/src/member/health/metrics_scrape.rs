@@ -1,0 +1,226 @@
+//! Metrics that are sampled at each scrape.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+
+use threads::lock;
+
+use crate::Member;
+use crate::config::FeatureGate;
+use crate::metrics::{
+    count_ending_threads, init_for_member, init_for_peer, render_limits, render_stages, render_wal_sync,
+};
+
+impl Member {
+    /// Registers the callbacks that sample the member's state at each scrape.
+    pub(crate) fn connect_metrics(&self, gates: &[FeatureGate]) {
+        let metrics = self.metrics();
+        let id = format!("{:x}", self.member_id());
+        metrics.server_id.with_label_values(&[&id]).set(1);
+        init_for_member(metrics, &id);
+        metrics.server_quota_backend_bytes.set(self.quota().bytes());
+        self.show_membership(id);
+        for cause in diagnosis::Overload::ALL {
+            metrics.private.writes_delayed_total.with_label_values(&[cause.label()]);
+            metrics.private.writes_rejected_total.with_label_values(&[cause.label()]);
+        }
+        for gate in gates {
+            let labels = [gate.name, gate.stage];
+            metrics.server_feature_enabled.with_label_values(&labels).set(gate.enabled.into());
+        }
+
+        self.show_log_syncs();
+        self.show_stages();
+        self.show_budget();
+        self.show_device_reads();
+        self.show_limits();
+        self.show_raft();
+        self.show_store();
+        self.show_auth();
+        self.show_watchers();
+        self.show_log();
+    }
+
+    fn show_log_syncs(&self) {
+        let status = self.status.clone();
+        self.metrics().on_render(move |text| {
+            if let Some(wal) = status.wal() {
+                render_wal_sync(&wal.sync_latency, text);
+            }
+        });
+    }
+
+    fn show_stages(&self) {
+        count_ending_threads();
+        let status = self.status.clone();
+        self.metrics().on_render(move |text| render_stages(&status.stage_cpu_times(), text));
+    }
+
+    fn show_limits(&self) {
+        let limiter = Arc::clone(&self.limiter);
+        let clock = Arc::clone(self.clock());
+        self.metrics().on_render(move |text| render_limits(&limiter.list(clock()), text));
+    }
+
+    fn show_raft(&self) {
+        let metrics = self.metrics();
+        let status = self.status.clone();
+        let dropped = metrics.private.peer_messages_dropped_total.clone();
+        let resent = metrics.private.proposals_resent_total.clone();
+        metrics.on_scrape(move |families| {
+            families.server_has_leader.set(i64::from(status.leader() != 0));
+            families.server_is_leader.set(i64::from(status.is_leader()));
+            families.server_is_learner.set(i64::from(status.is_learner()));
+            families.server_proposals_committed_total.set(signed(status.commit()));
+            families.server_proposals_applied_total.set(signed(status.applied()));
+            families.server_proposals_pending.set(signed(status.proposals_pending()));
+            advance_counter(&families.server_proposals_failed_total, status.proposals_failed());
+            advance_counter(&families.server_leader_changes_seen_total, status.leader_changes());
+            advance_counter(&families.server_heartbeat_send_failures_total, status.late_heartbeats());
+            advance_counter(&families.loop_turns_total, status.inline_iterations());
+            advance_counter(&dropped, status.messages_dropped());
+            advance_counter(&resent, status.proposals_resent());
+        });
+    }
+
+    fn show_store(&self) {
+        let metrics = self.metrics();
+        let reader = self.reader().clone();
+        let sizes = Arc::clone(self.sizes());
+        let quota_used_bytes = metrics.private.quota_used_bytes.clone();
+        let compressed_bytes = metrics.private.db_compressed_bytes.clone();
+        let stored_file_bytes = metrics.private.db_file_bytes.clone();
+        let stored_in_use_bytes = metrics.private.db_in_use_bytes.clone();
+        metrics.on_scrape(move |families| {
+            let (file_bytes, in_use_bytes) = sizes.uncompressed_file_and_in_use_bytes();
+            families.mvcc_db_total_size_in_bytes.set(signed(file_bytes));
+            families.mvcc_db_total_size_in_use_in_bytes.set(signed(in_use_bytes));
+            stored_file_bytes.set(signed(sizes.file_bytes()));
+            stored_in_use_bytes.set(signed(sizes.in_use_bytes()));
+            quota_used_bytes.set(signed(sizes.data_bytes()));
+            compressed_bytes.set(signed(sizes.compressed_bytes()));
+
+            let view = reader.view();
+            families.debugging_mvcc_current_revision.set(view.revision());
+            families.debugging_mvcc_compact_revision.set(view.compact_revision());
+            if let Ok(keys) = view.count(&engine::KeyRange::all(), 0) {
+                families.debugging_mvcc_keys_total.set(signed(keys));
+            }
+        });
+    }
+
+    fn show_auth(&self) {
+        let authorizer = Arc::clone(self.authorizer());
+        self.metrics().on_scrape(move |families| {
+            families.debugging_auth_revision.set(signed(authorizer.policy().revision));
+            advance_counter(&families.passwords_compared_total, authorizer.passwords.compared());
+            advance_counter(&families.logins_refused_total, authorizer.passwords.rejected());
+        });
+    }
+
+    fn show_watchers(&self) {
+        let hub = Arc::clone(&self.hub);
+        self.metrics().on_scrape(move |families| {
+            let watch = hub.counters();
+            families.debugging_mvcc_watch_stream_total.set(watch.streams.load(Ordering::Relaxed));
+            families.debugging_mvcc_watcher_total.set(watch.watchers.load(Ordering::Relaxed));
+            families.debugging_mvcc_slow_watcher_total.set(watch.lagging.load(Ordering::Relaxed));
+            advance_counter(&families.debugging_mvcc_events_total, watch.events.load(Ordering::Relaxed));
+        });
+    }
+
+    fn show_log(&self) {
+        let status = self.status.clone();
+        let log_disk = self.health.log_disk.clone();
+        let syncs_seen = Mutex::new(Vec::new());
+        self.metrics().on_scrape(move |families| {
+            families.disk_stall_seconds.set(log_disk.stall_duration().as_secs_f64());
+            if let Some(wal) = status.wal() {
+                families.disk_wal_write_bytes_total.set(signed(wal.bytes));
+                // The method changes if the file system starts to reject it.
+                families.wal_sync_method.reset();
+                families.wal_sync_method.with_label_values(&[wal.chosen.method.name()]).set(1);
+                let mut seen = lock(&syncs_seen);
+                observe_new_samples(&wal.sync_latency, &mut seen, |seconds| {
+                    families.disk_wal_fsync_duration_seconds.observe(seconds);
+                    // One call writes and syncs, so both of etcd's histograms get the same samples.
+                    families.disk_wal_write_duration_seconds.observe(seconds);
+                });
+            }
+        });
+    }
+
+    fn show_device_reads(&self) {
+        let families = &self.metrics().private;
+        let counters = [families.db_device_reads_total.clone(), families.db_device_read_bytes_total.clone()];
+        let reader = self.reader().clone();
+        let seen = Mutex::new([0; 2]);
+        self.metrics().on_scrape(move |_| {
+            let mut seen = lock(&seen);
+            let totals: [u64; 2] = reader.view().device_reads().into();
+            for ((counter, total), seen) in counters.iter().zip(totals).zip(&mut *seen) {
+                // The store of a snapshot counts from zero.
+                counter.inc_by(total.checked_sub(*seen).unwrap_or(total));
+                *seen = total;
+            }
+        });
+    }
+
+    fn show_budget(&self) {
+        let budget = Arc::clone(self.budget());
+        let families = &self.metrics().private;
+        families.response_memory_limit_bytes.set(signed(budget.limit()));
+        let used = families.response_memory_used_bytes.clone();
+        let waiting = families.response_memory_waiting.clone();
+        self.metrics().on_scrape(move |_| {
+            used.set(signed(budget.used_bytes()));
+            waiting.set(signed(budget.waiting()));
+        });
+    }
+
+    /// Keeps the cluster version and the known peers up to date.
+    fn show_membership(&self, own: String) {
+        let metrics = Arc::clone(self.metrics());
+        let own_id = self.member_id();
+        self.members().on_change(move |membership| {
+            if let Some(version) = &membership.cluster_version {
+                metrics.set_cluster_version(version);
+            }
+            let known = |id: u64| metrics.network_known_peers.with_label_values(&[&own, &format!("{id:x}")]);
+            for member in &membership.members {
+                known(member.id).set(1);
+            }
+            for id in &membership.removed {
+                known(*id).set(0);
+            }
+            for peer in membership.others(own_id) {
+                init_for_peer(&metrics, &format!("{:x}", peer.id));
+            }
+        });
+    }
+}
+
+/// The value of a gauge.
+fn signed(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}
+
+/// Observes the samples that a histogram of the log gained since the last scrape, at its bucket resolution.
+fn observe_new_samples(latencies: &wal::Histogram, seen: &mut Vec<u64>, mut observe: impl FnMut(f64)) {
+    let longest = latencies.max();
+    for (at, (bound, count)) in latencies.buckets().enumerate() {
+        if seen.len() <= at {
+            seen.push(0);
+        }
+        let seconds = bound.unwrap_or(longest).as_secs_f64();
+        for _ in seen[at]..count {
+            observe(seconds);
+        }
+        seen[at] = count;
+    }
+}
+
+/// Advances a counter to a total that is kept elsewhere.
+pub(crate) fn advance_counter(counter: &prometheus::IntCounter, total: u64) {
+    counter.inc_by(total.saturating_sub(counter.get()));
+}

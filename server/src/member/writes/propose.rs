@@ -1,0 +1,244 @@
+//! The write path: a request becomes a raft proposal, on the leader and on a follower alike.
+//!
+//! ```text
+//!   services        validate and authorize the request
+//!   here            wrap it in an `InternalRaftRequest`, wait for room (`write_bounds.rs`), queue it with a
+//!                   `Waiter`, together with the others of its event loop (`loop_batches.rs`)
+//!   replication     the leader appends it to the log. A follower keeps the waiter under the proposal id and
+//!                   forwards the proposal as a raft message (`crate::transport`)
+//!   apply           every member applies the committed entry. The member that has the waiter responds
+//! ```
+//!
+//! The forwarding is in `replication/src/raft_core/forward.rs`.
+
+use std::time::Duration;
+
+use bytes::{Buf, BufMut};
+use diagnosis::Overload;
+use front::grpc::{self, Call, CallId, Metadata, Outcome, Status, Timeout};
+use prost::Message;
+use replication::{Proposer, RejectReason, Rejected, SpaceEffect};
+use spans::Span;
+use state::apply::rejection;
+use state::kv::{Operation, Proposal};
+
+use super::write_bounds::Class;
+use crate::Member;
+use crate::apply::{InternalProposal, InternalTicket, Ticket, Waiter};
+use crate::auth::Caller;
+use crate::member::NOT_PROPOSED;
+use crate::metrics;
+
+impl Member {
+    pub(crate) fn propose(
+        &self,
+        call: Call<'_>,
+        caller: &Caller,
+        operation: Operation,
+        request: &[u8],
+    ) -> Outcome {
+        self.propose_with_space_effect(&call, caller, operation, request, operation.space_effect())
+    }
+
+    /// Like `propose`, for a request whose effect on disk space depends on its contents.
+    #[inline]
+    pub(crate) fn propose_with_space_effect(
+        &self,
+        call: &Call<'_>,
+        caller: &Caller,
+        operation: Operation,
+        request: &[u8],
+        space_effect: SpaceEffect,
+    ) -> Outcome {
+        let waiter = Waiter { ticket: Ticket::Call(call.id), kind: operation.kind(), since: call.now };
+        // The event loop of a single client has no other call to serve, so it may run the write itself.
+        // A request that frees space triggers maintenance, which must not run on an event loop. Nor must a write that may
+        // wait for a read from the device.
+        let may_run_inline =
+            call.is_single_client() && space_effect == SpaceEffect::Needs && !self.reader().is_cold();
+        let metadata = Some(call.metadata);
+        let write = ClientWrite { operation, request, space_effect, metadata, may_run_inline };
+        match self.submit(waiter, caller, write) {
+            Ok(limit) => Outcome::Pending(Timeout { limit, late: grpc::TIMEOUT }),
+            Err(status) => status.into(),
+        }
+    }
+
+    /// Proposes the request of a call that is already pending. Errors are sent to the caller.
+    pub(crate) fn propose_deferred(
+        &self,
+        waiter: Waiter,
+        caller: &Caller,
+        operation: Operation,
+        request: &[u8],
+    ) {
+        let space_effect = operation.space_effect();
+        let write = ClientWrite { operation, request, space_effect, metadata: None, may_run_inline: false };
+        if let Err(status) = self.submit(waiter, caller, write)
+            && let Some(id) = waiter.ticket.caller()
+        {
+            self.completions().complete(id, Err(status));
+        }
+    }
+
+    /// Queues the write for raft, or lets it wait for room. Returns the call's timeout. Runs on its event loop.
+    fn submit(&self, waiter: Waiter, caller: &Caller, write: ClientWrite<'_>) -> Result<Duration, Status> {
+        let ClientWrite { operation, request, space_effect, metadata, may_run_inline } = write;
+        if self.unavailable().is_some() {
+            return Err(NOT_PROPOSED);
+        }
+
+        let writes = &self.writes;
+        let id = waiter.call();
+        let mut batch = if may_run_inline { None } else { writes.batches.open(id.loop_id()) };
+        let proposal_id = match &mut batch {
+            Some(batch) => writes.batches.next_id(batch, &writes.ids),
+            None => writes.ids.next(),
+        };
+        let proposal = Proposal::wrap(caller.header(proposal_id), operation, request);
+        if proposal.remaining() > self.limits.max_request_bytes {
+            // etcd's metrics count an oversized request as a success.
+            self.record_rejection(&waiter, true);
+            return Err(grpc::REQUEST_TOO_LARGE);
+        }
+        if let Some(work) = metadata.and_then(Metadata::span).and_then(Span::operation) {
+            work.event("Send raft proposal", self.now());
+            self.metrics().traced.add(id, work.clone());
+        }
+
+        let deadline = metadata.and_then(Metadata::deadline);
+        let class = Class::of(&waiter, space_effect, request.len());
+        let cause = if writes.waiting.has_any(class) {
+            // The writes of one class keep their order, so this one waits even if there is room now.
+            None
+        } else if let Err(cause) = writes.bounds.admit(class, self.status.apply_backlog(), self.memory()) {
+            Some(cause)
+        } else {
+            let proposed = match &mut batch {
+                Some(batch) => self.propose_in(batch, proposal, waiter, space_effect, deadline),
+                None => writes.proposer.try_propose(proposal, waiter, space_effect, !may_run_inline),
+            };
+            match proposed.map_err(|rejected| rejected.why) {
+                Ok(()) => return Ok(self.limits.request_timeout),
+                Err(RejectReason::TooMany) => Some(Overload::Log),
+                Err(why) => return Err(self.not_proposed(&waiter, rejection(why))),
+            }
+        };
+
+        // The earlier writes of the batch stay ahead of this one.
+        drop(batch);
+        self.flush_batch(id.loop_id());
+
+        // The request is only borrowed, so a write that waits needs a copy.
+        let proposal = Proposal::wrap(caller.header(proposal_id), operation, request);
+        let mut copy = Vec::with_capacity(proposal.remaining());
+        copy.put(proposal);
+        let wait = self.wait_for_room(waiter, class, copy, deadline, cause)?;
+        Ok(wait + self.limits.request_timeout)
+    }
+
+    /// The call's client has left. Cancels its task, and its proposal unless raft already has it.
+    pub(crate) fn abandon(&self, call: CallId) {
+        self.tasks.cancel(call);
+        if self.writes.waiting.cancel(call) {
+            self.metrics().traced.take(call);
+            return;
+        }
+        // The only member never waits for a leader, so its queue counts as proposed.
+        if !self.can_read_locally() {
+            self.writes.proposer.cancel(call.to_bits());
+        }
+    }
+
+    /// Ends the span and the metrics of a write that does not reach raft's queue. Call it on its event loop.
+    #[cold]
+    pub(super) fn not_proposed(&self, waiter: &Waiter, status: Status) -> Status {
+        self.metrics().traced.take(waiter.call());
+        self.record_rejection(waiter, false);
+        status
+    }
+
+    #[cold]
+    fn record_rejection(&self, waiter: &Waiter, success: bool) {
+        let cells = self.metrics().of_loop(waiter.call().loop_id());
+        cells.request(waiter.kind, success, self.elapsed(waiter.since), 1);
+    }
+
+    /// Proposes a request of the member itself, and waits until its effect is published. With a `term`, the proposal
+    /// enters the log only if this member is leader in that term.
+    pub(crate) async fn propose_and_wait(
+        &self,
+        operation: Operation,
+        request: &impl Message,
+        term: Option<u64>,
+    ) -> Result<(), Status> {
+        let request = request.encode_to_vec();
+        let caller = self.authorizer().internal_caller();
+        let space_effect = operation.space_effect();
+        let propose = |id, waiter| {
+            let proposal = Proposal::wrap(caller.header(id), operation, &request);
+            match term {
+                Some(term) => self.writes.proposer.propose_in_term(proposal, waiter, space_effect, term),
+                None => self.writes.proposer.propose(proposal, waiter, space_effect),
+            }
+        };
+        self.wait_for_proposal(operation.kind(), propose).await
+    }
+
+    pub(crate) async fn wait_for_proposal(
+        &self,
+        kind: metrics::Request,
+        propose: impl FnOnce(u64, Waiter) -> Result<(), Rejected<Waiter>>,
+    ) -> Result<(), Status> {
+        if self.unavailable().is_some() {
+            return Err(NOT_PROPOSED);
+        }
+        let id = self.writes.ids.next();
+        let result = self.notifier().expect(id);
+        let waiter = Waiter {
+            ticket: InternalTicket(InternalProposal::Awaited(id)),
+            kind,
+            since: self.lessor().now(),
+        };
+        if let Err(rejected) = propose(id, waiter) {
+            self.metrics().proposal_rejected(rejected.why, self.now());
+            self.notifier().complete(id, Err(rejection(rejected.why)));
+        }
+        let mut guard =
+            CancelOnDrop { proposer: &self.writes.proposer, caller_id: waiter.ticket.caller_id() };
+        let result = result.await.unwrap_or(Err(grpc::STOPPED));
+        guard.caller_id = None;
+        result
+    }
+
+    /// The waiter for a proposal that this member makes itself.
+    pub(crate) fn waiter(&self, ticket: Ticket, operation: Operation) -> Waiter {
+        Waiter { ticket, kind: operation.kind(), since: self.lessor().now() }
+    }
+}
+
+/// Cancels the proposal of a task that has timed out or was canceled.
+struct CancelOnDrop<'p> {
+    proposer: &'p Proposer<Waiter>,
+    caller_id: Option<u128>,
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(caller_id) = self.caller_id {
+            self.proposer.cancel(caller_id);
+        }
+    }
+}
+
+/// A client's request that is about to become a proposal.
+#[derive(Clone, Copy)]
+struct ClientWrite<'r> {
+    operation: Operation,
+    request: &'r [u8],
+    space_effect: SpaceEffect,
+    /// `None` if the call is already pending.
+    metadata: Option<&'r Metadata>,
+    /// Whether the event loop may run the write itself, instead of waking raft's thread.
+    may_run_inline: bool,
+}
