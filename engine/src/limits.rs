@@ -6,6 +6,7 @@ pub(crate) const PAGE_BYTES: usize = 4096;
 pub(crate) const HUGE_PAGE_BYTES: u64 = 2 << 20;
 /// Opaque bytes of the tree's user in the meta page.
 pub(crate) const USER_META_BYTES: usize = 256;
+/// Longest key in the tree. MVCC stores longer keys under a prefix and a label.
 pub(crate) const MAX_KEY_BYTES: usize = 1800;
 /// Longest value: larger than any request the server admits.
 pub(crate) const MAX_VALUE_BYTES: usize = 64 << 20;
@@ -20,6 +21,7 @@ pub(crate) const MAX_PAGES: u64 = 1 << 31;
 pub(crate) const MERGE_BELOW_BYTES: usize = PAGE_BYTES / 4;
 /// A merged page keeps at least this many bytes free, so that the next put does not split it again.
 pub(crate) const MERGE_SLACK_BYTES: usize = PAGE_BYTES / 8;
+/// The largest chunk of a background write.
 pub(crate) const WRITE_BYTES: usize = 256 << 10;
 /// An extent of records has at least this many bytes before it is closed, unless a checkpoint closes it.
 pub(crate) const EXTENT_MIN_BYTES: usize = 16 << 10;

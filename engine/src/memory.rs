@@ -30,21 +30,26 @@ pub(crate) fn last_process_memory() -> u64 {
 fn limit(root: &Path) -> Option<u64> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
     let mounted = root.join("sys/fs/cgroup");
-    groups
-        .lines()
-        .filter_map(|line| {
-            let (_, group) = line.split_once(':')?;
-            let (controllers, path) = group.split_once(':')?;
-            let path = path.trim_start_matches('/');
-            if controllers.is_empty() {
-                // Above `memory.high` the kernel throttles the process, and the member misses its timeouts.
-                let limits = ["memory.max", "memory.high"].map(|file| min_limit(&mounted, path, file));
-                return limits.into_iter().flatten().min();
-            }
-            let memory = controllers.split(',').any(|controller| controller == "memory");
-            memory.then(|| min_limit(&mounted.join("memory"), path, "memory.limit_in_bytes")).flatten()
-        })
-        .min()
+    groups.lines().filter_map(|line| limit_of_group(&mounted, line)).min()
+}
+
+/// The limit of one line of `/proc/self/cgroup`, which has the form `id:controllers:path`.
+fn limit_of_group(mounted: &Path, line: &str) -> Option<u64> {
+    let (_id, group) = line.split_once(':')?;
+    let (controllers, path) = group.split_once(':')?;
+    let path = path.trim_start_matches('/');
+
+    // Only version 2 of cgroups names no controllers.
+    if controllers.is_empty() {
+        let max = min_limit(mounted, path, "memory.max");
+        // Above `memory.high` the kernel throttles the process, and the member misses its timeouts.
+        let high = min_limit(mounted, path, "memory.high");
+        return [max, high].into_iter().flatten().min();
+    }
+    if !controllers.split(',').any(|controller| controller == "memory") {
+        return None;
+    }
+    min_limit(&mounted.join("memory"), path, "memory.limit_in_bytes")
 }
 
 /// The lowest value of `file` in the cgroup `path` and its ancestors. In a container the path may be the host's while

@@ -49,5 +49,9 @@ pub(crate) fn on_verification(first: u32, bytes: &[u8]) {
 
 fn record(first: u32, pages: PageCounts) {
     // A read in the destructor of another thread-local may come too late.
-    let _ = READ.try_with(|read| read.borrow_mut().as_mut().map(|read| *read.entry(first).or_insert(pages)));
+    let _ = READ.try_with(|read| {
+        if let Some(read) = read.borrow_mut().as_mut() {
+            read.entry(first).or_insert(pages);
+        }
+    });
 }

@@ -6,17 +6,21 @@ fn has_equal_ends<const N: usize>(a: &[u8], b: &[u8]) -> bool {
     a.first_chunk::<N>() == b.first_chunk::<N>() && a.last_chunk::<N>() == b.last_chunk::<N>()
 }
 
+/// Like `a == b`.
 #[inline(always)]
 pub(crate) fn is_equal(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len()
-        && match a.len() {
-            0 => true,
-            len @ 1..4 => (a[0] == b[0]) & (a[len / 2] == b[len / 2]) & (a[len - 1] == b[len - 1]),
-            4..8 => has_equal_ends::<4>(a, b),
-            8..=16 => has_equal_ends::<8>(a, b),
-            17..=32 => has_equal_ends::<16>(a, b),
-            _ => a == b,
-        }
+    if a.len() != b.len() {
+        return false;
+    }
+    match a.len() {
+        0 => true,
+        // The first, the middle and the last byte are all bytes of such a slice.
+        len @ 1..4 => (a[0] == b[0]) & (a[len / 2] == b[len / 2]) & (a[len - 1] == b[len - 1]),
+        4..8 => has_equal_ends::<4>(a, b),
+        8..=16 => has_equal_ends::<8>(a, b),
+        17..=32 => has_equal_ends::<16>(a, b),
+        _ => a == b,
+    }
 }
 
 #[inline(always)]
@@ -31,7 +35,11 @@ pub(crate) fn copy_short(from: &[u8], into: &mut [u8]) {
     assert!(from.len() == into.len());
     match from.len() {
         0 => {}
-        len @ 1..4 => [into[0], into[len / 2], into[len - 1]] = [from[0], from[len / 2], from[len - 1]],
+        len @ 1..4 => {
+            into[0] = from[0];
+            into[len / 2] = from[len / 2];
+            into[len - 1] = from[len - 1];
+        }
         4..8 => copy_ends::<4>(from, into),
         8..16 => copy_ends::<8>(from, into),
         16..=32 => copy_ends::<16>(from, into),
@@ -39,6 +47,7 @@ pub(crate) fn copy_short(from: &[u8], into: &mut [u8]) {
     }
 }
 
+/// Copies the first and the last `N` bytes, which may overlap.
 #[inline(always)]
 fn copy_ends<const N: usize>(from: &[u8], into: &mut [u8]) {
     let last = from.len() - N;

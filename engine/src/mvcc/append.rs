@@ -2,9 +2,9 @@
 
 use mutants::fault;
 
-use super::layout::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, HEAD_BYTES, Length, Location};
+use super::inconsistencies::{inconsistent, malformed_extent};
+use super::layout::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES, Length, Location};
 use super::layout::record::NewRecord;
-use super::read::contents::inconsistent;
 use super::read::records;
 use super::{Revision, Store};
 use crate::btree::CopyingCursor;
@@ -22,7 +22,9 @@ const TAIL_PAGES: usize =
 pub(crate) struct Tail {
     pub(crate) first: Revision,
     last: Revision,
+    /// The number of records.
     count: usize,
+    /// The bytes of the records, without the directory.
     bytes: usize,
 }
 
@@ -44,34 +46,44 @@ impl Store {
         record: &NewRecord<'_>,
     ) -> Result<Location, Error> {
         let bytes = record.len();
+        // Deletions continue on a full disk, so their extents must fit into single free pages there.
         let length = if record.is_tombstone() { self.extent_length() } else { Length::Normal };
-        if !self.tail.as_ref().is_some_and(|tail| tail.accepts(revision, bytes, length)) {
+        let is_accepted = self.tail.as_ref().is_some_and(|tail| tail.accepts(revision, bytes, length));
+        if !is_accepted {
             self.close_tail()?;
             self.tail = Some(self.open_tail(revision, bytes, length)?);
         }
+
         let tail = self.tail.as_mut().expect("an extent is open");
         let entry =
             extent::dir_entry(tail.first, revision, tail.bytes).expect("the extent accepts the record");
         self.tree.extend_open(record.parts(), &entry.to_le_bytes())?;
+
         let offset = u16::try_from(tail.bytes).expect("the offset fits a directory entry");
         let len = u32::try_from(bytes).expect("records are below 4 GiB");
         tail.count += 1;
         tail.bytes += bytes;
         tail.last = revision;
+        self.count_appended_record(bytes);
+        Ok(Location { offset, len })
+    }
+
+    /// Adds a new record of `bytes` bytes to the store's totals.
+    #[inline(always)]
+    fn count_appended_record(&mut self, bytes: usize) {
         self.appended += bytes as u64;
         let stored_bytes = (bytes + DIR_ENTRY_BYTES) as u64;
         self.state.history_bytes = self.state.history_bytes.saturating_add(stored_bytes);
         if self.state.compressed {
             self.state.recent.bytes = self.state.recent.bytes.saturating_add(stored_bytes);
         }
-        Ok(Location { offset, len })
     }
 
     /// Puts the open extent into the tree. If it continues a shorter extent, it replaces that one.
     pub(super) fn close_tail(&mut self) -> Result<(), Error> {
         let Some(tail) = self.tail.take() else { return Ok(()) };
         let span = u32::try_from(tail.last.main - tail.first.main).expect("the span fits a directory entry");
-        self.tree.close_open(schema::REVISIONS, &extent::head(tail.count, span))
+        self.tree.close_open(schema::REVISIONS, &extent::header(tail.count, span))
     }
 
     /// Opens an extent for a record: a copy of the last extent if that is small, otherwise a new one.
@@ -80,14 +92,16 @@ impl Store {
         if let Some(tail) = self.continue_last(revision, bytes, length)? {
             return Ok(tail);
         }
-        // Space for the record, two copies of its directory entry, and rounding.
-        let alone = extent::run_bytes(1, bytes) + DIR_ENTRY_BYTES + PAGE_BYTES;
-        let pages =
-            u32::try_from(alone.div_ceil(PAGE_BYTES).max(TAIL_PAGES)).expect("records are below 4 GiB");
-        self.tree.open_at(revision.to_key(), pages, HEAD_BYTES, AS_APPENDED)?;
+        // A large record needs more than `TAIL_PAGES`: itself, two copies of its directory entry, and rounding.
+        let needed_bytes = extent::run_bytes(1, bytes) + DIR_ENTRY_BYTES + PAGE_BYTES;
+        let pages = needed_bytes.div_ceil(PAGE_BYTES).max(TAIL_PAGES);
+        let pages = u32::try_from(pages).expect("records are below 4 GiB");
+        self.tree.open_at(revision.to_key(), pages, EXTENT_HEADER_BYTES, AS_APPENDED)?;
         Ok(Tail { first: revision, last: revision, count: 0, bytes: 0 })
     }
 
+    /// Opens a copy of the last extent, if that is small and can take the record. Every checkpoint closes the open
+    /// extent, so a light load would otherwise leave many small extents.
     fn continue_last(
         &mut self,
         revision: Revision,
@@ -96,35 +110,41 @@ impl Store {
     ) -> Result<Option<Tail>, Error> {
         let bucket = self.tree.bucket(schema::REVISIONS);
         let Some(found) = bucket.floor(revision.to_number())? else { return Ok(None) };
-        if found.value().len() >= if length == Length::Short { PAGE_BYTES } else { EXTENT_MIN_BYTES } {
+        let enough_bytes = match length {
+            Length::Normal => EXTENT_MIN_BYTES,
+            Length::Short => PAGE_BYTES,
+        };
+        if found.value().len() >= enough_bytes {
             return Ok(None);
         }
+
+        // These bytes are stored again under a new checksum, so they come from a verified copy.
         let first = records::first_of(found)?;
         let weight = found.weight();
         let mut copy = CopyingCursor::new(bucket);
         copy.seek(&first.to_key())?;
         copy.load()?;
         let extent = records::parse_extent(first, copy.value())?;
-        let malformed = || inconsistent(format_args!("the extent of {first:?} is malformed"));
-        let last = extent.last().ok_or_else(malformed)?;
+        let last = extent.last().ok_or_else(|| malformed_extent(first))?;
         if last >= revision {
             return Err(inconsistent(format_args!("{revision:?} is not after the last record {last:?}")));
         }
-        let (records, directory) = extent.parts();
-        let tail = Tail { first, last, count: extent.len(), bytes: records.len() };
+
+        let tail = Tail { first, last, count: extent.len(), bytes: extent.encoded_records().len() };
         // The extent's entry in `dropped` would not match the longer extent.
-        let known = self.tree.get(schema::DROPPED, &first.to_key())?.is_some();
+        let has_dropped_records = self.tree.get(schema::DROPPED, &first.to_key())?.is_some();
         // A rewrite skips the open extent, whose records would keep their old dictionary.
         let awaits_rewrite = weight != AS_APPENDED && self.is_rewriting_values();
-        if known || awaits_rewrite || !tail.accepts(revision, bytes, length) {
+        if has_dropped_records || awaits_rewrite || !tail.accepts(revision, bytes, length) {
             return Ok(None);
         }
-        let records = records.to_vec();
-        let directory = directory.to_vec();
+
+        let records = extent.encoded_records().to_vec();
+        let directory = extent.encoded_directory().to_vec();
         fault!(EngineFault::ContinuedAsAppended, let weight = AS_APPENDED);
         self.extent_changed(first);
         // The old records keep their offsets, so the extent keeps its weight.
-        self.tree.open_at(first.to_key(), TAIL_PAGES as u32, HEAD_BYTES, weight)?;
+        self.tree.open_at(first.to_key(), TAIL_PAGES as u32, EXTENT_HEADER_BYTES, weight)?;
         self.tree.extend_open([&records], &directory)?;
         Ok(Some(tail))
     }

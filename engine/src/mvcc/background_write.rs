@@ -3,7 +3,7 @@
 use threads::CoreCount;
 
 use super::compression::{Job, JobDone};
-use super::store::{Checkpoint, CheckpointDone, Store};
+use super::{Checkpoint, CheckpointDone, Store};
 use crate::btree;
 use crate::error::Error;
 use crate::schema::{self, Bucket};
@@ -52,11 +52,13 @@ impl BackgroundWrite {
     pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<BackgroundWriteDone, Error> {
         match self {
             BackgroundWrite::Checkpoint(checkpoint) => {
-                checkpoint.run(pace).map(|done| BackgroundWriteDone::Checkpoint(Box::new(done)))
+                let done = checkpoint.run(pace)?;
+                Ok(BackgroundWriteDone::Checkpoint(Box::new(done)))
             }
             BackgroundWrite::Extents(extents) => match extents.run(pace) {
+                Ok(done) => Ok(BackgroundWriteDone::Extents(done)),
                 Err(error) if error.is_lack_of_space() => Ok(BackgroundWriteDone::NoRoom),
-                done => done.map(BackgroundWriteDone::Extents),
+                Err(error) => Err(error),
             },
         }
     }
@@ -93,10 +95,15 @@ impl ExtentWrite {
     /// Writes the extents and reads them back. The next checkpoint makes them durable. Errors are as in
     /// [`Checkpoint::run`].
     pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<ExtentWriteDone, Error> {
+        let mut done = ExtentWriteDone { early: None, compression: None };
         // Compression is first, because its view should be short-lived, and its failure must return the free pages.
-        let compression = self.compression.map(|job| job.run(pace)).transpose()?.map(Box::new);
-        let early = self.early.map(|early| early.run(pace)).transpose()?.map(Box::new);
-        Ok(ExtentWriteDone { early, compression })
+        if let Some(job) = self.compression {
+            done.compression = Some(Box::new(job.run(pace)?));
+        }
+        if let Some(early) = self.early {
+            done.early = Some(Box::new(early.run(pace)?));
+        }
+        Ok(done)
     }
 }
 
@@ -120,15 +127,21 @@ impl Store {
         if self.tree.has_background_write() {
             return None;
         }
-        let waiting = self.compressor.waiting_from().map(|from| from.to_key());
-        // A dictionary grows, so only checkpoints write it.
-        let is_held = |bucket: Bucket, key: &[u8]| match bucket {
-            schema::REVISIONS => waiting.is_some_and(|from| *key >= from[..]),
-            _ => bucket == schema::DICTIONARIES,
+
+        let waiting_from = self.compressor.waiting_from().map(|from| from.to_key());
+        let stays_in_memory = |bucket: Bucket, key: &[u8]| match bucket {
+            // Compression is about to replace these extents, so writing them would be wasted.
+            schema::REVISIONS => waiting_from.is_some_and(|from| *key >= from[..]),
+            // A dictionary grows, so only checkpoints write it.
+            schema::DICTIONARIES => true,
+            _ => false,
         };
-        let early = self.tree.begin_early_except(bytes, is_held).map(Box::new);
+        let early = self.tree.begin_early_except(bytes, stays_in_memory).map(Box::new);
         let compression = self.begin_compression(bytes).map(Box::new);
-        (early.is_some() || compression.is_some()).then_some(ExtentWrite { early, compression })
+        if early.is_none() && compression.is_none() {
+            return None;
+        }
+        Some(ExtentWrite { early, compression })
     }
 
     /// The bytes of all records since the store was opened.
@@ -153,7 +166,12 @@ impl Store {
 
     /// Points the store at the written extents. Their memory is freed after the next [`Store::publish`].
     pub fn end_extents(&mut self, done: ExtentWriteDone) -> Result<(), Error> {
-        done.early.map_or(Ok(()), |early| self.tree.end_early(*early))?;
-        done.compression.map_or(Ok(()), |job| self.end_compression(*job))
+        if let Some(early) = done.early {
+            self.tree.end_early(*early)?;
+        }
+        if let Some(job) = done.compression {
+            self.end_compression(*job)?;
+        }
+        Ok(())
     }
 }

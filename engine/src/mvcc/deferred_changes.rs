@@ -1,14 +1,19 @@
 //! Watch events that are read from the MVCC history after their batch is published, and only if there are watchers.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
+use super::inconsistencies::inconsistent;
 use super::layout::varint;
-use super::read::contents::inconsistent;
 use super::{Change, ChangeKind, Head, Revision, Store, View};
 use crate::error::Error;
 
 /// Events share allocations of about this size, because one event that is kept pins its whole allocation.
 const SHARED_BYTES: usize = 64 << 10;
+
+/// The list for the next batch gets the capacity that the last batch needed, up to this many changes.
+const MAX_PREALLOCATED_CHANGES: usize = 1024;
 
 /// What a [`Change`] has besides the bytes of its record.
 #[derive(Clone, Copy, Debug)]
@@ -16,8 +21,7 @@ pub(super) struct ChangeSummary {
     pub(super) revision: Revision,
     pub(super) lease: i64,
     pub(super) prev: Option<Head>,
-    /// The length of the event.
-    pub(super) bytes: usize,
+    pub(super) event_bytes: usize,
 }
 
 /// The changes of a published batch; at least one. It pins the view of that batch.
@@ -37,8 +41,12 @@ impl Store {
     /// The changes since the last call. They must be published, and no slice of a compaction may have dropped them.
     #[doc(hidden)]
     pub fn take_changes(&mut self) -> Option<DeferredChanges> {
-        let summaries = self.deferred.as_mut().filter(|summaries| !summaries.is_empty())?;
-        let summaries = std::mem::replace(summaries, Vec::with_capacity(summaries.len().min(1024)));
+        let deferred = self.deferred.as_mut()?;
+        if deferred.is_empty() {
+            return None;
+        }
+        let capacity = deferred.len().min(MAX_PREALLOCATED_CHANGES);
+        let summaries = std::mem::replace(deferred, Vec::with_capacity(capacity));
         Some(DeferredChanges { view: self.reader.view(), summaries })
     }
 }
@@ -57,24 +65,40 @@ impl DeferredChanges {
         let mut decompressed = Vec::new();
         let mut rest = &self.summaries[..];
         while !rest.is_empty() {
-            let (count, bytes) = next_group(rest);
+            let (group, bytes) = next_group(rest);
+
+            // All events of the group are copied into one allocation.
             let mut events = Vec::with_capacity(bytes);
-            let mut keys = Vec::with_capacity(count);
-            for &ChangeSummary { revision, .. } in &rest[..count] {
-                let change = history.try_next()?.filter(|change| change.revision == revision);
-                let change = change.ok_or_else(|| inconsistent(format_args!("{revision:?} is missing")))?;
+            let mut copied = Vec::with_capacity(group.len());
+            for &ChangeSummary { revision, .. } in group {
+                let change = match history.try_next()? {
+                    Some(change) if change.revision == revision => change,
+                    _ => return Err(inconsistent(format_args!("{revision:?} is missing"))),
+                };
                 let start = events.len();
                 events.extend_from_slice(contents.read_record(change.record, &mut decompressed)?);
-                keys.push((change.kind, change.key.len(), start..events.len()));
+                copied.push(CopiedEvent {
+                    kind: change.kind,
+                    key_len: change.key.len(),
+                    range: start..events.len(),
+                });
             }
+
             let events = Bytes::from(events);
-            changes.extend(rest.iter().zip(keys).map(|(summary, (kind, key_len, range))| {
-                summary.with_event(kind, key_len, events.slice(range))
-            }));
-            rest = &rest[count..];
+            for (summary, event) in group.iter().zip(copied) {
+                changes.push(summary.with_event(event.kind, event.key_len, events.slice(event.range)));
+            }
+            rest = &rest[group.len()..];
         }
         Ok(changes)
     }
+}
+
+/// An event in the allocation of its group.
+struct CopiedEvent {
+    kind: ChangeKind,
+    key_len: usize,
+    range: Range<usize>,
 }
 
 impl ChangeSummary {
@@ -86,15 +110,17 @@ impl ChangeSummary {
     }
 }
 
-/// The number and the bytes of the first events, which share an allocation.
-fn next_group(summaries: &[ChangeSummary]) -> (usize, usize) {
+/// The first changes, whose events share an allocation, and the bytes of these events.
+fn next_group(summaries: &[ChangeSummary]) -> (&[ChangeSummary], usize) {
     let mut count = 1;
-    let mut bytes = summaries[0].bytes;
-    while let Some(next) = summaries.get(count).filter(|next| bytes + next.bytes <= SHARED_BYTES) {
+    let mut bytes = summaries[0].event_bytes;
+    while let Some(next) = summaries.get(count)
+        && bytes + next.event_bytes <= SHARED_BYTES
+    {
         count += 1;
-        bytes += next.bytes;
+        bytes += next.event_bytes;
     }
-    (count, bytes)
+    (&summaries[..count], bytes)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The store: opening, publishing, checkpoints and sizes.
+//! The store: opening, publishing and sizes.
 
 use std::sync::Arc;
 
@@ -9,13 +9,14 @@ use super::append::Tail;
 use super::compaction::read_ahead::ReadAheadWindows;
 use super::compression::{Compressor, Retained};
 use super::deferred_changes::ChangeSummary;
+use super::inconsistencies::{inconsistent, malformed_extent};
 use super::layout::state::State;
-use super::read::contents::{Contents, inconsistent};
+use super::read::contents::Contents;
 use super::read::data_bytes::count_history_bytes;
 use super::read::records;
 use super::read::view::{Reader, View};
 use super::{Applied, Observer, Revision, StoreEvent, SystemBucket, Write};
-use crate::btree::{self, Tree, TreeOptions, Weight};
+use crate::btree::{Tree, TreeOptions, Weight};
 use crate::error::Error;
 use crate::file::File;
 use crate::schema;
@@ -34,23 +35,6 @@ impl Default for Options {
         let TreeOptions { reserve_bytes, grow_bytes, .. } = TreeOptions::default();
         Options { reserve_bytes, grow_bytes }
     }
-}
-
-/// The changes that have accumulated since the last checkpoint.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CheckpointBacklog {
-    /// Bytes of changes in memory that the next checkpoint will write.
-    pub dirty_bytes: usize,
-    /// The part of `dirty_bytes` in closed extents, which [`Store::begin_extents`] can write early.
-    pub whole_bytes: usize,
-    /// Bytes of the file that the next checkpoint frees, unless views pin them.
-    pub replaced_bytes: u64,
-    /// Free bytes in the file. If the next checkpoint needs more, the file must grow. Unreliable during a checkpoint.
-    pub room_bytes: u64,
-    /// Log entries that a restart would replay.
-    pub entries: u64,
-    /// Bytes of the records of these entries, which a replay would hold in memory.
-    pub record_bytes: u64,
 }
 
 /// The result of opening a store, and its current generation.
@@ -84,33 +68,12 @@ pub struct HeldView {
     pub revision: i64,
 }
 
-/// A published state to be written to disk. Call [`Checkpoint::run`] on a background thread. Dropping it aborts it.
-pub struct Checkpoint {
-    tree: btree::Checkpoint,
-    applied: Applied,
-    appended: u64,
-}
-
-/// The result of a checkpoint, for [`Store::swap_begin`].
-pub struct CheckpointDone {
-    tree: btree::CheckpointDone,
-    applied: Applied,
-    appended: u64,
-}
-
-impl Checkpoint {
-    /// Writes the state and makes it durable. `pace` is called with the size of each chunk of at most 256 KiB, and may
-    /// sleep to limit the rate. After [`Error::NoSpace`], or [`Error::Limit`] on the file's size, the checkpoint has no
-    /// effect and another one may be started. Any other error is fatal to the store.
-    pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<CheckpointDone, Error> {
-        let Checkpoint { tree, applied, appended } = self;
-        Ok(CheckpointDone { tree: tree.run(pace)?, applied, appended })
-    }
-}
-
 /// The store's single writer. Readers get their views from [`Store::reader`].
+///
+/// It has no log: a write is durable only after a [`Checkpoint`](super::Checkpoint) that contains it.
 pub struct Store {
     pub(crate) tree: Tree,
+    /// The counters of the working state, published or not.
     pub(crate) state: State,
     /// The open extent.
     pub(super) tail: Option<Tail>,
@@ -118,11 +81,14 @@ pub struct Store {
     pub(super) repack_at: Revision,
     /// How far slices may go if they require read-ahead.
     pub(super) read_ahead: ReadAheadWindows,
-    published: State,
-    durable: Applied,
-    /// Bytes of records appended since the store was opened: in total, and up to the last checkpoint.
+    /// The counters of the newest view.
+    pub(super) published: State,
+    /// The applied index of the last completed checkpoint.
+    pub(super) durable: Applied,
+    /// Bytes of the records that were appended since the store was opened.
     pub(super) appended: u64,
-    durable_appended: u64,
+    /// The part of `appended` that the last completed checkpoint contains.
+    pub(super) durable_appended: u64,
     pub(super) reader: Reader,
     /// The changes since [`Store::take_changes`], if they are deferred.
     pub(super) deferred: Option<Vec<ChangeSummary>>,
@@ -146,9 +112,12 @@ impl Store {
 
         let mut tree = Tree::open(file, options)?;
         let mut state = State::decode(tree.meta())?;
+        // Older releases store zero here.
         if state.history_bytes == 0 {
             state.history_bytes = count_history_bytes(&tree, &state)?;
         }
+
+        // The next write would otherwise get a revision that a stored record already has.
         let newest = newest_revision(&tree)?;
         if newest > state.revision {
             return Err(inconsistent(format_args!(
@@ -162,6 +131,7 @@ impl Store {
             let is_deletion = state.compact == newest && last.try_next()?.is_some_and(|r| r.is_tombstone());
             State { revision: state.revision - i64::from(is_deletion), ..state }
         });
+
         let reader = Reader::new(View::new(tree.publish(), state));
         Ok(Store {
             tree,
@@ -201,8 +171,10 @@ impl Store {
         self.cores = replaced.cores;
         assert!(replaced.deferred.as_ref().is_none_or(Vec::is_empty), "all changes were taken");
         self.deferred = replaced.deferred;
-        let own = std::mem::replace(&mut self.reader, replaced.reader);
-        self.reader.publish(own.view());
+
+        // The readers hold clones of the old handle, so that handle stays and gets the new store's view.
+        let reader_of_other = std::mem::replace(&mut self.reader, replaced.reader);
+        self.reader.publish(reader_of_other.view());
         if let Some(observer) = replaced.observer {
             self.observe(observer);
         }
@@ -231,15 +203,19 @@ impl Store {
         Write::new(self)
     }
 
-    /// Makes all finished writes visible to readers. Call it once per batch.
+    /// Makes all finished writes visible to readers. Call it once per batch. It does not make them durable.
     pub fn publish(&mut self) {
         self.assert_no_partial_write();
         self.retained.clear();
+
+        // The counters enter the tree's view, so that a checkpoint of this view stores them with the matching data.
         let state = self.state;
         fault!(Mutant::IndexStoredLate, let state = State { applied: self.durable, ..state });
         self.tree.set_meta(state.encode());
         self.published = self.state;
-        self.reader.publish(View::new(self.tree.publish(), self.state));
+
+        let txn = self.tree.publish();
+        self.reader.publish(View::new(txn, self.state));
         self.tree.after_publish();
     }
 
@@ -274,82 +250,6 @@ impl Store {
         self.state.applied
     }
 
-    /// How far the log had been applied in the last completed checkpoint.
-    pub fn durable_applied(&self) -> Applied {
-        self.durable
-    }
-
-    /// The changes that a checkpoint would write now.
-    pub fn checkpoint_backlog(&self) -> CheckpointBacklog {
-        CheckpointBacklog {
-            dirty_bytes: self.tree.dirty_bytes(),
-            whole_bytes: self.tree.early_bytes(),
-            replaced_bytes: self.tree.replaced_bytes(),
-            room_bytes: self.tree.free_bytes(),
-            entries: self.state.applied.index.saturating_sub(self.durable.index),
-            record_bytes: self.appended - self.durable_appended,
-        }
-    }
-
-    /// Whether the last completed checkpoint contains every change. False after a failure, with unpublished changes,
-    /// and during a checkpoint.
-    pub fn is_checkpointed(&self) -> bool {
-        self.tail.is_none() && self.state == self.published && self.tree.is_checkpointed()
-    }
-
-    /// Starts a checkpoint of the published state. Returns `None` if one is in progress, nothing has changed, or a
-    /// change is unpublished. In the last case, retry after [`Store::publish`].
-    pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
-        self.assert_no_partial_write();
-        if !self.tree.may_checkpoint() || !self.is_published() {
-            return None;
-        }
-        fault!(EngineFault::TailNotInCheckpoint, self.tail = None);
-        if self.tail.is_some() {
-            // A checkpoint writes only the tree, so close the open extent. An error here poisons the tree.
-            self.close_tail().inspect_err(|_| self.tree.poison()).ok()?;
-            self.publish();
-        }
-        let mut dictionary = None;
-        fault!(EngineFault::DictionaryNotDurable, dictionary = self.truncate_newest_dictionary());
-        let tree = self.tree.begin_checkpoint();
-        fault!(EngineFault::DictionaryNotDurable, self.restore_dictionary(dictionary));
-        let tree = tree?;
-        Some(Checkpoint { tree, applied: self.published.applied, appended: self.appended })
-    }
-
-    /// Completes a checkpoint with the whole swap in one call. The memory of the written pages is freed after the next
-    /// [`Store::publish`], once older views are dropped.
-    pub fn end_checkpoint(&mut self, done: CheckpointDone) -> Result<(), Error> {
-        if !self.tree.has_begun(&done.tree) {
-            return Ok(());
-        }
-        self.durable = done.applied;
-        self.durable_appended = done.appended;
-        self.tree.end_checkpoint(done.tree)
-    }
-
-    /// Completes a checkpoint, which advances [`Store::durable_applied`], and starts its swap. Call
-    /// [`Store::swap_slice`] until it returns false, to free the memory of the written pages. A checkpoint of a
-    /// replaced store is ignored.
-    pub fn swap_begin(&mut self, done: CheckpointDone) {
-        let is_own = self.tree.has_begun(&done.tree);
-        fault!(Mutant::UpkeepOutlivesSnapshot, let is_own = true);
-        if !is_own {
-            return;
-        }
-        self.durable = done.applied;
-        self.durable_appended = done.appended;
-        self.tree.swap_begin(done.tree);
-    }
-
-    /// Swaps references to memory for references to the file, in up to `max_pages` pages. Returns whether work remains.
-    /// Any operation is allowed between two slices, but the next checkpoint starts only after the last one. Publish
-    /// afterwards, because older views pin the memory.
-    pub fn swap_slice(&mut self, max_pages: usize) -> Result<bool, Error> {
-        self.tree.swap_slice(max_pages)
-    }
-
     /// Returns one slice of unused memory to the OS. Returns whether more remains.
     pub fn release_memory(&mut self) -> bool {
         self.tree.release_memory()
@@ -357,8 +257,9 @@ impl Store {
 
     /// Like [`Store::release_memory`], for a store without changes.
     pub(crate) fn release_idle_memory(&mut self) -> bool {
-        // Summaries are much smaller than their extents, so most of these belong to deleted data.
-        self.read_ahead.summaries.clear_if_above(self.tree.in_use_bytes() / 4);
+        // Summaries are much smaller than their extents. Above this size, most of them belong to deleted data.
+        let max_summary_bytes = self.tree.in_use_bytes() / 4;
+        self.read_ahead.summaries.clear_if_above(max_summary_bytes);
         self.tree.release_idle_memory()
     }
 
@@ -442,12 +343,11 @@ impl Store {
     }
 }
 
+/// The main revision of the last stored record, or 0.
 fn newest_revision(tree: &Tree) -> Result<i64, Error> {
     let bucket = tree.bucket(schema::REVISIONS);
     let Some(found) = bucket.floor(Revision::END.to_number())? else { return Ok(0) };
     let extent = records::extent(bucket, found)?;
-    let first = extent.first;
-    let last =
-        extent.last().ok_or_else(|| inconsistent(format_args!("the extent of {first:?} is malformed")))?;
+    let last = extent.last().ok_or_else(|| malformed_extent(extent.first))?;
     Ok(last.main)
 }

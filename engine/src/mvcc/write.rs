@@ -1,4 +1,12 @@
 //! A write: the changes of one applied request. They share a main revision and are invisible until published.
+//!
+//! A put takes these steps, all in memory:
+//!
+//! 1. [`Write::put_as`] finds the key's head, and computes the next one.
+//! 2. [`Write::put_with_head`] moves the key from its old lease to its new one.
+//! 3. [`Write::write_change`] appends the record to the history, stores the head, and reports the change.
+//!
+//! A deletion takes the same steps. Its record is a tombstone.
 
 use std::borrow::Cow;
 
@@ -6,7 +14,7 @@ use bytes::Bytes;
 use mutants::fault;
 
 use super::deferred_changes::ChangeSummary;
-use super::layout::extent::{DIR_ENTRY_BYTES, HEAD_BYTES};
+use super::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};
 use super::layout::head::StoredHead;
 use super::layout::long_keys::is_long;
 use super::layout::record::{self, Links, NewRecord};
@@ -21,7 +29,7 @@ use crate::schema::{self, Bucket};
 /// The maximum combined size of the key and value of a put. The caller must reject larger requests before the write
 /// begins.
 pub const MAX_PUT_BYTES: usize =
-    limits::MAX_VALUE_BYTES - record::OVERHEAD_BYTES - HEAD_BYTES - DIR_ENTRY_BYTES;
+    limits::MAX_VALUE_BYTES - record::OVERHEAD_BYTES - EXTENT_HEADER_BYTES - DIR_ENTRY_BYTES;
 
 /// What a change did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -66,15 +74,15 @@ pub struct Write<'s> {
     /// Empty if the store defers its changes.
     changes: Vec<Change>,
     /// The number of changes; 0 once the write is finished.
-    count: i64,
+    change_count: i64,
     /// A change of several tree entries is incomplete. Stays set if one of its steps fails.
-    partial: bool,
+    has_partial_change: bool,
 }
 
 impl<'s> Write<'s> {
     #[inline]
     pub(crate) fn new(store: &'s mut Store) -> Write<'s> {
-        Write { store, changes: Vec::new(), count: 0, partial: false }
+        Write { store, changes: Vec::new(), change_count: 0, has_partial_change: false }
     }
 
     /// The revision before this write.
@@ -86,7 +94,7 @@ impl<'s> Write<'s> {
     /// The start revision, or one more as soon as something has changed.
     #[inline]
     pub fn current_revision(&self) -> i64 {
-        self.start_revision() + i64::from(self.count > 0)
+        if self.change_count > 0 { self.start_revision() + 1 } else { self.start_revision() }
     }
 
     /// The store's contents, this write's own changes included.
@@ -110,10 +118,11 @@ impl<'s> Write<'s> {
     pub fn put_found(&mut self, found: FoundKey<'_>, value: &[u8], lease: i64) -> Result<Head, Error> {
         let FoundKey { key, stored, descent } = found;
         if !self.store.tree.is_current(&descent) || key.len() + value.len() > MAX_PUT_BYTES {
+            // The ordinary put searches again, or returns the error for the size.
             return self.put(key, value, lease);
         }
         let head = next_head(existing(&stored), self.next_revision(), lease);
-        self.replace(key, descent, &stored, head, value)
+        self.put_with_head(key, descent, &stored, head, value)
     }
 
     /// Sets a key. `next` computes the new head from the previous head and the next revision.
@@ -123,20 +132,24 @@ impl<'s> Write<'s> {
         value: &[u8],
         next: impl FnOnce(Option<Head>, Revision) -> Head,
     ) -> Result<Head, Error> {
-        if key.len() + value.len() > MAX_PUT_BYTES {
-            let found = (key.len() + value.len()) as u64;
+        let bytes = key.len() + value.len();
+        if bytes > MAX_PUT_BYTES {
             let limit = MAX_PUT_BYTES as u64;
-            return Err(Error::Limit { what: "length of key and value", found, limit });
+            return Err(Error::Limit { what: "length of key and value", found: bytes as u64, limit });
         }
-        let entry = self.entry(key)?;
-        let (bytes, descent) = self.store.tree.find_for_put(schema::KEYS, &entry)?;
-        let stored = bytes.map(|bytes| decode_head(&entry, bytes)).transpose()?;
+
+        // `descent` is the path to the key's leaf. The new head is stored through it, without a second search.
+        let tree_key = self.tree_key(key)?;
+        let (encoded, descent) = self.store.tree.find_for_put(schema::KEYS, &tree_key)?;
+        let stored = decode_found_head(&tree_key, encoded)?;
+
         let head = next(existing(&stored), self.next_revision());
-        self.replace(key, descent, &stored, head, value)
+        self.put_with_head(key, descent, &stored, head, value)
     }
 
+    /// The rest of a put, once its new `head` is known. `stored` is the head that it replaces.
     #[inline(always)]
-    fn replace(
+    fn put_with_head(
         &mut self,
         key: &[u8],
         descent: Descent<'_>,
@@ -145,37 +158,39 @@ impl<'s> Write<'s> {
         value: &[u8],
     ) -> Result<Head, Error> {
         self.begin_change()?;
+
         let prev = existing(stored).unwrap_or_default();
-        let lease = head.lease;
         // The lease entry of a long key names its newest record, so every put replaces it.
-        let reattach = prev.lease != lease || (lease != 0 && is_long(key));
-        fault!(EngineFault::StaleLongKeyLease, let reattach = prev.lease != lease);
-        if reattach {
+        let replaces_lease_entry = prev.lease != head.lease || (head.lease != 0 && is_long(key));
+        fault!(EngineFault::StaleLongKeyLease, let replaces_lease_entry = prev.lease != head.lease);
+        if replaces_lease_entry {
             self.detach(key, &prev)?;
             self.attach(key, &head)?;
         }
-        self.append(key, descent, stored, head, Some(value))?;
+
+        self.write_change(key, descent, stored, head, Some(value))?;
         Ok(head)
     }
 
     /// Deletes a key; false when it does not exist.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
+        // Unlike a put, a deletion assigns no label: a long key without one does not exist.
         let labeled;
-        let entry = if is_long(key) {
+        let tree_key = if is_long(key) {
             let Some(found) = self.store.contents().tree_key_of(key)? else { return Ok(false) };
             labeled = found;
             &labeled
         } else {
             key
         };
-        let (stored, descent) = self.stored(entry)?;
+        let (stored, descent) = self.find_head(tree_key)?;
         let Some(prev) = existing(&stored) else { return Ok(false) };
-        let Revision { main: modified, sub } = self.next_revision();
-        let head = Head { modified, sub, ..Head::default() };
+        let head = Head::of_tombstone(self.next_revision());
+
         self.begin_change()?;
         fault!(EngineFault::LeaseNotDetached, let prev = Head { lease: 0, ..prev });
         self.detach(key, &prev)?;
-        self.append(key, descent, &stored, head, None)?;
+        self.write_change(key, descent, &stored, head, None)?;
         Ok(true)
     }
 
@@ -183,7 +198,8 @@ impl<'s> Write<'s> {
     #[inline]
     pub fn finish(mut self) -> Result<FinishedWrite, Error> {
         let revision = self.current_revision();
-        self.count = 0;
+        // With a count above 0, `drop` would treat the write as abandoned.
+        self.change_count = 0;
         self.store.state.revision = revision;
         Ok(FinishedWrite { revision, changes: std::mem::take(&mut self.changes) })
     }
@@ -197,36 +213,44 @@ impl<'s> Write<'s> {
 
     /// Ends the write at `revision` without reporting its changes.
     pub(super) fn finish_at(mut self, revision: i64) {
-        debug_assert!(self.store.deferred.is_none(), "its changes would be reported");
-        self.count = 0;
+        assert!(self.store.deferred.is_none(), "a store that defers its changes would report these too");
+        self.change_count = 0;
         self.store.state.revision = revision;
     }
 
     /// Marks the start of a change of several tree entries. Fails without marking if the tree is poisoned.
     pub(super) fn begin_change(&mut self) -> Result<(), Error> {
         self.store.tree.check_usable()?;
-        self.partial = true;
+        self.has_partial_change = true;
         Ok(())
     }
 
-    /// The tree key of a key. Assigns a label to a new long key.
+    /// The key in the bucket `keys`. Assigns a label to a new long key.
     #[inline(always)]
-    pub(super) fn entry<'k>(&mut self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
-        Ok(if is_long(key) { Cow::Owned(self.label(key)?) } else { Cow::Borrowed(key) })
+    pub(super) fn tree_key<'k>(&mut self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
+        if is_long(key) {
+            return Ok(Cow::Owned(self.label(key)?));
+        }
+        Ok(Cow::Borrowed(key))
     }
 
     /// The stored head under a tree key, and the path to it.
-    pub(super) fn stored<'k>(&self, entry: &'k [u8]) -> Result<(Option<StoredHead>, Descent<'k>), Error> {
-        let (bytes, descent) = self.store.tree.find(schema::KEYS, entry)?;
-        Ok((bytes.map(|bytes| decode_head(entry, bytes)).transpose()?, descent))
+    pub(super) fn find_head<'k>(
+        &self,
+        tree_key: &'k [u8],
+    ) -> Result<(Option<StoredHead>, Descent<'k>), Error> {
+        let (encoded, descent) = self.store.tree.find(schema::KEYS, tree_key)?;
+        let stored = decode_found_head(tree_key, encoded)?;
+        Ok((stored, descent))
     }
 
     fn next_revision(&self) -> Revision {
-        Revision::new(self.start_revision() + 1, self.count)
+        Revision::new(self.start_revision() + 1, self.change_count)
     }
 
-    /// Writes the record and the head of one change: a put, or a deletion when there is no value.
-    pub(super) fn append(
+    /// Writes the record and the head of one change: a put, or a deletion when there is no value. It ends the change
+    /// that [`Write::begin_change`] has started.
+    pub(super) fn write_change(
         &mut self,
         key: &[u8],
         descent: Descent<'_>,
@@ -234,39 +258,42 @@ impl<'s> Write<'s> {
         head: Head,
         value: Option<&[u8]>,
     ) -> Result<(), Error> {
-        let (kind, weight) = match value {
-            Some(_) => (ChangeKind::Put, Weight::Live),
-            None => (ChangeKind::Delete, Weight::Dead),
-        };
-        let (mut next, skips) = StoredHead::successor(stored.as_ref(), head, value.is_none());
-        let links = Links { previous: stored.as_ref().map(StoredHead::revision), skips: &skips };
-
-        let record = NewRecord::new(&links, &head, key, value);
-
-        let store = &mut *self.store;
+        let is_deletion = value.is_none();
+        let (mut next, skips) = StoredHead::successor(stored.as_ref(), head, is_deletion);
         let revision = next.revision();
+        let store = &mut *self.store;
+
+        // The record is first, because the head stores the record's location.
+        let links = Links { previous: stored.as_ref().map(StoredHead::revision), skips: &skips };
+        let record = NewRecord::new(&links, &head, key, value);
         next.location = store.append_record(revision, &record)?;
+
+        // A deleted key keeps its head for reads at older revisions. Its weight excludes it from counts.
+        let weight = if is_deletion { Weight::Dead } else { Weight::Live };
         store.scratch.clear();
         next.encode(&mut store.scratch);
         store.tree.put_at(descent, &store.scratch, weight)?;
 
-        let bytes = next.location.len as usize - record.event_offset();
-        let summary = ChangeSummary { revision, lease: head.lease, prev: existing(stored), bytes };
+        // The event is a copy of the key and the value, so it is made now only if it is needed now.
+        let kind = if is_deletion { ChangeKind::Delete } else { ChangeKind::Put };
+        let event_bytes = next.location.len as usize - record.event_offset();
+        let summary = ChangeSummary { revision, lease: head.lease, prev: existing(stored), event_bytes };
         match &mut store.deferred {
             Some(deferred) if store.observer.is_none() => deferred.push(summary),
             _ => self.report(summary, kind, &record),
         }
-        self.count += 1;
-        self.partial = false;
+
+        self.change_count += 1;
+        self.has_partial_change = false;
         Ok(())
     }
 
-    /// Makes the event of a change at once.
+    /// Builds the event of a change, for the observer and for the result of this write.
     #[inline(never)]
     fn report(&mut self, summary: ChangeSummary, kind: ChangeKind, record: &NewRecord<'_>) {
-        let parts @ [_, key, ..] = record.parts();
-        let event = Bytes::from(parts.concat()).slice(record.event_offset()..);
-        let change = summary.with_event(kind, key.len(), event);
+        let encoded = Bytes::from(record.parts().concat());
+        let event = encoded.slice(record.event_offset()..);
+        let change = summary.with_event(kind, record.key_len(), event);
         self.store.notify(StoreEvent::Change(&change));
         match &mut self.store.deferred {
             Some(deferred) => deferred.push(summary),
@@ -274,6 +301,7 @@ impl<'s> Write<'s> {
         }
     }
 
+    /// Adds `key` to the keys of the lease of `head`, if it has one.
     fn attach(&mut self, key: &[u8], head: &Head) -> Result<(), Error> {
         if head.lease == 0 {
             return Ok(());
@@ -282,6 +310,7 @@ impl<'s> Write<'s> {
         self.store.tree.put(bucket, entry, b"", Weight::Live)
     }
 
+    /// Removes `key` from the keys of the lease of `head`, if it has one.
     pub(super) fn detach(&mut self, key: &[u8], head: &Head) -> Result<(), Error> {
         if head.lease == 0 {
             return Ok(());
@@ -296,7 +325,7 @@ impl Drop for Write<'_> {
     #[inline]
     fn drop(&mut self) {
         // A partial request must never be published.
-        if self.partial || self.count > 0 {
+        if self.has_partial_change || self.change_count > 0 {
             self.store.abandoned = true;
         }
     }
@@ -325,23 +354,38 @@ impl Store {
         if is_long(key) {
             return Ok(None);
         }
-        let (bytes, descent) = self.tree.find(schema::KEYS, key)?;
-        let stored = bytes.map(|bytes| decode_head(key, bytes)).transpose()?;
+        let (encoded, descent) = self.tree.find(schema::KEYS, key)?;
+        let stored = decode_found_head(key, encoded)?;
         Ok(Some(FoundKey { key, stored, descent }))
     }
 }
 
+/// Decodes the result of a lookup in the bucket `keys`.
+#[inline(always)]
+fn decode_found_head(tree_key: &[u8], encoded: Option<&[u8]>) -> Result<Option<StoredHead>, Error> {
+    match encoded {
+        Some(bytes) => decode_head(tree_key, bytes).map(Some),
+        None => Ok(None),
+    }
+}
+
+/// The head after a put at `revision`. The put of a key that does not exist begins a generation.
 #[inline]
-fn next_head(prev: Option<Head>, Revision { main: modified, sub }: Revision, lease: i64) -> Head {
+fn next_head(prev: Option<Head>, revision: Revision, lease: i64) -> Head {
+    let Revision { main: modified, sub } = revision;
     match prev {
         Some(prev) => Head { create: prev.create, modified, sub, version: prev.version + 1, lease },
         None => Head { create: modified, modified, sub, version: 1, lease },
     }
 }
 
+/// The head of a key, unless the key is deleted or unknown.
 #[inline]
 pub(super) fn existing(stored: &Option<StoredHead>) -> Option<Head> {
-    stored.as_ref().filter(|stored| !stored.deleted).map(|stored| stored.head)
+    match stored {
+        Some(stored) if !stored.deleted => Some(stored.head),
+        _ => None,
+    }
 }
 
 /// The bucket and the key of the entry that attaches `key` to the lease of `head`.
@@ -349,7 +393,7 @@ pub(super) fn lease_entry<'b>(scratch: &'b mut Vec<u8>, key: &[u8], head: &Head)
     scratch.clear();
     scratch.extend_from_slice(&head.lease.to_be_bytes());
     if is_long(key) {
-        scratch.extend_from_slice(&Revision::new(head.modified, head.sub).to_key());
+        scratch.extend_from_slice(&head.revision().to_key());
         return (schema::LONG_LEASE_KEYS, scratch);
     }
     scratch.extend_from_slice(key);

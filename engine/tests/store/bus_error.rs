@@ -70,6 +70,7 @@ fn sigbus_reports_the_missing_page() {
         .find(|line| line.starts_with("graven: SIGBUS: page "))
         .unwrap_or_else(|| panic!("{printed}"));
     let words: Vec<&str> = line.split([' ', ')']).collect();
-    let (page, byte): (u64, u64) = (words[3].parse().unwrap(), words[5].parse().unwrap());
+    let page: u64 = words[3].parse().unwrap();
+    let byte: u64 = words[5].parse().unwrap();
     assert!(page >= 3 && byte == page * 4096 && line.contains(&*path.to_string_lossy()), "{line}");
 }

@@ -3,10 +3,12 @@
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::Revision;
+use crate::mvcc::inconsistencies::display_key;
 use crate::mvcc::layout::extent::Location;
+use crate::mvcc::layout::head::StoredHead;
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::{KeyValue, Record};
-use crate::mvcc::read::contents::{Contents, decode_head, display_key};
+use crate::mvcc::read::contents::{Contents, decode_head};
 use crate::mvcc::read::records::{Located, RecordFinder, decode_dropped, revision_of};
 use crate::mvcc::write::lease_entry;
 use crate::schema;
@@ -33,36 +35,37 @@ impl Contents<'_> {
         finder.cache_root_page()?;
         let mut cursor = self.cursor(schema::KEYS);
         let mut found = cursor.first()?;
-        let (mut before, mut scratch): (&[u8], _) = (&[], Vec::new());
+        let mut previous_long_key: &[u8] = &[];
+        let mut scratch = Vec::new();
         while found && findings.len() < MAX_FINDINGS {
-            let entry = cursor.key();
-            let long = if is_long(entry) { Some(self.long_key(entry, cursor.value()?)?) } else { None };
-            let key = long.unwrap_or(entry);
+            let tree_key = cursor.key();
+            let long_key =
+                if is_long(tree_key) { Some(self.long_key(tree_key, cursor.value()?)?) } else { None };
+            let key = long_key.unwrap_or(tree_key);
             let stored = decode_head(key, cursor.value()?)?;
             let head = stored.head;
-            let revision = stored.revision();
             let name = display_key(key);
-            if let Some(key) = long {
-                if key <= before {
+
+            if let Some(key) = long_key {
+                if key <= previous_long_key {
                     findings.push(format!("label of \"{name}\" is not in the order of keys"));
                 }
-                before = key;
+                previous_long_key = key;
             }
-            let record = self.record(revision)?;
-            let kv = KeyValue::parse(record.event());
-            let same = kv.is_some_and(|kv| {
-                (kv.key, kv.create, kv.modified) == (key, head.create, head.modified)
-                    && (kv.version, kv.lease) == (head.version, head.lease)
-            });
-            if !same || record.is_tombstone() != stored.deleted {
+
+            let record = self.record(stored.revision())?;
+            if !describes(&stored, key, &record) {
+                let kv = KeyValue::parse(record.event());
                 findings.push(format!("head of \"{name}\" is {stored:?}, but its record is {kv:?}"));
             }
             if !leads_to(&finder, stored.location, &record)? {
                 findings.push(format!("head of \"{name}\" has the wrong record location: {stored:?}"));
             }
-            if (cursor.weight() == Weight::Dead) != stored.deleted || head.modified > self.revision() {
+            let is_dead = cursor.weight() == Weight::Dead;
+            if is_dead != stored.deleted || head.modified > self.revision() {
                 findings.push(format!("head of \"{name}\" has the weight {:?}: {stored:?}", cursor.weight()));
             }
+
             if head.lease != 0 {
                 leased += 1;
                 let (bucket, entry) = lease_entry(&mut scratch, key, &head);
@@ -119,8 +122,9 @@ impl Contents<'_> {
             }
             let dropped = decode_dropped(first, cursor.value()?)?;
             bytes += u64::from(dropped.bytes);
-            let extent = self.extent_of(first)?.filter(|extent| extent.first == first);
-            if !extent.is_some_and(|extent| dropped.matches(&extent)) {
+            let extent = self.extent_of(first)?;
+            let is_match = extent.is_some_and(|extent| extent.first == first && dropped.matches(&extent));
+            if !is_match {
                 findings.push(format!("the extent of {first:?} does not match {dropped:?}"));
             }
             found = cursor.next()?;
@@ -152,6 +156,18 @@ impl Contents<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether the head of `key` says the same as `record`.
+fn describes(stored: &StoredHead, key: &[u8], record: &Record<'_>) -> bool {
+    let Some(kv) = KeyValue::parse(record.event()) else { return false };
+    let head = &stored.head;
+    kv.key == key
+        && kv.create == head.create
+        && kv.modified == head.modified
+        && kv.version == head.version
+        && kv.lease == head.lease
+        && record.is_tombstone() == stored.deleted
 }
 
 /// Whether a read that follows `location` finds `record`.

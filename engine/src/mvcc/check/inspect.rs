@@ -53,8 +53,8 @@ impl Inspection {
 pub fn inspect(file: &dyn File) -> Result<Inspection, Error> {
     let file_bytes = file.len().map_err(|e| Error::io("length", 0, e))?;
     let map = file.map(btree::mapped_bytes(file_bytes)).map_err(|e| Error::io("map", 0, e))?;
-    let metas = btree::decode_meta_pages(file_bytes, |slot| *map.page(slot))
-        .map(|meta| meta.and_then(|meta| MetaPage::of(&meta)));
+    let decoded = btree::decode_meta_pages(file_bytes, |page| *map.page(page));
+    let metas = decoded.map(|meta| MetaPage::of(&meta?));
     drop(map);
     let history = Cell::default();
     let verdict = super::walk(file, &history);

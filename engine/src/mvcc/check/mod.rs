@@ -33,13 +33,19 @@ pub struct History {
 pub(super) fn walk(file: &dyn File, history: &Cell<History>) -> Result<Report, Error> {
     btree::check_with(file, &|bucket, key, value| {
         let mut counted = history.get();
-        let found = entry(bucket, key, value, &mut counted);
+        let found = check_entry(bucket, key, value, &mut counted);
         history.set(counted);
         found
     })
 }
 
-pub(super) fn entry(bucket: Bucket, key: &[u8], value: &[u8], history: &mut History) -> Result<(), String> {
+/// Validates the format of one entry of a bucket, and counts it in `history`.
+pub(super) fn check_entry(
+    bucket: Bucket,
+    key: &[u8],
+    value: &[u8],
+    history: &mut History,
+) -> Result<(), String> {
     let revision =
         || Revision::from_key(key).ok_or_else(|| format!("\"{}\" is not a revision", key.escape_ascii()));
     match bucket {

@@ -44,18 +44,24 @@ impl Store {
         if !self.is_checkpointed() {
             return Ok(());
         }
-        match self.compact_quickly().and_then(|()| self.defragment_quickly()) {
+        match self.compact_and_defragment_quickly() {
             Err(error) if error.is_lack_of_space() => Ok(()),
             result => result,
         }
     }
 
+    fn compact_and_defragment_quickly(&mut self) -> Result<(), Error> {
+        self.compact_quickly()?;
+        self.defragment_quickly()
+    }
+
     fn compact_quickly(&mut self) -> Result<(), Error> {
         self.compact_without_read_ahead();
         for _ in 0..MAX_SHRINK_SLICES {
-            if self.compaction_pending() {
-                self.compact_slice(SHRINK_SLICE)?;
+            if !self.compaction_pending() {
+                break;
             }
+            self.compact_slice(SHRINK_SLICE)?;
         }
         self.checkpoint_now()
     }
@@ -66,7 +72,8 @@ impl Store {
             self.finish_defragmentation()?;
         }
         // The last checkpoint may have used the reserve.
-        self.tree.secure_reserve(0).map(drop)
+        self.tree.secure_reserve(0)?;
+        Ok(())
     }
 
     fn finish_defragmentation(&mut self) -> Result<(), Error> {
@@ -85,7 +92,7 @@ impl Store {
     }
 
     pub(crate) fn removals(&self) -> Removals {
-        // Leases have only numbers.
+        // A lease consists only of numbers, so it has nothing to erase.
         let buckets = SystemBucket::ALL.into_iter().filter(|bucket| *bucket != SystemBucket::Lease);
         let system_changes = buckets.map(|bucket| self.tree.changes_of(bucket.bucket())).sum();
         Removals { compact_revision: self.state.compact, system_changes }

@@ -5,13 +5,13 @@
 use mutants::fault;
 
 use super::DEAD_PERCENT;
-use super::summaries::{RecordSize, RunId, Summaries};
+use super::summaries::{RecordSize, RunId, Summaries, Summary};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::limits::EXTENT_MAX_BYTES;
 use crate::mvcc::compression::Usage;
-use crate::mvcc::layout::extent::{AS_APPENDED, HEAD_BYTES};
-use crate::mvcc::read::contents::inconsistent;
+use crate::mvcc::inconsistencies::inconsistent;
+use crate::mvcc::layout::extent::{AS_APPENDED, Dropped, EXTENT_HEADER_BYTES, Extent};
 use crate::mvcc::read::records;
 use crate::mvcc::{Contents, Revision, Store};
 use crate::schema;
@@ -46,12 +46,65 @@ impl ExtentDrop {
     pub(super) fn removes_extent(&self) -> bool {
         matches!(self.outcome, Outcome::Removed(_))
     }
+
+    /// Marks the record at `index` in `dropped`, and counts it unless it was dropped already.
+    fn mark(&mut self, dropped: &mut Dropped, index: usize, size: RecordSize) {
+        if dropped.add(index, size.stored) {
+            self.records += 1;
+            self.saved_bytes += size.saved as u64;
+        }
+    }
+
+    /// Marks the records of the sorted `revisions`, without reading their extent.
+    fn mark_by_summary(&mut self, dropped: &mut Dropped, summary: &Summary, revisions: &[Revision]) {
+        // Both lists are sorted, so one pass over them finds all matches.
+        let mut rest = revisions;
+        for (index, (revision, size)) in summary.records().enumerate() {
+            while let [wanted, later @ ..] = rest
+                && *wanted <= revision
+            {
+                if *wanted == revision {
+                    self.mark(dropped, index, size);
+                }
+                rest = later;
+            }
+            if rest.is_empty() {
+                break;
+            }
+        }
+    }
+
+    /// Marks the records of `revisions` that `extent` has.
+    fn mark_by_extent(
+        &mut self,
+        dropped: &mut Dropped,
+        extent: &Extent<'_>,
+        revisions: &[Revision],
+        has_compressed: bool,
+    ) -> Result<(), Error> {
+        for revision in revisions {
+            let Some(index) = extent.find(*revision) else { continue };
+            let saved = if has_compressed {
+                records::record_in(extent, index)?.as_stored().saved_bytes()?
+            } else {
+                0
+            };
+            self.mark(dropped, index, RecordSize { stored: extent.record_bytes(index), saved });
+        }
+        Ok(())
+    }
+}
+
+/// The first of the sorted `revisions`, and the following ones up to `last`.
+fn up_to(revisions: &[Revision], last: Revision) -> &[Revision] {
+    let count = revisions.iter().take_while(|revision| **revision <= last).count();
+    &revisions[..count.max(1)]
 }
 
 impl Contents<'_> {
-    /// Prepares to drop those of the sorted `obsolete` revisions that share an extent with the first of them, which is
-    /// not in the open extent. Also returns their number. `None` if no extent can have them.
-    pub(super) fn prepare_drop(
+    /// Finds the change that drops those of the sorted `obsolete` revisions that share an extent with the first of them,
+    /// which is not in the open extent. Also returns their number. `None` if no extent can have them.
+    pub(super) fn plan_drop(
         &self,
         obsolete: &[Revision],
         summaries: Option<&mut Summaries>,
@@ -71,70 +124,54 @@ impl Contents<'_> {
             outcome: Outcome::Unchanged,
         };
         let has_compressed = self.has_compressed_values() && found.weight() != AS_APPENDED;
+
         if extent_bytes > EXTENT_MAX_BYTES && !has_compressed {
             // The extent is one plain record, so it need not be read and verified.
-            let bytes = u32::try_from(extent_bytes - HEAD_BYTES).expect("values are below 4 GiB");
-            let removal =
-                ExtentDrop { records: 1, bytes, outcome: Outcome::Removed(Usage::default()), ..change };
-            return Ok(((first == obsolete[0]).then_some(removal), 1));
+            if first != obsolete[0] {
+                return Ok((None, 1));
+            }
+            change.records = 1;
+            change.bytes = u32::try_from(extent_bytes - EXTENT_HEADER_BYTES).expect("values are below 4 GiB");
+            change.outcome = Outcome::Removed(Usage::default());
+            return Ok((Some(change), 1));
         }
-        let summary = match summaries {
-            Some(summaries) => summaries.add(self, found).map(|()| summaries.get(found))?,
-            None => None,
-        };
+
+        let mut summary = None;
+        if let Some(summaries) = summaries {
+            summaries.add(self, found)?;
+            summary = summaries.get(found);
+        }
         let mut dropped = self.dropped(first)?.unwrap_or_default();
         change.bytes_before = dropped.bytes;
-        let mut drop_record = |index: usize, size: RecordSize| {
-            if dropped.add(index, size.stored) {
-                change.records += 1;
-                change.saved_bytes += size.saved as u64;
-            }
-        };
-        let up_to =
-            |last: Revision| &obsolete[..obsolete.iter().take_while(|old| **old <= last).count().max(1)];
-        let (count, extent_records) = if let Some(summary) = summary {
-            let listed = up_to(summary.last);
-            let mut rest = listed;
-            for (index, (revision, size)) in summary.records().enumerate() {
-                while let [old, later @ ..] = rest
-                    && *old <= revision
-                {
-                    if *old == revision {
-                        drop_record(index, size);
-                    }
-                    rest = later;
-                }
-                if rest.is_empty() {
-                    break;
-                }
-            }
-            (listed.len(), summary.count)
+
+        let listed;
+        let extent_records;
+        if let Some(summary) = summary {
+            listed = up_to(obsolete, summary.last);
+            extent_records = summary.count;
+            change.mark_by_summary(&mut dropped, summary, listed);
         } else {
             let extent = records::extent(bucket, found)?;
-            let listed =
-                up_to(extent.last().ok_or_else(|| inconsistent(format_args!("{first:?} is malformed")))?);
-            for index in listed.iter().filter_map(|old| extent.find(*old)) {
-                let saved = match has_compressed {
-                    true => records::record_in(&extent, index)?.as_stored().saved_bytes()?,
-                    false => 0,
-                };
-                drop_record(index, RecordSize { stored: extent.record_bytes(index), saved });
-            }
-            (listed.len(), extent.len())
-        };
+            let last = extent.last().ok_or_else(|| inconsistent(format_args!("{first:?} is malformed")))?;
+            listed = up_to(obsolete, last);
+            extent_records = extent.len();
+            change.mark_by_extent(&mut dropped, &extent, listed, has_compressed)?;
+        }
         change.bytes = dropped.bytes - change.bytes_before;
-        if change.records > 0 && dropped.records as usize == extent_records {
+
+        change.outcome = if change.records == 0 {
+            Outcome::Unchanged
+        } else if dropped.records as usize == extent_records {
             let mut usage = Usage::default();
             if has_compressed {
                 usage.count_extent(&records::extent(bucket, found)?, -1)?;
             }
-            change.outcome = Outcome::Removed(usage);
-        } else if change.records > 0 {
-            let bytes = (extent_bytes - HEAD_BYTES) as u64;
-            let is_sparse = u64::from(dropped.bytes) * 100 > bytes * u64::from(DEAD_PERCENT);
-            change.outcome = Outcome::Kept { entry: dropped.encode(), is_sparse };
-        }
-        Ok((Some(change), count))
+            Outcome::Removed(usage)
+        } else {
+            let is_sparse = dropped.exceeds_percent(DEAD_PERCENT, extent_bytes - EXTENT_HEADER_BYTES);
+            Outcome::Kept { entry: dropped.encode(), is_sparse }
+        };
+        Ok((Some(change), listed.len()))
     }
 }
 
@@ -151,22 +188,30 @@ impl Store {
         dropped_bytes: u32,
     ) -> Result<bool, Error> {
         let contents = self.contents();
-        Ok(run.is_some()
-            && contents.run_of(first)? == run
-            && self.tail.is_none_or(|tail| tail.first > first)
-            && contents.dropped(first)?.map_or(0, |dropped| dropped.bytes) == dropped_bytes)
+        if run.is_none() || contents.run_of(first)? != run {
+            return Ok(false);
+        }
+        // The open extent may continue this one, which then stays in the tree as an older version.
+        if self.tail.is_some_and(|tail| tail.first <= first) {
+            return Ok(false);
+        }
+        let dropped_now = contents.dropped(first)?.map_or(0, |dropped| dropped.bytes);
+        Ok(dropped_now == dropped_bytes)
     }
 
     /// Drops the records of the sorted revisions, unless that was done. Returns the number of records dropped.
     pub(super) fn drop_sorted(&mut self, mut obsolete: &[Revision]) -> Result<usize, Error> {
-        if let (Some(last), Some(tail)) = (obsolete.last(), self.tail)
+        // Only an extent in the tree can have dropped records.
+        if let Some(last) = obsolete.last()
+            && let Some(tail) = self.tail
             && *last >= tail.first
         {
             self.close_tail()?;
         }
+
         let mut removed = 0;
         while !obsolete.is_empty() {
-            let (change, count) = self.contents().prepare_drop(obsolete, None)?;
+            let (change, count) = self.contents().plan_drop(obsolete, None)?;
             if let Some(change) = change {
                 removed += self.apply_drop(change)?;
             }
@@ -181,9 +226,10 @@ impl Store {
         if records > 0 {
             self.extent_changed(first);
             self.state.saved_bytes = self.state.saved_bytes.saturating_sub(saved_bytes);
-            self.state.history_bytes =
-                self.state.history_bytes.saturating_sub(u64::from(bytes) + saved_bytes);
+            let plain_bytes = u64::from(bytes) + saved_bytes;
+            self.state.history_bytes = self.state.history_bytes.saturating_sub(plain_bytes);
         }
+
         match outcome {
             Outcome::Unchanged => {}
             Outcome::Kept { entry, is_sparse } => {

@@ -1,9 +1,8 @@
 //! What a compaction would free, in the bytes that [`Store::data_bytes`](crate::Store::data_bytes) counts.
 
 use crate::error::Error;
-use crate::mvcc::layout::extent::DIR_ENTRY_BYTES;
+use crate::mvcc::inconsistencies::invalid_link;
 use crate::mvcc::layout::record::Record;
-use crate::mvcc::read::contents::inconsistent;
 use crate::mvcc::{Contents, Revision};
 
 /// The result of [`Contents::freed_by_compaction`].
@@ -31,31 +30,33 @@ impl Contents<'_> {
             let record = records.try_next()?;
             let revision = record.map_or(self.revision(), |record| record.revision.main);
             if revision > freed.revision {
-                freed =
-                    FreedBytes { revision, bytes: freed.bytes + freed.tombstone_bytes, tombstone_bytes: 0 };
+                // A compaction at this revision also frees the tombstones of the previous one.
+                freed.revision = revision;
+                freed.bytes += freed.tombstone_bytes;
+                freed.tombstone_bytes = 0;
             }
             let Some(record) = record else { break };
             if record.is_tombstone() {
-                freed.tombstone_bytes += data_bytes(&record)?;
+                freed.tombstone_bytes += record.data_bytes()?;
             }
-            if revision > compact {
-                freed.bytes += self.replaced_put(&record)?.map_or(Ok(0), |put| data_bytes(&put))?;
+            if revision > compact
+                && let Some(put) = self.replaced_put(&record)?
+            {
+                freed.bytes += put.data_bytes()?;
             }
         }
         Ok(freed)
     }
 
+    /// The put that `record` has replaced or deleted, unless that is dropped.
     fn replaced_put(&self, record: &Record<'_>) -> Result<Option<Record<'_>>, Error> {
-        let Some(link) = record.previous().filter(|_| !record.creates()) else { return Ok(None) };
-        let revision = record.revision;
-        self.find_record(
-            link.map_err(|_| inconsistent(format_args!("revision {revision:?} has an invalid link")))?,
-        )
+        if record.creates() {
+            return Ok(None);
+        }
+        let Some(link) = record.previous() else { return Ok(None) };
+        let previous = link.map_err(|_| invalid_link(record.revision))?;
+        self.find_record(previous)
     }
-}
-
-fn data_bytes(record: &Record<'_>) -> Result<u64, Error> {
-    Ok((record.links_len() + record.as_stored().plain_len()? + DIR_ENTRY_BYTES) as u64)
 }
 
 #[cfg(test)]

@@ -12,7 +12,11 @@
 //! position is part of the state in the meta page. After a crash, the scan resumes from the last checkpoint, where it
 //! matches the tree. Visiting a record again has no effect. With read-ahead, `old_records.rs` changes the order, and a
 //! background thread does most of the work (`prepared.rs`).
+//!
+//! Dropping a record only marks it in its extent (`drops.rs`). After the scan, a *sweep* repacks the extents that are
+//! more than half dropped (`repack.rs`). Its position is in the state too.
 
+mod background_reads;
 pub(super) mod defragment;
 mod drops;
 mod freed_bytes;
@@ -31,8 +35,9 @@ use self::old_records::OldRecords;
 use super::{Revision, Store, StoreEvent};
 use crate::error::Error;
 use crate::limits::EXTENT_MAX_BYTES;
+use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::record::Record;
-use crate::mvcc::read::contents::{decode_head, inconsistent};
+use crate::mvcc::read::contents::decode_head;
 use crate::schema;
 
 /// Why a compaction is rejected.
@@ -85,7 +90,7 @@ struct ScanResult {
     recent_bytes: u64,
     obsolete: Vec<Revision>,
     /// The obsolete tombstones with their keys in the bucket `keys`, whose heads may be obsolete too.
-    entries: Vec<(Revision, Vec<u8>)>,
+    tombstones: Vec<(Revision, Vec<u8>)>,
 }
 
 impl Store {
@@ -100,6 +105,7 @@ impl Store {
         if !self.state.compaction_pending() {
             self.read_ahead.sparse.start();
         }
+
         // Tombstones exactly at the old compact revision were kept and must be scanned again.
         let kept_tombstones = Revision::new(self.state.compact.max(0), 0);
         fault!(EngineFault::SkipsKeptTombstones, let kept_tombstones = Revision::new(self.state.compact + 1, 0));
@@ -108,6 +114,8 @@ impl Store {
         self.state.sweep = Revision::END;
         self.state.compact = revision;
         self.notify(StoreEvent::Compaction(revision));
+
+        // The read-ahead so far was for the old compact revision.
         self.read_ahead.scan.restart();
         self.read_ahead.sweep.restart();
         self.read_ahead.prepared.groups.clear();
@@ -147,6 +155,7 @@ impl Store {
         if self.read_ahead.old_records.next(self.state.scan).is_some() {
             return Ok(Slice { removed: self.drop_old_records(max_records)?, done: false });
         }
+
         let mut removed = 0;
         let mut left = max_records;
         if self.state.scan_pending() {
@@ -154,7 +163,9 @@ impl Store {
             removed = self.scan(self.read_ahead.scan.end(), max_records, &mut found)?;
             left -= found.visited;
         }
-        if left > 0 && !self.state.scan_pending() && self.state.sweep != Revision::END {
+
+        // The sweep gets what the scan has left of this slice.
+        if left > 0 && self.compaction_is_repacking() {
             let bytes = (left * RECORD_BYTES).min(MAX_SLICE_BYTES);
             let to = self.read_ahead.sweep.end();
             self.sweep(to, bytes)?;
@@ -165,22 +176,27 @@ impl Store {
     /// Repacks the sparse extents that start before `to`, until about `max_bytes` are copied.
     fn sweep(&mut self, to: Revision, max_bytes: usize) -> Result<(), Error> {
         if !self.read_ahead.sparse.is_complete() {
-            (self.state.sweep, _) = self.repack_from(self.state.sweep, to, DEAD_PERCENT, max_bytes)?;
+            // Without the list, the sweep checks every extent that has dropped records.
+            let (next, _removed) = self.repack_from(self.state.sweep, to, DEAD_PERCENT, max_bytes)?;
+            self.state.sweep = next;
             return Ok(());
         }
+
         let mut spent = 0;
         while spent < max_bytes
-            && let Some(first) = self.read_ahead.sparse.first().filter(|first| *first < to)
+            && let Some(first) = self.read_ahead.sparse.first()
+            && first < to
         {
             if let Some(group) = self.take_prepared_group(first)? {
                 spent += group.cost() / PREPARED_COST_DIVISOR;
                 self.replace(&group)?;
             } else {
                 spent += EXTENT_MAX_BYTES;
-                self.repack_from(first, Revision::new(first.main, first.sub + 1), DEAD_PERCENT, max_bytes)?;
+                self.repack_from(first, first.successor(), DEAD_PERCENT, max_bytes)?;
             }
             self.read_ahead.sparse.remove(first);
         }
+
         self.state.sweep = self.read_ahead.sparse.first().unwrap_or(Revision::END);
         if self.state.sweep == Revision::END {
             self.read_ahead.prepared.groups.clear();
@@ -188,7 +204,7 @@ impl Store {
         Ok(())
     }
 
-    /// Continues with the range of the list. A prepared extent counts as one record.
+    /// Drops and scans within the range of the list of old records. A prepared extent counts as one record.
     fn drop_old_records(&mut self, max_records: usize) -> Result<usize, Error> {
         let mut removed = 0;
         let mut left = max_records;
@@ -203,31 +219,48 @@ impl Store {
                 left -= 1;
                 continue;
             }
-            // Work on the working state, up to the next prepared extent.
-            let old = &self.read_ahead.old_records;
-            let prepared = self.read_ahead.prepared.extents.front();
-            let count = prepared.map_or(left, |prepared| left.min(prepared.listed.start - old.position()));
-            let passed = old.remaining().iter().take(count).take_while(|old| **old < self.state.scan.min(to));
-            let obsolete: Vec<_> = passed.copied().collect();
+
+            // Nothing is prepared for this position, so work on the working state, up to the next prepared extent.
+            let obsolete = self.droppable_old_records(to, left);
             if obsolete.is_empty() {
-                let next = prepared
-                    .and_then(|prepared| prepared.scanned.as_ref())
-                    .map(|scanned| scanned.range.start);
-                let end = next.filter(|next| *next > self.state.scan).unwrap_or(to).min(old.range().end);
                 let mut found = ScanResult::default();
-                removed += self.scan(end, left, &mut found)?;
+                removed += self.scan(self.end_of_unprepared_scan(to), left, &mut found)?;
                 left -= found.visited.max(1);
                 bytes += found.bytes;
-                continue;
+            } else {
+                removed += self.drop_sorted(&obsolete)?;
+                self.read_ahead.old_records.advance(obsolete.len());
+                left -= obsolete.len();
             }
-            removed += self.drop_sorted(&obsolete)?;
-            self.read_ahead.old_records.advance(obsolete.len());
-            left -= obsolete.len();
         }
+
         if self.read_ahead.old_records.next(self.state.scan).is_none() {
             self.read_ahead.set_old_records(OldRecords::default());
         }
         Ok(removed)
+    }
+
+    /// Up to `max_records` of the next listed records before `to`, which the scan has passed and no prepared extent has.
+    fn droppable_old_records(&self, to: Revision, max_records: usize) -> Vec<Revision> {
+        let old = &self.read_ahead.old_records;
+        let count = match self.read_ahead.prepared.extents.front() {
+            Some(prepared) => max_records.min(prepared.listed.start - old.position()),
+            None => max_records,
+        };
+        let end = self.state.scan.min(to);
+        old.remaining().iter().copied().take(count).take_while(|revision| *revision < end).collect()
+    }
+
+    /// Where a scan on the working state stops: at the next prepared extent or else at `to`, within the list's range.
+    fn end_of_unprepared_scan(&self, to: Revision) -> Revision {
+        let mut end = to;
+        if let Some(prepared) = self.read_ahead.prepared.extents.front()
+            && let Some(scanned) = &prepared.scanned
+            && scanned.range.start > self.state.scan
+        {
+            end = scanned.range.start;
+        }
+        end.min(self.read_ahead.old_records.range().end)
     }
 
     /// Scans up to `max_records` records before `to`. Returns the number of records dropped.
@@ -245,6 +278,7 @@ impl Store {
             self.state.recent.advance(to, recent_bytes);
         }
         if !self.state.scan_pending() {
+            // The scan has ended, so the sweep starts at the first extent.
             self.state.sweep = Revision::default();
             self.read_ahead.set_old_records(OldRecords::default());
         }
@@ -260,46 +294,54 @@ impl Store {
             if scan >= to || found.bytes >= MAX_SCAN_BYTES {
                 break;
             }
-            let Some(record) = records.try_next()?.filter(|record| record.revision.main <= compact) else {
-                return Ok(Revision::new(compact + 1, 0));
+            let record = match records.try_next()? {
+                Some(record) if record.revision.main <= compact => record,
+                _ => return Ok(Revision::new(compact + 1, 0)),
             };
             let revision = record.revision;
             if revision >= to {
                 return Ok(to);
             }
-            let previous = previous_of(&record)?;
-            found
-                .obsolete
-                .extend(previous.filter(|old| !self.read_ahead.old_records.has_dropped(revision, *old)));
-            let obsolete = revision.main < compact;
-            fault!(EngineFault::DropsNewestTombstone, let obsolete = true);
-            fault!(Mutant::TombstoneCompacted, let obsolete = true);
-            if record.is_tombstone() && obsolete {
-                let entry = contents.tree_key_of(record.key().ok_or_else(|| malformed(revision))?)?;
-                found.entries.extend(entry.map(|entry| (revision, entry)));
+
+            if let Some(previous) = previous_of(&record)?
+                && !self.read_ahead.old_records.has_dropped(revision, previous)
+            {
+                found.obsolete.push(previous);
+            }
+
+            // A tombstone exactly at the compact revision stays, because a watch from that revision returns it.
+            let is_before_compact = revision.main < compact;
+            fault!(EngineFault::DropsNewestTombstone, let is_before_compact = true);
+            fault!(Mutant::TombstoneCompacted, let is_before_compact = true);
+            if record.is_tombstone() && is_before_compact {
+                let key = record.key().ok_or_else(|| malformed_record(revision))?;
+                if let Some(tree_key) = contents.tree_key_of(key)? {
+                    found.tombstones.push((revision, tree_key));
+                }
                 found.obsolete.push(revision);
             }
+
             found.visited += 1;
             if let Some(recent) = contents.recent() {
                 found.recent_bytes += recent.bytes_of(&record)?;
             }
             found.bytes += record.event().len();
-            scan = Revision::new(revision.main, revision.sub + 1);
+            scan = revision.successor();
         }
         Ok(scan)
     }
 
+    /// Drops the obsolete records that a scan has found, and the heads of its tombstones.
     fn drop_records(&mut self, found: &mut ScanResult) -> Result<usize, Error> {
         // Sorting groups the records by extent.
         found.obsolete.sort_unstable();
         let removed = self.drop_sorted(&found.obsolete)?;
-        for (revision, entry) in found.entries.drain(..) {
-            let head = match self.tree.get(schema::KEYS, &entry)? {
-                Some(bytes) => Some(decode_head(&entry, bytes)?),
-                None => None,
-            };
-            if head.is_some_and(|head| head.revision() == revision) {
-                self.tree.delete(schema::KEYS, &entry)?;
+
+        for (revision, tree_key) in found.tombstones.drain(..) {
+            let Some(encoded) = self.tree.get(schema::KEYS, &tree_key)? else { continue };
+            // The head of a key that was put again points to a later record, and stays.
+            if decode_head(&tree_key, encoded)?.revision() == revision {
+                self.tree.delete(schema::KEYS, &tree_key)?;
             }
         }
         Ok(removed)
@@ -307,9 +349,5 @@ impl Store {
 }
 
 fn previous_of(record: &Record<'_>) -> Result<Option<Revision>, Error> {
-    record.previous().transpose().map_err(|_| malformed(record.revision))
-}
-
-fn malformed(revision: Revision) -> Error {
-    inconsistent(format_args!("the record of revision {revision:?} is malformed"))
+    record.previous().transpose().map_err(|_| malformed_record(record.revision))
 }

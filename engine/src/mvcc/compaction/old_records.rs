@@ -41,14 +41,9 @@ enum Stage {
     #[default]
     Unused,
     /// The range still grows, and its records have `range_bytes`. Each read-ahead adds one part.
-    Listing {
-        parts: Vec<Arc<[Revision]>>,
-        range_bytes: u64,
-    },
-    Dropping {
-        sorted: Arc<Vec<Revision>>,
-        dropped: usize,
-    },
+    Listing { parts: Vec<Arc<[Revision]>>, range_bytes: u64 },
+    /// The list is complete, and its first `dropped` records are dropped.
+    Dropping { sorted: Arc<Vec<Revision>>, dropped: usize },
 }
 
 impl OldRecords {
@@ -63,6 +58,10 @@ impl OldRecords {
 
     pub(super) fn is_listing(&self) -> bool {
         matches!(self.stage, Stage::Listing { .. })
+    }
+
+    fn is_dropping(&self) -> bool {
+        matches!(self.stage, Stage::Dropping { .. })
     }
 
     /// The listed records, in order. Empty while the list is incomplete.
@@ -91,13 +90,16 @@ impl OldRecords {
 
     /// The next revision to drop or to scan. `None` if the list is incomplete, or its range is finished.
     pub(super) fn next(&self, scan: Revision) -> Option<Revision> {
+        if !self.is_dropping() {
+            return None;
+        }
         let next = self.remaining().first().map_or(scan, |first| scan.min(*first));
-        (matches!(self.stage, Stage::Dropping { .. }) && next < self.range.end).then_some(next)
+        (next < self.range.end).then_some(next)
     }
 
     /// Whether `previous`, which the record of `revision` has replaced, is already dropped.
     pub(super) fn has_dropped(&self, revision: Revision, previous: Revision) -> bool {
-        matches!(self.stage, Stage::Dropping { .. })
+        self.is_dropping()
             && self.range.contains(&revision)
             && self.remaining().first().is_none_or(|first| previous < *first)
     }
@@ -115,18 +117,20 @@ impl OldRecords {
         // The scan relies on the list, so the range must not cover records that this view lacks.
         let end = Revision::new(compact.min(view.revision() + 1), 0);
         let max_records = max_records(view);
-        let mut listed = parts.iter().map(|part| part.len() as u64).sum();
+        let mut listed: u64 = parts.iter().map(|part| part.len() as u64).sum();
+
         let contents = view.contents().verifying();
         let mut records = contents.records(self.range.end);
-        let mut extent_end = None;
+        let mut extent_end: Option<Revision> = None;
         let mut part = Vec::new();
         let mut bytes = 0;
-        while bytes < max_bytes.max(1) && max_records > listed {
+        while bytes < max_bytes.max(1) && listed < max_records {
             let Some(record) = records.try_next()?.filter(|record| record.revision < end) else {
                 self.range.end = self.range.end.max(end);
                 break;
             };
-            if Some(record.revision) > extent_end {
+            let starts_extent = extent_end.is_none_or(|last| record.revision > last);
+            if starts_extent {
                 extent_end = contents.extent_of(record.revision)?.and_then(|extent| extent.last());
                 if let Some(found) = contents.bucket(schema::REVISIONS).floor(record.revision.to_number())? {
                     summaries.add(&contents, found)?;
@@ -138,14 +142,15 @@ impl OldRecords {
             }
             threads::pace_item(0);
             bytes += record.event().len();
-            self.range.end = Revision::new(record.revision.main, record.revision.sub + 1);
+            self.range.end = record.revision.successor();
         }
         parts.push(part.into());
         *range_bytes += bytes as u64;
+
         // Extents without a summary are read twice. If the range mostly creates keys, that is cheapest while they
         // are still cached.
-        let is_sparse = listed * (EXTENT_MIN_BYTES as u64) < *range_bytes;
-        if is_sparse || listed >= max_records || self.range.end >= end {
+        let mostly_creates = listed * (EXTENT_MIN_BYTES as u64) < *range_bytes;
+        if mostly_creates || listed >= max_records || self.range.end >= end {
             let mut sorted = std::mem::take(parts).concat();
             sorted.sort_unstable_by(|left, right| {
                 threads::pace(size_of::<Revision>());

@@ -1,7 +1,7 @@
 //! Work of a compaction that a background thread has done in a view, so that a slice only installs the result.
 //!
-//! A result is a hint. It is valid if none of its extents has changed since that view. Otherwise the slice discards
-//! it, and does the same work on the working state. A view for this work verifies every page that it reads.
+//! A result is valid only if none of its extents has changed since that view. Otherwise the slice discards it, and does
+//! the same work on the working state. A view for this work verifies every page that it reads.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,22 +10,21 @@ use std::sync::Arc;
 
 use mutants::fault;
 
+use super::background_reads::BATCH;
 use super::drops::ExtentDrop;
 use super::old_records::OldRecords;
-use super::read_ahead::BATCH;
 use super::repack::Group;
 use super::summaries::{RunId, Summaries, Summary};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::layout::extent::Length;
 use crate::mvcc::layout::record::Record;
-use crate::mvcc::read::data_bytes::Recent;
 use crate::mvcc::read::records::revision_of;
 use crate::mvcc::{Contents, Revision, Store, View};
 use crate::schema;
 
-/// A few hundred extents change while a result is on its way.
-const SLOT_BITS: u32 = 14;
+/// The size of [`ExtentChanges`]. A few hundred extents change while a result is on its way.
+const TABLE_BITS: u32 = 14;
 
 /// By the hash of an extent's key: the last epoch in which it has changed. After a collision, a result is checked against
 /// the index.
@@ -34,24 +33,26 @@ pub(in crate::mvcc) struct ExtentChanges(Vec<u64>);
 
 impl Default for ExtentChanges {
     fn default() -> ExtentChanges {
-        ExtentChanges(vec![0; 1 << SLOT_BITS])
+        ExtentChanges(vec![0; 1 << TABLE_BITS])
     }
 }
 
 impl ExtentChanges {
     pub(super) fn record(&mut self, first: Revision, epoch: u64) {
-        self.0[slot(first)] = epoch;
+        self.0[table_index(first)] = epoch;
     }
 
     /// Whether the view of `epoch` has the extent in its current state.
     fn is_current(&self, first: Revision, epoch: u64) -> bool {
-        self.0[slot(first)] <= epoch
+        self.0[table_index(first)] <= epoch
     }
 }
 
-fn slot(first: Revision) -> usize {
+fn table_index(first: Revision) -> usize {
     let number = first.main as u64 ^ (first.sub as u64).rotate_left(32);
-    (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOT_BITS)) as usize
+    // Fibonacci hashing: the factor is 2^64 divided by the golden ratio, and the high bits are the best mixed.
+    let hash = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (hash >> (u64::BITS - TABLE_BITS)) as usize
 }
 
 /// The part of a list of old records that lies in one extent.
@@ -106,18 +107,18 @@ impl Store {
         let queue = &mut self.read_ahead.prepared.extents;
         while let Some(next) = queue.front() {
             let range = next.scanned.as_ref().map(|scanned| &scanned.range);
-            let is_partly_recent =
-                range.zip(recent_from).is_some_and(|(range, from)| range.start < from && from < range.end);
-            if next.listed.start < position
-                || range.is_some_and(|range| range.start < scan)
-                || is_partly_recent
-            {
+            let is_passed = next.listed.start < position || range.is_some_and(|range| range.start < scan);
+            // A result has only the sum of its records, which cannot be split into recent and older ones.
+            let is_partly_recent = match (range, recent_from) {
+                (Some(range), Some(from)) => range.start < from && from < range.end,
+                _ => false,
+            };
+            if is_passed || is_partly_recent {
                 queue.pop_front();
-            } else if next.listed.start == position && range.is_none_or(|range| range.start == scan) {
-                return queue.pop_front();
-            } else {
-                break;
+                continue;
             }
+            let is_reached = next.listed.start == position && range.is_none_or(|range| range.start == scan);
+            return if is_reached { queue.pop_front() } else { None };
         }
         None
     }
@@ -125,13 +126,8 @@ impl Store {
     /// Drops the listed records of an extent, and moves the scan past it. Returns the number of records dropped.
     pub(super) fn install_extent(&mut self, prepared: PreparedExtent) -> Result<usize, Error> {
         let PreparedExtent { epoch, listed, change, scanned } = prepared;
-        // The read-ahead may not have read the extent, so a collision must not make this thread read it.
-        let is_current = |change: &ExtentDrop| -> Result<bool, Error> {
-            fault!(CompactionFault::StaleDropAdopted, return Ok(true));
-            Ok(self.read_ahead.changes.is_current(change.first, epoch) || self.can_apply(change)?)
-        };
         let removed = match change {
-            Some(change) if is_current(&change)? => self.apply_drop(change)?,
+            Some(change) if self.is_drop_current(&change, epoch)? => self.apply_drop(change)?,
             _ => {
                 let obsolete = self.read_ahead.old_records.remaining()[..listed.len()].to_vec();
                 self.drop_sorted(&obsolete)?
@@ -145,17 +141,30 @@ impl Store {
         Ok(removed)
     }
 
+    /// Whether a change that was prepared in the view of `epoch` is still valid.
+    fn is_drop_current(&self, change: &ExtentDrop, epoch: u64) -> Result<bool, Error> {
+        fault!(CompactionFault::StaleDropAdopted, return Ok(true));
+        if self.read_ahead.changes.is_current(change.first, epoch) {
+            return Ok(true);
+        }
+        // The read-ahead may not have read the extent, so a collision must not make this thread read it.
+        self.can_apply(change)
+    }
+
     /// Removes the group that starts with the extent `first`, and all earlier ones. Returns it if it is valid.
     pub(super) fn take_prepared_group(&mut self, first: Revision) -> Result<Option<Arc<Group>>, Error> {
         let queue = &mut self.read_ahead.prepared.groups;
         let count = queue.partition_point(|prepared| prepared.first <= first);
         let prepared = queue.drain(..count).find(|prepared| prepared.first == first);
-        let Some(prepared) = prepared.filter(|_| self.extent_length() == Length::Normal) else {
+        let Some(prepared) = prepared else { return Ok(None) };
+        // Groups are prepared with extents of the normal length.
+        if self.extent_length() != Length::Normal {
             return Ok(None);
-        };
+        }
+
         fault!(CompactionFault::StaleRepackAdopted, return Ok(Some(prepared.group)));
         for ((first, dropped_bytes), run) in prepared.group.old_extents().zip(&prepared.runs) {
-            // A group has many extents, so that a third of all groups meet a collision.
+            // A group has many extents, so a third of all groups meet a collision.
             if !self.read_ahead.changes.is_current(first, prepared.epoch)
                 && !self.is_unchanged(first, *run, dropped_bytes)?
             {
@@ -203,7 +212,8 @@ impl<'v> Preparation<'v> {
         Ok((preparation.extents, next))
     }
 
-    /// Returns the revision at which it has stopped, or `None` at the range.
+    /// Prepares the listed records that are older than the list's range. Returns the revision at which it has stopped,
+    /// or `None` after the last of them.
     fn before_range(&mut self) -> Result<Option<Revision>, Error> {
         let sorted = self.old.sorted();
         let start = self.old.range().start;
@@ -218,11 +228,7 @@ impl<'v> Preparation<'v> {
                 && self.summary_at(self.contents, *next)?.is_none()
             {
                 fetched = self.position + BATCH;
-                let batch = rest.iter().copied().take(BATCH).collect();
-                self.contents.fetch_each(batch, |contents, old| match self.summary_at(contents, *old)? {
-                    Some(_) => Ok(()),
-                    None => contents.read_to_drop(*old, &mut None).map(drop),
-                });
+                self.fetch_extents(&rest[..rest.len().min(BATCH)]);
             }
             let (change, count) = self.prepare_drop(rest)?;
             let bytes = change.as_ref().map_or(0, |change| change.extent_bytes);
@@ -232,7 +238,18 @@ impl<'v> Preparation<'v> {
         Ok(None)
     }
 
-    /// Returns the revision at which it has stopped, or [`Revision::END`] after the range.
+    /// Reads the extents of `revisions` from the device together, except for those that have a summary.
+    fn fetch_extents(&self, revisions: &[Revision]) {
+        self.contents.fetch_each(revisions.to_vec(), |contents, revision| {
+            if self.summary_at(contents, *revision)?.is_none() {
+                contents.read_to_drop(*revision, &mut None)?;
+            }
+            Ok(())
+        });
+    }
+
+    /// Prepares the extents within the list's range, which the scan passes too. Returns the revision at which it has
+    /// stopped, or [`Revision::END`] after the range.
     fn in_range(&mut self, mut from: Revision) -> Result<Revision, Error> {
         let sorted = self.old.sorted();
         loop {
@@ -246,16 +263,20 @@ impl<'v> Preparation<'v> {
             }
             self.bytes_left = self.bytes_left.saturating_sub(scanned.bytes as usize);
             from = scanned.range.end;
+
             let rest = &sorted[self.position..];
-            let listed = &rest[..rest.iter().take_while(|listed| **listed < from).count()];
+            let listed_count = rest.iter().take_while(|listed| **listed < from).count();
+            let listed = &rest[..listed_count];
             fault!(CompactionFault::SkipsTombstones, let tombstones = Vec::new());
             if tombstones.is_empty() {
                 let (change, count) = self.prepare_drop(listed)?;
-                self.push(listed.len(), change.filter(|_| count == listed.len()), Some(scanned));
+                // The slice finds the change itself unless this one covers all listed records.
+                let change = if count == listed_count { change } else { None };
+                self.push(listed_count, change, Some(scanned));
             } else {
                 // The slices scan this extent themselves.
                 self.read_heads(&tombstones)?;
-                self.position += listed.len();
+                self.position += listed_count;
             }
         }
     }
@@ -268,14 +289,20 @@ impl<'v> Preparation<'v> {
         let Some(first) = next.map(|record| record.revision).filter(|first| *first < end) else {
             return Ok(None);
         };
-        let last =
-            self.contents.extent_of(first)?.and_then(|extent| extent.last()).unwrap_or(first).max(first);
+        let extent = self.contents.extent_of(first)?;
+        let last = extent.and_then(|extent| extent.last()).map_or(first, |last| last.max(first));
+
         let mut scanned = ScannedRecords { range: from..from, bytes: 0 };
         let mut tombstones = Vec::new();
-        while let Some(record) = next.filter(|record| record.revision <= last && record.revision < end) {
-            scanned.range.end = Revision::new(record.revision.main, record.revision.sub + 1);
-            scanned.bytes += Recent::NONE.bytes_of(&record)?;
-            tombstones.extend(record.is_tombstone().then_some(record));
+        while let Some(record) = next
+            && record.revision <= last
+            && record.revision < end
+        {
+            scanned.range.end = record.revision.successor();
+            scanned.bytes += record.data_bytes()?;
+            if record.is_tombstone() {
+                tombstones.push(record);
+            }
             next = if record.revision < last { records.try_next()? } else { None };
         }
         Ok(Some((scanned, tombstones)))
@@ -285,44 +312,39 @@ impl<'v> Preparation<'v> {
     fn scan_summary(&self, from: Revision) -> Result<Option<ScannedRecords>, Error> {
         let mut summary = self.summary_at(self.contents, from)?;
         if summary.is_some_and(|previous| previous.last < from) {
+            // `from` lies between two extents, so take the later one.
             let mut cursor = self.contents.cursor(schema::REVISIONS);
-            summary = match cursor.seek(&from.to_key())? {
-                true => self.summary_at(self.contents, revision_of(cursor.key())?)?,
-                false => None,
-            };
+            if !cursor.seek(&from.to_key())? {
+                return Ok(None);
+            }
+            summary = self.summary_at(self.contents, revision_of(cursor.key())?)?;
         }
+        let Some(summary) = summary else { return Ok(None) };
+
         let end = self.old.range().end.min(self.open_extent_start());
-        let Some(summary) =
-            summary.filter(|next| from <= next.first && next.last < end && !next.has_tombstones)
-        else {
+        let is_whole = from <= summary.first && summary.last < end;
+        if !is_whole || summary.has_tombstones || self.contents.dropped(summary.first)?.is_some() {
             return Ok(None);
-        };
-        let range = from..Revision::new(summary.last.main, summary.last.sub + 1);
-        Ok(self
-            .contents
-            .dropped(summary.first)?
-            .is_none()
-            .then_some(ScannedRecords { range, bytes: summary.plain_bytes }))
+        }
+        Ok(Some(ScannedRecords { range: from..summary.last.successor(), bytes: summary.plain_bytes }))
     }
 
     /// The summary of the last extent in the tree that starts at or before `revision`.
     fn summary_at(&self, contents: Contents<'v>, revision: Revision) -> Result<Option<&Summary>, Error> {
-        Ok(contents
-            .bucket(schema::REVISIONS)
-            .floor(revision.to_number())?
-            .and_then(|found| self.summaries.get(found)))
+        let found = contents.bucket(schema::REVISIONS).floor(revision.to_number())?;
+        Ok(found.and_then(|found| self.summaries.get(found)))
     }
 
     fn open_extent_start(&self) -> Revision {
         self.contents.open_extent().map_or(Revision::END, |open| open.first)
     }
 
-    /// Like [`Contents::prepare_drop`], for any list. It also reads what the slice reads to apply the change.
+    /// Like [`Contents::plan_drop`], for any list. It also reads what the slice reads to apply the change.
     fn prepare_drop(&mut self, obsolete: &[Revision]) -> Result<(Option<ExtentDrop>, usize), Error> {
         if obsolete.first().is_none_or(|first| *first >= self.open_extent_start()) {
             return Ok((None, obsolete.len()));
         }
-        let (change, count) = self.contents.prepare_drop(obsolete, Some(self.summaries))?;
+        let (change, count) = self.contents.plan_drop(obsolete, Some(self.summaries))?;
         if change.as_ref().is_some_and(ExtentDrop::removes_extent) {
             // The slice only reads the header of the run, so an earlier verification is enough.
             self.contents.trusting().extent_of(obsolete[0])?;
@@ -330,6 +352,7 @@ impl<'v> Preparation<'v> {
         Ok((change, count))
     }
 
+    /// Reads the heads that the slices look up for these tombstones.
     fn read_heads(&mut self, tombstones: &[Record<'_>]) -> Result<(), Error> {
         let contents = self.contents.trusting();
         let read = |contents: Contents<'v>, key: &&[u8]| contents.head(key).map(drop);
@@ -338,7 +361,9 @@ impl<'v> Preparation<'v> {
             if contents.is_cold() {
                 contents.fetch_each(keys.clone(), read);
             }
-            keys.iter().try_for_each(|key| read(contents, key))?;
+            for key in &keys {
+                read(contents, key)?;
+            }
         }
         self.bytes_left = self.bytes_left.saturating_sub(tombstones.len() * PAGE_BYTES);
         Ok(())

@@ -13,26 +13,20 @@
 //! The read-ahead follows the same rules as the slices, on a view of nearly the same state. A page that it misses only
 //! slows a slice down, and an unneeded read is harmless. It runs at most two ranges ahead of the slices. A slice still
 //! verifies the checksums of what it reads, in memory. For compaction the read-ahead also lists the obsolete records
-//! (`old_records.rs`), and prepares the changes (`prepared.rs`).
+//! (`old_records.rs`), and prepares the changes (`prepared.rs`). The other reads are in `background_reads.rs`.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::DEAD_PERCENT;
+use super::background_reads::MAX_LISTED;
 use super::old_records::OldRecords;
 use super::prepared::{ExtentChanges, Preparation, PreparedExtent, PreparedGroup, PreparedWork};
 use super::sparse_extents::SparseExtents;
 use super::summaries::SharedSummaries;
 use crate::btree::DefragmentReadAhead;
 use crate::error::Error;
-use crate::limits::PAGE_BYTES;
-use crate::mvcc::layout::record::Record;
-use crate::mvcc::{Contents, Revision, Store, View};
+use crate::mvcc::{Revision, Store, View};
 
-/// The extents that are read from the device together.
-pub(super) const BATCH: usize = 32;
-/// The most sparse extents that one read-ahead gets.
-const MAX_LISTED: usize = 256;
 /// Limits the repacked extents of one read-ahead, which stay in memory.
 const MAX_PREPARED_BYTES: usize = 4 << 20;
 
@@ -42,14 +36,13 @@ pub struct ReadAhead {
     target: Target,
 }
 
+/// What to read. `round` is that of the [`ReadAheadWindow`]. `next` is where the read starts, and afterward where it has
+/// ended.
 #[derive(Clone, Debug)]
 enum Target {
-    ListOld {
-        round: u64,
-        compact: i64,
-        old: OldRecords,
-        summaries: SharedSummaries,
-    },
+    /// Extends the list of old records.
+    ListOld { round: u64, compact: i64, old: OldRecords, summaries: SharedSummaries },
+    /// Prepares the dropping of the listed records.
     DropOld {
         round: u64,
         old: OldRecords,
@@ -57,29 +50,19 @@ enum Target {
         prepared: Vec<PreparedExtent>,
         summaries: SharedSummaries,
     },
-    Scan {
-        round: u64,
-        compact: i64,
-        next: Revision,
-    },
-    Sweep {
-        round: u64,
-        next: Revision,
-        listed: Option<Vec<Revision>>,
-        prepared: Vec<PreparedGroup>,
-    },
-    Repack {
-        round: u64,
-        percent: u8,
-        next: Revision,
-    },
+    /// Reads for a scan without a list.
+    Scan { round: u64, compact: i64, next: Revision },
+    /// Repacks the `listed` sparse extents. Without a list it only reads them.
+    Sweep { round: u64, next: Revision, listed: Option<Vec<Revision>>, prepared: Vec<PreparedGroup> },
+    /// Reads the extents that a defragmentation repacks.
+    Repack { round: u64, percent: u8, next: Revision },
+    /// Reads the pages that a defragmentation moves.
     Move(DefragmentReadAhead),
-    Memory {
-        free_slots: Range<u32>,
-    },
+    /// Takes the page faults of free slots in the arena.
+    Memory { free_slots: Range<u32> },
 }
 
-/// The read-ahead progress for each kind of slice that proceeds by revision.
+/// The read-ahead progress for each kind of slice that proceeds by revision, and the results that slices have yet to use.
 #[derive(Debug, Default)]
 pub(in crate::mvcc) struct ReadAheadWindows {
     pub(in crate::mvcc) old_records: OldRecords,
@@ -87,9 +70,13 @@ pub(in crate::mvcc) struct ReadAheadWindows {
     pub(in crate::mvcc) prepared: PreparedWork,
     pub(in crate::mvcc) changes: ExtentChanges,
     pub(in crate::mvcc) summaries: SharedSummaries,
+    /// For dropping the listed old records.
     pub(in crate::mvcc) old: ReadAheadWindow,
+    /// For a compaction's scan without a list.
     pub(in crate::mvcc) scan: ReadAheadWindow,
+    /// For a compaction's sweep.
     pub(in crate::mvcc) sweep: ReadAheadWindow,
+    /// For [`Store::repack_slice`].
     pub(in crate::mvcc) pack: ReadAheadWindow,
     /// See [`Store::installs`].
     installs: u64,
@@ -108,6 +95,7 @@ impl ReadAheadWindows {
     }
 }
 
+/// How far a background thread has read for one kind of slice.
 #[derive(Debug, Default)]
 pub(in crate::mvcc) struct ReadAheadWindow {
     /// Whether slices must stop at `to`.
@@ -126,20 +114,30 @@ impl ReadAheadWindow {
     }
 
     pub(in crate::mvcc) fn restart(&mut self) {
-        *self =
-            ReadAheadWindow { bounded: self.bounded, round: self.round + 1, ..ReadAheadWindow::default() };
+        self.restart_after(self.round);
+    }
+
+    /// Forgets what was read, and ignores the read-ahead of `round`.
+    fn restart_after(&mut self, round: u64) {
+        self.round = round + 1;
+        self.from = Revision::default();
+        self.to = Revision::default();
     }
 
     /// The round and the start of the next range to read, if the slices (now at `at`) have entered the last one.
     fn ahead(&self, at: Revision) -> Option<(u64, Revision)> {
-        (self.bounded && at >= self.from && self.to != Revision::END).then(|| (self.round, self.to.max(at)))
+        if !self.bounded || at < self.from || self.to == Revision::END {
+            return None;
+        }
+        Some((self.round, self.to.max(at)))
     }
 
     /// Returns false if the read-ahead is outdated.
     fn extend(&mut self, round: u64, to: Revision) -> bool {
         let is_new = self.bounded && round == self.round && to > self.to;
         if is_new {
-            self.from = std::mem::replace(&mut self.to, to);
+            self.from = self.to;
+            self.to = to;
         }
         is_new
     }
@@ -165,16 +163,18 @@ impl Store {
 
     /// The next read-ahead for [`Store::compact_slice`], if one is due.
     pub fn compaction_read_ahead(&self) -> Option<ReadAhead> {
-        let state = &self.state;
-        let target = if state.scan_pending() {
-            self.next_scan_target()?
-        } else {
-            let (round, next) =
-                self.read_ahead.sweep.ahead(state.sweep).filter(|_| state.sweep != Revision::END)?;
-            let listed = self.read_ahead.sparse.list(next, MAX_LISTED);
-            Target::Sweep { round, next, listed, prepared: Vec::new() }
-        };
+        let target =
+            if self.state.scan_pending() { self.next_scan_target()? } else { self.next_sweep_target()? };
         Some(ReadAhead { target })
+    }
+
+    fn next_sweep_target(&self) -> Option<Target> {
+        if self.state.sweep == Revision::END {
+            return None;
+        }
+        let (round, next) = self.read_ahead.sweep.ahead(self.state.sweep)?;
+        let listed = self.read_ahead.sparse.list(next, MAX_LISTED);
+        Some(Target::Sweep { round, next, listed, prepared: Vec::new() })
     }
 
     fn next_scan_target(&self) -> Option<Target> {
@@ -193,27 +193,22 @@ impl Store {
                 summaries: summaries(),
             });
         }
+
         let (round, next) = windows.scan.ahead(scan)?;
+        let list = |old| Target::ListOld { round: windows.old.round, compact, old, summaries: summaries() };
+        if old.is_listing() {
+            return Some(list(old.clone()));
+        }
         // On a full disk, the order of the scan frees the extents of deleted keys soonest.
         let uses_list = self.tree.disk_state().can_grow() || self.contents().exceeds_memory();
-        if old.is_listing() {
-            Some(Target::ListOld {
-                round: windows.old.round,
-                compact,
-                old: old.clone(),
-                summaries: summaries(),
-            })
-        } else if next.main >= compact || !uses_list {
-            Some(Target::Scan { round, compact, next })
-        } else {
-            // The next range starts when the scan has reached it.
-            (scan >= next).then(|| Target::ListOld {
-                round: windows.old.round,
-                compact,
-                old: OldRecords::starting_at(scan),
-                summaries: summaries(),
-            })
+        if next.main >= compact || !uses_list {
+            return Some(Target::Scan { round, compact, next });
         }
+        // The next range starts when the scan has reached it.
+        if scan < next {
+            return None;
+        }
+        Some(list(OldRecords::starting_at(scan)))
     }
 
     /// Whether compaction must wait for more read-ahead.
@@ -221,10 +216,10 @@ impl Store {
         if let Some(next) = self.read_ahead.old_records.next(self.state.scan) {
             return next >= self.read_ahead.old.end();
         }
-        match self.state.scan_pending() {
-            true => self.state.scan >= self.read_ahead.scan.end(),
-            false => self.state.sweep != Revision::END && self.state.sweep >= self.read_ahead.sweep.end(),
+        if self.state.scan_pending() {
+            return self.state.scan >= self.read_ahead.scan.end();
         }
+        self.state.sweep != Revision::END && self.state.sweep >= self.read_ahead.sweep.end()
     }
 
     /// The next read-ahead for [`Store::repack_slice`], if one is due.
@@ -257,11 +252,7 @@ impl Store {
     pub(in crate::mvcc) fn ignore_read_ahead_of(&mut self, replaced: &Store) {
         let ReadAheadWindows { old, scan, sweep, pack, .. } = &replaced.read_ahead;
         for (window, old) in self.read_ahead.each().into_iter().zip([old, scan, sweep, pack]) {
-            *window = ReadAheadWindow {
-                bounded: window.bounded,
-                round: old.round + 1,
-                ..ReadAheadWindow::default()
-            };
+            window.restart_after(old.round);
         }
         self.tree.defragment_ignore_read_ahead_of(&replaced.tree);
         self.read_ahead.installs = replaced.read_ahead.installs + 1;
@@ -285,13 +276,17 @@ impl Store {
                     self.read_ahead.prepared.extents.extend(prepared);
                 }
             }
-            Target::Scan { round, next, .. } => _ = self.read_ahead.scan.extend(round, next),
+            Target::Scan { round, next, .. } => {
+                self.read_ahead.scan.extend(round, next);
+            }
             Target::Sweep { round, next, prepared, .. } => {
                 if self.read_ahead.sweep.extend(round, next) && self.compaction_is_repacking() {
                     self.read_ahead.prepared.groups.extend(prepared);
                 }
             }
-            Target::Repack { round, next, .. } => _ = self.read_ahead.pack.extend(round, next),
+            Target::Repack { round, next, .. } => {
+                self.read_ahead.pack.extend(round, next);
+            }
             Target::Move(ahead) => self.tree.defragment_finish_read_ahead(ahead),
             Target::Memory { .. } => {}
         }
@@ -323,13 +318,19 @@ impl ReadAhead {
             shared.expect_moves();
         }
         // Two ranges, and the copies of two more, must stay cached.
-        let max_bytes = shared.max_scan_bytes().map_or(max_bytes, |limit| max_bytes.min(limit as usize / 4));
+        let max_bytes = match shared.max_scan_bytes() {
+            Some(limit) => max_bytes.min(limit as usize / 4),
+            None => max_bytes,
+        };
+
         match &mut self.target {
             Target::ListOld { compact, old, summaries, .. } => {
                 old.list(view, *compact, max_bytes, &mut summaries.lock())?
             }
             Target::DropOld { old, next, prepared, summaries, .. } => {
-                (*prepared, *next) = Preparation::run(view, old, &mut summaries.lock(), *next, max_bytes)?
+                let (extents, end) = Preparation::run(view, old, &mut summaries.lock(), *next, max_bytes)?;
+                *prepared = extents;
+                *next = end;
             }
             Target::Scan { compact, next, .. } => *next = view.read_ahead_scan(*next, *compact, max_bytes)?,
             Target::Sweep { next, listed: Some(listed), prepared, .. } => {
@@ -343,162 +344,5 @@ impl ReadAhead {
             Target::Memory { free_slots } => shared.arena().populate(free_slots.clone()),
         }
         Ok(())
-    }
-}
-
-impl View {
-    /// Reads what a compaction scan visits from `from` on: the records, and the extents and heads that they make
-    /// obsolete. Returns the start of the next range.
-    fn read_ahead_scan(&self, from: Revision, compact: i64, max_bytes: usize) -> Result<Revision, Error> {
-        let contents = self.contents();
-        let is_visited = |record: &Record<'_>| record.revision.main <= compact;
-        let mut records = contents.records(from);
-        let mut bytes = 0;
-        let mut next = from;
-        let mut last = None;
-        loop {
-            let mut batch = Vec::with_capacity(BATCH);
-            let mut batch_bytes = bytes;
-            while batch.len() < BATCH
-                && batch_bytes < max_bytes
-                && let Some(record) = records.try_next()?.filter(is_visited)
-            {
-                batch_bytes += record.event().len();
-                batch.push(record);
-            }
-            let is_last = batch.len() < BATCH && batch_bytes < max_bytes;
-            // The replaced records lie anywhere in the file.
-            if contents.is_cold() {
-                contents.fetch_each(batch.iter().collect(), |contents, record| {
-                    contents.read_obsolete(record, &mut None).map(drop)
-                });
-            }
-            for record in &batch {
-                if bytes >= max_bytes {
-                    return Ok(next);
-                }
-                bytes += record.event().len() + contents.read_obsolete(record, &mut last)?;
-                next = Revision::new(record.revision.main, record.revision.sub + 1);
-            }
-            if bytes >= max_bytes {
-                return Ok(next);
-            }
-            if is_last {
-                return Ok(Revision::END);
-            }
-        }
-    }
-
-    /// Repacks the next [`MAX_LISTED`] sparse extents, or the last ones. Returns the start of the next range.
-    fn repack_listed(
-        &self,
-        listed: &[Revision],
-        max_bytes: usize,
-        prepared: &mut Vec<PreparedGroup>,
-    ) -> Result<Revision, Error> {
-        let contents = self.contents().verifying();
-        let epoch = self.txn().view.epoch;
-        let mut bytes = 0;
-        let mut next = Revision::default();
-        for batch in listed.chunks(BATCH) {
-            if contents.is_cold() {
-                contents.fetch_each(batch.to_vec(), |contents, first| contents.extent_of(*first).map(drop));
-            }
-            for first in batch {
-                if *first < next {
-                    continue;
-                }
-                next = Revision::new(first.main, first.sub + 1);
-                if contents.next_dropped(*first, DEAD_PERCENT)? == Some((*first, true)) {
-                    let group = contents.gather(*first, crate::mvcc::layout::extent::Length::Normal)?;
-                    bytes = bytes + group.cost();
-                    next = next.max(group.end());
-                    if let Some(group) = group.finish() {
-                        let runs = group.old_extents().map(|(first, _)| contents.run_of(first));
-                        let runs = runs.collect::<Result<_, _>>()?;
-                        prepared.push(PreparedGroup { first: *first, epoch, runs, group: Arc::new(group) });
-                    }
-                }
-                if bytes >= max_bytes {
-                    return Ok(next);
-                }
-            }
-        }
-        Ok(if listed.len() < MAX_LISTED { Revision::END } else { next })
-    }
-
-    /// Reads what repacking visits from `from` on: extents that are more than `percent` percent dropped, and the
-    /// neighbors that are repacked with them. Returns the start of the next range.
-    fn read_ahead_repack(&self, from: Revision, percent: u8, max_bytes: usize) -> Result<Revision, Error> {
-        let contents = self.contents();
-        let mut bytes = 0;
-        let mut next = from;
-        let mut fetched_to = from;
-        while bytes < max_bytes {
-            if next >= fetched_to && contents.is_cold() {
-                fetched_to = contents.fetch_sparse_extents(next, percent)?;
-            }
-            let Some((first, sparse)) = contents.next_dropped(next, percent)? else {
-                return Ok(Revision::END);
-            };
-            bytes += PAGE_BYTES / 8;
-            next = Revision::new(first.main, first.sub + 1);
-            if sparse {
-                let group = contents.gather(first, crate::mvcc::layout::extent::Length::Normal)?;
-                bytes = bytes + group.cost();
-                next = group.end();
-            }
-        }
-        Ok(next)
-    }
-}
-
-impl Contents<'_> {
-    /// Reads the next few extents that repacking visits together. Returns the revision after them.
-    pub(in crate::mvcc) fn fetch_sparse_extents(
-        &self,
-        from: Revision,
-        percent: u8,
-    ) -> Result<Revision, Error> {
-        let mut extents = Vec::new();
-        let mut next = from;
-        for _ in 0..BATCH {
-            let Some((first, is_sparse)) = self.next_dropped(next, percent)? else { break };
-            extents.extend(is_sparse.then_some(first));
-            next = Revision::new(first.main, first.sub + 1);
-        }
-        self.fetch_each(extents, |contents, first| contents.extent_of(*first).map(drop));
-        Ok(next)
-    }
-
-    /// Reads what compaction changes because of `record`, and returns the cost in bytes. `last` is the last extent read.
-    fn read_obsolete(&self, record: &Record<'_>, last: &mut Option<Revision>) -> Result<usize, Error> {
-        threads::pace_item(0);
-        let mut bytes = 0;
-        // The slice reports a bad link.
-        let before = record.previous().and_then(Result::ok);
-        for revision in before.into_iter().chain(record.is_tombstone().then_some(record.revision)) {
-            bytes += self.read_to_drop(revision, last)?;
-        }
-        if record.is_tombstone() {
-            self.head(record.key().unwrap_or_default())?;
-            bytes += PAGE_BYTES;
-        }
-        Ok(bytes)
-    }
-
-    /// Like [`Contents::read_obsolete`], for dropping one record.
-    pub(super) fn read_to_drop(
-        &self,
-        revision: Revision,
-        last: &mut Option<Revision>,
-    ) -> Result<usize, Error> {
-        let Some(extent) = self.extent_of(revision)? else { return Ok(0) };
-        extent.find(revision);
-        self.dropped(extent.first)?;
-        if last.replace(extent.first) == Some(extent.first) {
-            return Ok(0);
-        }
-        Ok(if self.is_cold() { extent.bytes().max(PAGE_BYTES) } else { PAGE_BYTES })
     }
 }

@@ -11,14 +11,15 @@ use super::Slice;
 use crate::error::Error;
 use crate::limits::{EXTENT_MIN_BYTES, PAGE_BYTES};
 use crate::mvcc::compression::{MAX_BATCH_BYTES, Usage};
-use crate::mvcc::layout::extent::{Dropped, Extent, ExtentBuilder, HEAD_BYTES, Length, REPACKED};
-use crate::mvcc::read::contents::{Contents, inconsistent, parse_record};
+use crate::mvcc::inconsistencies::{inconsistent, malformed_extent};
+use crate::mvcc::layout::extent::{Dropped, EXTENT_HEADER_BYTES, Extent, ExtentBuilder, Length, REPACKED};
+use crate::mvcc::read::contents::{Contents, parse_record};
 use crate::mvcc::read::records;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 
 /// An extent that follows a sparse one is repacked with it if more than this percentage was dropped.
-const NEIGHBOR_DEAD_PERCENT: u64 = 25;
+const NEIGHBOR_DEAD_PERCENT: u8 = 25;
 /// The cost of checking an extent's `dropped` entry and of removing an extent, in equivalent bytes copied.
 const LOOKUP_COST_BYTES: usize = 256;
 const EXTENT_COST_BYTES: usize = 4096;
@@ -30,7 +31,9 @@ const MAX_GROUP_EXTENTS: usize = 32;
 pub(crate) struct Group {
     /// The extents to remove, with their dropped records.
     old: Vec<(Revision, Option<Dropped>)>,
+    /// The new extent that is being filled.
     builder: ExtentBuilder,
+    /// The keys and the bytes of the complete new extents.
     new: Vec<(Revision, Vec<u8>)>,
     /// How the references to dictionaries change, and the bytes that compression saves.
     usage: Usage,
@@ -47,31 +50,27 @@ impl Group {
         extent: &Extent<'_>,
         dropped: Option<Dropped>,
     ) -> Result<bool, Error> {
-        let first = extent.first;
-        let bytes = |index| {
-            extent
-                .record(index)
-                .ok_or_else(|| inconsistent(format_args!("the extent of {first:?} is malformed")))
-        };
-        let has = |index| dropped.as_ref().is_some_and(|dropped| dropped.has(index));
-        let alone = self.old.is_empty();
-        if !alone && !self.builder.has_space_for(extent.len(), extent.bytes(), dropped.as_ref()) {
+        let is_first_extent = self.old.is_empty();
+        if !is_first_extent && !self.builder.has_space_for(extent.len(), extent.bytes(), dropped.as_ref()) {
             return Ok(false);
         }
 
+        let is_dropped = |index| dropped.as_ref().is_some_and(|dropped| dropped.has(index));
         for index in 0..extent.len() {
-            let skip = has(index);
-            fault!(EngineFault::RepackLosesRecord, let skip = skip || (dropped.is_some() && (0..index).all(has)));
+            let skip = is_dropped(index);
+            fault!(EngineFault::RepackLosesRecord, let skip = skip || (dropped.is_some() && (0..index).all(is_dropped)));
             if skip && !contents.has_compressed_values() {
                 continue;
             }
-            let (revision, bytes) = bytes(index)?;
-            match skip {
-                true => self.usage.count(parse_record(revision, bytes)?.as_stored(), -1)?,
-                false => self.push(revision, bytes),
+            let (revision, bytes) = extent.record(index).ok_or_else(|| malformed_extent(extent.first))?;
+            if skip {
+                // A dropped record counts as a reference to its dictionary until it leaves its extent.
+                self.usage.count(parse_record(revision, bytes)?.as_stored(), -1)?;
+            } else {
+                self.push(revision, bytes);
             }
         }
-        self.remove(first, dropped);
+        self.remove(extent.first, dropped);
         Ok(true)
     }
 
@@ -101,7 +100,7 @@ impl Group {
 
     pub(in crate::mvcc) fn push(&mut self, revision: Revision, bytes: &[u8]) {
         if !self.builder.accepts(revision, bytes) {
-            self.flush();
+            self.close_extent();
         }
         self.builder.push(revision, bytes);
     }
@@ -118,22 +117,23 @@ impl Group {
 
     /// `None` if the group removes nothing.
     pub(in crate::mvcc) fn finish(mut self) -> Option<Group> {
-        self.flush();
+        self.close_extent();
         (!self.old.is_empty()).then_some(self)
     }
 
     /// The first revision after the group's last extent key.
     pub(in crate::mvcc) fn end(&self) -> Revision {
         let last = self.old.last().map_or(Revision::default(), |(last, _)| *last);
-        Revision::new(last.main, last.sub + 1)
+        last.successor()
     }
 
     /// The cost in equivalent bytes copied.
     pub(in crate::mvcc) fn cost(&self) -> usize {
-        self.new.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() + self.old.len() * EXTENT_COST_BYTES
+        let copied_bytes: usize = self.new.iter().map(|(_, bytes)| bytes.len()).sum();
+        copied_bytes + self.old.len() * EXTENT_COST_BYTES
     }
 
-    fn flush(&mut self) {
+    fn close_extent(&mut self) {
         if self.builder.len() > 0 {
             let first = self.builder.first;
             self.new.push((first, self.builder.take()));
@@ -187,7 +187,7 @@ impl Store {
                 return Ok((to, removed));
             }
             spent += LOOKUP_COST_BYTES;
-            next = Revision::new(first.main, first.sub + 1);
+            next = first.successor();
             if !sparse {
                 continue;
             }
@@ -207,7 +207,8 @@ impl Store {
     /// checkpoint.
     pub(in crate::mvcc) fn has_room_for(&self, group: &Group, more_bytes: usize) -> Result<bool, Error> {
         let pages = |bytes: usize| bytes.div_ceil(PAGE_BYTES) as u64;
-        let mut added = pages(more_bytes) + group.new.iter().map(|(_, new)| pages(new.len())).sum::<u64>();
+        let new_pages: u64 = group.new.iter().map(|(_, new)| pages(new.len())).sum();
+        let mut added = pages(more_bytes) + new_pages;
         let mut freed = 0;
         for (first, _) in &group.old {
             match self.tree.bucket(schema::REVISIONS).run(&first.to_key())? {
@@ -219,12 +220,14 @@ impl Store {
         if added == 0 || self.tree.secure_reserve(added)? {
             return Ok(true);
         }
-        let longest = group.new.iter().map(|(_, new)| new.len()).fold(more_bytes, usize::max);
+
         let tree = &self.tree;
-        let leaves_half = tree.free_bytes() + tree.replaced_bytes() + freed * PAGE_BYTES as u64
-            >= tree.dirty_bytes() as u64 + added * PAGE_BYTES as u64 + tree.reserve_bytes() / 2;
+        let available_bytes = tree.free_bytes() + tree.replaced_bytes() + freed * PAGE_BYTES as u64;
+        let needed_bytes = tree.dirty_bytes() as u64 + added * PAGE_BYTES as u64;
+        let leaves_half = available_bytes >= needed_bytes + tree.reserve_bytes() / 2;
         let may_use_reserve = freed >= 2 * added || (self.compressor.may_use_reserve() && leaves_half);
-        Ok(may_use_reserve && self.tree.fits_twice(added, pages(longest) as u32 + 1))
+        let longest_bytes = group.new.iter().map(|(_, new)| new.len()).fold(more_bytes, usize::max);
+        Ok(may_use_reserve && tree.fits_twice(added, pages(longest_bytes) as u32 + 1))
     }
 
     /// Replaces the old extents with the new ones. Returns the number of dropped records removed.
@@ -232,6 +235,8 @@ impl Store {
         let mut removed = 0;
         self.update_references(&group.usage)?;
         self.state.saved_bytes = self.state.saved_bytes.saturating_add_signed(group.saved_bytes);
+
+        // The old extents are deleted first, because a new extent may have the key of an old one.
         for (first, dropped) in &group.old {
             self.extent_changed(*first);
             self.read_ahead.sparse.remove(*first);
@@ -244,6 +249,7 @@ impl Store {
                 removed += dropped.records as usize;
             }
         }
+
         let weight = REPACKED;
         fault!(EngineFault::RepackedAsAppended, let weight = crate::mvcc::layout::extent::AS_APPENDED);
         for (first, bytes) in &group.new {
@@ -267,11 +273,12 @@ impl Contents<'_> {
         }
         let first = records::revision_of(cursor.key())?;
         let dropped = records::decode_dropped(first, cursor.value()?)?;
-        let found = self.bucket(schema::REVISIONS).floor(first.to_number())?;
-        let found = found.filter(|found| found.number() == Some(first.to_number()));
-        let found = found.ok_or_else(|| inconsistent(format_args!("the extent of {first:?} is missing")))?;
-        let bytes = found.value().len().saturating_sub(HEAD_BYTES) as u64;
-        Ok(Some((first, u64::from(dropped.bytes) * 100 > bytes * u64::from(percent))))
+        let extent = match self.bucket(schema::REVISIONS).floor(first.to_number())? {
+            Some(found) if found.number() == Some(first.to_number()) => found,
+            _ => return Err(inconsistent(format_args!("the extent of {first:?} is missing"))),
+        };
+        let bytes = extent.value().len().saturating_sub(EXTENT_HEADER_BYTES);
+        Ok(Some((first, dropped.exceeds_percent(percent, bytes))))
     }
 
     /// Collects the remaining records of the extent at `first` and of the neighbors that are repacked with it.
@@ -281,6 +288,8 @@ impl Contents<'_> {
         let mut saved_bytes = 0;
         group.builder.length = length;
         let max_extents = if length == Length::Short { 1 } else { MAX_GROUP_EXTENTS };
+
+        // The records are stored again under a new checksum, so they come from verified copies.
         let mut cursor = self.copying_cursor(schema::REVISIONS);
         let mut found = cursor.seek(&first.to_key())?;
         while found && group.old.len() < max_extents {
@@ -289,27 +298,30 @@ impl Contents<'_> {
                 break;
             }
             let dropped = self.dropped(at)?;
-            let dead = dropped.as_ref().map_or(0, |dropped| u64::from(dropped.bytes));
-            let extent = {
-                // The length is known without reading the value.
-                let bytes = cursor.value_len();
-                let sparse = dead * 100 > bytes as u64 * NEIGHBOR_DEAD_PERCENT;
-                if at != first && !sparse && bytes >= EXTENT_MIN_BYTES {
-                    break;
-                }
-                cursor.load()?;
-                records::parse_extent(at, cursor.value())?
-            };
+            let is_neighbor = at != first;
+            // The length is known without reading the value.
+            let bytes = cursor.value_len();
+            let is_sparse =
+                dropped.as_ref().is_some_and(|dropped| dropped.exceeds_percent(NEIGHBOR_DEAD_PERCENT, bytes));
+            if is_neighbor && !is_sparse && bytes >= EXTENT_MIN_BYTES {
+                break;
+            }
+
+            cursor.load()?;
+            let extent = records::parse_extent(at, cursor.value())?;
             // Decompressing an extent holds all its values in memory, so they must stay about one batch.
             if self.has_compressed_values() {
                 saved_bytes += saved_bytes_of(&extent, dropped.as_ref())?;
             }
-            if (at != first && saved_bytes > MAX_BATCH_BYTES) || !group.take(self, &extent, dropped)? {
+            if is_neighbor && saved_bytes > MAX_BATCH_BYTES {
+                break;
+            }
+            if !group.take(self, &extent, dropped)? {
                 break;
             }
             found = cursor.next()?;
         }
-        group.flush();
+        group.close_extent();
         Ok(group)
     }
 }

@@ -20,9 +20,12 @@ impl SparseExtents {
         self.0 = Some(BTreeSet::new());
     }
 
+    /// Gives up the list if it is full.
     pub(super) fn insert(&mut self, first: Revision) {
-        self.0.take_if(|extents| extents.len() >= MAX_EXTENTS);
-        if let Some(extents) = &mut self.0 {
+        let Some(extents) = &mut self.0 else { return };
+        if extents.len() >= MAX_EXTENTS {
+            self.0 = None;
+        } else {
             extents.insert(first);
         }
     }

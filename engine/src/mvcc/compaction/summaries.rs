@@ -15,6 +15,7 @@ use mutants::fault;
 
 use crate::btree::{Floor, Value};
 use crate::error::Error;
+use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::extent::{AS_APPENDED, DIR_ENTRY_BYTES, Extent};
 use crate::mvcc::layout::varint;
 use crate::mvcc::read::contents::parse_record;
@@ -28,6 +29,8 @@ const MEMORY_DIVISOR: u64 = 256;
 const ENTRY_BYTES: usize = 160;
 /// For each new summary, this many others are checked, and removed if they are no longer valid.
 const CHECKS_PER_SUMMARY: usize = 4;
+/// The lowest bit of a record's first varint: see the field `Summary::records`.
+const HAS_DETAILS: u64 = 1;
 
 /// Identifies the contents of an extent in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +44,8 @@ impl RunId {
     /// `None` if the extent is in its leaf or in memory.
     pub(super) fn of(found: Floor<'_>) -> Option<RunId> {
         let Value::Run(run) = found.value() else { return None };
-        run.page.slot().is_none().then_some(RunId { page: run.page.0, len: run.len, checksum: run.checksum })
+        let is_in_file = run.page.slot().is_none();
+        is_in_file.then_some(RunId { page: run.page.0, len: run.len, checksum: run.checksum })
     }
 }
 
@@ -82,19 +86,24 @@ impl Summary {
         let mut has_tombstones = false;
         let mut encoded = Vec::with_capacity(4 * count);
         for index in 0..count {
-            let ascends = |(revision, _): &(Revision, _)| index == 0 || *revision > last;
-            let (revision, bytes) =
-                extent.record(index).filter(ascends).ok_or_else(|| super::malformed(first))?;
+            let (revision, bytes) = extent.record(index).ok_or_else(|| malformed_record(first))?;
+            if index > 0 && revision <= last {
+                return Err(malformed_record(first));
+            }
             let record = parse_record(revision, bytes)?;
             let saved = if has_compressed { record.as_stored().saved_bytes()? } else { 0 };
             let stored = bytes.len() + DIR_ENTRY_BYTES;
-            let is_long = revision.sub != 0 || saved != 0;
-            varint::put(&mut encoded, ((revision.main - last.main) as u64) << 1 | u64::from(is_long));
+
+            let distance = (revision.main - last.main) as u64;
+            let has_details = revision.sub != 0 || saved != 0;
+            let flag = if has_details { HAS_DETAILS } else { 0 };
+            varint::put(&mut encoded, distance << 1 | flag);
             varint::put(&mut encoded, stored as u64);
-            if is_long {
+            if has_details {
                 varint::put(&mut encoded, revision.sub as u64);
                 varint::put(&mut encoded, saved as u64);
             }
+
             last = revision;
             plain_bytes += (stored + saved) as u64;
             has_tombstones |= record.is_tombstone();
@@ -107,15 +116,16 @@ impl Summary {
         let mut rest = &self.records[..];
         let mut main = self.first.main;
         std::iter::from_fn(move || {
-            let distance = varint::take(&mut rest)?;
-            let stored = varint::take(&mut rest)?;
-            let (sub, saved) =
-                if distance & 1 == 1 { (varint::take(&mut rest)?, varint::take(&mut rest)?) } else { (0, 0) };
-            main += (distance >> 1) as i64;
-            Some((
-                Revision::new(main, sub as i64),
-                RecordSize { stored: stored as usize, saved: saved as usize },
-            ))
+            let distance_and_flag = varint::take(&mut rest)?;
+            let stored = varint::take(&mut rest)? as usize;
+            let mut sub = 0;
+            let mut saved = 0;
+            if distance_and_flag & HAS_DETAILS != 0 {
+                sub = varint::take(&mut rest)? as i64;
+                saved = varint::take(&mut rest)? as usize;
+            }
+            main += (distance_and_flag >> 1) as i64;
+            Some((Revision::new(main, sub), RecordSize { stored, saved }))
         })
     }
 
@@ -130,7 +140,8 @@ pub(in crate::mvcc) struct SharedSummaries(Arc<Mutex<Summaries>>);
 
 impl SharedSummaries {
     pub(in crate::mvcc) fn clear_if_above(&self, bytes: u64) {
-        if let Some(mut summaries) = self.0.try_lock().ok().filter(|all| all.bytes as u64 > bytes) {
+        let Ok(mut summaries) = self.0.try_lock() else { return };
+        if summaries.bytes as u64 > bytes {
             *summaries = Summaries::default();
         }
     }
@@ -167,14 +178,19 @@ pub(super) struct Summaries {
 
 impl Summaries {
     pub(super) fn get(&self, found: Floor<'_>) -> Option<&Summary> {
-        let summary = self.by_first.get(&Revision::from_number(found.number()?)?)?;
+        let first = Revision::from_number(found.number()?)?;
+        let summary = self.by_first.get(&first)?;
         fault!(CompactionFault::StaleSummaryUsed, return Some(summary));
         (Some(summary.run) == RunId::of(found)).then_some(summary)
     }
 
     /// Reads an extent and adds its summary, unless it has one or none can be kept. `contents` must verify its reads.
     pub(super) fn add(&mut self, contents: &Contents<'_>, found: Floor<'_>) -> Result<(), Error> {
-        let Some(run) = RunId::of(found).filter(|_| self.get(found).is_none()) else { return Ok(()) };
+        let Some(run) = RunId::of(found) else { return Ok(()) };
+        if self.get(found).is_some() {
+            return Ok(());
+        }
+        // A summary under the same key is that of an earlier run.
         self.remove(records::first_of(found)?);
         self.remove_some_invalid(contents)?;
         if self.bytes < self.max_bytes {
@@ -188,7 +204,9 @@ impl Summaries {
     }
 
     pub(super) fn remove(&mut self, first: Revision) {
-        self.bytes -= self.by_first.remove(&first).map_or(0, |summary| summary.memory_bytes());
+        if let Some(summary) = self.by_first.remove(&first) {
+            self.bytes -= summary.memory_bytes();
+        }
     }
 
     fn remove_some_invalid(&mut self, contents: &Contents<'_>) -> Result<(), Error> {
@@ -202,7 +220,7 @@ impl Summaries {
             if contents.run_of(first)? != Some(summary.run) {
                 self.remove(first);
             }
-            self.check_from = Revision::new(first.main, first.sub + 1);
+            self.check_from = first.successor();
         }
         Ok(())
     }

@@ -13,27 +13,32 @@ use super::value::CompressedEvent;
 use super::{MAX_DICTIONARY_BYTES, StoredRecord};
 use crate::btree::Weight;
 use crate::error::Error;
+use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::extent::Extent;
-use crate::mvcc::read::contents::{Contents, inconsistent};
+use crate::mvcc::read::contents::Contents;
 use crate::mvcc::read::data_bytes::Recent;
 use crate::mvcc::read::records::{parse_extent, record_in, revision_of};
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 
+const ID_BYTES: usize = size_of::<u64>();
+
+// The two entries of a dictionary, by the last byte of their keys.
 const CONTENT: u8 = 0;
 const REFERENCES: u8 = 1;
 
-fn key(id: u64, part: u8) -> [u8; 9] {
-    let mut key = [part; 9];
-    key[..8].copy_from_slice(&id.to_be_bytes());
+fn key(id: u64, part: u8) -> [u8; ID_BYTES + 1] {
+    let mut key = [0; ID_BYTES + 1];
+    key[..ID_BYTES].copy_from_slice(&id.to_be_bytes());
+    key[ID_BYTES] = part;
     key
 }
 
 /// Validates the format of an entry of the bucket.
 pub(crate) fn check_entry(key: &[u8], value: &[u8]) -> Result<(), String> {
-    match key.get(8..) {
+    match key.get(ID_BYTES..) {
         Some([CONTENT]) if value.len() <= MAX_DICTIONARY_BYTES => Ok(()),
-        Some([REFERENCES]) if value.len() == 8 && value != [0; 8] => Ok(()),
+        Some([REFERENCES]) if value.try_into().map(u64::from_le_bytes).is_ok_and(|count| count > 0) => Ok(()),
         _ => Err(format!("the dictionary entry \"{}\" is malformed", key.escape_ascii())),
     }
 }
@@ -53,7 +58,10 @@ impl Usage {
 
     /// Adds `change` references for each compressed record of an extent.
     pub(crate) fn count_extent(&mut self, extent: &Extent<'_>, change: i64) -> Result<(), Error> {
-        (0..extent.len()).try_for_each(|index| self.count(record_in(extent, index)?.as_stored(), change))
+        for index in 0..extent.len() {
+            self.count(record_in(extent, index)?.as_stored(), change)?;
+        }
+        Ok(())
     }
 }
 
@@ -79,8 +87,11 @@ impl<'v> Contents<'v> {
         if !cursor.last()? {
             return Ok(0);
         }
-        let id = cursor.key().first_chunk().map(|id| u64::from_be_bytes(*id)).filter(|id| *id < u64::MAX);
-        id.ok_or_else(|| inconsistent(format_args!("the key of the newest dictionary is malformed")))
+        match cursor.key().first_chunk().map(|id| u64::from_be_bytes(*id)) {
+            // The next dictionary needs a higher id.
+            Some(id) if id < u64::MAX => Ok(id),
+            _ => Err(inconsistent(format_args!("the key of the newest dictionary is malformed"))),
+        }
     }
 
     /// Whether there is a dictionary with a lower id.
@@ -97,18 +108,10 @@ impl<'v> Contents<'v> {
 
     /// Checks that every compressed value decompresses, and that the reference counts and the byte counts are exact.
     pub(crate) fn audit_compression(&self, findings: &mut Vec<String>) -> Result<(), Error> {
-        let mut usage = Usage::default();
+        let usage = self.count_references()?;
+
         let mut saved = 0;
         let mut buffer = Vec::new();
-        let open = self.open_extent();
-        let mut cursor = self.cursor(schema::REVISIONS);
-        let mut found = cursor.first()?;
-        while found && open.is_none_or(|open| revision_of(cursor.key()).is_ok_and(|first| first < open.first))
-        {
-            usage.count_extent(&parse_extent(revision_of(cursor.key())?, cursor.value()?)?, 1)?;
-            found = cursor.next()?;
-        }
-        open.map_or(Ok(()), |open| usage.count_extent(&open, 1))?;
         let mut records = self.records(Revision::default());
         let recent = self.recent();
         let mut recent_bytes = 0;
@@ -125,7 +128,10 @@ impl<'v> Contents<'v> {
                 recent_bytes += recent.bytes_of(&record)?;
             }
         }
-        if let Some(recent) = recent.filter(|recent| recent.bytes != recent_bytes) {
+
+        if let Some(recent) = recent
+            && recent.bytes != recent_bytes
+        {
             findings
                 .push(format!("the state stores {recent:?}, but these records have {recent_bytes} bytes"));
         }
@@ -137,6 +143,26 @@ impl<'v> Contents<'v> {
             ));
         }
         Ok(())
+    }
+
+    /// Counts the references to dictionaries in all extents.
+    fn count_references(&self) -> Result<Usage, Error> {
+        let mut usage = Usage::default();
+        let open = self.open_extent();
+        // The tree may hold an older version of the open extent under the same key.
+        let is_before_open =
+            |key: &[u8]| open.is_none_or(|open| revision_of(key).is_ok_and(|first| first < open.first));
+        let mut cursor = self.cursor(schema::REVISIONS);
+        let mut found = cursor.first()?;
+        while found && is_before_open(cursor.key()) {
+            let extent = parse_extent(revision_of(cursor.key())?, cursor.value()?)?;
+            usage.count_extent(&extent, 1)?;
+            found = cursor.next()?;
+        }
+        if let Some(open) = open {
+            usage.count_extent(&open, 1)?;
+        }
+        Ok(usage)
     }
 
     /// Checks the dictionaries against `usage`, which counts the references in all extents.
@@ -171,7 +197,8 @@ impl Store {
 
     /// For a planted fault.
     pub(crate) fn restore_dictionary(&mut self, dictionary: Option<(u64, Vec<u8>)>) {
-        if dictionary.is_some_and(|(id, content)| self.put_dictionary(id, &content).is_ok()) {
+        let Some((id, content)) = dictionary else { return };
+        if self.put_dictionary(id, &content).is_ok() {
             self.publish();
         }
     }
@@ -179,9 +206,10 @@ impl Store {
     /// Changes the reference counts, and deletes the dictionaries that no record names any longer.
     pub(crate) fn update_references(&mut self, usage: &Usage) -> Result<(), Error> {
         for (&id, &change) in usage.0.iter().filter(|(_, change)| **change != 0) {
-            let count = self.contents().references(id)?.checked_add(change).filter(|count| *count >= 0);
-            let count = count
-                .ok_or_else(|| inconsistent(format_args!("dictionary {id} has too low a reference count")))?;
+            let count = match self.contents().references(id)?.checked_add(change) {
+                Some(count) if count >= 0 => count,
+                _ => return Err(inconsistent(format_args!("dictionary {id} has too low a reference count"))),
+            };
             fault!(EngineFault::DictionaryFreedEarly, let count = if change < 0 { 0 } else { count });
             if count == 0 {
                 self.tree.delete(schema::DICTIONARIES, &key(id, CONTENT))?;
@@ -195,6 +223,8 @@ impl Store {
                 )?;
             }
         }
+
+        // The store has compressed values exactly while it has a dictionary.
         let is_compressed = self.tree.bucket(schema::DICTIONARIES).root.count > 0;
         if is_compressed != self.state.compressed {
             self.state.recent = if is_compressed { self.count_recent()? } else { Recent::NONE };

@@ -16,16 +16,23 @@ const MIN_GAIN_PERCENT: usize = 50;
 const WORD_BYTES: usize = 8;
 /// The index lists one of this many offsets of the dictionary. A copy that is found late is extended backward.
 const INDEX_STEP: usize = 2;
-const INDEX_BITS: u32 = 16;
 /// An entry of the index has an offset, and above it more bits of the hash.
 const OFFSET_MASK: u32 = MAX_DICTIONARY_BYTES as u32 - 1;
+
+// The sizes of the encoder's three hash tables.
+const INDEX_BITS: u32 = 16;
 const RECENT_BITS: u32 = 12;
 const MISS_BITS: u32 = 15;
+
 /// One of this many hashes is a fingerprint.
 const FINGERPRINT_EVERY: u64 = 8;
 
 /// A copy must save as many bytes as one of this length from an absolute offset.
 const MIN_SCORE: usize = 8;
+/// An aligned copy has no source field, and an absolute offset has three bytes.
+const ALIGNED_BONUS: usize = 3;
+/// The source field of a copy from the event has two bytes.
+const BACK_BONUS: usize = 1;
 /// An aligned copy of this length ends the search.
 const GOOD_COPY_BYTES: usize = 16;
 /// The search takes longer steps after each of this many literals, so random bytes cost little.
@@ -46,10 +53,18 @@ pub(super) struct Encoder {
     index: Vec<[u32; 2]>,
     /// By hash: the low bits of the last offset in the event. An entry may be from an earlier event.
     recent: Vec<u16>,
-    /// By fingerprint: more of its bits, and the number of values in which it was a literal.
-    miss_counts: Vec<(u16, u16)>,
+    /// By fingerprint.
+    miss_counts: Vec<MissCount>,
     /// The fingerprints of the last value's literals, and how many bytes each stands for.
     misses: Vec<(u64, usize)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct MissCount {
+    /// More bits of the fingerprint.
+    tag: u16,
+    /// The number of values in which it was a literal.
+    values: u16,
 }
 
 #[derive(Clone, Copy)]
@@ -68,7 +83,7 @@ impl Encoder {
             dictionary: Vec::new(),
             index: vec![[0; 2]; 1 << INDEX_BITS],
             recent: vec![0; 1 << RECENT_BITS],
-            miss_counts: vec![(0, 0); 1 << MISS_BITS],
+            miss_counts: vec![MissCount::default(); 1 << MISS_BITS],
             misses: Vec::new(),
         }
     }
@@ -99,25 +114,32 @@ impl Encoder {
     /// Replaces `out` with the sequences of the value `text[start..]`, which may join the dictionary first.
     pub(super) fn encode(&mut self, text: &[u8], start: usize, out: &mut Vec<u8>) {
         self.write_sequences(text, start, out);
+        if self.is_fixed {
+            return;
+        }
+
         let value = &text[start..];
         let sample = &value[..value.len().min(MAX_SAMPLE_BYTES)];
-        if !self.is_fixed
-            && self.count_misses() * 100 >= sample.len() * MIN_GAIN_PERCENT
-            && !Encoder::is_full(self.dictionary.len())
-        {
-            self.misses.iter().for_each(|(hash, _)| self.miss_counts[slot(*hash, MISS_BITS)] = (0, 0));
-            self.extend_dictionary(sample);
-            self.write_sequences(text, start, out);
+        let gain = self.count_misses();
+        if gain * 100 < sample.len() * MIN_GAIN_PERCENT || Encoder::is_full(self.dictionary.len()) {
+            return;
         }
+
+        // The value joins the dictionary, and is encoded again with copies from its own sample.
+        for (hash, _) in &self.misses {
+            self.miss_counts[table_index(*hash, MISS_BITS)] = MissCount::default();
+        }
+        self.extend_dictionary(sample);
+        self.write_sequences(text, start, out);
     }
 
     fn extend_dictionary(&mut self, sample: &[u8]) {
         let start = self.dictionary.len();
         self.dictionary.extend_from_slice(sample);
-        assert!(self.dictionary.len() <= MAX_DICTIONARY_BYTES);
+        assert!(self.dictionary.len() <= MAX_DICTIONARY_BYTES, "a full dictionary takes no sample");
         for (at, word) in sample.windows(WORD_BYTES).enumerate().step_by(INDEX_STEP) {
             let hash = hash(word.first_chunk().expect("a window has a word"));
-            let entries = &mut self.index[slot(hash, INDEX_BITS)];
+            let entries = &mut self.index[table_index(hash, INDEX_BITS)];
             *entries = [index_tag(hash) | (start + at) as u32, entries[0]];
         }
     }
@@ -129,11 +151,11 @@ impl Encoder {
         self.misses.dedup_by_key(|(hash, _)| *hash);
         let mut gain = 0;
         for &(hash, bytes) in &self.misses {
-            let entry = &mut self.miss_counts[slot(hash, MISS_BITS)];
+            let entry = &mut self.miss_counts[table_index(hash, MISS_BITS)];
             let tag = (hash >> 32) as u16;
-            let count = if entry.0 == tag { entry.1 } else { 0 };
-            gain += usize::from(count) * bytes;
-            *entry = (tag, count.saturating_add(1));
+            let values = if entry.tag == tag { entry.values } else { 0 };
+            gain += usize::from(values) * bytes;
+            *entry = MissCount { tag, values: values.saturating_add(1) };
         }
         gain
     }
@@ -141,10 +163,12 @@ impl Encoder {
     fn write_sequences(&mut self, text: &[u8], start: usize, out: &mut Vec<u8>) {
         out.clear();
         self.misses.clear();
+        // The value may copy from the earlier bytes of its event, such as the key.
         for (at, word) in text[..start].windows(WORD_BYTES).enumerate() {
-            self.recent[slot(hash(word.first_chunk().expect("a window has a word")), RECENT_BITS)] =
-                at as u16;
+            let hash = hash(word.first_chunk().expect("a window has a word"));
+            self.recent[table_index(hash, RECENT_BITS)] = at as u16;
         }
+
         let mut writer = Writer::new(text, start, out);
         let mut at = start;
         while let Some(word) = text.get(at..).and_then(<[u8]>::first_chunk) {
@@ -155,8 +179,11 @@ impl Encoder {
                 at = writer.done();
                 continue;
             }
-            let step = (MIN_STEP + (at - writer.done()) / LITERALS_PER_STEP * 2).min(MAX_STEP);
-            if (hash >> 29).is_multiple_of(FINGERPRINT_EVERY) && at - start < MAX_SAMPLE_BYTES {
+
+            let literals = at - writer.done();
+            let step = (MIN_STEP + literals / LITERALS_PER_STEP * 2).min(MAX_STEP);
+            let is_fingerprint = (hash >> 29).is_multiple_of(FINGERPRINT_EVERY);
+            if is_fingerprint && at - start < MAX_SAMPLE_BYTES {
                 self.misses.push((hash, step * FINGERPRINT_EVERY as usize));
             }
             at += step;
@@ -173,13 +200,22 @@ impl Encoder {
         let rest = &text[at..text.len().min(at + MAX_COPY_BYTES)];
         let compare = |bytes, offset| compare(bytes, offset, literals, rest);
         let mut best = Match { at, len: 0, source: Source::Back(0), score: 0 };
+
+        // The dictionary, at the alignment of the previous copy.
         if let Some((back, len)) = compare(dictionary, aligned) {
-            best = Match { at: at - back, len, source: Source::Dictionary(aligned - back), score: len + 3 };
+            best = Match {
+                at: at - back,
+                len,
+                source: Source::Dictionary(aligned - back),
+                score: len + ALIGNED_BONUS,
+            };
             if len >= GOOD_COPY_BYTES {
                 return best;
             }
         }
-        for entry in self.index[slot(hash, INDEX_BITS)] {
+
+        // The dictionary, at the offsets that the index lists for this word.
+        for entry in self.index[table_index(hash, INDEX_BITS)] {
             let offset = (entry & OFFSET_MASK) as usize;
             if entry & !OFFSET_MASK == index_tag(hash)
                 && let Some((back, len)) = compare(dictionary, offset)
@@ -188,13 +224,15 @@ impl Encoder {
                 best = Match { at: at - back, len, source: Source::Dictionary(offset - back), score: len };
             }
         }
-        let last = std::mem::replace(&mut self.recent[slot(hash, RECENT_BITS)], at as u16);
+
+        // The event itself, where this word last occurred.
+        let last = std::mem::replace(&mut self.recent[table_index(hash, RECENT_BITS)], at as u16);
         let distance = (at as u16).wrapping_sub(last);
         if distance > 0
             && let Some((back, len)) = compare(text, at.wrapping_sub(distance.into()))
-            && len + 1 > best.score
+            && len + BACK_BONUS > best.score
         {
-            best = Match { at: at - back, len, source: Source::Back(distance), score: len + 1 };
+            best = Match { at: at - back, len, source: Source::Back(distance), score: len + BACK_BONUS };
         }
         best
     }
@@ -220,7 +258,7 @@ fn hash(word: &[u8; WORD_BYTES]) -> u64 {
 }
 
 #[inline(always)]
-fn slot(hash: u64, bits: u32) -> usize {
+fn table_index(hash: u64, bits: u32) -> usize {
     (hash >> (64 - bits)) as usize
 }
 

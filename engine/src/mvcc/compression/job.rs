@@ -11,10 +11,11 @@ use super::encoder::Encoder;
 use super::value::{CompressedEvent, FieldWriter, saves_enough};
 use crate::error::Error;
 use crate::mvcc::compaction::repack::Group;
+use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::extent::{Dropped, Extent, REPACKED};
-use crate::mvcc::layout::record::{KeyValue, Record, split_at_value};
+use crate::mvcc::layout::record::{KeyValue, Record, TAG_BYTES, split_at_value};
 use crate::mvcc::layout::varint;
-use crate::mvcc::read::contents::{Contents, inconsistent};
+use crate::mvcc::read::contents::Contents;
 use crate::mvcc::read::records::{parse_extent, record_in, revision_of};
 use crate::mvcc::{Revision, View};
 use crate::schema;
@@ -22,6 +23,7 @@ use crate::schema;
 /// The probe compresses this many bytes of values from each of this many extents.
 const PROBE_BYTES: usize = 4 << 10;
 const PROBE_EXTENTS: usize = 16;
+const PROBE_ZSTD_LEVEL: i32 = 1;
 
 /// A thread gets at least this many extents, which take much longer than its start.
 const MIN_PART_EXTENTS: usize = 16;
@@ -58,8 +60,12 @@ pub(crate) struct JobDone {
     pub(super) encoder: Option<Box<Encoder>>,
 }
 
-/// See [`JobDone::groups`] and [`JobDone::last`].
-type Encoded = (Vec<Group>, Revision);
+/// The replacements of consecutive extents.
+struct Encoded {
+    groups: Vec<Group>,
+    /// See [`JobDone::last`].
+    last: Revision,
+}
 
 impl Job {
     pub(crate) fn run(mut self, pace: &mut dyn FnMut(u64)) -> Result<JobDone, Error> {
@@ -75,20 +81,33 @@ impl Job {
         if !self.is_worthwhile(&contents, pace)? {
             return Ok(done);
         }
+
         if self.settings.is_some() {
             let encoder = done.encoder.get_or_insert_with(|| Box::new(Encoder::new()));
             done.dictionary = self.choose_dictionary(&contents, encoder)?;
         }
-        let encoder = done.encoder.as_deref_mut().map(|encoder| (encoder, done.dictionary));
-        let parts =
-            if self.may_spawn { self.max_threads.min(self.extents.len() / MIN_PART_EXTENTS) } else { 1 };
-        (done.groups, done.last) = match encoder {
-            Some((encoder, id)) if parts > 1 && !self.is_rewrite && !encoder.dictionary().is_empty() => {
+
+        let id = done.dictionary;
+        let parts = self.count_parts();
+        let encoded = match done.encoder.as_deref_mut() {
+            // The other threads add no samples, so they need a dictionary that has some.
+            Some(encoder) if parts > 1 && !encoder.dictionary().is_empty() => {
                 self.encode_in_parallel(parts, encoder, id)?
             }
-            encoder => self.encode(&self.extents, encoder, pace)?,
+            Some(encoder) => self.encode(&self.extents, Some((encoder, id)), pace)?,
+            None => self.encode(&self.extents, None, pace)?,
         };
+        done.groups = encoded.groups;
+        done.last = encoded.last;
         Ok(done)
+    }
+
+    /// The number of threads among which the extents may be split.
+    fn count_parts(&self) -> usize {
+        if !self.may_spawn || self.is_rewrite {
+            return 1;
+        }
+        self.max_threads.min(self.extents.len() / MIN_PART_EXTENTS)
     }
 
     /// Like [`Job::encode`], for all extents. The results after a part that has stopped early are discarded.
@@ -106,16 +125,18 @@ impl Job {
             };
             // A later job takes the parts for which no thread can be started.
             let threads: Vec<_> = parts[1..].iter().copied().map_while(spawn).collect();
-            let (mut groups, mut last) = self.encode(parts[0], Some((encoder, id)), &mut |_| ())?;
+            let mut all = self.encode(parts[0], Some((encoder, id)), &mut |_| ())?;
+
             for (previous, thread) in parts.iter().zip(threads) {
                 let encoded = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-                if previous.last().is_some_and(|first| last < *first) {
+                let previous_stopped_early = previous.last().is_some_and(|last_key| all.last < *last_key);
+                if previous_stopped_early {
                     break;
                 }
-                groups.extend(encoded.0);
-                last = encoded.1;
+                all.groups.extend(encoded.groups);
+                all.last = encoded.last;
             }
-            Ok((groups, last))
+            Ok(all)
         })
     }
 
@@ -150,21 +171,28 @@ impl Job {
             cursor.next()?;
         }
         output.end_group();
-        Ok((output.groups, last))
+        Ok(Encoded { groups: output.groups, last })
     }
 
     /// Whether the batch may have compressed records, or a sample of its values compresses.
     fn is_worthwhile(&self, contents: &Contents<'_>, pace: &mut dyn FnMut(usize)) -> Result<bool, Error> {
         let bucket = contents.bucket(schema::REVISIONS);
-        for first in self.extents.iter().filter(|_| self.is_rewrite && has_dictionaries(contents)) {
-            if bucket.floor(first.to_number())?.is_some_and(|found| found.weight() == REPACKED) {
-                return Ok(true);
+        if self.is_rewrite && has_dictionaries(contents) {
+            // Only a repacked extent can have compressed records.
+            for first in &self.extents {
+                if bucket.floor(first.to_number())?.is_some_and(|found| found.weight() == REPACKED) {
+                    return Ok(true);
+                }
             }
         }
+
         let sample = self.sample(contents, pace)?;
+        if sample.is_empty() {
+            return Ok(false);
+        }
         let mut frame = Vec::with_capacity(zstd_safe::compress_bound(sample.len()));
-        Ok(!sample.is_empty()
-            && zstd_safe::compress(&mut frame, &sample, 1).is_ok_and(|len| saves_enough(sample.len(), len)))
+        let compressed = zstd_safe::compress(&mut frame, &sample, PROBE_ZSTD_LEVEL);
+        Ok(compressed.is_ok_and(|len| saves_enough(sample.len(), len)))
     }
 
     /// The bytes that the probe compresses.
@@ -181,7 +209,8 @@ impl Job {
             for index in 0..extent.len() {
                 let kv = key_value(&record_in(&extent, index)?)?;
                 if settings.accepts(kv.key, kv.value.len()) {
-                    sample.extend_from_slice(&kv.value[..kv.value.len().min(end - sample.len())]);
+                    let len = kv.value.len().min(end - sample.len());
+                    sample.extend_from_slice(&kv.value[..len]);
                 }
                 if sample.len() == end {
                     break;
@@ -215,9 +244,8 @@ fn has_dictionaries(contents: &Contents<'_>) -> bool {
 
 fn names_dictionary_before(extent: &Extent<'_>, id: u64) -> Result<bool, Error> {
     for index in 0..extent.len() {
-        if CompressedEvent::of(record_in(extent, index)?.as_stored())?
-            .is_some_and(|event| event.dictionary < id)
-        {
+        let event = CompressedEvent::of(record_in(extent, index)?.as_stored())?;
+        if event.is_some_and(|event| event.dictionary < id) {
             return Ok(true);
         }
     }
@@ -225,9 +253,15 @@ fn names_dictionary_before(extent: &Extent<'_>, id: u64) -> Result<bool, Error> 
 }
 
 fn key_value<'r>(record: &Record<'r>) -> Result<KeyValue<'r>, Error> {
-    let revision = record.revision;
-    KeyValue::parse(record.event())
-        .ok_or_else(|| inconsistent(format_args!("the record of revision {revision:?} is malformed")))
+    KeyValue::parse(record.event()).ok_or_else(|| malformed_record(record.revision))
+}
+
+/// The new form of a record.
+struct EncodedRecord {
+    revision: Revision,
+    /// Its place in [`Output::bytes`].
+    range: Range<usize>,
+    is_compressed: bool,
 }
 
 /// The new extents of a job.
@@ -237,8 +271,8 @@ struct Output<'j> {
     groups: Vec<Group>,
     group: Group,
     plain_bytes: usize,
-    /// The new form of the current extent's records, and whether each is compressed.
-    records: Vec<(Revision, Range<usize>, bool)>,
+    /// The records of the current extent.
+    records: Vec<EncodedRecord>,
     bytes: Vec<u8>,
     decompressed: Vec<u8>,
 }
@@ -260,7 +294,7 @@ impl Output<'_> {
                 self.encode(contents, record)?;
             }
         }
-        if was_compressed || self.records.iter().any(|(.., is_compressed)| *is_compressed) {
+        if was_compressed || self.records.iter().any(|record| record.is_compressed) {
             self.replace(extent, dropped, was_compressed)?;
         } else {
             self.end_group();
@@ -268,26 +302,34 @@ impl Output<'_> {
         Ok(last)
     }
 
+    /// Appends the new form of a record: with a compressed value if the settings allow that and it pays, otherwise plain.
     fn encode(&mut self, contents: &Contents<'_>, record: Record<'_>) -> Result<(), Error> {
         let event = contents.read_record(record.as_stored(), &mut self.decompressed)?;
         threads::pace_item(event.len());
         let KeyValue { key, value, .. } = key_value(&record.with_event(event))?;
-        let (before, mut rest) = split_at_value(event).expect("the event was parsed");
+        let (before, from_value) = split_at_value(event).expect("the event was parsed");
+        let value_at = before.len() + TAG_BYTES + varint::length(value.len() as u64);
+        let value_end = value_at + value.len();
+
         let start = self.bytes.len();
-        let mut is_compressed = false;
-        let value_at = before.len() + 1 + varint::length(value.len() as u64);
         record.put_links(&mut self.bytes);
         self.bytes.extend_from_slice(before);
+
+        let mut is_compressed = false;
         if let Some((settings, writer)) = &mut self.compression
             && settings.accepts(key, value.len())
             && !(settings.keeps_plain_values && record.as_stored().plain().is_some())
-            && writer.append(&event[..value_at + value.len()], value_at, &mut self.bytes)
         {
-            rest = &event[value_at + value.len()..];
-            is_compressed = true;
+            is_compressed = writer.append(&event[..value_end], value_at, &mut self.bytes);
         }
+        let rest = if is_compressed { &event[value_end..] } else { from_value };
         self.bytes.extend_from_slice(rest);
-        self.records.push((record.revision, start..self.bytes.len(), is_compressed));
+
+        self.records.push(EncodedRecord {
+            revision: record.revision,
+            range: start..self.bytes.len(),
+            is_compressed,
+        });
         self.plain_bytes += event.len();
         Ok(())
     }
@@ -302,22 +344,24 @@ impl Output<'_> {
             self.group.remove_compressed(old, dropped.as_ref())?;
         }
         self.group.remove(old.first, dropped);
-        for (revision, range, is_compressed) in self.records.drain(..) {
-            match is_compressed {
-                true => self.group.push_compressed(revision, &self.bytes[range])?,
-                false => self.group.push(revision, &self.bytes[range]),
+        for EncodedRecord { revision, range, is_compressed } in self.records.drain(..) {
+            if is_compressed {
+                self.group.push_compressed(revision, &self.bytes[range])?;
+            } else {
+                self.group.push(revision, &self.bytes[range]);
             }
         }
         Ok(())
     }
 
     fn end_group(&mut self) {
-        self.groups.extend(std::mem::take(&mut self.group).finish());
+        if let Some(group) = std::mem::take(&mut self.group).finish() {
+            self.groups.push(group);
+        }
     }
 
     fn is_dictionary_full(&self) -> bool {
-        self.compression
-            .as_ref()
-            .is_some_and(|(_, writer)| Encoder::is_full(writer.encoder.dictionary().len()))
+        let Some((_, writer)) = &self.compression else { return false };
+        Encoder::is_full(writer.encoder.dictionary().len())
     }
 }

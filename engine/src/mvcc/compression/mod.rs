@@ -19,6 +19,7 @@
 mod dictionaries;
 mod encoder;
 mod job;
+mod progress;
 mod retained;
 mod schedule;
 mod sequences;
@@ -34,8 +35,9 @@ use mutants::fault;
 
 pub(crate) use dictionaries::{Usage, check_entry};
 pub(crate) use job::{Job, JobDone};
+pub(crate) use progress::Progress;
 pub(crate) use retained::Retained;
-pub(crate) use schedule::{Compressor, MAX_BATCH_BYTES, OldDictionaries, Progress};
+pub(crate) use schedule::{Compressor, MAX_BATCH_BYTES, OldDictionaries};
 pub use value::StoredRecord;
 
 /// Shorter values stay plain: decompressing one would take longer than finding it, and save few bytes.

@@ -10,17 +10,18 @@ use crate::mvcc::Revision;
 #[derive(Default)]
 pub(crate) struct Retained(OnceLock<Box<Records>>);
 
-type Slot = OnceLock<Vec<u8>>;
+type RecordCell = OnceLock<Vec<u8>>;
 
 #[derive(Default)]
 struct Records {
-    /// The number of each record's slot, from 1.
+    /// The number of each record's cell, from 1.
     numbers: Mutex<HashMap<Revision, usize>>,
-    /// Level `n` has the slots from `2^n` to before `2^(n + 1)`, so no slot ever moves.
-    levels: [OnceLock<Box<[Slot]>>; 32],
+    /// Level `n` has the cells from `2^n` to before `2^(n + 1)`, so no cell ever moves.
+    levels: [OnceLock<Box<[RecordCell]>>; 32],
 }
 
 impl Retained {
+    /// The record of `revision`. `decompress` makes it if it is not yet kept.
     pub(super) fn get_or_insert(
         &self,
         revision: Revision,
@@ -33,16 +34,16 @@ impl Retained {
             *numbers.entry(revision).or_insert(next)
         };
         let level = number.ilog2() as usize;
-        let slots = records.levels[level].get_or_init(|| vec![Slot::new(); 1 << level].into());
-        let slot = &slots[number - (1 << level)];
-        if let Some(record) = slot.get() {
+        let cells = records.levels[level].get_or_init(|| vec![RecordCell::new(); 1 << level].into());
+        let cell = &cells[number - (1 << level)];
+        if let Some(record) = cell.get() {
             return Ok(record);
         }
         let mut record = Vec::new();
         decompress(&mut record)?;
         #[cfg(feature = "testing")]
         super::testing::RETAINED_RECORDS.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        Ok(slot.get_or_init(|| record))
+        Ok(cell.get_or_init(|| record))
     }
 
     #[inline]

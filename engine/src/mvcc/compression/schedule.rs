@@ -4,16 +4,18 @@
 //! store may change an extent while a job works on its copy. The job's group with that extent is then discarded.
 //! The state stores the oldest position that a job has yet to visit, so a restart resumes there.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mutants::fault;
 
 use super::encoder::Encoder;
+use super::progress::{Pass, Progress};
 use super::{Compression, Job, JobDone};
 use crate::btree::DiskState;
 use crate::error::Error;
 use crate::limits::EXTENT_MIN_BYTES;
+use crate::mvcc::compaction::repack::Group;
 use crate::mvcc::read::records::revision_of;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
@@ -30,41 +32,11 @@ pub(super) const MAX_PROBES: u32 = 16;
 /// A pass leaves an old dictionary only if a compaction changes an extent at the same time.
 const MAX_REPEATED_PASSES: u32 = 16;
 
+/// On a full disk, a job of a rewrite reads at most this fraction of the reserve.
+const RESERVE_DIVISOR: u64 = 16;
+
 /// Numbers the jobs of all stores, so that a store ignores the job of the store that it has replaced.
 static JOBS: AtomicU64 = AtomicU64::new(0);
-
-/// Where the jobs resume after a restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Progress {
-    /// Jobs have visited all extents before this key.
-    from: Revision,
-    pass: Pass,
-    min_dictionary: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pass {
-    NewHistory,
-    CompressingRewrite,
-    DecompressingRewrite,
-}
-
-impl Progress {
-    pub(crate) const NONE: Progress =
-        Progress { from: Revision { main: 0, sub: 0 }, pass: Pass::NewHistory, min_dictionary: 0 };
-
-    pub(crate) fn encode(self) -> [u64; 4] {
-        [self.from.main as u64, self.from.sub as u64, self.pass as u64, self.min_dictionary]
-    }
-
-    /// `None` if a word is out of range.
-    pub(crate) fn decode([main, sub, pass, min_dictionary]: [u64; 4]) -> Option<Progress> {
-        let from = Revision::new(main.try_into().ok()?, sub.try_into().ok()?);
-        let passes = [Pass::NewHistory, Pass::CompressingRewrite, Pass::DecompressingRewrite];
-        let pass = *passes.get(usize::try_from(pass).ok()?)?;
-        (min_dictionary < u64::MAX).then_some(Progress { from, pass, min_dictionary })
-    }
-}
 
 /// What has become of the dictionaries from before [`Store::rewrite_values`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,20 +56,23 @@ struct Replacement {
     repeated_passes: u32,
 }
 
+/// The writer's state of compression.
 #[derive(Default)]
 pub(crate) struct Compressor {
     pub(crate) settings: Option<Compression>,
     /// The extents from this key on are new: no job has visited them.
     next: Revision,
     /// The keys of the extents that the rewrite has yet to visit.
-    rewrite: Option<std::ops::Range<Revision>>,
+    rewrite: Option<Range<Revision>>,
     /// Where a full disk has ended the rewrite. It resumes at the next start.
     suspended: Option<Revision>,
+    /// Jobs continue no dictionary with a lower id.
     min_dictionary: u64,
     replacement: Option<Replacement>,
     /// Absent while a job has it.
     encoder: Option<Box<Encoder>>,
     running: Option<Running>,
+    /// The jobs in a row that have not advanced the position.
     retries: u32,
     /// The jobs of a rewrite that nobody requested, until one has compressed something.
     probes: Option<u32>,
@@ -109,6 +84,7 @@ pub(crate) struct Compressor {
     awaits_checkpoint: bool,
 }
 
+/// The job in progress.
 struct Running {
     number: u64,
     is_rewrite: bool,
@@ -117,13 +93,43 @@ struct Running {
     extents: RangeInclusive<Revision>,
 }
 
+/// What has become of the groups of a job.
+#[derive(Default)]
+struct Adoption {
+    /// A group has replaced its extents.
+    has_adopted: bool,
+    /// A group was discarded because one of its extents has changed.
+    has_stale_group: bool,
+    /// A group was discarded because the file has no room for it.
+    lacks_room: bool,
+}
+
 impl Compressor {
     /// See [`Store::extent_changed`].
     pub(crate) fn extent_changed(&mut self, first: Revision) {
-        if let Some(running) = self.running.as_mut().filter(|running| running.extents.contains(&first))
-            && !running.changed.contains(&first)
-        {
+        let Some(running) = &mut self.running else { return };
+        if running.extents.contains(&first) && !running.changed.contains(&first) {
             running.changed.push(first);
+        }
+    }
+
+    /// Records whether a job has built any `groups`.
+    fn note_result(&mut self, job: &Running, groups: &[Group]) {
+        if !job.is_rewrite {
+            self.was_useless = groups.is_empty();
+        } else if groups.is_empty() {
+            self.probes = self.probes.map(|jobs| jobs + 1);
+        } else {
+            self.probes = None;
+        }
+    }
+
+    /// Lets the next job of the same kind start after the revision `last`.
+    fn advance(&mut self, job: &Running, last: Revision) {
+        self.retries = 0;
+        match &mut self.rewrite {
+            Some(range) if job.is_rewrite => range.start = last.successor(),
+            _ => self.next = last.successor(),
         }
     }
 
@@ -142,11 +148,13 @@ impl Store {
     /// reads what is compressed. If the store has no compressed value yet, its existing history is compressed too. An
     /// interrupted rewrite resumes.
     pub fn set_compression(&mut self, settings: Option<Compression>) {
-        let (Progress { from, pass, min_dictionary }, end) =
-            (self.state.progress, self.end_of_closed_extents());
+        let Progress { from, pass, min_dictionary } = self.state.progress;
+        let end = self.end_of_closed_extents();
         let is_untouched = self.state.progress == Progress::NONE && !self.state.compressed;
         let rewrite_from = match (pass, &settings) {
+            // The interrupted rewrite still matches the settings.
             (Pass::CompressingRewrite, Some(_)) | (Pass::DecompressingRewrite, None) => Some(from),
+            // The values before `from` were decompressed, and must be compressed again.
             (Pass::DecompressingRewrite, Some(_)) => Some(Revision::default()),
             (_, None) => None,
             (_, Some(new)) if is_untouched => {
@@ -155,6 +163,7 @@ impl Store {
             // A long backlog must not delay the new history, which is still in memory.
             (_, Some(_)) => self.has_whole_batch(from).then_some(from),
         };
+
         self.compressor = Compressor {
             settings,
             next: if rewrite_from.is_some() { end } else { from.min(end) },
@@ -163,22 +172,24 @@ impl Store {
             probes: (!self.state.compressed && pass == Pass::NewHistory).then_some(0),
             ..Compressor::default()
         };
-        self.compressor.is_behind = self.new_extents(0).is_some();
+        self.compressor.is_behind = self.has_enough_new_extents();
     }
 
     /// Starts to store all values as the current settings say: compressed with new dictionaries, or plain. The writes
     /// of [`Store::begin_extents`] do the work.
     pub fn rewrite_values(&mut self) -> Result<(), Error> {
-        if self.compressor.settings.is_some() || self.state.compressed {
-            let min_dictionary = self.contents().newest_dictionary()? + 1;
-            // The open extent may continue one with compressed records.
-            self.close_tail()?;
-            let next = self.end_of_closed_extents();
-            let settings = self.compressor.settings.take();
-            let rewrite = Some(Revision::default()..next);
-            self.compressor = Compressor { settings, next, rewrite, min_dictionary, ..Compressor::default() };
-            self.save_progress();
+        if self.compressor.settings.is_none() && !self.state.compressed {
+            return Ok(());
         }
+        let min_dictionary = self.contents().newest_dictionary()? + 1;
+        // The open extent may continue one with compressed records.
+        self.close_tail()?;
+
+        let next = self.end_of_closed_extents();
+        let settings = self.compressor.settings.take();
+        let rewrite = Some(Revision::default()..next);
+        self.compressor = Compressor { settings, next, rewrite, min_dictionary, ..Compressor::default() };
+        self.save_progress();
         Ok(())
     }
 
@@ -191,15 +202,18 @@ impl Store {
             return Ok(OldDictionaries::Deleted);
         }
         let suspended = self.compressor.suspended;
-        if (suspended.is_some() && suspended == resumed_at) || repeated_passes == MAX_REPEATED_PASSES {
+        let is_stuck = suspended.is_some() && suspended == resumed_at;
+        if is_stuck || repeated_passes == MAX_REPEATED_PASSES {
             return Ok(OldDictionaries::Kept);
         }
+
         self.close_tail()?;
-        let repeated_passes = repeated_passes + u32::from(suspended.is_none());
+        // A suspended pass resumes. Otherwise another one starts at the first extent.
+        let repeated_passes = if suspended.is_some() { repeated_passes } else { repeated_passes + 1 };
         self.compressor.replacement = Some(Replacement { resumed_at: suspended, repeated_passes });
         self.compressor.rewrite = Some(suspended.unwrap_or_default()..self.end_of_closed_extents());
         self.compressor.suspended = None;
-        // It has seen the values of the job that found no space, and would take them for repeats.
+        // The encoder has seen the values of the job that found no space, and would take them for repeats.
         self.compressor.encoder = None;
         Ok(OldDictionaries::Rewriting)
     }
@@ -221,23 +235,33 @@ impl Store {
     /// Copies the position of the jobs into the state. A store without compressed values keeps only that of a requested
     /// or long rewrite, and its end, so that new values which do not compress cause no checkpoints.
     pub(super) fn save_progress(&mut self) {
+        if let Some(progress) = self.progress_to_save() {
+            self.state.progress = progress;
+        }
+    }
+
+    /// `None` if the stored position stays as it is.
+    fn progress_to_save(&self) -> Option<Progress> {
         let Compressor { settings, next, rewrite, suspended, min_dictionary, probes, .. } = &self.compressor;
+        let at = |from, pass| Some(Progress { from, pass, min_dictionary: *min_dictionary });
         let rewrite_from = rewrite.as_ref().map(|range| range.start).or(*suspended);
-        let (from, pass) = match (rewrite_from, settings) {
-            (Some(from), Some(_))
-                if self.state.compressed || probes.is_none_or(|jobs| jobs >= MAX_PROBES) =>
-            {
-                (from, Pass::CompressingRewrite)
-            }
-            (None, Some(_)) if self.state.progress.pass == Pass::CompressingRewrite => {
-                (*next, Pass::NewHistory)
-            }
-            (_, Some(_)) if !self.state.compressed => return,
-            _ if !self.state.compressed => return self.state.progress = Progress::NONE,
-            (Some(from), _) => (from, Pass::DecompressingRewrite),
-            (None, _) => (*next, Pass::NewHistory),
-        };
-        self.state.progress = Progress { from, pass, min_dictionary: *min_dictionary };
+        let has_compressed = self.state.compressed;
+
+        if settings.is_none() {
+            return match rewrite_from {
+                _ if !has_compressed => Some(Progress::NONE),
+                Some(from) => at(from, Pass::DecompressingRewrite),
+                None => at(*next, Pass::NewHistory),
+            };
+        }
+
+        let is_requested_or_long = probes.is_none_or(|jobs| jobs >= MAX_PROBES);
+        let has_stored_rewrite = self.state.progress.pass == Pass::CompressingRewrite;
+        match rewrite_from {
+            Some(from) if has_compressed || is_requested_or_long => at(from, Pass::CompressingRewrite),
+            None if has_compressed || has_stored_rewrite => at(*next, Pass::NewHistory),
+            _ => None,
+        }
     }
 
     /// Call it when a checkpoint has freed its pages.
@@ -247,11 +271,12 @@ impl Store {
 
     /// Whether a job is due even if no extents wait to be written. On a full disk it may make room.
     pub(crate) fn is_compression_due(&self) -> bool {
-        self.compressor.is_behind
-            || self.is_rewriting_values()
-            || (!self.tree.disk_state().can_grow()
-                && !self.compressor.awaits_checkpoint
-                && self.new_extents(0).is_some())
+        if self.compressor.is_behind || self.is_rewriting_values() {
+            return true;
+        }
+        !self.tree.disk_state().can_grow()
+            && !self.compressor.awaits_checkpoint
+            && self.has_enough_new_extents()
     }
 
     /// Whether values from before [`Store::set_compression`] or [`Store::rewrite_values`] remain to be visited.
@@ -268,17 +293,14 @@ impl Store {
         self.tail.map_or(Revision::new(self.state.revision + 1, 0), |tail| tail.first)
     }
 
-    /// An error means a bad page. The next read that needs the page reports it.
+    /// Whether the closed extents from `from` on fill a job of the largest size. An error means a bad page, and is left
+    /// to the next read that needs the page.
     fn has_whole_batch(&self, from: Revision) -> bool {
         self.extents_in(from..Revision::END, MAX_BATCH_BYTES).is_ok_and(|(_, bytes)| bytes >= MAX_BATCH_BYTES)
     }
 
     /// The keys of the closed extents in a range, up to about `max_bytes`, and their bytes.
-    fn extents_in(
-        &self,
-        range: std::ops::Range<Revision>,
-        max_bytes: usize,
-    ) -> Result<(Vec<Revision>, usize), Error> {
+    fn extents_in(&self, range: Range<Revision>, max_bytes: usize) -> Result<(Vec<Revision>, usize), Error> {
         let end = self.tail.map_or(range.end, |tail| tail.first.min(range.end));
         let mut cursor = self.tree.cursor(schema::REVISIONS);
         let mut keys = Vec::new();
@@ -301,17 +323,24 @@ impl Store {
 
     /// The new extents, if they are enough for a job. While the file lacks its reserve, jobs and checkpoints alternate.
     fn new_extents(&self, max_bytes: usize) -> Option<Vec<Revision>> {
-        let may_start = self.tree.disk_state() != DiskState::Full || !self.compressor.awaits_checkpoint;
-        let min_bytes = self.compressor.settings.as_ref().filter(|_| may_start)?.min_batch_bytes.max(1);
+        let settings = self.compressor.settings.as_ref()?;
+        if self.tree.disk_state() == DiskState::Full && self.compressor.awaits_checkpoint {
+            return None;
+        }
+        let min_bytes = settings.min_batch_bytes.max(1);
         let (keys, bytes) =
             self.extents_in(self.compressor.next..Revision::END, max_bytes.max(min_bytes)).ok()?;
         (bytes >= min_bytes).then_some(keys)
     }
 
+    fn has_enough_new_extents(&self) -> bool {
+        self.new_extents(0).is_some()
+    }
+
     /// Whether a job would probably shrink what the next checkpoint writes.
     #[doc(hidden)]
     pub fn has_values_to_compress(&self) -> bool {
-        !self.compressor.was_useless && self.new_extents(0).is_some()
+        !self.compressor.was_useless && self.has_enough_new_extents()
     }
 
     /// Starts a job of about `bytes` bytes on the published state, if one is due. It replaces any job in progress.
@@ -320,6 +349,8 @@ impl Store {
         if !self.is_published() || self.tree.check_usable().is_err() {
             return None;
         }
+
+        // New history is first, because it is still in memory.
         self.compressor.is_behind = false;
         let (extents, is_rewrite) = match self.new_extents(max_bytes) {
             Some(extents) => (extents, false),
@@ -329,6 +360,7 @@ impl Store {
         let number = JOBS.fetch_add(1, Ordering::Relaxed);
         let range = *extents.first()?..=*extents.last()?;
         self.compressor.running = Some(Running { number, is_rewrite, changed: Vec::new(), extents: range });
+
         let encoder = self.compressor.encoder.take();
         let Compressor { settings, min_dictionary, replacement, .. } = &self.compressor;
         Some(Job {
@@ -354,11 +386,14 @@ impl Store {
                 self.compressor.suspended = Some(range.start);
                 return None;
             }
-            max_bytes =
-                usize::try_from(self.tree.reserve_bytes() / 16).unwrap_or(max_bytes).clamp(1, max_bytes);
+            let share_of_reserve = self.tree.reserve_bytes() / RESERVE_DIVISOR;
+            max_bytes = usize::try_from(share_of_reserve).unwrap_or(max_bytes).clamp(1, max_bytes);
         }
-        let (extents, _) =
-            self.extents_in(range.clone(), max_bytes).ok().filter(|(keys, _)| !keys.is_empty())?;
+
+        let (extents, _) = self.extents_in(range.clone(), max_bytes).ok()?;
+        if extents.is_empty() {
+            return None;
+        }
         self.compressor.rewrite = Some(range);
         Some(extents)
     }
@@ -366,71 +401,92 @@ impl Store {
     /// Replaces extents with the results of the job. Ignores any job but the last one.
     pub(crate) fn end_compression(&mut self, done: JobDone) -> Result<(), Error> {
         let JobDone { number, last, groups, dictionary, encoder } = done;
-        let Some(running) = self.compressor.running.take_if(|running| running.number == number) else {
+        let Some(job) = self.compressor.running.take_if(|running| running.number == number) else {
             return Ok(());
         };
-        self.compressor.was_useless &= running.is_rewrite;
-        self.compressor.was_useless |= groups.is_empty() && !running.is_rewrite;
-        if running.is_rewrite {
-            self.compressor.probes =
-                self.compressor.probes.filter(|_| groups.is_empty()).map(|jobs| jobs + 1);
-        }
+        self.compressor.note_result(&job, &groups);
+
         let content = encoder.as_ref().map_or(&[][..], |encoder| encoder.dictionary());
-        let mut is_complete = true;
-        let mut has_room = true;
-        let mut has_adopted = false;
-        for group in groups {
-            let is_stale = running.changed.iter().any(|first| group.removes(*first));
-            fault!(EngineFault::StaleCompressionAdopted, let is_stale = false);
-            if is_stale {
-                is_complete = false;
-                continue;
-            }
-            // Compaction may have deleted the dictionary meanwhile.
-            let stored = self.contents().trusting().dictionary(dictionary)?.map(<[u8]>::len);
-            let is_needed = group.uses_dictionary && stored != Some(content.len());
-            fault!(EngineFault::DictionaryNotStored, let is_needed = is_needed && stored.is_none());
-            if !self.has_room_for(&group, if is_needed { content.len() } else { 0 })? {
-                has_room = false;
-                if running.is_rewrite {
-                    break;
-                }
-                continue;
-            }
-            if is_needed {
-                self.put_dictionary(dictionary, content)?;
-            }
-            self.replace(&group)?;
-            has_adopted = true;
-        }
-        // There may be room after the dirty pages are written, so the job is repeated once.
-        let is_repeated = !has_room
-            && !has_adopted
-            && self.compressor.retries == 0
-            && self.tree.disk_state() == DiskState::Full
-            && self.tree.dirty_bytes() > 0;
-        self.compressor.awaits_checkpoint = is_repeated || (has_adopted && self.compressor.awaits_checkpoint);
-        let compressor = &mut self.compressor;
-        compressor.encoder = encoder;
-        compressor.retries += 1;
-        if running.is_rewrite && !has_room {
-            compressor.suspended = compressor.rewrite.take().map(|range| range.start);
-        } else if !is_repeated && (is_complete || compressor.retries > MAX_RETRIES || !running.is_rewrite) {
-            compressor.retries = 0;
-            let next = Revision::new(last.main, last.sub + 1);
-            match (&mut self.compressor.rewrite, running.is_rewrite) {
-                (Some(range), true) => range.start = next,
-                _ => self.compressor.next = next,
-            }
-        }
-        if let Some(range) = self.compressor.rewrite.clone().filter(|_| running.is_rewrite)
-            && self.extents_in(range, 1)?.0.is_empty()
+        let adoption = self.adopt_groups(&job, groups, dictionary, content)?;
+        self.compressor.encoder = encoder;
+        self.plan_next_job(&job, last, &adoption);
+
+        // A rewrite ends when its range has no extent left.
+        if job.is_rewrite
+            && let Some(range) = self.compressor.rewrite.clone()
         {
-            self.compressor.rewrite = None;
+            let (remaining, _) = self.extents_in(range, 1)?;
+            if remaining.is_empty() {
+                self.compressor.rewrite = None;
+            }
         }
         self.compressor.is_behind =
             self.compressor.settings.is_some() && self.has_whole_batch(self.compressor.next);
         self.save_progress();
         Ok(())
+    }
+
+    /// Replaces the extents of those `groups` that are still valid and fit into the file. They were compressed with the
+    /// dictionary of this id and `content`.
+    fn adopt_groups(
+        &mut self,
+        job: &Running,
+        groups: Vec<Group>,
+        dictionary: u64,
+        content: &[u8],
+    ) -> Result<Adoption, Error> {
+        let mut adoption = Adoption::default();
+        for group in groups {
+            let is_stale = job.changed.iter().any(|first| group.removes(*first));
+            fault!(EngineFault::StaleCompressionAdopted, let is_stale = false);
+            if is_stale {
+                adoption.has_stale_group = true;
+                continue;
+            }
+
+            // A dictionary only grows, so its length tells whether it is current. Compaction may also have deleted it.
+            let stored_len = self.contents().trusting().dictionary(dictionary)?.map(<[u8]>::len);
+            let stores_dictionary = group.uses_dictionary && stored_len != Some(content.len());
+            fault!(EngineFault::DictionaryNotStored, let stores_dictionary = stores_dictionary && stored_len.is_none());
+            let dictionary_bytes = if stores_dictionary { content.len() } else { 0 };
+            if !self.has_room_for(&group, dictionary_bytes)? {
+                adoption.lacks_room = true;
+                if job.is_rewrite {
+                    break;
+                }
+                continue;
+            }
+
+            if stores_dictionary {
+                self.put_dictionary(dictionary, content)?;
+            }
+            self.replace(&group)?;
+            adoption.has_adopted = true;
+        }
+        Ok(adoption)
+    }
+
+    /// Decides whether the next job repeats the extents of `job`, or continues after the revision `last`.
+    fn plan_next_job(&mut self, job: &Running, last: Revision, adoption: &Adoption) {
+        let compressor = &mut self.compressor;
+        // There may be room after the dirty pages are written, so the job is repeated once.
+        let repeats_for_room = adoption.lacks_room
+            && !adoption.has_adopted
+            && compressor.retries == 0
+            && self.tree.disk_state() == DiskState::Full
+            && self.tree.dirty_bytes() > 0;
+        compressor.awaits_checkpoint =
+            repeats_for_room || (adoption.has_adopted && compressor.awaits_checkpoint);
+        compressor.retries += 1;
+
+        if job.is_rewrite && adoption.lacks_room {
+            compressor.suspended = compressor.rewrite.take().map(|range| range.start);
+            return;
+        }
+        let repeats_stale_groups =
+            job.is_rewrite && adoption.has_stale_group && compressor.retries <= MAX_RETRIES;
+        if !repeats_for_room && !repeats_stale_groups {
+            compressor.advance(job, last);
+        }
     }
 }

@@ -23,8 +23,18 @@ use crate::mvcc::layout::varint;
 
 pub(super) const MAX_COPY_BYTES: usize = u16::MAX as usize;
 
+// The start of a sequence, as one little-endian number: the kind of source in the lowest bits, and then these fields.
+const KIND_MASK: usize = 3;
+const LITERALS_SHIFT: u32 = 2;
+const COPY_SHIFT: u32 = 8;
+const SOURCE_SHIFT: u32 = 16;
+/// The bytes before the source field.
+const HEADER_BYTES: usize = 2;
+
+// The largest values of the two lengths, and so also their masks. They mean that the real length follows.
 const LONG_LITERALS: usize = 63;
 const LONG_COPY: usize = 255;
+
 /// The decoder copies this many bytes at once where they fit, and then overwrites the excess.
 const WIDE_BYTES: usize = 32;
 
@@ -83,8 +93,12 @@ impl<'w> Writer<'w> {
             }
         };
         let literals = &self.text[self.done..at];
-        let header = kind | literals.len().min(LONG_LITERALS) << 2 | len.min(LONG_COPY) << 8 | field << 16;
-        let end = self.out.len() + 2 + kind;
+        let short_literals = literals.len().min(LONG_LITERALS);
+        let short_len = len.min(LONG_COPY);
+        let header =
+            kind | short_literals << LITERALS_SHIFT | short_len << COPY_SHIFT | field << SOURCE_SHIFT;
+        // The whole word is appended, and then cut to the length of the source field.
+        let end = self.out.len() + HEADER_BYTES + kind;
         self.out.extend_from_slice(&header.to_le_bytes());
         self.out.truncate(end);
         if literals.len() >= LONG_LITERALS {
@@ -113,11 +127,12 @@ pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start
     let mut alignment = 0_usize;
     while !input.is_empty() {
         let header = first_word(input) as usize;
-        let kind = header & 3;
-        let field = header >> 16;
-        let mut literals = header >> 2 & LONG_LITERALS;
-        let mut len = header >> 8 & LONG_COPY;
-        input = input.get(2 + kind..)?;
+        let kind = header & KIND_MASK;
+        let mut literals = (header >> LITERALS_SHIFT) & LONG_LITERALS;
+        let mut len = (header >> COPY_SHIFT) & LONG_COPY;
+        // This also has the bytes after the source field, which each kind masks.
+        let field = header >> SOURCE_SHIFT;
+        input = input.get(HEADER_BYTES + kind..)?;
         if literals == LONG_LITERALS {
             literals = usize::try_from(varint::take(&mut input)?).ok()?;
         }
@@ -126,15 +141,18 @@ pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start
             len = u16::from_le_bytes(*long).into();
             input = rest;
         }
+
         copy(text.get_mut(at..)?, input, literals)?;
         input = input.get(literals..)?;
         at += literals;
+
         if kind == BACK {
             copy_back(text, at, field & 0xffff, len)?;
         } else if len > 0 {
-            // A table, because a branch on the kind would often be mispredicted.
             let shifted = alignment.wrapping_add_signed((field as i8).into());
-            alignment = [alignment, shifted, 0, (field & 0xff_ffff).wrapping_sub(at)][kind];
+            let absolute = (field & 0xff_ffff).wrapping_sub(at);
+            // This is a table, because a branch on the kind would often be mispredicted. `BACK` does not get here.
+            alignment = [alignment, shifted, 0, absolute][kind];
             copy(text.get_mut(at..)?, dictionary.get(at.wrapping_add(alignment)..)?, len)?;
         }
         at += len;

@@ -63,7 +63,8 @@ fn round_trip(value: &[u8]) -> Option<Vec<u8>> {
     if value.is_empty() || !FieldWriter::new(&mut encoder, 1).append(&plain, start, &mut event) {
         return None;
     }
-    [&mut plain, &mut event].into_iter().for_each(|bytes| bytes.extend_from_slice(LEASE));
+    plain.extend_from_slice(LEASE);
+    event.extend_from_slice(LEASE);
     let parsed = CompressedEvent::of(stored(&event)).ok().flatten();
     let mut out = Vec::new();
     assert_eq!(parsed.map(|parsed| parsed.decompress(DICTIONARY, &mut out)), Some(Ok(())));

@@ -129,9 +129,9 @@ fn maintenance_and_exports_yield_to_requests() {
         ("btree/shared.rs", 1),
         ("cache/read_ahead.rs", 1),
         ("checkpoint/mod.rs", 1),
+        ("compaction/background_reads.rs", 1),
         ("compaction/old_records.rs", 2),
         ("compaction/prepared.rs", 1),
-        ("compaction/read_ahead.rs", 1),
         ("compaction/repack.rs", 1),
         ("compression/job.rs", 1),
         ("export/copied_records.rs", 1),
@@ -437,7 +437,8 @@ fn a_defragmentation_removes_deleted_values_from_the_dictionaries() {
 
 /// Runs the rewrite of a start with one extent in each job, for at most `max_jobs` jobs. Returns their number.
 fn probe(file: &Arc<dyn File>, max_jobs: u32) -> u32 {
-    let (Fixture { mut store, .. }, mut jobs) = (Fixture::open(Arc::clone(file), settings()), 0);
+    let Fixture { mut store, .. } = Fixture::open(Arc::clone(file), settings());
+    let mut jobs = 0;
     while store.is_rewriting_values() && jobs < max_jobs {
         let done = store.begin_compression(1).unwrap().run(&mut |_| ()).unwrap();
         store.end_compression(done).unwrap();

@@ -23,9 +23,10 @@ use super::sequences;
 use crate::error::Error;
 use crate::limits::MAX_VALUE_BYTES;
 use crate::mvcc::Revision;
-use crate::mvcc::layout::record::{COMPRESSED_VALUE, VALUE, split_at_value};
+use crate::mvcc::inconsistencies::inconsistent;
+use crate::mvcc::layout::record::{COMPRESSED_VALUE, TAG_BYTES, VALUE, split_at_value};
 use crate::mvcc::layout::varint;
-use crate::mvcc::read::contents::{Contents, inconsistent};
+use crate::mvcc::read::contents::Contents;
 
 /// The maximum length of a value for each byte of its payload.
 pub(super) const MAX_RATIO: usize = 32 << 10;
@@ -87,7 +88,8 @@ impl<'v> CompressedEvent<'v> {
 
     /// The length of the plain event.
     pub(super) fn plain_len(&self) -> usize {
-        self.before.len() + 1 + varint::length(self.value_len as u64) + self.value_len + self.after.len()
+        let field_len = TAG_BYTES + varint::length(self.value_len as u64) + self.value_len;
+        self.before.len() + field_len + self.after.len()
     }
 
     /// Replaces `out` with the plain event. The error says what is wrong.
@@ -95,6 +97,8 @@ impl<'v> CompressedEvent<'v> {
         // Only the bytes that a reused buffer lacks are cleared.
         out.reserve_exact(self.plain_len().saturating_sub(out.len()));
         out.resize(self.plain_len(), 0);
+
+        // The bytes before the value are written first, because its sequences may copy from them.
         let mut rest = &mut out[..];
         rest.put_slice(self.before);
         rest.put_u8(VALUE);
@@ -102,30 +106,42 @@ impl<'v> CompressedEvent<'v> {
         let (text, after) = out.split_at_mut(self.plain_len() - self.after.len());
         let start = text.len() - self.value_len;
         after.copy_from_slice(self.after);
-        let mut unpacked = Vec::new();
-        if self.sequences_len > 0 {
-            unpacked.reserve_exact(self.sequences_len);
-            // This writes only into the capacity, and allocates no window.
-            let mut unpack = |zstd: &mut DCtx<'_>| zstd.decompress(&mut unpacked, self.payload);
-            // The variable is gone in the destructor of another one, and in an exit handler.
-            let len = DECOMPRESSOR.try_with(|zstd| unpack(&mut zstd.borrow_mut()));
-            let len = len.unwrap_or_else(|_| unpack(&mut DCtx::create()));
-            if len.map_err(zstd_safe::get_error_name)? != self.sequences_len {
-                return Err("has the wrong length");
-            }
-        }
-        let sequences = if self.sequences_len > 0 { &unpacked } else { self.payload };
+
+        let unpacked;
+        let sequences = if self.sequences_len > 0 {
+            unpacked = self.unpack_frame()?;
+            &unpacked
+        } else {
+            self.payload
+        };
         sequences::decode(sequences, dictionary, text, start).ok_or("has a malformed sequence")?;
         if crc32fast::hash(&text[start..]) != self.checksum {
             return Err("has the wrong checksum");
         }
         Ok(())
     }
+
+    /// The sequences of a payload that is a zstd frame.
+    fn unpack_frame(&self) -> Result<Vec<u8>, &'static str> {
+        let mut sequences = Vec::with_capacity(self.sequences_len);
+        // This writes only into the capacity, and allocates no window.
+        let mut unpack = |zstd: &mut DCtx<'_>| zstd.decompress(&mut sequences, self.payload);
+        let result = match DECOMPRESSOR.try_with(|zstd| unpack(&mut zstd.borrow_mut())) {
+            Ok(result) => result,
+            // The thread-local variable is gone in the destructor of another one, and in an exit handler.
+            Err(_) => unpack(&mut DCtx::create()),
+        };
+        let len = result.map_err(zstd_safe::get_error_name)?;
+        if len != self.sequences_len {
+            return Err("has the wrong length");
+        }
+        Ok(sequences)
+    }
 }
 
 fn are_plausible(value_len: usize, sequences_len: usize, payload_len: usize) -> bool {
-    (1..=MAX_VALUE_BYTES.min(payload_len.saturating_mul(MAX_RATIO))).contains(&value_len)
-        && sequences_len <= value_len + MAX_EXCESS_BYTES
+    let max_value_len = MAX_VALUE_BYTES.min(payload_len.saturating_mul(MAX_RATIO));
+    (1..=max_value_len).contains(&value_len) && sequences_len <= value_len + MAX_EXCESS_BYTES
 }
 
 /// Whether a saving justifies the cost of decompressing: a third. Random text saves a quarter.
@@ -155,9 +171,12 @@ impl<'e> FieldWriter<'e> {
         let mut payload = &self.sequences;
         let mut sequences_len = 0;
         let len = payload.len();
-        if !saves_enough(value.len(), len) || (len >= MIN_ZSTD_BYTES && len * 4 > value.len()) {
+
+        let are_sequences_long = len >= MIN_ZSTD_BYTES && len * 4 > value.len();
+        if !saves_enough(value.len(), len) || are_sequences_long {
             self.frame.clear();
             self.frame.reserve(zstd_safe::compress_bound(len));
+            // A frame must save more than an eighth of the sequences.
             let is_better = |packed| packed * 8 < len * 7 && are_plausible(value.len(), len, packed);
             if self.zstd.compress(&mut self.frame, payload, ZSTD_LEVEL).is_ok_and(is_better) {
                 payload = &self.frame;
@@ -168,12 +187,16 @@ impl<'e> FieldWriter<'e> {
             return false;
         }
         assert!(are_plausible(value.len(), sequences_len, payload.len()), "a reader accepts the field");
+
         let numbers = [value.len() as u64, self.dictionary, sequences_len as u64];
+        let numbers_len: usize = numbers.into_iter().map(varint::length).sum();
         let checksum = crc32fast::hash(value).to_le_bytes();
-        let len = numbers.map(varint::length).iter().sum::<usize>() + checksum.len() + payload.len();
+        let field_len = numbers_len + checksum.len() + payload.len();
         out.push(COMPRESSED_VALUE);
-        varint::put(out, len as u64);
-        numbers.into_iter().for_each(|number| varint::put(out, number));
+        varint::put(out, field_len as u64);
+        for number in numbers {
+            varint::put(out, number);
+        }
         out.extend_from_slice(&checksum);
         out.extend_from_slice(payload);
         true
@@ -195,7 +218,10 @@ impl<'v> StoredRecord<'v> {
     /// The encoded `mvccpb.KeyValue`, unless its value is compressed.
     #[inline]
     pub fn plain(&self) -> Option<&'v [u8]> {
-        (!matches!(split_at_value(self.event), Some((_, [COMPRESSED_VALUE, ..])))).then_some(self.event)
+        match split_at_value(self.event) {
+            Some((_, [COMPRESSED_VALUE, ..])) => None,
+            _ => Some(self.event),
+        }
     }
 
     /// The length of the encoded `mvccpb.KeyValue`. This does not decompress.
@@ -245,19 +271,19 @@ impl<'v> Contents<'v> {
         event: &CompressedEvent<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        let result = self.trusting().dictionary(event.dictionary).and_then(|dictionary| {
-            let dictionary = dictionary.ok_or("its dictionary is missing");
-            dictionary
-                .and_then(|dictionary| event.decompress(dictionary, out))
-                .map_err(|what| invalid(revision, what))
-        });
-        result.or_else(|error| {
+        // The value's checksum covers the dictionary, so its pages need no new verification.
+        let result = match self.trusting().dictionary(event.dictionary) {
+            Ok(Some(dictionary)) => event.decompress(dictionary, out).map_err(|what| invalid(revision, what)),
+            Ok(None) => Err(invalid(revision, "its dictionary is missing")),
+            Err(error) => Err(error),
+        };
+        if result.is_err() {
             out.clear();
             // If a page has changed since it was verified, report that page.
             let contents = self.verifying();
             contents.dictionary(event.dictionary)?;
             contents.extent_of(revision)?;
-            Err(error)
-        })
+        }
+        result
     }
 }

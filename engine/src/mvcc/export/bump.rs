@@ -4,7 +4,8 @@
 //! next such restore. Graven stores only its revision. The history is always compacted at least up to it.
 
 use crate::error::Error;
-use crate::mvcc::read::contents::{Contents, inconsistent};
+use crate::mvcc::inconsistencies::inconsistent;
+use crate::mvcc::read::contents::Contents;
 use crate::mvcc::{Revision, Store, SystemBucket};
 
 const KEY: &[u8] = b"bump";

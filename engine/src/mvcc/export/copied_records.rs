@@ -56,17 +56,15 @@ impl CopiedRecords<'_> {
             _ => self.index += 1,
         }
         while let Some(len) = self.extent()?.map(|extent| extent.len()) {
-            let is_kept = |index: &usize| self.dropped.as_ref().is_none_or(|dropped| !dropped.has(*index));
-            match ((self.index..len).find(is_kept), self.position) {
-                (Some(index), _) => {
-                    self.index = index;
-                    break;
-                }
-                (None, Position::InTree(_)) => {
-                    let found = self.cursor.next()?;
-                    self.enter_extent(found)?;
-                }
-                (None, _) => self.position = Position::After,
+            if let Some(index) = (self.index..len).find(|index| self.is_kept(*index)) {
+                self.index = index;
+                break;
+            }
+            if matches!(self.position, Position::InTree(_)) {
+                let found = self.cursor.next()?;
+                self.enter_extent(found)?;
+            } else {
+                self.position = Position::After;
             }
         }
         Ok(())
@@ -82,9 +80,12 @@ impl CopiedRecords<'_> {
             self.contents.read_record(record.as_stored(), &mut plain)?;
         }
         self.plain = plain;
-        Ok(self
-            .stored()?
-            .map(|record| if self.plain.is_empty() { record } else { record.with_event(&self.plain) }))
+
+        let Some(record) = self.stored()? else { return Ok(None) };
+        if self.plain.is_empty() {
+            return Ok(Some(record));
+        }
+        Ok(Some(record.with_event(&self.plain)))
     }
 
     /// Calls `each` with the next records, as [`CopiedRecords::current`] returns them, until it returns false or none is
@@ -98,8 +99,7 @@ impl CopiedRecords<'_> {
         loop {
             self.advance()?;
             let Some(extent) = self.extent()? else { return Ok(()) };
-            let is_kept = |index: &usize| self.dropped.as_ref().is_none_or(|dropped| !dropped.has(*index));
-            for index in (self.index..extent.len()).filter(is_kept) {
+            for index in (self.index..extent.len()).filter(|index| self.is_kept(*index)) {
                 let mut record = record_in(&extent, index)?;
                 if may_be_compressed {
                     record = record.with_event(self.contents.read_record(record.as_stored(), &mut plain)?);
@@ -109,20 +109,33 @@ impl CopiedRecords<'_> {
                     return Ok(());
                 }
             }
+            // The next `advance` then leaves this extent.
             self.index = extent.len() - 1;
         }
     }
 
+    /// Whether the record at `index` of the current extent was not dropped.
+    #[inline]
+    fn is_kept(&self, index: usize) -> bool {
+        self.dropped.as_ref().is_none_or(|dropped| !dropped.has(index))
+    }
+
+    /// The current record, as it is stored.
     fn stored(&self) -> Result<Option<Record<'_>>, Error> {
-        self.extent()?.map(|extent| record_in(&extent, self.index)).transpose()
+        let Some(extent) = self.extent()? else { return Ok(None) };
+        record_in(&extent, self.index).map(Some)
     }
 
     fn seek(&mut self, from: Revision) -> Result<(), Error> {
-        let is_open = self.contents.open_extent().is_some_and(|open| open.first <= from);
-        let found = !is_open && {
-            let floor = self.contents.verifying().bucket(schema::REVISIONS).floor(from.to_number())?;
-            self.cursor.seek(&floor.map_or(Ok(from), first_of)?.to_key())?
-        };
+        let is_in_open_extent = self.contents.open_extent().is_some_and(|open| open.first <= from);
+        let mut found = false;
+        if !is_in_open_extent {
+            let start = match self.contents.verifying().bucket(schema::REVISIONS).floor(from.to_number())? {
+                Some(extent) => first_of(extent)?,
+                None => from,
+            };
+            found = self.cursor.seek(&start.to_key())?;
+        }
         self.enter_extent(found)?;
         self.index = self.extent()?.map_or(0, |extent| extent.at_or_after(from));
         Ok(())
@@ -134,15 +147,18 @@ impl CopiedRecords<'_> {
         self.dropped = None;
         self.index = 0;
         let open = self.contents.open_extent();
-        let first = found.then(|| revision_of(self.cursor.key())).transpose()?;
-        // The tree may hold an older version of the open extent under the same key.
-        match first.filter(|first| open.is_none_or(|open| *first < open.first)) {
-            Some(first) => {
+        if found {
+            let first = revision_of(self.cursor.key())?;
+            // The tree may hold an older version of the open extent under the same key.
+            if open.is_none_or(|open| first < open.first) {
                 self.cursor.load()?;
                 self.dropped = self.contents.verifying().dropped(first)?;
                 self.position = Position::InTree(first);
+                return Ok(());
             }
-            None => self.position = open.map_or(Position::After, Position::InOpen),
+        }
+        if let Some(open) = open {
+            self.position = Position::InOpen(open);
         }
         Ok(())
     }

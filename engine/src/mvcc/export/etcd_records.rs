@@ -4,8 +4,8 @@ use mutants::fault;
 
 use super::copied_records::CopiedRecords;
 use crate::error::Error;
+use crate::mvcc::inconsistencies::{inconsistent, malformed_record};
 use crate::mvcc::layout::record::{KeyValue, Record, key_of};
-use crate::mvcc::read::contents::inconsistent;
 use crate::mvcc::write::existing;
 use crate::mvcc::{Head, Revision, Store, SystemBucket, View, Write};
 
@@ -49,14 +49,18 @@ impl View {
 impl ExportedRecords<'_> {
     /// The next record.
     pub fn try_next(&mut self) -> Result<Option<EtcdRecord<'_>>, Error> {
-        if !std::mem::take(&mut self.is_pending) {
+        if self.is_pending {
+            self.is_pending = false;
+        } else {
             self.records.advance()?;
         }
         let next = self.records.current()?;
         threads::pace_item(next.as_ref().map_or(0, |next| next.event().len()));
-        if let Some(revision) =
-            self.bump.take_if(|bump| next.as_ref().is_none_or(|next| *bump < next.revision))
+
+        if let Some(revision) = self.bump
+            && next.as_ref().is_none_or(|next| revision < next.revision)
         {
+            self.bump = None;
             self.is_pending = true;
             return Ok(Some(EtcdRecord { revision, tombstone: false, stored: &[] }));
         }
@@ -67,7 +71,7 @@ impl ExportedRecords<'_> {
 pub(crate) fn to_etcd<'r>(record: &Record<'r>) -> Result<EtcdRecord<'r>, Error> {
     let revision = record.revision;
     let tombstone = record.is_tombstone();
-    let stored = record.stored().ok_or_else(|| malformed(revision))?;
+    let stored = record.stored().ok_or_else(|| malformed_record(revision))?;
     Ok(EtcdRecord { revision, tombstone, stored })
 }
 
@@ -80,34 +84,27 @@ impl Store {
             return Err(inconsistent(format_args!("{revision:?} follows revision {}", self.revision())));
         }
         if stored.is_empty() && !tombstone {
+            // See `bump.rs`.
             return self.bump_revision(revision.main);
         }
+
         let mut write = self.begin();
         if tombstone {
-            write.import_tombstone(revision, key_of(stored).ok_or_else(|| malformed(revision))?)?;
+            let key = key_of(stored).ok_or_else(|| malformed_record(revision))?;
+            write.import_tombstone(revision, key)?;
         } else {
-            let kv = KeyValue::parse(stored).ok_or_else(|| malformed(revision))?;
+            let kv = KeyValue::parse(stored).ok_or_else(|| malformed_record(revision))?;
             let KeyValue { key, create, modified, version, value, is_compressed, lease } = kv;
-            if is_compressed || modified != revision.main || !(1..=modified).contains(&create) || version < 1
-            {
-                return Err(malformed(revision));
+            let has_valid_numbers =
+                modified == revision.main && (1..=modified).contains(&create) && version >= 1;
+            if is_compressed || !has_valid_numbers {
+                return Err(malformed_record(revision));
             }
+            // The head comes from the record, because the key's earlier records may have been compacted.
             let head = Head { create, modified, sub: revision.sub, version, lease };
             write.put_as(key, value, |_, _| head)?;
         }
         write.finish_at(revision.main);
-        Ok(())
-    }
-
-    /// Publishes, checkpoints and releases memory on this thread. For a caller with exclusive use of the store.
-    pub fn checkpoint_now(&mut self) -> Result<(), Error> {
-        self.publish();
-        if let Some(checkpoint) = self.begin_checkpoint() {
-            let done = checkpoint.run(&mut |_| ())?;
-            self.end_checkpoint(done)?;
-            self.publish();
-            while self.release_memory() {}
-        }
         Ok(())
     }
 
@@ -121,19 +118,16 @@ impl Write<'_> {
     /// Imports a tombstone. Its key may be unknown, because compaction drops the records before a tombstone that it
     /// keeps.
     fn import_tombstone(&mut self, revision: Revision, key: &[u8]) -> Result<(), Error> {
-        let entry = self.entry(key)?;
-        let (stored, descent) = self.stored(&entry)?;
-        #[rustfmt::skip]
-        fault!(Mutant::FirstTombstoneLost, if stored.is_none() { return Ok(()) });
+        let tree_key = self.tree_key(key)?;
+        let (stored, descent) = self.find_head(&tree_key)?;
+        if stored.is_none() {
+            fault!(Mutant::FirstTombstoneLost, return Ok(()));
+        }
+
         self.begin_change()?;
         if let Some(prev) = existing(&stored) {
             self.detach(key, &prev)?;
         }
-        let head = Head { modified: revision.main, sub: revision.sub, ..Head::default() };
-        self.append(key, descent, &stored, head, None)
+        self.write_change(key, descent, &stored, Head::of_tombstone(revision), None)
     }
-}
-
-fn malformed(revision: Revision) -> Error {
-    inconsistent(format_args!("the record of revision {revision:?} is malformed"))
 }

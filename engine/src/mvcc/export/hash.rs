@@ -14,6 +14,7 @@
 
 use super::crc32c;
 use crate::error::Error;
+use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::record::Record;
 use crate::mvcc::read::contents::{Contents, decode_head};
 use crate::mvcc::{KeyRange, Revision, SystemBucket};
@@ -40,6 +41,7 @@ pub struct HashKv {
 pub struct HashWalk {
     revision: i64,
     compact: i64,
+    /// Whether etcd's set of kept revisions has any, which decides how the records up to `compact` are hashed.
     any_kept: bool,
     /// The bump record's revision until it is hashed; see `bump.rs`.
     bump: Option<Revision>,
@@ -50,8 +52,14 @@ pub struct HashWalk {
     nothing_dropped: bool,
     /// The length of what this walk has hashed.
     bytes: u64,
-    /// The CRC and the length of the changes after `compact`, if an earlier walk has hashed them.
-    changes: Option<(u32, u64)>,
+    /// The changes after `compact`, if an earlier walk has hashed them.
+    changes: Option<HashedChanges>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct HashedChanges {
+    hash: u32,
+    bytes: u64,
 }
 
 impl HashWalk {
@@ -66,13 +74,24 @@ impl HashWalk {
         self.bytes += bytes.len() as u64;
     }
 
+    /// Adds the bump record to `input`, unless there is none or it is hashed already. It has a key and no value.
+    fn push_bump(&mut self, input: &mut Vec<u8>) {
+        if let Some(revision) = self.bump.take() {
+            let is_tombstone = false;
+            push_key(input, revision, is_tombstone);
+        }
+    }
+
     /// The last revision that this walk reads.
     fn end(&self) -> i64 {
         if self.changes.is_some() { self.compact } else { self.revision }
     }
 
     fn result(&self) -> HashKv {
-        let hash = self.changes.map_or(self.hash, |(hash, bytes)| crc32c::combine(self.hash, hash, bytes));
+        let hash = match self.changes {
+            Some(changes) => crc32c::combine(self.hash, changes.hash, changes.bytes),
+            None => self.hash,
+        };
         HashKv { hash, revision: self.revision, compact_revision: self.compact }
     }
 }
@@ -108,7 +127,9 @@ impl Contents<'_> {
     /// Like [`Contents::hash_begin_at_compaction`], but hashes only the changes since the previous compaction.
     #[doc(hidden)]
     pub fn hash_begin_changes(&self, at: i64) -> Result<HashWalk, Error> {
-        let walk = self.walk(at, true)?;
+        // Whether a revision is kept matters only for the records up to the compact revision, which this walk skips.
+        let any_kept = true;
+        let walk = self.walk(at, any_kept)?;
         let next = Revision::new(walk.compact + 1, 0);
         Ok(HashWalk {
             hash: 0,
@@ -124,10 +145,12 @@ impl Contents<'_> {
     /// a slice of a later compaction.
     #[doc(hidden)]
     pub fn hash_begin_before_changes(&self, changes: HashKv, bytes: u64) -> Result<HashWalk, Error> {
-        let walk = self.walk(changes.revision, true)?;
+        let any_kept = true;
+        let walk = self.walk(changes.revision, any_kept)?;
         let compact = changes.compact_revision;
         let bump = walk.bump.filter(|bump| bump.main <= compact);
-        Ok(HashWalk { compact, bump, nothing_dropped: true, changes: Some((changes.hash, bytes)), ..walk })
+        let changes = Some(HashedChanges { hash: changes.hash, bytes });
+        Ok(HashWalk { compact, bump, nothing_dropped: true, changes, ..walk })
     }
 
     /// Whether any key exists at a revision. Unlike a count, it stops at the first one.
@@ -165,6 +188,7 @@ impl Contents<'_> {
         if self.compact_revision() != walk.compact && !walk.nothing_dropped {
             return Ok(HashProgress::Overtaken);
         }
+
         let mut contents = *self;
         let mut count = 0_usize;
         let mut is_full = false;
@@ -177,17 +201,20 @@ impl Contents<'_> {
             if count.is_multiple_of(LOOKUPS_PER_VERIFICATION) {
                 contents = self.verifying();
             }
-            if let Some(bump) = walk.bump.take_if(|bump| record.revision > *bump) {
-                push_key(&mut input, bump, false);
+            if walk.bump.is_some_and(|bump| bump < record.revision) {
+                walk.push_bump(&mut input);
             }
             contents.add_to_hash(walk, record, &mut input)?;
             count += 1;
             is_full = count >= max_records;
             Ok(!is_full)
         });
-        if let Some(bump) = walk.bump.take_if(|_| !is_full && visited.is_ok()) {
-            push_key(&mut input, bump, false);
+
+        let has_ended = !is_full && visited.is_ok();
+        if has_ended {
+            walk.push_bump(&mut input);
         }
+        // `walk.next` is past the collected records, so they are hashed even after an error.
         walk.append(&input);
         visited?;
         Ok(if is_full { HashProgress::More } else { HashProgress::Done(walk.result()) })
@@ -204,7 +231,7 @@ impl Contents<'_> {
         // If no key is kept, etcd hashes what the compaction left: the newest records at the compact revision.
         let newest_at = if walk.any_kept { walk.revision } else { walk.compact };
         if at.main > walk.compact || self.is_newest(record, newest_at)? {
-            let value = stored(record)?;
+            let value = record.stored().ok_or_else(|| malformed_record(at))?;
             push_key(input, at, record.is_tombstone());
             if input.len() + value.len() < INPUT_BYTES {
                 input.extend_from_slice(value);
@@ -214,7 +241,7 @@ impl Contents<'_> {
                 walk.append(value);
             }
         }
-        walk.next = Revision::new(at.main, at.sub + 1);
+        walk.next = at.successor();
         Ok(())
     }
 
@@ -235,7 +262,8 @@ impl Contents<'_> {
         for bucket in SystemBucket::ALL {
             hash = crc32c::append(hash, bucket.bucket().name().as_bytes());
             self.system_entries::<Error>(bucket, |key, value| {
-                hash = crc32c::append(crc32c::append(hash, key), value);
+                hash = crc32c::append(hash, key);
+                hash = crc32c::append(hash, value);
                 Ok(())
             })?;
         }
@@ -256,11 +284,12 @@ impl Contents<'_> {
             return Ok(false);
         }
         let Some(bytes) = self.head(key)? else { return Ok(false) };
-        let head = decode_head(key, bytes)?;
-        if head.head.modified <= at {
-            return Ok(head.revision() == record.revision);
+        let stored = decode_head(key, bytes)?;
+        if stored.head.modified <= at {
+            return Ok(stored.revision() == record.revision);
         }
-        Ok(self.record_at(&head, at)?.is_some_and(|newest| newest.revision == record.revision))
+        let newest = self.record_at(&stored, at)?;
+        Ok(newest.is_some_and(|newest| newest.revision == record.revision))
     }
 
     fn has_tombstone_at(&self, main: i64) -> Result<bool, Error> {
@@ -280,13 +309,4 @@ impl Contents<'_> {
 fn push_key(input: &mut Vec<u8>, revision: Revision, is_tombstone: bool) {
     let (key, length) = revision.to_etcd_key(is_tombstone);
     input.extend_from_slice(&key[..length]);
-}
-
-fn stored<'v>(record: &Record<'v>) -> Result<&'v [u8], Error> {
-    record.stored().ok_or_else(|| {
-        crate::mvcc::read::contents::inconsistent(format_args!(
-            "the record of revision {:?} is malformed",
-            record.revision
-        ))
-    })
 }

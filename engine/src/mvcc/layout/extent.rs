@@ -53,10 +53,25 @@ use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE
 use crate::mvcc::Revision;
 
 /// Bytes of an extent before its records.
-pub(crate) const HEAD_BYTES: usize = 8;
+pub(crate) const EXTENT_HEADER_BYTES: usize = 8;
+// The fields of that header.
+const COUNT: Range<usize> = 0..4;
+const SPAN: Range<usize> = 4..EXTENT_HEADER_BYTES;
+
 pub(crate) const DIR_ENTRY_BYTES: usize = 8;
+// The fields of a directory entry. The record's offset is in the lowest bits.
+const MAIN_SHIFT: u32 = 32;
+const SUB_SHIFT: u32 = 16;
+
 /// Bytes that the tree puts before a value in a run.
 const RUN_HEADER_BYTES: usize = 16;
+
+/// An extent may be closed if at most this fraction of its bytes stays empty in its last page.
+const MAX_EMPTY_DIVISOR: usize = 100;
+/// The same, if its records have [`LARGE_RECORD_BYTES`] on average.
+const MAX_EMPTY_DIVISOR_OF_LARGE: usize = 16;
+/// The same, for [`Length::Short`].
+const MAX_EMPTY_DIVISOR_OF_SHORT: usize = 5;
 const LARGE_RECORD_BYTES: usize = 8 << 10;
 
 /// The weight of an extent whose records are still at their original locations.
@@ -75,14 +90,15 @@ impl Location {
     /// The byte range within the extent's records.
     #[inline]
     pub(crate) fn in_records(self) -> Range<usize> {
-        usize::from(self.offset)..usize::from(self.offset) + self.len as usize
+        let start = usize::from(self.offset);
+        start..start + self.len as usize
     }
 
     /// The byte range within the whole extent.
     #[inline]
     pub(crate) fn in_extent(self) -> Range<usize> {
         let Range { start, end } = self.in_records();
-        HEAD_BYTES + start..HEAD_BYTES + end
+        EXTENT_HEADER_BYTES + start..EXTENT_HEADER_BYTES + end
     }
 }
 
@@ -99,18 +115,24 @@ impl<'v> Extent<'v> {
     /// `None` if the header is malformed. The directory's contents are not validated.
     #[inline]
     pub(crate) fn parse(first: Revision, bytes: &'v [u8]) -> Option<Extent<'v>> {
-        let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
-        let word = |at: usize| u32::from_le_bytes(*head[at..].first_chunk().expect("two words"));
-        let directory = (word(0) as usize).checked_mul(DIR_ENTRY_BYTES).filter(|bytes| *bytes > 0)?;
-        let (records, directory) = rest.split_at_checked(rest.len().checked_sub(directory)?)?;
-        Some(Extent { first, span: word(4), records, directory })
+        let (header, rest) = bytes.split_first_chunk::<EXTENT_HEADER_BYTES>()?;
+        let count = u32::from_le_bytes(header[COUNT].try_into().expect("four bytes"));
+        let span = u32::from_le_bytes(header[SPAN].try_into().expect("four bytes"));
+        if count == 0 {
+            return None;
+        }
+        let directory_bytes = (count as usize).checked_mul(DIR_ENTRY_BYTES)?;
+        let record_bytes = rest.len().checked_sub(directory_bytes)?;
+        let (records, directory) = rest.split_at(record_bytes);
+        Some(Extent { first, span, records, directory })
     }
 
     /// The open extent, which must not be empty.
     #[inline]
     pub(crate) fn open(first: Revision, records: &'v [u8], directory: &'v [u8]) -> Extent<'v> {
-        let last = directory.first_chunk().map_or(0, |entry| u64::from_le_bytes(*entry));
-        Extent { first, span: (last >> 32) as u32, records, directory }
+        // The directory is in reverse order.
+        let last_entry = directory.first_chunk().map_or(0, |entry| u64::from_le_bytes(*entry));
+        Extent { first, span: main_distance(last_entry), records, directory }
     }
 
     #[inline]
@@ -118,9 +140,12 @@ impl<'v> Extent<'v> {
         self.directory.len() / DIR_ENTRY_BYTES
     }
 
-    /// The bytes of the records and of the directory.
-    pub(crate) fn parts(&self) -> (&'v [u8], &'v [u8]) {
-        (self.records, self.directory)
+    pub(crate) fn encoded_records(&self) -> &'v [u8] {
+        self.records
+    }
+
+    pub(crate) fn encoded_directory(&self) -> &'v [u8] {
+        self.directory
     }
 
     /// The size of the extent without its header.
@@ -143,9 +168,10 @@ impl<'v> Extent<'v> {
     #[inline]
     pub(crate) fn record(&self, index: usize) -> Option<(Revision, &'v [u8])> {
         let entry = self.entry_at(index);
-        let offset = |entry: u64| usize::from(entry as u16);
-        let end = if index + 1 < self.len() { offset(self.entry_at(index + 1)) } else { self.records.len() };
-        let bytes = self.records.get(offset(entry)..end)?;
+        // A record ends where the next one starts.
+        let end =
+            if index + 1 < self.len() { record_offset(self.entry_at(index + 1)) } else { self.records.len() };
+        let bytes = self.records.get(record_offset(entry)..end)?;
         Some((self.revision(entry)?, bytes))
     }
 
@@ -155,21 +181,24 @@ impl<'v> Extent<'v> {
     }
 
     fn revision(&self, entry: u64) -> Option<Revision> {
-        let delta = (entry >> 32) as i64;
-        let sub = i64::from((entry >> 16) as u16);
-        let base = if delta == 0 { self.first.sub } else { 0 };
-        Some(Revision::new(self.first.main.checked_add(delta)?, base.checked_add(sub)?))
+        let distance = main_distance(entry);
+        let sub_base = if distance == 0 { self.first.sub } else { 0 };
+        let main = self.first.main.checked_add(distance.into())?;
+        let sub = sub_base.checked_add(sub_distance(entry).into())?;
+        Some(Revision::new(main, sub))
     }
 
+    /// The index of the record of `revision`.
     #[inline]
     pub(crate) fn find(&self, revision: Revision) -> Option<usize> {
         let wanted = dir_entry(self.first, revision, 0)?;
         let guess = self.guess(wanted);
-        if self.entry_at(guess) >> 16 == wanted >> 16 {
+        if has_same_revision(self.entry_at(guess), wanted) {
             return Some(guess);
         }
         let index = self.lower_bound(wanted);
-        (index < self.len() && self.entry_at(index) >> 16 == wanted >> 16).then_some(index)
+        let is_found = index < self.len() && has_same_revision(self.entry_at(index), wanted);
+        is_found.then_some(index)
     }
 
     /// The first record at or after `revision`; [`Extent::len`] when there is none.
@@ -177,24 +206,28 @@ impl<'v> Extent<'v> {
         if revision <= self.first {
             return 0;
         }
-        match dir_entry(self.first, revision, 0) {
-            Some(wanted) => self.lower_bound(wanted),
-            // The sub revision is too large for a directory entry, so continue at the next main revision.
-            None => match dir_entry(self.first, Revision::new(revision.main, 0).max(self.first), 0) {
-                Some(main) => self.lower_bound(main.saturating_add(1 << 32) >> 32 << 32),
-                None => self.len(),
-            },
+        if let Some(wanted) = dir_entry(self.first, revision, 0) {
+            return self.lower_bound(wanted);
         }
+        let start_of_main = Revision::new(revision.main, 0).max(self.first);
+        let Some(entry) = dir_entry(self.first, start_of_main, 0) else {
+            // The main revision is too large for a directory entry, so all records are before it.
+            return self.len();
+        };
+        // Only the sub revision is too large for a directory entry, so continue at the next main revision.
+        let next_distance = main_distance(entry).saturating_add(1);
+        self.lower_bound(u64::from(next_distance) << MAIN_SHIFT)
     }
 
     /// The interpolated index of `wanted`, assuming evenly distributed main revisions.
     #[inline]
     fn guess(&self, wanted: u64) -> usize {
-        let delta = wanted >> 32;
-        let max = self.len() as u64 - 1;
-        let guess =
-            if max == u64::from(self.span) { delta } else { delta * max / u64::from(self.span).max(1) };
-        guess.min(max) as usize
+        let distance = u64::from(main_distance(wanted));
+        let span = u64::from(self.span);
+        let last_index = self.len() as u64 - 1;
+        // With one record for each main revision, the guess needs no division.
+        let guess = if last_index == span { distance } else { distance * last_index / span.max(1) };
+        guess.min(last_index) as usize
     }
 
     /// The first record whose directory entry is not below `wanted`.
@@ -202,7 +235,8 @@ impl<'v> Extent<'v> {
     fn lower_bound(&self, wanted: u64) -> usize {
         let below = |index: usize| self.entry_at(index) < wanted;
         let guess = self.guess(wanted);
-        // Exponential search from the guess, then binary search.
+
+        // Steps of doubling length away from the guess narrow the result down to `low..=high`.
         let mut low = guess;
         let mut high = guess;
         let mut step = 1;
@@ -230,6 +264,8 @@ impl<'v> Extent<'v> {
                 step *= 2;
             }
         }
+
+        // A binary search finds it there.
         while low < high {
             let middle = low.midpoint(high);
             if below(middle) {
@@ -257,7 +293,11 @@ impl<'v> Extent<'v> {
             let Some((revision, bytes)) = self.record(index) else {
                 return Err(format!("record {index} of the extent lies outside of it"));
             };
-            if before.is_some_and(|before| before >= revision) || (index == 0 && revision != self.first) {
+            let is_in_order = match before {
+                None => revision == self.first,
+                Some(before) => before < revision,
+            };
+            if !is_in_order {
                 return Err(format!("record {index} of the extent of {:?} is {revision:?}", self.first));
             }
             if super::record::Record::parse(revision, bytes).is_none() {
@@ -265,9 +305,10 @@ impl<'v> Extent<'v> {
             }
             before = Some(revision);
         }
-        if self.span as usize != (self.entry_at(self.len() - 1) >> 32) as usize
-            || self.entry_at(0) as u16 != 0
-        {
+
+        let first_entry = self.entry_at(0);
+        let last_entry = self.entry_at(self.len() - 1);
+        if self.span != main_distance(last_entry) || record_offset(first_entry) != 0 {
             return Err(format!("the extent of {:?} has a wrong span or first offset", self.first));
         }
         Ok(())
@@ -277,23 +318,48 @@ impl<'v> Extent<'v> {
 /// Encodes a record's directory entry in the extent that starts at `first`; `None` if a field overflows.
 #[inline]
 pub(crate) fn dir_entry(first: Revision, revision: Revision, offset: usize) -> Option<u64> {
-    let delta = u64::from(u32::try_from(revision.main - first.main).ok()?);
-    let base = if delta == 0 { first.sub } else { 0 };
-    let sub = u64::from(u16::try_from(revision.sub - base).ok()?);
+    let main = u64::from(u32::try_from(revision.main - first.main).ok()?);
+    let sub_base = if main == 0 { first.sub } else { 0 };
+    let sub = u64::from(u16::try_from(revision.sub - sub_base).ok()?);
     let offset = u64::from(u16::try_from(offset).ok()?);
-    Some(delta << 32 | sub << 16 | offset)
+    Some(main << MAIN_SHIFT | sub << SUB_SHIFT | offset)
+}
+
+/// The main revision of a directory entry, minus that of the first record.
+#[inline(always)]
+fn main_distance(entry: u64) -> u32 {
+    (entry >> MAIN_SHIFT) as u32
+}
+
+/// The sub revision of a directory entry. In the first main revision it counts from that of the first record.
+#[inline(always)]
+fn sub_distance(entry: u64) -> u16 {
+    (entry >> SUB_SHIFT) as u16
+}
+
+#[inline(always)]
+fn record_offset(entry: u64) -> usize {
+    usize::from(entry as u16)
+}
+
+/// Whether two directory entries differ at most in their offsets.
+#[inline(always)]
+fn has_same_revision(entry: u64, other: u64) -> bool {
+    entry >> SUB_SHIFT == other >> SUB_SHIFT
 }
 
 /// Encodes the header of an extent.
-pub(crate) fn head(count: usize, span: u32) -> [u8; HEAD_BYTES] {
-    let mut head = [0; HEAD_BYTES];
-    head[..4].copy_from_slice(&u32::try_from(count).expect("extents have few records").to_le_bytes());
-    head[4..].copy_from_slice(&span.to_le_bytes());
-    head
+pub(crate) fn header(count: usize, span: u32) -> [u8; EXTENT_HEADER_BYTES] {
+    let count = u32::try_from(count).expect("extents have few records");
+    let mut header = [0; EXTENT_HEADER_BYTES];
+    header[COUNT].copy_from_slice(&count.to_le_bytes());
+    header[SPAN].copy_from_slice(&span.to_le_bytes());
+    header
 }
 
+/// The bytes that an extent of `count` records with `records` bytes takes in its run of pages.
 pub(crate) fn run_bytes(count: usize, records: usize) -> usize {
-    RUN_HEADER_BYTES + HEAD_BYTES + records + count * DIR_ENTRY_BYTES
+    RUN_HEADER_BYTES + EXTENT_HEADER_BYTES + records + count * DIR_ENTRY_BYTES
 }
 
 /// Whether an extent of `count` records and `bytes` bytes is closed before a record of `next` bytes.
@@ -305,8 +371,11 @@ fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
     }
     let pages = |bytes: usize| bytes.div_ceil(PAGE_BYTES);
     let empty = pages(before) * PAGE_BYTES - before;
-    let max_empty = if bytes >= count * LARGE_RECORD_BYTES { before / 16 } else { before / 100 };
-    before >= EXTENT_MIN_BYTES && pages(after) > pages(before) && empty <= max_empty
+    let has_large_records = bytes >= count * LARGE_RECORD_BYTES;
+    let max_empty =
+        if has_large_records { before / MAX_EMPTY_DIVISOR_OF_LARGE } else { before / MAX_EMPTY_DIVISOR };
+    let starts_another_page = pages(after) > pages(before);
+    before >= EXTENT_MIN_BYTES && starts_another_page && empty <= max_empty
 }
 
 /// How long new extents are.
@@ -322,13 +391,20 @@ pub(crate) enum Length {
 impl Length {
     /// Like [`closes_before`].
     pub(crate) fn closes_before(self, count: usize, bytes: usize, next: usize) -> bool {
+        if closes_before(count, bytes, next) {
+            return true;
+        }
+        if self == Length::Normal {
+            return false;
+        }
         let before = run_bytes(count, bytes);
         let after = run_bytes(count + 1, bytes + next);
-        let end = before.next_multiple_of(PAGE_BYTES);
-        closes_before(count, bytes, next) || (self == Length::Short && after > end && end - before <= end / 5)
+        let page_end = before.next_multiple_of(PAGE_BYTES);
+        after > page_end && page_end - before <= page_end / MAX_EMPTY_DIVISOR_OF_SHORT
     }
 }
 
+/// Builds a closed extent, for repacking and compression.
 #[derive(Default)]
 pub(crate) struct ExtentBuilder {
     pub(crate) length: Length,
@@ -351,12 +427,15 @@ impl ExtentBuilder {
 
     /// Whether the remaining records of an extent with `count` records and `bytes` bytes fit in this one too.
     pub(crate) fn has_space_for(&self, count: usize, bytes: usize, dropped: Option<&Dropped>) -> bool {
-        let (gone, freed) = dropped.map_or((0, 0), |dropped| (dropped.records, dropped.bytes));
-        let count = count.saturating_sub(gone as usize);
-        let records = bytes.saturating_sub(freed as usize).saturating_sub(count * DIR_ENTRY_BYTES);
-        let count = self.entries.len() + count;
-        let records = self.records.len() + records;
-        count <= EXTENT_MAX_RECORDS && run_bytes(count, records) <= EXTENT_MAX_BYTES
+        let dropped_count = dropped.map_or(0, |dropped| dropped.records as usize);
+        let dropped_bytes = dropped.map_or(0, |dropped| dropped.bytes as usize);
+        let added_count = count.saturating_sub(dropped_count);
+        // `bytes` and `dropped_bytes` include directory entries, which `run_bytes` adds itself.
+        let added_bytes = bytes.saturating_sub(dropped_bytes).saturating_sub(added_count * DIR_ENTRY_BYTES);
+
+        let total_count = self.entries.len() + added_count;
+        let total_bytes = self.records.len() + added_bytes;
+        total_count <= EXTENT_MAX_RECORDS && run_bytes(total_count, total_bytes) <= EXTENT_MAX_BYTES
     }
 
     /// Adds a record that [`ExtentBuilder::accepts`].
@@ -372,9 +451,10 @@ impl ExtentBuilder {
     /// Returns the encoded extent and resets the builder.
     pub(crate) fn take(&mut self) -> Vec<u8> {
         let last = self.entries.last().copied().unwrap_or(0);
-        let mut bytes =
-            Vec::with_capacity(HEAD_BYTES + self.records.len() + self.entries.len() * DIR_ENTRY_BYTES);
-        bytes.extend_from_slice(&head(self.entries.len(), (last >> 32) as u32));
+        let mut bytes = Vec::with_capacity(
+            EXTENT_HEADER_BYTES + self.records.len() + self.entries.len() * DIR_ENTRY_BYTES,
+        );
+        bytes.extend_from_slice(&header(self.entries.len(), main_distance(last)));
         bytes.append(&mut self.records);
         for entry in self.entries.drain(..).rev() {
             bytes.extend_from_slice(&entry.to_le_bytes());
@@ -394,12 +474,16 @@ pub(crate) struct Dropped {
 impl Dropped {
     /// `None` if the bytes are malformed.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Dropped> {
-        let (records, rest) = bytes.split_first_chunk::<4>()?;
-        let (bytes, bits) = rest.split_first_chunk::<4>()?;
+        let (records, rest) = bytes.split_first_chunk()?;
+        let (bytes, bits) = rest.split_first_chunk()?;
         let records = u32::from_le_bytes(*records);
         let bytes = u32::from_le_bytes(*bytes);
-        let set: u32 = bits.iter().map(|byte| byte.count_ones()).sum();
-        (set == records && set > 0).then(|| Dropped { records, bytes, bits: bits.to_vec() })
+        let set_bits: u32 = bits.iter().map(|byte| byte.count_ones()).sum();
+        // An extent without dropped records has no entry.
+        if records == 0 || records != set_bits {
+            return None;
+        }
+        Some(Dropped { records, bytes, bits: bits.to_vec() })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -410,12 +494,22 @@ impl Dropped {
         self.bits.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
     }
 
+    /// Whether the dropped records are more than `percent` percent of `bytes`.
+    pub(crate) fn exceeds_percent(&self, percent: u8, bytes: usize) -> bool {
+        u64::from(self.bytes) * 100 > bytes as u64 * u64::from(percent)
+    }
+
     /// Whether the counts are those of the marked records of `extent`, and at least one of its records remains.
     pub(crate) fn matches(&self, extent: &Extent<'_>) -> bool {
-        let marked = (0..extent.len()).filter(|index| self.has(*index));
-        let sums =
-            marked.fold((0, 0), |(count, bytes), index| (count + 1, bytes + extent.record_bytes(index)));
-        sums == (self.records as usize, self.bytes as usize) && sums.0 < extent.len()
+        let mut count = 0;
+        let mut bytes = 0;
+        for index in 0..extent.len() {
+            if self.has(index) {
+                count += 1;
+                bytes += extent.record_bytes(index);
+            }
+        }
+        count == self.records as usize && bytes == self.bytes as usize && count < extent.len()
     }
 
     /// Marks a record of `bytes` bytes as dropped. Returns false if it already was.
@@ -511,11 +605,11 @@ mod tests {
                 pages += run_bytes(count, bytes).div_ceil(PAGE_BYTES);
                 count = 0;
                 bytes = 0;
-                extents = extents + 1;
+                extents += 1;
             }
             raw += next + DIR_ENTRY_BYTES;
-            count = count + 1;
-            bytes = bytes + next;
+            count += 1;
+            bytes += next;
         }
         ((pages * PAGE_BYTES) as f64 / raw as f64, pages * PAGE_BYTES / extents)
     }

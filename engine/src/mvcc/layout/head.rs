@@ -23,9 +23,15 @@ pub(crate) const SKIP_WIDTH: u64 = 16;
 /// Skip levels above level 0. No key reaches `16 ^ 7` records.
 pub(crate) const SKIP_LEVELS: usize = 7;
 
-/// The maximum size of a head: flags, lease, offset, six numbers and the skip pointers.
-const MAX_BYTES: usize = 1 + 8 + 2 + (6 + 2 * SKIP_LEVELS) * 10;
+const FLAGS_BYTES: usize = 1;
+const LEASE_BYTES: usize = size_of::<i64>();
+const OFFSET_BYTES: usize = size_of::<u16>();
+/// Main and sub revision, age, version, length and ordinal, and two for each skip pointer.
+const MAX_VARINTS: usize = 6 + 2 * SKIP_LEVELS;
+/// The maximum size of a head.
+const MAX_BYTES: usize = FLAGS_BYTES + LEASE_BYTES + OFFSET_BYTES + MAX_VARINTS * varint::MAX_BYTES;
 
+// The bits of the flags.
 const DELETED: u8 = 1;
 const LEASED: u8 = 2;
 const LEVELS_SHIFT: u8 = 2;
@@ -43,6 +49,20 @@ pub struct Head {
     pub version: i64,
     /// The lease the key is attached to, or 0.
     pub lease: i64,
+}
+
+impl Head {
+    /// The head of a key that is deleted at `revision`.
+    #[inline]
+    pub(crate) fn of_tombstone(revision: Revision) -> Head {
+        Head { modified: revision.main, sub: revision.sub, ..Head::default() }
+    }
+
+    /// The revision of the last change.
+    #[inline]
+    pub(crate) fn revision(&self) -> Revision {
+        Revision { main: self.modified, sub: self.sub }
+    }
 }
 
 /// The newest record of each skip level, lowest level first.
@@ -72,7 +92,9 @@ impl Skips {
 /// The highest skip level of the record with this ordinal.
 pub(crate) fn level_of(ordinal: u64) -> usize {
     debug_assert!(ordinal > 0, "ordinals begin at 1");
-    ((ordinal.trailing_zeros() / SKIP_WIDTH.trailing_zeros()) as usize).min(SKIP_LEVELS)
+    // The width is a power of two, so the trailing zeros tell how often it divides the ordinal.
+    let level = ordinal.trailing_zeros() / SKIP_WIDTH.trailing_zeros();
+    (level as usize).min(SKIP_LEVELS)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +104,7 @@ pub(crate) struct StoredHead {
     pub(crate) deleted: bool,
     /// The location at which the newest record was appended.
     pub(crate) location: Location,
+    /// How many records the key has had since its head was created.
     pub(crate) ordinal: u64,
     pub(crate) skips: Skips,
 }
@@ -93,22 +116,31 @@ impl StoredHead {
         let ordinal = previous.map_or(0, |previous| previous.ordinal) + 1;
         let mut skips = previous.map_or(Skips::default(), |previous| previous.skips);
         let level = level_of(ordinal);
+
+        // The new record takes over the head's pointers of its own levels, and the head then points to that record.
         let mut carried = skips;
         carried.count = carried.count.min(level as u8);
-        skips.raise(level, Revision::new(head.modified, head.sub));
+        skips.raise(level, head.revision());
         (StoredHead { head, deleted, location: Location::default(), ordinal, skips }, carried)
     }
 
     pub(crate) fn revision(&self) -> Revision {
-        Revision::new(self.head.modified, self.head.sub)
+        self.head.revision()
     }
 
     pub(crate) fn encode(&self, into: &mut Vec<u8>) {
         let head = &self.head;
         let leased = head.lease != 0;
-        let flags = if self.deleted { DELETED } else { 0 } | if leased { LEASED } else { 0 };
+        let mut flags = self.skips.count << LEVELS_SHIFT;
+        if self.deleted {
+            flags |= DELETED;
+        }
+        if leased {
+            flags |= LEASED;
+        }
+
         let mut out = Fields::<MAX_BYTES>::new();
-        out.byte(flags | self.skips.count << LEVELS_SHIFT);
+        out.byte(flags);
         out.varint(head.modified as u64);
         out.varint(head.sub as u64);
         if !self.deleted {
@@ -133,15 +165,24 @@ impl StoredHead {
         let (newest, mut rest) = Newest::decode(bytes)?;
         let Newest { head, deleted, location } = newest;
         let ordinal = varint::take(&mut rest)?;
+
+        let flags = bytes[0];
+        let levels = flags >> LEVELS_SHIFT;
         let mut skips = Skips::default();
-        for _ in 0..bytes[0] >> LEVELS_SHIFT {
+        for _ in 0..levels {
             if usize::from(skips.count) == SKIP_LEVELS {
                 return None;
             }
-            let main = head.modified.checked_sub(varint::take_i64(&mut rest)?)?;
-            skips.push(Revision::new(main, varint::take_i64(&mut rest)?));
+            let distance = varint::take_i64(&mut rest)?;
+            let main = head.modified.checked_sub(distance)?;
+            let sub = varint::take_i64(&mut rest)?;
+            skips.push(Revision::new(main, sub));
         }
-        (rest.is_empty() && ordinal > 0).then_some(StoredHead { head, deleted, location, ordinal, skips })
+
+        if !rest.is_empty() || ordinal == 0 {
+            return None;
+        }
+        Some(StoredHead { head, deleted, location, ordinal, skips })
     }
 }
 
@@ -160,22 +201,28 @@ impl Newest {
         let deleted = flags & DELETED != 0;
         let modified = varint::take_i64(&mut rest)?;
         let sub = varint::take_i64(&mut rest)?;
+
         let mut create = 0;
         let mut version = 0;
         if !deleted {
-            create = modified.checked_sub(varint::take_i64(&mut rest)?)?;
+            let age = varint::take_i64(&mut rest)?;
+            create = modified.checked_sub(age)?;
             version = varint::take_i64(&mut rest)?;
         }
+
         let mut lease = 0;
         if flags & LEASED != 0 {
-            let (bytes, after) = rest.split_first_chunk::<8>()?;
+            let (bytes, after) = rest.split_first_chunk::<LEASE_BYTES>()?;
             lease = i64::from_le_bytes(*bytes);
             rest = after;
         }
-        let (offset, mut rest) = rest.split_first_chunk::<2>()?;
-        let location =
-            Location { offset: u16::from_le_bytes(*offset), len: varint::take(&mut rest)?.try_into().ok()? };
-        Some((Newest { head: Head { create, modified, sub, version, lease }, deleted, location }, rest))
+
+        let (offset, mut rest) = rest.split_first_chunk::<OFFSET_BYTES>()?;
+        let len = u32::try_from(varint::take(&mut rest)?).ok()?;
+        let location = Location { offset: u16::from_le_bytes(*offset), len };
+
+        let head = Head { create, modified, sub, version, lease };
+        Some((Newest { head, deleted, location }, rest))
     }
 
     /// Whether the key existed at revision `at`. `None` if only its history tells, which is when the key was deleted
@@ -191,8 +238,10 @@ impl Newest {
         if self.head.create <= at {
             return Some(true);
         }
-        let is_first_generation = varint::take_i64(&mut rest) == Some(self.head.version);
-        is_first_generation.then_some(false)
+        // The current generation began after `at`. If it has all records of the key, there was no earlier one.
+        let ordinal = varint::take_i64(&mut rest);
+        let is_first_generation = ordinal == Some(self.head.version);
+        if is_first_generation { Some(false) } else { None }
     }
 }
 

@@ -10,7 +10,7 @@ use mutants::fault;
 use super::long_keys::{LabelPosition, MAX_SHORT_KEY_BYTES, labeled};
 use crate::btree::Weight;
 use crate::error::Error;
-use crate::mvcc::read::contents::inconsistent;
+use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::{Store, Write};
 use crate::schema;
 
@@ -29,6 +29,7 @@ pub(in crate::mvcc) fn decode(bytes: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(bytes.try_into().ok()?))
 }
 
+/// A free label between two neighbors; `None` if there is none.
 fn between(below: u64, above: u64) -> Option<u64> {
     let half = above.checked_sub(below)? / 2;
     let step = half.min(STEP);
@@ -60,6 +61,7 @@ impl Write<'_> {
         let label = match between(below, above) {
             Some(label) => label,
             None => {
+                // Relabeling changes several entries, so a failure in between must abandon the store.
                 self.begin_change()?;
                 self.store.relabel(&key[..MAX_SHORT_KEY_BYTES], below)?;
                 let LabelPosition { below, above, .. } = self.store.contents().find_label(key)?;
@@ -76,12 +78,15 @@ impl Store {
     /// Spreads out the labels near `around`, among the keys with the prefix `start`.
     fn relabel(&mut self, start: &[u8], around: u64) -> Result<(), Error> {
         for bits in (GROWTH_BITS..=64).step_by(GROWTH_BITS) {
-            let last = u64::MAX >> (64 - bits);
-            let first = around & !last;
-            let max = 1 << (bits / 2);
-            let moved = self.labels(start, first, first | last, max)?;
-            if moved.len() < max {
-                let gap = last / (moved.len() as u64 + 1);
+            // The aligned range of 2^bits numbers that contains `around`.
+            let low_bits = u64::MAX >> (64 - bits);
+            let first = around & !low_bits;
+            let last = first | low_bits;
+
+            let max_labels = 1 << (bits / 2);
+            let moved = self.labels(start, first, last, max_labels)?;
+            if moved.len() < max_labels {
+                let gap = (last - first) / (moved.len() as u64 + 1);
                 return self.move_labels(start, first, gap, &moved);
             }
         }
@@ -94,8 +99,10 @@ impl Store {
         let mut found = cursor.seek(&labeled(start, first))?;
         let mut entries = Vec::new();
         while found && entries.len() < max {
-            let label = cursor.key().strip_prefix(start).and_then(decode);
-            let Some(label) = label.filter(|label| *label <= last) else { break };
+            let Some(label) = cursor.key().strip_prefix(start).and_then(decode) else { break };
+            if label > last {
+                break;
+            }
             entries.push(Moved { label, head: cursor.value()?.to_vec(), weight: cursor.weight() });
             found = cursor.next()?;
         }
@@ -103,6 +110,7 @@ impl Store {
     }
 
     fn move_labels(&mut self, start: &[u8], first: u64, gap: u64, moved: &[Moved]) -> Result<(), Error> {
+        // All old entries are deleted first, because a new label may equal another key's old one.
         for Moved { label, .. } in moved {
             self.tree.delete(schema::KEYS, &labeled(start, *label))?;
         }

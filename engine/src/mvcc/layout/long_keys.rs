@@ -25,10 +25,12 @@ use super::head::Newest;
 use super::labels::{self, LABEL_BYTES};
 use crate::btree::Floor;
 use crate::error::Error;
-use crate::mvcc::read::contents::{Contents, display_key, inconsistent, malformed_head, misplaced_record};
+use crate::mvcc::inconsistencies::{display_key, inconsistent, malformed_head, misplaced_record};
+use crate::mvcc::read::contents::Contents;
 use crate::mvcc::read::item::Item;
 use crate::mvcc::read::key_state::Stored;
-use crate::mvcc::{End, Head, KeyRange, Revision};
+use crate::mvcc::read::records::revision_of;
+use crate::mvcc::{End, Head, KeyRange};
 use crate::{limits, schema};
 
 pub(crate) const MAX_SHORT_KEY_BYTES: usize = limits::MAX_KEY_BYTES - LABEL_BYTES;
@@ -40,6 +42,7 @@ pub(crate) fn is_long(key: &[u8]) -> bool {
     key.len() > MAX_SHORT_KEY_BYTES
 }
 
+/// The tree key of a long key with this label.
 pub(in crate::mvcc) fn labeled(key: &[u8], label: u64) -> Vec<u8> {
     [&key[..MAX_SHORT_KEY_BYTES], &label.to_be_bytes()].concat()
 }
@@ -53,6 +56,7 @@ pub(in crate::mvcc) struct LabelPosition<'v> {
     pub(in crate::mvcc) above: u64,
 }
 
+/// A binary search for a long key among the labels of its prefix.
 struct Search<'k, 'v> {
     key: &'k [u8],
     contents: Contents<'v>,
@@ -60,35 +64,44 @@ struct Search<'k, 'v> {
     /// The length of the prefix that the key shares with each current bound.
     common_below: usize,
     common_above: usize,
-    entry: Vec<u8>,
+    /// A buffer for the tree key of the current step.
+    tree_key: Vec<u8>,
 }
 
 impl<'v> Search<'_, 'v> {
+    /// One step: whether the full key of `entry` is below the wanted key. The entry becomes one of the bounds.
     fn is_below(&mut self, entry: Floor<'v>) -> Result<bool, Error> {
-        entry.key(&mut self.entry);
-        let Some((start, label)) = self.entry.split_at_checked(MAX_SHORT_KEY_BYTES) else { return Ok(false) };
-        let (Some(label), true) = (labels::decode(label), start == &self.key[..MAX_SHORT_KEY_BYTES]) else {
+        entry.key(&mut self.tree_key);
+        let Some((prefix, label)) = self.tree_key.split_at_checked(MAX_SHORT_KEY_BYTES) else {
             return Ok(false);
         };
+        let Some(label) = labels::decode(label) else { return Ok(false) };
+        if prefix != &self.key[..MAX_SHORT_KEY_BYTES] {
+            return Ok(false);
+        }
+
         let head = self.contents.value(entry.value())?;
-        let other = self.contents.long_key(&self.entry, head)?;
+        let other = self.contents.long_key(&self.tree_key, head)?;
+        // `other` lies between the bounds, so it has the bytes that the key shares with both of them.
         let known = self.common_below.min(self.common_above).min(other.len());
         let common = known + common_bytes(&other[known..], &self.key[known..]);
-        let below = other[common..] < self.key[common..];
-        if below {
+
+        let is_below = other[common..] < self.key[common..];
+        if is_below {
             self.position.below = label;
             self.common_below = common;
         } else {
+            let is_equal = other.len() == self.key.len() && common == other.len();
             self.position.above = label;
             self.common_above = common;
-            self.position.found =
-                (other.len() == self.key.len() && common == other.len()).then_some((label, head));
+            self.position.found = is_equal.then_some((label, head));
         }
-        Ok(below)
+        Ok(is_below)
     }
 }
 
 impl<'v> Contents<'v> {
+    /// The encoded head of a key of any length.
     #[inline]
     pub(crate) fn head(&self, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
         if is_long(key) {
@@ -101,14 +114,19 @@ impl<'v> Contents<'v> {
         let position = LabelPosition { found: None, below: labels::NONE_BELOW, above: labels::NONE_ABOVE };
         let from = labeled(key, position.below);
         let to = labeled(key, position.above);
-        let common_below = MAX_SHORT_KEY_BYTES;
-        let common_above = MAX_SHORT_KEY_BYTES;
-        let mut search =
-            Search { key, contents: *self, position, common_below, common_above, entry: Vec::new() };
+        let mut search = Search {
+            key,
+            contents: *self,
+            position,
+            common_below: MAX_SHORT_KEY_BYTES,
+            common_above: MAX_SHORT_KEY_BYTES,
+            tree_key: Vec::new(),
+        };
         self.bucket(schema::KEYS).bisect(&from, &to, |entry| search.is_below(entry))?;
         Ok(search.position)
     }
 
+    /// The key in the bucket `keys`; `None` for a long key without a label.
     pub(in crate::mvcc) fn tree_key_of(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         if is_long(key) {
             return Ok(self.find_label(key)?.found.map(|(label, _)| labeled(key, label)));
@@ -116,39 +134,51 @@ impl<'v> Contents<'v> {
         Ok(Some(key.to_vec()))
     }
 
+    /// The range of the bucket `keys` that has the heads of the keys in `range`.
     pub(in crate::mvcc) fn tree_range_of(&self, range: &KeyRange) -> Result<KeyRange, Error> {
-        // The first entry that is not below the key.
-        let bound = |key: &Bytes| match is_long(key) {
-            true => self.find_label(key).map(|position| labeled(key, position.above).into()),
-            false => Ok(key.clone()),
-        };
         let end = match &range.end {
             End::Single => {
-                let nothing = KeyRange { start: Bytes::new(), end: End::Before(Bytes::new()) };
-                return Ok(self.tree_key_of(&range.start)?.map_or(nothing, KeyRange::single));
+                return Ok(match self.tree_key_of(&range.start)? {
+                    Some(tree_key) => KeyRange::single(tree_key),
+                    // An empty range.
+                    None => KeyRange { start: Bytes::new(), end: End::Before(Bytes::new()) },
+                });
             }
-            End::Before(end) => End::Before(bound(end)?),
+            End::Before(end) => End::Before(self.tree_bound_of(end)?),
             End::Unbounded => End::Unbounded,
         };
-        Ok(KeyRange { start: bound(&range.start)?, end })
+        let start = self.tree_bound_of(&range.start)?;
+        Ok(KeyRange { start, end })
     }
 
-    pub(in crate::mvcc) fn full_key<'k>(&self, entry: &'k [u8], head: &[u8]) -> Result<&'k [u8], Error>
+    /// The tree key that separates the entries below `key` from the others.
+    fn tree_bound_of(&self, key: &Bytes) -> Result<Bytes, Error> {
+        if !is_long(key) {
+            return Ok(key.clone());
+        }
+        let position = self.find_label(key)?;
+        Ok(labeled(key, position.above).into())
+    }
+
+    /// The user's key of an entry of the bucket `keys`.
+    pub(in crate::mvcc) fn full_key<'k>(&self, tree_key: &'k [u8], head: &[u8]) -> Result<&'k [u8], Error>
     where
         'v: 'k,
     {
-        if is_long(entry) { self.long_key(entry, head) } else { Ok(entry) }
+        if is_long(tree_key) { self.long_key(tree_key, head) } else { Ok(tree_key) }
     }
 
-    pub(in crate::mvcc) fn long_key(&self, entry: &[u8], head: &[u8]) -> Result<&'v [u8], Error> {
-        let (newest, _) = Newest::decode(head).ok_or_else(|| malformed_head(entry))?;
-        self.long_item(entry, newest.head, Stored::At(newest.location)).map(|item| item.key)
+    /// Reads a long key from its newest record.
+    pub(in crate::mvcc) fn long_key(&self, tree_key: &[u8], head: &[u8]) -> Result<&'v [u8], Error> {
+        let (newest, _) = Newest::decode(head).ok_or_else(|| malformed_head(tree_key))?;
+        let item = self.long_item(tree_key, newest.head, Stored::At(newest.location))?;
+        Ok(item.key)
     }
 
     #[cold]
     pub(in crate::mvcc) fn long_item(
         &self,
-        entry: &[u8],
+        tree_key: &[u8],
         head: Head,
         stored: Stored<'v>,
     ) -> Result<Item<'v, 'v>, Error> {
@@ -162,8 +192,8 @@ impl<'v> Contents<'v> {
             }
         };
         let (stored, key) = found.ok_or_else(|| misplaced_record(&head))?;
-        if !is_long(key) || key[..MAX_SHORT_KEY_BYTES] != entry[..MAX_SHORT_KEY_BYTES] {
-            let revision = Revision::new(head.modified, head.sub);
+        if !is_long(key) || key[..MAX_SHORT_KEY_BYTES] != tree_key[..MAX_SHORT_KEY_BYTES] {
+            let revision = head.revision();
             return Err(inconsistent(format_args!(
                 "the record of revision {revision:?} is of key \"{}\", but its head has another prefix",
                 display_key(key)
@@ -178,7 +208,7 @@ impl<'v> Contents<'v> {
         let mut found = cursor.seek(&prefix)?;
         while found {
             let Some(newest) = cursor.key().strip_prefix(&prefix[..]) else { break };
-            let revision = crate::mvcc::read::records::revision_of(newest)?;
+            let revision = revision_of(newest)?;
             let key = self.record(revision)?.key();
             let key = key.ok_or_else(|| inconsistent(format_args!("{revision:?} has no key")))?;
             keys.push(Bytes::copy_from_slice(key));
@@ -188,9 +218,12 @@ impl<'v> Contents<'v> {
     }
 }
 
+/// The length of the common prefix.
 fn common_bytes(one: &[u8], other: &[u8]) -> usize {
     let chunks = one.chunks(CHUNK_BYTES).zip(other.chunks(CHUNK_BYTES));
-    let same = chunks.take_while(|(one, other)| one == other).count() * CHUNK_BYTES;
-    let same = same.min(one.len()).min(other.len());
-    same + one[same..].iter().zip(&other[same..]).take_while(|(one, other)| one == other).count()
+    let equal_chunks = chunks.take_while(|(one, other)| one == other).count();
+    // The last of them may be shorter.
+    let in_chunks = (equal_chunks * CHUNK_BYTES).min(one.len()).min(other.len());
+    let rest = one[in_chunks..].iter().zip(&other[in_chunks..]);
+    in_chunks + rest.take_while(|(one, other)| one == other).count()
 }

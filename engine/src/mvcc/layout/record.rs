@@ -20,6 +20,7 @@ use super::head::{Head, SKIP_LEVELS, Skips};
 use super::varint::{self, Fields};
 use crate::mvcc::{Revision, StoredRecord};
 
+// The bits of the flags.
 const TOMBSTONE: u8 = 1;
 const CREATES: u8 = 2;
 const HAS_PREVIOUS: u8 = 4;
@@ -35,11 +36,16 @@ const LEASE: u8 = 0x30;
 /// Stands in the place of `VALUE`: see `compression`.
 pub(crate) const COMPRESSED_VALUE: u8 = 0x3a;
 
-/// The maximum size of the flags and eight pointers.
-const LINKS_BYTES: usize = 1 + (1 + SKIP_LEVELS) * 20;
+pub(crate) const FLAGS_BYTES: usize = 1;
+/// The size of a field's tag.
+pub(crate) const TAG_BYTES: usize = 1;
+/// A link is the distance of its main revision, and its sub revision.
+const VARINTS_PER_LINK: usize = 2;
+/// The maximum size of the flags, the link to the previous record, and the skip pointers.
+const LINKS_BYTES: usize = FLAGS_BYTES + (1 + SKIP_LEVELS) * VARINTS_PER_LINK * varint::MAX_BYTES;
 /// The maximum size of a tag with its number or length.
-const FIELD_BYTES: usize = 11;
-/// The maximum size of a record without key and value.
+const FIELD_BYTES: usize = TAG_BYTES + varint::MAX_BYTES;
+/// The maximum size of a record without key and value. An event has up to six fields.
 pub(crate) const OVERHEAD_BYTES: usize = LINKS_BYTES + 6 * FIELD_BYTES;
 
 /// The links from a new record to the earlier records of its key.
@@ -55,8 +61,7 @@ pub(crate) struct NewRecord<'r> {
     before_value: Fields<{ 4 * FIELD_BYTES }>,
     value: &'r [u8],
     after_value: Fields<FIELD_BYTES>,
-    /// The offset of the event.
-    event: usize,
+    event_offset: usize,
 }
 
 impl<'r> NewRecord<'r> {
@@ -69,21 +74,24 @@ impl<'r> NewRecord<'r> {
             before_value: Fields::new(),
             value: value.unwrap_or_default(),
             after_value: Fields::new(),
-            event: 0,
+            event_offset: 0,
         };
+
         let kind = match value {
             None => TOMBSTONE,
             Some(_) if head.version == 1 => CREATES,
             Some(_) => 0,
         };
         let skips = links.skips.as_slice();
-        let previous = if links.previous.is_some() { HAS_PREVIOUS } else { 0 };
-        record.before_key.byte(kind | previous | (skips.len() as u8) << LEVELS_SHIFT);
+        let has_previous = if links.previous.is_some() { HAS_PREVIOUS } else { 0 };
+        let levels = (skips.len() as u8) << LEVELS_SHIFT;
+        record.before_key.byte(kind | has_previous | levels);
         for pointer in links.previous.iter().chain(skips) {
             record.before_key.varint((head.modified - pointer.main) as u64);
             record.before_key.varint(pointer.sub as u64);
         }
-        record.event = record.before_key.as_slice().len();
+
+        record.event_offset = record.before_key.as_slice().len();
         put_number(&mut record.before_key, KEY, key.len() as i64);
         match value {
             Some(value) => {
@@ -111,12 +119,17 @@ impl<'r> NewRecord<'r> {
 
     /// The offset of the event in the record.
     pub(crate) fn event_offset(&self) -> usize {
-        self.event
+        self.event_offset
+    }
+
+    pub(crate) fn key_len(&self) -> usize {
+        self.key.len()
     }
 
     #[inline]
     pub(crate) fn is_tombstone(&self) -> bool {
-        self.before_key.as_slice()[0] & TOMBSTONE != 0
+        let flags = self.before_key.as_slice()[0];
+        flags & TOMBSTONE != 0
     }
 }
 
@@ -143,9 +156,11 @@ impl<'v> Event<'v> {
     /// `None` unless the bytes are exactly one event with the main revision `modified`.
     #[inline(always)]
     pub(crate) fn parse(bytes: &'v [u8], modified: i64) -> Option<Event<'v>> {
-        let KeyValue { key, value, is_compressed, .. } =
-            KeyValue::parse(bytes).filter(|kv| kv.modified == modified)?;
-        Some(Event { bytes, key, value, is_compressed })
+        let kv = KeyValue::parse(bytes)?;
+        if kv.modified != modified {
+            return None;
+        }
+        Some(Event { bytes, key: kv.key, value: kv.value, is_compressed: kv.is_compressed })
     }
 }
 
@@ -162,13 +177,9 @@ impl<'v> Record<'v> {
     /// `None` if the links are malformed.
     #[inline]
     pub(crate) fn parse(revision: Revision, bytes: &'v [u8]) -> Option<Record<'v>> {
-        let (&flags, links) = bytes.split_first()?;
-        let count = usize::from(flags >> LEVELS_SHIFT) + usize::from(flags & HAS_PREVIOUS != 0);
-        let mut event = links;
-        for _ in 0..2 * count {
-            varint::take(&mut event)?;
-        }
-        let links = &links[..links.len() - event.len()];
+        let (&flags, rest) = bytes.split_first()?;
+        let event = skip_links(flags, rest)?;
+        let links = &rest[..rest.len() - event.len()];
         Some(Record { revision, flags, links, event })
     }
 
@@ -184,17 +195,14 @@ impl<'v> Record<'v> {
     /// The event of a record with the main revision `modified`; `None` unless the bytes are exactly one such record.
     #[inline(always)]
     pub(crate) fn event_of(bytes: &'v [u8], modified: i64) -> Option<Event<'v>> {
-        let (&flags, mut event) = bytes.split_first()?;
-        let count = usize::from(flags >> LEVELS_SHIFT) + usize::from(flags & HAS_PREVIOUS != 0);
-        for _ in 0..2 * count {
-            varint::take(&mut event)?;
-        }
+        let (&flags, rest) = bytes.split_first()?;
+        let event = skip_links(flags, rest)?;
         Event::parse(event, modified)
     }
 
     /// The length of the event in a record of `len` bytes that has no links.
     pub(crate) fn first_event_len(len: u32) -> usize {
-        (len as usize).saturating_sub(1)
+        (len as usize).saturating_sub(FLAGS_BYTES)
     }
 
     /// The `KeyValue` of the watch event: the stored one for a put, key and mod revision for a tombstone.
@@ -212,7 +220,7 @@ impl<'v> Record<'v> {
 
     /// The length of the bytes before the event.
     pub(crate) fn links_len(&self) -> usize {
-        1 + self.links.len()
+        FLAGS_BYTES + self.links.len()
     }
 
     /// Appends the bytes before the event.
@@ -237,7 +245,10 @@ impl<'v> Record<'v> {
 
     /// The previous record of the same key, if it ever had one.
     pub(crate) fn previous(&self) -> Option<Result<Revision, BadLink>> {
-        (self.flags & HAS_PREVIOUS != 0).then(|| self.link(0))
+        if self.flags & HAS_PREVIOUS == 0 {
+            return None;
+        }
+        Some(self.link(0))
     }
 
     /// The previous record on `level`, if this record has such a pointer.
@@ -245,27 +256,45 @@ impl<'v> Record<'v> {
         if level == 0 {
             return self.previous();
         }
+        let levels = usize::from(self.flags >> LEVELS_SHIFT);
+        if level > levels {
+            return None;
+        }
         // A record with skip pointers always has a previous record, whose link comes first.
-        (level <= usize::from(self.flags >> LEVELS_SHIFT)).then(|| self.link(level))
+        Some(self.link(level))
     }
 
     fn link(&self, position: usize) -> Result<Revision, BadLink> {
         let mut rest = self.links;
-        let mut pair = || Some((varint::take_i64(&mut rest)?, varint::take_i64(&mut rest)?));
-        for _ in 0..position {
-            pair().ok_or(BadLink)?;
+        let mut take = || varint::take_i64(&mut rest).ok_or(BadLink);
+        for _ in 0..position * VARINTS_PER_LINK {
+            take()?;
         }
-        let (back, sub) = pair().ok_or(BadLink)?;
-        let target = Revision::new(self.revision.main.checked_sub(back).ok_or(BadLink)?, sub);
-        // Strictly backwards, so that following links always ends.
+        let distance = take()?;
+        let sub = take()?;
+        let main = self.revision.main.checked_sub(distance).ok_or(BadLink)?;
+        let target = Revision::new(main, sub);
+        // A link must point strictly backward, so that following links always ends.
         if target.main >= 0 && target < self.revision { Ok(target) } else { Err(BadLink) }
     }
+}
+
+/// The event of a record, from its flags and the bytes after them. `None` if the links are malformed.
+#[inline(always)]
+fn skip_links(flags: u8, mut rest: &[u8]) -> Option<&[u8]> {
+    let skip_pointers = usize::from(flags >> LEVELS_SHIFT);
+    let links = if flags & HAS_PREVIOUS != 0 { skip_pointers + 1 } else { skip_pointers };
+    for _ in 0..links * VARINTS_PER_LINK {
+        varint::take(&mut rest)?;
+    }
+    Some(rest)
 }
 
 /// A link that does not point to an earlier revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BadLink;
 
+/// The fields of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyValue<'v> {
     pub(crate) key: &'v [u8],
@@ -310,21 +339,37 @@ pub(crate) fn key_of(mut event: &[u8]) -> Option<&[u8]> {
     take_bytes(&mut event, KEY)
 }
 
+/// Consumes the field with this tag, if it is the next one. An omitted field is empty, and `None` means malformed.
 #[inline]
 fn take_bytes<'v>(rest: &mut &'v [u8], tag: u8) -> Option<&'v [u8]> {
-    let Some((_, after)) = rest.split_first().filter(|(first, _)| **first == tag) else { return Some(&[]) };
-    *rest = after;
+    if !take_tag(rest, tag) {
+        return Some(&[]);
+    }
     let length = usize::try_from(varint::take(rest)?).ok()?;
     let (bytes, after) = rest.split_at_checked(length)?;
     *rest = after;
     Some(bytes)
 }
 
+/// Like [`take_bytes`]. An omitted number is 0.
 #[inline]
 fn take_number(rest: &mut &[u8], tag: u8) -> Option<i64> {
-    let Some((_, after)) = rest.split_first().filter(|(first, _)| **first == tag) else { return Some(0) };
-    *rest = after;
+    if !take_tag(rest, tag) {
+        return Some(0);
+    }
     Some(varint::take(rest)? as i64)
+}
+
+/// Consumes the next byte if it is `tag`, and returns whether it was.
+#[inline(always)]
+fn take_tag(rest: &mut &[u8], tag: u8) -> bool {
+    match rest.split_first() {
+        Some((&first, after)) if first == tag => {
+            *rest = after;
+            true
+        }
+        _ => false,
+    }
 }
 
 #[cfg(test)]

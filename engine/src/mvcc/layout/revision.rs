@@ -1,5 +1,7 @@
 //! Revisions and their two encodings: Graven's in the tree, and etcd's in hashes.
 
+use std::ops::Range;
+
 /// A point in the store's history: the request (`main`) and the change inside it (`sub`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
@@ -12,6 +14,16 @@ pub struct Revision {
 /// Bytes of a revision as a key of the bucket `revisions`.
 pub(crate) const REVISION_KEY_BYTES: usize = 16;
 
+// The fields of that key.
+const KEY_MAIN: Range<usize> = 0..8;
+const KEY_SUB: Range<usize> = 8..REVISION_KEY_BYTES;
+
+// The fields of etcd's key. Only the key of a tombstone has the last one.
+const ETCD_MAIN: Range<usize> = 0..8;
+const ETCD_SEPARATOR_AT: usize = 8;
+const ETCD_SUB: Range<usize> = 9..17;
+const ETCD_TOMBSTONE_AT: usize = 17;
+
 impl Revision {
     /// Greater than every real revision.
     pub(crate) const END: Revision = Revision { main: i64::MAX, sub: i64::MAX };
@@ -21,21 +33,26 @@ impl Revision {
         Revision { main, sub }
     }
 
+    /// The lowest revision above this one. A scan resumes there.
+    #[inline]
+    pub(crate) fn successor(self) -> Revision {
+        Revision { main: self.main, sub: self.sub + 1 }
+    }
+
     /// Big endian, so that the tree is in revision order. Revisions are never negative.
     pub(crate) fn to_key(self) -> [u8; REVISION_KEY_BYTES] {
         debug_assert!(self.main >= 0 && self.sub >= 0, "negative revision {self:?}");
         let mut key = [0; REVISION_KEY_BYTES];
-        key[..8].copy_from_slice(&self.main.to_be_bytes());
-        key[8..].copy_from_slice(&self.sub.to_be_bytes());
+        key[KEY_MAIN].copy_from_slice(&self.main.to_be_bytes());
+        key[KEY_SUB].copy_from_slice(&self.sub.to_be_bytes());
         key
     }
 
     /// Decodes a key of the bucket `revisions`; `None` if it is malformed.
     pub(crate) fn from_key(key: &[u8]) -> Option<Revision> {
         let key: &[u8; REVISION_KEY_BYTES] = key.try_into().ok()?;
-        let (main, sub) = key.split_at(8);
-        let main = i64::from_be_bytes(main.try_into().expect("half of sixteen bytes"));
-        let sub = i64::from_be_bytes(sub.try_into().expect("half of sixteen bytes"));
+        let main = i64::from_be_bytes(key[KEY_MAIN].try_into().expect("half of sixteen bytes"));
+        let sub = i64::from_be_bytes(key[KEY_SUB].try_into().expect("half of sixteen bytes"));
         (main >= 0 && sub >= 0).then_some(Revision { main, sub })
     }
 
@@ -56,12 +73,13 @@ impl Revision {
 
     /// etcd's key for this revision (`main _ sub`, plus `t` for a tombstone), and its length.
     pub fn to_etcd_key(self, tombstone: bool) -> ([u8; 18], usize) {
-        let mut key = [0; 18];
-        key[..8].copy_from_slice(&self.main.to_be_bytes());
-        key[8] = b'_';
-        key[9..17].copy_from_slice(&self.sub.to_be_bytes());
-        key[17] = b't';
-        (key, if tombstone { 18 } else { 17 })
+        let mut key = [0; ETCD_TOMBSTONE_AT + 1];
+        key[ETCD_MAIN].copy_from_slice(&self.main.to_be_bytes());
+        key[ETCD_SEPARATOR_AT] = b'_';
+        key[ETCD_SUB].copy_from_slice(&self.sub.to_be_bytes());
+        key[ETCD_TOMBSTONE_AT] = b't';
+        let length = if tombstone { key.len() } else { ETCD_TOMBSTONE_AT };
+        (key, length)
     }
 }
 
@@ -73,7 +91,8 @@ mod tests {
     fn keys_sort_like_revisions_and_round_trip() {
         let revisions = [(0, 0), (0, 1), (1, 0), (1, 255), (1, 256), (2, 0), (256, 3), (i64::MAX, i64::MAX)];
         for window in revisions.windows(2) {
-            let [lower, upper] = [window[0], window[1]].map(|(main, sub)| Revision::new(main, sub));
+            let lower = Revision::new(window[0].0, window[0].1);
+            let upper = Revision::new(window[1].0, window[1].1);
             assert!(lower.to_key() < upper.to_key());
             assert_eq!(Revision::from_key(&upper.to_key()), Some(upper));
             assert_eq!(u128::from_be_bytes(upper.to_key()), upper.to_number());

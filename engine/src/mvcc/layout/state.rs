@@ -1,24 +1,37 @@
 //! The store's counters, which are stored in the meta page and so become durable with the data.
 //!
-//! ```text
-//! version u32 | revision i64 | compact i64 | scan main i64 | scan sub i64 | applied index u64 | term u64
-//!             | sweep main i64 | sweep sub i64 | dropped bytes u64 | history bytes u64
-//!             | saved bytes u64 | flags u64 | recent: main i64, sub i64, bytes u64
-//!             | progress of compression: main i64, sub i64, pass u64, minimum dictionary u64
-//! ```
+//! | offset | bytes | |
+//! |---|---|---|
+//! | 0 | 4 | version |
+//! | 4 | 8 | revision |
+//! | 12 | 8 | compact revision |
+//! | 20 | 8 + 8 | position of the compaction's scan: main and sub revision |
+//! | 36 | 8 + 8 | applied index, and its term |
+//! | 52 | 8 + 8 | position of the compaction's sweep: main and sub revision |
+//! | 68 | 8 | dropped bytes |
+//! | 76 | 8 | history bytes |
+//! | 84 | 8 | saved bytes |
+//! | 92 | 8 | flags: 1 for long keys, 2 for users |
+//! | 100 | 8 + 8 + 8 | recent records: main and sub revision of the first, and their bytes |
+//! | 124 | 4 x 8 | progress of compression: main and sub revision, pass, minimum dictionary |
 //!
-//! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero. The version is 3 at
-//! first. It is 4 after the first long key, because older releases would treat labels (`long_keys.rs`) as keys. It is 5
-//! after the first user or role, because older releases would not enforce authentication. Older releases
-//! write zero for the history bytes, which are then counted when the store is opened. The version is 6 while any value
-//! is compressed. Only then are the saved bytes, the flags and the recent bytes used: the flags are 1 for long keys and
-//! 2 for users. Older releases ignore the progress and write zeros, which start compression from the beginning.
+//! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero.
+//!
+//! The version is the lowest that keeps older releases from misreading the store:
+//!
+//! - It is 3 at first.
+//! - It is 4 after the first long key, because older releases would treat labels (`long_keys.rs`) as keys.
+//! - It is 5 after the first user or role, because older releases would not enforce authentication.
+//! - It is 6 while any value is compressed. Only then are the saved bytes, the flags and the recent records used.
+//!
+//! Older releases write zero for the history bytes, which are then counted when the store is opened. They also ignore
+//! the progress and write zeros, which start compression from the beginning.
 
 use crate::btree::UserMeta;
 use crate::error::Error;
 use crate::mvcc::Revision;
 use crate::mvcc::compression::Progress;
-use crate::mvcc::read::contents::inconsistent;
+use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::read::data_bytes::Recent;
 
 /// How far the log has been applied.
@@ -41,6 +54,29 @@ const VERSION_WITH_LONG_KEYS: u32 = 4;
 const VERSION_WITH_USERS: u32 = 5;
 /// Version 5, and the store has compressed values.
 const VERSION_WITH_COMPRESSION: u32 = 6;
+
+/// Every field after the version consists of words of this size.
+const WORD_BYTES: usize = size_of::<u64>();
+
+// The offsets of the fields.
+const VERSION_AT: usize = 0;
+const REVISION_AT: usize = 4;
+const COMPACT_AT: usize = 12;
+const SCAN_AT: usize = 20;
+const APPLIED_INDEX_AT: usize = 36;
+const APPLIED_TERM_AT: usize = 44;
+const SWEEP_AT: usize = 52;
+const DROPPED_BYTES_AT: usize = 68;
+const HISTORY_BYTES_AT: usize = 76;
+const SAVED_BYTES_AT: usize = 84;
+const FLAGS_AT: usize = 92;
+const RECENT_FROM_AT: usize = 100;
+const RECENT_BYTES_AT: usize = 116;
+const PROGRESS_AT: usize = 124;
+
+// The bits of the flags.
+const HAS_LONG_KEYS: u64 = 1;
+const HAS_USERS: u64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
@@ -103,94 +139,145 @@ impl State {
         before: u32,
         after: u32,
     ) -> Result<(), Error> {
-        let sum = self.dropped_bytes.checked_sub(before.into()).and_then(|sum| sum.checked_add(after.into()));
-        self.dropped_bytes = sum.ok_or_else(|| {
-            let all = self.dropped_bytes;
-            inconsistent(format_args!(
+        let all = self.dropped_bytes;
+        let others = all.checked_sub(before.into());
+        let Some(sum) = others.and_then(|others| others.checked_add(after.into())) else {
+            return Err(inconsistent(format_args!(
                 "{before} bytes were dropped at {first:?}, but the state stores a total of {all}"
-            ))
-        })?;
+            )));
+        };
+        self.dropped_bytes = sum;
         Ok(())
     }
 
     pub(crate) fn encode(&self) -> UserMeta {
         let mut meta: UserMeta = [0; _];
-        let version = match (self.users, self.long_keys) {
-            _ if self.compressed => VERSION_WITH_COMPRESSION,
-            (true, _) => VERSION_WITH_USERS,
-            (false, true) => VERSION_WITH_LONG_KEYS,
-            (false, false) => VERSION,
-        };
-        meta[..4].copy_from_slice(&version.to_le_bytes());
-        let words = [
-            self.revision as u64,
-            self.compact as u64,
-            self.scan.main as u64,
-            self.scan.sub as u64,
-            self.applied.index,
-            self.applied.term,
-            self.sweep.main as u64,
-            self.sweep.sub as u64,
-            self.dropped_bytes,
-            self.history_bytes,
-            self.saved_bytes,
-            if self.compressed { u64::from(self.long_keys) | u64::from(self.users) << 1 } else { 0 },
-            self.recent.from.main as u64,
-            self.recent.from.sub as u64,
-            self.recent.bytes,
-        ];
-        let words = words.into_iter().chain(self.progress.encode());
-        for (chunk, word) in meta[4..].chunks_exact_mut(8).zip(words) {
-            chunk.copy_from_slice(&word.to_le_bytes());
+        put_field(&mut meta, VERSION_AT, self.version().to_le_bytes());
+        put_word(&mut meta, REVISION_AT, self.revision as u64);
+        put_word(&mut meta, COMPACT_AT, self.compact as u64);
+        put_revision(&mut meta, SCAN_AT, self.scan);
+        put_word(&mut meta, APPLIED_INDEX_AT, self.applied.index);
+        put_word(&mut meta, APPLIED_TERM_AT, self.applied.term);
+        put_revision(&mut meta, SWEEP_AT, self.sweep);
+        put_word(&mut meta, DROPPED_BYTES_AT, self.dropped_bytes);
+        put_word(&mut meta, HISTORY_BYTES_AT, self.history_bytes);
+        put_word(&mut meta, SAVED_BYTES_AT, self.saved_bytes);
+        put_word(&mut meta, FLAGS_AT, self.flags());
+        put_revision(&mut meta, RECENT_FROM_AT, self.recent.from);
+        put_word(&mut meta, RECENT_BYTES_AT, self.recent.bytes);
+        for (index, word) in self.progress.encode().into_iter().enumerate() {
+            put_word(&mut meta, PROGRESS_AT + index * WORD_BYTES, word);
         }
         meta
+    }
+
+    fn version(&self) -> u32 {
+        if self.compressed {
+            VERSION_WITH_COMPRESSION
+        } else if self.users {
+            VERSION_WITH_USERS
+        } else if self.long_keys {
+            VERSION_WITH_LONG_KEYS
+        } else {
+            VERSION
+        }
+    }
+
+    /// Version 6 does not tell whether the store has long keys or users, so the flags do.
+    fn flags(&self) -> u64 {
+        let mut flags = 0;
+        if self.compressed && self.long_keys {
+            flags |= HAS_LONG_KEYS;
+        }
+        if self.compressed && self.users {
+            flags |= HAS_USERS;
+        }
+        flags
     }
 
     pub(crate) fn decode(meta: &UserMeta) -> Result<State, Error> {
         if meta.iter().all(|&byte| byte == 0) {
             return Ok(State::NEW);
         }
-        let version = u32::from_le_bytes(meta[..4].try_into().expect("four bytes"));
+        let version = u32::from_le_bytes(field_at(meta, VERSION_AT));
         if version > VERSION_WITH_COMPRESSION {
             return Err(Error::NewerFormat { found: version, supported: VERSION_WITH_COMPRESSION });
         }
         if version < VERSION {
             return Err(Error::OlderFormat { found: version, supported: VERSION });
         }
-        let mut words = meta[4..]
-            .chunks_exact(8)
-            .map(|word| u64::from_le_bytes(word.try_into().expect("chunks of eight bytes")));
-        let mut word = || words.next().expect("the user meta holds more words than the state");
-        let mut state = State {
-            revision: word() as i64,
-            compact: word() as i64,
-            scan: Revision::new(word() as i64, word() as i64),
-            applied: Applied { index: word(), term: word() },
-            sweep: Revision::new(word() as i64, word() as i64),
-            dropped_bytes: word(),
-            history_bytes: word(),
-            saved_bytes: word(),
-            compressed: version == VERSION_WITH_COMPRESSION,
-            long_keys: version >= VERSION_WITH_LONG_KEYS,
-            users: version == VERSION_WITH_USERS,
-            ..State::NEW
+
+        let progress_words = std::array::from_fn(|index| word_at(meta, PROGRESS_AT + index * WORD_BYTES));
+        let Some(progress) = Progress::decode(progress_words) else {
+            return Err(inconsistent(format_args!("the progress of compression is malformed")));
         };
-        let flags = word();
-        state.recent = Recent { from: Revision::new(word() as i64, word() as i64), bytes: word() };
-        state.progress = Progress::decode([word(), word(), word(), word()])
-            .ok_or_else(|| inconsistent(format_args!("the progress of compression is malformed")))?;
-        if state.compressed {
-            state.long_keys = flags & 1 != 0;
-            state.users = flags & 2 != 0;
+        let compressed = version == VERSION_WITH_COMPRESSION;
+        let flags = word_at(meta, FLAGS_AT);
+        let state = State {
+            revision: word_at(meta, REVISION_AT) as i64,
+            compact: word_at(meta, COMPACT_AT) as i64,
+            scan: revision_at(meta, SCAN_AT),
+            applied: Applied { index: word_at(meta, APPLIED_INDEX_AT), term: word_at(meta, APPLIED_TERM_AT) },
+            sweep: revision_at(meta, SWEEP_AT),
+            dropped_bytes: word_at(meta, DROPPED_BYTES_AT),
+            history_bytes: word_at(meta, HISTORY_BYTES_AT),
+            saved_bytes: word_at(meta, SAVED_BYTES_AT),
+            compressed,
+            recent: Recent { from: revision_at(meta, RECENT_FROM_AT), bytes: word_at(meta, RECENT_BYTES_AT) },
+            progress,
+            long_keys: if compressed {
+                flags & HAS_LONG_KEYS != 0
+            } else {
+                version >= VERSION_WITH_LONG_KEYS
+            },
+            users: if compressed { flags & HAS_USERS != 0 } else { version == VERSION_WITH_USERS },
+        };
+
+        if !state.has_valid_revisions() {
+            return Err(inconsistent(format_args!("the store's state is {state:?}")));
         }
-        let valid = state.revision >= FIRST_REVISION
-            && (NEVER_COMPACTED..=state.revision).contains(&state.compact)
-            && state.scan >= Revision::new(0, 0)
-            && state.recent.from >= Revision::new(0, 0)
-            && state.sweep >= Revision::new(0, 0)
-            && state.scan.main <= state.compact.saturating_add(1);
-        if valid { Ok(state) } else { Err(inconsistent(format_args!("the store's state is {state:?}"))) }
+        Ok(state)
     }
+
+    fn has_valid_revisions(&self) -> bool {
+        let lowest = Revision::new(0, 0);
+        self.revision >= FIRST_REVISION
+            && (NEVER_COMPACTED..=self.revision).contains(&self.compact)
+            && self.scan >= lowest
+            && self.recent.from >= lowest
+            && self.sweep >= lowest
+            && self.scan.main <= self.compact.saturating_add(1)
+    }
+}
+
+#[inline(always)]
+fn put_field<const N: usize>(meta: &mut UserMeta, at: usize, field: [u8; N]) {
+    meta[at..at + N].copy_from_slice(&field);
+}
+
+#[inline(always)]
+fn put_word(meta: &mut UserMeta, at: usize, word: u64) {
+    put_field(meta, at, word.to_le_bytes());
+}
+
+#[inline(always)]
+fn put_revision(meta: &mut UserMeta, at: usize, revision: Revision) {
+    put_word(meta, at, revision.main as u64);
+    put_word(meta, at + WORD_BYTES, revision.sub as u64);
+}
+
+fn field_at<const N: usize>(meta: &UserMeta, at: usize) -> [u8; N] {
+    *meta[at..].first_chunk().expect("the user meta is longer than the state")
+}
+
+fn word_at(meta: &UserMeta, at: usize) -> u64 {
+    u64::from_le_bytes(field_at(meta, at))
+}
+
+fn revision_at(meta: &UserMeta, at: usize) -> Revision {
+    let main = word_at(meta, at) as i64;
+    let sub = word_at(meta, at + WORD_BYTES) as i64;
+    Revision::new(main, sub)
 }
 
 #[cfg(test)]
@@ -208,6 +295,31 @@ mod tests {
         assert_eq!(state.dropped_bytes, 40, "nothing changes");
         state.dropped_bytes = u64::MAX;
         assert!(matches!(state.update_dropped_bytes(first, 1, 2), Err(Error::Inconsistent { .. })));
+    }
+
+    #[test]
+    fn matches_the_documented_layout() {
+        let state = State {
+            revision: 900,
+            compact: 450,
+            scan: Revision::new(17, 4),
+            applied: Applied { index: 5000, term: 7 },
+            sweep: Revision::new(99, 5),
+            dropped_bytes: 11,
+            history_bytes: 12,
+            saved_bytes: 13,
+            compressed: true,
+            recent: Recent { from: Revision::new(451, 6), bytes: 14 },
+            progress: Progress::decode([500, 8, 1, 9]).unwrap(),
+            long_keys: false,
+            users: true,
+        };
+        let mut expected = 6_u32.to_le_bytes().to_vec();
+        for word in [900_u64, 450, 17, 4, 5000, 7, 99, 5, 11, 12, 13, 2, 451, 6, 14, 500, 8, 1, 9] {
+            expected.extend(word.to_le_bytes());
+        }
+        expected.resize(size_of::<UserMeta>(), 0);
+        assert_eq!(state.encode()[..], expected);
     }
 
     #[test]

@@ -2,9 +2,17 @@
 
 use bytes::BufMut;
 
+/// The length of the largest 64-bit integer.
+pub(crate) const MAX_BYTES: usize = 10;
+
+/// Set in every byte but the last.
+const MORE: u8 = 0x80;
+/// The bits of a byte that belong to the integer.
+const PAYLOAD: u8 = !MORE;
+
 pub(crate) fn put(out: &mut impl BufMut, mut value: u64) {
-    while value >= 0x80 {
-        out.put_u8(value as u8 | 0x80);
+    while value >= u64::from(MORE) {
+        out.put_u8(value as u8 | MORE);
         value >>= 7;
     }
     out.put_u8(value as u8);
@@ -36,8 +44,8 @@ impl<const N: usize> Fields<N> {
 
     #[inline(always)]
     pub(crate) fn varint(&mut self, mut value: u64) {
-        while value >= 0x80 {
-            self.byte(value as u8 | 0x80);
+        while value >= u64::from(MORE) {
+            self.byte(value as u8 | MORE);
             value >>= 7;
         }
         self.byte(value as u8);
@@ -54,19 +62,20 @@ impl<const N: usize> Fields<N> {
 pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let (&first, rest) = bytes.split_first()?;
     *bytes = rest;
-    if first < 0x80 {
+    if first < MORE {
         return Some(u64::from(first));
     }
-    let mut value = u64::from(first & 0x7f);
+    let mut value = u64::from(first & PAYLOAD);
     for shift in (7..64).step_by(7) {
         let (&byte, rest) = bytes.split_first()?;
         *bytes = rest;
-        let bits = u64::from(byte & 0x7f);
+        let bits = u64::from(byte & PAYLOAD);
+        // The tenth byte has room for only one bit.
         if shift == 63 && bits > 1 {
             return None;
         }
         value |= bits << shift;
-        if byte < 0x80 {
+        if byte < MORE {
             return Some(value);
         }
     }
@@ -79,8 +88,11 @@ pub(crate) fn take_i64(bytes: &mut &[u8]) -> Option<i64> {
     i64::try_from(take(bytes)?).ok()
 }
 
+/// The number of bytes that [`put`] writes.
 pub(crate) fn length(value: u64) -> usize {
-    (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
+    // Zero takes one byte too.
+    let bits = u64::BITS - (value | 1).leading_zeros();
+    (bits as usize).div_ceil(7)
 }
 
 #[cfg(test)]

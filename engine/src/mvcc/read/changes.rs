@@ -1,8 +1,9 @@
 //! Stored changes in revision order, for a watcher that catches up.
 
-use super::contents::{Contents, inconsistent};
+use super::contents::Contents;
 use super::records::Records;
 use crate::error::Error;
+use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::{ChangeKind, Revision, StoredRecord};
 
 /// A change read from the history.
@@ -56,7 +57,7 @@ impl<'v> Changes<'v> {
         Ok(Some(ChangeRef { revision, kind, key, record: record.as_stored() }))
     }
 
-    fn step(&mut self) -> Result<Option<StoredChange<'v>>, Error> {
+    fn next_decompressed(&mut self) -> Result<Option<StoredChange<'v>>, Error> {
         let Some(ChangeRef { revision, kind, key, record }) = self.try_next()? else { return Ok(None) };
         Ok(Some(StoredChange { revision, kind, key, record: self.contents.retain_record(record)? }))
     }
@@ -69,7 +70,7 @@ impl<'v> Iterator for Changes<'v> {
         if self.done {
             return None;
         }
-        let next = self.step().transpose();
+        let next = self.next_decompressed().transpose();
         self.done = !matches!(next, Some(Ok(_)));
         next
     }

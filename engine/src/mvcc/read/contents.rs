@@ -14,15 +14,13 @@ use crate::btree::{
 };
 use crate::error::Error;
 use crate::mvcc::compression::Retained;
+use crate::mvcc::inconsistencies::{malformed_head, malformed_record, misplaced_record};
 use crate::mvcc::layout::extent::Location;
 use crate::mvcc::layout::head::StoredHead;
 use crate::mvcc::layout::record::{Event, Record};
 use crate::mvcc::layout::state::State;
 use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord, SystemBucket, View};
 use crate::schema::{self, Bucket};
-
-/// The maximum number of key bytes in a message.
-const MAX_DISPLAY_BYTES: usize = 256;
 
 /// Why a revision can't be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,27 +97,29 @@ impl<'v> Contents<'v> {
 
     /// Validates `at` and returns the revision to read. 0 or less means the current revision.
     pub fn check(&self, at: i64) -> Result<i64, RevisionError> {
-        match at {
-            ..=0 => Ok(self.revision),
-            _ if at > self.revision => Err(RevisionError::Future { current_revision: self.revision }),
-            _ if at < self.state.compact => {
-                Err(RevisionError::Compacted { compact_revision: self.state.compact })
-            }
-            _ => Ok(at),
+        if at <= 0 {
+            return Ok(self.revision);
         }
+        if at > self.revision {
+            return Err(RevisionError::Future { current_revision: self.revision });
+        }
+        if at < self.state.compact {
+            return Err(RevisionError::Compacted { compact_revision: self.state.compact });
+        }
+        Ok(at)
     }
 
     /// The key at a revision; `None` when it does not exist there.
     pub fn get<'k>(&self, key: &'k [u8], at: i64) -> Result<Option<Item<'k, 'v>>, Error> {
-        match self.head(key)? {
-            Some(bytes) => Ok(self.resolve(key, bytes, at)?.map(|found| found.item(key, *self))),
-            None => Ok(None),
-        }
+        let Some(encoded_head) = self.head(key)? else { return Ok(None) };
+        let Some(found) = self.resolve(key, encoded_head, at)? else { return Ok(None) };
+        Ok(Some(found.item(key, *self)))
     }
 
     /// The key and its value at a revision; `None` when the key does not exist there.
     pub fn get_key_value(&self, key: &[u8], at: i64) -> Result<Option<KeyValueRef<'v>>, Error> {
-        self.get(key, at)?.map(|item| item.key_value()).transpose()
+        let Some(item) = self.get(key, at)? else { return Ok(None) };
+        item.key_value().map(Some)
     }
 
     /// The keys attached to a lease, ascending.
@@ -133,9 +133,11 @@ impl<'v> Contents<'v> {
             keys.push(Bytes::copy_from_slice(key));
             found = cursor.next()?;
         }
-        let short = keys.len();
+
+        // The long keys of a lease are stored in the order of their revisions.
+        let short_keys = keys.len();
         self.long_lease_keys(lease, &mut keys)?;
-        if keys.len() > short {
+        if keys.len() > short_keys {
             keys.sort_unstable();
         }
         Ok(keys)
@@ -220,7 +222,10 @@ impl<'v> Contents<'v> {
 
     pub(crate) fn lookup(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
         match self.source {
-            Source::Writer(tree, _) if tree.has_hints() => Ok(tree.find_in(self.bucket(bucket), key)?.0),
+            Source::Writer(tree, _) if tree.has_hints() => {
+                let (value, _descent) = tree.find_in(self.bucket(bucket), key)?;
+                Ok(value)
+            }
             _ => self.bucket(bucket).get(key),
         }
     }
@@ -269,7 +274,13 @@ impl<'v> Contents<'v> {
         }
     }
 
-    pub(crate) fn live(&self, bucket: Bucket, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<u64, Error> {
+    /// The number of entries in a range that are not dead.
+    pub(crate) fn count_live(
+        &self,
+        bucket: Bucket,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> Result<u64, Error> {
         self.bucket(bucket).count(from, to)
     }
 
@@ -282,7 +293,7 @@ impl<'v> Contents<'v> {
     /// the records that it needs in the end.
     #[doc(hidden)]
     pub fn record_of_head(&self, head: &Head) -> Result<StoredRecord<'v>, Error> {
-        let record = self.record(Revision::new(head.modified, head.sub))?;
+        let record = self.record(head.revision())?;
         match Event::parse(record.event(), head.modified) {
             Some(_) if !record.is_tombstone() => Ok(record.as_stored()),
             _ => Err(misplaced_record(head)),
@@ -304,7 +315,7 @@ impl<'v> Contents<'v> {
 
     /// The event of the record that a head points to; `None` if the record there does not match the head.
     pub(crate) fn newest_event(&self, head: &Head, location: Location) -> Result<Option<Event<'v>>, Error> {
-        let revision = Revision::new(head.modified, head.sub);
+        let revision = head.revision();
         let finder = RecordFinder::new(self);
         let record = match finder.locate(revision, location)? {
             Located::Record(bytes) => {
@@ -341,31 +352,6 @@ pub(crate) fn decode_head(key: &[u8], bytes: &[u8]) -> Result<StoredHead, Error>
     StoredHead::decode(bytes).ok_or_else(|| malformed_head(key))
 }
 
-pub(crate) fn malformed_head(key: &[u8]) -> Error {
-    inconsistent(format_args!("the head of key \"{}\" is malformed", display_key(key)))
-}
-
-/// The error for a head that points to something other than its record.
-pub(crate) fn misplaced_record(head: &Head) -> Error {
-    let revision = Revision::new(head.modified, head.sub);
-    inconsistent(format_args!("the record of revision {revision:?} is not at the location in its head"))
-}
-
-/// Formats a key for a message, and shortens a long key.
-pub(crate) fn display_key(key: &[u8]) -> String {
-    match key.split_at_checked(MAX_DISPLAY_BYTES) {
-        Some((start, rest)) if !rest.is_empty() => {
-            format!("{}... ({} bytes)", start.escape_ascii(), key.len())
-        }
-        _ => key.escape_ascii().to_string(),
-    }
-}
-
 pub(crate) fn parse_record(revision: Revision, bytes: &[u8]) -> Result<Record<'_>, Error> {
-    Record::parse(revision, bytes)
-        .ok_or_else(|| inconsistent(format_args!("the record of revision {revision:?} is malformed")))
-}
-
-pub(crate) fn inconsistent(what: std::fmt::Arguments<'_>) -> Error {
-    Error::inconsistent(what.to_string())
+    Record::parse(revision, bytes).ok_or_else(|| malformed_record(revision))
 }

@@ -10,10 +10,11 @@
 //! The leaves of the bucket `revisions` tell the size of the later history without reading it. A count goes by heads,
 //! and switches as soon as the later history is no larger than the leaves that it has read or is sure to read.
 
-use super::contents::{Contents, decode_head, malformed_head};
+use super::contents::{Contents, decode_head};
 use crate::btree::{Cursor, Direction, Skip};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
+use crate::mvcc::inconsistencies::malformed_head;
 use crate::mvcc::layout::head::Newest;
 use crate::mvcc::layout::record::{KeyValue, Record};
 use crate::mvcc::{End, KeyRange, Revision};
@@ -46,13 +47,16 @@ impl<'v> Contents<'v> {
         } else {
             range
         };
+
         let (from, to) = entries.bounds();
-        let now = self.live(schema::KEYS, from, to)?;
+        let now = self.count_live(schema::KEYS, from, to)?;
         if self.is_latest(at) {
             return Ok(now);
         }
+
         let mut later = LaterHistory::new(self, at)?;
-        if !later.is_within(now.saturating_mul(LEAF_BYTES_PER_KEY))?
+        let min_leaf_bytes = now.saturating_mul(LEAF_BYTES_PER_KEY);
+        if !later.is_within(min_leaf_bytes)?
             && let Some(count) = self.for_scan().count_by_heads(entries, at, &mut later)?
         {
             return Ok(count);
@@ -63,16 +67,21 @@ impl<'v> Contents<'v> {
     fn count_key(&self, key: &[u8], at: i64) -> Result<u64, Error> {
         let Some(head) = self.head(key)? else { return Ok(0) };
         let (newest, rest) = Newest::decode(head).ok_or_else(|| malformed_head(key))?;
-        newest.existed_at(rest, at).map_or_else(|| self.existed(head, at), Ok).map(u64::from)
+        let existed = match newest.existed_at(rest, at) {
+            Some(existed) => existed,
+            None => self.existed(head, at)?,
+        };
+        Ok(u64::from(existed))
     }
 
+    /// Starts with the current count `now`, and undoes the creations and deletions after `at`.
     fn count_by_changes(&self, range: &KeyRange, at: i64, now: u64) -> Result<u64, Error> {
         let mut count = now;
         let mut records = self.records(Revision::new(at + 1, 0));
         while let Some(record) = records.try_next()? {
-            if (record.creates() || record.is_tombstone())
-                && record.key().is_some_and(|key| range.contains(key))
-            {
+            let changes_count = record.creates() || record.is_tombstone();
+            if changes_count && record.key().is_some_and(|key| range.contains(key)) {
+                // The count may fall below zero in between, if a key was created and then deleted.
                 count = if record.is_tombstone() { count.wrapping_add(1) } else { count.wrapping_sub(1) };
             }
         }
@@ -104,13 +113,15 @@ impl<'v> Contents<'v> {
                     return Err(malformed_head(&key));
                 };
                 match newest.existed_at(rest, at) {
-                    Some(existed) => count += u64::from(existed),
-                    None => undecided.push((Revision::new(newest.head.modified, newest.head.sub), head)),
+                    Some(true) => count += 1,
+                    Some(false) => {}
+                    None => undecided.push((newest.head.revision(), head)),
                 }
             }
             if end < leaf.len() {
                 break;
             }
+
             leaf_bytes += PAGE_BYTES as u64;
             if later.is_within(leaf_bytes)? {
                 return Ok(None);
@@ -130,11 +141,18 @@ impl<'v> Contents<'v> {
             let mut left = group.to_vec();
             self.in_parallel(|contents| {
                 left.retain(|(_, head)| {
-                    contents.existed(head, at).map(|existed| count += u64::from(existed)).is_err()
+                    // A head stays in the list while its lookup fails, for example on a page that is not cached.
+                    let Ok(existed) = contents.existed(head, at) else { return true };
+                    if existed {
+                        count += 1;
+                    }
+                    false
                 });
             });
             for (_, head) in left {
-                count += u64::from(self.existed(head, at)?);
+                if self.existed(head, at)? {
+                    count += 1;
+                }
             }
         }
         Ok(count)
@@ -165,7 +183,12 @@ impl<'v> LaterHistory<'v> {
         if open.is_none_or(|open| from < open.first) {
             contents.seek_extent(&mut extents, from)?;
         }
-        let bytes = open.map_or(0, |open| open.bytes() * (open.len() - open.at_or_after(from)) / open.len());
+        let mut bytes = 0;
+        if let Some(open) = open {
+            // This assumes that its records have the same size.
+            let later_records = open.len() - open.at_or_after(from);
+            bytes = open.bytes() * later_records / open.len();
+        }
         Ok(LaterHistory { extents, bytes: bytes as u64 })
     }
 

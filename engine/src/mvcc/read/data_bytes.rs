@@ -6,7 +6,7 @@
 use super::records::revision_of;
 use crate::btree::{Cursor, Tree};
 use crate::error::Error;
-use crate::mvcc::layout::extent::{DIR_ENTRY_BYTES, HEAD_BYTES};
+use crate::mvcc::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};
 use crate::mvcc::layout::record::Record;
 use crate::mvcc::layout::state::State;
 use crate::mvcc::{Contents, Revision, Store};
@@ -24,6 +24,15 @@ pub(crate) struct Recent {
     pub(in crate::mvcc) bytes: u64,
 }
 
+impl Record<'_> {
+    /// What this record counts in [`Store::data_bytes`]: its size before compression, with its directory entry.
+    #[inline]
+    pub(in crate::mvcc) fn data_bytes(&self) -> Result<u64, Error> {
+        let event_len = self.as_stored().plain_len()?;
+        Ok((self.links_len() + event_len + DIR_ENTRY_BYTES) as u64)
+    }
+}
+
 impl Recent {
     pub(in crate::mvcc) const NONE: Recent = Recent { from: Revision { main: 0, sub: 0 }, bytes: 0 };
 
@@ -32,12 +41,13 @@ impl Recent {
         if record.revision < self.from {
             return Ok(0);
         }
-        Ok((record.links_len() + record.as_stored().plain_len()? + DIR_ENTRY_BYTES) as u64)
+        record.data_bytes()
     }
 
     /// Removes the records before `to`, which contribute `bytes`.
     pub(in crate::mvcc) fn advance(&mut self, to: Revision, bytes: u64) {
-        *self = Recent { from: self.from.max(to), bytes: self.bytes.saturating_sub(bytes) };
+        self.from = self.from.max(to);
+        self.bytes = self.bytes.saturating_sub(bytes);
     }
 }
 
@@ -49,7 +59,8 @@ impl Store {
         let open = self.contents().open_extent();
         let mut recent = Recent { from: Revision::new(self.state.revision + 1, 0), bytes: 0 };
         let mut add = |first: Revision, bytes: usize| {
-            recent = Recent { from: recent.from.min(first), bytes: recent.bytes + bytes as u64 };
+            recent.from = recent.from.min(first);
+            recent.bytes += bytes as u64;
         };
         let mut cursor = self.tree.cursor(schema::REVISIONS);
         let mut found = cursor.seek(&from.to_key())?;
@@ -57,7 +68,7 @@ impl Store {
             let first = revision_of(cursor.key())?;
             // The tree may hold an older version of the open extent.
             if open.is_none_or(|open| first < open.first) {
-                add(first, cursor.value_len().saturating_sub(HEAD_BYTES));
+                add(first, cursor.value_len().saturating_sub(EXTENT_HEADER_BYTES));
             }
             found = cursor.next()?;
         }
@@ -82,6 +93,8 @@ impl Contents<'_> {
         if let Some(recent) = self.recent() {
             return self.revision_before_last_plain_bytes(recent, bytes);
         }
+
+        // The first pass adds up the extents.
         let mut cursor = self.cursor(schema::REVISIONS);
         let from = Revision::new(self.compact_revision().max(0) + 1, 0).to_key();
         let mut found = cursor.seek(&from)?;
@@ -90,6 +103,8 @@ impl Contents<'_> {
             total += cursor.value_len() as u64;
             found = cursor.next()?;
         }
+
+        // The second pass subtracts the oldest ones while enough remains.
         let mut found = cursor.seek(&from)?;
         let mut revision = None;
         while found && total >= bytes {
@@ -121,7 +136,7 @@ pub(in crate::mvcc) fn count_history_bytes(tree: &Tree, state: &State) -> Result
     let mut bytes = 0;
     let mut found = cursor.first()?;
     while found {
-        bytes += cursor.value_len().saturating_sub(HEAD_BYTES) as u64;
+        bytes += cursor.value_len().saturating_sub(EXTENT_HEADER_BYTES) as u64;
         found = cursor.next()?;
     }
     Ok(bytes.saturating_sub(state.dropped_bytes).saturating_add(state.saved_bytes))
@@ -155,7 +170,8 @@ mod tests {
 
     #[test]
     fn follows_the_records_and_is_counted_in_a_file_of_an_older_release() {
-        let (rng, file): (_, Arc<dyn File>) = (&mut ChaCha8Rng::seed_from_u64(1), Arc::new(memory_file()));
+        let rng = &mut ChaCha8Rng::seed_from_u64(1);
+        let file: Arc<dyn File> = Arc::new(memory_file());
         let open = || Store::open(Arc::clone(&file), Options::default()).unwrap();
         let mut store = open();
         for round in 0..30 {

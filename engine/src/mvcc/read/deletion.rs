@@ -12,9 +12,10 @@ impl Contents<'_> {
         let revision = if at <= 0 || stored.head.modified <= at {
             stored.deleted.then_some(stored.head.modified)
         } else {
-            self.record_at(&stored, at)?
-                .filter(|record| record.is_tombstone())
-                .map(|record| record.revision.main)
+            match self.record_at(&stored, at)? {
+                Some(record) if record.is_tombstone() => Some(record.revision.main),
+                _ => None,
+            }
         };
         Ok(revision.filter(|revision| *revision > self.compact_revision()))
     }

@@ -1,10 +1,11 @@
 //! A key that a read has found, whose record is read on demand.
 
-use super::contents::{Contents, inconsistent};
+use super::contents::Contents;
 use super::key_state::Stored;
 use crate::error::Error;
+use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::record::Event;
-use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord};
+use crate::mvcc::{Head, KeyValueRef, StoredRecord};
 
 /// A key at a revision. The key is borrowed from the caller or the iterator, and the record from the view.
 #[derive(Clone, Copy)]
@@ -53,7 +54,8 @@ impl<'k, 'v> Item<'k, 'v> {
     {
         let mut event = self.event()?;
         if event.is_compressed {
-            event = self.parse(self.contents.read_record(self.as_stored(event.bytes), buffer)?)?;
+            let plain = self.contents.read_record(self.as_stored(event.bytes), buffer)?;
+            event = self.parse(plain)?;
         }
         Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
     }
@@ -61,21 +63,23 @@ impl<'k, 'v> Item<'k, 'v> {
     /// The record, without decompressing it.
     #[inline]
     pub fn stored_record(&self) -> Result<StoredRecord<'v>, Error> {
-        Ok(self.as_stored(match self.stored {
+        let event = match self.stored {
             Stored::Event(event) | Stored::Compressed(event) => event,
             Stored::At(location) => self.contents.event(self.key, &self.head, location)?.bytes,
-        }))
+        };
+        Ok(self.as_stored(event))
     }
 
     /// The length of the value, without decompressing it.
     pub fn value_len(&self) -> Result<usize, Error> {
         let event = self.event()?;
-        Ok(self.as_stored(event.bytes).compressed_value_len()?.unwrap_or(event.value.len()))
+        let len_if_compressed = self.as_stored(event.bytes).compressed_value_len()?;
+        Ok(len_if_compressed.unwrap_or(event.value.len()))
     }
 
     #[inline]
     fn as_stored(&self, event: &'v [u8]) -> StoredRecord<'v> {
-        StoredRecord { revision: Revision::new(self.head.modified, self.head.sub), event }
+        StoredRecord { revision: self.head.revision(), event }
     }
 
     #[inline]
@@ -89,9 +93,10 @@ impl<'k, 'v> Item<'k, 'v> {
     #[inline]
     fn parse<'b>(&self, event: &'b [u8]) -> Result<Event<'b>, Error> {
         let revision = self.head.modified;
-        Event::parse(event, revision)
-            .filter(|event| event.key == self.key)
-            .ok_or_else(|| inconsistent(format_args!("the record of revision {revision} is malformed")))
+        match Event::parse(event, revision) {
+            Some(event) if event.key == self.key => Ok(event),
+            _ => Err(inconsistent(format_args!("the record of revision {revision} is malformed"))),
+        }
     }
 
     /// The value.
@@ -104,7 +109,8 @@ impl<'k, 'v> Item<'k, 'v> {
     pub fn key_value(&self) -> Result<KeyValueRef<'v>, Error> {
         let mut event = self.event()?;
         if event.is_compressed {
-            event = self.parse(self.contents.retain_record(self.as_stored(event.bytes))?)?;
+            let plain = self.contents.retain_record(self.as_stored(event.bytes))?;
+            event = self.parse(plain)?;
         }
         Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
     }
@@ -128,7 +134,7 @@ impl<'k, 'v> Item<'k, 'v> {
 mod tests {
     use std::sync::Arc;
 
-    use super::{Revision, Stored};
+    use super::Stored;
     use crate::btree::Weight;
     use crate::limits::EXTENT_MIN_BYTES;
     use crate::mvcc::layout::extent::Location;
@@ -235,8 +241,7 @@ mod tests {
             let expected: &[u8] = if (key + 39) % 3 == 0 { &value } else { b"small" };
             assert_eq!(item.value().unwrap(), expected);
             let Stored::At(location) = item.stored else { panic!("the newest one") };
-            let locate = RecordFinder::new(&contents)
-                .locate(Revision::new(item.head.modified, item.head.sub), location);
+            let locate = RecordFinder::new(&contents).locate(item.head.revision(), location);
             repacked += usize::from(matches!(locate.unwrap(), Located::Extent(..)));
         }
         assert!(repacked > 0, "nothing was repacked");

@@ -5,14 +5,15 @@
 
 use std::ops::ControlFlow;
 
-use super::contents::{Contents, inconsistent, malformed_head, misplaced_record};
+use super::contents::Contents;
 use super::records::first_of;
 use crate::btree::{Direction, Skip};
 use crate::error::Error;
 use crate::mmap::prefetch;
+use crate::mvcc::inconsistencies::{invalid_link, malformed_head, malformed_record, misplaced_record};
 use crate::mvcc::layout::extent::Extent;
 use crate::mvcc::layout::head::Newest;
-use crate::mvcc::layout::record::{KeyValue, Record};
+use crate::mvcc::layout::record::{FLAGS_BYTES, KeyValue, Record, TAG_BYTES};
 use crate::mvcc::layout::varint;
 use crate::mvcc::{End, KeyRange, Revision, StoredRecord};
 use crate::schema;
@@ -22,7 +23,9 @@ const FETCH_KEYS: usize = 32;
 /// The changes whose previous records are looked up together.
 const CHANGES_PER_BATCH: usize = 16;
 /// The links, the key and the length of the value usually lie within these bytes of a record.
-const RECORD_HEAD_BYTES: usize = 128;
+const RECORD_START_BYTES: usize = 128;
+/// The most bytes before a value: a tag, and a 32-bit length as a varint.
+const MAX_VALUE_PREFIX_BYTES: usize = TAG_BYTES + 5;
 
 /// The sizes of one key, or how a change moves them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,9 +58,9 @@ impl Contents<'_> {
     ) -> Result<ControlFlow<()>, Error> {
         let range = if range.is_long() { self.tree_range_of(range)? } else { range.clone() };
         let mut cursor = self.cursor(schema::KEYS);
-        let mut entry = Vec::new();
+        let mut tree_key = Vec::new();
         let mut found = !range.is_empty() && cursor.seek(&range.start)?;
-        while let Some((leaf, first)) = cursor.leaf().filter(|_| found) {
+        while found && let Some((leaf, first)) = cursor.leaf() {
             let end = match &range.end {
                 End::Single => leaf.search(&range.start).map_or(first, |found| found + 1),
                 End::Before(end) => leaf.search(end).unwrap_or_else(|before| before),
@@ -66,15 +69,16 @@ impl Contents<'_> {
             cursor.prefetch_next_leaf(Direction::Forward);
             for index in first..end {
                 if (index - first).is_multiple_of(FETCH_KEYS) && self.is_cold() {
-                    self.for_scan().fetch_each((index..end).take(FETCH_KEYS).collect(), |contents, index| {
+                    let next_indexes = (index..end).take(FETCH_KEYS).collect();
+                    self.for_scan().fetch_each(next_indexes, |contents, index| {
                         let head = contents.value(leaf.value(*index))?;
-                        leaf.key(*index, &mut entry);
-                        sizes_of(&contents, contents.full_key(&entry, head)?, head).map(drop)
+                        leaf.key(*index, &mut tree_key);
+                        sizes_of(&contents, contents.full_key(&tree_key, head)?, head).map(drop)
                     });
                 }
                 let head = self.value(leaf.value(index))?;
-                leaf.key(index, &mut entry);
-                let key = self.full_key(&entry, head)?;
+                leaf.key(index, &mut tree_key);
+                let key = self.full_key(&tree_key, head)?;
                 let sizes = sizes_of(self, key, head)?;
                 if sizes != KeySizes::default() && each(key, sizes).is_break() {
                     return Ok(ControlFlow::Break(()));
@@ -99,9 +103,11 @@ impl Contents<'_> {
                 *record = records.try_next()?;
             }
             let links = batch.each_ref().map(|record| record.as_ref()?.previous()?.ok());
-            for (record, previous) in batch.iter().zip(self.find_together(links)) {
+            let previous_records = self.find_together(links);
+
+            for (record, found) in batch.iter().zip(previous_records) {
                 let Some(record) = record else { return Ok(()) };
-                let previous = if previous.is_some() { previous } else { self.previous_of(record)? };
+                let previous = if found.is_some() { found } else { self.previous_of(record)? };
                 let (key, effect) = effect_of(record, previous)?;
                 if each(record.revision.main, key, effect).is_break() {
                     return Ok(());
@@ -121,25 +127,31 @@ impl Contents<'_> {
         self.sizes_from_records(&newest)
     }
 
-    fn sizes_from_records(&self, Newest { head, deleted, location }: &Newest) -> Result<KeySizes, Error> {
-        let revision = Revision::new(head.modified, head.sub);
-        let mut sizes = KeySizes::default();
+    fn sizes_from_records(&self, newest: &Newest) -> Result<KeySizes, Error> {
+        let Newest { head, deleted, location } = newest;
+        let revision = head.revision();
+
+        // A key without a change after the compact revision has no history.
         if revision.main <= self.compact_revision() {
-            if !deleted {
-                let event = self.newest_event(head, *location)?.ok_or_else(|| misplaced_record(head))?;
-                (sizes.keys, sizes.live_bytes) = (1, measure(event.bytes, revision)?.1);
+            if *deleted {
+                return Ok(KeySizes::default());
             }
-            return Ok(sizes);
+            let event = self.newest_event(head, *location)?.ok_or_else(|| misplaced_record(head))?;
+            let live_bytes = measure(event.bytes, revision)?.bytes;
+            return Ok(KeySizes { keys: 1, live_bytes, history_bytes: 0 });
         }
+
         let mut record = self.record(revision)?;
-        match measure(record.event(), revision)?.1 {
-            bytes if *deleted => sizes.history_bytes = bytes,
-            bytes => (sizes.keys, sizes.live_bytes) = (1, bytes),
-        }
-        // Links lead strictly backwards.
+        let bytes = measure(record.event(), revision)?.bytes;
+        let mut sizes = if *deleted {
+            KeySizes { keys: 0, live_bytes: 0, history_bytes: bytes }
+        } else {
+            KeySizes { keys: 1, live_bytes: bytes, history_bytes: 0 }
+        };
+        // Links lead strictly backward, so this loop ends.
         while record.revision.main > self.compact_revision() {
             let Some(previous) = self.previous_of(&record)? else { break };
-            sizes.history_bytes += measure(previous.event(), previous.revision)?.1;
+            sizes.history_bytes += measure(previous.event(), previous.revision)?.bytes;
             record = previous;
         }
         Ok(sizes)
@@ -152,32 +164,43 @@ impl<'v> Contents<'v> {
     fn find_together<const N: usize>(&self, revisions: [Option<Revision>; N]) -> [Option<Record<'v>>; N] {
         let bucket = self.bucket(schema::REVISIONS);
         let end = self.open_extent().map_or(Revision::END, |open| open.first);
+
         let values = revisions.map(|revision| {
             let revision = revision.filter(|revision| *revision < end)?;
             let found = bucket.floor(revision.to_number()).ok()??;
             Some((revision, first_of(found).ok()?, found.value()))
         });
-        values.iter().flatten().for_each(|(.., value)| prefetch(bucket.shared.first_bytes(*value)));
+        for (_, _, value) in values.iter().flatten() {
+            prefetch(bucket.shared.first_bytes(*value));
+        }
+
         let extents = values.map(|found| {
             let (revision, first, value) = found?;
-            Some((revision, Extent::parse(first, bucket.value(value).ok()?)?))
+            let bytes = bucket.value(value).ok()?;
+            Some((revision, Extent::parse(first, bytes)?))
         });
-        extents.iter().flatten().for_each(|(revision, extent)| prefetch(extent.first_probe(*revision)));
-        let records =
-            extents.map(|found| found.and_then(|(revision, extent)| extent.record(extent.find(revision)?)));
-        records
-            .iter()
-            .flatten()
-            .for_each(|(_, bytes)| prefetch(&bytes[..bytes.len().min(RECORD_HEAD_BYTES)]));
-        records.map(|found| found.and_then(|(revision, bytes)| Record::parse(revision, bytes)))
+        for (revision, extent) in extents.iter().flatten() {
+            prefetch(extent.first_probe(*revision));
+        }
+
+        let records = extents.map(|found| {
+            let (revision, extent) = found?;
+            extent.record(extent.find(revision)?)
+        });
+        for (_, bytes) in records.iter().flatten() {
+            prefetch(&bytes[..bytes.len().min(RECORD_START_BYTES)]);
+        }
+
+        records.map(|found| {
+            let (revision, bytes) = found?;
+            Record::parse(revision, bytes)
+        })
     }
 
     /// The previous record of a change after the compact revision, unless it is a compacted deletion.
     pub(super) fn previous_of(&self, record: &Record<'v>) -> Result<Option<Record<'v>>, Error> {
         let Some(link) = record.previous() else { return Ok(None) };
-        let revision = record.revision;
-        let link =
-            link.map_err(|_| inconsistent(format_args!("revision {revision:?} has an invalid link")))?;
+        let link = link.map_err(|_| invalid_link(record.revision))?;
         if link.main > self.compact_revision() {
             return self.record(link).map(Some);
         }
@@ -190,37 +213,60 @@ pub(super) fn effect_of<'v>(
     record: &Record<'v>,
     previous: Option<Record<'v>>,
 ) -> Result<(&'v [u8], KeySizes), Error> {
-    let (key, bytes) = measure(record.event(), record.revision)?;
-    let replaced = previous.filter(|previous| !previous.is_tombstone());
-    let old = replaced.map_or(Ok((key, 0)), |old| measure(old.event(), old.revision))?.1;
-    let effect = match record.is_tombstone() {
-        true => KeySizes { keys: -i64::from(old > 0), live_bytes: -old, history_bytes: old + bytes },
-        false => KeySizes { keys: i64::from(old == 0), live_bytes: bytes - old, history_bytes: old },
+    let Measured { key, bytes } = measure(record.event(), record.revision)?;
+    let old_bytes = match previous {
+        Some(old) if !old.is_tombstone() => measure(old.event(), old.revision)?.bytes,
+        _ => 0,
+    };
+    let existed = old_bytes > 0;
+    let effect = if record.is_tombstone() {
+        let keys = if existed { -1 } else { 0 };
+        KeySizes { keys, live_bytes: -old_bytes, history_bytes: old_bytes + bytes }
+    } else {
+        let keys = if existed { 0 } else { 1 };
+        KeySizes { keys, live_bytes: bytes - old_bytes, history_bytes: old_bytes }
     };
     Ok((key, effect))
 }
 
-/// The key of an event, and the length of its key and value.
-pub(super) fn measure(event: &[u8], revision: Revision) -> Result<(&[u8], i64), Error> {
-    let kv = KeyValue::parse(event)
-        .ok_or_else(|| inconsistent(format_args!("the record of revision {revision:?} is malformed")))?;
-    let compressed =
+/// The key and the size of an event.
+pub(super) struct Measured<'e> {
+    key: &'e [u8],
+    /// The length of the key and of the plain value.
+    pub(super) bytes: i64,
+}
+
+pub(super) fn measure(event: &[u8], revision: Revision) -> Result<Measured<'_>, Error> {
+    let kv = KeyValue::parse(event).ok_or_else(|| malformed_record(revision))?;
+    let len_if_compressed =
         if kv.is_compressed { StoredRecord { revision, event }.compressed_value_len()? } else { None };
-    Ok((kv.key, (kv.key.len() + compressed.unwrap_or(kv.value.len())) as i64))
+    let value_len = len_if_compressed.unwrap_or(kv.value.len());
+    Ok(Measured { key: kv.key, bytes: (kv.key.len() + value_len) as i64 })
 }
 
 /// The length of the value in a key's newest record. The head knows all of its other bytes except the links, and a key's
 /// first record has none.
 #[inline]
-pub(super) fn value_len(
-    key: &[u8],
-    Newest { head, location, .. }: &Newest,
-    link_bytes: usize,
-) -> Option<usize> {
-    // A tag and a varint, or nothing for zero.
-    let field = |number: u64| if number == 0 { 0 } else { 2 + number.ilog2() as usize / 7 };
-    let numbers = [head.create, head.modified, head.version, head.lease].map(|number| field(number as u64));
-    let others = 1 + link_bytes + field(key.len() as u64) + key.len() + numbers.iter().sum::<usize>();
-    let rest = (location.len as usize).checked_sub(others)?;
-    (0..=6).filter_map(|prefix| rest.checked_sub(prefix)).find(|&len| field(len as u64) + len == rest)
+pub(super) fn value_len(key: &[u8], newest: &Newest, link_bytes: usize) -> Option<usize> {
+    let Newest { head, location, .. } = newest;
+    let numbers = [head.create, head.modified, head.version, head.lease];
+    let number_bytes: usize = numbers.into_iter().map(|number| field_bytes(number as u64)).sum();
+    let key_bytes = field_bytes(key.len() as u64) + key.len();
+    let other_bytes = FLAGS_BYTES + link_bytes + key_bytes + number_bytes;
+    let value_field_bytes = (location.len as usize).checked_sub(other_bytes)?;
+
+    // The field begins with the value's length, whose own size depends on the result. So each size is tried.
+    for prefix_bytes in 0..=MAX_VALUE_PREFIX_BYTES {
+        let len = value_field_bytes.checked_sub(prefix_bytes)?;
+        if field_bytes(len as u64) == prefix_bytes {
+            return Some(len);
+        }
+    }
+    None
+}
+
+/// The size of a tag with this number or length. Zero is omitted.
+#[inline]
+fn field_bytes(number: u64) -> usize {
+    if number == 0 { 0 } else { TAG_BYTES + varint::length(number) }
 }

@@ -2,19 +2,28 @@
 
 use mutants::fault;
 
-use super::contents::{Contents, decode_head, inconsistent};
+use super::contents::{Contents, decode_head};
 use super::item::Item;
 use crate::error::Error;
+use crate::mvcc::inconsistencies::{invalid_link, malformed_record};
 use crate::mvcc::layout::extent::Location;
 use crate::mvcc::layout::head::{Newest, StoredHead};
 use crate::mvcc::layout::record::{KeyValue, Record};
 use crate::mvcc::{Head, Revision};
 
+/// A key that exists at a revision.
 pub(crate) struct KeyState<'v> {
     pub(crate) head: Head,
     pub(crate) stored: Stored<'v>,
     /// The record is known to be the key's first, so it has no links.
     pub(crate) is_first: bool,
+}
+
+/// What a head alone tells about its key at a revision.
+pub(crate) enum FromHead<'v> {
+    Exists(KeyState<'v>),
+    Absent,
+    NeedsHistory,
 }
 
 /// How to get the record of a key.
@@ -36,18 +45,24 @@ impl<'v> Stored<'v> {
 }
 
 impl<'v> KeyState<'v> {
-    /// The state at revision `at` from an encoded head alone. The outer `None` means that the history must be read.
+    /// The state at revision `at` from an encoded head alone.
     #[inline(always)]
-    pub(crate) fn newest(bytes: &[u8], at: i64) -> Option<Option<KeyState<'v>>> {
-        let (newest, rest) = Newest::decode(bytes)?;
+    pub(crate) fn from_head(bytes: &[u8], at: i64) -> FromHead<'v> {
+        // The walk through the history reports a malformed head.
+        let Some((newest, rest)) = Newest::decode(bytes) else { return FromHead::NeedsHistory };
         let Newest { head, deleted, location } = newest;
         if at > 0 && head.modified > at {
-            return (!newest.existed_at(rest, at)?).then_some(None);
+            return match newest.existed_at(rest, at) {
+                Some(false) => FromHead::Absent,
+                Some(true) | None => FromHead::NeedsHistory,
+            };
         }
-        // The ordinal 1 and no skip pointers.
-        let stored = Stored::At(location);
+        if deleted {
+            return FromHead::Absent;
+        }
+        // After a key's first record, the rest of its head is the ordinal 1 and no skip pointers.
         let is_first = matches!(rest, [1]);
-        Some((!deleted).then_some(KeyState { head, stored, is_first }))
+        FromHead::Exists(KeyState { head, stored: Stored::At(location), is_first })
     }
 
     pub(crate) fn item<'k>(self, key: &'k [u8], contents: Contents<'v>) -> Item<'k, 'v> {
@@ -59,9 +74,10 @@ impl<'v> Contents<'v> {
     /// The state of a key at revision `at`, starting from its encoded head.
     #[inline]
     pub(crate) fn resolve(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<Option<KeyState<'v>>, Error> {
-        match KeyState::newest(bytes, at) {
-            Some(found) => Ok(found),
-            None => self.resolve_older(key, bytes, at),
+        match KeyState::from_head(bytes, at) {
+            FromHead::Exists(found) => Ok(Some(found)),
+            FromHead::Absent => Ok(None),
+            FromHead::NeedsHistory => self.resolve_older(key, bytes, at),
         }
     }
 
@@ -72,11 +88,10 @@ impl<'v> Contents<'v> {
             return Ok(None);
         }
         let revision = record.revision;
-        let kv = KeyValue::parse(record.event())
-            .filter(|kv| kv.key == key && kv.modified == revision.main)
-            .ok_or_else(|| {
-            inconsistent(format_args!("the record of revision {revision:?} is malformed"))
-        })?;
+        let kv = match KeyValue::parse(record.event()) {
+            Some(kv) if kv.key == key && kv.modified == revision.main => kv,
+            _ => return Err(malformed_record(revision)),
+        };
         let head = Head {
             create: kv.create,
             modified: kv.modified,
@@ -92,10 +107,9 @@ impl<'v> Contents<'v> {
     pub(crate) fn record_at(&self, stored: &StoredHead, at: i64) -> Result<Option<Record<'v>>, Error> {
         fault!(EngineFault::WalkTooFar, let at = at - 1);
         let Some(next) = self.walk_back(stored, at, |_| false)? else { return Ok(None) };
-        match next.previous().transpose().map_err(|_| invalid_link(next.revision))? {
-            Some(previous) => self.record_if_kept(previous),
-            None => Ok(None),
-        }
+        let Some(link) = next.previous() else { return Ok(None) };
+        let previous = link.map_err(|_| invalid_link(next.revision))?;
+        self.record_if_kept(previous)
     }
 
     /// The key's oldest record after `at`, or the first record on the way there for which `stops` is true. The head is
@@ -110,14 +124,19 @@ impl<'v> Contents<'v> {
         // highest level whose newest record is still after `at`. Go down a level when the next step would not be.
         let beyond = |pointer: Revision| pointer.main > at;
         let skips = stored.skips.as_slice();
-        let (mut level, start) = match skips.iter().rposition(|pointer| beyond(*pointer)) {
-            Some(highest) => (highest + 1, skips[highest]),
-            None => (0, stored.revision()),
-        };
+        let mut level = 0;
+        let mut start = stored.revision();
+        if let Some(highest) = skips.iter().rposition(|pointer| beyond(*pointer)) {
+            // The skip pointers begin with level 1.
+            level = highest + 1;
+            start = skips[highest];
+        }
+
         let mut record = self.record(start)?;
         while !stops(&record) {
-            match record.pointer(level).transpose().map_err(|_| invalid_link(record.revision))? {
-                // It points to the key's first record, which may have a large value.
+            let pointer = record.pointer(level).transpose().map_err(|_| invalid_link(record.revision))?;
+            match pointer {
+                // The key's first record is after `at` too. It is not read, because it may have a large value.
                 Some(pointer) if beyond(pointer) && stored.ordinal == 2 => return Ok(None),
                 Some(pointer) if beyond(pointer) => record = self.record(pointer)?,
                 _ if level == 0 => break,
@@ -126,8 +145,4 @@ impl<'v> Contents<'v> {
         }
         Ok(Some(record))
     }
-}
-
-fn invalid_link(revision: Revision) -> Error {
-    inconsistent(format_args!("revision {revision:?} has an invalid link"))
 }

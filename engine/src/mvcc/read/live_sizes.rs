@@ -6,12 +6,13 @@
 
 use std::ops::ControlFlow;
 
-use super::contents::{Contents, inconsistent, malformed_head, misplaced_record};
+use super::contents::Contents;
 use super::key_sizes::{KeySizes, effect_of, measure, value_len};
 use crate::error::Error;
+use crate::mvcc::inconsistencies::{malformed_head, malformed_record, misplaced_record};
 use crate::mvcc::layout::head::{Newest, SKIP_WIDTH, level_of};
 use crate::mvcc::layout::varint;
-use crate::mvcc::{KeyRange, Revision};
+use crate::mvcc::{Head, KeyRange, Revision};
 
 impl Contents<'_> {
     /// The length of a key and its value; `None` if the key does not exist.
@@ -50,13 +51,14 @@ impl Contents<'_> {
         let mut records = self.records(from);
         while let Some(record) = records.try_next()? {
             let revision = record.revision;
-            let malformed = || inconsistent(format_args!("the record of revision {revision:?} is malformed"));
+            let key = record.key().ok_or_else(|| malformed_record(revision))?;
             let keys = i64::from(record.creates()) - i64::from(record.is_tombstone());
             let bytes = || {
                 let previous = if record.creates() { None } else { self.previous_of(&record)? };
-                Ok(effect_of(&record, previous)?.1.live_bytes)
+                let (_, effect) = effect_of(&record, previous)?;
+                Ok(effect.live_bytes)
             };
-            if each(revision, record.key().ok_or_else(malformed)?, keys, &bytes)?.is_break() {
+            if each(revision, key, keys, &bytes)?.is_break() {
                 break;
             }
         }
@@ -67,29 +69,42 @@ impl Contents<'_> {
         let (newest, mut rest) = Newest::decode(head).ok_or_else(|| malformed_head(key))?;
         let ordinal =
             varint::take(&mut rest).filter(|ordinal| *ordinal > 0).ok_or_else(|| malformed_head(key))?;
-        let live_bytes = if newest.deleted {
+        if newest.deleted {
             return Ok(KeySizes::default());
-        } else if ordinal == 1 {
-            (key.len() + value_len(key, &newest, 0).ok_or_else(|| malformed_head(key))?) as i64
+        }
+
+        let live_bytes = if ordinal == 1 {
+            // A key's first record has no links.
+            let value = value_len(key, &newest, 0).ok_or_else(|| malformed_head(key))?;
+            (key.len() + value) as i64
         } else if self.exceeds_memory() {
-            // Some lengths of a record are impossible, because the value's own length is a varint.
-            let value = (0..=estimated_link_bytes(&newest, ordinal))
-                .rev()
-                .find_map(|links| value_len(key, &newest, links));
+            // Some lengths of a record are impossible, because the value's own length is a varint. Shorter links are
+            // then tried.
+            let mut link_bytes = (0..=estimated_link_bytes(&newest.head, ordinal)).rev();
+            let value = link_bytes.find_map(|links| value_len(key, &newest, links));
             (key.len() + value.unwrap_or(0)) as i64
         } else {
             let Newest { head, location, .. } = newest;
             let event = self.newest_event(&head, location)?.ok_or_else(|| misplaced_record(&head))?;
-            measure(event.bytes, Revision::new(head.modified, head.sub))?.1
+            measure(event.bytes, head.revision())?.bytes
         };
         Ok(KeySizes { keys: 1, live_bytes, history_bytes: 0 })
     }
 }
 
 /// Assumes that the key is written at even intervals, and at the same sub revision.
-fn estimated_link_bytes(Newest { head, .. }: &Newest, ordinal: u64) -> usize {
-    let interval = (head.modified.abs_diff(head.create) / head.version.abs_diff(1).max(1)).max(1);
-    let widths =
-        (0..=level_of(ordinal) as u32).map(|level| SKIP_WIDTH.pow(level)).filter(|width| *width < ordinal);
-    widths.map(|width| varint::length(interval.saturating_mul(width)) + varint::length(head.sub as u64)).sum()
+fn estimated_link_bytes(head: &Head, ordinal: u64) -> usize {
+    let age = head.modified.abs_diff(head.create);
+    let earlier_puts = head.version.abs_diff(1).max(1);
+    let interval = (age / earlier_puts).max(1);
+
+    let mut bytes = 0;
+    for level in 0..=level_of(ordinal) as u32 {
+        // The link of a level points this many records back, if the key has had so many.
+        let width = SKIP_WIDTH.pow(level);
+        if width < ordinal {
+            bytes += varint::length(interval.saturating_mul(width)) + varint::length(head.sub as u64);
+        }
+    }
+    bytes
 }

@@ -20,6 +20,7 @@ thread_local! {
         const { [const { RefCell::new(LastRead { store: 0, version: 0, copy: Weak::new() }) }; CACHED_STORES] };
 }
 
+/// What a thread remembers of its last read of a store.
 struct LastRead {
     store: usize,
     version: u64,
@@ -32,7 +33,7 @@ pub(super) struct Published {
     pub(super) state: State,
 }
 
-pub(super) struct Newest {
+pub(super) struct NewestPublished {
     /// Unique in the process, and not 0.
     store: usize,
     /// Changes only under the lock.
@@ -47,11 +48,11 @@ struct Current {
     copies: Vec<Arc<Published>>,
 }
 
-impl Newest {
-    pub(super) fn new(original: Arc<Published>) -> Newest {
+impl NewestPublished {
+    pub(super) fn new(original: Arc<Published>) -> NewestPublished {
         static STORES: AtomicUsize = AtomicUsize::new(1);
         let current = Mutex::new(Current { original, copies: Vec::new() });
-        Newest {
+        NewestPublished {
             store: STORES.fetch_add(1, Ordering::Relaxed),
             version: 0.into(),
             current,
@@ -61,16 +62,25 @@ impl Newest {
 
     #[inline]
     pub(super) fn get(&self) -> Arc<Published> {
-        let copy = LAST_READS.try_with(|reads| {
-            let mut last = reads[self.store % CACHED_STORES].borrow_mut();
-            let version = self.version.load(Ordering::Acquire);
-            if (last.store, last.version) == (self.store, version) {
-                return Some(last.copy.upgrade().unwrap_or_else(|| self.add_copy(&mut last)));
-            }
+        // The thread-local variable may be gone in the destructor of another one.
+        if let Ok(Some(copy)) =
+            LAST_READS.try_with(|reads| self.copy_of_thread(&reads[self.store % CACHED_STORES]))
+        {
+            return copy;
+        }
+        Arc::clone(&self.current().original)
+    }
+
+    /// The calling thread's own copy. `None` at its first read of this state, which is only remembered.
+    #[inline(always)]
+    fn copy_of_thread(&self, last: &RefCell<LastRead>) -> Option<Arc<Published>> {
+        let mut last = last.borrow_mut();
+        let version = self.version.load(Ordering::Acquire);
+        if last.store != self.store || last.version != version {
             *last = LastRead { store: self.store, version, copy: Weak::new() };
-            None
-        });
-        copy.ok().flatten().unwrap_or_else(|| Arc::clone(&self.current().original))
+            return None;
+        }
+        Some(last.copy.upgrade().unwrap_or_else(|| self.add_copy(&mut last)))
     }
 
     #[cold]
@@ -90,6 +100,7 @@ impl Newest {
         let mut current = self.current();
         let replaced = mem::replace(&mut *current, Current { original, copies: Vec::new() });
         self.version.fetch_add(1, Ordering::Release);
+        // The old state is dropped outside the lock, so that no reader waits for that.
         drop(current);
         drop(replaced);
     }

@@ -39,10 +39,15 @@ pub(crate) enum Reading {
 
 /// The keys whose records the caller reads.
 pub(crate) struct Wanted {
-    /// Their create and mod revisions; `None` for any.
-    pub(crate) revisions: Option<(RangeInclusive<i64>, RangeInclusive<i64>)>,
+    /// `None` for any revisions.
+    pub(crate) revisions: Option<WantedRevisions>,
     /// How many of them are not yet in a batch.
     pub(crate) left: usize,
+}
+
+pub(crate) struct WantedRevisions {
+    pub(crate) create: RangeInclusive<i64>,
+    pub(crate) modified: RangeInclusive<i64>,
 }
 
 impl Default for Wanted {
@@ -60,12 +65,16 @@ impl Wanted {
     /// Whether the next key is wanted.
     #[inline]
     fn take(&mut self, head: &Head) -> bool {
-        let is_wanted = self.left > 0
-            && self.revisions.as_ref().is_none_or(|(create, modified)| {
-                create.contains(&head.create) && modified.contains(&head.modified)
-            });
-        self.left -= usize::from(is_wanted);
-        is_wanted
+        if self.left == 0 {
+            return false;
+        }
+        if let Some(WantedRevisions { create, modified }) = &self.revisions
+            && !(create.contains(&head.create) && modified.contains(&head.modified))
+        {
+            return false;
+        }
+        self.left -= 1;
+        true
     }
 }
 
@@ -81,6 +90,7 @@ pub(crate) struct Prefetch<'v> {
     reading: Reading,
     pub(crate) wanted: Wanted,
     keys: Vec<BatchKey<'v>>,
+    /// The first key that is not yet taken.
     next: usize,
     /// The first key whose record is not yet prefetched.
     prefetched: usize,
@@ -94,8 +104,8 @@ pub(crate) struct Prefetch<'v> {
     interleaved: Vec<(usize, InterleavedSearch<'v>)>,
     /// The keys whose extent is found but not yet read.
     searches: Vec<Search<'v>>,
-    /// Keys and their extents.
-    extents: Vec<(usize, Revision, Extent<'v>)>,
+    /// The keys whose extent is read, but not yet searched.
+    extents: Vec<DirectorySearch<'v>>,
 }
 
 /// An existing key in the batch, identified by its leaf and index.
@@ -114,14 +124,13 @@ impl BatchKey<'_> {
     /// The revision and location of the record, if it is needed and not yet found.
     #[inline]
     fn unresolved(&self, reading: Reading) -> Option<(Revision, Location)> {
-        match (self.stored, self.record) {
-            (Stored::At(location), None)
-                if self.is_wanted && (reading == Reading::Records || !self.is_first) =>
-            {
-                Some((Revision::new(self.head.modified, self.head.sub), location))
-            }
-            _ => None,
+        let Stored::At(location) = self.stored else { return None };
+        // The length of a key's first record follows from its head.
+        let is_needed = self.is_wanted && (reading == Reading::Records || !self.is_first);
+        if self.record.is_some() || !is_needed {
+            return None;
         }
+        Some((self.head.revision(), location))
     }
 }
 
@@ -131,6 +140,13 @@ struct Search<'v> {
     wanted: Revision,
     first: Revision,
     value: Value<'v>,
+}
+
+/// A key's record that must be searched in the directory of this extent.
+struct DirectorySearch<'v> {
+    batch_key: usize,
+    wanted: Revision,
+    extent: Extent<'v>,
 }
 
 impl<'v> Prefetch<'v> {
@@ -151,7 +167,8 @@ impl<'v> Prefetch<'v> {
     /// Removes the keys that were taken. Returns the number of the others.
     pub(crate) fn begin_batch(&mut self) -> usize {
         self.keys.drain(..self.next);
-        self.prefetched = self.prefetched.saturating_sub(std::mem::take(&mut self.next));
+        self.prefetched = self.prefetched.saturating_sub(self.next);
+        self.next = 0;
         self.keys.len()
     }
 
@@ -182,9 +199,10 @@ impl<'v> Prefetch<'v> {
             _ if !key.is_wanted => Some(0),
             (Stored::At(location), _) if key.is_first => Some(Record::first_event_len(location.len)),
             (_, Some(bytes)) => Record::parse(Revision::default(), bytes).and_then(|record| {
-                match contents.has_compressed_values() {
-                    true => record.as_stored().plain_len().ok(),
-                    false => Some(record.event().len()),
+                if contents.has_compressed_values() {
+                    record.as_stored().plain_len().ok()
+                } else {
+                    Some(record.event().len())
                 }
             }),
             _ => None,
@@ -193,7 +211,11 @@ impl<'v> Prefetch<'v> {
             self.next += 1;
             return Ok(Some((key.head, len)));
         }
-        self.take(contents)?.map(|item| Ok((item.head, item.stored_record()?.plain_len()?))).transpose()
+
+        // The ordinary path reads the record, and reports any error in it.
+        let Some(item) = self.take(contents)? else { return Ok(None) };
+        let len = item.stored_record()?.plain_len()?;
+        Ok(Some((item.head, len)))
     }
 
     /// Returns the next key. For a short key, an error in its record is deferred until the caller reads the record.
@@ -208,13 +230,10 @@ impl<'v> Prefetch<'v> {
         if let Some(event) = record.and_then(|bytes| Record::event_of(bytes, head.modified))
             && event.key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
         {
-            return Ok(Some(Item::new(
-                event.key,
-                *head,
-                contents,
-                Stored::of(event.bytes, event.is_compressed),
-            )));
+            let stored = Stored::of(event.bytes, event.is_compressed);
+            return Ok(Some(Item::new(event.key, *head, contents, stored)));
         }
+
         leaf.key(*index, &mut self.key);
         if is_long(&self.key) {
             return contents.long_item(&self.key, *head, *stored).map(Some);
@@ -237,7 +256,8 @@ impl<'v> Prefetch<'v> {
             self.next += 1;
             return Ok(Some(KeyValueRef { key: event.key, value: event.value, head: *head }));
         }
-        self.take(contents)?.map(|item| item.key_value()).transpose()
+        let Some(item) = self.take(contents)? else { return Ok(None) };
+        item.key_value().map(Some)
     }
 
     /// Finds the records of the keys from index `from` on. Extents that are not cached are read together.
@@ -250,6 +270,8 @@ impl<'v> Prefetch<'v> {
 
     fn find_unresolved(&mut self, contents: &Contents<'v>, from: usize) {
         let mut finder = RecordFinder::new(contents);
+
+        // The table of extents is the fastest way, so it is tried first.
         for (wanted, _) in self.keys[from..].iter().filter_map(|key| key.unresolved(self.reading)) {
             finder.prefetch_listed(wanted);
         }
@@ -262,6 +284,8 @@ impl<'v> Prefetch<'v> {
                 None => self.unlisted.push(at),
             }
         }
+
+        // The other keys need a search in the tree, or in a repacked extent.
         if !self.unlisted.is_empty() && finder.cache_root_page().is_ok() {
             self.find_appended(&finder);
         }
@@ -269,56 +293,59 @@ impl<'v> Prefetch<'v> {
             self.unlisted.clear();
             self.find_remaining(&finder, from);
         }
+
+        // Only the first and the last line of each record are prefetched here, in one short loop.
         let wanted_bytes = if self.reading == Reading::Records { RECORD_BYTES } else { 1 };
         for record in self.keys[from..].iter().filter_map(|key| key.record) {
+            let end = record.as_ptr().wrapping_add(record.len().min(wanted_bytes));
             prefetch_line(record.as_ptr());
-            prefetch_line(record.as_ptr().wrapping_add(record.len().min(wanted_bytes)).wrapping_sub(1));
+            prefetch_line(end.wrapping_sub(1));
         }
     }
 
     /// Finds the records that are left, above all those in repacked extents.
     fn find_remaining(&mut self, finder: &RecordFinder<'v>, from: usize) {
-        let mut searches = std::mem::take(&mut self.searches);
-        let mut extents = std::mem::take(&mut self.extents);
+        // Find the extents.
         for (at, batch_key) in self.keys.iter_mut().enumerate().skip(from) {
             let Some((wanted, location)) = batch_key.unresolved(self.reading) else { continue };
             match finder.locate(wanted, location) {
                 Ok(Located::Record(bytes)) => batch_key.record = Some(bytes),
-                Ok(Located::Open(open)) => {
-                    self.to_prefetch.push(open.first_probe(wanted));
-                    extents.push((at, wanted, open));
+                Ok(Located::Open(extent)) => {
+                    self.to_prefetch.push(extent.first_probe(wanted));
+                    self.extents.push(DirectorySearch { batch_key: at, wanted, extent });
                 }
                 Ok(Located::Extent(first, value)) => {
                     self.to_prefetch.push(finder.shared().first_bytes(value));
-                    searches.push(Search { batch_key: at, wanted, first, value });
+                    self.searches.push(Search { batch_key: at, wanted, first, value });
                 }
+                // The caller's own read of this record reports the error.
                 Err(_) => {}
             }
         }
         self.issue_prefetches();
-        if searches.is_empty() && extents.is_empty() {
-            self.searches = searches;
-            self.extents = extents;
+        if self.searches.is_empty() && self.extents.is_empty() {
             return;
         }
-        for Search { batch_key, wanted, first, value } in searches.drain(..) {
+
+        // Read their headers.
+        for Search { batch_key, wanted, first, value } in self.searches.drain(..) {
             if let Ok(bytes) = finder.value(value)
                 && let Some(extent) = Extent::parse(first, bytes)
             {
                 self.to_prefetch.push(extent.first_probe(wanted));
-                extents.push((batch_key, wanted, extent));
+                self.extents.push(DirectorySearch { batch_key, wanted, extent });
             }
         }
         self.issue_prefetches();
-        for (batch_key, wanted, extent) in extents.drain(..) {
+
+        // Search their directories.
+        for DirectorySearch { batch_key, wanted, extent } in self.extents.drain(..) {
             if let Some(index) = extent.find(wanted)
                 && let Some((_, bytes)) = extent.record(index)
             {
                 self.keys[batch_key].record = Some(bytes);
             }
         }
-        self.searches = searches;
-        self.extents = extents;
     }
 
     /// Fast path for the keys in `unlisted`: records at their original locations, in extents that are already verified.
@@ -345,6 +372,8 @@ impl<'v> Prefetch<'v> {
 
     /// Issues the prefetches back to back, so that their TLB misses overlap too.
     fn issue_prefetches(&mut self) {
-        self.to_prefetch.drain(..).for_each(prefetch);
+        for bytes in self.to_prefetch.drain(..) {
+            prefetch(bytes);
+        }
     }
 }

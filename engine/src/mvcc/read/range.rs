@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 use super::contents::{Contents, decode_head};
 use super::item::Item;
-use super::key_state::KeyState;
+use super::key_state::{FromHead, KeyState};
 use super::key_values::KeyValueRef;
-use super::prefetch::{DISTANCE, Prefetch, Reading};
+use super::prefetch::{DISTANCE, Prefetch, Reading, WantedRevisions};
 use crate::btree::{Cursor, Direction, Page, Skip, Weight};
 use crate::error::Error;
 use crate::mvcc::{End, Head, KeyRange};
@@ -29,12 +29,15 @@ pub struct Range<'v> {
     leaf: Option<(Page<'v>, std::ops::Range<usize>)>,
     next_leaf_prefetched: bool,
     ahead: Prefetch<'v>,
+    /// The number of keys in the next batch.
     batch: usize,
     /// The keys in all batches so far.
     found: usize,
     /// The next batch is looked up when this many keys are left, so that the prefetching never pauses.
     refill_at: usize,
+    /// A buffer for a tree key.
     key: Vec<u8>,
+    /// An error that is returned after the keys before it.
     failed: Option<Error>,
 }
 
@@ -81,7 +84,7 @@ impl<'v> Contents<'v> {
     fn fetch_older_records(&self, leaf: Page<'v>, indexes: Vec<usize>, at: i64) {
         self.fetch_each(indexes, |contents, index| {
             let head = contents.value(leaf.value(*index))?;
-            if KeyState::newest(head, at).is_none() {
+            if matches!(KeyState::from_head(head, at), FromHead::NeedsHistory) {
                 contents.record_at(&decode_head(&[], head)?, at)?;
             }
             Ok(())
@@ -104,7 +107,7 @@ impl<'v> Range<'v> {
         create: RangeInclusive<i64>,
         modified: RangeInclusive<i64>,
     ) -> Range<'v> {
-        self.ahead.wanted.revisions = Some((create, modified));
+        self.ahead.wanted.revisions = Some(WantedRevisions { create, modified });
         self
     }
 
@@ -157,31 +160,54 @@ impl<'v> Range<'v> {
     fn fill(&mut self) -> Result<(), Error> {
         let old = self.ahead.begin_batch();
         // At an older revision, even the lookup of a key beyond the caller's limit may read history.
-        let batch = self.batch.min(self.ahead.wanted.max_keys()).max(usize::from(old == 0));
+        let mut batch = self.batch.min(self.ahead.wanted.max_keys());
+        if old == 0 {
+            // The caller may go on beyond its limit.
+            batch = batch.max(1);
+        }
+
         let target = old + batch;
         while self.failed.is_none() && self.ahead.remaining() < target {
             match self.gather(target) {
                 Ok(true) => {}
                 Ok(false) => break,
-                Err(error) => (self.failed, self.position, self.leaf) = (Some(error), Position::After, None),
+                Err(error) => {
+                    self.failed = Some(error);
+                    self.position = Position::After;
+                    self.leaf = None;
+                }
             }
         }
         if self.ahead.remaining() == 0 {
-            return self.failed.take().map_or(Ok(()), Err);
+            return match self.failed.take() {
+                Some(error) => Err(error),
+                None => Ok(()),
+            };
         }
+
         let shared = self.lookups.bucket(schema::KEYS).shared;
         let (_, read_before) = shared.device_reads();
         self.ahead.find_records(&self.lookups, old);
+        let (_, read_after) = shared.device_reads();
+
         // The records of a batch must not be evicted before they are returned, also beside other scans.
-        let bytes_per_key = (shared.device_reads().1 - read_before) / batch.max(1) as u64 + 1;
-        let fitting = shared.max_scan_bytes().map_or(usize::MAX, |max| (max / 4 / bytes_per_key) as usize);
+        let bytes_per_key = (read_after - read_before) / batch.max(1) as u64 + 1;
+        let fitting_keys = match shared.max_scan_bytes() {
+            Some(max_bytes) => (max_bytes / 4 / bytes_per_key) as usize,
+            None => usize::MAX,
+        };
         let continues = self.ahead.remaining() == target && batch > FIRST_BATCH;
         self.refill_at = if continues { DISTANCE } else { 0 };
         self.found += self.ahead.remaining() - old;
+        self.batch = self.next_batch_size().min(fitting_keys.max(FIRST_BATCH));
+        Ok(())
+    }
+
+    fn next_batch_size(&self) -> usize {
         // The device is idle between two batches, so they grow faster if it is needed.
         let wanted = if self.lookups.is_cold() { self.found } else { self.found / 4 };
-        self.batch = (self.batch * 4).min(wanted.clamp(BATCH, MAX_BATCH)).min(fitting.max(FIRST_BATCH));
-        Ok(())
+        let limit = wanted.clamp(BATCH, MAX_BATCH);
+        (self.batch * 4).min(limit)
     }
 
     /// Adds keys from the current leaf until `target` keys are waiting, or moves to the next leaf. Returns false at the
@@ -189,6 +215,7 @@ impl<'v> Range<'v> {
     fn gather(&mut self, target: usize) -> Result<bool, Error> {
         let latest = self.lookups.is_latest(self.at);
         let Some((leaf, indexes)) = &mut self.leaf else { return self.next_leaf(latest) };
+
         if !self.next_leaf_prefetched && self.batch > FIRST_BATCH && self.position == Position::Inside {
             self.cursor.prefetch_next_leaf(self.direction);
             self.next_leaf_prefetched = true;
@@ -201,6 +228,7 @@ impl<'v> Range<'v> {
             };
             self.lookups.fetch_older_records(*leaf, next, self.at);
         }
+
         for _ in self.ahead.remaining()..target {
             let index = match self.direction {
                 Direction::Forward => indexes.next(),
@@ -211,9 +239,10 @@ impl<'v> Range<'v> {
                 continue;
             }
             let bytes = self.lookups.value(leaf.value(index))?;
-            let found = match KeyState::newest(bytes, self.at) {
-                Some(found) => found,
-                None => {
+            let found = match KeyState::from_head(bytes, self.at) {
+                FromHead::Exists(found) => Some(found),
+                FromHead::Absent => None,
+                FromHead::NeedsHistory => {
                     leaf.key(index, &mut self.key);
                     let key = self.lookups.full_key(&self.key, bytes)?;
                     self.lookups.resolve(key, bytes, self.at)?
@@ -243,7 +272,11 @@ impl<'v> Range<'v> {
             (Position::After, ..) => false,
         };
         self.position = Position::After;
-        let Some((leaf, index)) = self.cursor.leaf().filter(|_| found) else { return Ok(false) };
+        if !found {
+            return Ok(false);
+        }
+
+        let Some((leaf, index)) = self.cursor.leaf() else { return Ok(false) };
         let first_not_below = |key: &[u8]| leaf.search(key).unwrap_or_else(|before| before);
         let indexes = match (self.direction, &self.range.end) {
             (Direction::Back, _) => first_not_below(&self.range.start)..index + 1,
@@ -251,6 +284,7 @@ impl<'v> Range<'v> {
             (_, End::Before(end)) => index..first_not_below(end),
             (_, End::Unbounded) => index..leaf.len(),
         };
+        // The range can continue in another leaf only if it includes the last entry in its direction.
         let reaches_edge = match self.direction {
             Direction::Forward => indexes.end == leaf.len(),
             Direction::Back => indexes.start == 0,

@@ -2,12 +2,13 @@
 
 use std::cell::Cell;
 
-use super::contents::{Contents, inconsistent, parse_record};
+use super::contents::{Contents, parse_record};
 use crate::btree::{
     BucketView, Cursor, Floor, InterleavedSearch, Page, ReadTxn, RunTable, Shared, Value, Weight,
 };
 use crate::error::Error;
 use crate::mvcc::Revision;
+use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::extent::{AS_APPENDED, Dropped, Extent, Location};
 use crate::mvcc::layout::record::Record;
 use crate::schema;
@@ -37,7 +38,9 @@ impl<'v> Contents<'v> {
         }
     }
 
+    /// The dropped records of the extent that starts at `first`; `None` if it has none.
     pub(crate) fn dropped(&self, first: Revision) -> Result<Option<Dropped>, Error> {
+        // Compaction has dropped nothing after its revision, so the lookup can be saved.
         if first.main > self.compact_revision() {
             return Ok(None);
         }
@@ -77,7 +80,9 @@ pub(crate) struct RecordFinder<'v> {
 impl Drop for RecordFinder<'_> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(txn) = self.txn.filter(|_| self.misses.get() > 0) {
+        if self.misses.get() > 0
+            && let Some(txn) = self.txn
+        {
             txn.count_table_misses(self.misses.get(), self.bucket);
         }
     }
@@ -124,14 +129,16 @@ impl<'v> RecordFinder<'v> {
         if found.weight != AS_APPENDED {
             return Some(Located::Extent(Revision::from_number(found.key)?, Value::Run(found.run)));
         }
-        let bytes = match self.bucket.shared.verified_part(found.run, location.in_extent(), self.bucket.trust)
-        {
+        let range = location.in_extent();
+        let bytes = match self.bucket.shared.verified_part(found.run, range.clone(), self.bucket.trust) {
             Some(bytes) => bytes,
-            None => self.value(Value::Run(found.run)).ok()?.get(location.in_extent())?,
+            // Reading the whole extent verifies it.
+            None => self.value(Value::Run(found.run)).ok()?.get(range)?,
         };
         Some(Located::Record(bytes))
     }
 
+    /// Counts a search for an extent in the file, which a table could have listed.
     #[inline]
     fn count_search(&self, found: Value<'_>) {
         if matches!(found, Value::Run(run) if run.page.slot().is_none()) {
@@ -177,14 +184,17 @@ impl<'v> RecordFinder<'v> {
             return Ok(located);
         }
         let outside = || inconsistent(format_args!("the record of {revision:?} lies outside of its extent"));
-        if let Some((open, weight)) = self.open.filter(|(open, _)| open.first <= revision) {
-            return match weight {
-                AS_APPENDED => {
-                    open.parts().0.get(location.in_records()).map(Located::Record).ok_or_else(outside)
-                }
-                _ => Ok(Located::Open(open)),
-            };
+
+        if let Some((open, weight)) = self.open
+            && open.first <= revision
+        {
+            if weight != AS_APPENDED {
+                return Ok(Located::Open(open));
+            }
+            let bytes = open.encoded_records().get(location.in_records()).ok_or_else(outside)?;
+            return Ok(Located::Record(bytes));
         }
+
         let found = match self.root_page {
             Some(root_page) => self.bucket.floor_below(root_page, revision.to_number())?,
             None => self.bucket.floor(revision.to_number())?,
@@ -278,6 +288,7 @@ impl<'v> Records<'v> {
         }
     }
 
+    /// Moves to the next extent of the tree, and after the last one to the open extent. Returns false at the end.
     fn next_extent(&mut self) -> Result<bool, Error> {
         self.index = 0;
         let open = self.contents.open_extent();
@@ -287,8 +298,9 @@ impl<'v> Records<'v> {
             Position::Before => self.contents.seek_extent(&mut self.cursor, self.from)?,
             Position::InTree => self.cursor.next()?,
         };
-        let before = self.position == Position::Before;
+        let is_first_extent = self.position == Position::Before;
         self.position = Position::InTree;
+
         let first = if found { revision_of(self.cursor.key())? } else { Revision::END };
         // The tree may hold an older version of the open extent under the same key.
         self.extent = if open.is_some_and(|open| open.first <= first) || !found {
@@ -298,7 +310,7 @@ impl<'v> Records<'v> {
             let extent = parse_extent(first, self.cursor.value_in_scan()?)?;
             Some((extent, self.contents.dropped(first)?))
         };
-        if let (true, Some((extent, _))) = (before, &self.extent) {
+        if is_first_extent && let Some((extent, _)) = &self.extent {
             self.index = extent.at_or_after(self.from);
         }
         Ok(self.extent.is_some())

@@ -48,10 +48,16 @@ impl<'v> Contents<'v> {
     #[doc(hidden)]
     pub fn read_pages_to_change(&self, key: &[u8], lease: i64) -> Result<(), Error> {
         let old = self.get(key, 0)?.map_or(Head::default(), |item| item.head);
+        if old.lease == lease {
+            return Ok(());
+        }
+        // The key moves from its old lease to the new one.
         let mut scratch = Vec::new();
-        for head in [old, Head { lease, ..old }].iter().filter(|head| head.lease != 0 && old.lease != lease) {
-            let (bucket, entry) = lease_entry(&mut scratch, key, head);
-            self.lookup(bucket, entry)?;
+        for head in [old, Head { lease, ..old }] {
+            if head.lease != 0 {
+                let (bucket, entry) = lease_entry(&mut scratch, key, &head);
+                self.lookup(bucket, entry)?;
+            }
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::contents::{Contents, RevisionError};
 use super::item::Item;
-use super::newest::{Newest, Published};
+use super::newest::{NewestPublished, Published};
 use crate::btree::{Misses, NotCached, OnMiss, ReadMode, ReadTxn, ScrubCursor, ScrubProgress};
 use crate::error::Error;
 use crate::limits::MAX_KEY_BYTES;
@@ -207,22 +207,20 @@ impl View {
     /// [`Store::data_bytes`](crate::Store::data_bytes) in this view.
     #[doc(hidden)]
     pub fn data_bytes(&self) -> u64 {
-        super::data_bytes::data_bytes(
-            &self.published.state,
-            self.txn().bucket(crate::schema::LEASE).root.count,
-        )
+        let leases = self.txn().bucket(crate::schema::LEASE).root.count;
+        super::data_bytes::data_bytes(&self.published.state, leases)
     }
 }
 
 /// The handle that returns the newest published view. Cheap to clone, and it never waits for a write.
 #[derive(Clone)]
 pub struct Reader {
-    newest: Arc<Newest>,
+    newest: Arc<NewestPublished>,
 }
 
 impl Reader {
     pub(crate) fn new(view: View) -> Reader {
-        Reader { newest: Arc::new(Newest::new(view.published)) }
+        Reader { newest: Arc::new(NewestPublished::new(view.published)) }
     }
 
     /// The newest published view.
@@ -240,7 +238,11 @@ impl Reader {
             ..self.view()
         });
         let result = read(&view);
-        LazyCell::get(&view).and_then(|view| view.misses.last_after(0)).map_or(Ok(result), Err)
+        let Some(used_view) = LazyCell::get(&view) else { return Ok(result) };
+        match used_view.misses.last_after(0) {
+            Some(not_cached) => Err(not_cached),
+            None => Ok(result),
+        }
     }
 
     /// [`Store::expire_verifications`](crate::Store::expire_verifications), for a store without regular maintenance steps.
@@ -259,7 +261,8 @@ impl Reader {
     /// The count of [`View::device_reads`], without the cost of a view.
     #[doc(hidden)]
     pub fn device_read_count(&self) -> u64 {
-        self.newest.get().txn.view.shared.device_reads().0
+        let (count, _bytes) = self.newest.get().txn.view.shared.device_reads();
+        count
     }
 
     /// The newest view of the same store as `view`; `None` if that store was replaced. Work that started in `view` may

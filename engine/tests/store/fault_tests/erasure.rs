@@ -316,7 +316,10 @@ fn zeros_without_space_are_reported() {
     let (mut subject, model) = Subject::with_marks(5);
     subject.request();
     subject.run_while(|subject| !subject.driver.maintainer.is_erasing());
-    subject.disk.configure(|behavior| (behavior.full, behavior.copy_on_write) = (true, true));
+    subject.disk.configure(|behavior| {
+        behavior.full = true;
+        behavior.copy_on_write = true;
+    });
     subject.run_while(Subject::is_defragmenting);
     assert!(subject.driver.maintainer.is_erasure_incomplete() && contents_of(&subject.store) == model);
 }

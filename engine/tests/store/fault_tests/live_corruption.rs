@@ -200,7 +200,8 @@ impl Targets {
             scrubbed.is_err()
         };
         let is_in_tree = |page: &usize| matches!(bytes[page * PAGE + 4..][..4], [1 | 2, 0..32, 0..3, 0]);
-        let (tree_pages, value_pages) = (2..bytes.len() / PAGE).filter(is_used).partition(is_in_tree);
+        let used_pages = (2..bytes.len() / PAGE).filter(is_used);
+        let (tree_pages, value_pages) = used_pages.partition(is_in_tree);
         Targets { bytes, tree_pages, value_pages }
     }
 

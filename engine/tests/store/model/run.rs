@@ -470,7 +470,10 @@ fn long_key(number: usize, rng: &mut ChaCha8Rng) -> Vec<u8> {
         2 => key.extend((0..=rng.random_range(0..12)).map(|_| rng.random::<u8>())),
         3 => key.extend((number as u64).to_be_bytes()),
         4 => key.extend(vec![0; number / 8 + 1]),
-        5 => (key[MAX_SHORT_KEY_BYTES - 1], key[number]) = (b'm', b'k'),
+        5 => {
+            key[MAX_SHORT_KEY_BYTES - 1] = b'm';
+            key[number] = b'k';
+        }
         6 => key.extend([&vec![b'l'; 2000][..], &number.to_le_bytes()].concat()),
         _ => {
             let more = if number == 15 { 20_000 } else { rng.random_range(0..3000) };

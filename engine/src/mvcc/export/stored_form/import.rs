@@ -12,13 +12,16 @@
 use std::fmt;
 use std::io::{self, Read};
 
-use super::{CHECKSUM_BYTES, ENTRY_HEADER_BYTES, HEADER_BYTES, MAGIC, StoredForm, position};
+use super::{
+    CHECKSUM_BYTES, ENTRY_HEADER_BYTES, EntryHeader, HEADER_BYTES, MAGIC, STATE_FIELD, StoredForm,
+    VERSION_FIELD, position,
+};
 use crate::btree::Weight;
 use crate::error::Error;
-use crate::limits::{MAX_INLINE_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use crate::limits::MAX_INLINE_BYTES;
 use crate::mvcc::check::{self, History};
 use crate::mvcc::compression::Usage;
-use crate::mvcc::layout::extent::{AS_APPENDED, Extent, HEAD_BYTES};
+use crate::mvcc::layout::extent::{AS_APPENDED, EXTENT_HEADER_BYTES, Extent};
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::KeyValue;
 use crate::mvcc::layout::state::State;
@@ -104,16 +107,16 @@ impl<R: Read> StoredImport<R> {
         let mut header = [0; HEADER_BYTES + CHECKSUM_BYTES];
         stream.read_exact(&mut header)?;
         let header = without_checksum(&header)?;
-        let version =
-            header.strip_prefix(MAGIC).and_then(<[u8]>::first_chunk).copied().map(u32::from_le_bytes);
-        if version != Some(StoredForm::VERSION) {
+        if !header.starts_with(MAGIC) || header[VERSION_FIELD] != StoredForm::VERSION.to_le_bytes() {
             return invalid(format!("it does not have version {}", StoredForm::VERSION));
         }
         let bytes = StoredForm::declared_bytes(header).expect("the header has the magic number");
         Ok(StoredImport {
             stream,
             bytes_left: bytes.saturating_sub((HEADER_BYTES + CHECKSUM_BYTES) as u64),
-            state: State::decode(header.last_chunk().expect("the header ends with the state"))?,
+            state: State::decode(
+                header[STATE_FIELD].try_into().expect("the field has the size of the state"),
+            )?,
             buffer: Vec::new(),
             last: None,
             last_record: None,
@@ -132,42 +135,29 @@ impl<R: Read> StoredImport<R> {
         if self.bytes_left == 0 {
             return Ok(false);
         }
+
         let mut header = [0; ENTRY_HEADER_BYTES];
         self.stream.read_exact(&mut header)?;
-        let [bucket, is_live, key_low, key_high, value_len @ ..] = header;
-        let key_len = usize::from(u16::from_le_bytes([key_low, key_high]));
-        let value_len = u32::from_le_bytes(value_len) as usize;
-        if usize::from(bucket) >= schema::ALL.len()
-            || is_live > 1
-            || key_len > MAX_KEY_BYTES
-            || value_len > MAX_VALUE_BYTES
-        {
+        // The checksum follows the entry, so the lengths are bounded before anything is allocated for them.
+        let Some(EntryHeader { bucket, weight, key_len, value_len }) = EntryHeader::decode(&header) else {
             return invalid("the header of an entry is malformed");
-        }
+        };
         let bytes = ENTRY_HEADER_BYTES + key_len + value_len + CHECKSUM_BYTES;
         let Some(left) = self.bytes_left.checked_sub(bytes as u64) else {
             return invalid("an entry exceeds its length");
         };
         self.bytes_left = left;
+
         let mut reused = std::mem::take(&mut self.buffer);
         reused.resize(bytes.max(reused.len()), 0);
         let buffer = &mut reused[..bytes];
         buffer[..ENTRY_HEADER_BYTES].copy_from_slice(&header);
         self.stream.read_exact(&mut buffer[ENTRY_HEADER_BYTES..])?;
-        let (key, value) = without_checksum(buffer)?[ENTRY_HEADER_BYTES..].split_at(key_len);
-        let bucket = Bucket(bucket);
-        let weight = if is_live == 1 { Weight::Live } else { Weight::Dead };
+        let entry = without_checksum(buffer)?;
+        let (key, value) = entry[ENTRY_HEADER_BYTES..].split_at(key_len);
+
         self.verify(store, bucket, weight, key, value)?;
-        if bucket == schema::REVISIONS && weight == AS_APPENDED && key_len + value_len <= MAX_INLINE_BYTES {
-            // The locations in heads refer to a run, however short the extent is.
-            let (head, rest) = value.split_at(HEAD_BYTES);
-            store.tree.open_at(revision_of(key)?.to_key(), 1, HEAD_BYTES, weight)?;
-            store.tree.extend_open([rest], &[])?;
-            store.tree.close_open(bucket, head)?;
-        } else {
-            // `verify` has checked the order.
-            store.tree.append(bucket, key, value, weight)?;
-        }
+        append_entry(store, bucket, weight, key, value)?;
         self.buffer = reused;
         Ok(true)
     }
@@ -180,33 +170,39 @@ impl<R: Read> StoredImport<R> {
         key: &[u8],
         value: &[u8],
     ) -> Result<(), ImportError> {
-        if self.last.as_ref().is_some_and(|(last_bucket, last_key)| {
-            (position(*last_bucket), &last_key[..]) >= (position(bucket), key)
-        }) {
+        if let Some((last_bucket, last_key)) = &self.last
+            && (position(*last_bucket), &last_key[..]) >= (position(bucket), key)
+        {
             return invalid(format!("the entries of the bucket {} are not in order", bucket.name()));
         }
         let (last_bucket, last_key) = self.last.get_or_insert((bucket, Vec::new()));
         *last_bucket = bucket;
         key.clone_into(last_key);
-        check::entry(bucket, key, value, &mut History::default()).or_else(invalid)?;
+
+        check::check_entry(bucket, key, value, &mut History::default()).or_else(invalid)?;
         match bucket {
             schema::KEYS => self.verify_head(weight, key, value),
-            schema::REVISIONS => {
-                let extent = parse_extent(revision_of(key)?, value)?;
-                let follows = Some(extent.first) > self.last_record;
-                self.last_record = extent.last();
-                if !follows || self.last_record.is_none_or(|last| last.main > self.state.revision) {
-                    return invalid(format!("the extent of {:?} is out of place", extent.first));
-                }
-                self.verify_dropped(store, &extent)?;
-                Ok(self.references.count_extent(&extent, 1)?)
-            }
+            schema::REVISIONS => self.verify_extent(store, key, value),
             _ if weight == Weight::Dead => invalid(format!("the bucket {} has a dead entry", bucket.name())),
-            _ => {
-                self.unmatched_dropped += u64::from(bucket == schema::DROPPED);
+            schema::DROPPED => {
+                self.unmatched_dropped += 1;
                 Ok(())
             }
+            _ => Ok(()),
         }
+    }
+
+    fn verify_extent(&mut self, store: &Store, key: &[u8], value: &[u8]) -> Result<(), ImportError> {
+        let extent = parse_extent(revision_of(key)?, value)?;
+        let follows_previous = self.last_record.is_none_or(|last| last < extent.first);
+        self.last_record = extent.last();
+        let ends_in_history = self.last_record.is_some_and(|last| last.main <= self.state.revision);
+        if !follows_previous || !ends_in_history {
+            return invalid(format!("the extent of {:?} is out of place", extent.first));
+        }
+        self.verify_dropped(store, &extent)?;
+        self.references.count_extent(&extent, 1)?;
+        Ok(())
     }
 
     fn verify_dropped(&mut self, store: &Store, extent: &Extent<'_>) -> Result<(), ImportError> {
@@ -222,13 +218,21 @@ impl<R: Read> StoredImport<R> {
 
     fn verify_head(&mut self, weight: Weight, key: &[u8], value: &[u8]) -> Result<(), ImportError> {
         let stored = decode_head(key, value)?;
-        if (weight == Weight::Dead) != stored.deleted || stored.head.modified > self.state.revision {
+        let is_dead = weight == Weight::Dead;
+        if is_dead != stored.deleted || stored.head.modified > self.state.revision {
             return invalid(format!("a head has the weight {weight:?}: {stored:?}"));
         }
-        self.leased_keys += usize::from(stored.head.lease != 0);
-        if stored.deleted || is_long(key) {
-            return Ok(());
+        if stored.head.lease != 0 {
+            self.leased_keys += 1;
         }
+        if !stored.deleted && !is_long(key) {
+            self.offer_to_sample(key);
+        }
+        Ok(())
+    }
+
+    /// Keeps the sample spread evenly over all keys so far: when it is full, every other key leaves it.
+    fn offer_to_sample(&mut self, key: &[u8]) {
         if self.keys.is_multiple_of(self.sample_step) {
             self.sample.push(key.to_vec());
         }
@@ -237,7 +241,6 @@ impl<R: Read> StoredImport<R> {
             self.sample = std::mem::take(&mut self.sample).into_iter().step_by(2).collect();
             self.sample_step *= 2;
         }
-        Ok(())
     }
 
     /// Call it after the last entry. Gives `store` the state of its original, and publishes it.
@@ -248,6 +251,7 @@ impl<R: Read> StoredImport<R> {
         }
         store.state = self.state;
         store.publish();
+
         let view = store.reader().view();
         let contents = view.contents();
         let mut findings = Vec::new();
@@ -257,18 +261,42 @@ impl<R: Read> StoredImport<R> {
         }
         contents.audit_leases(self.leased_keys, &mut findings)?;
         contents.audit_references(&self.references, &mut findings)?;
-        if self.state.compressed == (self.references == Usage::default()) {
+        let has_references = self.references != Usage::default();
+        if self.state.compressed != has_references {
             findings.push("its state and its records disagree on whether values are compressed".to_owned());
         }
+
         for key in &self.sample {
             let Some(item) = view.get(key, 0)? else { return invalid("a key cannot be found") };
             let record = KeyValue::parse(item.read_record(&mut buffer)?);
-            if record.is_none_or(|record| (record.key, record.modified) != (key, item.head.modified)) {
+            if record.is_none_or(|record| record.key != key || record.modified != item.head.modified) {
                 findings.push(format!("the head of revision {} leads to another record", item.head.modified));
             }
         }
-        findings.into_iter().next().map_or(Ok(()), invalid)
+        match findings.into_iter().next() {
+            Some(finding) => invalid(finding),
+            None => Ok(()),
+        }
     }
+}
+
+/// Puts a verified entry into `store`. Its key must be the highest of its bucket.
+fn append_entry(
+    store: &mut Store,
+    bucket: Bucket,
+    weight: Weight,
+    key: &[u8],
+    value: &[u8],
+) -> Result<(), Error> {
+    let would_be_inline = key.len() + value.len() <= MAX_INLINE_BYTES;
+    if bucket == schema::REVISIONS && weight == AS_APPENDED && would_be_inline {
+        // The locations in heads refer to a run, however short the extent is.
+        let (header, rest) = value.split_at(EXTENT_HEADER_BYTES);
+        store.tree.open_at(revision_of(key)?.to_key(), 1, EXTENT_HEADER_BYTES, weight)?;
+        store.tree.extend_open([rest], &[])?;
+        return store.tree.close_open(bucket, header);
+    }
+    store.tree.append(bucket, key, value, weight)
 }
 
 fn without_checksum(bytes: &[u8]) -> Result<&[u8], ImportError> {

@@ -15,21 +15,70 @@ mod import;
 mod tests;
 
 use std::io;
+use std::ops::Range;
 
 pub use import::{ImportError, StoredImport};
 
 use crate::btree::{CopyingCursor, Weight};
 use crate::error::Error;
-use crate::limits::USER_META_BYTES;
-use crate::mvcc::layout::extent::{self, Extent, HEAD_BYTES};
+use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, USER_META_BYTES};
+use crate::mvcc::layout::extent::{self, EXTENT_HEADER_BYTES, Extent};
 use crate::mvcc::read::records::{parse_extent, record_in, revision_of};
 use crate::mvcc::{Contents, View};
 use crate::schema::{self, Bucket};
 
 const MAGIC: &[u8; 8] = b"\x8aGRVCOPY";
-const HEADER_BYTES: usize = MAGIC.len() + 4 + 8 + USER_META_BYTES;
-const ENTRY_HEADER_BYTES: usize = 8;
 const CHECKSUM_BYTES: usize = 4;
+
+// The fields of the stream's header, after the magic number.
+const VERSION_FIELD: Range<usize> = 8..12;
+const LENGTH_FIELD: Range<usize> = 12..20;
+const STATE_FIELD: Range<usize> = 20..20 + USER_META_BYTES;
+const HEADER_BYTES: usize = STATE_FIELD.end;
+
+// The fields of an entry's header.
+const BUCKET_AT: usize = 0;
+const IS_LIVE_AT: usize = 1;
+const KEY_LEN_FIELD: Range<usize> = 2..4;
+const VALUE_LEN_FIELD: Range<usize> = 4..8;
+const ENTRY_HEADER_BYTES: usize = VALUE_LEN_FIELD.end;
+
+/// What precedes the key and the value of an entry.
+struct EntryHeader {
+    bucket: Bucket,
+    weight: Weight,
+    key_len: usize,
+    value_len: usize,
+}
+
+impl EntryHeader {
+    fn encode(&self) -> [u8; ENTRY_HEADER_BYTES] {
+        let key_len = u16::try_from(self.key_len).expect("keys are short");
+        let value_len = u32::try_from(self.value_len).expect("values are below 4 GiB");
+        let mut bytes = [0; ENTRY_HEADER_BYTES];
+        bytes[BUCKET_AT] = self.bucket.0;
+        bytes[IS_LIVE_AT] = u8::from(self.weight == Weight::Live);
+        bytes[KEY_LEN_FIELD].copy_from_slice(&key_len.to_le_bytes());
+        bytes[VALUE_LEN_FIELD].copy_from_slice(&value_len.to_le_bytes());
+        bytes
+    }
+
+    /// `None` if a field is out of range.
+    fn decode(bytes: &[u8; ENTRY_HEADER_BYTES]) -> Option<EntryHeader> {
+        let bucket = Bucket(bytes[BUCKET_AT]);
+        let weight = match bytes[IS_LIVE_AT] {
+            0 => Weight::Dead,
+            1 => Weight::Live,
+            _ => return None,
+        };
+        let key_len = usize::from(u16::from_le_bytes(bytes[KEY_LEN_FIELD].try_into().expect("two bytes")));
+        let value_len = u32::from_le_bytes(bytes[VALUE_LEN_FIELD].try_into().expect("four bytes")) as usize;
+        let is_valid = usize::from(bucket.0) < schema::ALL.len()
+            && key_len <= MAX_KEY_BYTES
+            && value_len <= MAX_VALUE_BYTES;
+        is_valid.then_some(EntryHeader { bucket, weight, key_len, value_len })
+    }
+}
 
 /// A view prepared for copying. It prevents the reuse of the view's pages until it is dropped.
 pub struct StoredForm {
@@ -44,7 +93,11 @@ impl StoredForm {
 
     /// The length of a stream that begins with `start`, if it has this form.
     pub fn declared_bytes(start: &[u8]) -> Option<u64> {
-        Some(u64::from_le_bytes(*start.strip_prefix(MAGIC)?.get(4..)?.first_chunk()?))
+        if !start.starts_with(MAGIC) {
+            return None;
+        }
+        let length = start.get(LENGTH_FIELD)?;
+        Some(u64::from_le_bytes(length.try_into().expect("eight bytes")))
     }
 
     /// Computes the length. This reads the leaves of the tree, but no extent.
@@ -60,7 +113,7 @@ impl StoredForm {
             })?;
         }
         if let Some(open) = contents.open_extent() {
-            add(open.first.to_key().len(), HEAD_BYTES + open.bytes());
+            add(open.first.to_key().len(), EXTENT_HEADER_BYTES + open.bytes());
         }
         Ok(StoredForm { view, bytes })
     }
@@ -93,21 +146,14 @@ impl StoredForm {
             }
             sink(&checksum.finalize().to_le_bytes(), is_secret)
         };
-        emit(&[MAGIC, &Self::VERSION.to_le_bytes(), &self.bytes.to_le_bytes(), &state], false)?;
-        let is_secret = |key: &[u8]| secret_prefixes.iter().any(|prefix| key.starts_with(prefix));
+        let is_secret = false;
+        emit(&[MAGIC, &Self::VERSION.to_le_bytes(), &self.bytes.to_le_bytes(), &state], is_secret)?;
+
         let mut emit_entry = |bucket: Bucket, weight: Weight, key: &[u8], value: &[u8]| -> Result<(), E> {
-            let has_secret = match bucket {
-                schema::KEYS => is_secret(key),
-                schema::REVISIONS if secret_prefixes.is_empty() => false,
-                schema::REVISIONS => has_key(&parse_extent(revision_of(key)?, value)?, is_secret)?,
-                schema::DROPPED | schema::DICTIONARIES => false,
-                _ => true,
-            };
-            let mut header = [bucket.0, u8::from(weight == Weight::Live), 0, 0, 0, 0, 0, 0];
-            header[2..4].copy_from_slice(&u16::try_from(key.len()).expect("keys are short").to_le_bytes());
-            header[4..]
-                .copy_from_slice(&u32::try_from(value.len()).expect("values are below 4 GiB").to_le_bytes());
-            Ok(emit(&[&header, key, value], has_secret)?)
+            let is_secret = may_have_secret(secret_prefixes, bucket, key, value)?;
+            let header = EntryHeader { bucket, weight, key_len: key.len(), value_len: value.len() };
+            emit(&[&header.encode(), key, value], is_secret)?;
+            Ok(())
         };
         let mut buckets = schema::ALL.map(|(bucket, _)| bucket);
         buckets.sort_by_key(|bucket| position(*bucket));
@@ -116,18 +162,32 @@ impl StoredForm {
                 cursor.load()?;
                 emit_entry(bucket, cursor.weight(), cursor.key(), cursor.value())
             })?;
-            if let Some((open, weight)) =
-                contents.open_extent_with_weight().filter(|_| bucket == schema::REVISIONS)
+            if bucket == schema::REVISIONS
+                && let Some((open, weight)) = contents.open_extent_with_weight()
             {
-                let last = open.last().expect("the writer has built the open extent");
-                let span =
-                    u32::try_from(last.main - open.first.main).expect("the span fits a directory entry");
-                let (records, directory) = open.parts();
-                let value = [&extent::head(open.len(), span), records, directory].concat();
-                emit_entry(bucket, weight, &open.first.to_key(), &value)?;
+                emit_entry(bucket, weight, &open.first.to_key(), &as_closed(&open))?;
             }
         }
         Ok(())
+    }
+}
+
+/// The bytes that the open extent would have if it were closed now.
+fn as_closed(open: &Extent<'_>) -> Vec<u8> {
+    let last = open.last().expect("the writer has built the open extent");
+    let span = u32::try_from(last.main - open.first.main).expect("the span fits a directory entry");
+    [&extent::header(open.len(), span), open.encoded_records(), open.encoded_directory()].concat()
+}
+
+/// Whether an entry may have bytes of a key with one of the prefixes, or of a system bucket.
+fn may_have_secret(prefixes: &[Vec<u8>], bucket: Bucket, key: &[u8], value: &[u8]) -> Result<bool, Error> {
+    let is_secret = |key: &[u8]| prefixes.iter().any(|prefix| key.starts_with(prefix));
+    match bucket {
+        schema::KEYS => Ok(is_secret(key)),
+        schema::REVISIONS if prefixes.is_empty() => Ok(false),
+        schema::REVISIONS => has_key(&parse_extent(revision_of(key)?, value)?, is_secret),
+        schema::DROPPED | schema::DICTIONARIES => Ok(false),
+        _ => Ok(true),
     }
 }
 
@@ -136,13 +196,17 @@ fn position(bucket: Bucket) -> (bool, Bucket) {
     (bucket != schema::DROPPED, bucket)
 }
 
-/// Leaves out an older version of the open extent, which the tree may hold under the same key.
+/// Calls `each` with the cursor at every entry of a bucket. Leaves out an older version of the open extent, which the
+/// tree may hold under the same key.
 fn each_entry<E: From<Error>>(
     contents: &Contents<'_>,
     bucket: Bucket,
     mut each: impl FnMut(&mut CopyingCursor<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
-    let end = contents.open_extent().filter(|_| bucket == schema::REVISIONS).map(|open| open.first.to_key());
+    let end = match contents.open_extent() {
+        Some(open) if bucket == schema::REVISIONS => Some(open.first.to_key()),
+        _ => None,
+    };
     let mut cursor = contents.copying_cursor(bucket);
     let mut found = cursor.seek(&[])?;
     while found && end.is_none_or(|end| *cursor.key() < end[..]) {

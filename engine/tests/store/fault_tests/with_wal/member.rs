@@ -156,7 +156,10 @@ pub(crate) fn open(disk: &Disk, seed: u64, mistake: Mistake) -> Result<Member, F
     let store = Store::open(Arc::new(disk.database()), options())?;
     let checkpoint = store.applied().index;
     let changes = if checkpoint > 0 { disk.journal().iter().filter(|op| !op.is_sync()).count() } else { 0 };
-    disk.configure(|disk| (disk.write_then_sync, disk.blocking_writes) = (true, true));
+    disk.configure(|disk| {
+        disk.write_then_sync = true;
+        disk.blocking_writes = true;
+    });
     let dir = Path::new("/log");
     let io = Arc::new(disk.clone());
     let exists = wal::exists(dir, &*io).map_err(|e| Failure::Lost(format!("list: {e}")))?;

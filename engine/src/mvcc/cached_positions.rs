@@ -1,4 +1,4 @@
-//! Hints for writes: the lookups of a batch of keys, made before the writer needs them (`btree::search::hints`).
+//! Cached positions for writes: the lookups of a batch of keys, made before the writer needs them ([`TreeHints`]).
 
 use super::layout::long_keys::is_long;
 use super::{Reader, Store};
@@ -12,7 +12,8 @@ const MAX_KEYS: usize = 1024;
 /// Tests use all copies in small stores too.
 const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 100_000 };
 
-/// The result of [`Reader::prepare_writes`]. Hints never change the result of a write, only its cost. They pin no view.
+/// The result of [`Reader::prepare_writes`]: cached positions of keys in the tree. They never change the result of a
+/// write, only its cost. They pin no view.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct WriteHints(TreeHints);
@@ -34,19 +35,19 @@ impl Reader {
 }
 
 impl Store {
-    /// Replaces the hints that the writer's puts, deletes and lookups use until the next [`Store::publish`].
+    /// Replaces the cached positions that the writer's puts, deletes and lookups use until the next [`Store::publish`].
     #[doc(hidden)]
-    pub fn offer_hints(&mut self, hints: WriteHints) {
-        self.tree.offer_hints(hints.0);
+    pub fn offer_hints(&mut self, positions: WriteHints) {
+        self.tree.offer_hints(positions.0);
     }
 
-    /// Makes and offers hints on the writer's own thread. A small store takes no keys, because its searches have few
-    /// cache misses to overlap.
+    /// Finds and offers cached positions on the writer's own thread. A small store skips this, because its searches
+    /// have few cache misses to overlap.
     #[doc(hidden)]
     pub fn prepare_writes<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
         if self.tree.bucket(schema::KEYS).root.count >= MIN_STORED_KEYS {
-            let hints = self.reader.prepare_writes(keys);
-            self.offer_hints(hints);
+            let positions = self.reader.prepare_writes(keys);
+            self.offer_hints(positions);
         }
     }
 }

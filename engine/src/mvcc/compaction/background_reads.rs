@@ -1,0 +1,195 @@
+//! The reads of a [`ReadAhead`](super::read_ahead::ReadAhead) for a scan, a sweep and repacking. They visit in a view
+//! what the slices will visit in the working state.
+
+use std::sync::Arc;
+
+use super::DEAD_PERCENT;
+use super::prepared::PreparedGroup;
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mvcc::layout::extent::Length;
+use crate::mvcc::layout::record::Record;
+use crate::mvcc::{Contents, Revision, View};
+
+/// The extents that are read from the device together.
+pub(super) const BATCH: usize = 32;
+/// The most sparse extents that one read-ahead gets.
+pub(super) const MAX_LISTED: usize = 256;
+/// What the lookup of an extent's dropped records counts toward the size of a read-ahead.
+const LOOKUP_BYTES: usize = PAGE_BYTES / 8;
+
+impl View {
+    /// Reads what a compaction scan visits from `from` on: the records, and the extents and heads that they make
+    /// obsolete. Returns the start of the next range.
+    pub(super) fn read_ahead_scan(
+        &self,
+        from: Revision,
+        compact: i64,
+        max_bytes: usize,
+    ) -> Result<Revision, Error> {
+        let contents = self.contents();
+        let mut records = contents.records(from);
+        let mut bytes = 0;
+        let mut next = from;
+        let mut last = None;
+        loop {
+            let mut batch = Vec::with_capacity(BATCH);
+            let mut batch_bytes = bytes;
+            while batch.len() < BATCH
+                && batch_bytes < max_bytes
+                && let Some(record) = records.try_next()?
+                && record.revision.main <= compact
+            {
+                batch_bytes += record.event().len();
+                batch.push(record);
+            }
+            let is_last = batch.len() < BATCH && batch_bytes < max_bytes;
+
+            // The replaced records lie anywhere in the file, so they are read from the device together.
+            if contents.is_cold() {
+                contents.fetch_each(batch.iter().collect(), |contents, record| {
+                    contents.read_obsolete(record, &mut None).map(drop)
+                });
+            }
+            for record in &batch {
+                if bytes >= max_bytes {
+                    return Ok(next);
+                }
+                bytes += record.event().len() + contents.read_obsolete(record, &mut last)?;
+                next = record.revision.successor();
+            }
+            if bytes >= max_bytes {
+                return Ok(next);
+            }
+            if is_last {
+                return Ok(Revision::END);
+            }
+        }
+    }
+
+    /// Repacks the next [`MAX_LISTED`] sparse extents, or the last ones. Returns the start of the next range.
+    pub(super) fn repack_listed(
+        &self,
+        listed: &[Revision],
+        max_bytes: usize,
+        prepared: &mut Vec<PreparedGroup>,
+    ) -> Result<Revision, Error> {
+        let contents = self.contents().verifying();
+        let epoch = self.txn().view.epoch;
+        let mut bytes = 0;
+        let mut next = Revision::default();
+        for batch in listed.chunks(BATCH) {
+            if contents.is_cold() {
+                contents.fetch_each(batch.to_vec(), |contents, first| contents.extent_of(*first).map(drop));
+            }
+            for first in batch {
+                // The previous group has included this extent.
+                if *first < next {
+                    continue;
+                }
+                next = first.successor();
+                let is_still_sparse = contents.next_dropped(*first, DEAD_PERCENT)? == Some((*first, true));
+                if is_still_sparse {
+                    let group = contents.gather(*first, Length::Normal)?;
+                    bytes += group.cost();
+                    next = next.max(group.end());
+                    if let Some(group) = group.finish() {
+                        let runs = group.old_extents().map(|(first, _)| contents.run_of(first));
+                        let runs = runs.collect::<Result<_, _>>()?;
+                        prepared.push(PreparedGroup { first: *first, epoch, runs, group: Arc::new(group) });
+                    }
+                }
+                if bytes >= max_bytes {
+                    return Ok(next);
+                }
+            }
+        }
+        Ok(if listed.len() < MAX_LISTED { Revision::END } else { next })
+    }
+
+    /// Reads what repacking visits from `from` on: extents that are more than `percent` percent dropped, and the
+    /// neighbors that are repacked with them. Returns the start of the next range.
+    pub(super) fn read_ahead_repack(
+        &self,
+        from: Revision,
+        percent: u8,
+        max_bytes: usize,
+    ) -> Result<Revision, Error> {
+        let contents = self.contents();
+        let mut bytes = 0;
+        let mut next = from;
+        let mut fetched_to = from;
+        while bytes < max_bytes {
+            if next >= fetched_to && contents.is_cold() {
+                fetched_to = contents.fetch_sparse_extents(next, percent)?;
+            }
+            let Some((first, sparse)) = contents.next_dropped(next, percent)? else {
+                return Ok(Revision::END);
+            };
+            bytes += LOOKUP_BYTES;
+            next = first.successor();
+            if sparse {
+                let group = contents.gather(first, Length::Normal)?;
+                bytes += group.cost();
+                next = group.end();
+            }
+        }
+        Ok(next)
+    }
+}
+
+impl Contents<'_> {
+    /// Reads the next few extents that repacking visits together. Returns the revision after them.
+    pub(in crate::mvcc) fn fetch_sparse_extents(
+        &self,
+        from: Revision,
+        percent: u8,
+    ) -> Result<Revision, Error> {
+        let mut extents = Vec::new();
+        let mut next = from;
+        for _ in 0..BATCH {
+            let Some((first, is_sparse)) = self.next_dropped(next, percent)? else { break };
+            if is_sparse {
+                extents.push(first);
+            }
+            next = first.successor();
+        }
+        self.fetch_each(extents, |contents, first| contents.extent_of(*first).map(drop));
+        Ok(next)
+    }
+
+    /// Reads what compaction changes because of `record`, and returns the cost in bytes. `last` is the last extent read.
+    fn read_obsolete(&self, record: &Record<'_>, last: &mut Option<Revision>) -> Result<usize, Error> {
+        threads::pace_item(0);
+        let mut bytes = 0;
+        // The slice reports a bad link.
+        if let Some(Ok(previous)) = record.previous() {
+            bytes += self.read_to_drop(previous, last)?;
+        }
+        if record.is_tombstone() {
+            bytes += self.read_to_drop(record.revision, last)?;
+            self.head(record.key().unwrap_or_default())?;
+            bytes += PAGE_BYTES;
+        }
+        Ok(bytes)
+    }
+
+    /// Like [`Contents::read_obsolete`], for dropping one record.
+    pub(super) fn read_to_drop(
+        &self,
+        revision: Revision,
+        last: &mut Option<Revision>,
+    ) -> Result<usize, Error> {
+        let Some(extent) = self.extent_of(revision)? else { return Ok(0) };
+        // Only the reads matter here, not their results.
+        extent.find(revision);
+        self.dropped(extent.first)?;
+
+        let is_same_extent = *last == Some(extent.first);
+        *last = Some(extent.first);
+        if is_same_extent {
+            return Ok(0);
+        }
+        Ok(if self.is_cold() { extent.bytes().max(PAGE_BYTES) } else { PAGE_BYTES })
+    }
+}
