@@ -36,7 +36,7 @@ pub(super) const AUTO_DEFRAGMENT_RATE: u64 = 16 << 20;
 /// Decides when an automatic defragmentation starts.
 #[derive(Debug)]
 pub struct AutoDefragment {
-    /// Since when the waste has exceeded the threshold.
+    /// Since when the waste has exceeded the threshold. `None` while it does not.
     since: Option<Instant>,
     /// The bytes of all new records at that time.
     appended_before: u64,
@@ -68,11 +68,16 @@ impl AutoDefragment {
 
     /// Whether a run should start. Call it a few times per second with the store's current revision.
     pub fn is_due(&mut self, now: Instant, sizes: Sizes, revision: i64) -> bool {
-        if revision != std::mem::replace(&mut self.revision, revision) {
+        if revision != self.revision {
+            self.revision = revision;
             self.written = now;
             self.unchanged_bytes = None;
         }
-        self.unchanged_bytes.take_if(|bytes| sizes.live_bytes < *bytes);
+        let was_compacted = self.unchanged_bytes.is_some_and(|bytes| sizes.live_bytes < bytes);
+        if was_compacted {
+            self.unchanged_bytes = None;
+        }
+
         if !exceeds_threshold(sizes) {
             self.since = None;
             if now >= self.backoff_until {
@@ -96,24 +101,31 @@ impl AutoDefragment {
         if self.since.is_none() {
             self.appended_before = appended;
         }
-        let is_due = self.is_due(now, sizes, revision);
-        let Some(since) = self.since.filter(|_| is_due) else { return false };
-        let refill =
-            appended.saturating_sub(self.appended_before) as f64 * REFILL_TIME.div_duration_f64(now - since);
-        let is_refilled =
-            now - self.written < WASTE_DELAY / 2 && refill >= (sizes.file_bytes - threshold(sizes)) as f64;
-        if is_refilled {
+        if !self.is_due(now, sizes, revision) {
+            return false;
+        }
+        let Some(since) = self.since else { return false };
+
+        // The bytes that the writes would add in `REFILL_TIME`, at their rate since the waste began.
+        let new_bytes = appended.saturating_sub(self.appended_before);
+        let refill_bytes = new_bytes as f64 * REFILL_TIME.div_duration_f64(now - since);
+        let excess_bytes = sizes.file_bytes - threshold(sizes);
+        let has_recent_write = now - self.written < WASTE_DELAY / 2;
+        if has_recent_write && refill_bytes >= excess_bytes as f64 {
             self.since = Some(now);
             self.appended_before = appended;
+            return false;
         }
-        !is_refilled
+        true
     }
 
     /// When a run starts for waste that has lasted from `since` on, if nothing more is written.
     fn due_at(&self, since: Instant) -> Instant {
-        let backoff_end = match self.last_run_gained_nothing {
-            true => self.backoff_until,
-            false => self.backoff_until.min(self.written + WASTE_DELAY),
+        let backoff_end = if self.last_run_gained_nothing {
+            self.backoff_until
+        } else {
+            // An idle member skips the backoff.
+            self.backoff_until.min(self.written + WASTE_DELAY)
         };
         backoff_end.max(since + WASTE_DELAY)
     }
@@ -121,7 +133,10 @@ impl AutoDefragment {
     /// The time until [`AutoDefragment::is_due`] returns true. `None` without waste, and from a run that gained nothing
     /// until the next change, because an idle store would wake up forever to repeat it.
     pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
-        let since = self.since.filter(|_| !self.last_run_gained_nothing || self.unchanged_bytes.is_none())?;
+        let since = self.since?;
+        if self.last_run_gained_nothing && self.unchanged_bytes.is_some() {
+            return None;
+        }
         Some(self.due_at(since).saturating_duration_since(now))
     }
 
@@ -135,6 +150,7 @@ impl AutoDefragment {
     }
 }
 
+/// The length of the file above which a run may start.
 fn threshold(sizes: Sizes) -> u64 {
     (sizes.live_bytes + sizes.live_bytes / SLACK_DIVISOR).max(SMALL_BYTES)
 }

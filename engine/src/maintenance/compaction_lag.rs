@@ -22,6 +22,7 @@ use crate::schema;
 /// No compaction is overdue after fewer new revisions.
 pub(super) const MIN_OVERDUE_REVISIONS: i64 = 100_000;
 
+/// The extents may always grow by this much during a compaction.
 const MIN_GROWTH_BYTES: u64 = 1 << 30;
 
 /// The growth in bytes per second that is always allowed, also as a burst. A compaction without load is much faster.
@@ -35,7 +36,7 @@ const MAX_BUDGET: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(super) struct CompactionLag {
-    /// Tests lower these three.
+    /// [`MIN_GROWTH_BYTES`]. Tests lower this field and the next two.
     pub(super) min_growth_bytes: u64,
     /// How far the limit may rise in a small store.
     pub(super) min_rise_bytes: u64,
@@ -45,8 +46,9 @@ pub(super) struct CompactionLag {
     last_step: Instant,
     /// Set while a compaction is pending.
     limits: Option<Limits>,
-    /// The bytes of all new records at the last step, and those since the step before it.
+    /// The bytes of all new records at the last step.
     appended_bytes: u64,
+    /// The part of them that was added since the step before it.
     new_bytes: u64,
 }
 
@@ -58,8 +60,10 @@ struct Limits {
     revision: i64,
     keys: u64,
     appended_bytes: u64,
+    /// The compaction is overdue at this revision, or at these [`Limits::counted_bytes`].
     overdue_revision: i64,
     overdue_bytes: u64,
+    /// The compaction is behind at these bytes. They rise up to the hard limit.
     max_bytes: u64,
     hard_max_bytes: u64,
 }
@@ -70,8 +74,18 @@ impl Limits {
         let revisions = (store.revision() - self.revision).max(1).cast_unsigned();
         let revision_bytes = store.appended_bytes().saturating_sub(self.appended_bytes) / revisions;
         let new_keys = count_keys(store).saturating_sub(self.keys).min(revisions);
+        // Compression shrinks the records of new keys like all others.
         let stored_share = 1.0 - store.saved_bytes() as f64 / store.data_bytes().max(1) as f64;
-        store.extent_bytes().saturating_sub(((new_keys * revision_bytes) as f64 * stored_share) as u64)
+        let new_key_bytes = ((new_keys * revision_bytes) as f64 * stored_share) as u64;
+        store.extent_bytes().saturating_sub(new_key_bytes)
+    }
+
+    /// Raises the limit by `rise` bytes, but keeps it near the counted `bytes`. It never falls.
+    fn raise(&mut self, rise: u64, bytes: u64) {
+        let lowest = bytes.saturating_sub(MAX_EXCESS_BYTES);
+        let highest = bytes.saturating_add(MIN_RATE);
+        let raised = self.max_bytes.saturating_add(rise).clamp(lowest, highest);
+        self.max_bytes = self.max_bytes.max(raised).min(self.hard_max_bytes);
     }
 }
 
@@ -97,17 +111,17 @@ impl CompactionLag {
     pub(super) fn observe(&mut self, store: &Store, now: Instant) {
         self.new_bytes = store.appended_bytes().saturating_sub(self.appended_bytes);
         self.appended_bytes = store.appended_bytes();
-        self.limits = match self.limits(store) {
-            None if store.compaction_pending() => Some(self.new_limits(store)),
-            limits => limits,
-        };
-        let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.last_step, now));
+        let elapsed = now.saturating_duration_since(self.last_step);
+        self.last_step = now;
+
+        self.limits = self.limits(store);
+        if self.limits.is_none() && store.compaction_pending() {
+            self.limits = Some(self.new_limits(store));
+        }
         if let Some(limits) = &mut self.limits {
+            let rise = (elapsed.as_secs_f64() * self.min_rate as f64) as u64;
             let bytes = limits.counted_bytes(store);
-            let raised =
-                limits.max_bytes.saturating_add((elapsed.as_secs_f64() * self.min_rate as f64) as u64);
-            let raised = raised.clamp(bytes.saturating_sub(MAX_EXCESS_BYTES), bytes.saturating_add(MIN_RATE));
-            limits.max_bytes = limits.max_bytes.max(raised).min(limits.hard_max_bytes);
+            limits.raise(rise, bytes);
         }
     }
 
@@ -116,6 +130,7 @@ impl CompactionLag {
         self.limits = None;
     }
 
+    /// The limits, unless their compaction has ended or a snapshot has replaced their store.
     fn limits(&self, store: &Store) -> Option<Limits> {
         self.limits.filter(|limits| limits.installs == store.installs() && store.compaction_pending())
     }
@@ -124,24 +139,23 @@ impl CompactionLag {
         let bytes = store.extent_bytes();
         let growth = (bytes / 2).max(self.min_growth_bytes);
         let max_bytes = bytes.saturating_add(growth);
+        let max_rise = (bytes / 2).max(self.min_rise_bytes);
+        let overdue_after = store.revisions_to_compact().max(MIN_OVERDUE_REVISIONS);
         Limits {
             installs: store.installs(),
             revision: store.revision(),
             keys: count_keys(store),
             appended_bytes: store.appended_bytes(),
-            overdue_revision: store
-                .revision()
-                .saturating_add(store.revisions_to_compact().max(MIN_OVERDUE_REVISIONS)),
+            overdue_revision: store.revision().saturating_add(overdue_after),
             overdue_bytes: bytes.saturating_add(growth / 2),
             max_bytes,
-            hard_max_bytes: max_bytes.saturating_add((bytes / 2).max(self.min_rise_bytes)),
+            hard_max_bytes: max_bytes.saturating_add(max_rise),
         }
     }
 
     pub(super) fn is_overdue(&self, store: &Store) -> bool {
-        self.limits(store).is_some_and(|limits| {
-            store.revision() >= limits.overdue_revision || limits.counted_bytes(store) >= limits.overdue_bytes
-        })
+        let Some(limits) = self.limits(store) else { return false };
+        store.revision() >= limits.overdue_revision || limits.counted_bytes(store) >= limits.overdue_bytes
     }
 
     pub(super) fn is_behind(&self, store: &Store) -> bool {
@@ -152,10 +166,10 @@ impl CompactionLag {
         self.has_reached(store, |limits| limits.hard_max_bytes)
     }
 
-    /// A full disk has its own rules for writes.
     fn has_reached(&self, store: &Store, limit: fn(&Limits) -> u64) -> bool {
-        self.limits(store).is_some_and(|limits| limits.counted_bytes(store) >= limit(&limits))
-            && store.tree.disk_state().can_grow()
+        let Some(limits) = self.limits(store) else { return false };
+        // A full disk has its own rules for writes.
+        limits.counted_bytes(store) >= limit(&limits) && store.tree.disk_state().can_grow()
     }
 
     /// The time that this step may give to an overdue compaction.

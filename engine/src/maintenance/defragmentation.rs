@@ -58,6 +58,7 @@ enum Stage {
     /// After the checkpoint that frees the pages from before the cleaning.
     Cleaned,
     Move,
+    /// A requested run has moved its pages, and has yet to note the free ones for zeroing.
     Moved,
     Zero,
 }
@@ -80,8 +81,14 @@ impl Defragmentation {
 
     /// Whether a slice has work. The caller also checks `Schedule::may_repack`.
     pub(crate) fn wants_slice(&self, store: &Store) -> bool {
-        let blocked = match self.stage {
-            _ if self.has_lost_its_store(store) => false,
+        if self.needs_checkpoint {
+            return false;
+        }
+        if self.has_lost_its_store(store) {
+            // The next slice starts again.
+            return true;
+        }
+        let is_blocked = match self.stage {
             Stage::Begin | Stage::Rewritten | Stage::Cleaned => false,
             Stage::Compaction(revision) => !store.has_dropped_records_up_to(revision),
             Stage::Repack(_) => store.repack_awaits_read_ahead(),
@@ -90,7 +97,7 @@ impl Defragmentation {
             Stage::Moved => store.tree.is_writing(),
             Stage::Zero => store.tree.is_writing() || store.tree.has_unerased_free_pages(),
         };
-        !self.needs_checkpoint && !blocked
+        !is_blocked
     }
 
     /// Whether a snapshot has replaced the store that this run was erasing.
@@ -127,16 +134,21 @@ impl Defragmentation {
         if self.has_lost_its_store(store) {
             *self = Defragmentation::requested();
         }
+
         let copies_live_data = self.erased.is_some() && matches!(self.stage, Stage::Repack(_) | Stage::Clean);
-        let next = match copies_live_data.then(|| disk_space::max_copied_pages(store)) {
-            Some(0) => Defragment::NeedsCheckpoint,
-            limit => self.advance(store, pages.min(limit.unwrap_or(pages)))?,
+        let max_pages = if copies_live_data { disk_space::max_copied_pages(store) } else { usize::MAX };
+        let next = if max_pages == 0 {
+            Defragment::NeedsCheckpoint
+        } else {
+            self.advance(store, pages.min(max_pages))?
         };
+
         store.publish();
         self.needs_checkpoint = next == Defragment::NeedsCheckpoint;
         Ok(next)
     }
 
+    /// Runs one slice of the current stage, and moves on to the next stage if this one has ended.
     fn advance(&mut self, store: &mut Store, pages: usize) -> Result<Defragment, Error> {
         use Defragment::{Done, More, NeedsCheckpoint};
         let (stage, next) = match self.stage {
@@ -154,8 +166,9 @@ impl Defragmentation {
                 if store.repack_slice(self.dead_percent(), bytes)?.done {
                     (self.after_repacking(store)?, More)
                 } else {
-                    let is_enough = packed + bytes >= MAX_REPACKED_BYTES;
-                    (Stage::Repack(packed + bytes), if is_enough { NeedsCheckpoint } else { More })
+                    let packed = packed + bytes;
+                    let next = if packed >= MAX_REPACKED_BYTES { NeedsCheckpoint } else { More };
+                    (Stage::Repack(packed), next)
                 }
             }
             Stage::Rewrite => (Stage::Rewritten, NeedsCheckpoint),
@@ -208,5 +221,6 @@ fn begin_cleaning(store: &mut Store) -> Stage {
 }
 
 fn begin_moving(store: &mut Store) -> Result<Stage, Error> {
-    store.defragment_begin().map(|()| Stage::Move)
+    store.defragment_begin()?;
+    Ok(Stage::Move)
 }

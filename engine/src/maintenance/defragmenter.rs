@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::auto_defragment::{AUTO_DEFRAGMENT_RATE, AutoDefragment};
-use super::checkpoints::Urgency;
+use super::checkpoint_schedule::Urgency;
 use super::defragmentation::Defragmentation;
 use super::pacer::Pacer;
 use crate::error::Error;
@@ -52,6 +52,21 @@ struct Run {
     before: Sizes,
 }
 
+impl Run {
+    /// Lets this run serve a client's request too.
+    fn join_request(&mut self, store: &Store, now: Instant) {
+        // An automatic run erases nothing, so it starts again as a requested one, without its rate limit.
+        if self.automatic.is_some() {
+            self.automatic = None;
+            self.steps = Defragmentation::requested();
+        }
+        if !self.steps.covers(store) {
+            self.repeats = true;
+        }
+        self.not_before = now;
+    }
+}
+
 impl Defragmenter {
     pub(super) fn new(auto: Option<AutoDefragment>) -> Defragmenter {
         Defragmenter { auto, requested: false, run: None, was_incomplete: false }
@@ -77,25 +92,23 @@ impl Defragmenter {
         let requested = std::mem::take(&mut self.requested);
         if let Some(run) = &mut self.run {
             if requested {
-                if run.automatic.take().is_some() {
-                    run.steps = Defragmentation::requested();
-                }
-                run.repeats |= !run.steps.covers(store);
-                run.not_before = now;
+                run.join_request(store, now);
             }
             return None;
         }
+
         let before = store.sizes();
         // On a nearly full disk a run does not wait, because the log may need the space.
         let appended = if store.tree.has_ample_disk_space() { store.appended_bytes() } else { 0 };
-        let due = self
-            .auto
-            .as_mut()
-            .is_some_and(|auto| auto.is_due_under_load(now, before, store.revision(), appended));
-        if !requested && !due {
+        let is_due = match &mut self.auto {
+            Some(auto) => auto.is_due_under_load(now, before, store.revision(), appended),
+            None => false,
+        };
+        if !requested && !is_due {
             return None;
         }
-        let automatic = (!requested).then(|| Pacer::new(AUTO_DEFRAGMENT_RATE, now));
+
+        let automatic = if requested { None } else { Some(Pacer::new(AUTO_DEFRAGMENT_RATE, now)) };
         let steps = if requested { Defragmentation::requested() } else { Defragmentation::default() };
         self.run = Some(Run { steps, repeats: false, automatic, not_before: now, begun: now, before });
         Some(DefragmentStarted { automatic: !requested, before })
@@ -111,15 +124,16 @@ impl Defragmenter {
     }
 
     pub(super) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
-        self.run.as_ref().and_then(|run| run.steps.next_read_ahead(store))
+        self.run.as_ref()?.steps.next_read_ahead(store)
     }
 
     pub(super) fn wants_checkpoint(&self) -> Urgency {
-        match self.run.as_ref().filter(|run| run.steps.wants_checkpoint()) {
-            Some(Run { automatic: None, .. }) => Urgency::Now,
-            Some(Run { automatic: Some(_), .. }) => Urgency::Soon,
-            None => Urgency::No,
+        let Some(run) = &self.run else { return Urgency::No };
+        if !run.steps.wants_checkpoint() {
+            return Urgency::No;
         }
+        // A client waits for a requested run.
+        if run.automatic.is_some() { Urgency::Soon } else { Urgency::Now }
     }
 
     pub(super) fn checkpoint_completed(&mut self) {
@@ -139,9 +153,13 @@ impl Defragmenter {
         let Some(run) = &mut self.run else { return Ok((false, None)) };
         match run.steps.slice(store, pages)? {
             Defragment::More => {
-                let pause = run.automatic.as_mut().map(|pace| pace.pause((pages * PAGE_BYTES) as u64, now));
-                run.not_before = now + pause.unwrap_or_default();
-                Ok((run.not_before <= now && run.steps.wants_slice(store), None))
+                let pause = match &mut run.automatic {
+                    Some(pacer) => pacer.pause((pages * PAGE_BYTES) as u64, now),
+                    None => Duration::ZERO,
+                };
+                run.not_before = now + pause;
+                let is_next_ready = pause.is_zero() && run.steps.wants_slice(store);
+                Ok((is_next_ready, None))
             }
             Defragment::NeedsCheckpoint => Ok((false, None)),
             Defragment::Done { .. } if run.repeats => {

@@ -50,7 +50,11 @@ impl GrowthSchedule {
             }
             DiskState::Low | DiskState::Full => has_new_checkpoint || now >= self.retry_at,
         };
-        let write = is_due.then(|| store.begin_growth())??;
+        if !is_due {
+            return None;
+        }
+
+        let write = store.begin_growth()?;
         self.retry_at = now + RETRY_INTERVAL;
         self.running = Some(state);
         Some(write)
@@ -86,9 +90,13 @@ fn is_filling_up(store: &Store) -> bool {
 /// Whether a file that cannot grow needs a checkpoint now: while one still fits, or because it frees more than it
 /// writes.
 pub(super) fn needs_checkpoint(store: &Store) -> bool {
-    let frees_pages = || store.tree.replaced_bytes() > store.tree.dirty_bytes() as u64;
-    is_filling_up(store)
-        || (!store.tree.disk_state().can_grow() && !store.compaction_pending() && frees_pages())
+    if is_filling_up(store) {
+        return true;
+    }
+    if store.tree.disk_state().can_grow() || store.compaction_pending() {
+        return false;
+    }
+    store.tree.replaced_bytes() > store.tree.dirty_bytes() as u64
 }
 
 /// Whether compaction must wait for the file to grow, or else for a checkpoint, before it changes more pages.
@@ -101,14 +109,17 @@ pub(super) fn pauses_compaction(store: &Store) -> bool {
     }
 }
 
-/// The most pages for a slice that copies live data, so that the next checkpoint still fits. 0: that checkpoint is
-/// first.
+/// The most pages for a slice that copies live data, so that the next checkpoint still fits. It is 0 if that checkpoint
+/// must come first.
 pub(super) fn max_copied_pages(store: &Store) -> usize {
-    match store.tree.reserve_bytes() {
-        0 => usize::MAX,
-        _ if is_filling_up(store) => 0,
-        _ => usize::try_from(store.tree.deletion_room_pages() / 4).unwrap_or(usize::MAX).max(1),
+    if store.tree.reserve_bytes() == 0 {
+        return usize::MAX;
     }
+    if is_filling_up(store) {
+        return 0;
+    }
+    let pages = store.tree.deletion_room_pages() / 4;
+    usize::try_from(pages).unwrap_or(usize::MAX).max(1)
 }
 
 /// The most records for a slice of compaction. Each may change another leaf, and the next checkpoint must still fit.

@@ -10,7 +10,7 @@ use super::maintainer::MaintenanceOutput;
 use super::slices::{IDLE_AFTER, SliceKind};
 use crate::mvcc::Store;
 
-/// No pause between slices lasts longer after the last request.
+/// By this time after the last request, the member counts as idle, and so any pause between slices has ended.
 const MIN_BACKOFF: Duration = IDLE_AFTER;
 
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,10 @@ impl NextStep {
             // The progress may have made other work possible.
             NextStep::Poll(MIN_BACKOFF)
         } else if has_unfinished_work || due_in == Some(Duration::ZERO) {
-            NextStep::Poll(if let NextStep::Poll(last) = self { last.saturating_mul(2) } else { MIN_BACKOFF })
+            match self {
+                NextStep::Poll(backoff) => NextStep::Poll(backoff.saturating_mul(2)),
+                NextStep::After(_) | NextStep::Never => NextStep::Poll(MIN_BACKOFF),
+            }
         } else {
             due_in.map_or(NextStep::Never, NextStep::After)
         }

@@ -25,13 +25,17 @@ impl Store {
             if let Some(BackgroundWriteOutcome::NoSpace { error, .. }) = output.taken {
                 return Err(error);
             }
-            let read = output.read.map(|read| read.read(&self.reader().view(), READ_AHEAD_BYTES));
-            input = MaintenanceInput {
-                read: read.transpose()?,
-                written: output.write.map(|write| write.run(&mut |_| ())),
-                ..MaintenanceInput::default()
-            };
+
+            // This thread also does the work of the background threads.
+            input = MaintenanceInput::default();
+            if let Some(ahead) = output.read {
+                input.read = Some(ahead.read(&self.reader().view(), READ_AHEAD_BYTES)?);
+            }
+            if let Some(write) = output.write {
+                input.written = Some(write.run(&mut |_| ()));
+            }
         }
+
         maintainer.finish(&mut self, input.written, now)?;
         self.restore_progress(progress);
         self.checkpoint_now()?;

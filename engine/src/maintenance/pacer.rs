@@ -14,6 +14,7 @@ const MAX_BURST: Duration = Duration::from_millis(50);
 /// A background write may be this many times as fast as new records arrive. The writer reads back what it writes,
 /// also stores repacked extents and the tree, and must catch up after each checkpoint.
 const INFLOW_FACTOR: u64 = 4;
+/// The rate of new records is measured over periods of at least this length.
 const INFLOW_PERIOD: Duration = Duration::from_millis(250);
 
 /// Up to this many bytes of new records in a second, latency matters more than the speed of background writes.
@@ -93,8 +94,10 @@ impl Pacer {
     /// How long to sleep after writing `bytes` more bytes.
     pub fn pause(&mut self, bytes: u64, now: Instant) -> Duration {
         let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(self.bytes_a_second);
+        let time_for_bytes = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        // Time that was not used counts only up to `MAX_BURST`.
         let earliest = now.checked_sub(MAX_BURST).unwrap_or(now);
-        self.due = self.due.max(earliest) + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        self.due = self.due.max(earliest) + time_for_bytes;
         self.due.saturating_duration_since(now)
     }
 }

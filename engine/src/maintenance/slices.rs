@@ -15,6 +15,7 @@
 
 use std::time::{Duration, Instant};
 
+/// The time budget of a step while the member is idle.
 const IDLE_BUDGET: Duration = Duration::from_millis(1);
 
 /// The time budget of a step under load.
@@ -48,14 +49,20 @@ pub enum SliceKind {
 const KINDS: [SliceKind; 4] =
     [SliceKind::Swap, SliceKind::Compact, SliceKind::Defragment, SliceKind::Release];
 
-/// The minimum, initial and maximum size of a slice: in records for compaction, otherwise in pages. A release has no
-/// size.
-fn bounds(kind: SliceKind) -> (usize, usize, usize) {
+/// The sizes of a slice: in records for compaction, otherwise in pages.
+struct SizeBounds {
+    min: usize,
+    initial: usize,
+    max: usize,
+}
+
+fn bounds(kind: SliceKind) -> SizeBounds {
     match kind {
-        SliceKind::Swap => (16, 128, 2048),
-        SliceKind::Compact => (16, 64, 1024),
-        SliceKind::Defragment => (16, 32, 256),
-        SliceKind::Release => (1, 1, 1),
+        SliceKind::Swap => SizeBounds { min: 16, initial: 128, max: 2048 },
+        SliceKind::Compact => SizeBounds { min: 16, initial: 64, max: 1024 },
+        SliceKind::Defragment => SizeBounds { min: 16, initial: 32, max: 256 },
+        // A release has no size.
+        SliceKind::Release => SizeBounds { min: 1, initial: 1, max: 1 },
     }
 }
 
@@ -78,19 +85,20 @@ pub(super) struct SliceScheduler {
 impl SliceScheduler {
     pub(super) fn new(now: Instant) -> SliceScheduler {
         SliceScheduler {
-            sizes: KINDS.map(|kind| bounds(kind).1),
+            sizes: KINDS.map(|kind| bounds(kind).initial),
             first: 0,
             pause_until: now,
             busy_at: now,
             applied: 0,
-            waiting_size: bounds(SliceKind::Compact).0,
+            waiting_size: bounds(SliceKind::Compact).min,
             compacted_until: now,
         }
     }
 
     /// Records the applied index, to detect load.
     pub(super) fn observe_applied(&mut self, applied: u64, now: Instant) {
-        if applied != std::mem::replace(&mut self.applied, applied) {
+        if applied != self.applied {
+            self.applied = applied;
             self.busy_at = now;
         }
     }
@@ -118,9 +126,9 @@ impl SliceScheduler {
         self.sizes[kind as usize]
     }
 
-    /// Adapts the size after a slice that took `time`. `more` means that the slice was full.
-    pub(super) fn took(&mut self, kind: SliceKind, time: Duration, budget: Duration, more: bool) {
-        adapt(&mut self.sizes[kind as usize], kind, time, budget, more);
+    /// Adapts the size after a slice that took `time`. A slice `was_full` if it left work for the next one.
+    pub(super) fn took(&mut self, kind: SliceKind, time: Duration, budget: Duration, was_full: bool) {
+        adapt(&mut self.sizes[kind as usize], kind, time, budget, was_full);
         self.first = (kind as usize + 1) % KINDS.len();
     }
 
@@ -135,9 +143,11 @@ impl SliceScheduler {
     }
 
     /// Like [`SliceScheduler::took`], for a slice of that size.
-    pub(super) fn took_while_waiting(&mut self, began: Instant, time: Duration, more: bool) {
-        adapt(&mut self.waiting_size, SliceKind::Compact, time, WAITING_BUDGET, more);
-        self.compacted_until = self.compacted_until.max(began) + time * (PAUSE_FACTOR + 1);
+    pub(super) fn took_while_waiting(&mut self, began: Instant, time: Duration, was_full: bool) {
+        adapt(&mut self.waiting_size, SliceKind::Compact, time, WAITING_BUDGET, was_full);
+        // The slice uses up the share of its own time and of the pause that would follow it in a step.
+        let time_with_pause = time * (PAUSE_FACTOR + 1);
+        self.compacted_until = self.compacted_until.max(began) + time_with_pause;
     }
 
     /// Whether a step under load should leave out compaction, because it has had its share during writes of the log.
@@ -146,12 +156,14 @@ impl SliceScheduler {
     }
 }
 
-fn adapt(size: &mut usize, kind: SliceKind, time: Duration, budget: Duration, more: bool) {
-    let (min, _, max) = bounds(kind);
+/// At least halves `size` after a slice that exceeded its budget. Doubles it after a full slice that would fit twice.
+fn adapt(size: &mut usize, kind: SliceKind, time: Duration, budget: Duration, was_full: bool) {
+    let SizeBounds { min, max, .. } = bounds(kind);
     if time > budget {
-        let fits = *size as u128 * budget.as_nanos() / time.as_nanos();
-        *size = usize::try_from(fits).unwrap_or(min).min(*size / 2).max(min);
-    } else if more && time < budget / 2 {
+        let fitting = *size as u128 * budget.as_nanos() / time.as_nanos();
+        let fitting = usize::try_from(fitting).unwrap_or(min);
+        *size = fitting.min(*size / 2).max(min);
+    } else if was_full && time < budget / 2 {
         *size = (*size * 2).min(max);
     }
 }
@@ -192,7 +204,7 @@ mod tests {
         while now - begun < time {
             if now >= batch {
                 batch = now + batches;
-                applied = applied + 1;
+                applied += 1;
             }
             slices.observe_applied(applied, now);
             let Some(budget) = slices.budget(now, false) else {

@@ -31,15 +31,17 @@ pub enum WriterEvent {
 /// must not be reopened while it is being written.
 pub struct BackgroundWriter {
     thread: Pool,
+    /// The thread stays while it is idle.
     is_kept: bool,
-    shared: Arc<Shared>,
+    state: Arc<WriterState>,
     /// Receives the result of the write in progress.
     done: Option<Receiver<Written>>,
 }
 
 type Written = Result<BackgroundWriteDone, Error>;
 
-struct Shared {
+/// What the owner of a [`BackgroundWriter`] shares with the thread that runs its writes.
+struct WriterState {
     /// The write that no thread has taken yet.
     queued: Mutex<Option<(BackgroundWrite, Sender<Written>)>>,
     /// No thread could start for it.
@@ -51,10 +53,11 @@ struct Shared {
     on_done: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
-impl Shared {
+impl WriterState {
     fn run(&self, rate: &AtomicU64) {
         let queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some((mut writing, report)) = queued else { return };
+
         let notify = self.notify.lock().unwrap_or_else(PoisonError::into_inner);
         writing.allow_threads();
         let begun = Instant::now();
@@ -63,8 +66,15 @@ impl Shared {
         if is_checkpoint {
             notify(WriterEvent::Checkpoint(begun.elapsed()));
         }
+
         if report.send(result).is_ok() {
-            self.on_done.get().inspect(|wake| wake());
+            self.wake_owner();
+        }
+    }
+
+    fn wake_owner(&self) {
+        if let Some(wake) = self.on_done.get() {
+            wake();
         }
     }
 
@@ -77,21 +87,24 @@ impl Shared {
 }
 
 impl BackgroundWriter {
-    /// Starts the thread, which writes at [`Maintainer::rate`](super::Maintainer::rate). The thread calls `prepare`
+    /// Starts the thread, which writes at [`Maintainer::rate`](super::Maintainer::rate). The thread calls `set_up`
     /// before its first write, and `notify` for each event. It reads the system clock and sleeps. Its name is always
     /// `graven-writer`.
     pub fn start(
         _name: &str,
         rate: Arc<AtomicU64>,
-        prepare: impl FnOnce() + Send + 'static,
+        set_up: impl FnOnce() + Send + 'static,
         notify: impl Fn(WriterEvent) + Send + 'static,
     ) -> io::Result<BackgroundWriter> {
-        let prepare = Cell::new(Some(prepare));
+        let set_up = Cell::new(Some(set_up));
         let mut writer = BackgroundWriter::on_demand(rate, move |event| {
-            prepare.take().into_iter().for_each(|prepare| prepare());
+            if let Some(set_up) = set_up.take() {
+                set_up();
+            }
             notify(event);
         });
-        writer.keep_thread().map(|()| writer)
+        writer.keep_thread()?;
+        Ok(writer)
     }
 
     /// Like [`BackgroundWriter::start`], but a write starts the thread, which ends when it is idle. If it cannot start,
@@ -101,19 +114,18 @@ impl BackgroundWriter {
         rate: Arc<AtomicU64>,
         notify: impl Fn(WriterEvent) + Send + 'static,
     ) -> BackgroundWriter {
-        let (queued, lacks_thread, shares_device, on_done) = Default::default();
-        let shared = Shared {
-            queued,
-            lacks_thread,
+        let state = WriterState {
+            queued: Mutex::new(None),
+            lacks_thread: AtomicBool::new(false),
             rate,
-            shares_device,
+            shares_device: AtomicBool::new(false),
             notify: Mutex::new(Box::new(notify)),
-            on_done,
+            on_done: OnceLock::new(),
         };
         BackgroundWriter {
             thread: Pool::new(Kind::Writer, 1),
             is_kept: false,
-            shared: Arc::new(shared),
+            state: Arc::new(state),
             done: None,
         }
     }
@@ -121,74 +133,82 @@ impl BackgroundWriter {
     /// Makes the thread a required one.
     #[doc(hidden)]
     pub fn keep_thread(&mut self) -> io::Result<()> {
-        self.thread.keep(1).map(|()| self.is_kept = true)
+        self.thread.keep(1)?;
+        self.is_kept = true;
+        Ok(())
     }
 
     /// A function that runs the write for which no thread could start, if there is one.
     #[doc(hidden)]
     pub fn fallback(&self) -> Box<dyn Fn() + Send> {
-        let shared = Arc::clone(&self.shared);
-        Box::new(move || shared.run_if_no_thread())
+        let state = Arc::clone(&self.state);
+        Box::new(move || state.run_if_no_thread())
     }
 
     /// `wake` is called whenever [`BackgroundWriter::finished`] has a new result, or the fallback has work. Only the
     /// first call counts.
     #[doc(hidden)]
     pub fn on_done(&self, wake: impl Fn() + Send + Sync + 'static) {
-        self.shared.on_done.get_or_init(|| Box::new(wake));
+        self.state.on_done.get_or_init(|| Box::new(wake));
     }
 
     /// While this is set and the rate is the normal one, the thread pauses for as long as each chunk took.
     #[doc(hidden)]
     pub fn share_device(&self, is_shared: bool) {
-        self.shared.shares_device.store(is_shared, Ordering::Relaxed);
+        self.state.shares_device.store(is_shared, Ordering::Relaxed);
     }
 
     /// The last argument of [`BackgroundWriter::share_device`].
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn shares_device(&self) -> bool {
-        self.shared.shares_device.load(Ordering::Relaxed)
+        self.state.shares_device.load(Ordering::Relaxed)
     }
 
     /// Starts a write that a maintenance step has returned.
     pub fn begin(&mut self, writing: BackgroundWrite) {
-        let ((report, done), shared) = (channel(), Arc::clone(&self.shared));
-        *shared.queued.lock().unwrap_or_else(PoisonError::into_inner) = Some((writing, report));
+        let (report, done) = channel();
+        *self.state.queued.lock().unwrap_or_else(PoisonError::into_inner) = Some((writing, report));
         self.done = Some(done);
+
         // Without a thread, the pool would write on the caller's stack, which may be small.
-        if self.thread.keep(1).is_ok() {
-            self.thread.run(move || shared.run(&shared.rate));
-            self.thread.keep_at_most(self.is_kept.into());
-        } else {
-            self.shared.lacks_thread.store(true, Ordering::Release);
-            self.shared.on_done.get().inspect(|wake| wake());
+        if self.thread.keep(1).is_err() {
+            self.state.lacks_thread.store(true, Ordering::Release);
+            self.state.wake_owner();
+            return;
         }
+        let state = Arc::clone(&self.state);
+        self.thread.run(move || state.run(&state.rate));
+        let kept_threads = if self.is_kept { 1 } else { 0 };
+        self.thread.keep_at_most(kept_threads);
     }
 
     /// The result of the write if it has finished, returned once.
     pub fn finished(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
-        match self.done.as_ref()?.try_recv() {
-            Err(TryRecvError::Empty) => None,
-            done => self.done.take().and(Some(done.expect(PANICKED))),
+        let received = self.done.as_ref()?.try_recv();
+        if matches!(received, Err(TryRecvError::Empty)) {
+            return None;
         }
+        self.done = None;
+        Some(received.expect(PANICKED))
     }
 
     /// Removes the rate limit and waits for the result of the write in progress, if there is one.
     pub fn wait(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
-        self.shared.rate.store(u64::MAX, Ordering::Relaxed);
-        self.shared.run_if_no_thread();
+        self.state.rate.store(u64::MAX, Ordering::Relaxed);
+        self.state.run_if_no_thread();
         self.done.take().map(|done| done.recv().expect(PANICKED))
     }
 }
 
 impl Drop for BackgroundWriter {
     fn drop(&mut self) {
-        self.shared.rate.store(u64::MAX, Ordering::Relaxed);
+        self.state.rate.store(u64::MAX, Ordering::Relaxed);
         self.thread.join();
     }
 }
 
+/// Runs a write, and sleeps after each chunk for as long as the rate and the log's share of the device require.
 fn write(
     writing: BackgroundWrite,
     rate: &AtomicU64,
@@ -200,25 +220,32 @@ fn write(
     let mut since = clock();
     // At a higher rate, writes may soon wait for this thread.
     threads::set_paced(rate.load(Ordering::Relaxed) <= CHECKPOINT_RATE);
-    let mut pace = Pacer::new(CHECKPOINT_RATE, since);
-    let factor = writing.rate(1);
+    let mut pacer = Pacer::new(CHECKPOINT_RATE, since);
+    let rate_factor = writing.rate(1);
     let mut share = DeviceShare::default();
+
     notify(WriterEvent::Waits(since));
     let written = writing.run(&mut |bytes| {
         let now = clock();
         notify(WriterEvent::Waited(now - since));
+
+        // Maintenance steps change the rate during the write.
         let rate = rate.load(Ordering::Relaxed);
-        threads::set_paced(rate <= CHECKPOINT_RATE);
-        pace.set_rate(rate.saturating_mul(factor));
-        let mut pause = pace.pause(bytes, now);
+        let is_normal_rate = rate <= CHECKPOINT_RATE;
+        threads::set_paced(is_normal_rate);
+        pacer.set_rate(rate.saturating_mul(rate_factor));
+
+        let mut pause = pacer.pause(bytes, now);
         let for_log = share.pause(now - since, threads::take_yield_time());
-        if rate <= CHECKPOINT_RATE && shares_device.load(Ordering::Relaxed) {
+        if is_normal_rate && shares_device.load(Ordering::Relaxed) {
             pause = pause.max(for_log);
         }
         if !pause.is_zero() {
             sleep(pause);
-            share.overslept((clock() - now).saturating_sub(pause));
+            let slept = clock() - now;
+            share.overslept(slept.saturating_sub(pause));
         }
+
         since = clock();
         notify(WriterEvent::Waits(since));
     });

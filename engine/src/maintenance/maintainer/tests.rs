@@ -4,10 +4,10 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
-use crate::READ_AHEAD_BYTES;
 use crate::maintenance::compaction_lag::MIN_OVERDUE_REVISIONS;
 use crate::mvcc::{Applied, Options};
 use crate::tests::memory_file;
+use crate::{READ_AHEAD_BYTES, SliceKind};
 
 const KEYS: u64 = 4096;
 const VALUE_BYTES: u64 = 500;
@@ -485,7 +485,8 @@ mod long {
             let written = std::mem::take(&mut fixture.transferred_bytes) / 2 / (60 * PUTS_A_SECOND);
             minutes.push([fixture.store.sizes().file_bytes, data, memory, summaries, written]);
         }
-        let (earlier, last @ [file, data, .., written]) = (minutes[3], minutes[5]);
+        let earlier = minutes[3];
+        let last @ [file, data, .., written] = minutes[5];
         assert!(earlier.iter().zip(last).all(|(earlier, last)| last <= earlier + earlier / 4), "{minutes:?}");
         // These two minutes have written 25 MB of records.
         assert!(file - earlier[0] <= 3 << 20 && file <= 4 * data, "{minutes:?}");

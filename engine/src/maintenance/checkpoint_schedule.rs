@@ -1,4 +1,4 @@
-//! Checkpoint scheduling, as pure functions of sizes and times.
+//! When checkpoints and early writes start, as pure functions of sizes and times.
 //!
 //! A checkpoint costs two syncs regardless of its size, and it writes a page once however often the page has changed.
 //! So fewer checkpoints are cheaper, but they need more memory and a longer WAL replay. Under a steady load,
@@ -12,46 +12,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::pacer::CHECKPOINT_RATE;
+use super::checkpoint_policy::{CheckpointPolicy, MemoryPressure};
 use crate::mvcc::CheckpointBacklog;
 
-/// When checkpoints start. The first threshold that is reached triggers one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CheckpointPolicy {
-    /// The threshold in bytes of changes in memory. At twice this size, checkpoints ignore `spacing` and their rate
-    /// rises. At four times this size, but at least 32 MiB, writes that need space are rejected.
-    ///
-    /// Random writes over many keys change nearly every page between two checkpoints, so a lower threshold rewrites the
-    /// same pages more often.
-    pub dirty_bytes: usize,
-    /// The threshold in entries since the last checkpoint (`--snapshot-count`).
-    pub entries: u64,
-    /// The minimum time between two checkpoints. With one client each entry is one put, and a checkpoint every second
-    /// would cost more than a longer replay. After a slow checkpoint, the spacing is eight times its duration.
-    pub spacing: Duration,
-    /// The maximum time between two checkpoints, if anything has changed.
-    pub interval: Duration,
-}
-
-impl Default for CheckpointPolicy {
-    fn default() -> Self {
-        CheckpointPolicy {
-            dirty_bytes: 64 << 20,
-            entries: 10_000,
-            spacing: Duration::from_secs(5),
-            interval: Duration::from_secs(60),
-        }
-    }
-}
-
-/// Writes are never rejected below this many dirty bytes, however small `dirty_bytes` is.
-const MIN_FULL_BYTES: usize = 32 << 20;
-
-/// The least that a file beyond the memory may have to replay. Its limit is otherwise [`CheckpointPolicy::dirty_bytes`].
+/// If the file exceeds the memory, a checkpoint starts when a replay would have [`CheckpointPolicy::dirty_bytes`] of
+/// records, or this many bytes if that is more.
 const MIN_COLD_REPLAY_BYTES: usize = 64 << 20;
-
-/// The maximum rate of a checkpoint that is not urgent, as a multiple of the normal rate.
-const MAX_RATE_FACTOR: u64 = 8;
 
 /// The spacing as a multiple of the last checkpoint's duration, up to [`CheckpointPolicy::interval`]. With random
 /// writes over a million keys, every checkpoint rewrites all their leaves.
@@ -70,76 +36,6 @@ const SLICE_BYTES: u64 = 1 << 20;
 /// A margin of free space, or a quarter of it if that is less, because extents need contiguous pages.
 const FRAGMENTATION_MARGIN_BYTES: u64 = 8 << 20;
 
-/// The memory pressure from dirty pages, according to a [`CheckpointPolicy`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum MemoryPressure {
-    /// No pressure.
-    #[default]
-    Normal,
-    /// Changes arrive faster than the normal rate writes them, so [`CheckpointPolicy::rate`] rises.
-    Pressed,
-    /// Checkpoints are written without a rate limit.
-    Urgent,
-    /// Writes that need space are rejected.
-    Full,
-    /// Writes that free space are rejected too, because they also dirty pages.
-    Overfull,
-}
-
-const DIRTY_BYTES: std::ops::RangeInclusive<u64> = 16 << 20..=256 << 20;
-
-impl CheckpointPolicy {
-    /// The default `dirty_bytes` for a machine with `memory_bytes` of memory: a 64th, clamped to 16 to 256 MiB. So
-    /// writes that need space are rejected at a 16th of the memory, and changes never use more than an eighth.
-    pub fn dirty_bytes_for(memory_bytes: u64) -> usize {
-        (memory_bytes / 64).clamp(*DIRTY_BYTES.start(), *DIRTY_BYTES.end()) as usize
-    }
-
-    /// The memory pressure at `dirty_bytes` bytes of changes.
-    pub fn load(&self, dirty_bytes: usize) -> MemoryPressure {
-        let full = self.full();
-        match dirty_bytes {
-            bytes if bytes >= full.saturating_mul(2) => MemoryPressure::Overfull,
-            bytes if bytes >= full => MemoryPressure::Full,
-            bytes if bytes >= full / 4 * 3 => MemoryPressure::Urgent,
-            bytes if bytes >= self.pressed() => MemoryPressure::Pressed,
-            _ => MemoryPressure::Normal,
-        }
-    }
-
-    /// The checkpoint rate in bytes per second at `dirty_bytes` bytes of changes; `u64::MAX` is unlimited. Under
-    /// pressure the rate rises linearly with the dirty bytes, so it converges on the lowest rate that keeps up. That
-    /// delays commits as little as possible without rejecting writes.
-    pub fn rate(&self, dirty_bytes: usize) -> u64 {
-        let pressed = self.pressed();
-        let urgent = self.full() / 4 * 3;
-        if dirty_bytes < pressed {
-            return CHECKPOINT_RATE;
-        }
-        if dirty_bytes >= urgent {
-            return u64::MAX;
-        }
-        let above = (dirty_bytes - pressed) as u128;
-        let span = (urgent - pressed) as u128;
-        CHECKPOINT_RATE + (u128::from(CHECKPOINT_RATE * (MAX_RATE_FACTOR - 1)) * above / span) as u64
-    }
-
-    /// The limit for record bytes since the last checkpoint. A replay holds them all in memory, so the limit is below
-    /// the size at which writes are rejected.
-    fn max_record_bytes(&self) -> u64 {
-        (self.full() / 4 * 3) as u64
-    }
-
-    fn pressed(&self) -> usize {
-        self.dirty_bytes.saturating_mul(2).min(self.full() / 2)
-    }
-
-    /// The dirty bytes at which the pressure is [`MemoryPressure::Full`].
-    pub fn full(&self) -> usize {
-        self.dirty_bytes.saturating_mul(4).max(MIN_FULL_BYTES)
-    }
-}
-
 /// Whether the next checkpoint still fits in the file's free space after one more slice of repacking.
 fn has_space(backlog: CheckpointBacklog) -> bool {
     let margin = (backlog.room_bytes / 4).min(FRAGMENTATION_MARGIN_BYTES);
@@ -155,6 +51,13 @@ pub(super) enum Urgency {
     Now,
 }
 
+/// Whether compaction or defragmentation has extents to repack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Repacking {
+    Idle,
+    HasWork,
+}
+
 /// The backoff after a checkpoint runs out of space. It doubles with each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -163,16 +66,26 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// After this long without a new entry, the applied entries are checkpointed as soon as the policy's spacing allows.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
 
+/// The next attempt after a checkpoint ran out of space.
+#[derive(Clone, Copy, Debug)]
+struct Retry {
+    not_before: Instant,
+    backoff: Duration,
+}
+
+/// Decides when the next checkpoint or early write starts.
 #[derive(Debug)]
 pub(super) struct Schedule {
     policy: CheckpointPolicy,
-    last: Instant,
-    /// The applied index, and when it last changed.
-    applied: (u64, Instant),
+    /// When the last checkpoint started, or had nothing to write.
+    last_start: Instant,
+    applied_index: u64,
+    /// When the applied index last changed.
+    applied_at: Instant,
     /// The current minimum time between two starts.
     spacing: Duration,
-    /// After a checkpoint ran out of space: the time of the retry and the current backoff.
-    retry: Option<(Instant, Duration)>,
+    /// Set while checkpoints run out of space.
+    retry: Option<Retry>,
     is_running: bool,
     /// An early write ran out of space, so a checkpoint is due while it still fits.
     extents_out_of_space: bool,
@@ -186,8 +99,9 @@ impl Schedule {
     pub(super) fn new(policy: CheckpointPolicy, now: Instant) -> Schedule {
         Schedule {
             policy,
-            last: now,
-            applied: (0, now),
+            last_start: now,
+            applied_index: 0,
+            applied_at: now,
             spacing: policy.spacing,
             retry: None,
             is_running: false,
@@ -211,8 +125,9 @@ impl Schedule {
     }
 
     pub(super) fn observe_applied(&mut self, index: u64, now: Instant) {
-        if index != self.applied.0 {
-            self.applied = (index, now);
+        if index != self.applied_index {
+            self.applied_index = index;
+            self.applied_at = now;
         }
     }
 
@@ -223,33 +138,42 @@ impl Schedule {
         backlog: CheckpointBacklog,
         urgency: Urgency,
     ) -> Option<Duration> {
-        if let Some((not_before, _)) = self.retry {
-            return Some(not_before.saturating_duration_since(now));
+        // The backoff on a full disk holds however urgent the checkpoint is.
+        if let Some(retry) = self.retry {
+            return Some(retry.not_before.saturating_duration_since(now));
         }
-        let policy = &self.policy;
-        if urgency == Urgency::Now
-            || self.extents_out_of_space
-            || policy.load(backlog.dirty_bytes) > MemoryPressure::Normal
-            || backlog.record_bytes >= policy.max_record_bytes()
-            || backlog.replaced_bytes >= self.max_replaced_bytes()
-            || (self.exceeds_memory
-                && backlog.record_bytes >= policy.dirty_bytes.max(MIN_COLD_REPLAY_BYTES) as u64)
-        {
+        if urgency == Urgency::Now || self.cannot_wait(backlog) {
             return Some(Duration::ZERO);
         }
-        let since = now.saturating_duration_since(self.last);
-        let idle_in = IDLE_AFTER.saturating_sub(now.saturating_duration_since(self.applied.1));
-        let many = backlog.dirty_bytes >= policy.dirty_bytes
+
+        let policy = &self.policy;
+        let since_last = now.saturating_duration_since(self.last_start);
+        let min_spacing_in = policy.spacing.saturating_sub(since_last);
+        let idle_in = IDLE_AFTER.saturating_sub(now.saturating_duration_since(self.applied_at));
+        let has_reached_threshold = backlog.dirty_bytes >= policy.dirty_bytes
             || backlog.replaced_bytes >= policy.dirty_bytes as u64
             || backlog.entries >= policy.entries;
-        let triggers = [
-            many.then(|| self.spacing.saturating_sub(since)),
-            (urgency == Urgency::Soon).then(|| policy.spacing.saturating_sub(since)),
-            (backlog.entries > 0).then(|| policy.spacing.saturating_sub(since).max(idle_in)),
-            // Compaction changes pages without any entry.
-            (backlog.entries > 0 || backlog.dirty_bytes > 0).then(|| policy.interval.saturating_sub(since)),
-        ];
-        triggers.into_iter().flatten().min()
+        let has_entries = backlog.entries > 0;
+        // Compaction changes pages without any entry.
+        let has_changes = has_entries || backlog.dirty_bytes > 0;
+
+        let for_threshold = has_reached_threshold.then_some(self.spacing.saturating_sub(since_last));
+        let for_request = (urgency == Urgency::Soon).then_some(min_spacing_in);
+        let for_idleness = has_entries.then_some(min_spacing_in.max(idle_in));
+        let for_interval = has_changes.then_some(policy.interval.saturating_sub(since_last));
+        [for_threshold, for_request, for_idleness, for_interval].into_iter().flatten().min()
+    }
+
+    /// Whether a limit on space, memory or the replay overrides the spacing.
+    fn cannot_wait(&self, backlog: CheckpointBacklog) -> bool {
+        let policy = &self.policy;
+        let max_cold_replay_bytes = policy.dirty_bytes.max(MIN_COLD_REPLAY_BYTES) as u64;
+        let has_long_replay = backlog.record_bytes >= policy.max_record_bytes()
+            || (self.exceeds_memory && backlog.record_bytes >= max_cold_replay_bytes);
+        self.extents_out_of_space
+            || policy.load(backlog.dirty_bytes) > MemoryPressure::Normal
+            || has_long_replay
+            || backlog.replaced_bytes >= self.max_replaced_bytes()
     }
 
     /// Replaced pages are free only after a checkpoint, and the file grows in their place. A late compaction replaces
@@ -258,11 +182,11 @@ impl Schedule {
         self.policy.max_record_bytes().max(self.in_use_bytes / 2)
     }
 
-    /// Whether an early write of extents should start. `repacking` means that repacking has work, and may be waiting for
-    /// the free space that an early write reserves.
-    pub(super) fn extents_are_due(&self, backlog: CheckpointBacklog, repacking: bool) -> bool {
-        let awaited = repacking && backlog.whole_bytes > 0 && !has_space(backlog);
-        self.had_space() && (awaited || backlog.whole_bytes >= EXTENTS_BYTES)
+    /// Whether an early write of extents should start.
+    pub(super) fn extents_are_due(&self, backlog: CheckpointBacklog, repacking: Repacking) -> bool {
+        // Repacking may be waiting for the free space that an early write reserves.
+        let is_awaited = repacking == Repacking::HasWork && backlog.whole_bytes > 0 && !has_space(backlog);
+        self.had_space() && (is_awaited || backlog.whole_bytes >= EXTENTS_BYTES)
     }
 
     /// Whether repacking and defragmentation may continue. Both use new pages before they free old ones, and only a
@@ -270,15 +194,16 @@ impl Schedule {
     /// repacking is limited by the free space in the file. Early writes of extents grow the file, so a first slice is
     /// always allowed to produce some. If an early write runs out of space, a checkpoint comes first.
     pub(super) fn may_repack(&self, backlog: CheckpointBacklog) -> bool {
-        let fills =
+        let would_fill_memory =
             backlog.whole_bytes >= MAX_WAITING_BYTES && backlog.dirty_bytes >= self.policy.dirty_bytes / 2;
-        self.had_space() && !self.is_running && !fills && (backlog.whole_bytes == 0 || has_space(backlog))
+        let is_first_slice = backlog.whole_bytes == 0;
+        self.had_space() && !self.is_running && !would_fill_memory && (is_first_slice || has_space(backlog))
     }
 
     /// Ends the backoff, because the next checkpoint needs less space than the one that failed.
     pub(super) fn retry_now(&mut self, now: Instant) {
-        if let Some((not_before, _)) = &mut self.retry {
-            *not_before = now;
+        if let Some(retry) = &mut self.retry {
+            retry.not_before = now;
         }
     }
 
@@ -286,6 +211,7 @@ impl Schedule {
         self.retry.is_some()
     }
 
+    /// Whether neither a checkpoint nor an early write is waiting for space.
     pub(super) fn had_space(&self) -> bool {
         self.retry.is_none() && !self.extents_out_of_space
     }
@@ -296,19 +222,19 @@ impl Schedule {
     }
 
     pub(super) fn begun(&mut self, now: Instant) {
-        self.last = now;
+        self.last_start = now;
         self.is_running = true;
     }
 
     /// Records that a checkpoint was due but had nothing to write.
     pub(super) fn found_nothing(&mut self, now: Instant) {
-        self.last = now;
+        self.last_start = now;
         self.extents_out_of_space = false;
     }
 
     /// Records a completed checkpoint. Returns whether the previous attempt ran out of space.
     pub(super) fn completed(&mut self, now: Instant) -> bool {
-        let took = now.saturating_duration_since(self.last);
+        let took = now.saturating_duration_since(self.last_start);
         self.spacing = (took * SPACING_FACTOR).max(self.policy.spacing);
         self.is_running = false;
         self.extents_out_of_space = false;
@@ -318,18 +244,20 @@ impl Schedule {
     /// Records that a checkpoint ran out of space. Returns the backoff, and whether this is the first failure in a row.
     pub(super) fn found_no_space(&mut self, now: Instant) -> (Duration, bool) {
         self.is_running = false;
+        let is_first = self.retry.is_none();
         let backoff = match self.retry {
             None => INITIAL_BACKOFF,
-            Some((_, before)) => (before * 2).min(MAX_BACKOFF),
+            Some(last) => (last.backoff * 2).min(MAX_BACKOFF),
         };
-        let first = self.retry.replace((now + backoff, backoff)).is_none();
-        (backoff, first)
+        self.retry = Some(Retry { not_before: now + backoff, backoff });
+        (backoff, is_first)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::maintenance::pacer::CHECKPOINT_RATE;
 
     const STEP: Duration = Duration::from_millis(10);
 
@@ -367,7 +295,7 @@ mod tests {
                 schedule.completed(now);
                 dirty = 0;
                 entries = 0;
-                begun = begun + 1;
+                begun += 1;
             }
         }
         begun
@@ -451,18 +379,18 @@ mod tests {
         let now = Instant::now();
         let mut schedule = Schedule::new(CheckpointPolicy::default(), now);
         let with = |whole_bytes| CheckpointBacklog { whole_bytes, ..backlog(whole_bytes, 1) };
-        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES - 1), false));
-        assert!(schedule.extents_are_due(with(EXTENTS_BYTES), false));
+        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES - 1), Repacking::Idle));
+        assert!(schedule.extents_are_due(with(EXTENTS_BYTES), Repacking::Idle));
         // Only a checkpoint can free space, so one is due immediately.
         let few = with(1);
         assert!(!schedule.is_due(now, few, Urgency::No));
         schedule.extents_found_no_space();
         assert!(schedule.is_due(now, few, Urgency::No));
-        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES), false) && !schedule.may_repack(few));
+        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES), Repacking::Idle) && !schedule.may_repack(few));
         schedule.found_no_space(now);
-        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES), false) && !schedule.may_repack(few));
+        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES), Repacking::Idle) && !schedule.may_repack(few));
         schedule.completed(now);
-        assert!(schedule.extents_are_due(with(EXTENTS_BYTES), false) && schedule.may_repack(few));
+        assert!(schedule.extents_are_due(with(EXTENTS_BYTES), Repacking::Idle) && schedule.may_repack(few));
     }
 
     #[test]
@@ -499,11 +427,11 @@ mod tests {
             let backlog = with(dirty, 1, free);
             assert_eq!(schedule.may_repack(backlog), fits, "{dirty} of {free} MiB");
             // An early write reserves space only if repacking is waiting for it.
-            assert_eq!(schedule.extents_are_due(backlog, true), !fits, "{dirty} of {free} MiB");
-            assert!(!schedule.extents_are_due(backlog, false));
+            assert_eq!(schedule.extents_are_due(backlog, Repacking::HasWork), !fits, "{dirty} of {free} MiB");
+            assert!(!schedule.extents_are_due(backlog, Repacking::Idle));
         }
         assert!(schedule.may_repack(with(9, 0, 0)), "without a first slice there would be nothing to write");
-        assert!(!schedule.extents_are_due(with(9, 0, 0), true));
+        assert!(!schedule.extents_are_due(with(9, 0, 0), Repacking::HasWork));
     }
 
     #[test]
@@ -568,66 +496,6 @@ mod tests {
         assert!(schedule.completed(now), "the previous attempt ran out of space");
         assert!(!schedule.completed(now));
         assert_eq!(schedule.found_no_space(now), (INITIAL_BACKOFF, true));
-    }
-
-    #[test]
-    fn memory_pressure_follows_the_dirty_bytes() {
-        let policy = CheckpointPolicy { dirty_bytes: 10 << 20, ..CheckpointPolicy::default() };
-        let small = CheckpointPolicy { dirty_bytes: 1 << 20, ..policy };
-        let cases = [
-            (policy, 0, MemoryPressure::Normal),
-            (policy, 19, MemoryPressure::Normal),
-            (policy, 20, MemoryPressure::Pressed),
-            (policy, 29, MemoryPressure::Pressed),
-            (policy, 30, MemoryPressure::Urgent),
-            (policy, 39, MemoryPressure::Urgent),
-            (policy, 40, MemoryPressure::Full),
-            (policy, 79, MemoryPressure::Full),
-            (policy, 80, MemoryPressure::Overfull),
-            (small, 2, MemoryPressure::Pressed),
-            (small, 23, MemoryPressure::Pressed),
-            (small, 31, MemoryPressure::Urgent),
-            (small, 32, MemoryPressure::Full),
-        ];
-        for (policy, dirty, load) in cases {
-            assert_eq!(policy.load(dirty << 20), load, "{dirty} MiB");
-        }
-        assert_eq!(
-            CheckpointPolicy { dirty_bytes: usize::MAX, ..policy }.load(1 << 40),
-            MemoryPressure::Normal
-        );
-    }
-
-    #[test]
-    fn the_default_dirty_bytes_scale_with_memory() {
-        let mebibytes = |memory: u64| CheckpointPolicy::dirty_bytes_for(memory << 20) >> 20;
-        let cases = [(0, 16), (512, 16), (2 << 10, 32), (8 << 10, 128), (16 << 10, 256), (1 << 20, 256)];
-        for (memory, expected) in cases {
-            assert_eq!(mebibytes(memory), expected, "{memory} MiB");
-        }
-    }
-
-    #[test]
-    fn the_rate_rises_with_the_dirty_bytes() {
-        for dirty_bytes in [1 << 12, 1 << 20, 10 << 20, 256 << 20, usize::MAX] {
-            let policy = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() };
-            let rates: Vec<(MemoryPressure, u64)> = (0..4096_usize)
-                .map(|step| step.saturating_mul(policy.full() / 2048))
-                .map(|bytes| (policy.load(bytes), policy.rate(bytes)))
-                .collect();
-            assert!(rates.is_sorted(), "{dirty_bytes}");
-            for (load, rate) in rates {
-                match load {
-                    MemoryPressure::Normal => assert_eq!(rate, CHECKPOINT_RATE),
-                    MemoryPressure::Pressed => {
-                        assert!((CHECKPOINT_RATE..=MAX_RATE_FACTOR * CHECKPOINT_RATE).contains(&rate))
-                    }
-                    MemoryPressure::Urgent | MemoryPressure::Full | MemoryPressure::Overfull => {
-                        assert_eq!(rate, u64::MAX)
-                    }
-                }
-            }
-        }
     }
 
     /// Random puts at full speed: 100 MB of pages change repeatedly, and 35 MB of new pages arrive per second. The rate
