@@ -17,13 +17,14 @@ use crate::kv::{Failure, Operation, Proposal, QuotaCost, Txn};
 /// Applies alarm changes, and publishes them to other threads and to the host.
 pub(super) struct AlarmApplier {
     active: Arc<ActiveAlarms>,
-    shared: Alarms,
+    /// The copy that all threads read.
+    published: Alarms,
     host: Arc<dyn Host>,
 }
 
 impl AlarmApplier {
-    pub(super) fn new(store: &Store, shared: Alarms, host: Arc<dyn Host>) -> Result<Self, engine::Error> {
-        let mut applier = AlarmApplier { active: Arc::default(), shared, host };
+    pub(super) fn new(store: &Store, published: Alarms, host: Arc<dyn Host>) -> Result<Self, engine::Error> {
+        let mut applier = AlarmApplier { active: Arc::default(), published, host };
         applier.replace(ActiveAlarms::load(store.contents())?);
         Ok(applier)
     }
@@ -31,36 +32,33 @@ impl AlarmApplier {
     pub(super) fn replace(&mut self, active: ActiveAlarms) {
         let active = Arc::new(active);
         let before = std::mem::replace(&mut self.active, Arc::clone(&active));
-        before
-            .all()
-            .iter()
-            .filter(|alarm| !active.has(alarm))
-            .for_each(|alarm| self.host.alarm_changed(alarm, false));
-        active.all().iter().for_each(|alarm| self.host.alarm_changed(alarm, true));
-        self.shared.set(active);
+        for alarm in before.all() {
+            if !active.has(alarm) {
+                self.host.alarm_changed(alarm, false);
+            }
+        }
+        for alarm in active.all() {
+            self.host.alarm_changed(alarm, true);
+        }
+        self.published.set(active);
     }
 
     pub(super) fn active(&self) -> &ActiveAlarms {
         &self.active
     }
 
+    /// Rejects a proposal that an active alarm forbids.
     pub(super) fn admit(&self, proposal: &Proposal) -> Result<(), Status> {
         if self.active.all().is_empty() {
             return Ok(());
         }
-        let operation = proposal.operation;
-        if self.active.any(AlarmType::Corrupt) && touches_data(operation) {
+        if self.active.any(AlarmType::Corrupt) && touches_data(proposal.operation) {
             return Err(grpc::CORRUPT);
         }
-        let adds = match operation {
-            Operation::Put | Operation::LeaseGrant => true,
-            Operation::Txn => Txn::decode_committed(proposal.body.clone()).is_ok_and(|txn| txn.cost() > 0),
-            _ => false,
-        };
-        match adds && self.active.any(AlarmType::Nospace) {
-            true => Err(grpc::NO_SPACE),
-            false => Ok(()),
+        if adds_data(proposal) && self.active.any(AlarmType::Nospace) {
+            return Err(grpc::NO_SPACE);
         }
+        Ok(())
     }
 
     /// Applies an `AlarmRequest` and responds with the affected alarms.
@@ -72,13 +70,14 @@ impl AlarmApplier {
     ) -> Result<ApplyResult, Failure> {
         let alarm_member = AlarmMember { member_id: request.member_id, alarm: request.alarm };
         let is_active = self.active.has(&alarm_member);
-        let is_none = alarm_member.alarm == AlarmType::None as i32;
+        let has_type = alarm_member.alarm != AlarmType::None as i32;
+
         let alarms = match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => {
-                let has_caller = |alarm: &&AlarmMember| is_none || alarm.alarm == alarm_member.alarm;
-                self.active.all().iter().filter(has_caller).copied().collect()
+                let is_requested = |alarm: &&AlarmMember| !has_type || alarm.alarm == alarm_member.alarm;
+                self.active.all().iter().filter(is_requested).copied().collect()
             }
-            Ok(AlarmAction::Activate) if !is_none => {
+            Ok(AlarmAction::Activate) if has_type => {
                 if !is_active {
                     store_alarm(store, &alarm_member)?;
                     self.replace(ActiveAlarms::load(store.contents())?);
@@ -93,8 +92,18 @@ impl AlarmApplier {
             // An unknown action does nothing on any member.
             _ => Vec::new(),
         };
+
         let header = Some(writer.header(store.revision()));
         Ok(writer.message(&AlarmResponse { header, alarms }))
+    }
+}
+
+/// The proposals that the NOSPACE alarm forbids.
+fn adds_data(proposal: &Proposal) -> bool {
+    match proposal.operation {
+        Operation::Put | Operation::LeaseGrant => true,
+        Operation::Txn => Txn::decode_committed(proposal.body.clone()).is_ok_and(|txn| txn.cost() > 0),
+        _ => false,
     }
 }
 

@@ -21,18 +21,20 @@ use crate::kv::{Failure, Operation, Proposal};
 /// Owns the policy during apply, and publishes it to the host.
 pub struct AuthApplier {
     pub(super) policy: Arc<AuthPolicy>,
+    /// The host does not have the current policy yet.
     changed: bool,
     host: Arc<dyn Host>,
 }
 
-pub(super) struct Entry<'e> {
+/// An entry that logs a user in, or reads or changes the policy.
+pub(super) struct AuthEntry<'e> {
     pub(super) index: u64,
     /// The entry with its header, if authentication is enabled.
     pub(super) raw_entry: Option<&'e [u8]>,
     pub(super) operation: Operation,
     pub(super) body: Bytes,
     /// The id of the password that was verified for a local login.
-    pub(super) password: Option<u64>,
+    pub(super) password_id: Option<u64>,
     /// False for entries replayed at startup: tokens do not survive a restart.
     pub(super) is_new: bool,
 }
@@ -61,18 +63,22 @@ impl AuthApplier {
         self.changed = true;
     }
 
-    pub(super) fn is_on(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         self.policy.enabled
     }
 
     /// Publishes the policy. Call it before publishing the writes made under it. Returns true if open streams must be
     /// authorized again.
     pub(super) fn publish(&mut self) -> bool {
-        std::mem::take(&mut self.changed) && self.host.publish_policy(Arc::clone(&self.policy))
+        if !self.changed {
+            return false;
+        }
+        self.changed = false;
+        self.host.publish_policy(Arc::clone(&self.policy))
     }
 
-    /// Authorizes the user who proposed an entry. `raw_entry` is the entry with its header, or `None` if authentication is
-    /// disabled.
+    /// Authorizes the user who proposed an entry. `raw_entry` is the entry with its header, or `None` if authentication
+    /// is disabled.
     pub(super) fn authorize(
         &self,
         raw_entry: Option<&[u8]>,
@@ -87,52 +93,67 @@ impl AuthApplier {
     pub(super) fn execute(
         &mut self,
         store: &mut Store,
-        entry: Entry<'_>,
+        entry: AuthEntry<'_>,
         writer: &mut ResponseWriter<'_>,
     ) -> Result<ApplyResult, Failure> {
-        let Entry { index, raw_entry, operation, body, password, is_new } = entry;
+        let AuthEntry { index, raw_entry, operation, body, password_id, is_new } = entry;
         let header = Some(writer.header(store.revision()));
-        // These requests change no users or roles, and do not need the root role.
         match operation {
             Operation::Authenticate => {
-                let token = self.authenticate(index, &decode(body)?, password, is_new)?;
-                return Ok(writer.message(&AuthenticateResponse { header, token }));
+                let token = self.authenticate(index, &decode(body)?, password_id, is_new)?;
+                Ok(writer.message(&AuthenticateResponse { header, token }))
             }
             Operation::AuthStatus => {
                 let enabled = self.policy.enabled;
                 let auth_revision = self.policy.revision;
-                return Ok(writer.message(&AuthStatusResponse { header, enabled, auth_revision }));
+                Ok(writer.message(&AuthStatusResponse { header, enabled, auth_revision }))
             }
             Operation::AuthUserGet => {
                 let AuthUserGetRequest { name } = decode(body)?;
                 self.authorize(raw_entry, Access::User(&name), store.contents())?;
                 let user = self.policy.user(&name).ok_or(grpc::USER_NOT_FOUND)?;
-                return Ok(writer.message(&AuthUserGetResponse { header, roles: user.record.roles.clone() }));
+                Ok(writer.message(&AuthUserGetResponse { header, roles: user.record.roles.clone() }))
             }
             Operation::AuthRoleGet => {
                 let AuthRoleGetRequest { role } = decode(body)?;
                 self.authorize(raw_entry, Access::Role(&role), store.contents())?;
                 let perm = self.policy.permissions(&role).ok_or(grpc::ROLE_NOT_FOUND)?;
-                return Ok(writer.message(&AuthRoleGetResponse { header, perm }));
+                Ok(writer.message(&AuthRoleGetResponse { header, perm }))
             }
-            _ => self.authorize(raw_entry, Access::Admin, store.contents())?,
-        }
-        match operation {
             Operation::AuthUserList => {
-                return Ok(writer.message(&AuthUserListResponse { header, users: self.policy.user_names() }));
+                self.authorize(raw_entry, Access::Admin, store.contents())?;
+                Ok(writer.message(&AuthUserListResponse { header, users: self.policy.user_names() }))
             }
             Operation::AuthRoleList => {
-                return Ok(writer.message(&AuthRoleListResponse { header, roles: self.policy.role_names() }));
+                self.authorize(raw_entry, Access::Admin, store.contents())?;
+                Ok(writer.message(&AuthRoleListResponse { header, roles: self.policy.role_names() }))
             }
-            _ => {}
+            _ => {
+                self.authorize(raw_entry, Access::Admin, store.contents())?;
+
+                // A replayed change is not logged. The line for a new one shows a part of the old policy.
+                let log = is_new.then(|| AuthLog::before(&self.policy, operation, body.clone(), raw_entry));
+                self.change_policy(store, operation, body)?;
+                if let Some(log) = log {
+                    log.applied(&self.policy);
+                }
+
+                // The response to any change has only the header, so all have the same encoding.
+                Ok(writer.message(&AuthEnableResponse { header }))
+            }
         }
+    }
+
+    /// Applies an authorized change to the policy and the store, and invalidates the tokens that it affects.
+    fn change_policy(&mut self, store: &mut Store, operation: Operation, body: Bytes) -> Result<(), Failure> {
         self.changed = true;
-        let log = is_new.then(|| AuthLog::before(&self.policy, operation, body.clone(), raw_entry));
+        // `make_mut` copies a policy that other threads hold, so they see the change only after `publish`.
         let mut change = Change { policy: Arc::make_mut(&mut self.policy), store };
         match operation {
             Operation::AuthEnable => change.enable()?,
             Operation::AuthDisable => {
-                if change.disable()? {
+                let was_enabled = change.disable()?;
+                if was_enabled {
                     self.host.invalidate_tokens(None);
                 }
             }
@@ -155,17 +176,19 @@ impl AuthApplier {
                 let AuthUserRevokeRoleRequest { name, role } = decode(body)?;
                 change.revoke_role(&name, &role)?;
             }
-            Operation::AuthRoleAdd => change.add_role(&decode::<AuthRoleAddRequest>(body)?.name)?,
-            Operation::AuthRoleDelete => change.delete_role(&decode::<AuthRoleDeleteRequest>(body)?.role)?,
-            Operation::AuthRoleGrantPermission => change.grant_permission(decode(body)?)?,
-            Operation::AuthRoleRevokePermission => {
-                change.revoke_permission(&decode::<AuthRoleRevokePermissionRequest>(body)?)?
+            Operation::AuthRoleAdd => {
+                let AuthRoleAddRequest { name } = decode(body)?;
+                change.add_role(&name)?;
             }
+            Operation::AuthRoleDelete => {
+                let AuthRoleDeleteRequest { role } = decode(body)?;
+                change.delete_role(&role)?;
+            }
+            Operation::AuthRoleGrantPermission => change.grant_permission(decode(body)?)?,
+            Operation::AuthRoleRevokePermission => change.revoke_permission(&decode(body)?)?,
             _ => return Err(undecodable().into()),
         }
-        log.inspect(|log| log.applied(&self.policy));
-        // The response to any change has only the header, so all have the same encoding.
-        Ok(writer.message(&AuthEnableResponse { header }))
+        Ok(())
     }
 
     /// Assigns a token on every member. The password was verified before the login was proposed.
@@ -173,26 +196,31 @@ impl AuthApplier {
         &self,
         index: u64,
         request: &InternalAuthenticateRequest,
-        password: Option<u64>,
+        password_id: Option<u64>,
         is_new: bool,
     ) -> Result<String, Status> {
         if !self.policy.enabled {
             return Err(grpc::AUTH_NOT_ENABLED);
         }
-        let user = self.policy.user(&request.name).filter(|user| !user.has_no_password());
-        let user = user.ok_or(grpc::AUTH_FAILED)?;
-        if password.is_some_and(|password| password != user.password_id()) {
+        let user = self.policy.user(&request.name).ok_or(grpc::AUTH_FAILED)?;
+        if user.has_no_password() {
+            return Err(grpc::AUTH_FAILED);
+        }
+        if password_id.is_some_and(|verified| verified != user.password_id()) {
             // The password has changed since it was verified.
             return Err(grpc::AUTH_OLD_REVISION);
         }
-        Ok(match is_new {
-            // etcd numbers a token with the index applied before its entry, and all members must assign the same token.
-            true => self.host.assign_token(&request.simple_token, index - 1, &request.name),
-            false => String::new(),
-        })
+
+        if !is_new {
+            return Ok(String::new());
+        }
+        // etcd numbers a token with the index applied before its entry, and all members must assign the same token.
+        Ok(self.host.assign_token(&request.simple_token, index - 1, &request.name))
     }
 }
 
+/// In `InternalRaftRequest`, the auth requests have the field numbers from `AuthEnable` up to the cluster requests.
 pub(super) fn is_auth_operation(operation: Operation) -> bool {
-    (Operation::AuthEnable as u32..Operation::ClusterVersionSet as u32).contains(&(operation as u32))
+    let auth_fields = Operation::AuthEnable as u32..Operation::ClusterVersionSet as u32;
+    auth_fields.contains(&(operation as u32))
 }

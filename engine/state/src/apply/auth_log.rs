@@ -31,7 +31,9 @@ api::message!(UserRole { 2 => role: string });
 pub(super) struct AuthLog {
     operation: Operation,
     body: Bytes,
+    /// The user who made the change, if authentication is enabled.
     by: Option<String>,
+    /// The user or the role that it changes.
     name: String,
     was_enabled: bool,
     old_roles: Vec<String>,
@@ -45,10 +47,11 @@ impl AuthLog {
         body: Bytes,
         raw_entry: Option<&[u8]>,
     ) -> AuthLog {
-        let by =
-            raw_entry.and_then(|entry| Proposal::header(entry).ok()).map(|header| header.username.to_owned());
+        let header = raw_entry.and_then(|entry| Proposal::header(entry).ok());
+        let by = header.map(|header| header.username.to_owned());
         let Subject { name } = Message::decode(body.clone()).unwrap_or_default();
-        AuthLog { operation, body, by, was_enabled: policy.enabled, old_roles: roles_of(policy, &name), name }
+        let old_roles = roles_of(policy, &name);
+        AuthLog { operation, body, by, name, was_enabled: policy.enabled, old_roles }
     }
 
     /// Logs the change, which has led to `policy`.

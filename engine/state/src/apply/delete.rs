@@ -1,4 +1,4 @@
-//! DeleteRange.
+//! Applies the deletion of a key or a range on the general path, alone or within a transaction.
 
 use api::etcdserverpb::{DeleteRangeRequest, ResponseHeader};
 use bytes::BytesMut;
@@ -22,7 +22,12 @@ pub(super) fn execute(
     out: Option<&mut BytesMut>,
 ) -> Result<(), Failure> {
     counted.deletes += 1;
-    counted.ranges += u64::from(request.prev_kv);
+    if request.prev_kv {
+        counted.ranges += 1;
+    }
+
+    // The keys are collected first, because the search borrows the store that the deletions change. Their records wait
+    // in `previous`, because the response has them after the revision and the count.
     let wants_previous = request.prev_kv && out.is_some();
     let mut keys = Vec::new();
     let mut previous = BytesMut::new();
@@ -45,11 +50,14 @@ pub(super) fn execute(
             }
         }
     }
+
     for key in &keys {
         write.delete(key)?;
     }
+
     if let Some(out) = out {
-        wire::message(out, HEADER, &ResponseHeader { revision: write.current_revision(), ..header });
+        let header = ResponseHeader { revision: write.current_revision(), ..header };
+        wire::message(out, HEADER, &header);
         wire::int64(out, DELETED, keys.len() as i64);
         out.extend_from_slice(&previous);
     }

@@ -32,20 +32,26 @@ pub fn may_have_diverged(
     why: &Status,
 ) -> bool {
     let is_denied = [grpc::PERMISSION_DENIED, grpc::USER_EMPTY, grpc::AUTH_OLD_REVISION].contains(why);
-    let is_unreadable = [grpc::COMPACTED, grpc::FUTURE_REV].contains(why);
-    if !is_denied && !is_unreadable && *why != grpc::NO_SPACE {
+    let is_unreadable = *why == grpc::COMPACTED || *why == grpc::FUTURE_REV;
+    let is_out_of_space = *why == grpc::NO_SPACE;
+    if !is_denied && !is_unreadable && !is_out_of_space {
         return false;
     }
+
+    // While an alarm is active, an outdated etcd may apply any request without permission.
     let is_outdated = members.may_have_outdated_etcd();
     if is_outdated && is_denied && !alarms.all().is_empty() {
         return true;
     }
+
+    // All other differences concern transactions.
     let skips_ranges = members.has_etcd(|release| release.skips_ranges());
-    if proposal.operation != Operation::Txn || !is_outdated && !skips_ranges {
+    let may_differ = is_outdated || skips_ranges;
+    if proposal.operation != Operation::Txn || !may_differ {
         return false;
     }
     let Ok(txn) = Txn::decode_committed(proposal.body.clone()) else { return false };
-    if *why == grpc::NO_SPACE {
+    if is_out_of_space {
         return is_outdated && txn.has_only_nested_puts();
     }
     txn.outermost().operations().any(|op| match op {

@@ -13,6 +13,7 @@ pub(super) fn decode<M: Message + Default>(body: Bytes) -> Result<M, Failure> {
     M::decode(body).map_err(|_| undecodable().into())
 }
 
+/// The rejection of an entry whose operation is known, but whose request or header cannot be decoded.
 pub(super) fn undecodable() -> Status {
     Status::fixed(Code::Internal, "etcdserver: the entry holds no proposal")
 }
@@ -41,13 +42,13 @@ impl std::error::Error for ApplyError {}
 pub enum InstallError {
     /// The received database could not be made the member's own.
     NotPersisted(std::io::Error),
-    /// The pairs are (applied index, revision).
+    /// The snapshot is not ahead of this member, or its store is ahead of its own index.
     Stale {
         /// The index of the snapshot.
         at: u64,
-        /// Of this member.
+        /// The applied index and the revision of this member.
         own: (u64, i64),
-        /// Of the snapshot.
+        /// The applied index and the revision of the snapshot's store.
         received: (u64, i64),
     },
     /// The received database is corrupt.
@@ -58,10 +59,10 @@ impl fmt::Display for InstallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotPersisted(_) => f.write_str("the received database cannot be put in place"),
-            Self::Stale { at, own, received } => write!(
+            Self::Stale { at, own: (own_index, own_revision), received: (index, revision) } => write!(
                 f,
-                "the snapshot of index {at} has index {} and revision {}, where {} and {} are applied",
-                received.0, received.1, own.0, own.1
+                "the snapshot of index {at} has index {index} and revision {revision}, where {own_index} and \
+                 {own_revision} are applied"
             ),
             Self::Damaged(error) => fmt::Display::fmt(error, f),
         }

@@ -1,4 +1,4 @@
-//! What raft may ask about a proposal without applying it.
+//! Answers the questions of [`Inspect`] about a proposal, without applying it.
 
 use bytes::Bytes;
 use entries::{Inspect, SpaceEffect};
@@ -12,21 +12,24 @@ pub struct ProposalInspector(pub Members);
 
 impl Inspect for ProposalInspector {
     fn request_id(&self, proposal: &[u8]) -> Option<u64> {
+        let id = Proposal::identify(proposal)?;
         // Only members of the oldest version propose requests of the v2 API.
-        let allows_v2 = || self.0.get().version() <= Some(Version::OLDEST);
-        Proposal::identify(proposal).filter(|_| !Proposal::is_v2(proposal) || allows_v2())
+        if Proposal::is_v2(proposal) && self.0.get().version() > Some(Version::OLDEST) {
+            return None;
+        }
+        Some(id)
     }
 
     fn space_effect(&self, proposal: &[u8]) -> SpaceEffect {
+        // A simple write is decoded without the copy that the general decoder needs.
         match SimpleWrite::decode(proposal) {
-            Some(SimpleWrite::Txn(txn)) if txn.success.puts + txn.failure.puts == 0 => {
-                return SpaceEffect::Frees;
-            }
-            Some(_) => return SpaceEffect::Needs,
-            None => {}
+            Some(SimpleWrite::Txn(txn)) if txn.success.puts + txn.failure.puts == 0 => SpaceEffect::Frees,
+            Some(_) => SpaceEffect::Needs,
+            None => match Proposal::decode(Bytes::copy_from_slice(proposal)) {
+                Ok(proposal) => proposal.space_effect(),
+                Err(_) => SpaceEffect::Needs,
+            },
         }
-        Proposal::decode(Bytes::copy_from_slice(proposal))
-            .map_or(SpaceEffect::Needs, |proposal| proposal.space_effect())
     }
 
     /// Puts and single-key transactions change only the store and the pending batch. A compaction publishes the store,
@@ -36,8 +39,9 @@ impl Inspect for ProposalInspector {
         if Proposal::is_put(proposal) || SimpleWrite::decode(proposal).is_some() {
             return true;
         }
-        let found = Proposal::decode(proposal.clone()).ok();
-        let txn = found.filter(|found| found.operation == Operation::Txn);
-        txn.and_then(|txn| Txn::decode_committed(txn.body).ok()).is_some_and(|txn| txn.has_only_single_keys())
+        let Ok(Proposal { operation: Operation::Txn, body }) = Proposal::decode(proposal.clone()) else {
+            return false;
+        };
+        Txn::decode_committed(body).is_ok_and(|txn| txn.has_only_single_keys())
     }
 }

@@ -31,11 +31,14 @@ pub(super) fn grant(
     if lease_exists(store.contents(), id)? {
         return Err(grpc::LEASE_EXIST.into());
     }
-    let record =
-        leasepb::Lease { id, ttl: if request.is_final { request.ttl } else { ttl }, remaining_ttl: 0 };
+
+    // A TTL that the proposer has raised is stored as it is, so the record does not depend on this member's minimum.
+    let stored_ttl = if request.is_final { request.ttl } else { ttl };
+    let record = leasepb::Lease { id, ttl: stored_ttl, remaining_ttl: 0 };
     store.system_put(SystemBucket::Lease, &id.to_be_bytes(), &record.encode_to_vec())?;
     lessor.granted(id, ttl);
     host.lease_granted(ttl);
+
     let header = Some(writer.header(store.revision()));
     Ok(writer.message(&LeaseGrantResponse { header, id, ttl, error: String::new() }))
 }
@@ -50,6 +53,7 @@ pub(super) fn revoke(
     if !lease_exists(store.contents(), id)? {
         return Err(grpc::LEASE_NOT_FOUND.into());
     }
+
     let keys = store.contents().lease_keys(id)?;
     let mut write = store.begin();
     for key in keys {
@@ -57,6 +61,7 @@ pub(super) fn revoke(
         write.delete(&key)?;
     }
     write.finish()?;
+
     store.system_delete(SystemBucket::Lease, &id.to_be_bytes())?;
     lessor.revoked(id);
     Ok(())
@@ -70,8 +75,8 @@ pub(super) fn checkpoint(
 ) -> Result<(), engine::Error> {
     for checkpoint in &request.checkpoints {
         let key = checkpoint.id.to_be_bytes();
-        let stored = store.system_get(SystemBucket::Lease, &key)?;
-        let Some(lease) = stored.and_then(|record| leasepb::Lease::decode(record).ok()) else { continue };
+        let Some(stored) = store.system_get(SystemBucket::Lease, &key)? else { continue };
+        let Ok(lease) = leasepb::Lease::decode(stored) else { continue };
         let record = leasepb::Lease { remaining_ttl: checkpoint.remaining_ttl, ..lease };
         store.system_put(SystemBucket::Lease, &key, &record.encode_to_vec())?;
         lessor.checkpointed(checkpoint.id, checkpoint.remaining_ttl);
@@ -81,7 +86,11 @@ pub(super) fn checkpoint(
 
 /// The leases for `lessor`. A TTL that was stored with another minimum is raised, as in etcd.
 pub fn stored(store: &Store, lessor: &Lessor) -> Result<Vec<leasepb::Lease>, engine::Error> {
-    let records = store.contents().system_range(SystemBucket::Lease)?.into_iter();
-    let leases = records.filter_map(|(_, record)| leasepb::Lease::decode(record).ok());
-    Ok(leases.map(|lease| leasepb::Lease { ttl: lease.ttl.max(lessor.min_ttl()), ..lease }).collect())
+    let mut leases = Vec::new();
+    for (_, record) in store.contents().system_range(SystemBucket::Lease)? {
+        let Ok(lease) = leasepb::Lease::decode(record) else { continue };
+        let ttl = lease.ttl.max(lessor.min_ttl());
+        leases.push(leasepb::Lease { ttl, ..lease });
+    }
+    Ok(leases)
 }

@@ -1,40 +1,42 @@
-//! The state machine: dispatches each committed proposal, and publishes the results of a batch.
+//! The state machine: applies each committed entry, and publishes the results of a batch.
+//!
+//! [`StateMachine::apply_simple`] is the fast path for most writes. [`StateMachine::apply`] takes any entry, and passes
+//! its request to `machine/execute.rs`.
+
+mod execute;
+mod install;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::etcdserverpb::{
-    AlarmRequest, CompactionRequest, CompactionResponse, DeleteRangeRequest, LeaseRevokeRequest,
-    LeaseRevokeResponse, PutRequest, ResponseHeader,
-};
+use api::etcdserverpb::{CompactionResponse, PutRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
-use engine::{Applied, Change, CompactError, DeferredChanges, Store, View, WriteHints};
-use entries::{Leadership, Maintenance, MembershipChange, Position, Snapshot};
-use grpc::{Code, framing};
+use engine::{Applied, Change, DeferredChanges, Store, View, WriteHints};
+use entries::{Leadership, Maintenance, MembershipChange, Position};
+use grpc::{Code, Status, framing};
 use mutants::fault;
 
 use super::alarm::AlarmApplier;
-use super::auth::{AuthApplier, Entry, is_auth_operation};
-use super::errors::{ApplyError, InstallError, decode, undecodable};
+use super::auth::AuthApplier;
+use super::errors::{ApplyError, undecodable};
 use super::membership::MembershipApplier;
-use super::response_writer::{ApplyResult, ResponseWriter};
+use super::response_writer::ApplyResult;
 use super::simple_write::{CheckedWrite, changed_keys};
-use super::{Host, Received, SimpleResponse, delete, divergence, lease, put, txn};
-use crate::alarm::{ActiveAlarms, Alarms};
-use crate::auth::{Access, AuthPolicy};
-use crate::cluster::{self, Members, Membership, Witness};
-use crate::events::snapshot::Installation;
+use super::{Host, SimpleResponse, divergence, lease};
+use crate::alarm::Alarms;
+use crate::auth::Access;
+use crate::cluster::Members;
 use crate::kv::{
-    CompactionHashes, Failure, Operation, Proposal, ProposalDecodeError, SimpleWrite, StoreSizes, Txn,
+    CompactionHashes, Failure, Operation, Proposal, ProposalDecodeError, SimpleWrite, StoreSizes,
 };
-use crate::lease::{ExpiredLease, Grant, Lessor};
+use crate::lease::Lessor;
 use crate::maintenance::{self, Maintainer};
-use crate::metrics::{Executed, Operations};
+use crate::metrics::Executed;
 
 /// The chunk size of the response arena. A buffer with a capacity allocates that much again when it is full; an empty
 /// one would allocate for every response. It is small because one frame that a slow client has not read keeps its whole
 /// chunk alive.
-const ARENA_CHUNK: usize = 4 << 10;
+const ARENA_CHUNK_BYTES: usize = 4 << 10;
 
 /// The components of a [`StateMachine`], apart from its store.
 pub struct Parts {
@@ -72,9 +74,24 @@ pub enum Caller {
     },
 }
 
+impl Caller {
+    #[inline]
+    pub(super) fn is_waiting(self) -> bool {
+        self != Caller::None
+    }
+
+    fn password_id(self) -> Option<u64> {
+        match self {
+            Caller::Login { password } => Some(password),
+            Caller::None | Caller::Request => None,
+        }
+    }
+}
+
 /// A member's replicated state. After a storage error, call none of its methods again.
 pub struct StateMachine {
     store: Store,
+    /// The ids and the term for every response. Its revision is not used.
     header: ResponseHeader,
     lessor: Arc<Lessor>,
     membership: MembershipApplier,
@@ -85,14 +102,17 @@ pub struct StateMachine {
     hashes: Option<Arc<CompactionHashes>>,
     sizes: Arc<StoreSizes>,
     host: Arc<dyn Host>,
+    /// The operations of the current batch, for the metrics.
     executed: Executed,
     maintainer: Maintainer,
-    buffer: BytesMut,
+    /// Responses are encoded here and then split off, so that several share one allocation.
+    response_arena: BytesMut,
     leadership: Leadership,
     /// False while the member replays its log at startup, before it has known a leader.
     had_leader: bool,
     /// The lessor becomes primary when the first entry of this term is applied.
-    promotion: Option<u64>,
+    promotion_term: Option<u64>,
+    /// Only the first skipped write of the v2 API causes a warning.
     has_skipped_v2_write: bool,
 }
 
@@ -112,6 +132,7 @@ impl StateMachine {
         lessor.replace(lease::stored(&store, &lessor)?);
         sizes.set(&store);
         store.defer_changes();
+
         Ok(StateMachine {
             header: ResponseHeader { cluster_id, member_id, revision: 0, raft_term: store.applied().term },
             membership: MembershipApplier::new(&store, members)?,
@@ -125,10 +146,10 @@ impl StateMachine {
             host,
             executed: Executed::default(),
             maintainer,
-            buffer: BytesMut::with_capacity(ARENA_CHUNK),
+            response_arena: BytesMut::with_capacity(ARENA_CHUNK_BYTES),
             leadership: Leadership::default(),
             had_leader: false,
-            promotion: None,
+            promotion_term: None,
             has_skipped_v2_write: false,
         })
     }
@@ -177,26 +198,30 @@ impl StateMachine {
         entry: Bytes,
         caller: Caller,
     ) -> Result<(Proposal, Result<ApplyResult, Failure>), ApplyError> {
+        // The index advances first, because a rejected request counts as applied too. No checkpoint starts within an
+        // entry, so the index never becomes durable without the entry's effects.
         let applied = at;
         fault!(Mutant::RefusalKeepsIndex, let applied = self.last_applied());
         self.advance(applied);
         fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
-        let raw_entry = self.auth.is_on().then(|| entry.clone());
+
+        // Decoding drops the entry's header, which names the user.
+        let raw_entry = self.auth.is_enabled().then(|| entry.clone());
         let request = match Proposal::decode(entry) {
+            Ok(request) => request,
             Err(ProposalDecodeError::V2Keys) => self.skip_v2_write(at.index),
-            decoded => decoded.map_err(|why| ApplyError { index: at.index, why })?,
+            Err(why) => return Err(ApplyError { index: at.index, why }),
         };
+
         let mut result = self.execute(at, raw_entry.as_deref(), request.clone(), caller);
-        if matches!(&result, Err(Failure::Rejected(why)) if *why == undecodable())
-            && let Some(readable) = request.with_known_fields()
-        {
+        // etcd accepts some encodings that prost rejects. A rejected request has changed nothing, so it can run again.
+        let is_undecodable = matches!(&result, Err(Failure::Rejected(why)) if *why == undecodable());
+        if is_undecodable && let Some(readable) = request.with_known_fields() {
             result = self.execute(at, raw_entry.as_deref(), readable, caller);
         }
+
         if let Err(Failure::Rejected(why)) = &result {
-            divergence::report(self.membership.members(), self.alarms.active(), at.index, &request, why);
-            if why.code == Code::Internal {
-                tracing::error!(index = at.index, term = at.term, error = %why.message, "entry was not understood");
-            }
+            self.log_rejection(at, &request, why);
         }
         fault!(Mutant::RefusalKeepsIndex, result.iter().for_each(|_| self.advance(at)));
         Ok((request, result))
@@ -213,22 +238,38 @@ impl StateMachine {
         entry: &Bytes,
         caller: Caller,
     ) -> Result<Option<SimpleResponse>, engine::Error> {
+        // The checks only read. The general path handles active alarms and reports all rejections.
         if !self.alarms.active().all().is_empty() {
             return Ok(None);
         }
         let Some(write) = SimpleWrite::decode(entry) else { return Ok(None) };
-        if self.auth.is_on() && !self.is_permitted(entry, &write)? {
+        if self.auth.is_enabled() && !self.is_permitted(entry, &write)? {
             return Ok(None);
         }
-        let host = (caller != Caller::None).then_some(&*self.host);
-        let Some(write) = CheckedWrite::of(&self.store, &write, host)? else { return Ok(None) };
+        let host = caller.is_waiting().then_some(&*self.host);
+        let Some(write) = CheckedWrite::check(&self.store, &write, host)? else { return Ok(None) };
+
+        // From here on, only a storage error can stop the write.
         self.advance(at);
         fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
         let kind = write.response_kind();
         let revision = write.execute(&mut self.store, &mut self.executed)?;
+
         let ResponseHeader { cluster_id, member_id, raft_term, .. } = self.header;
         let header = grpc::header::Header { cluster_id, member_id, revision, raft_term };
         Ok(Some(SimpleResponse { header, kind }))
+    }
+
+    /// Moves the applied index. An empty entry needs nothing else.
+    #[inline]
+    pub fn advance(&mut self, at: Position) {
+        self.store.set_applied(Applied { index: at.index, term: at.term });
+
+        // All entries of earlier terms are applied now, so the lessor knows their leases and lease checkpoints.
+        if self.promotion_term == Some(at.term) {
+            self.promotion_term = None;
+            self.lessor.promote(at.term);
+        }
     }
 
     /// Takes the result of [`prepare_writes`](super::prepare_writes) for the next entries.
@@ -261,11 +302,15 @@ impl StateMachine {
     /// The leader or the term has changed.
     pub fn leadership_changed(&mut self, leadership: Leadership) {
         self.header.raft_term = leadership.term;
-        if !leadership.is_leader || leadership != self.leadership {
-            // Also between two of its own terms: another leader may have renewed leases in between.
+
+        // The lessor is also demoted between two terms of this member: another leader may have renewed leases in
+        // between.
+        let continues_as_leader = leadership.is_leader && leadership == self.leadership;
+        if !continues_as_leader {
             self.lessor.demote();
-            self.promotion = leadership.is_leader.then_some(leadership.term);
+            self.promotion_term = leadership.is_leader.then_some(leadership.term);
         }
+
         self.leadership = leadership;
         self.had_leader |= leadership.leader != 0;
     }
@@ -285,11 +330,16 @@ impl StateMachine {
     /// Like [`StateMachine::publish_batch`], but any thread may read the changes later, if it needs them.
     #[doc(hidden)]
     pub fn publish_deferred(&mut self) -> Result<(Published, Option<DeferredChanges>), engine::Error> {
-        let permissions_revoked = self.publish() | std::mem::take(&mut self.permissions_revoked);
+        let revoked_now = self.publish_policy_and_store();
+        let revoked_earlier = std::mem::take(&mut self.permissions_revoked);
         self.store.batch_ended();
         self.membership.publish(&self.store)?;
+
         let executed = std::mem::take(&mut self.executed);
-        Ok((Published { permissions_revoked, executed }, self.store.take_changes()))
+        let published = Published { permissions_revoked: revoked_now || revoked_earlier, executed };
+        // The changes are read from the published view, so they are taken after the store is published.
+        let changes = self.store.take_changes();
+        Ok((published, changes))
     }
 
     /// One iteration of maintenance, between two batches. `wants_checkpoint` may request one before it is due.
@@ -300,8 +350,8 @@ impl StateMachine {
         self.sizes.set(&self.store);
         let wants_checkpoint = wants_checkpoint(&self.store);
         if self.store.is_checkpointed() {
-            // It may still hold the allocation of a large response.
-            self.buffer = BytesMut::with_capacity(ARENA_CHUNK);
+            // The arena may still hold the allocation of a large response.
+            self.response_arena = BytesMut::with_capacity(ARENA_CHUNK_BYTES);
         }
         self.maintainer.turn(&mut self.store, &self.sizes, wants_checkpoint)
     }
@@ -311,7 +361,7 @@ impl StateMachine {
         self.maintainer.compact_while_waiting(&mut self.store)
     }
 
-    /// Has the worker take the page faults of the next changes.
+    /// Lets a maintenance thread take the page faults that the next changes would cause.
     pub(crate) fn populate_memory(&mut self) {
         self.maintainer.populate_memory(&mut self.store);
     }
@@ -324,7 +374,7 @@ impl StateMachine {
     /// The response to a compaction, with gRPC's prefix.
     pub fn compaction_response(&mut self) -> Bytes {
         let header = ResponseHeader { revision: self.store.revision(), ..self.header };
-        framing::encode(&CompactionResponse { header: Some(header) }, &mut self.buffer)
+        framing::encode(&CompactionResponse { header: Some(header) }, &mut self.response_arena)
     }
 
     /// The published state.
@@ -332,15 +382,7 @@ impl StateMachine {
         self.store.reader().view()
     }
 
-    /// Replaces the state with a snapshot of the leader.
-    pub fn install_snapshot(&mut self, snapshot: Snapshot<Received>) -> Result<(), InstallError> {
-        let installation = Installation::begin(&self.store, snapshot.at);
-        self.replace_state(snapshot)?;
-        installation.end(self.store.revision());
-        Ok(())
-    }
-
-    /// Writes a last checkpoint. Call it after the driver has stopped without an error.
+    /// Writes a last checkpoint. Call it after the last batch, unless apply has stopped with an error.
     pub fn checkpoint_before_stop(&mut self) -> Result<(), maintenance::Error> {
         self.maintainer.checkpoint_before_stop(&mut self.store)
     }
@@ -364,10 +406,19 @@ impl StateMachine {
     /// stay equal. A leader sends such an entry to each member whose log ends before it, however old it is.
     #[cold]
     fn skip_v2_write(&mut self, index: u64) -> Proposal {
-        if !std::mem::replace(&mut self.has_skipped_v2_write, true) {
+        if !self.has_skipped_v2_write {
+            self.has_skipped_v2_write = true;
             tracing::warn!(index, "skipping writes of the v2 API; their keys remain only on etcd members");
         }
         Proposal { operation: Operation::Range, body: Bytes::new() }
+    }
+
+    /// Logs an error if other members may have applied a request that this member has rejected.
+    fn log_rejection(&self, at: Position, request: &Proposal, why: &Status) {
+        divergence::report(self.membership.members(), self.alarms.active(), at.index, request, why);
+        if why.code == Code::Internal {
+            tracing::error!(index = at.index, term = at.term, error = %why.message, "entry was not understood");
+        }
     }
 
     /// False for a transaction, whose permissions only the general path checks.
@@ -381,178 +432,11 @@ impl StateMachine {
         }
     }
 
-    /// `raw_entry` is the entry with its header, if authentication is enabled.
-    fn execute(
-        &mut self,
-        at: Position,
-        raw_entry: Option<&[u8]>,
-        proposal: Proposal,
-        caller: Caller,
-    ) -> Result<ApplyResult, Failure> {
-        self.alarms.admit(&proposal)?;
-        let has_caller = caller != Caller::None;
-        let mut writer = ResponseWriter { buffer: &mut self.buffer, header: self.header, has_caller };
-        let body = proposal.body;
-        match proposal.operation {
-            Operation::Put => {
-                let request = decode::<PutRequest>(body)?;
-                self.auth.authorize(raw_entry, Access::Put(&request), self.store.contents())?;
-                let mut counted = Operations::default();
-                let checked = put::check(self.store.contents(), &request, &mut counted);
-                if checked.is_err() {
-                    self.executed.add(counted);
-                }
-                checked?;
-                let mut write = self.store.begin();
-                let header = writer.header;
-                let response =
-                    writer.build(|out| put::execute(&mut write, &request, header, &mut counted, out))?;
-                write.finish()?;
-                self.executed.add(counted);
-                Ok(response)
-            }
-            Operation::DeleteRange => {
-                let request = decode::<DeleteRangeRequest>(body)?;
-                self.auth.authorize(raw_entry, Access::DeleteRange(&request), self.store.contents())?;
-                let mut write = self.store.begin();
-                let header = writer.header;
-                let mut counted = Operations::default();
-                let response =
-                    writer.build(|out| delete::execute(&mut write, &request, header, &mut counted, out))?;
-                write.finish()?;
-                self.executed.add(counted);
-                Ok(response)
-            }
-            Operation::Txn => {
-                let request = Txn::decode_committed(body).map_err(|_| undecodable())?;
-                self.auth.authorize(raw_entry, Access::Txn(&request), self.store.contents())?;
-                let write = self.store.begin();
-                txn::execute(write, &request, &mut writer, &*self.host, &mut self.executed)
-            }
-            Operation::Compaction => {
-                // As for alarms and lease grants, permissions are not rechecked: etcd does not recheck them, and all
-                // members must agree.
-                self.compact(&decode(body)?, has_caller)
-            }
-            Operation::LeaseGrant => {
-                let request = decode::<Grant>(body)?;
-                lease::grant(&mut self.store, &self.lessor, &*self.host, &request, &mut writer)
-            }
-            Operation::LeaseRevoke => {
-                let request = decode::<LeaseRevokeRequest>(body)?;
-                self.auth.authorize(raw_entry, Access::Attached(request.id), self.store.contents())?;
-                self.revoke(request.id)?;
-                let header = Some(ResponseHeader { revision: self.store.revision(), ..self.header });
-                let mut writer = ResponseWriter { buffer: &mut self.buffer, header: self.header, has_caller };
-                Ok(writer.message(&LeaseRevokeResponse { header }))
-            }
-            Operation::LeaseExpire => {
-                let expired = decode::<ExpiredLease>(body)?;
-                // Ignore an expiry that the leader of an earlier term detected: its successor may have renewed the
-                // lease.
-                if expired.term == at.term {
-                    self.revoke(expired.id)?;
-                }
-                Ok(ApplyResult::Done(None))
-            }
-            Operation::Alarm => {
-                self.alarms.execute(&mut self.store, &decode::<AlarmRequest>(body)?, &mut writer)
-            }
-            operation if is_auth_operation(operation) => {
-                let is_new = self.had_leader;
-                let password = if let Caller::Login { password } = caller { Some(password) } else { None };
-                let entry = Entry { index: at.index, raw_entry, operation, body, password, is_new };
-                self.auth.execute(&mut self.store, entry, &mut writer)
-            }
-            Operation::LeaseCheckpoint => {
-                lease::checkpoint(&mut self.store, &self.lessor, &decode(body)?)?;
-                Ok(ApplyResult::Done(None))
-            }
-            Operation::Range | Operation::DowngradeVersionTest => Ok(ApplyResult::Done(None)),
-            operation => {
-                self.membership.execute(&mut self.store, operation, body).map(|()| ApplyResult::Done(None))
-            }
-        }
-    }
-
     /// Publishes the policy before the store, so that a reader who sees a write also sees its policy. Returns true if a
     /// permission may have been revoked.
-    fn publish(&mut self) -> bool {
+    fn publish_policy_and_store(&mut self) -> bool {
         let permissions_revoked = self.auth.publish();
         self.store.publish();
         permissions_revoked
-    }
-
-    fn revoke(&mut self, id: i64) -> Result<(), Failure> {
-        let mut counted = Operations::default();
-        lease::revoke(&mut self.store, &self.lessor, id, &mut counted)?;
-        self.executed.add(counted);
-        self.host.lease_revoked();
-        Ok(())
-    }
-
-    fn compact(&mut self, request: &CompactionRequest, has_caller: bool) -> Result<ApplyResult, Failure> {
-        let revision = request.revision;
-        let allowed = self.store.compact_revision() < revision && revision <= self.store.revision();
-        if allowed && request.physical && has_caller {
-            self.maintainer.prioritize_compaction();
-        }
-        if allowed && let Some(hashes) = self.hashes.clone() {
-            // The hash covers the history before the compaction, including earlier requests of this batch. It is safe
-            // to publish those before their responses are sent.
-            self.permissions_revoked |= self.publish();
-            self.maintainer.hash(self.store.reader(), revision, hashes);
-        }
-        self.store.compact(revision).map_err(|error| match error {
-            CompactError::Compacted => grpc::COMPACTED,
-            CompactError::Future => grpc::FUTURE_REV,
-        })?;
-        // etcd reads an arbitrary key to learn the revision.
-        self.executed.add(Operations { ranges: 1, ..Operations::default() });
-        if request.physical && has_caller {
-            return Ok(ApplyResult::AfterCompaction);
-        }
-        Ok(ApplyResult::Done(has_caller.then(|| self.compaction_response())))
-    }
-
-    /// Loads leases, members, alarms and the policy from the snapshot before it publishes any of the new state.
-    fn replace_state(&mut self, snapshot: Snapshot<Received>) -> Result<(), InstallError> {
-        let Snapshot { at, conf_state, state: Received { mut store, keep } } = snapshot;
-        let place = |store: &Store| (store.applied().index, store.revision());
-        let own = place(&self.store);
-        let received = place(&store);
-        if received.0 > at.index || at.index <= own.0 || received.1 < own.1 {
-            return Err(InstallError::Stale { at: at.index, own, received });
-        }
-        store.set_applied(Applied { index: at.index, term: at.term });
-        cluster::store_conf_state(&mut store, &conf_state)?;
-        let leases = lease::stored(&store, &self.lessor)?;
-        let membership = Membership::load(store.contents())?;
-        let witness = Witness::load(store.contents())?;
-        let active = ActiveAlarms::load(store.contents())?;
-        let policy = AuthPolicy::load(store.contents())?;
-        keep().map_err(InstallError::NotPersisted)?;
-        store.publish();
-        fault!(Mutant::AuthStaleAfterSnapshot, let policy = AuthPolicy::clone(&self.auth.policy));
-        self.auth.replace(policy);
-        self.auth.publish();
-        self.store.install(store);
-        self.lessor.replace(leases);
-        self.membership.replace(membership, witness);
-        self.alarms.replace(active);
-        self.hashes.iter().for_each(|hashes| hashes.forget());
-        self.sizes.set(&self.store);
-        self.header.raft_term = self.header.raft_term.max(at.term);
-        Ok(())
-    }
-
-    /// Moves the applied index. An empty entry needs nothing else.
-    #[inline]
-    pub fn advance(&mut self, at: Position) {
-        self.store.set_applied(Applied { index: at.index, term: at.term });
-        if self.promotion == Some(at.term) {
-            self.promotion = None;
-            self.lessor.promote(at.term);
-        }
     }
 }

@@ -12,26 +12,28 @@ use crate::cluster::{self, Effect, LearnerLimits, Members, Membership, Witness};
 use crate::events;
 use crate::kv::{Failure, Operation};
 
-/// More than the lost members can have written without this one.
+/// The revisions that a forced member skips: more than the lost members can have written without it.
 const FORCED_REVISIONS: i64 = 1_000_000_000;
 
 /// Changes the membership in the store, and publishes it at the end of a batch.
 pub(super) struct MembershipApplier {
-    pub(super) shared: Members,
+    /// The copy that all threads read.
+    members: Members,
     pub(super) learner_limits: LearnerLimits,
+    /// The store may have a newer membership than `members`.
     changed: bool,
 }
 
 impl MembershipApplier {
-    pub(super) fn new(store: &Store, shared: Members) -> Result<MembershipApplier, engine::Error> {
-        shared.set_witness(Witness::load(store.contents())?);
-        shared.set(Membership::load(store.contents())?);
-        let learner_limits = LearnerLimits::new(shared.options().max_learners);
-        Ok(MembershipApplier { shared, learner_limits, changed: false })
+    pub(super) fn new(store: &Store, members: Members) -> Result<MembershipApplier, engine::Error> {
+        members.set_witness(Witness::load(store.contents())?);
+        members.set(Membership::load(store.contents())?);
+        let learner_limits = LearnerLimits::new(members.options().max_learners);
+        Ok(MembershipApplier { members, learner_limits, changed: false })
     }
 
     pub(super) fn members(&self) -> &Members {
-        &self.shared
+        &self.members
     }
 
     /// Applies a version, attribute or downgrade request.
@@ -44,7 +46,8 @@ impl MembershipApplier {
         self.changed = true;
         match operation {
             Operation::ClusterVersionSet => {
-                cluster::store_version(store, &decode::<ClusterVersionSetRequest>(body)?.ver)?;
+                let request = decode::<ClusterVersionSetRequest>(body)?;
+                cluster::store_version(store, &request.ver)?;
             }
             Operation::ClusterMemberAttrSet => {
                 let request = decode::<ClusterMemberAttrSetRequest>(body)?;
@@ -53,7 +56,8 @@ impl MembershipApplier {
             }
             Operation::DowngradeInfoSet => {
                 let request = decode::<DowngradeInfoSetRequest>(body)?;
-                cluster::store_downgrade(store, request.enabled.then_some(request.ver))?;
+                let target = request.enabled.then_some(request.ver);
+                cluster::store_downgrade(store, target)?;
             }
             _ => return Err(undecodable().into()),
         }
@@ -64,6 +68,8 @@ impl MembershipApplier {
         Ok(self.validate(store, change)?.is_ok())
     }
 
+    /// The inner result is the verdict on the change. It reads the store, because `members` lacks the changes of the
+    /// current batch.
     fn validate(
         &self,
         store: &Store,
@@ -71,12 +77,8 @@ impl MembershipApplier {
     ) -> Result<Result<Effect, Status>, engine::Error> {
         let membership = Membership::load(store.contents())?;
         let witness = Witness::load(store.contents())?;
-        Ok(cluster::validate_with_witness(
-            &membership,
-            witness.as_ref(),
-            change,
-            self.learner_limits.of(change),
-        ))
+        let max_learners = self.learner_limits.of(change);
+        Ok(cluster::validate_with_witness(&membership, witness.as_ref(), change, max_learners))
     }
 
     /// Applies a membership change. `conf_state` is raft's state after the change, even if the change is invalid.
@@ -87,41 +89,55 @@ impl MembershipApplier {
         conf_state: &[u8],
     ) -> Result<(), Failure> {
         cluster::store_conf_state(store, conf_state)?;
-        // A full disk must not stop apply, which frees space.
+
+        // The limit is recorded before the result is visible, so that a replay has the same result. A failure is only
+        // logged: a full disk must not stop apply, which frees space.
         if let Err(error) = self.learner_limits.record(change) {
             tracing::warn!(%error, "failed to record --max-learners; do not change it before the next checkpoint");
         }
-        // Also if the change is invalid, because a learner has no witness, or an uncommitted entry has removed it.
+
+        // A forced removal of the witness skips revisions even if the change is invalid. It is invalid if the member
+        // was a learner without a witness, or if an uncommitted entry has removed the witness already.
         if is_witness(change.member_id) && change.context == FORCED_REMOVAL {
             skip_lost_revisions(store)?;
         }
-        let effect = self.validate(store, change)??;
+
+        let verdict = self.validate(store, change)?;
+        let effect = verdict?;
         self.changed = true;
-        Ok(cluster::store_change(store, &effect)?)
+        cluster::store_change(store, &effect)?;
+        Ok(())
     }
 
+    /// Publishes the stored membership, if the batch may have changed it.
     pub(super) fn publish(&mut self, store: &Store) -> Result<(), engine::Error> {
-        if std::mem::take(&mut self.changed) {
-            self.replace(Membership::load(store.contents())?, Witness::load(store.contents())?);
+        if !self.changed {
+            return Ok(());
         }
+        self.changed = false;
+        let membership = Membership::load(store.contents())?;
+        let witness = Witness::load(store.contents())?;
+        self.replace(membership, witness);
         Ok(())
     }
 
     pub(super) fn replace(&self, membership: Membership, witness: Option<Witness>) {
         assert!(!self.changed, "a membership is replaced between two batches");
-        log_differences(&self.shared.get(), &membership, &self.shared.options().version);
-        match (self.shared.witness().as_deref(), &witness) {
+        log_differences(&self.members.get(), &membership, &self.members.options().version);
+        match (self.members.witness().as_deref(), &witness) {
             (before, Some(new)) if before != Some(new) => tracing::info!(url = new.url, "added witness"),
             (Some(old), None) => tracing::info!(url = old.url, "removed witness"),
             _ => {}
         }
-        self.shared.set_witness(witness);
-        self.shared.set(membership);
+
+        // `set` notifies the observers, which must find the new witness.
+        self.members.set_witness(witness);
+        self.members.set(membership);
     }
 }
 
-/// Clients may have seen later revisions on the lost member. Those are never used again, and their watches are canceled.
-/// Only the forced member applies this entry, before it has a watcher: a new member starts from a snapshot.
+/// Clients may have seen later revisions on the lost member. Those are never used again, and their watches are
+/// canceled. Only the forced member applies this entry, before it has a watcher: a new member starts from a snapshot.
 fn skip_lost_revisions(store: &mut Store) -> Result<(), engine::Error> {
     let last_revision = store.revision();
     let revision = last_revision.saturating_add(FORCED_REVISIONS);

@@ -21,15 +21,16 @@
 //!   apply(txn b)          ─┤ to the batch, advance the applied index
 //!   ...                   ─┘
 //!   publish_batch   ── 1. publish the store        reads now see the batch
-//!                      2. post events to the hub   each loop receives them before step 3
-//!                      3. send the responses       so a client can read its own write, and no progress
+//!                      2. pass on the changes      the caller gives them to the watchers
+//!   the caller      ── 3. sends the responses      last, so that a client can read its own write, and no progress
 //!                                                  notification is ahead of an event
 //!   run_maintenance ── one slice between batches (`crate::maintenance`)
 //! ```
 //!
 //! Most entries are simple writes (`kv/simple_write.rs`). They are applied from slices of the entry, and their
 //! responses are encoded in step 3. Another thread may have looked up their keys before (`prepare_writes`); the engine
-//! validates these hints, so no result depends on them.
+//! validates these cached positions, so no result depends on them. All other entries take the general path, which
+//! starts in `machine/execute.rs`.
 //!
 //! # Crash safety
 //!

@@ -1,9 +1,8 @@
-//! Put.
+//! Applies a put on the general path, alone or within a transaction.
 
 use api::etcdserverpb::{PutRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::{Contents, SystemBucket, Write};
-use grpc::Status;
 
 use crate::kv::{Failure, append_record};
 use crate::metrics::Operations;
@@ -22,15 +21,23 @@ pub(super) fn check(
     if request.lease != 0 && !lease_exists(contents, request.lease)? {
         return Err(grpc::LEASE_NOT_FOUND.into());
     }
-    counted.ranges += u64::from(needs_previous(request));
-    if (request.ignore_value || request.ignore_lease) && contents.get(&request.key, 0)?.is_none() {
+    if needs_previous(request) {
+        counted.ranges += 1;
+    }
+    if keeps_previous(request) && contents.get(&request.key, 0)?.is_none() {
         return Err(grpc::KEY_NOT_FOUND.into());
     }
     Ok(())
 }
 
+/// Whether the put keeps the key's value or lease, so that the key must exist.
+pub(super) fn keeps_previous(request: &PutRequest) -> bool {
+    request.ignore_value || request.ignore_lease
+}
+
+/// Whether the put reads the record that it replaces.
 pub(super) fn needs_previous(request: &PutRequest) -> bool {
-    request.ignore_value || request.ignore_lease || request.prev_kv
+    keeps_previous(request) || request.prev_kv
 }
 
 pub(super) fn lease_exists(contents: Contents<'_>, id: i64) -> Result<bool, engine::Error> {
@@ -45,39 +52,38 @@ pub(super) fn execute(
     counted: &mut Operations,
     mut out: Option<&mut BytesMut>,
 ) -> Result<(), Failure> {
+    // All changes of one request get the same revision, so the header is known before the write.
     let header = ResponseHeader { revision: write.start_revision() + 1, ..header };
     if let Some(out) = out.as_deref_mut() {
         wire::message(out, HEADER, &header);
     }
-    let mut kept = None;
+
+    let mut kept_value = None;
     let mut lease = request.lease;
     if needs_previous(request) {
         match write.view_current().get(&request.key, 0)? {
-            Some(prev) => {
+            Some(previous) => {
                 if request.ignore_value {
-                    kept = Some(prev.copy_value()?);
+                    kept_value = Some(previous.copy_value()?);
                 }
                 if request.ignore_lease {
-                    lease = prev.head.lease;
+                    lease = previous.head.lease;
                 }
-                if let (true, Some(out)) = (request.prev_kv, out) {
-                    append_record(out, PREV_KV, prev.read_record(&mut Vec::new())?);
+                if request.prev_kv
+                    && let Some(out) = out
+                {
+                    append_record(out, PREV_KV, previous.read_record(&mut Vec::new())?);
                 }
             }
             // Only reached when an earlier operation of the same transaction deleted the key.
-            None if request.ignore_value || request.ignore_lease => {
-                return Err(deleted_by_earlier_op().into());
-            }
+            None if keeps_previous(request) => return Err(grpc::KEY_NOT_FOUND.into()),
             None => {}
         }
     }
-    let value = kept.as_deref().unwrap_or(&request.value);
+
+    let value = kept_value.as_deref().unwrap_or(&request.value);
     counted.puts += 1;
     counted.put_bytes += (request.key.len() + value.len()) as u64;
     write.put(&request.key, value, lease)?;
     Ok(())
-}
-
-fn deleted_by_earlier_op() -> Status {
-    grpc::KEY_NOT_FOUND
 }

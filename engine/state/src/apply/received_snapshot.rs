@@ -6,7 +6,7 @@ use engine::Store;
 
 /// A store that is durable under a temporary name, which a restart ignores. Dropping it removes the file.
 pub struct Received {
-    /// Has the snapshot's applied index and membership.
+    /// The received database, with the snapshot's applied index and membership.
     pub store: Store,
     /// Makes it the member's database, in one durable step.
     pub keep: Box<dyn FnOnce() -> io::Result<()> + Send>,

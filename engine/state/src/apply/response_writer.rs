@@ -4,6 +4,7 @@ use api::etcdserverpb::ResponseHeader;
 use bytes::{Bytes, BytesMut};
 use grpc::{Status, framing};
 
+use super::Caller;
 use crate::kv::Failure;
 
 /// The result of applying a request.
@@ -16,21 +17,30 @@ pub enum ApplyResult {
     TooLarge(Status),
 }
 
+/// Encodes the response to one request, but only if a local caller waits for it.
 pub(super) struct ResponseWriter<'m> {
-    /// The arena for responses.
-    pub(super) buffer: &'m mut BytesMut,
+    arena: &'m mut BytesMut,
     /// The ids and the term for every header.
-    pub(super) header: ResponseHeader,
-    pub(super) has_caller: bool,
+    header: ResponseHeader,
+    has_caller: bool,
 }
 
-impl ResponseWriter<'_> {
+impl<'m> ResponseWriter<'m> {
+    pub(super) fn new(arena: &'m mut BytesMut, header: ResponseHeader, caller: Caller) -> ResponseWriter<'m> {
+        ResponseWriter { arena, header, has_caller: caller.is_waiting() }
+    }
+
+    pub(super) fn has_caller(&self) -> bool {
+        self.has_caller
+    }
+
     pub(super) fn header(&self, revision: i64) -> ResponseHeader {
         ResponseHeader { revision, ..self.header }
     }
 
     pub(super) fn message(&mut self, message: &impl prost::Message) -> ApplyResult {
-        ApplyResult::Done(self.has_caller.then(|| framing::encode(message, self.buffer)))
+        let response = self.has_caller.then(|| framing::encode(message, self.arena));
+        ApplyResult::Done(response)
     }
 
     /// Runs `body` and frames the message that it appends. `body` gets no buffer if no caller waits.
@@ -42,9 +52,10 @@ impl ResponseWriter<'_> {
             body(None)?;
             return Ok(ApplyResult::Done(None));
         }
-        framing::begin(self.buffer);
-        body(Some(self.buffer))?;
-        Ok(ApplyResult::Done(Some(framing::finish(self.buffer, 0))))
+        framing::begin(self.arena);
+        body(Some(self.arena))?;
+        let response = framing::finish(self.arena, 0);
+        Ok(ApplyResult::Done(Some(response)))
     }
 }
 

@@ -9,8 +9,14 @@ use super::txn::RESPONSE_PUT;
 use crate::kv::{Operation, RESPONSES, SUCCEEDED};
 use crate::wire;
 
-/// The size of a put's response within that of a transaction: three messages around a revision.
-pub(super) const MAX_PUT_RESPONSE_BYTES: usize = 3 * 2 + 1 + 10;
+/// A field's key and the length of a short message take one byte each.
+const KEY_AND_LENGTH_BYTES: u8 = 2;
+/// A field's key, and the longest varint.
+const MAX_REVISION_BYTES: usize = 1 + 10;
+
+/// The size of a put's response within that of a transaction: a revision, inside a `ResponseHeader`, a `PutResponse`
+/// and a `ResponseOp`.
+pub(super) const MAX_PUT_RESPONSE_BYTES: usize = 3 * KEY_AND_LENGTH_BYTES as usize + MAX_REVISION_BYTES;
 
 /// The result of [`StateMachine::apply_simple`](super::StateMachine::apply_simple).
 #[doc(hidden)]
@@ -39,7 +45,10 @@ impl SimpleResponse {
     /// The header, if the message has no other field.
     #[inline]
     pub fn only_header(&self) -> Option<Header> {
-        matches!(self.kind, ResponseKind::Put).then_some(self.header)
+        match self.kind {
+            ResponseKind::Put => Some(self.header),
+            ResponseKind::Txn { .. } => None,
+        }
     }
 
     /// The message with gRPC's prefix.
@@ -48,15 +57,26 @@ impl SimpleResponse {
         arena.extend_from_slice(&self.header.encode());
         if let ResponseKind::Txn { succeeded, puts } = self.kind {
             wire::bool(arena, SUCCEEDED, succeeded);
-            let put = Header { revision: self.header.revision, ..Header::default() }.encode();
-            let key = |field: u32| (field << 3 | WireType::LengthDelimited as u32) as u8;
-            let length = put.len() as u8;
-            let envelope = [key(RESPONSES), length + 2, key(RESPONSE_PUT), length];
-            for _ in 0..puts {
-                arena.extend_from_slice(&envelope);
-                arena.extend_from_slice(&put);
-            }
+            append_put_responses(arena, self.header.revision, puts);
         }
         framing::finish(arena, 0)
     }
+}
+
+/// Appends the `ResponseOp` of each put of a transaction. They are all the same, because each has only the revision.
+#[inline]
+fn append_put_responses(arena: &mut BytesMut, revision: i64, puts: usize) {
+    let put_response = Header { revision, ..Header::default() }.encode();
+    let put_length = put_response.len() as u8;
+    let op_length = put_length + KEY_AND_LENGTH_BYTES;
+    let envelope = [message_key(RESPONSES), op_length, message_key(RESPONSE_PUT), put_length];
+    for _ in 0..puts {
+        arena.extend_from_slice(&envelope);
+        arena.extend_from_slice(&put_response);
+    }
+}
+
+/// The key of a message field with a number below 16.
+const fn message_key(field: u32) -> u8 {
+    (field << 3 | WireType::LengthDelimited as u32) as u8
 }

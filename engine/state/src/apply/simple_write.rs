@@ -31,6 +31,7 @@ pub(super) enum CheckedWrite<'e> {
     Txn {
         branch: Branch<'e>,
         succeeded: bool,
+        /// How many compares were evaluated.
         compared: u64,
     },
 }
@@ -38,31 +39,37 @@ pub(super) enum CheckedWrite<'e> {
 impl<'e> CheckedWrite<'e> {
     /// `host` is given if a caller waits for the response. `None`: the general path must apply the write.
     #[inline]
-    pub(super) fn of(
+    pub(super) fn check(
         store: &Store,
         write: &SimpleWrite<'e>,
         host: Option<&dyn Host>,
     ) -> Result<Option<CheckedWrite<'e>>, Error> {
         match write {
-            SimpleWrite::Put(put) => Ok(has_valid_lease(store, put)?.then_some(CheckedWrite::Put(*put))),
-            SimpleWrite::Txn(txn) => CheckedWrite::of_txn(store, txn, host),
+            SimpleWrite::Put(put) => {
+                let is_valid = has_valid_lease(store, put)?;
+                Ok(is_valid.then_some(CheckedWrite::Put(*put)))
+            }
+            SimpleWrite::Txn(txn) => CheckedWrite::check_txn(store, txn, host),
         }
     }
 
-    fn of_txn(
+    fn check_txn(
         store: &Store,
         txn: &SimpleTxn<'e>,
         host: Option<&dyn Host>,
     ) -> Result<Option<CheckedWrite<'e>>, Error> {
+        // An update searches for its key once: the compare reads the key, and the put reuses its position.
         if let Some((compare, put)) = &txn.update
             && let Some(found) = store.find_key(put.key)?
         {
             let head = found.head();
             fault!(ApplyFault::ComparesPublishedView, let head = published_head(store, compare.key)?);
             if compare.succeeds(head) {
-                return Ok(has_valid_lease(store, put)?.then_some(CheckedWrite::Update(found, *put)));
+                let is_valid = has_valid_lease(store, put)?;
+                return Ok(is_valid.then_some(CheckedWrite::Update(found, *put)));
             }
         }
+
         let mut succeeded = true;
         let mut compared = 0;
         for compare in txn.compares() {
@@ -75,22 +82,20 @@ impl<'e> CheckedWrite<'e> {
             }
         }
         let branch = if succeeded { txn.success } else { txn.failure };
-        if branch.has_range || host.is_some_and(|host| !has_simple_response(&branch, host)) {
+
+        let needs_general_path =
+            branch.has_range || host.is_some_and(|host| !has_simple_response(&branch, host));
+        if needs_general_path {
             return Ok(None);
         }
-        if branch.has_lease {
-            for op in branch.operations() {
-                if let SimpleOp::Put(put) = op
-                    && !has_valid_lease(store, &put)?
-                {
-                    return Ok(None);
-                }
-            }
+        if branch.has_lease && !has_valid_leases(store, &branch)? {
+            return Ok(None);
         }
         Ok(Some(CheckedWrite::Txn { branch, succeeded, compared }))
     }
 
-    /// Returns the revision for the response.
+    /// Writes, and returns the revision for the response. As in `txn.rs`, the metrics count the compares as a store
+    /// transaction of their own.
     #[inline]
     pub(super) fn execute(self, store: &mut Store, executed: &mut Executed) -> Result<i64, Error> {
         let mut write = store.begin();
@@ -117,7 +122,9 @@ impl<'e> CheckedWrite<'e> {
             }
         }
         executed.add(counted);
-        Ok(write.finish()?.revision)
+
+        let revision = write.finish()?.revision;
+        Ok(revision)
     }
 
     #[inline]
@@ -133,7 +140,8 @@ impl<'e> CheckedWrite<'e> {
 #[inline]
 fn execute_put(write: &mut Write<'_>, put: &SimplePut<'_>, counted: &mut Operations) -> Result<(), Error> {
     count_put(put, counted);
-    write.put(put.key, put.value, put.lease).map(drop)
+    write.put(put.key, put.value, put.lease)?;
+    Ok(())
 }
 
 #[inline]
@@ -148,12 +156,33 @@ fn has_valid_lease(store: &Store, put: &SimplePut<'_>) -> Result<bool, Error> {
     Ok(put.lease == 0 || lease_exists(store.contents(), put.lease)?)
 }
 
-/// The limits on a response apply from its second operation on.
-fn has_simple_response(branch: &Branch<'_>, host: &dyn Host) -> bool {
-    let fits = || branch.puts * MAX_PUT_RESPONSE_BYTES <= host.response_limit().min(max_message_bytes());
-    !branch.has_delete && (branch.puts <= 1 || fits())
+#[inline]
+fn has_valid_leases(store: &Store, branch: &Branch<'_>) -> Result<bool, Error> {
+    for op in branch.operations() {
+        if let SimpleOp::Put(put) = op
+            && !has_valid_lease(store, &put)?
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
+/// Whether the branch's response has only revisions, and cannot exceed a limit.
+fn has_simple_response(branch: &Branch<'_>, host: &dyn Host) -> bool {
+    // The response to a deletion has the number of deleted keys.
+    if branch.has_delete {
+        return false;
+    }
+    // The general path checks the size before each operation, so a single one is never too large.
+    if branch.puts <= 1 {
+        return true;
+    }
+    let limit = host.response_limit().min(max_message_bytes());
+    branch.puts * MAX_PUT_RESPONSE_BYTES <= limit
+}
+
+/// Only a planted fault calls this.
 fn published_head(store: &Store, key: &[u8]) -> Result<Option<engine::Head>, Error> {
     let view = store.reader().view();
     let head = view.contents().get(key, 0)?.map(|item| item.head);

@@ -1,6 +1,6 @@
 //! Applies transactions that write.
 
-use api::etcdserverpb::{DeleteRangeRequest, ResponseHeader};
+use api::etcdserverpb::{DeleteRangeRequest, RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::{Contents, KeyRange, Write};
 use grpc::{Code, Status};
@@ -29,18 +29,23 @@ pub(super) fn execute(
     host: &dyn Host,
     executed: &mut Executed,
 ) -> Result<ApplyResult, Failure> {
+    // The compares and the checks see the state before the first operation.
     let start = write.view_current();
     let path = Path::of(start, txn)?;
-    let mut read_ops = Operations { ranges: path.compared, ..Operations::default() };
-    let checked = check(start, &path, &mut read_ops);
-    executed.add(read_ops);
-    fault!(Mutant::TxnFailsOnOneMember, let checked = if writer.has_caller { checked } else { Ok(()) });
+    let mut reads = Operations { ranges: path.compared, ..Operations::default() };
+    let checked = check(start, &path, &mut reads);
+    // The metrics also count the reads of a rejected transaction.
+    executed.add(reads);
+    fault!(Mutant::TxnFailsOnOneMember, let checked = if writer.has_caller() { checked } else { Ok(()) });
     checked?;
+
     let mut responses = Responses::default();
     let mut counted = Operations::default();
-    let too_large = run(&mut write, &path, host, &mut counted, writer.has_caller.then_some(&mut responses))?;
+    let wanted_responses = writer.has_caller().then_some(&mut responses);
+    let too_large = run(&mut write, &path, host, &mut counted, wanted_responses)?;
     executed.add(counted);
     let revision = write.finish()?.revision;
+
     if let Some(status) = too_large {
         return Ok(ApplyResult::TooLarge(status));
     }
@@ -57,32 +62,38 @@ pub(super) fn execute(
 
 /// Finds every error that the chosen branches could return, before the first write.
 fn check(start: Contents<'_>, path: &Path<'_>, counted: &mut Operations) -> Result<(), Failure> {
-    // An entry may have a put that keeps the value of a key which a delete without an upper end
-    // removes first. Reject it. (etcd panics in this case.)
-    let mut open_ended: Vec<&DeleteRangeRequest> = Vec::new();
+    // Validation lets a put follow a delete without an upper end (`kv/overlap.rs`). If that put keeps the value or the
+    // lease of a deleted key, the transaction is rejected. etcd panics in this case.
+    let mut open_ended_deletes: Vec<&DeleteRangeRequest> = Vec::new();
     for step in path.steps() {
         let Step::Run(op) = step else { continue };
         match op {
             Op::Range(range) => check_revision(start, range.revision)?,
             Op::Put(request) => {
                 put::check(start, request, counted)?;
-                let deleted = |delete: &&DeleteRangeRequest| {
-                    KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone()).contains(&request.key)
-                };
-                if (request.ignore_value || request.ignore_lease) && open_ended.iter().any(deleted) {
+                if put::keeps_previous(request) && is_deleted_by(&open_ended_deletes, &request.key) {
                     return Err(grpc::KEY_NOT_FOUND.into());
                 }
             }
-            Op::DeleteRange(delete) if delete.range_end[..] == b"\0"[..] => open_ended.push(delete),
+            Op::DeleteRange(delete) if delete.range_end[..] == b"\0"[..] => open_ended_deletes.push(delete),
             Op::DeleteRange(_) | Op::Txn(_) | Op::Unknown => {}
         }
     }
     Ok(())
 }
 
-/// Executes all steps. After the first write it must finish, so an oversized response is not a failure: it is returned
-/// as a status. The host's limit changes only that response, never the store. Its memory was reserved before the proposal,
-/// so the limit matters only if the response has outgrown that estimate.
+fn is_deleted_by(deletes: &[&DeleteRangeRequest], key: &[u8]) -> bool {
+    deletes.iter().any(|delete| {
+        let range = KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone());
+        range.contains(key)
+    })
+}
+
+/// Executes all steps, and collects their responses in `out` if a caller waits.
+///
+/// After the first write it must finish, so an oversized response is not a failure: it is returned as a status. The
+/// host's limit changes only that response, never the store. The response's memory was reserved before the proposal, so
+/// the limit matters only if the response has outgrown that estimate.
 fn run(
     write: &mut Write<'_>,
     path: &Path<'_>,
@@ -91,68 +102,94 @@ fn run(
     mut out: Option<&mut Responses>,
 ) -> Result<Option<Status>, Failure> {
     let limit = host.response_limit();
+    // The header of an operation's response has only a revision.
+    let header = ResponseHeader::default();
     let mut too_large = None;
-    let none = ResponseHeader::default();
+
     for step in path.steps() {
-        if out.as_ref().is_some_and(|out| out.len() > max_message_bytes()) {
-            too_large.get_or_insert_with(response_too_large);
-        } else if out.as_ref().is_some_and(|out| out.len() > limit) {
-            too_large.get_or_insert_with(|| host.response_too_large());
+        if too_large.is_none()
+            && let Some(out) = &out
+        {
+            too_large = size_error(out.len(), limit, host);
         }
+        // The remaining writes run without responses, as they do on every other member.
         if too_large.is_some() {
             out = None;
         }
-        let op = match step {
-            Step::Run(op) => op,
+
+        match step {
             Step::Begin { succeeded } => {
-                out.iter_mut().for_each(|out| out.begin(succeeded));
-                continue;
-            }
-            Step::End => {
-                out.iter_mut().for_each(|out| out.end());
-                continue;
-            }
-        };
-        match op {
-            // A range changes nothing, so only the member whose client waits runs it.
-            Op::Range(range) => {
-                if let Some(out) = out.as_deref_mut() {
-                    counted.ranges += 1;
-                    let contents = write.view_current();
-                    let header = ResponseHeader { revision: contents.revision(), ..none };
-                    let mut allowance = Allowance::new(limit, usize::MAX);
-                    let append =
-                        |out: &mut _| append_range_within(contents, range, &header, &mut allowance, out);
-                    match out.response(RESPONSE_RANGE, append) {
-                        Err(_) if allowance.is_exceeded() => too_large = Some(host.response_too_large()),
-                        // The range was validated, so only its size can be rejected.
-                        Err(Failure::Rejected(status)) => too_large = Some(status),
-                        other => other?,
-                    }
+                if let Some(out) = &mut out {
+                    out.begin(succeeded);
                 }
             }
-            Op::Put(request) => {
-                counted.ranges += u64::from(put::needs_previous(request));
-                let run = |out: Option<&mut BytesMut>| put::execute(write, request, none, counted, out);
-                response(out.as_deref_mut(), RESPONSE_PUT, run)?;
+            Step::End => {
+                if let Some(out) = &mut out {
+                    out.end();
+                }
             }
-            Op::DeleteRange(request) => {
-                let run = |out: Option<&mut BytesMut>| delete::execute(write, request, none, counted, out);
-                response(out.as_deref_mut(), RESPONSE_DELETE_RANGE, run)?;
+            // A range changes nothing, so only the member whose client waits runs it.
+            Step::Run(Op::Range(range)) => {
+                if let Some(out) = &mut out {
+                    counted.ranges += 1;
+                    too_large = run_range(write.view_current(), range, limit, host, out)?;
+                }
             }
-            Op::Txn(_) | Op::Unknown => {}
+            Step::Run(Op::Put(request)) => {
+                if put::needs_previous(request) {
+                    counted.ranges += 1;
+                }
+                let run = |out: Option<&mut BytesMut>| put::execute(write, request, header, counted, out);
+                with_response(out.as_deref_mut(), RESPONSE_PUT, run)?;
+            }
+            Step::Run(Op::DeleteRange(request)) => {
+                let run = |out: Option<&mut BytesMut>| delete::execute(write, request, header, counted, out);
+                with_response(out.as_deref_mut(), RESPONSE_DELETE_RANGE, run)?;
+            }
+            Step::Run(Op::Txn(_) | Op::Unknown) => {}
         }
     }
     Ok(too_large)
 }
 
-fn response_too_large() -> Status {
+/// Appends the response to a range. Returns a status if the responses become too large.
+fn run_range(
+    contents: Contents<'_>,
+    range: &RangeRequest,
+    limit: usize,
+    host: &dyn Host,
+    out: &mut Responses,
+) -> Result<Option<Status>, Failure> {
+    let header = ResponseHeader { revision: contents.revision(), ..ResponseHeader::default() };
+    let mut allowance = Allowance::new(limit, usize::MAX);
+    let append = |out: &mut _| append_range_within(contents, range, &header, &mut allowance, out);
+    match out.response(RESPONSE_RANGE, append) {
+        Ok(()) => Ok(None),
+        Err(_) if allowance.is_exceeded() => Ok(Some(host.response_too_large())),
+        // The range was validated, so only its size can be rejected.
+        Err(Failure::Rejected(status)) => Ok(Some(status)),
+        Err(failure @ Failure::Storage(_)) => Err(failure),
+    }
+}
+
+/// The error for responses of this size, if they exceed gRPC's maximum or the host's `limit`.
+fn size_error(bytes: usize, limit: usize, host: &dyn Host) -> Option<Status> {
+    if bytes > max_message_bytes() {
+        Some(message_too_large())
+    } else if bytes > limit {
+        Some(host.response_too_large())
+    } else {
+        None
+    }
+}
+
+fn message_too_large() -> Status {
     let text = format!("grpc: trying to send message larger than max ({})", max_message_bytes());
     Status::new(Code::ResourceExhausted, text)
 }
 
 /// Runs `body`, with a buffer for its response if a caller waits.
-fn response(
+fn with_response(
     out: Option<&mut Responses>,
     field: u32,
     body: impl FnOnce(Option<&mut BytesMut>) -> Result<(), Failure>,

@@ -13,6 +13,9 @@ use crate::wire;
 // Field of ResponseOp.
 const RESPONSE_TXN: u32 = 4;
 
+/// The size of a nested transaction's header: a key, and a length of zero.
+const EMPTY_HEADER_BYTES: usize = 2;
+
 #[derive(Default)]
 pub(super) struct Responses {
     bytes: BytesMut,
@@ -21,18 +24,27 @@ pub(super) struct Responses {
 
 /// The beginning or end of a nested transaction's responses.
 struct Mark {
-    at: usize,
-    kind: Kind,
+    /// The position in [`Responses::bytes`].
+    offset: usize,
+    kind: MarkKind,
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum MarkKind {
     Begin {
         succeeded: bool,
         /// The length of the `TxnResponse`; set by `measure`.
         length: usize,
     },
     End,
+}
+
+/// A nested transaction whose end `measure` has not reached.
+struct OpenTxn {
+    /// The index of the mark at its beginning.
+    begin: usize,
+    /// The length of its `TxnResponse` so far.
+    length: usize,
 }
 
 impl Responses {
@@ -52,21 +64,23 @@ impl Responses {
 
     /// Starts a nested transaction, which lasts until its `end`.
     pub(super) fn begin(&mut self, succeeded: bool) {
-        self.marks.push(Mark { at: self.bytes.len(), kind: Kind::Begin { succeeded, length: 0 } });
+        self.marks.push(Mark { offset: self.bytes.len(), kind: MarkKind::Begin { succeeded, length: 0 } });
     }
 
     pub(super) fn end(&mut self) {
-        self.marks.push(Mark { at: self.bytes.len(), kind: Kind::End });
+        self.marks.push(Mark { offset: self.bytes.len(), kind: MarkKind::End });
     }
 
     /// Appends the field `responses` of the outermost `TxnResponse`.
     pub(super) fn append_to(mut self, out: &mut BytesMut) {
         self.measure();
-        let mut done = 0;
+
+        let mut copied = 0;
         for mark in &self.marks {
-            out.extend_from_slice(&self.bytes[done..mark.at]);
-            done = mark.at;
-            if let Kind::Begin { succeeded, length } = mark.kind {
+            out.extend_from_slice(&self.bytes[copied..mark.offset]);
+            copied = mark.offset;
+            if let MarkKind::Begin { succeeded, length } = mark.kind {
+                // The `ResponseOp`, and the `TxnResponse` within it.
                 encode_key(RESPONSES, WireType::LengthDelimited, out);
                 encode_varint(wire::bytes_len(length) as u64, out);
                 encode_key(RESPONSE_TXN, WireType::LengthDelimited, out);
@@ -77,31 +91,35 @@ impl Responses {
                 wire::bool(out, SUCCEEDED, succeeded);
             }
         }
-        out.extend_from_slice(&self.bytes[done..]);
+        out.extend_from_slice(&self.bytes[copied..]);
     }
 
     /// Computes the length of every nested `TxnResponse`.
     fn measure(&mut self) {
-        let mut open: Vec<(usize, usize)> = Vec::new();
-        let mut done = 0;
-        for at in 0..self.marks.len() {
-            let mark = &self.marks[at];
-            if let Some((_, length)) = open.last_mut() {
-                *length += mark.at - done;
+        let mut open: Vec<OpenTxn> = Vec::new();
+        let mut measured = 0;
+        for index in 0..self.marks.len() {
+            let Mark { offset, kind } = self.marks[index];
+
+            // The responses since the previous mark belong to the innermost open transaction.
+            if let Some(innermost) = open.last_mut() {
+                innermost.length += offset - measured;
             }
-            done = mark.at;
-            match mark.kind {
-                Kind::Begin { succeeded, .. } => {
-                    const EMPTY_HEADER: usize = 2;
-                    open.push((at, EMPTY_HEADER + wire::int64_len(SUCCEEDED, i64::from(succeeded))));
+            measured = offset;
+
+            match kind {
+                MarkKind::Begin { succeeded, .. } => {
+                    let length = EMPTY_HEADER_BYTES + wire::int64_len(SUCCEEDED, i64::from(succeeded));
+                    open.push(OpenTxn { begin: index, length });
                 }
-                Kind::End => {
-                    let (begin, whole) = open.pop().expect("the operation has begun");
-                    if let Kind::Begin { length, .. } = &mut self.marks[begin].kind {
-                        *length = whole;
+                MarkKind::End => {
+                    let ended = open.pop().expect("the operation has begun");
+                    if let MarkKind::Begin { length, .. } = &mut self.marks[ended.begin].kind {
+                        *length = ended.length;
                     }
-                    if let Some((_, length)) = open.last_mut() {
-                        *length += wire::bytes_len(wire::bytes_len(whole));
+                    if let Some(parent) = open.last_mut() {
+                        let response_op_bytes = wire::bytes_len(ended.length);
+                        parent.length += wire::bytes_len(response_op_bytes);
                     }
                 }
             }
