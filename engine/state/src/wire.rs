@@ -3,8 +3,8 @@
 //! A length precedes its contents, but contents are written once and in place. One byte is reserved for the length, and
 //! only contents of 128 bytes or more are moved to fit a longer one.
 //!
-//! prost writes a varint byte by byte, and without link-time optimization each byte for a `BytesMut` costs two calls. So
-//! varints and headers are encoded on the stack, and appended at once.
+//! prost writes a varint byte by byte, and without link-time optimization each byte for a `BytesMut` costs two calls.
+//! So varints and headers are encoded on the stack, and appended at once.
 
 use bytes::{BufMut, BytesMut};
 use prost::encoding::{WireType, encode_varint, encoded_len_varint};
@@ -12,10 +12,24 @@ use prost::encoding::{WireType, encode_varint, encoded_len_varint};
 /// Enough for a response header with its key and length.
 const STACK_BYTES: usize = 64;
 
+/// A field's key is its number, followed by this many bits for its wire type.
+const WIRE_TYPE_BITS: u32 = 3;
+
+/// The field number in a key.
+pub(crate) fn field_of_key(key: u64) -> u64 {
+    key >> WIRE_TYPE_BITS
+}
+
+/// The wire type in a key. It may be invalid.
+pub(crate) fn type_of_key(key: u64) -> u64 {
+    key & ((1 << WIRE_TYPE_BITS) - 1)
+}
+
 /// A varint.
 #[inline]
 pub fn varint(out: &mut BytesMut, value: u64) {
-    if value < 0x80 {
+    let fits_in_one_byte = value < 0x80;
+    if fits_in_one_byte {
         out.extend_from_slice(&[value as u8]);
     } else {
         append_from_stack(out, |stack| encode_varint(value, stack));
@@ -24,7 +38,7 @@ pub fn varint(out: &mut BytesMut, value: u64) {
 
 #[inline]
 fn key(out: &mut BytesMut, tag: u32, wire_type: WireType) {
-    varint(out, u64::from(tag << 3 | wire_type as u32));
+    varint(out, u64::from(tag << WIRE_TYPE_BITS | wire_type as u32));
 }
 
 fn append_from_stack(out: &mut BytesMut, encode: impl FnOnce(&mut &mut [u8])) {
@@ -41,17 +55,22 @@ pub fn nested<E>(
     tag: u32,
     body: impl FnOnce(&mut BytesMut) -> Result<(), E>,
 ) -> Result<(), E> {
+    // The length 0 reserves one byte.
     begin_bytes(out, tag, 0);
-    let start = out.len() - 1;
+    let contents_start = out.len();
+    let length_start = contents_start - 1;
     body(out)?;
-    let length = out.len() - start - 1;
-    let more = encoded_len_varint(length as u64) - 1;
-    if more > 0 {
-        out.put_bytes(0, more);
-        out.copy_within(start + 1..start + 1 + length, start + 1 + more);
+
+    let contents_end = out.len();
+    let length = (contents_end - contents_start) as u64;
+    let missing_bytes = encoded_len_varint(length) - 1;
+    if missing_bytes > 0 {
+        out.put_bytes(0, missing_bytes);
+        out.copy_within(contents_start..contents_end, contents_start + missing_bytes);
     }
-    let mut place = &mut out[start..=start + more];
-    encode_varint(length as u64, &mut place);
+
+    let mut length_bytes = &mut out[length_start..contents_start + missing_bytes];
+    encode_varint(length, &mut length_bytes);
     Ok(())
 }
 

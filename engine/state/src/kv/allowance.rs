@@ -62,7 +62,10 @@ impl Allowance {
     /// The average bytes for each visited key, if the read has failed because of the size of its response.
     #[doc(hidden)]
     pub fn bytes_per_key(&self) -> Option<usize> {
-        (self.bytes > self.max_bytes).then(|| self.bytes / self.keys.max(1))
+        if self.bytes <= self.max_bytes {
+            return None;
+        }
+        Some(self.bytes / self.keys.max(1))
     }
 
     /// Call this for each key that the read visits.
@@ -95,8 +98,11 @@ impl Allowance {
 
     #[inline]
     fn require(&mut self, is_allowed: bool) -> Result<(), Status> {
-        self.is_exceeded |= !is_allowed;
-        if is_allowed { Ok(()) } else { Err(EXCEEDED) }
+        if !is_allowed {
+            self.is_exceeded = true;
+            return Err(EXCEEDED);
+        }
+        Ok(())
     }
 }
 

@@ -32,30 +32,39 @@ impl Canonical for DeleteRangeRequest {
 
 /// A message without enums has no shorter encoding than prost's, so bytes of that length contain nothing else.
 fn shortest<'r>(request: &impl Message, received: &'r [u8]) -> Cow<'r, [u8]> {
-    if request.encoded_len() == received.len() { received.into() } else { request.encode_to_vec().into() }
+    if request.encoded_len() == received.len() {
+        return Cow::Borrowed(received);
+    }
+    Cow::Owned(request.encode_to_vec())
 }
 
 impl Canonical for Txn {
     fn canonical<'r>(&self, received: &'r [u8]) -> Cow<'r, [u8]> {
         let lengths = part_lengths(self);
-        // A negative enum can be sent in 5 bytes instead of 10, which leaves room for other fields. Validation has
-        // rejected those of ranges.
-        let mut compares = self.parts().iter().flat_map(|part| &part.compare);
-        if lengths[0] == received.len() && compares.all(|compare| compare.result >= 0 && compare.target >= 0)
-        {
-            return received.into();
+        if lengths[0] == received.len() && !has_negative_enum(self) {
+            return Cow::Borrowed(received);
         }
-        encode(self, &lengths).into()
+        Cow::Owned(encode(self, &lengths))
     }
+}
+
+/// A negative enum can be sent in 5 bytes instead of 10, which leaves room for other fields. Only a compare can have
+/// one, because validation has rejected those of ranges.
+fn has_negative_enum(txn: &Txn) -> bool {
+    let mut compares = txn.parts().iter().flat_map(|part| &part.compare);
+    compares.any(|compare| compare.result < 0 || compare.target < 0)
 }
 
 /// The encoded length of each part, including its nested transactions.
 fn part_lengths(txn: &Txn) -> Vec<usize> {
     let mut lengths = vec![0; txn.parts().len()];
     // Go backward, because a nested transaction comes after its parent.
-    for (at, part) in txn.parts().iter().enumerate().rev() {
-        let operations = branches(part).map(|(field, op)| delimited_length(field, op_length(op, &lengths)));
-        lengths[at] = message::encoded_len_repeated(COMPARE, &part.compare) + operations.sum::<usize>();
+    for (index, part) in txn.parts().iter().enumerate().rev() {
+        let mut length = message::encoded_len_repeated(COMPARE, &part.compare);
+        for (field, op) in branches(part) {
+            length += delimited_length(field, op_length(op, &lengths));
+        }
+        lengths[index] = length;
     }
     lengths
 }
@@ -76,16 +85,22 @@ fn delimited_length(field: u32, contents: usize) -> usize {
 
 /// A part's operations, each with the field of its branch.
 fn branches(part: &Part) -> impl Iterator<Item = (u32, &Op)> {
-    part.success.iter().map(|op| (SUCCESS, op)).chain(part.failure.iter().map(|op| (FAILURE, op)))
+    let success = part.success.iter().map(|op| (SUCCESS, op));
+    let failure = part.failure.iter().map(|op| (FAILURE, op));
+    success.chain(failure)
 }
 
+fn begin_field(field: u32, length: usize, out: &mut Vec<u8>) {
+    encode_key(field, WireType::LengthDelimited, out);
+    encode_varint(length as u64, out);
+}
+
+/// `lengths` is the result of [`part_lengths`].
 fn encode(txn: &Txn, lengths: &[usize]) -> Vec<u8> {
-    let begin_field = |field, length: usize, out: &mut Vec<u8>| {
-        encode_key(field, WireType::LengthDelimited, out);
-        encode_varint(length as u64, out);
-    };
     let mut out = Vec::with_capacity(lengths[0]);
     message::encode_repeated(COMPARE, &txn.outermost().compare, &mut out);
+
+    // The remaining operations of each transaction that has begun, outermost first.
     let mut open = vec![branches(txn.outermost())];
     while let Some(innermost) = open.last_mut() {
         let Some((field, op)) = innermost.next() else {
@@ -97,9 +112,9 @@ fn encode(txn: &Txn, lengths: &[usize]) -> Vec<u8> {
             Op::Range(range) => message::encode(RANGE, range, &mut out),
             Op::Put(put) => message::encode(PUT, put, &mut out),
             Op::DeleteRange(delete) => message::encode(DELETE_RANGE, delete, &mut out),
-            Op::Txn(at) => {
-                let part = &txn.parts()[*at];
-                begin_field(TXN, lengths[*at], &mut out);
+            Op::Txn(nested) => {
+                let part = &txn.parts()[*nested];
+                begin_field(TXN, lengths[*nested], &mut out);
                 message::encode_repeated(COMPARE, &part.compare, &mut out);
                 open.push(branches(part));
             }

@@ -8,9 +8,9 @@ use engine::{Contents, Head, Item, KeyRange};
 
 /// Whether all compares succeed at the view's revision, and how many were evaluated.
 pub fn all_succeed(view: Contents<'_>, compares: &[Compare]) -> Result<(bool, usize), engine::Error> {
-    for (before, compare) in compares.iter().enumerate() {
+    for (index, compare) in compares.iter().enumerate() {
         if !evaluate(view, compare)? {
-            return Ok((false, before + 1));
+            return Ok((false, index + 1));
         }
     }
     Ok((true, compares.len()))
@@ -22,80 +22,77 @@ fn evaluate(view: Contents<'_>, compare: &Compare) -> Result<bool, engine::Error
     if compare.range_end.is_empty() {
         return match view.get(&compare.key, at)? {
             Some(item) => satisfies(&item, compare),
-            None => Ok(absent(compare)),
+            None => Ok(succeeds_without_key(compare)),
         };
     }
+
     let range = KeyRange::from_etcd(compare.key.clone(), compare.range_end.clone());
-    let mut any = false;
-    let keys = view.range(&range, at);
-    let mut keys = if compare.target == CompareTarget::Value as i32 { keys } else { keys.heads_only() };
+    let mut keys = view.range(&range, at);
+    if !compares_value(compare) {
+        keys = keys.heads_only();
+    }
+    let mut has_keys = false;
     while let Some(item) = keys.try_next()? {
-        any = true;
+        has_keys = true;
         if !satisfies(&item, compare)? {
             return Ok(false);
         }
     }
-    Ok(any || absent(compare))
+    Ok(has_keys || succeeds_without_key(compare))
 }
 
-fn absent(compare: &Compare) -> bool {
-    compare.target != CompareTarget::Value as i32
-        && matches_result(number_order(&Head::default(), compare).unwrap_or(Ordering::Equal), compare)
+fn compares_value(compare: &Compare) -> bool {
+    compare.target == CompareTarget::Value as i32
+}
+
+fn succeeds_without_key(compare: &Compare) -> bool {
+    if compares_value(compare) {
+        return false;
+    }
+    let order = number_order(&Head::default(), compare);
+    matches_result(order, compare)
 }
 
 fn satisfies(item: &Item<'_, '_>, compare: &Compare) -> Result<bool, engine::Error> {
-    let order = if compare.target == CompareTarget::Value as i32 {
-        let wanted = match &compare.target_union {
+    let order = if compares_value(compare) {
+        let operand = match &compare.target_union {
             Some(TargetUnion::Value(value)) => &value[..],
             _ => &[],
         };
-        item.read_key_value(&mut Vec::new())?.value.cmp(wanted)
+        item.read_key_value(&mut Vec::new())?.value.cmp(operand)
     } else {
-        number_order(&item.head, compare).unwrap_or(Ordering::Equal)
+        number_order(&item.head, compare)
     };
     Ok(matches_result(order, compare))
 }
 
 /// Compares a key's number with the operand. An operand for another target counts as 0. An unknown target compares
 /// equal.
-fn number_order(head: &Head, compare: &Compare) -> Option<Ordering> {
-    let (number, wanted) = match CompareTarget::try_from(compare.target).ok()? {
-        CompareTarget::Version => (
-            head.version,
-            match compare.target_union {
-                Some(TargetUnion::Version(wanted)) => wanted,
-                _ => 0,
-            },
-        ),
-        CompareTarget::Create => (
-            head.create,
-            match compare.target_union {
-                Some(TargetUnion::CreateRevision(wanted)) => wanted,
-                _ => 0,
-            },
-        ),
-        CompareTarget::Mod => (
-            head.modified,
-            match compare.target_union {
-                Some(TargetUnion::ModRevision(wanted)) => wanted,
-                _ => 0,
-            },
-        ),
-        CompareTarget::Lease => (
-            head.lease,
-            match compare.target_union {
-                Some(TargetUnion::Lease(wanted)) => wanted,
-                _ => 0,
-            },
-        ),
-        CompareTarget::Value => return None,
+fn number_order(head: &Head, compare: &Compare) -> Ordering {
+    let Ok(target) = CompareTarget::try_from(compare.target) else { return Ordering::Equal };
+    let number = match target {
+        CompareTarget::Version => head.version,
+        CompareTarget::Create => head.create,
+        CompareTarget::Mod => head.modified,
+        CompareTarget::Lease => head.lease,
+        CompareTarget::Value => return Ordering::Equal,
     };
-    Some(number.cmp(&wanted))
+    let operand = match (target, &compare.target_union) {
+        (CompareTarget::Version, Some(TargetUnion::Version(operand)))
+        | (CompareTarget::Create, Some(TargetUnion::CreateRevision(operand)))
+        | (CompareTarget::Mod, Some(TargetUnion::ModRevision(operand)))
+        | (CompareTarget::Lease, Some(TargetUnion::Lease(operand))) => *operand,
+        _ => 0,
+    };
+    number.cmp(&operand)
 }
 
 /// An unknown operator always matches.
 fn matches_result(order: Ordering, compare: &Compare) -> bool {
-    CompareResult::try_from(compare.result).ok().is_none_or(|result| satisfies_result(order, result))
+    match CompareResult::try_from(compare.result) {
+        Ok(result) => satisfies_result(order, result),
+        Err(_) => true,
+    }
 }
 
 pub(super) fn satisfies_result(order: Ordering, result: CompareResult) -> bool {

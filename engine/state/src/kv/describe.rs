@@ -8,13 +8,13 @@ use api::etcdserverpb::{
 use bytes::Bytes;
 use prost::Message;
 
+use super::Operation;
 use super::flat_txn::{Op, Txn};
-use super::proposal::Operation;
 
 /// Longer keys are truncated.
-const KEY_BYTES: usize = 200;
+const MAX_KEY_BYTES: usize = 200;
 /// Further operations are omitted.
-const OPERATIONS: usize = 10;
+const MAX_OPERATIONS: usize = 10;
 
 /// A request that can appear in a slow-request warning.
 pub trait Describe {
@@ -56,7 +56,8 @@ impl Describe for DeleteRangeRequest {
 impl Describe for Txn {
     fn describe(&self) -> String {
         let part = self.outermost();
-        let compared = part.compare.iter().take(OPERATIONS).map(comparison).collect::<Vec<_>>().join(" ");
+        let compares: Vec<String> = part.compare.iter().take(MAX_OPERATIONS).map(comparison).collect();
+        let compared = compares.join(" ");
         let success = operations(&part.success);
         let failure = operations(&part.failure);
         format!("compare:<{compared}> success:<{success}> failure:<{failure}>")
@@ -94,21 +95,28 @@ fn decoded<M: Message + Default>(body: Bytes) -> M {
 }
 
 fn comparison(compare: &Compare) -> String {
-    let result = (compare.result != 0).then(|| format!("result:{}", compare.result().as_str_name()));
-    let target = (compare.target != 0).then(|| format!("target:{}", compare.target().as_str_name()));
-    let operand = compare.target_union.as_ref().map(|operand| match operand {
-        TargetUnion::Version(version) => format!("version:{version}"),
-        TargetUnion::CreateRevision(revision) => format!("create_revision:{revision}"),
-        TargetUnion::ModRevision(revision) => format!("mod_revision:{revision}"),
-        TargetUnion::Value(value) => format!("value_size:{}", value.len()),
-        TargetUnion::Lease(id) => format!("lease:{id}"),
-    });
-    let fields = [result, target, Some(span(&compare.key, &compare.range_end)), operand];
-    fields.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    let mut fields = Vec::new();
+    if compare.result != 0 {
+        fields.push(format!("result:{}", compare.result().as_str_name()));
+    }
+    if compare.target != 0 {
+        fields.push(format!("target:{}", compare.target().as_str_name()));
+    }
+    fields.push(span(&compare.key, &compare.range_end));
+    if let Some(operand) = &compare.target_union {
+        fields.push(match operand {
+            TargetUnion::Version(version) => format!("version:{version}"),
+            TargetUnion::CreateRevision(revision) => format!("create_revision:{revision}"),
+            TargetUnion::ModRevision(revision) => format!("mod_revision:{revision}"),
+            TargetUnion::Value(value) => format!("value_size:{}", value.len()),
+            TargetUnion::Lease(id) => format!("lease:{id}"),
+        });
+    }
+    fields.join(" ")
 }
 
 fn operations(list: &[Op]) -> String {
-    let shown = list.iter().take(OPERATIONS).map(|op| match op {
+    let shown = list.iter().take(MAX_OPERATIONS).map(|op| match op {
         Op::Range(range) => format!("request_range:<{}>", range.describe()),
         Op::Put(put) => format!("request_put:<{}>", put.describe()),
         Op::DeleteRange(delete) => format!("request_delete_range:<{}>", delete.describe()),
@@ -132,8 +140,9 @@ fn number(name: &str, number: i64) -> String {
 }
 
 fn key(bytes: &[u8]) -> String {
-    let (shown, rest) = bytes.split_at(bytes.len().min(KEY_BYTES));
-    format!("\"{}{}\"", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
+    let (shown, rest) = bytes.split_at(bytes.len().min(MAX_KEY_BYTES));
+    let ellipsis = if rest.is_empty() { "" } else { "..." };
+    format!("\"{}{ellipsis}\"", shown.escape_ascii())
 }
 
 #[cfg(test)]
@@ -185,6 +194,6 @@ mod tests {
         for (operation, body, expected) in cases {
             assert_eq!(describe(operation, body.into()), expected);
         }
-        assert_eq!(key(&[b'k'; 1000]).len(), KEY_BYTES + 5);
+        assert_eq!(key(&[b'k'; 1000]).len(), MAX_KEY_BYTES + 5);
     }
 }

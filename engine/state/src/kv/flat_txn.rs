@@ -59,6 +59,19 @@ pub enum Op {
     Unknown,
 }
 
+impl Op {
+    /// Its field in `RequestOp`.
+    fn field(&self) -> Option<u32> {
+        match self {
+            Op::Range(_) => Some(RANGE),
+            Op::Put(_) => Some(PUT),
+            Op::DeleteRange(_) => Some(DELETE_RANGE),
+            Op::Txn(_) => Some(TXN),
+            Op::Unknown => None,
+        }
+    }
+}
+
 /// Why a transaction cannot be decoded.
 #[derive(Debug)]
 pub enum Undecodable {
@@ -141,18 +154,22 @@ fn usual_operation(request: &Bytes, op: &[u8]) -> Option<Op> {
     } else if let Some(range) = fields.bytes(RANGE) {
         Op::Range(RangeRequest::decode_part(request, range).ok()?)
     } else {
-        Op::DeleteRange(DeleteRangeRequest::decode_part(request, fields.bytes(DELETE_RANGE)?).ok()?)
+        let delete = fields.bytes(DELETE_RANGE)?;
+        Op::DeleteRange(DeleteRangeRequest::decode_part(request, delete).ok()?)
     };
     fields.end(op)
 }
 
 /// A nested transaction that is not decoded yet.
 struct Nested {
+    /// The index of the part that it fills.
     part: usize,
+    /// Its depth in messages. The request has level 1.
     level: usize,
     bytes: Bytes,
 }
 
+/// Decodes a transaction breadth first, with a queue in place of recursion.
 struct Decoder {
     parts: Vec<Part>,
     nested: VecDeque<Nested>,
@@ -169,39 +186,49 @@ impl Decoder {
             replaced: Vec::new(),
             max_levels,
         };
-        decoder.part(0, 1, bytes)?;
+        decoder.read_part(0, 1, bytes)?;
         while let Some(Nested { part, level, bytes }) = decoder.nested.pop_front() {
-            decoder.part(part, level, bytes)?;
+            decoder.read_part(part, level, bytes)?;
         }
-        while let Some(replaced) = decoder.replaced.pop() {
-            let part = std::mem::take(&mut decoder.parts[replaced]);
-            decoder.replaced.extend(part.operations().filter_map(|op| match op {
-                Op::Txn(at) => Some(*at),
-                _ => None,
-            }));
-        }
+        decoder.clear_replaced_parts();
         Ok(Txn { parts: decoder.parts })
     }
 
+    /// Empties the replaced transactions and all that are nested in them, so that [`Txn::operations`] does not find
+    /// their operations. The parts stay in the list, because other parts are referred to by their index.
+    fn clear_replaced_parts(&mut self) {
+        while let Some(index) = self.replaced.pop() {
+            let part = std::mem::take(&mut self.parts[index]);
+            for op in part.operations() {
+                if let Op::Txn(nested) = op {
+                    self.replaced.push(*nested);
+                }
+            }
+        }
+    }
+
     /// Reads a `TxnRequest` into its part.
-    fn part(&mut self, part: usize, level: usize, mut bytes: Bytes) -> Result<(), Undecodable> {
+    fn read_part(&mut self, part: usize, level: usize, mut bytes: Bytes) -> Result<(), Undecodable> {
+        // The fast reader checks no levels, and goes two deeper: into a `RequestOp`, and into its request.
         if self.check_level(level + 2).is_ok() {
             let read = self.parts[part].read_usual_fields(&bytes);
             bytes.advance(read);
         }
+
         while bytes.has_remaining() {
             let (field, wire_type) = decode_key(&mut bytes)?;
             match field {
                 COMPARE => {
                     let mut compare = Compare::default();
-                    self.leaf(level + 1, wire_type, &mut compare, &mut bytes)?;
+                    self.read_leaf(level + 1, wire_type, &mut compare, &mut bytes)?;
                     self.parts[part].compare.push(compare);
                 }
                 SUCCESS | FAILURE => {
-                    let op = contents(wire_type, &mut bytes)?;
-                    let op = self.operation(level + 1, op)?;
+                    let encoded = take_contents(wire_type, &mut bytes)?;
+                    let op = self.read_operation(level + 1, encoded)?;
                     let part = &mut self.parts[part];
-                    if field == SUCCESS { part.success.push(op) } else { part.failure.push(op) }
+                    let branch = if field == SUCCESS { &mut part.success } else { &mut part.failure };
+                    branch.push(op);
                 }
                 _ => skip_field(wire_type, field, &mut bytes, DecodeContext::default())?,
             }
@@ -210,40 +237,30 @@ impl Decoder {
     }
 
     /// Reads a `RequestOp`. As in protobuf, the last request wins, and repeated requests of one kind are merged.
-    fn operation(&mut self, level: usize, mut bytes: Bytes) -> Result<Op, Undecodable> {
+    fn read_operation(&mut self, level: usize, mut bytes: Bytes) -> Result<Op, Undecodable> {
         self.check_level(level)?;
         let mut op = Op::Unknown;
         while bytes.has_remaining() {
             let (field, wire_type) = decode_key(&mut bytes)?;
-            match (field, &op) {
-                (RANGE, Op::Range(_)) | (PUT, Op::Put(_)) | (DELETE_RANGE, Op::DeleteRange(_)) => {}
-                (TXN, Op::Txn(_)) => {}
-                (RANGE..=TXN, before) => {
-                    if let Op::Txn(at) = before {
-                        self.replaced.push(*at);
-                    }
-                    op = match field {
-                        RANGE => Op::Range(RangeRequest::default()),
-                        PUT => Op::Put(PutRequest::default()),
-                        DELETE_RANGE => Op::DeleteRange(DeleteRangeRequest::default()),
-                        _ => {
-                            self.parts.push(Part::default());
-                            Op::Txn(self.parts.len() - 1)
-                        }
-                    };
-                }
-                _ => {
-                    skip_field(wire_type, field, &mut bytes, DecodeContext::default())?;
-                    continue;
-                }
+            if !matches!(field, RANGE | PUT | DELETE_RANGE | TXN) {
+                skip_field(wire_type, field, &mut bytes, DecodeContext::default())?;
+                continue;
             }
+
+            if op.field() != Some(field) {
+                if let Op::Txn(part) = op {
+                    self.replaced.push(part);
+                }
+                op = self.empty_operation(field);
+            }
+
             match &mut op {
-                Op::Range(range) => self.leaf(level + 1, wire_type, range, &mut bytes)?,
-                Op::Put(put) => self.leaf(level + 1, wire_type, put, &mut bytes)?,
-                Op::DeleteRange(delete) => self.leaf(level + 1, wire_type, delete, &mut bytes)?,
+                Op::Range(range) => self.read_leaf(level + 1, wire_type, range, &mut bytes)?,
+                Op::Put(put) => self.read_leaf(level + 1, wire_type, put, &mut bytes)?,
+                Op::DeleteRange(delete) => self.read_leaf(level + 1, wire_type, delete, &mut bytes)?,
                 Op::Txn(part) => {
                     self.check_level(level + 1)?;
-                    let bytes = contents(wire_type, &mut bytes)?;
+                    let bytes = take_contents(wire_type, &mut bytes)?;
                     self.nested.push_back(Nested { part: *part, level: level + 1, bytes });
                 }
                 Op::Unknown => unreachable!("a known field was just found"),
@@ -252,8 +269,22 @@ impl Decoder {
         Ok(op)
     }
 
+    /// The default request for a field of `RequestOp`. A transaction gets a new part.
+    fn empty_operation(&mut self, field: u32) -> Op {
+        match field {
+            RANGE => Op::Range(RangeRequest::default()),
+            PUT => Op::Put(PutRequest::default()),
+            DELETE_RANGE => Op::DeleteRange(DeleteRangeRequest::default()),
+            TXN => {
+                self.parts.push(Part::default());
+                Op::Txn(self.parts.len() - 1)
+            }
+            _ => Op::Unknown,
+        }
+    }
+
     /// Reads a message that contains no transactions.
-    fn leaf<M: prost::Message>(
+    fn read_leaf<M: prost::Message>(
         &self,
         level: usize,
         wire_type: WireType,
@@ -269,7 +300,8 @@ impl Decoder {
     }
 }
 
-fn contents(wire_type: WireType, bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
+/// Takes the contents of a length-delimited field.
+fn take_contents(wire_type: WireType, bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
     let mut contents = Bytes::new();
     prost::encoding::bytes::merge(wire_type, &mut contents, bytes, DecodeContext::default())?;
     Ok(contents)

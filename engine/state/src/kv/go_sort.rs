@@ -11,24 +11,30 @@ pub fn sort<T>(rows: &mut [T], less: impl Fn(&T, &T) -> bool) {
     Sorter { less }.quicksort(rows, None, bad_pivots_allowed);
 }
 
-const INSERTION: usize = 12;
-const NINTHER: usize = 50;
+const MAX_INSERTION_ROWS: usize = 12;
+/// A ninther is the median of three medians, each of three rows.
+const MIN_NINTHER_ROWS: usize = 50;
 /// The number of swaps in a ninther whose rows are all descending.
 const ALL_EXCHANGED: usize = 12;
+/// The most rows out of order that `nearly_sorted` moves.
 const PARTIAL_STEPS: usize = 5;
+/// A partition is unbalanced if its smaller side has less than this fraction of the rows.
+const BALANCE_DIVISOR: usize = 8;
 
 struct Sorter<F> {
     less: F,
 }
 
+/// The order of the rows that were sampled for the pivot.
 #[derive(PartialEq, Eq)]
-enum OrderHint {
+enum SampleOrder {
     Ascending,
     Descending,
     Mixed,
 }
 
 impl<F> Sorter<F> {
+    /// `before` is the row that precedes `rows`, if there is one. It is already in its final position.
     fn quicksort<'r, T>(&self, mut rows: &'r mut [T], mut before: Option<&'r T>, mut bad_pivots_allowed: u32)
     where
         F: Fn(&T, &T) -> bool,
@@ -37,7 +43,7 @@ impl<F> Sorter<F> {
         let mut partitioned = true;
         loop {
             let length = rows.len();
-            if length <= INSERTION {
+            if length <= MAX_INSERTION_ROWS {
                 return self.insertion(rows);
             }
             if bad_pivots_allowed == 0 {
@@ -47,15 +53,18 @@ impl<F> Sorter<F> {
                 scatter(rows);
                 bad_pivots_allowed -= 1;
             }
-            let (mut pivot, mut hint) = self.choose_pivot(rows);
-            if hint == OrderHint::Descending {
+
+            let (mut pivot, mut order) = self.choose_pivot(rows);
+            if order == SampleOrder::Descending {
                 rows.reverse();
                 pivot = length - 1 - pivot;
-                hint = OrderHint::Ascending;
+                order = SampleOrder::Ascending;
             }
-            if balanced && partitioned && hint == OrderHint::Ascending && self.nearly_sorted(rows) {
+            let is_likely_sorted = balanced && partitioned && order == SampleOrder::Ascending;
+            if is_likely_sorted && self.nearly_sorted(rows) {
                 return;
             }
+
             // No row is less than `before`. A pivot that is not greater than it starts a run of equal rows.
             if before.is_some_and(|before| !(self.less)(before, &rows[pivot])) {
                 let equal = self.partition_equal(rows, pivot);
@@ -64,12 +73,15 @@ impl<F> Sorter<F> {
                 rows = rest;
                 continue;
             }
-            let middle;
-            (middle, partitioned) = self.partition(rows, pivot);
+
+            let (middle, was_partitioned) = self.partition(rows, pivot);
+            partitioned = was_partitioned;
             let (left, rest) = std::mem::take(&mut rows).split_at_mut(middle);
             // Go counts the pivot as part of the right side.
             let left_is_smaller = left.len() < rest.len();
-            balanced = left.len().min(rest.len()) >= length / 8;
+            balanced = left.len().min(rest.len()) >= length / BALANCE_DIVISOR;
+
+            // Only the smaller side is sorted by recursion, which keeps the depth logarithmic.
             let (pivot, right) = rest.split_first_mut().expect("the pivot is one of the rows");
             if left_is_smaller {
                 self.quicksort(left, before, bad_pivots_allowed);
@@ -115,7 +127,7 @@ impl<F> Sorter<F> {
             if at == rows.len() {
                 return true;
             }
-            if rows.len() < NINTHER {
+            if rows.len() < MIN_NINTHER_ROWS {
                 return false;
             }
             rows.swap(at, at - 1);
@@ -131,25 +143,25 @@ impl<F> Sorter<F> {
         false
     }
 
-    fn choose_pivot<T>(&self, rows: &[T]) -> (usize, OrderHint)
+    fn choose_pivot<T>(&self, rows: &[T]) -> (usize, SampleOrder)
     where
         F: Fn(&T, &T) -> bool,
     {
         let quarter = rows.len() / 4;
         let mut candidates = [quarter, 2 * quarter, 3 * quarter];
         let mut exchanged = 0;
-        if rows.len() >= NINTHER {
+        if rows.len() >= MIN_NINTHER_ROWS {
             for at in &mut candidates {
                 *at = self.median(rows, [*at - 1, *at, *at + 1], &mut exchanged);
             }
         }
         let pivot = self.median(rows, candidates, &mut exchanged);
-        let hint = match exchanged {
-            0 => OrderHint::Ascending,
-            ALL_EXCHANGED => OrderHint::Descending,
-            _ => OrderHint::Mixed,
+        let order = match exchanged {
+            0 => SampleOrder::Ascending,
+            ALL_EXCHANGED => SampleOrder::Descending,
+            _ => SampleOrder::Mixed,
         };
-        (pivot, hint)
+        (pivot, order)
     }
 
     fn median<T>(&self, rows: &[T], [mut a, mut b, mut c]: [usize; 3], exchanged: &mut usize) -> usize
@@ -261,6 +273,7 @@ fn scatter<T>(rows: &mut [T]) {
     let mut random = length as u64;
     let middle = length / 4 * 2;
     for at in middle - 1..=middle + 1 {
+        // One step of a xorshift generator.
         random ^= random << 13;
         random ^= random >> 7;
         random ^= random << 17;

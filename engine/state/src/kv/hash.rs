@@ -20,6 +20,15 @@ const CHANGES_FACTOR: u64 = 3;
 /// But not with more keys than this, because each older record costs a lookup of its key.
 const MAX_KEYS: u64 = 1 << 18;
 
+/// Each compaction adds this to the checksum, so that its upper half also counts the compactions.
+const CHECKSUM_STEP: u64 = 1 << 32;
+
+/// The records hashed before switching to a newer view: a few milliseconds.
+const SLICE_RECORDS: usize = 4096;
+
+/// After this many restarts, the hash holds one view until it is done.
+const MAX_WALKS: usize = 3;
+
 /// The hashes of recent compactions. `HashKV` at exactly such a revision returns that hash, so members are comparable
 /// regardless of how many records they have removed.
 ///
@@ -35,7 +44,9 @@ pub struct CompactionHashes {
 
 #[derive(Clone, Copy, Debug)]
 struct Compaction {
+    /// The hash of the changes since the previous compaction.
     changes: HashKv,
+    /// The bytes that `changes` covers.
     changed_bytes: u64,
     /// See [`CompactionHashes::checksum_at`].
     checksum: u64,
@@ -54,8 +65,8 @@ impl CompactionHashes {
         self.kept().iter().find(|kept| kept.changes.revision == revision).copied()
     }
 
-    /// The hash of a member that has not yet applied the compaction at `revision`, if it may differ from the cached one.
-    /// As in etcd, it does if that revision deleted the last key.
+    /// The hash of a member that has not yet applied the compaction at `revision`, if it may differ from the cached
+    /// one. As in etcd, it does if that revision deleted the last key.
     pub fn before_compaction(&self, revision: i64) -> Option<HashKv> {
         self.find(revision)?.before
     }
@@ -65,23 +76,27 @@ impl CompactionHashes {
     pub fn compute(&self, before: View, reader: &Reader, revision: i64) -> Result<(), engine::Error> {
         let mut complete = None;
         let mut uncompacted = None;
-        // Every older record was deleted by one of the changes.
+        // If no key exists, every older record was deleted by one of the changes. So even the complete hashes read in
+        // proportion to the changes.
         if is_empty_at(&before, revision)? {
             complete = Some(before.hash_at_compaction(revision)?);
             uncompacted = Some(before.hash_kv(revision)?);
         }
+
         let mut walk = before.contents().hash_begin_changes(revision)?;
         let store_bytes = before.data_bytes();
         let mut view = before;
         let Some(changes) = finish(&mut walk, &mut view, reader, i64::MAX)? else { return Ok(()) };
         let changed_bytes = walk.hashed_bytes();
-        let is_cheap = changes.compact_revision < 0
-            || (store_bytes <= SMALL_STORE_BYTES + CHANGES_FACTOR * changed_bytes
-                && view.contents().count(&KeyRange::all(), 0)? <= MAX_KEYS);
+
+        // The older records are hashed at once only if that is cheap. The first compaction has none.
+        let is_first = changes.compact_revision < 0;
+        let is_cheap = is_first || has_few_older_records(&view, store_bytes, changed_bytes)?;
         if complete.is_none() && is_cheap {
             let mut walk = view.contents().hash_begin_before_changes(changes, changed_bytes)?;
             complete = finish(&mut walk, &mut view, reader, i64::MAX)?;
         }
+
         let mut kept = self.kept();
         // A snapshot is published before `forget` is called, so this check under the lock is enough.
         if reader.view_after(&view).is_none() {
@@ -91,9 +106,9 @@ impl CompactionHashes {
             Some(hash) => crate::events::storage::compaction_hashed(hash),
             None => crate::events::storage::changes_hashed(changes),
         }
-        // The upper half also counts the compactions.
-        let checksum =
-            kept.last().map_or(0, |last| last.checksum).wrapping_add((1 << 32) | u64::from(changes.hash));
+
+        let previous_checksum = kept.last().map_or(0, |last| last.checksum);
+        let checksum = previous_checksum.wrapping_add(CHECKSUM_STEP | u64::from(changes.hash));
         kept.push(Compaction { changes, changed_bytes, checksum, complete, before: uncompacted });
         kept.sort_by_key(|kept| kept.changes.revision);
         let surplus = kept.len().saturating_sub(MAX_HASHES);
@@ -107,12 +122,15 @@ impl CompactionHashes {
         let Some(Compaction { changes, changed_bytes, complete: None, .. }) = self.find(revision) else {
             return Ok(self.at(revision));
         };
+
         let _completing = self.completing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut view = reader.view();
+        // Another request may have completed the hash while this one waited for the lock.
         let cached = self.at(revision);
         if cached.is_some() || view.compact_revision() > revision {
             return Ok(cached);
         }
+
         let mut walk = view.contents().hash_begin_before_changes(changes, changed_bytes)?;
         let Some(hash) = finish(&mut walk, &mut view, reader, revision)? else { return Ok(None) };
         if let Some(kept) = self.kept().iter_mut().find(|kept| kept.changes == changes) {
@@ -142,8 +160,9 @@ impl CompactionHashes {
         self.find(revision)?.complete
     }
 
-    /// The sum of the hashes of all changes that this member has compacted up to `revision`, since its start or its last
-    /// snapshot from a peer. The difference between two members' sums stays the same while they compact the same changes.
+    /// The sum of the hashes of all changes that this member has compacted up to `revision`, since its start or its
+    /// last snapshot from a peer. The difference between two members' sums stays the same while they compact the same
+    /// changes.
     #[doc(hidden)]
     pub fn checksum_at(&self, revision: i64) -> Option<u64> {
         Some(self.find(revision)?.checksum)
@@ -179,6 +198,14 @@ fn finish(
     }
 }
 
+fn has_few_older_records(view: &View, store_bytes: u64, changed_bytes: u64) -> Result<bool, engine::Error> {
+    if store_bytes > SMALL_STORE_BYTES + CHANGES_FACTOR * changed_bytes {
+        return Ok(false);
+    }
+    let keys = view.contents().count(&KeyRange::all(), 0)?;
+    Ok(keys <= MAX_KEYS)
+}
+
 fn is_empty_at(view: &View, revision: i64) -> Result<bool, engine::Error> {
     Ok(!view.contents().has_keys_at(revision)?)
 }
@@ -187,14 +214,12 @@ fn is_empty_at(view: &View, revision: i64) -> Result<bool, engine::Error> {
 /// [`CompactionHashes::before_compaction`].
 pub fn hash_after_compaction(view: &View) -> Result<Option<HashKv>, engine::Error> {
     let revision = view.revision();
-    is_empty_at(view, revision)?.then(|| view.contents().hash_at_compaction(revision)).transpose()
+    if !is_empty_at(view, revision)? {
+        return Ok(None);
+    }
+    let hash = view.contents().hash_at_compaction(revision)?;
+    Ok(Some(hash))
 }
-
-/// The records hashed before switching to a newer view: a few milliseconds.
-const SLICE_RECORDS: usize = 4096;
-
-/// After this many restarts, the hash holds one view until it is done.
-const MAX_WALKS: usize = 3;
 
 /// Hashes the history in slices, so that no view is held for long. Restarts if a compaction, which may remove the
 /// records being hashed, or a snapshot comes in between.
@@ -214,6 +239,7 @@ fn walk(reader: &Reader, revision: i64) -> Result<HashKv, Failure> {
             }
         }
     }
+
     let view = reader.view();
     view.check(revision).map_err(to_status)?;
     Ok(view.hash_kv(revision)?)
@@ -321,11 +347,13 @@ mod tests {
             if restarts {
                 members[1].1.forget();
             }
-            let [own, peer] = [(0, 5), (1, peer_bytes)].map(|(member, bytes)| {
+            let mut checksum = |member: usize, bytes| {
                 let (store, hashes) = &mut members[member];
                 put(store, 0..3, bytes);
                 hashes.checksum_at(compact(store, hashes).revision).unwrap()
-            });
+            };
+            let own = checksum(0, 5);
+            let peer = checksum(1, peer_bytes);
             assert_eq!(peer.wrapping_sub(own) == last, is_same);
             last = peer.wrapping_sub(own);
         }

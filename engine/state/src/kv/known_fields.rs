@@ -10,6 +10,7 @@ use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::{Operation, Proposal};
+use crate::wire;
 
 const VARINT: u64 = WireType::Varint as u64;
 const FIXED_64: u64 = WireType::SixtyFourBit as u64;
@@ -18,13 +19,17 @@ const START_GROUP: u64 = WireType::StartGroup as u64;
 const END_GROUP: u64 = WireType::EndGroup as u64;
 const FIXED_32: u64 = WireType::ThirtyTwoBit as u64;
 
-/// The length of a nested message is padded to this size, so that it can be filled in afterwards.
+/// The length of a nested message is padded to this size, so that it can be filled in afterward.
 const LENGTH_BYTES: usize = 5;
+
+/// A warning shows at most this much of an invalid name.
+const MAX_LOGGED_NAME_BYTES: usize = 64;
 
 impl Proposal {
     /// The same request with only its known fields. `None` if it is not a client's request, or if Go cannot read it.
     pub fn with_known_fields(&self) -> Option<Proposal> {
-        let body = copy_known_fields(request_type(self.operation)?, &self.body)?;
+        let schema = request_type(self.operation)?;
+        let body = copy_known_fields(schema, &self.body)?;
         Some(Proposal { operation: self.operation, body })
     }
 }
@@ -37,41 +42,49 @@ fn request_type(operation: Operation) -> Option<&'static Message> {
 
 /// A message that contains the one being copied.
 struct Parent<'b> {
-    of: &'static Message,
+    schema: &'static Message,
+    /// Its fields after the nested message.
     rest: &'b [u8],
     /// The position of the nested message in the output.
     nested_at: usize,
 }
 
 /// Does not recurse, because transactions can be nested thousands of levels deep.
-fn copy_known_fields(mut of: &'static Message, mut rest: &[u8]) -> Option<Bytes> {
+fn copy_known_fields(mut schema: &'static Message, mut rest: &[u8]) -> Option<Bytes> {
     let mut out = Vec::with_capacity(rest.len());
     let mut parents = Vec::<Parent<'_>>::new();
     loop {
+        // At the end of a nested message, its length is known and its parent continues.
         if rest.is_empty() {
             let Some(parent) = parents.pop() else { return Some(out.into()) };
             fill_length(&mut out, parent.nested_at);
-            of = parent.of;
+            schema = parent.schema;
             rest = parent.rest;
             continue;
         }
+
         let key = varint::take_lenient(&mut rest)?;
-        let Some(field) = of.fields.iter().find(|field| u64::from(field.number) == key >> 3) else {
+        let number = wire::field_of_key(key);
+        let Some(field) = schema.fields.iter().find(|field| u64::from(field.number) == number) else {
             skip(key, &mut rest)?;
             continue;
         };
-        match (&field.kind, key & 7) {
+        match (&field.kind, wire::type_of_key(key)) {
             (Kind::Message(nested), DELIMITED) => {
-                let contents = delimited(&mut rest)?;
+                let contents = take_delimited(&mut rest)?;
                 encode_key(field.number, WireType::LengthDelimited, &mut out);
                 out.extend([0; LENGTH_BYTES]);
-                parents.push(Parent { of, rest, nested_at: out.len() });
-                of = nested;
+                parents.push(Parent { schema, rest, nested_at: out.len() });
+                schema = nested;
                 rest = contents;
             }
-            (Kind::Bytes, DELIMITED) => append_delimited(field.number, delimited(&mut rest)?, &mut out),
+            (Kind::Bytes, DELIMITED) => {
+                let contents = take_delimited(&mut rest)?;
+                append_delimited(field.number, contents, &mut out);
+            }
             (Kind::String, DELIMITED) => {
-                append_delimited(field.number, text(delimited(&mut rest)?).as_bytes(), &mut out);
+                let text = valid_text(take_delimited(&mut rest)?);
+                append_delimited(field.number, text.as_bytes(), &mut out);
             }
             (
                 Kind::Bool | Kind::Int32 | Kind::Uint32 | Kind::Int64 | Kind::Uint64 | Kind::Enum(_),
@@ -86,10 +99,10 @@ fn copy_known_fields(mut of: &'static Message, mut rest: &[u8]) -> Option<Bytes>
 }
 
 /// Replacing the invalid bytes of a name keeps the auth revision equal on all members. Every later write depends on it.
-fn text(bytes: &[u8]) -> String {
+fn valid_text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap_or_else(|_| {
         tracing::warn!(
-            name = %bytes[..bytes.len().min(64)].escape_ascii(),
+            name = %bytes[..bytes.len().min(MAX_LOGGED_NAME_BYTES)].escape_ascii(),
             "etcd accepted a user or role name that is not UTF-8, and this member replaces the invalid bytes; delete it through etcd"
         );
         String::from_utf8_lossy(bytes).into_owned()
@@ -105,9 +118,11 @@ fn append_delimited(field: u32, contents: &[u8], out: &mut Vec<u8>) {
 /// Writes the length of `out[start..]` into the space before it.
 fn fill_length(out: &mut [u8], start: usize) {
     let length = out.len() - start;
-    for (at, byte) in out[start - LENGTH_BYTES..start].iter_mut().enumerate() {
-        let more = if at + 1 < LENGTH_BYTES { 0x80 } else { 0 };
-        *byte = (length >> (7 * at)) as u8 & 0x7f | more;
+    // A varint has seven bits in each byte, lowest first. The high bit says that another byte follows.
+    for (index, byte) in out[start - LENGTH_BYTES..start].iter_mut().enumerate() {
+        let bits = (length >> (7 * index)) as u8 & 0x7f;
+        let is_last = index + 1 == LENGTH_BYTES;
+        *byte = if is_last { bits } else { bits | 0x80 };
     }
 }
 
@@ -115,13 +130,17 @@ fn fill_length(out: &mut [u8], start: usize) {
 fn skip(mut key: u64, rest: &mut &[u8]) -> Option<()> {
     let mut depth = 0_usize;
     loop {
-        match key & 7 {
-            VARINT => _ = varint::take_lenient(rest)?,
-            FIXED_64 => _ = rest.split_off(..8)?,
-            DELIMITED => _ = delimited(rest)?,
+        match wire::type_of_key(key) {
+            VARINT => {
+                varint::take_lenient(rest)?;
+            }
+            DELIMITED => {
+                take_delimited(rest)?;
+            }
+            FIXED_64 => *rest = rest.get(size_of::<u64>()..)?,
+            FIXED_32 => *rest = rest.get(size_of::<u32>()..)?,
             START_GROUP => depth += 1,
             END_GROUP => depth = depth.checked_sub(1)?,
-            FIXED_32 => _ = rest.split_off(..4)?,
             _ => return None,
         }
         if depth == 0 {
@@ -131,7 +150,7 @@ fn skip(mut key: u64, rest: &mut &[u8]) -> Option<()> {
     }
 }
 
-fn delimited<'b>(rest: &mut &'b [u8]) -> Option<&'b [u8]> {
+fn take_delimited<'b>(rest: &mut &'b [u8]) -> Option<&'b [u8]> {
     let length = usize::try_from(varint::take_lenient(rest)?).ok()?;
     rest.split_off(..length)
 }

@@ -10,6 +10,7 @@
 //!   The first case is a bug in etcd that has become its behavior.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use api::etcdserverpb::DeleteRangeRequest;
 use grpc::{DUPLICATE_KEY, KEY_NOT_FOUND, Status};
@@ -18,15 +19,17 @@ use super::flat_txn::{Op, Txn};
 
 /// Checks both branches and everything nested in them.
 pub(super) fn check(txn: &Txn) -> Result<(), Status> {
+    // The outermost transaction has no entry, so that nothing is allocated without nesting.
+    let parts = txn.parts();
+    let mut nested: Vec<WriteSet<'_>> = parts.iter().skip(1).map(|_| WriteSet::default()).collect();
+
     // Go backward, because a parent needs the writes of its nested transactions. Every conflict has the same error, so
     // the order does not matter otherwise.
-    let parts = txn.parts();
-    let mut written: Vec<WriteSet<'_>> = parts.iter().skip(1).map(|_| WriteSet::default()).collect();
-    for (at, part) in parts.iter().enumerate().rev() {
-        let success = WriteSet::of(&part.success, &mut written)?;
-        let failure = WriteSet::of(&part.failure, &mut written)?;
-        if at > 0 {
-            written[at - 1] = success.or(failure);
+    for (index, part) in parts.iter().enumerate().rev() {
+        let success = WriteSet::of(&part.success, &mut nested)?;
+        let failure = WriteSet::of(&part.failure, &mut nested)?;
+        if index > 0 {
+            nested[index - 1] = success.union(failure);
         }
     }
     Ok(())
@@ -35,36 +38,74 @@ pub(super) fn check(txn: &Txn) -> Result<(), Status> {
 /// Rejects a put that keeps the value or lease of a key which an earlier delete without an upper end may remove. Every
 /// etcd member exits when it applies such a put, so the compares must not decide whether it does.
 pub fn check_kept_keys(txn: &Txn) -> Result<(), Status> {
-    let keeps = |op: &Op| matches!(op, Op::Put(put) if put.ignore_value || put.ignore_lease);
-    if !txn.operations().any(keeps) {
+    if !txn.operations().any(keeps_key) {
         return Ok(());
     }
-    // For each part: the lowest start of such a delete, and the highest key that such a put keeps.
-    let mut bounds = vec![(None::<&[u8]>, None::<&[u8]>); txn.parts().len()];
-    let lower = |one: Option<_>, other| one.into_iter().chain(other).min();
-    for (at, part) in txn.parts().iter().enumerate().rev() {
+
+    // Go backward, because a parent needs the bounds of its nested transactions.
+    let mut of_parts = vec![KeptKeyBounds::default(); txn.parts().len()];
+    for (index, part) in txn.parts().iter().enumerate().rev() {
         for branch in [&part.success, &part.failure] {
-            let mut deleted_from = None;
+            let mut earlier = KeptKeyBounds::default();
             for op in branch {
-                let (deletes, kept) = match op {
-                    Op::DeleteRange(delete) if delete.range_end[..] == *b"\0" => {
-                        (Some(&delete.key[..]), None)
-                    }
-                    Op::Put(put) if keeps(op) => (None, Some(&put.key[..])),
-                    Op::Txn(nested) => bounds[*nested],
-                    _ => continue,
-                };
-                if deleted_from.is_some() && deleted_from <= kept {
+                let bounds = KeptKeyBounds::of(op, &of_parts);
+                if earlier.deletes_key_kept_by(bounds) {
                     return Err(KEY_NOT_FOUND);
                 }
-                deleted_from = lower(deleted_from, deletes);
-                bounds[at] = (lower(bounds[at].0, deletes), bounds[at].1.max(kept));
+                earlier.add(bounds);
             }
+            of_parts[index].add(earlier);
         }
     }
     Ok(())
 }
 
+fn keeps_key(op: &Op) -> bool {
+    matches!(op, Op::Put(put) if put.ignore_value || put.ignore_lease)
+}
+
+/// What [`check_kept_keys`] needs to know about some operations.
+#[derive(Clone, Copy, Default)]
+struct KeptKeyBounds<'r> {
+    /// The lowest start of a delete without an upper end.
+    deleted_from: Option<&'r [u8]>,
+    /// The highest key whose value or lease a put keeps.
+    highest_kept: Option<&'r [u8]>,
+}
+
+impl<'r> KeptKeyBounds<'r> {
+    /// `of_parts` has the bounds of the nested transactions.
+    fn of(op: &'r Op, of_parts: &[KeptKeyBounds<'r>]) -> KeptKeyBounds<'r> {
+        match op {
+            Op::DeleteRange(delete) if delete.range_end[..] == *b"\0" => {
+                KeptKeyBounds { deleted_from: Some(&delete.key), highest_kept: None }
+            }
+            Op::Put(put) if keeps_key(op) => {
+                KeptKeyBounds { deleted_from: None, highest_kept: Some(&put.key) }
+            }
+            Op::Txn(nested) => of_parts[*nested],
+            _ => KeptKeyBounds::default(),
+        }
+    }
+
+    fn deletes_key_kept_by(self, later: KeptKeyBounds<'_>) -> bool {
+        match (self.deleted_from, later.highest_kept) {
+            (Some(deleted_from), Some(kept)) => deleted_from <= kept,
+            _ => false,
+        }
+    }
+
+    fn add(&mut self, other: KeptKeyBounds<'r>) {
+        self.deleted_from = match (self.deleted_from, other.deleted_from) {
+            (Some(own), Some(other)) => Some(own.min(other)),
+            (only, None) | (None, only) => only,
+        };
+        // `None` is less than any key.
+        self.highest_kept = self.highest_kept.max(other.highest_kept);
+    }
+}
+
+/// The keys that a branch or a transaction puts and deletes.
 #[derive(Default)]
 struct WriteSet<'r> {
     puts: BTreeSet<&'r [u8]>,
@@ -79,6 +120,8 @@ impl<'r> WriteSet<'r> {
         if branch.len() < 2 && nested.is_empty() {
             return Ok(written);
         }
+
+        // The three passes are etcd's order: deletes, nested transactions, puts.
         for op in branch {
             if let Op::DeleteRange(delete) = op {
                 written.deletes.insert(delete);
@@ -86,13 +129,17 @@ impl<'r> WriteSet<'r> {
         }
         for op in branch {
             if let Op::Txn(part) = op {
-                written.follow(std::mem::take(&mut nested[part - 1]))?;
+                let nested_writes = std::mem::take(&mut nested[part - 1]);
+                written.add_nested(nested_writes)?;
             }
         }
         for op in branch {
-            if let Op::Put(put) = op
-                && (written.deletes.contain(&put.key) || !written.puts.insert(&put.key))
-            {
+            let Op::Put(put) = op else { continue };
+            if written.deletes.contains(&put.key) {
+                return Err(DUPLICATE_KEY);
+            }
+            let is_new = written.puts.insert(&put.key);
+            if !is_new {
                 return Err(DUPLICATE_KEY);
             }
         }
@@ -101,22 +148,25 @@ impl<'r> WriteSet<'r> {
 
     /// Adds the writes of a nested transaction. The smaller set is merged into the larger, so that deep nesting does
     /// not copy the same keys at each level.
-    fn follow(&mut self, mut later: WriteSet<'r>) -> Result<(), Status> {
+    fn add_nested(&mut self, mut later: WriteSet<'r>) -> Result<(), Status> {
         if self.deletes.intersects(&later.puts) {
             return Err(DUPLICATE_KEY);
         }
         if later.puts.len() > self.puts.len() {
             std::mem::swap(&mut self.puts, &mut later.puts);
         }
-        if !later.puts.into_iter().all(|key| self.puts.insert(key)) {
-            return Err(DUPLICATE_KEY);
+        for key in later.puts {
+            let is_new = self.puts.insert(key);
+            if !is_new {
+                return Err(DUPLICATE_KEY);
+            }
         }
         self.deletes.union_with(later.deletes);
         Ok(())
     }
 
     /// The union of two alternative branches.
-    fn or(mut self, mut other: WriteSet<'r>) -> WriteSet<'r> {
+    fn union(mut self, mut other: WriteSet<'r>) -> WriteSet<'r> {
         if other.puts.len() > self.puts.len() {
             std::mem::swap(&mut self.puts, &mut other.puts);
         }
@@ -148,14 +198,15 @@ impl Intervals {
 
     /// Adds an interval, merging it with those it touches.
     fn add(&mut self, mut begin: Vec<u8>, mut end: Vec<u8>) {
-        while let Some((b, e)) = self.0.range(..=end.clone()).next_back().map(|(b, e)| (b.clone(), e.clone()))
-        {
-            if e < begin {
+        while let Some((other_begin, other_end)) = self.0.range(..=end.clone()).next_back() {
+            if *other_end < begin {
                 break;
             }
-            self.0.remove(&b);
-            begin = begin.min(b);
-            end = end.max(e);
+            let other_begin = other_begin.clone();
+            let other_end = other_end.clone();
+            self.0.remove(&other_begin);
+            begin = begin.min(other_begin);
+            end = end.max(other_end);
         }
         self.0.insert(begin, end);
     }
@@ -172,16 +223,18 @@ impl Intervals {
     /// Whether any of the keys is in the set. Iterates over the smaller of the two.
     fn intersects(&self, keys: &BTreeSet<&[u8]>) -> bool {
         if keys.len() <= self.0.len() {
-            return keys.iter().any(|key| self.contain(key));
+            return keys.iter().any(|key| self.contains(key));
         }
-        let range = |begin, end| (std::ops::Bound::Included(begin), std::ops::Bound::Excluded(end));
-        self.0.iter().any(|(begin, end)| keys.range::<[u8], _>(range(&begin[..], &end[..])).next().is_some())
+        self.0.iter().any(|(begin, end)| {
+            let interval = (Bound::Included(&begin[..]), Bound::Excluded(&end[..]));
+            keys.range::<[u8], _>(interval).next().is_some()
+        })
     }
 
-    fn contain(&self, key: &[u8]) -> bool {
-        self.0
-            .range::<[u8], _>((std::ops::Bound::Unbounded, std::ops::Bound::Included(key)))
-            .next_back()
-            .is_some_and(|(_, end)| key < end.as_slice())
+    fn contains(&self, key: &[u8]) -> bool {
+        // The intervals are disjoint, so only the last one that begins at or before the key can contain it.
+        let up_to_key = (Bound::Unbounded, Bound::Included(key));
+        let last = self.0.range::<[u8], _>(up_to_key).next_back();
+        last.is_some_and(|(_, end)| key < end.as_slice())
     }
 }

@@ -1,24 +1,20 @@
 //! The encoding of proposals: an `InternalRaftRequest` exactly as etcd writes it, so that etcd members can apply it.
 //!
 //! The encoded request (`canonical.rs`) becomes one field, so wrapping is a copy and unwrapping is a slice. A member
-//! cannot skip an unknown request, because it would diverge from members that know it. So only the operations listed
-//! here may enter the log.
+//! cannot skip an unknown request, because it would diverge from members that know it. So only the operations of
+//! `operation.rs` may enter the log.
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use api::Fields;
 use bytes::{Buf, Bytes};
 use entries::SpaceEffect;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-use super::Txn;
 use super::v2::V2Request;
 use super::wrapped::Wrapped;
-use crate::metrics::Request;
+use super::{Operation, Txn};
 
 /// The header's field number in `InternalRaftRequest`.
 pub(super) const HEADER: u32 = 100;
@@ -27,118 +23,6 @@ pub(super) const HEADER: u32 = 100;
 pub(super) const ID: u32 = 1;
 pub(super) const USERNAME: u32 = 2;
 pub(super) const AUTH_REVISION: u32 = 3;
-
-macro_rules! operations {
-    ($($(#[$doc:meta])* $name:ident = $field:literal;)*) => {
-        /// The kind of a proposal. The number is its field in `InternalRaftRequest`.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Operation {
-            $($(#[$doc])* $name = $field,)*
-        }
-
-        impl Operation {
-            /// All operations.
-            pub const ALL: &[Operation] = &[$(Operation::$name,)*];
-
-            fn of(field: u32) -> Option<Operation> {
-                match field { $($field => Some(Operation::$name),)* _ => None }
-            }
-
-            /// Its name in metrics.
-            pub fn kind(self) -> Request {
-                match self { $(Operation::$name => Request::$name,)* }
-            }
-
-            /// Whether the operation is rejected on a full disk. A transaction without puts is exempt; see
-            /// `Proposal::space_effect`.
-            pub fn space_effect(self) -> SpaceEffect {
-                match self {
-                    Operation::Put
-                    | Operation::Txn
-                    | Operation::LeaseGrant
-                    | Operation::AuthUserAdd
-                    | Operation::AuthUserGrantRole
-                    | Operation::AuthRoleAdd
-                    | Operation::AuthRoleGrantPermission => SpaceEffect::Needs,
-                    // This includes logins, which a user needs in order to free space.
-                    _ => SpaceEffect::Frees,
-                }
-            }
-        }
-    };
-}
-
-operations! {
-    /// `RangeRequest`. It changes nothing, so apply skips it.
-    Range = 3;
-    /// `PutRequest`
-    Put = 4;
-    /// `DeleteRangeRequest`
-    DeleteRange = 5;
-    /// `TxnRequest`
-    Txn = 6;
-    /// `CompactionRequest`
-    Compaction = 7;
-    /// `LeaseGrantRequest`
-    LeaseGrant = 8;
-    /// `LeaseRevokeRequest`
-    LeaseRevoke = 9;
-    /// `AlarmRequest`
-    Alarm = 10;
-    /// `LeaseCheckpointRequest`
-    LeaseCheckpoint = 11;
-    /// `AuthEnableRequest`
-    AuthEnable = 1000;
-    /// `AuthDisableRequest`
-    AuthDisable = 1011;
-    /// `InternalAuthenticateRequest`
-    Authenticate = 1012;
-    /// `AuthStatusRequest`
-    AuthStatus = 1013;
-    /// `AuthUserAddRequest`
-    AuthUserAdd = 1100;
-    /// `AuthUserDeleteRequest`
-    AuthUserDelete = 1101;
-    /// `AuthUserGetRequest`
-    AuthUserGet = 1102;
-    /// `AuthUserChangePasswordRequest`
-    AuthUserChangePassword = 1103;
-    /// `AuthUserGrantRoleRequest`
-    AuthUserGrantRole = 1104;
-    /// `AuthUserRevokeRoleRequest`
-    AuthUserRevokeRole = 1105;
-    /// `AuthUserListRequest`
-    AuthUserList = 1106;
-    /// `AuthRoleListRequest`
-    AuthRoleList = 1107;
-    /// `AuthRoleAddRequest`
-    AuthRoleAdd = 1200;
-    /// `AuthRoleDeleteRequest`
-    AuthRoleDelete = 1201;
-    /// `AuthRoleGetRequest`
-    AuthRoleGet = 1202;
-    /// `AuthRoleGrantPermissionRequest`
-    AuthRoleGrantPermission = 1203;
-    /// `AuthRoleRevokePermissionRequest`
-    AuthRoleRevokePermission = 1204;
-    /// `ClusterVersionSetRequest`
-    ClusterVersionSet = 1300;
-    /// `ClusterMemberAttrSetRequest`
-    ClusterMemberAttrSet = 1301;
-    /// `DowngradeInfoSetRequest`
-    DowngradeInfoSet = 1302;
-    /// `DowngradeVersionTestRequest`, used by etcd's own tests since 3.6. It does nothing.
-    DowngradeVersionTest = 9900;
-    /// [`crate::lease::ExpiredLease`]. It is not etcd's, occurs only in logs of format 1, and is never proposed.
-    LeaseExpire = 20001;
-}
-
-impl Operation {
-    /// Whether every etcd since 3.5 can apply it. The others are applied if a log contains them, but never enter one.
-    fn is_proposed(self) -> bool {
-        !matches!(self, Operation::Range | Operation::DowngradeVersionTest | Operation::LeaseExpire)
-    }
-}
 
 /// The id and the user of a proposal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -212,19 +96,30 @@ impl Proposal {
     /// Returns the id of a proposal that may enter the log: it has exactly one request, of an operation that every
     /// member knows.
     pub fn identify(bytes: &[u8]) -> Option<u64> {
-        if let Some((_, _, header)) = Proposal::split_key_write(bytes) {
-            let mut fields = Fields(header);
-            let only_id = fields.number(ID).and_then(|id| fields.end(id));
-            return only_id.or_else(|| Header::decode(header).ok().map(|header| header.id));
+        if let Some(write) = KeyWrite::decode(bytes) {
+            // Without authentication, the header has only the id.
+            let mut fields = Fields(write.header);
+            if let Some(id) = fields.number(ID)
+                && fields.0.is_empty()
+            {
+                return Some(id);
+            }
+            let header = Header::decode(write.header).ok()?;
+            return Some(header.id);
         }
+
         if let Some(request) = V2Request::of(bytes) {
             let id = request.id;
             return request.translate().is_ok().then_some(id);
         }
-        let parts = Parts::of(bytes).ok()?;
-        let (operation, _) = parts.request?;
-        let admitted = parts.unknown.is_none() && operation.is_proposed();
-        admitted.then(|| Header::decode(parts.header).ok())?.map(|header| header.id)
+
+        let fields = EntryFields::decode(bytes).ok()?;
+        let (operation, _) = fields.request?;
+        if fields.unknown.is_some() || !operation.is_proposed() {
+            return None;
+        }
+        let header = Header::decode(fields.header).ok()?;
+        Some(header.id)
     }
 
     /// Decodes an entry.
@@ -232,11 +127,13 @@ impl Proposal {
         if let Some(request) = V2Request::of(&bytes) {
             return request.translate();
         }
-        let parts = Parts::of(&bytes)?;
-        let (operation, position) = match (parts.request, parts.unknown) {
-            (Some(request), _) => request,
-            (None, Some(field)) => return Err(ProposalDecodeError::Unknown { field }),
-            (None, None) => return Err(ProposalDecodeError::Nothing),
+
+        let fields = EntryFields::decode(&bytes)?;
+        let Some((operation, position)) = fields.request else {
+            return Err(match fields.unknown {
+                Some(field) => ProposalDecodeError::Unknown { field },
+                None => ProposalDecodeError::Nothing,
+            });
         };
         bytes.truncate(position.end);
         bytes.advance(position.start);
@@ -245,76 +142,105 @@ impl Proposal {
 
     /// The operation's effect on disk space.
     pub fn space_effect(self) -> SpaceEffect {
-        match self.operation {
-            Operation::Txn if Txn::decode_committed(self.body).is_ok_and(|txn| !txn.may_put()) => {
-                SpaceEffect::Frees
-            }
-            operation => operation.space_effect(),
+        if self.operation == Operation::Txn
+            && let Ok(txn) = Txn::decode_committed(self.body)
+            && !txn.may_put()
+        {
+            return SpaceEffect::Frees;
         }
-    }
-
-    /// The operation, the request and the header of a put, a transaction or a deletion, as [`Proposal::wrap`] and etcd
-    /// encode them.
-    #[inline]
-    pub(super) fn split_key_write(bytes: &[u8]) -> Option<(Operation, &[u8], &[u8])> {
-        let mut fields = Fields(bytes);
-        let (operation, request) = [Operation::Put, Operation::Txn, Operation::DeleteRange]
-            .into_iter()
-            .find_map(|operation| Some((operation, fields.bytes(operation as u32)?)))?;
-        let header = fields.bytes(HEADER)?;
-        fields.end((operation, request, header))
+        self.operation.space_effect()
     }
 
     /// The operation and the request of an entry that has exactly one, and nothing unknown.
     pub(super) fn sole_request(bytes: &[u8]) -> Option<(Operation, &[u8])> {
-        if let Some((operation, request, _)) = Proposal::split_key_write(bytes) {
-            return Some((operation, request));
+        if let Some(write) = KeyWrite::decode(bytes) {
+            return Some((write.operation, write.request));
         }
-        let parts = Parts::of(bytes).ok().filter(|parts| parts.unknown.is_none())?;
-        parts.request.map(|(operation, position)| (operation, &bytes[position]))
+
+        let fields = EntryFields::decode(bytes).ok()?;
+        if fields.unknown.is_some() {
+            return None;
+        }
+        let (operation, position) = fields.request?;
+        Some((operation, &bytes[position]))
     }
 
     /// Decodes the header of an entry.
     pub fn header(bytes: &[u8]) -> Result<Header<'_>, ProposalDecodeError> {
-        Header::decode(Parts::of(bytes)?.header)
+        let fields = EntryFields::decode(bytes)?;
+        Header::decode(fields.header)
     }
 }
 
-/// The fields of an encoded `InternalRaftRequest`.
+/// The entry of a put, a transaction or a deletion, as [`Proposal::wrap`] and etcd encode it: the request, the header,
+/// and nothing else.
+pub(super) struct KeyWrite<'a> {
+    pub(super) operation: Operation,
+    pub(super) request: &'a [u8],
+    header: &'a [u8],
+}
+
+impl<'a> KeyWrite<'a> {
+    /// `None` for any other entry or encoding.
+    #[inline]
+    pub(super) fn decode(bytes: &'a [u8]) -> Option<KeyWrite<'a>> {
+        let mut fields = Fields(bytes);
+        let (operation, request) = KeyWrite::take_request(&mut fields)?;
+        let header = fields.bytes(HEADER)?;
+        fields.end(KeyWrite { operation, request, header })
+    }
+
+    #[inline]
+    fn take_request(fields: &mut Fields<'a>) -> Option<(Operation, &'a [u8])> {
+        for operation in [Operation::Put, Operation::Txn, Operation::DeleteRange] {
+            if let Some(request) = fields.bytes(operation as u32) {
+                return Some((operation, request));
+            }
+        }
+        None
+    }
+}
+
+/// The fields of an `InternalRaftRequest` in any encoding.
 #[derive(Default)]
-struct Parts<'a> {
+struct EntryFields<'a> {
     header: &'a [u8],
     /// The first operation, and the byte range of its request.
     request: Option<(Operation, Range<usize>)>,
-    /// An unknown field, or a second request.
+    /// The first field that is unknown, or is a second request.
     unknown: Option<u32>,
 }
 
-impl<'a> Parts<'a> {
-    fn of(bytes: &'a [u8]) -> Result<Parts<'a>, ProposalDecodeError> {
-        let mut parts = Parts::default();
+impl<'a> EntryFields<'a> {
+    fn decode(bytes: &'a [u8]) -> Result<EntryFields<'a>, ProposalDecodeError> {
+        let mut fields = EntryFields::default();
         let mut rest = bytes;
         while !rest.is_empty() {
             let (field, wire_type) = decode_key(&mut rest)?;
             if wire_type != WireType::LengthDelimited {
                 skip_field(wire_type, field, &mut rest, DecodeContext::default())?;
-                parts.unknown.get_or_insert(field);
+                fields.unknown.get_or_insert(field);
                 continue;
             }
+
             let contents = take_delimited(&mut rest)?;
-            let end = bytes.len() - rest.len();
-            match Operation::of(field) {
-                _ if field == HEADER => parts.header = contents,
-                Some(operation) if parts.request.is_none() => {
-                    parts.request = Some((operation, end - contents.len()..end));
-                }
-                _ => _ = parts.unknown.get_or_insert(field),
+            if field == HEADER {
+                fields.header = contents;
+            } else if let Some(operation) = Operation::of_field(field)
+                && fields.request.is_none()
+            {
+                let end = bytes.len() - rest.len();
+                let start = end - contents.len();
+                fields.request = Some((operation, start..end));
+            } else {
+                fields.unknown.get_or_insert(field);
             }
         }
-        Ok(parts)
+        Ok(fields)
     }
 }
 
+/// Takes a length, and that many bytes.
 pub(super) fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], ProposalDecodeError> {
     let length = usize::try_from(decode_varint(bytes)?).map_err(|_| ProposalDecodeError::Malformed)?;
     bytes.split_off(..length).ok_or(ProposalDecodeError::Malformed)
@@ -355,47 +281,6 @@ impl std::error::Error for ProposalDecodeError {}
 impl From<prost::DecodeError> for ProposalDecodeError {
     fn from(_: prost::DecodeError) -> ProposalDecodeError {
         ProposalDecodeError::Malformed
-    }
-}
-
-/// Generates ids for proposals and leases: 2 bytes of the member id, 5 bytes of the start time in milliseconds, and a
-/// 1-byte counter that overflows into the time. Ids are unique in the cluster unless the counter has run ahead of the
-/// time of the next start. Clones share the counter.
-#[derive(Clone, Debug)]
-pub struct RequestIds {
-    prefix: u64,
-    suffix: Arc<AtomicU64>,
-}
-
-impl RequestIds {
-    /// `since_epoch` is the member's start time.
-    pub fn new(member: u64, since_epoch: Duration) -> RequestIds {
-        let milliseconds = since_epoch.as_millis() as u64 & (u64::MAX >> 24);
-        RequestIds { prefix: member << 48, suffix: Arc::new(AtomicU64::new(milliseconds << 8)) }
-    }
-
-    /// The next id.
-    pub fn next(&self) -> u64 {
-        let suffix = self.suffix.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
-        self.prefix | (suffix & (u64::MAX >> 16))
-    }
-
-    /// The ids of `count` calls of [`RequestIds::next`]. There are fewer, or none, where the counter wraps around.
-    #[doc(hidden)]
-    pub fn next_block(&self, count: u64) -> Range<u64> {
-        const LAST: u64 = u64::MAX >> 16;
-        let first = self.suffix.fetch_add(count, Ordering::Relaxed).wrapping_add(1) & LAST;
-        (self.prefix | first)..(self.prefix | first.saturating_add(count).min(LAST))
-    }
-
-    /// The next positive id, for a lease.
-    pub fn next_lease(&self) -> i64 {
-        loop {
-            let id = (self.next() & (u64::MAX >> 1)).cast_signed();
-            if id != 0 {
-                return id;
-            }
-        }
     }
 }
 
@@ -522,16 +407,5 @@ mod tests {
             let admitted = operation.is_proposed();
             assert_eq!(Proposal::identify(&bytes), admitted.then_some(7), "{operation:?}");
         }
-    }
-
-    #[test]
-    fn ids_differ_by_member_and_time() {
-        let ids = RequestIds::new(0x1234_5678_9abc_def0, Duration::from_millis(5));
-        let first = ids.next();
-        assert_eq!(first, (0xdef0 << 48) | (5 << 8) | 1);
-        assert_eq!(ids.next(), first + 1);
-        assert_eq!(ids.next_block(3), first + 2..first + 5);
-        assert_eq!(ids.next(), first + 5);
-        assert!(ids.next_lease() > 0);
     }
 }

@@ -1,8 +1,8 @@
 //! The backend quota, and the cost of a request by etcd's formula.
 //!
-//! etcd compares its quota with the length of its file. Graven's file also holds the index of the keys, and keeps replaced
-//! pages until the next checkpoint. So the quota is compared with the size of the data, which is less than etcd's file
-//! for the same data.
+//! etcd compares its quota with the length of its file. Graven's file also holds the index of the keys, and keeps
+//! replaced pages until the next checkpoint. So the quota is compared with the size of the data, which is less than
+//! etcd's file for the same data.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use super::{Op, StoreSizes, Txn};
 /// The overhead of a key, beyond its name and value.
 const KEY_BYTES: u64 = 256;
 
+/// The cost of a lease.
 const LEASE_BYTES: u64 = 64;
 
 /// The most keys that the deletions of a transaction count for [`QuotaCost::net_cost`].
@@ -60,7 +61,10 @@ impl Quota {
 
     /// Whether this many more bytes fit.
     pub fn has_capacity(&self, cost: u64) -> bool {
-        cost == 0 || !self.is_enforced || self.sizes.data_bytes() + cost < self.bytes.unsigned_abs()
+        if cost == 0 || !self.is_enforced {
+            return true;
+        }
+        self.sizes.data_bytes() + cost < self.bytes.unsigned_abs()
     }
 
     /// The sizes that the quota is compared with.
@@ -71,9 +75,14 @@ impl Quota {
     /// Whether a checkpoint should start now, because it frees pages and the file would otherwise outgrow the quota.
     pub fn wants_checkpoint(&self, backlog: CheckpointBacklog) -> bool {
         let quota = self.bytes.unsigned_abs();
-        let replaced = backlog.replaced_bytes;
-        let step = (quota / FREED_DIVISOR).max(MIN_FREED_BYTES);
-        self.is_enforced && replaced >= step && self.sizes.in_use_bytes() + replaced + 2 * step >= quota
+        let min_freed_bytes = (quota / FREED_DIVISOR).max(MIN_FREED_BYTES);
+        if !self.is_enforced || backlog.replaced_bytes < min_freed_bytes {
+            return false;
+        }
+        // The replaced pages stay in the file until the checkpoint is complete.
+        let needed_bytes = self.sizes.in_use_bytes() + backlog.replaced_bytes;
+        let margin = 2 * min_freed_bytes;
+        needed_bytes + margin >= quota
     }
 
     /// Records that data was applied, possibly proposed by a member that is under its quota.
@@ -120,24 +129,48 @@ impl QuotaCost for LeaseGrantRequest {
 impl QuotaCost for Txn {
     /// The cost of the costlier branch, including nested transactions.
     fn cost(&self) -> u64 {
-        costlier_branch(self, |_, op| if let Op::Put(put) = op { put.cost().cast_signed() } else { 0 })
+        costlier_branch(self, |_, op| match op {
+            Op::Put(put) => put.cost().cast_signed(),
+            _ => 0,
+        })
     }
 
     /// It evaluates no compare, because the quota is checked before the permissions.
     fn net_cost(&self, view: Contents<'_>) -> Result<u64, engine::Error> {
         let mut deletions = Deletions::of(self);
-        let mut of = |side: Side, op: &Op| match op {
-            Op::Put(put) => Ok(put.cost().cast_signed() - replaced_bytes(view, put)?.cast_signed()),
-            Op::DeleteRange(delete) => {
-                deletions.freed_bytes(view, side, delete).map(|bytes| -bytes.cast_signed())
-            }
-            Op::Range(_) | Op::Txn(_) | Op::Unknown => Ok(0),
-        };
+        // `costlier_branch` cannot stop early, so an error is kept until it returns.
         let mut failure = None;
-        let cost = costlier_branch(self, |side, op| {
-            of(side, op).map_err(|error| failure = Some(error)).unwrap_or(0)
+        let cost = costlier_branch(self, |side, op| match net_cost_of(op, side, view, &mut deletions) {
+            Ok(cost) => cost,
+            Err(error) => {
+                failure = Some(error);
+                0
+            }
         });
-        failure.map_or(Ok(cost), Err)
+        match failure {
+            Some(error) => Err(error),
+            None => Ok(cost),
+        }
+    }
+}
+
+/// The bytes that one operation adds; negative if it frees more.
+fn net_cost_of(
+    op: &Op,
+    side: Side,
+    view: Contents<'_>,
+    deletions: &mut Deletions,
+) -> Result<i64, engine::Error> {
+    match op {
+        Op::Put(put) => {
+            let replaced = replaced_bytes(view, put)?;
+            Ok(put.cost().cast_signed() - replaced.cast_signed())
+        }
+        Op::DeleteRange(delete) => {
+            let freed = deletions.freed_bytes(view, side, delete)?;
+            Ok(-freed.cast_signed())
+        }
+        Op::Range(_) | Op::Txn(_) | Op::Unknown => Ok(0),
     }
 }
 
@@ -148,39 +181,69 @@ enum Side {
     Failure,
 }
 
-/// The sides of the two branches of each part.
-fn sides(txn: &Txn) -> Vec<[Side; 2]> {
-    let mut sides = vec![[Side::Success, Side::Failure]; txn.parts().len()];
-    for (at, part) in txn.parts().iter().enumerate() {
-        for (side, ops) in sides[at].into_iter().zip([&part.success, &part.failure]) {
-            for op in ops {
-                if let Op::Txn(nested) = op {
-                    sides[*nested] = [side; 2];
+/// The sides of a part's two branches. They differ only for the outermost transaction.
+#[derive(Clone, Copy)]
+struct Sides {
+    success: Side,
+    failure: Side,
+}
+
+impl Sides {
+    const OUTERMOST: Sides = Sides { success: Side::Success, failure: Side::Failure };
+
+    /// The sides of each part.
+    fn of_parts(txn: &Txn) -> Vec<Sides> {
+        let mut sides = vec![Sides::OUTERMOST; txn.parts().len()];
+        for (index, part) in txn.parts().iter().enumerate() {
+            for (side, ops) in sides[index].branches(part) {
+                for op in ops {
+                    if let Op::Txn(nested) = op {
+                        sides[*nested] = Sides { success: side, failure: side };
+                    }
                 }
             }
         }
+        sides
     }
-    sides
+
+    /// The part's branches, each with its side.
+    fn branches(self, part: &Part) -> [(Side, &[Op]); 2] {
+        [(self.success, &part.success), (self.failure, &part.failure)]
+    }
 }
 
 /// The highest sum of `cost` over the operations that can run together, or 0.
 fn costlier_branch(txn: &Txn, mut cost: impl FnMut(Side, &Op) -> i64) -> u64 {
+    let parts = txn.parts();
     // Without nesting, nothing is allocated.
-    let (sides, mut costs) = match txn.parts().len() {
-        1 => (Vec::new(), Vec::new()),
-        parts => (sides(txn), vec![0; parts]),
-    };
-    let mut of_part = |part: &Part, [success, failure]: [Side; 2], costs: &[i64]| {
-        let mut branch = |side: Side, ops: &[Op]| -> i64 {
-            ops.iter().map(|op| if let Op::Txn(nested) = op { costs[*nested] } else { cost(side, op) }).sum()
-        };
-        branch(success, &part.success).max(branch(failure, &part.failure))
-    };
-    // Go backward, because a nested transaction comes after its parent.
-    for (at, part) in txn.parts().iter().enumerate().skip(1).rev() {
-        costs[at] = of_part(part, sides[at], &costs);
+    let mut part_costs = Vec::new();
+    if parts.len() > 1 {
+        let sides = Sides::of_parts(txn);
+        part_costs = vec![0; parts.len()];
+        // Go backward, because a nested transaction comes after its parent.
+        for index in (1..parts.len()).rev() {
+            part_costs[index] = part_cost(&parts[index], sides[index], &part_costs, &mut cost);
+        }
     }
-    of_part(txn.outermost(), [Side::Success, Side::Failure], &costs).max(0).unsigned_abs()
+
+    let total = part_cost(txn.outermost(), Sides::OUTERMOST, &part_costs, &mut cost);
+    total.max(0).unsigned_abs()
+}
+
+/// The cost of the part's costlier branch. `part_costs` has the costs of its nested transactions.
+fn part_cost(part: &Part, sides: Sides, part_costs: &[i64], cost: &mut impl FnMut(Side, &Op) -> i64) -> i64 {
+    let mut highest = i64::MIN;
+    for (side, ops) in sides.branches(part) {
+        let mut sum = 0;
+        for op in ops {
+            sum += match op {
+                Op::Txn(nested) => part_costs[*nested],
+                _ => cost(side, op),
+            };
+        }
+        highest = highest.max(sum);
+    }
+    highest
 }
 
 /// The cost of the put whose record `put` replaces, without a value that it keeps.
@@ -199,17 +262,22 @@ struct Deletions {
 
 impl Deletions {
     fn of(txn: &Txn) -> Deletions {
-        let mut counted = HashSet::new();
-        if txn.operations().any(|op| matches!(op, Op::DeleteRange(_))) {
-            for (part, sides) in txn.parts().iter().zip(sides(txn)) {
-                for (side, ops) in sides.into_iter().zip([&part.success, &part.failure]) {
-                    let put_key =
-                        |op: &Op| if let Op::Put(put) = op { Some((side, put.key.to_vec())) } else { None };
-                    counted.extend(ops.iter().filter_map(put_key));
+        let mut deletions = Deletions { counted: HashSet::new(), keys_left: MAX_DELETED_KEYS };
+        if !txn.operations().any(|op| matches!(op, Op::DeleteRange(_))) {
+            return deletions;
+        }
+
+        // The net cost of a put already lacks the record that it replaces, so no deletion may count that key again.
+        for (part, sides) in txn.parts().iter().zip(Sides::of_parts(txn)) {
+            for (side, ops) in sides.branches(part) {
+                for op in ops {
+                    if let Op::Put(put) = op {
+                        deletions.counted.insert((side, put.key.to_vec()));
+                    }
                 }
             }
         }
-        Deletions { counted, keys_left: MAX_DELETED_KEYS }
+        deletions
     }
 
     fn freed_bytes(
@@ -218,7 +286,8 @@ impl Deletions {
         side: Side,
         delete: &DeleteRangeRequest,
     ) -> Result<u64, engine::Error> {
-        let mut items = view.range(&KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone()), 0);
+        let range = KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone());
+        let mut items = view.range(&range, 0);
         let mut bytes = 0;
         while self.keys_left > 0 {
             let Some(item) = items.try_next()? else { break };

@@ -49,6 +49,7 @@ pub fn append_within(
     if at < view.revision() && !request.range_end.is_empty() {
         allowance.scan()?;
     }
+
     append_header(header, out);
     let summary = if request.count_only {
         RangeSummary { more: false, count: count(view, request, at)? }
@@ -111,6 +112,7 @@ fn append_in_key_order(
 ) -> Result<RangeSummary, Failure> {
     let projection = Projection::of(request);
     let mut buffer = Vec::new();
+
     if request.range_end.is_empty() {
         let Some(item) = view.get(&request.key, at)? else {
             return Ok(RangeSummary { more: false, count: 0 });
@@ -121,6 +123,7 @@ fn append_in_key_order(
         }
         return Ok(RangeSummary { more: false, count: 1 });
     }
+
     let limit = limit_of(request);
     let mut visited = 0;
     let mut sent = 0;
@@ -135,10 +138,12 @@ fn append_in_key_order(
         if sent == limit {
             return Ok(RangeSummary { more: true, count: count(view, request, at)? });
         }
+
         let record = projection.read_record(&item, &mut buffer)?;
         append_key(projection, item.key, &item.head, record, allowance, out)?;
         threads::pace(record.len());
         sent += 1;
+
         // Without filters the count tells whether more keys follow. Finding the next one may read history.
         if sent == limit && !has_revision_filters(request) {
             let count = count(view, request, at)?;
@@ -163,9 +168,11 @@ fn append_sorted(
         allowance.hold(collector.bytes)?;
     }
     let Sorted { rows, more, count } = collector.finish()?;
+
     let mut buffer = Vec::new();
     for row in &rows {
-        append_key(projection, &row.key, &row.head, row.read_record(view, &mut buffer)?, allowance, out)?;
+        let record = row.read_record(view, &mut buffer)?;
+        append_key(projection, &row.key, &row.head, record, allowance, out)?;
     }
     Ok(RangeSummary { more, count })
 }
@@ -179,6 +186,7 @@ fn append_key(
     allowance: &mut Allowance,
     out: &mut BytesMut,
 ) -> Result<(), Status> {
+    // The allowance is checked before the record is copied, because a value may be large.
     let rest = projection.begin(out, KVS, key, head, record);
     allowance.grow_to(out.len() + rest.len())?;
     out.extend_from_slice(rest);
@@ -196,7 +204,8 @@ pub fn append_one(
     if let Some(item) = view.get(key, at)? {
         let projection = Projection::of(request);
         let mut buffer = Vec::new();
-        let rest = projection.begin(out, KVS, key, &item.head, projection.read_record(&item, &mut buffer)?);
+        let record = projection.read_record(&item, &mut buffer)?;
+        let rest = projection.begin(out, KVS, key, &item.head, record);
         out.extend_from_slice(rest);
     }
     Ok(())

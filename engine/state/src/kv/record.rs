@@ -5,7 +5,7 @@ use api::etcdserverpb::range_request::SortTarget;
 use api::varint;
 use bytes::BytesMut;
 use engine::{Contents, Head, Item, KeyRange};
-use prost::encoding::encoded_len_varint;
+use prost::encoding::WireType;
 
 use crate::wire;
 
@@ -16,6 +16,9 @@ const MODIFIED: u32 = 3;
 const VERSION: u32 = 4;
 const VALUE: u32 = 5;
 const LEASE: u32 = 6;
+
+const VARINT: u64 = WireType::Varint as u64;
+const DELIMITED: u64 = WireType::LengthDelimited as u64;
 
 /// What a response contains for each key.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,10 +34,12 @@ pub enum Projection {
 impl Projection {
     /// The projection that a request asks for.
     pub fn of(request: &RangeRequest) -> Projection {
-        match (request.keys_only, request.sort_target == SortTarget::Value as i32) {
-            (false, _) => Projection::Record,
-            (true, true) => Projection::WithoutValue,
-            (true, false) => Projection::Key,
+        if !request.keys_only {
+            Projection::Record
+        } else if request.sort_target == SortTarget::Value as i32 {
+            Projection::WithoutValue
+        } else {
+            Projection::Key
         }
     }
 
@@ -79,23 +84,27 @@ impl Projection {
     }
 }
 
-/// Splits a record into the bytes before the value field, the value, and the bytes after it. `None` if it has no value
-/// field.
-fn split(record: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+/// The bytes of a record on both sides of its value field.
+struct AroundValue<'r> {
+    before: &'r [u8],
+    after: &'r [u8],
+}
+
+/// `None` if the record has no value field.
+fn split_at_value(record: &[u8]) -> Option<AroundValue<'_>> {
     let mut rest = record;
     while !rest.is_empty() {
         let before = &record[..record.len() - rest.len()];
         let key = varint::take_lenient(&mut rest)?;
-        match (key >> 3, key & 7) {
-            (field, 2) => {
+        match wire::type_of_key(key) {
+            DELIMITED => {
                 let length = usize::try_from(varint::take_lenient(&mut rest)?).ok()?;
-                let (contents, after) = rest.split_at_checked(length)?;
-                rest = after;
-                if field == u64::from(VALUE) {
-                    return Some((before, contents, after));
+                rest = rest.get(length..)?;
+                if wire::field_of_key(key) == u64::from(VALUE) {
+                    return Some(AroundValue { before, after: rest });
                 }
             }
-            (_, 0) => {
+            VARINT => {
                 varint::take_lenient(&mut rest)?;
             }
             _ => return None,
@@ -111,7 +120,9 @@ pub fn append_record(out: &mut BytesMut, tag: u32, record: &[u8]) {
 
 /// Appends a stored record as field `tag`, without its value.
 pub fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
-    let Some((before, _, after)) = split(record) else { return append_record(out, tag, record) };
+    let Some(AroundValue { before, after }) = split_at_value(record) else {
+        return append_record(out, tag, record);
+    };
     wire::begin_bytes(out, tag, before.len() + after.len());
     out.extend_from_slice(before);
     out.extend_from_slice(after);
@@ -121,10 +132,11 @@ pub fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
 pub fn append_key(out: &mut BytesMut, tag: u32, key: &[u8], head: &Head) {
     let numbers =
         [(CREATE, head.create), (MODIFIED, head.modified), (VERSION, head.version), (LEASE, head.lease)];
-    let length = 1
-        + encoded_len_varint(key.len() as u64)
-        + key.len()
-        + numbers.iter().map(|&(field, number)| wire::int64_len(field, number)).sum::<usize>();
+    let mut length = wire::bytes_len(key.len());
+    for (field, number) in numbers {
+        length += wire::int64_len(field, number);
+    }
+
     wire::begin_bytes(out, tag, length);
     wire::bytes(out, KEY, key);
     for (field, number) in numbers {

@@ -6,58 +6,80 @@ use std::sync::Arc;
 
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 
-use super::proposal::{Operation, Proposal, take_delimited};
+use super::flat_txn::{COMPARE, DELETE_RANGE, FAILURE, PUT, RANGE, SUCCESS, TXN};
+use super::proposal::take_delimited;
+use super::{Operation, Proposal};
 use crate::compression::Compression;
 
 /// A transaction with deeper nesting counts as secret.
 const MAX_DEPTH: u32 = 8;
 
 /// The field numbers of a message's key and range end.
-type KeyFields = (u32, Option<u32>);
-const PUT: KeyFields = (1, None);
-const RANGE: KeyFields = (1, Some(2));
-const COMPARE: KeyFields = (3, Some(64));
+#[derive(Clone, Copy)]
+struct KeyFields {
+    key: u32,
+    range_end: Option<u32>,
+}
+
+const PUT_KEYS: KeyFields = KeyFields { key: 1, range_end: None };
+/// For `RangeRequest` and `DeleteRangeRequest`.
+const RANGE_KEYS: KeyFields = KeyFields { key: 1, range_end: Some(2) };
+const COMPARE_KEYS: KeyFields = KeyFields { key: 3, range_end: Some(64) };
 
 /// The filter for the log and the streams to peers, or `None` if compression is off.
 pub fn entry_filter(compression: &Compression) -> Option<wal::CompressionFilter> {
-    let compression = Some(compression.clone()).filter(Compression::is_enabled)?;
-    Some(Arc::new(move |entry| match Proposal::sole_request(entry) {
-        Some((Operation::Put, request)) => has_public_keys(&compression, request, PUT),
-        Some((Operation::DeleteRange, request)) => has_public_keys(&compression, request, RANGE),
-        Some((Operation::Txn, request)) => is_public_txn(&compression, request, 0),
-        Some((Operation::LeaseGrant | Operation::LeaseRevoke | Operation::LeaseCheckpoint, _)) => true,
+    if !compression.is_enabled() {
+        return None;
+    }
+    let compression = compression.clone();
+    Some(Arc::new(move |entry| is_public_entry(&compression, entry)))
+}
+
+fn is_public_entry(compression: &Compression, entry: &[u8]) -> bool {
+    let Some((operation, request)) = Proposal::sole_request(entry) else { return false };
+    match operation {
+        Operation::Put => has_public_keys(compression, request, PUT_KEYS),
+        Operation::DeleteRange => has_public_keys(compression, request, RANGE_KEYS),
+        Operation::Txn => is_public_txn(compression, request, 0),
+        Operation::LeaseGrant | Operation::LeaseRevoke | Operation::LeaseCheckpoint => true,
         _ => false,
-    }))
+    }
 }
 
 fn is_public_txn(compression: &Compression, txn: &[u8], depth: u32) -> bool {
     let is_public_operation = |field, request| match field {
-        1 | 3 => has_public_keys(compression, request, RANGE),
-        2 => has_public_keys(compression, request, PUT),
-        4 => depth < MAX_DEPTH && is_public_txn(compression, request, depth + 1),
+        RANGE | DELETE_RANGE => has_public_keys(compression, request, RANGE_KEYS),
+        PUT => has_public_keys(compression, request, PUT_KEYS),
+        TXN => depth < MAX_DEPTH && is_public_txn(compression, request, depth + 1),
         _ => false,
     };
     all_fields(txn, |field, contents| match field {
-        1 => has_public_keys(compression, contents, COMPARE),
-        2 | 3 => all_fields(contents, is_public_operation),
+        COMPARE => has_public_keys(compression, contents, COMPARE_KEYS),
+        SUCCESS | FAILURE => all_fields(contents, is_public_operation),
         _ => false,
     })
 }
 
 /// Whether the message's key or range has no key with an uncompressed prefix.
-fn has_public_keys(compression: &Compression, message: &[u8], (key_field, end_field): KeyFields) -> bool {
-    let mut key = &[][..];
-    let mut end = &[][..];
+fn has_public_keys(compression: &Compression, message: &[u8], fields: KeyFields) -> bool {
+    let mut key: &[u8] = &[];
+    let mut end: &[u8] = &[];
     let is_valid = all_fields(message, |field, contents| {
-        if field == key_field {
+        if field == fields.key {
             key = contents;
-        } else if Some(field) == end_field {
+        } else if Some(field) == fields.range_end {
             end = contents;
         }
         true
     });
-    let is_in_range = |prefix: &Vec<u8>| key < &prefix[..] && (end == [0] || &prefix[..] < end);
-    is_valid && !compression.is_secret(key) && !compression.uncompressed_prefixes().iter().any(is_in_range)
+    if !is_valid || compression.is_secret(key) {
+        return false;
+    }
+
+    // A range that starts with a public key reaches secret keys only if it contains their prefix.
+    let is_unbounded = end == b"\0";
+    let is_in_range = |prefix: &Vec<u8>| key < &prefix[..] && (is_unbounded || &prefix[..] < end);
+    !compression.uncompressed_prefixes().iter().any(is_in_range)
 }
 
 /// Whether the message is valid, and `accepts` each of its length-delimited fields.

@@ -13,8 +13,9 @@ use api::Fields;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget};
 use engine::Head;
 
+use super::Operation;
 use super::flat_txn::{COMPARE, DELETE_RANGE, FAILURE, PUT, RANGE, SUCCESS};
-use super::{Operation, Proposal};
+use super::proposal::KeyWrite;
 
 // Fields of PutRequest. The key is also the first field of RangeRequest and DeleteRangeRequest.
 const KEY: u32 = 1;
@@ -66,8 +67,10 @@ pub(crate) struct SimpleCompare<'e> {
 pub(crate) struct Branch<'e> {
     /// The rest of the request, from the first operation on.
     start: Fields<'e>,
+    /// [`SUCCESS`] or [`FAILURE`].
     field: u32,
     pub(crate) puts: usize,
+    /// A put has a lease.
     pub(crate) has_lease: bool,
     pub(crate) has_delete: bool,
     pub(crate) has_range: bool,
@@ -84,9 +87,10 @@ impl<'e> SimpleWrite<'e> {
     /// `None` if the entry is not a simple write.
     #[inline]
     pub(crate) fn decode(entry: &'e [u8]) -> Option<SimpleWrite<'e>> {
-        match Proposal::split_key_write(entry)? {
-            (Operation::Put, request, _) => SimplePut::decode(request).map(SimpleWrite::Put),
-            (Operation::Txn, request, _) => SimpleTxn::decode(request).map(SimpleWrite::Txn),
+        let write = KeyWrite::decode(entry)?;
+        match write.operation {
+            Operation::Put => SimplePut::decode(write.request).map(SimpleWrite::Put),
+            Operation::Txn => SimpleTxn::decode(write.request).map(SimpleWrite::Txn),
             _ => None,
         }
     }
@@ -94,12 +98,18 @@ impl<'e> SimpleWrite<'e> {
     /// The keys that it changes if its compares succeed.
     #[inline]
     pub(crate) fn changed_keys(self) -> impl Iterator<Item = &'e [u8]> {
-        let (mut put_key, mut operations) = match self {
-            SimpleWrite::Put(put) => (Some(put.key), None),
-            SimpleWrite::Txn(SimpleTxn { update: Some((_, put)), .. }) => (Some(put.key), None),
-            SimpleWrite::Txn(txn) => (None, Some(txn.success.operations())),
-        };
-        from_fn(move || put_key.take().or_else(|| operations.as_mut()?.find_map(SimpleOp::changed_key)))
+        // The key of a put or an update is known. Other transactions decode their operations again.
+        let mut only_key = None;
+        let mut operations = None;
+        match self {
+            SimpleWrite::Put(put) => only_key = Some(put.key),
+            SimpleWrite::Txn(SimpleTxn { update: Some((_, put)), .. }) => only_key = Some(put.key),
+            SimpleWrite::Txn(txn) => operations = Some(txn.success.operations()),
+        }
+        from_fn(move || match &mut operations {
+            None => only_key.take(),
+            Some(operations) => operations.find_map(SimpleOp::changed_key),
+        })
     }
 }
 
@@ -125,8 +135,14 @@ impl<'e> SimpleTxn<'e> {
         }
         let (success, last_put) = Branch::decode(&mut fields, SUCCESS)?;
         let (failure, _) = Branch::decode(&mut fields, FAILURE)?;
-        let is_single = compares == 1 && success.puts == 1 && !success.has_delete && !success.has_range;
-        let update = last_compare.zip(last_put).filter(|(compare, put)| is_single && compare.key == put.key);
+
+        let has_only_one_put = success.puts == 1 && !success.has_delete && !success.has_range;
+        let update = match (last_compare, last_put) {
+            (Some(compare), Some(put)) if compares == 1 && has_only_one_put && compare.key == put.key => {
+                Some((compare, put))
+            }
+            _ => None,
+        };
         fields.end(SimpleTxn { request: Fields(request), success, failure, update })
     }
 
@@ -140,9 +156,8 @@ impl<'e> SimpleCompare<'e> {
     #[inline]
     fn decode(compare: &'e [u8]) -> Option<SimpleCompare<'e>> {
         let mut fields = Fields(compare);
-        let mut enumeration = |field| i32::try_from(fields.number(field).unwrap_or(0)).ok();
-        let result = CompareResult::try_from(enumeration(RESULT)?).ok()?;
-        let target = CompareTarget::try_from(enumeration(TARGET)?).ok()?;
+        let result = take_enum::<CompareResult>(&mut fields, RESULT)?;
+        let target = take_enum::<CompareTarget>(&mut fields, TARGET)?;
         let key = fields.bytes(COMPARED_KEY)?;
         let operand_field = match target {
             CompareTarget::Version => VERSION,
@@ -221,6 +236,14 @@ impl<'e> SimpleOp<'e> {
     }
 }
 
+/// A missing field has the value 0. `None` if the value is unknown.
+#[inline]
+fn take_enum<E: TryFrom<i32>>(fields: &mut Fields<'_>, field: u32) -> Option<E> {
+    let number = fields.number(field).unwrap_or(0);
+    let number = i32::try_from(number).ok()?;
+    E::try_from(number).ok()
+}
+
 /// The key of a request that has no other field.
 fn only_key(request: &[u8]) -> Option<&[u8]> {
     let mut fields = Fields(request);
@@ -237,6 +260,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
+    use crate::kv::Proposal;
 
     fn put_request(put: SimplePut<'_>) -> PutRequest {
         let key = Bytes::copy_from_slice(put.key);

@@ -1,14 +1,15 @@
-//! The sizes of the store, which the driver publishes for the quota, `Status` and the metrics.
+//! The sizes of the store, which the state machine publishes for the quota, `Status` and the metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The sizes of the store as the driver last saw them. They include dirty data in memory, so they follow the writes and
-/// not the checkpoints.
+/// The sizes of the store as the state machine last published them. They include dirty data in memory, so they follow
+/// the writes and not the checkpoints.
 #[derive(Debug, Default)]
 pub struct StoreSizes {
     data: CachePadded,
     file: AtomicU64,
     in_use: AtomicU64,
+    /// The bytes that compression saves.
     saved: AtomicU64,
 }
 
@@ -21,12 +22,15 @@ impl StoreSizes {
     /// Publishes the store's current sizes.
     pub fn set(&self, store: &engine::Store) {
         let sizes = store.sizes();
-        let next = store.checkpoint_backlog();
-        let in_use = sizes.in_use_bytes + next.dirty_bytes as u64;
+        let backlog = store.checkpoint_backlog();
+        let in_use = sizes.in_use_bytes + backlog.dirty_bytes as u64;
         // A checkpoint writes new pages beside the ones it replaces, so the file may have to grow.
-        self.file.store(sizes.file_bytes.max(in_use + next.replaced_bytes), Ordering::Relaxed);
+        let file = sizes.file_bytes.max(in_use + backlog.replaced_bytes);
+        self.file.store(file, Ordering::Relaxed);
         self.in_use.store(in_use, Ordering::Relaxed);
         self.saved.store(store.saved_bytes(), Ordering::Relaxed);
+
+        // Storing the same value again would also take the cache line from the threads that read it.
         let data = store.data_bytes();
         if self.data_bytes() != data {
             self.data.0.store(data, Ordering::Relaxed);

@@ -44,22 +44,27 @@ impl<'v> Row<'v> {
         view: Contents<'_>,
         buffer: &'b mut Vec<u8>,
     ) -> Result<&'b [u8], engine::Error> {
-        self.compressed
-            .as_ref()
-            .map_or(Ok(self.record), |compressed| view.read_record(compressed.record, buffer))
+        match &self.compressed {
+            Some(compressed) => view.read_record(compressed.record, buffer),
+            None => Ok(self.record),
+        }
     }
 
     /// Refers to the record as it is stored. A compressed value is decompressed only to sort by it.
     fn read(&mut self, item: &Item<'_, 'v>, sorts_by_value: bool) -> Result<(), engine::Error> {
         let record = item.stored_record()?;
         match record.plain() {
-            Some(plain) if sorts_by_value => (self.record, self.value) = (plain, item.value()?),
-            Some(plain) => self.record = plain,
+            Some(plain) => {
+                if sorts_by_value {
+                    self.value = item.value()?;
+                }
+                self.record = plain;
+            }
             None => {
-                let value = match sorts_by_value {
-                    true => item.read_key_value(&mut Vec::new())?.value.to_vec(),
-                    false => Vec::new(),
-                };
+                let mut value = Vec::new();
+                if sorts_by_value {
+                    value = item.read_key_value(&mut Vec::new())?.value.to_vec();
+                }
                 self.compressed = Some(Box::new(Compressed { record, value }));
             }
         }
@@ -77,7 +82,10 @@ impl<'v> Row<'v> {
     }
 
     fn value(&self) -> &[u8] {
-        self.compressed.as_ref().map_or(self.value, |compressed| &compressed.value)
+        match &self.compressed {
+            Some(compressed) => &compressed.value,
+            None => self.value,
+        }
     }
 }
 
@@ -93,7 +101,9 @@ impl Row<'_> {
 
     /// The memory that the row of this key takes.
     pub fn bytes(projection: Projection, key: &[u8]) -> usize {
-        size_of::<Row<'_>>() + if projection == Projection::Key { key.len() + KEY_OVERHEAD_BYTES } else { 0 }
+        // With any other projection the key is part of the record, and is not copied.
+        let key_bytes = if projection == Projection::Key { key.len() + KEY_OVERHEAD_BYTES } else { 0 };
+        size_of::<Row<'_>>() + key_bytes
     }
 }
 
@@ -159,41 +169,50 @@ impl<'r, 'v> Collector<'r, 'v> {
         if self.has_enough() {
             return Ok(false);
         }
+
         let Collector { view, request, at, projection, .. } = *self;
         let reads_late = self.reads_late();
         let keys = self.keys.get_or_insert_with(|| {
-            keys_of(view, request, at, if reads_late { Projection::Key } else { projection })
+            let prefetched = if reads_late { Projection::Key } else { projection };
+            keys_of(view, request, at, prefetched)
         });
         let Some(item) = keys.try_next()? else { return Ok(false) };
         self.visited += 1;
-        if passes_filters(request, &item.head) {
-            let key = if projection == Projection::Key { item.key.to_vec() } else { Vec::new() };
-            let sorts_by_value = request.sort_target == SortTarget::Value as i32;
-            let mut row = Row { key, head: item.head, record: &[], value: &[], compressed: None };
-            if self.decompresses {
-                row.record = projection.record_of(&item)?;
-                row.value = if sorts_by_value { item.value()? } else { &[] };
-            } else if sorts_by_value || (projection != Projection::Key && !reads_late) {
-                row.read(&item, sorts_by_value)?;
-            }
-            self.bytes += Row::bytes(projection, item.key) + Row::compressed_bytes(request, &item)?;
-            self.rows.push(row);
+        if !passes_filters(request, &item.head) {
+            return Ok(true);
         }
+
+        let key = if projection == Projection::Key { item.key.to_vec() } else { Vec::new() };
+        let mut row = Row { key, head: item.head, record: &[], value: &[], compressed: None };
+        let sorts_by_value = request.sort_target == SortTarget::Value as i32;
+        let needs_record_now = sorts_by_value || (projection != Projection::Key && !reads_late);
+        if self.decompresses {
+            row.record = projection.record_of(&item)?;
+            row.value = if sorts_by_value { item.value()? } else { &[] };
+        } else if needs_record_now {
+            row.read(&item, sorts_by_value)?;
+        }
+
+        self.bytes += Row::bytes(projection, item.key) + Row::compressed_bytes(request, &item)?;
+        self.rows.push(row);
         Ok(true)
     }
 
-    /// Does a part of [`Collector::finish`], so that the caller can pause. Returns the bytes that it has read, or `None`
-    /// if no work is left. Call it after the last step.
+    /// Does a part of [`Collector::finish`], so that the caller can pause. Returns the bytes that it has read, or
+    /// `None` if no work is left. Call it after the last step.
     #[doc(hidden)]
     pub fn read_next_record(&mut self) -> Result<Option<usize>, engine::Error> {
         self.sort_and_limit()?;
         if !self.reads_late() || self.read_rows == self.rows.len() {
             return Ok(None);
         }
+
+        // If the records may not be in memory, those of the next rows are fetched together.
         if self.read_rows.is_multiple_of(PARALLEL_ROWS) && self.view.is_cold() {
             let heads = self.rows[self.read_rows..].iter().take(PARALLEL_ROWS).map(|row| row.head);
             self.view.fetch_each(heads.collect(), |view, head| view.record_of_head(head).map(drop));
         }
+
         let row = &mut self.rows[self.read_rows];
         row.read_by_head(self.view)?;
         self.read_rows += 1;
@@ -223,19 +242,27 @@ impl<'r, 'v> Collector<'r, 'v> {
         if let Some(summary) = self.summary {
             return Ok(summary);
         }
-        let count = match self.has_enough() {
-            true => self.view.count(&range_of(self.request), self.at)?.cast_signed(),
-            false => self.visited as i64,
+
+        // A collector that has stopped early has not seen all keys of the range.
+        let count = if self.has_enough() {
+            self.view.count(&range_of(self.request), self.at)?.cast_signed()
+        } else {
+            self.visited as i64
         };
+
         sort(self.request, &mut self.rows);
-        let more = self.rows.len() > limit_of(self.request);
-        self.rows.truncate(limit_of(self.request));
-        Ok(*self.summary.insert(RangeSummary { more, count }))
+        let limit = limit_of(self.request);
+        let more = self.rows.len() > limit;
+        self.rows.truncate(limit);
+
+        let summary = RangeSummary { more, count };
+        self.summary = Some(summary);
+        Ok(summary)
     }
 }
 
-/// The keys that a request visits: in descending key order if it asks for that, and otherwise in ascending order. Records
-/// are prefetched only if the response needs them.
+/// The keys that a request visits: in descending key order if it asks for that, and otherwise in ascending order.
+/// Records are prefetched only if the response needs them.
 #[doc(hidden)]
 pub fn keys_of<'v>(
     view: Contents<'v>,
@@ -243,8 +270,8 @@ pub fn keys_of<'v>(
     at: i64,
     projection: Projection,
 ) -> engine::Range<'v> {
-    let keys = projection.keys(view, &range_of(request), at);
-    let mut keys = keys.with_record_limit(keys_to_visit(request).min(rows_to_keep(request)));
+    let max_records = keys_to_visit(request).min(rows_to_keep(request));
+    let mut keys = projection.keys(view, &range_of(request), at).with_record_limit(max_records);
     if has_revision_filters(request) {
         keys = keys.with_records_in(
             bounds(request.min_create_revision, request.max_create_revision),
@@ -261,14 +288,18 @@ pub fn range_of(request: &RangeRequest) -> KeyRange {
 
 /// The maximum number of keys in the response.
 pub fn limit_of(request: &RangeRequest) -> usize {
-    usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+    match usize::try_from(request.limit) {
+        Ok(0) | Err(_) => usize::MAX,
+        Ok(limit) => limit,
+    }
 }
 
 /// With order NONE, etcd fetches limit + 1 keys in key order and sorts only those.
 pub fn keys_to_visit(request: &RangeRequest) -> usize {
-    match is_default_order(request) && !has_revision_filters(request) {
-        true => limit_of(request).saturating_add(1),
-        false => usize::MAX,
+    if is_default_order(request) && !has_revision_filters(request) {
+        limit_of(request).saturating_add(1)
+    } else {
+        usize::MAX
     }
 }
 
@@ -296,15 +327,19 @@ pub fn passes_filters(request: &RangeRequest, head: &Head) -> bool {
 /// A minimum of 0 needs no special case, because revisions are positive.
 #[inline]
 fn bounds(min: i64, max: i64) -> RangeInclusive<i64> {
-    min..=if max == 0 { i64::MAX } else { max }
+    let max = if max == 0 { i64::MAX } else { max };
+    min..=max
 }
 
 /// `rows` is in the order of [`keys_of`]. Rows with equal sort keys end up in etcd's order.
 fn sort(request: &RangeRequest, rows: &mut [Row<'_>]) {
     let descending = request.sort_order == SortOrder::Descend as i32;
-    let by = |compare: fn(&Row<'_>, &Row<'_>) -> Ordering, rows: &mut [Row<'_>]| match descending {
-        false => go_sort::sort(rows, |a, b| compare(a, b).is_lt()),
-        true => go_sort::sort(rows, |a, b| compare(b, a).is_lt()),
+    let by = |compare: fn(&Row<'_>, &Row<'_>) -> Ordering, rows: &mut [Row<'_>]| {
+        if descending {
+            go_sort::sort(rows, |a, b| compare(b, a).is_lt());
+        } else {
+            go_sort::sort(rows, |a, b| compare(a, b).is_lt());
+        }
     };
     match SortTarget::try_from(request.sort_target) {
         Err(_) if descending => rows.reverse(),

@@ -32,16 +32,18 @@ impl<'t> Path<'t> {
     pub fn of(view: Contents<'_>, txn: &'t Txn) -> Result<Path<'t>, engine::Error> {
         let parts = txn.parts();
         let mut path = Path { txn, succeeded: vec![None; parts.len()], compared: 0 };
+
         // `Some` marks a part as reached. Parents come first, so the mark is set before the part is visited.
         path.succeeded[0] = Some(false);
-        for (at, part) in parts.iter().enumerate() {
-            if path.succeeded[at].is_none() {
+        for (index, part) in parts.iter().enumerate() {
+            if path.succeeded[index].is_none() {
                 continue;
             }
             let (succeeded, compared) = all_succeed(view, &part.compare)?;
-            path.succeeded[at] = Some(succeeded);
+            path.succeeded[index] = Some(succeeded);
             path.compared += compared as u64;
-            for op in path.branch(at) {
+
+            for op in path.branch(index) {
                 if let Op::Txn(nested) = op {
                     path.succeeded[*nested] = Some(false);
                 }
@@ -57,7 +59,7 @@ impl<'t> Path<'t> {
 
     /// The operations of the chosen branches, in order.
     pub fn steps(&self) -> Steps<'t, '_> {
-        Steps { path: self, here: self.branch(0).iter(), outer: Vec::new() }
+        Steps { path: self, innermost: self.branch(0).iter(), outer: Vec::new() }
     }
 
     fn branch(&self, part: usize) -> &'t [Op] {
@@ -84,7 +86,9 @@ pub enum Step<'t> {
 /// See [`Path::steps`].
 pub struct Steps<'t, 'p> {
     path: &'p Path<'t>,
-    here: std::slice::Iter<'t, Op>,
+    /// The remaining operations of the innermost open transaction.
+    innermost: std::slice::Iter<'t, Op>,
+    /// The remaining operations of each transaction around it, outermost first.
     outer: Vec<std::slice::Iter<'t, Op>>,
 }
 
@@ -92,15 +96,16 @@ impl<'t> Iterator for Steps<'t, '_> {
     type Item = Step<'t>;
 
     fn next(&mut self) -> Option<Step<'t>> {
-        match self.here.next() {
+        match self.innermost.next() {
             Some(Op::Txn(part)) => {
-                let outer = std::mem::replace(&mut self.here, self.path.branch(*part).iter());
-                self.outer.push(outer);
+                let nested = self.path.branch(*part).iter();
+                let parent = std::mem::replace(&mut self.innermost, nested);
+                self.outer.push(parent);
                 Some(Step::Begin { succeeded: self.path.succeeded[*part] == Some(true) })
             }
             Some(op) => Some(Step::Run(op)),
             None => {
-                self.here = self.outer.pop()?;
+                self.innermost = self.outer.pop()?;
                 Some(Step::End)
             }
         }
@@ -130,12 +135,15 @@ impl Txn {
 
     /// Whether no compare or operation has a range end, so that it costs about as much as that many puts.
     pub fn has_only_single_keys(&self) -> bool {
-        self.parts().iter().flat_map(|part| &part.compare).all(|compare| compare.range_end.is_empty())
-            && self.operations().all(|op| match op {
-                Op::Range(range) => range.range_end.is_empty(),
-                Op::DeleteRange(range) => range.range_end.is_empty(),
-                Op::Put(_) | Op::Txn(_) | Op::Unknown => true,
-            })
+        let mut compares = self.parts().iter().flat_map(|part| &part.compare);
+        if compares.any(|compare| !compare.range_end.is_empty()) {
+            return false;
+        }
+        self.operations().all(|op| match op {
+            Op::Range(range) => range.range_end.is_empty(),
+            Op::DeleteRange(range) => range.range_end.is_empty(),
+            Op::Put(_) | Op::Txn(_) | Op::Unknown => true,
+        })
     }
 }
 

@@ -6,6 +6,9 @@ use prost::Message;
 
 use super::{Operation, Proposal, ProposalDecodeError};
 
+/// The key of the field `id`: number 1, a varint.
+const ID_KEY: u8 = 0x08;
+
 /// `etcdserverpb.Request`
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct V2Request {
@@ -22,12 +25,13 @@ impl V2Request {
     /// Decodes a v2 entry. It starts with its id, and has its method in a field that v3 requests do not use.
     #[inline]
     pub(super) fn of(entry: &[u8]) -> Option<V2Request> {
-        if entry.first() != Some(&0x08) {
+        if entry.first() != Some(&ID_KEY) {
             return None;
         }
         V2Request::decode(entry).ok().filter(|request| !request.method.is_empty())
     }
 
+    /// The equivalent v3 request. One that changes nothing becomes a range, which apply skips.
     pub(super) fn translate(self) -> Result<Proposal, ProposalDecodeError> {
         let path = String::from_utf8_lossy(&self.path);
         let member = path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));

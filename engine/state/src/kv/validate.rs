@@ -17,8 +17,9 @@ pub fn check_range(request: &RangeRequest) -> Result<(), Status> {
     if request.key.is_empty() {
         return Err(grpc::EMPTY_KEY);
     }
-    if SortOrder::try_from(request.sort_order).is_err() || SortTarget::try_from(request.sort_target).is_err()
-    {
+    let has_valid_order = SortOrder::try_from(request.sort_order).is_ok();
+    let has_valid_target = SortTarget::try_from(request.sort_target).is_ok();
+    if !has_valid_order || !has_valid_target {
         return Err(grpc::INVALID_SORT_OPTION);
     }
     Ok(())
@@ -61,33 +62,44 @@ pub fn check_txn(request: &Txn, max_ops: usize) -> Result<(), Status> {
     overlap::check(request)
 }
 
+/// A transaction whose operations are not all checked yet.
+struct OpenPart<I> {
+    operations: I,
+    /// The operations that each of its nested transactions may have.
+    budget: usize,
+}
+
 /// Checks the operations in order, because the first error is returned. A nested transaction may use only what its
-/// parents left of `budget`.
-fn check_operations(request: &Txn, budget: usize) -> Result<(), Status> {
-    let mut budget = check_part(request.outermost(), budget)?;
-    let mut here = request.outermost().operations();
+/// parents left of `max_ops`.
+fn check_operations(request: &Txn, max_ops: usize) -> Result<(), Status> {
+    let budget = check_part(request.outermost(), max_ops)?;
+    let mut innermost = OpenPart { operations: request.outermost().operations(), budget };
     let mut outer = Vec::new();
     loop {
-        match here.next() {
+        match innermost.operations.next() {
             Some(Op::Range(range)) => check_range(range)?,
             Some(Op::Put(put)) => check_put(put)?,
             Some(Op::DeleteRange(delete)) => check_delete(delete)?,
             Some(Op::Txn(part)) => {
                 let part = &request.parts()[*part];
-                let left = check_part(part, budget)?;
-                // The entry adds a level around the request, and etcd exits on an entry that is too deep.
-                let level_in_entry = 2 * (outer.len() + 2);
+                let budget = check_part(part, innermost.budget)?;
+
+                // The entry adds a level around the request, and etcd exits on an entry that is too deep. So the
+                // outermost transaction has level 2, and each nested one adds a `RequestOp` and a `TxnRequest`.
+                let nesting = outer.len() + 1;
+                let level_in_entry = 2 + 2 * nesting;
                 if level_in_entry >= MAX_LEVELS && !part.compare.is_empty() {
                     return Err(TOO_DEEP);
                 }
-                outer.push((std::mem::replace(&mut here, part.operations()), budget));
-                budget = left;
+
+                outer.push(innermost);
+                innermost = OpenPart { operations: part.operations(), budget };
             }
             Some(Op::Unknown) => return Err(grpc::KEY_NOT_FOUND),
-            None => match outer.pop() {
-                Some(resumed) => (here, budget) = resumed,
-                None => return Ok(()),
-            },
+            None => {
+                let Some(parent) = outer.pop() else { return Ok(()) };
+                innermost = parent;
+            }
         }
     }
 }

@@ -14,28 +14,34 @@ const MAX_UNCHECKED_KEYS: usize = 2;
 
 /// A write whose response may contain stored keys.
 pub trait WriteReads: Send + 'static {
-    /// Those of all branches.
+    /// The reads of all branches.
     fn possible_reads(&self) -> impl Iterator<Item = RangeRequest>;
 
-    /// Those that it would make if it were applied to `view`.
+    /// The reads that the write would make if it were applied to `view`.
     fn expected_reads(&self, view: Contents<'_>) -> Result<Vec<RangeRequest>, engine::Error>;
 
     /// Whether the response is no larger than a few values, whatever the store contains.
     fn reads_little(&self) -> bool {
-        self.possible_reads()
-            .enumerate()
-            .all(|(at, read)| at < MAX_UNCHECKED_KEYS && read.range_end.is_empty())
+        for (index, read) in self.possible_reads().enumerate() {
+            if index >= MAX_UNCHECKED_KEYS || !read.range_end.is_empty() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Whether the response would be small in `view`. Short enough for an event loop.
     fn has_small_response(&self, view: Contents<'_>) -> bool {
         let mut allowance = Allowance::for_loop();
         let mut out = BytesMut::new();
-        self.possible_reads().all(|read| {
-            // Other errors are for apply to report.
+        for read in self.possible_reads() {
+            // Apply reports any other error.
             let _ = append_within(view, &read, &ResponseHeader::default(), &mut allowance, &mut out);
-            !allowance.is_exceeded()
-        })
+            if allowance.is_exceeded() {
+                return false;
+            }
+        }
+        true
     }
 }
 
@@ -64,7 +70,8 @@ impl WriteReads for Txn {
             Step::Run(op) => read_of(op),
             Step::Begin { .. } | Step::End => None,
         };
-        Ok(Path::of(view, self)?.steps().filter_map(read).collect())
+        let path = Path::of(view, self)?;
+        Ok(path.steps().filter_map(read).collect())
     }
 }
 
