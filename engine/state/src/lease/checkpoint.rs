@@ -8,13 +8,18 @@ use std::time::Duration;
 
 use mutants::fault;
 
-/// A checkpoint is updated when it is off by 1/50 of the TTL, clamped to these bounds in seconds.
-const MIN_DRIFT: i64 = 5;
-const MAX_DRIFT: i64 = 300;
+/// A checkpoint is updated when it is off by this fraction of the TTL, clamped to the two bounds.
+const DRIFT_DIVISOR: i64 = 50;
+const MIN_DRIFT_SECONDS: i64 = 5;
+const MAX_DRIFT_SECONDS: i64 = 300;
+
+/// The passes over all leases are spaced to check about this many in a second.
+const CHECKED_LEASES_PER_SECOND: u64 = 100;
 
 /// The time between two checkpoint passes, for about 100 leases a second.
 pub fn checkpoint_interval(leases: usize) -> Duration {
-    Duration::from_secs((leases as u64 / 100).clamp(1, MAX_DRIFT.unsigned_abs()))
+    let seconds = leases as u64 / CHECKED_LEASES_PER_SECOND;
+    Duration::from_secs(seconds.clamp(1, MAX_DRIFT_SECONDS.unsigned_abs()))
 }
 
 /// Whether remaining TTLs are written to the log.
@@ -48,17 +53,23 @@ impl Checkpoint {
         if self.seconds > 0 { self.seconds.min(ttl) } else { ttl }
     }
 
-    /// The remaining TTL to record, if a checkpoint is due.
+    /// The remaining TTL to record, if a checkpoint is due. The value 0 clears the checkpoint.
     pub(super) fn due(&self, mode: CheckpointMode, ttl: i64, left: Duration) -> Option<i64> {
         if mode == CheckpointMode::Cleared {
             return self.may_exist().then_some(0);
         }
+
+        // The time is rounded up, because a checkpoint must not understate it.
         let left = left.as_secs().cast_signed() + 1;
-        // Clients renew after a third or half of the TTL.
-        if left >= ttl || (self.renewed && left > ttl / 5 * 2) {
+        // Clients renew after a third or half of the TTL, so one is overdue when only two fifths are left.
+        let is_kept_alive = self.renewed && left > ttl / 5 * 2;
+        if left >= ttl || is_kept_alive {
             return (self.seconds > 0).then_some(0);
         }
-        ((self.remaining_ttl(ttl) - left).abs() >= (ttl / 50).clamp(MIN_DRIFT, MAX_DRIFT)).then_some(left)
+
+        let drift = (self.remaining_ttl(ttl) - left).abs();
+        let max_drift = (ttl / DRIFT_DIVISOR).clamp(MIN_DRIFT_SECONDS, MAX_DRIFT_SECONDS);
+        (drift >= max_drift).then_some(left)
     }
 }
 

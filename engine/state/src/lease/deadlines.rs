@@ -12,6 +12,7 @@ use api::leasepb;
 use mutants::fault;
 
 use super::checkpoint::{Checkpoint, CheckpointMode};
+use super::seconds_rounded_up;
 
 /// The delay before the revocation of an expired lease is proposed again.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
@@ -19,6 +20,10 @@ const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// A new leader spreads the deadlines to this rate, at which it can revoke them (`pacer.rs`). So a lease can be renewed
 /// until shortly before its revocation.
 const MAX_EXPIRIES_PER_SECOND: usize = 20_000;
+
+/// After a revocation, the map keeps room for this many times its leases, and at least for [`MIN_CAPACITY`].
+const CAPACITY_FACTOR: usize = 4;
+const MIN_CAPACITY: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
@@ -32,8 +37,9 @@ pub(super) struct Deadlines {
 #[derive(Debug)]
 struct Lease {
     ttl: i64,
-    /// `None` while this member is not primary.
+    /// `None` while this member is not primary. It has its own lock, so that a renewal needs only `&Deadlines`.
     expiry: Mutex<Option<Instant>>,
+    /// The lease's time in [`Deadlines::queue`].
     check_at: Option<Instant>,
     checkpoint: Checkpoint,
 }
@@ -43,8 +49,11 @@ impl Lease {
         self.expiry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The remaining TTL to record, if a checkpoint is due. An expired lease needs none.
     fn due(&self, mode: CheckpointMode, now: Instant) -> Option<i64> {
-        self.checkpoint.due(mode, self.ttl, (*self.expiry())?.checked_duration_since(now)?)
+        let expiry = (*self.expiry())?;
+        let left = expiry.checked_duration_since(now)?;
+        self.checkpoint.due(mode, self.ttl, left)
     }
 }
 
@@ -76,10 +85,9 @@ pub struct Remaining {
 
 impl Deadlines {
     pub(super) fn granted(&mut self, id: i64, ttl: i64, now: Instant) {
-        self.leases.insert(
-            id,
-            Lease { ttl, expiry: Mutex::default(), check_at: None, checkpoint: Checkpoint::default() },
-        );
+        let lease =
+            Lease { ttl, expiry: Mutex::default(), check_at: None, checkpoint: Checkpoint::default() };
+        self.leases.insert(id, lease);
         if self.term.is_some() {
             self.set(id, now + seconds(ttl));
         }
@@ -96,7 +104,7 @@ impl Deadlines {
     /// Returns whether the lease existed.
     pub(super) fn revoked(&mut self, id: i64) -> bool {
         let Some(lease) = self.leases.remove(&id) else { return false };
-        self.leases.shrink_to(4 * self.leases.len().max(64));
+        self.leases.shrink_to((CAPACITY_FACTOR * self.leases.len()).max(MIN_CAPACITY));
         if let Some(at) = lease.check_at {
             self.queue.remove(&(at, id));
         }
@@ -110,25 +118,33 @@ impl Deadlines {
     /// Makes this member primary, and sets all deadlines.
     pub(super) fn promote(&mut self, term: u64, extend: Duration, now: Instant) {
         self.term = Some(term);
-        let left = |lease: &Lease| seconds(lease.checkpoint.remaining_ttl(lease.ttl));
-        let mut due: Vec<(Instant, i64)> =
-            self.leases.iter().map(|(&id, lease)| (now + left(lease) + extend, id)).collect();
-        if due.len() > MAX_EXPIRIES_PER_SECOND {
-            due.sort_unstable();
-            spread(&mut due);
+
+        let mut deadlines = Vec::with_capacity(self.leases.len());
+        for (&id, lease) in &self.leases {
+            let left = seconds(lease.checkpoint.remaining_ttl(lease.ttl));
+            deadlines.push((now + left + extend, id));
         }
-        for (at, id) in due {
+        if deadlines.len() > MAX_EXPIRIES_PER_SECOND {
+            deadlines.sort_unstable();
+            spread(&mut deadlines);
+        }
+
+        for (at, id) in deadlines {
             self.set(id, at);
         }
     }
 
     /// Postpones the deadlines that are after `after`.
     pub(super) fn postpone(&mut self, after: Instant, by: Duration) {
-        let later = self
-            .leases
-            .iter()
-            .filter_map(|(&id, lease)| Some((id, lease.expiry().filter(|at| *at > after)?)));
-        for (id, at) in later.collect::<Vec<_>>() {
+        let mut later = Vec::new();
+        for (&id, lease) in &self.leases {
+            if let Some(at) = *lease.expiry()
+                && at > after
+            {
+                later.push((id, at));
+            }
+        }
+        for (id, at) in later {
             self.set(id, at + by);
         }
     }
@@ -146,11 +162,20 @@ impl Deadlines {
 
     /// The usual renewal, which changes only its own lease. With `None`, call `renew`.
     pub(super) fn renew_in_place(&self, id: i64, now: Instant) -> Option<Renewal> {
-        let lease =
-            self.leases.get(&id).filter(|lease| lease.checkpoint.renewed && !lease.checkpoint.may_exist())?;
+        let lease = self.leases.get(&id)?;
+        // The first renewal sets `renewed`, and a checkpoint must be cleared. Only `renew` handles those cases.
+        if !lease.checkpoint.renewed || lease.checkpoint.may_exist() {
+            return None;
+        }
+
         let mut expiry = lease.expiry();
+        let current = (*expiry)?;
         let renewed = now + seconds(lease.ttl);
-        *expiry.as_mut().filter(|at| now < **at && **at <= renewed)? = renewed;
+        // The queue stays as it is, which is right only if the deadline does not move to an earlier time.
+        if current <= now || renewed < current {
+            return None;
+        }
+        *expiry = Some(renewed);
         Some(Renewal::Renewed(lease.ttl))
     }
 
@@ -162,6 +187,7 @@ impl Deadlines {
         if is_expired {
             return Renewal::Expiring;
         }
+
         lease.checkpoint.renewed = true;
         let ttl = lease.ttl;
         let may_exist = lease.checkpoint.may_exist();
@@ -203,24 +229,29 @@ impl Deadlines {
 
     /// The checkpoints that make every stored TTL the remaining one, rounded up. Renewals assume that they exist.
     pub(super) fn begin_last_checkpoints(&mut self, now: Instant) -> Vec<LeaseCheckpoint> {
-        let begin = |(&id, lease): (&i64, &mut Lease)| {
-            let left = (*lease.expiry())?.saturating_duration_since(now);
-            let left = (left.as_secs().cast_signed() + i64::from(left.subsec_nanos() > 0))
-                .clamp(1, lease.ttl.max(1));
-            (left != lease.checkpoint.remaining_ttl(lease.ttl)).then(|| {
-                lease.checkpoint.proposed = true;
-                LeaseCheckpoint { id, remaining_ttl: if left < lease.ttl { left } else { 0 } }
-            })
-        };
-        self.leases.iter_mut().filter_map(begin).collect()
+        let mut checkpoints = Vec::new();
+        for (&id, lease) in &mut self.leases {
+            let Some(expiry) = *lease.expiry() else { continue };
+            // An expired lease gets one second, because 0 would mean the full TTL.
+            let left = seconds_rounded_up(expiry.saturating_duration_since(now)).clamp(1, lease.ttl.max(1));
+            if left == lease.checkpoint.remaining_ttl(lease.ttl) {
+                continue;
+            }
+            lease.checkpoint.proposed = true;
+            let remaining_ttl = if left < lease.ttl { left } else { 0 };
+            checkpoints.push(LeaseCheckpoint { id, remaining_ttl });
+        }
+        checkpoints
     }
 
     /// Moves the first check to its lease's deadline, if `renew_in_place` has changed that. Returns whether it has.
     pub(super) fn update_first_check(&mut self) -> bool {
-        let Some(&(at, id)) = self.queue.first() else { return false };
-        let expiry = *self.leases[&id].expiry();
-        let Some(later) = expiry.filter(|expiry| *expiry > at) else { return false };
-        self.set(id, later);
+        let Some(&(check_at, id)) = self.queue.first() else { return false };
+        let Some(expiry) = *self.leases[&id].expiry() else { return false };
+        if expiry <= check_at {
+            return false;
+        }
+        self.set(id, expiry);
         true
     }
 
@@ -248,29 +279,36 @@ impl Deadlines {
 
     /// All leases, including expired ones that are not revoked yet.
     pub(super) fn expiries(&self) -> Expiries {
-        Expiries(self.leases.iter().map(|(&id, l)| (*l.expiry(), id)).collect())
+        Expiries(self.leases.iter().map(|(&id, lease)| (*lease.expiry(), id)).collect())
     }
 
     /// Returns at most `limit` expired leases to revoke now, and schedules their retries.
     pub(super) fn expired(&mut self, limit: usize, now: Instant) -> Vec<i64> {
         let mut found = Vec::new();
         while found.len() < limit {
-            match self.queue.first().copied() {
-                Some((at, id)) if at <= now => {
-                    self.queue.remove(&(at, id));
-                    let lease = self.leases.get_mut(&id).expect("the schedule holds only leases that exist");
-                    let renewed_until = lease.expiry().filter(|expiry| *expiry > at);
-                    let next = renewed_until.unwrap_or(now + REVOKE_RETRY_INTERVAL);
-                    lease.check_at = Some(next);
-                    self.queue.insert((next, id));
-                    found.extend(renewed_until.is_none().then_some(id));
-                }
-                _ => break,
+            let Some(&(check_at, id)) = self.queue.first() else { break };
+            if check_at > now {
+                break;
             }
+            self.queue.remove(&(check_at, id));
+
+            let lease = self.leases.get_mut(&id).expect("the schedule holds only leases that exist");
+            let expiry = *lease.expiry();
+            let next_check = match expiry {
+                // `renew_in_place` has moved the deadline, but not the check.
+                Some(expiry) if expiry > check_at => expiry,
+                _ => {
+                    found.push(id);
+                    now + REVOKE_RETRY_INTERVAL
+                }
+            };
+            lease.check_at = Some(next_check);
+            self.queue.insert((next_check, id));
         }
         found
     }
 
+    /// Sets a lease's deadline, and moves its check to the same time.
     fn set(&mut self, id: i64, at: Instant) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         if let Some(old) = lease.check_at.replace(at) {

@@ -20,6 +20,5 @@ api::message!(Grant { 1 => ttl: int64, 2 => id: int64, 20001 => is_final: bool }
 
 /// One and a half election timeouts, rounded up, as in etcd.
 pub fn min_ttl_seconds(election_timeout: Duration) -> i64 {
-    let half_more = election_timeout + election_timeout / 2;
-    (half_more.as_secs() + u64::from(half_more.subsec_nanos() > 0)).cast_signed()
+    super::seconds_rounded_up(election_timeout + election_timeout / 2)
 }

@@ -1,4 +1,4 @@
-//! The lessor shares lease deadlines between the apply stage, the event loops and the expiry task.
+//! The lessor shares lease deadlines between apply, the threads that handle keep-alives, and the expiry task.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -31,17 +31,18 @@ api::message!(ExpiredLease { 1 => id: int64, 2 => term: uint64 });
 /// Tracks the TTLs of leases. Its locks are short, and renewals do not wait for each other.
 pub struct Lessor {
     clock: Clock,
-    /// The time that a new leader adds to every lease.
-    extend: Duration,
-    state: Mutex<State>,
+    /// A new leader adds this time to every lease.
+    election_timeout: Duration,
+    state: Mutex<ExpiryState>,
     /// Locked after `state`.
     deadlines: RwLock<Deadlines>,
     /// Notified on close.
     wakeup: Condvar,
 }
 
+/// The state of the task that revokes expired leases.
 #[derive(Default)]
-struct State {
+struct ExpiryState {
     /// The number of proposed revocations that have not ended.
     in_flight: usize,
     /// The leases of those revocations, and of failed ones that are not logged yet.
@@ -58,7 +59,7 @@ impl Lessor {
     pub fn new(clock: Clock, election_timeout: Duration) -> Lessor {
         Lessor {
             clock,
-            extend: election_timeout,
+            election_timeout,
             state: Mutex::default(),
             deadlines: RwLock::default(),
             wakeup: Condvar::new(),
@@ -72,10 +73,10 @@ impl Lessor {
 
     /// The minimum TTL in seconds.
     pub fn min_ttl(&self) -> i64 {
-        super::min_ttl_seconds(self.extend)
+        super::min_ttl_seconds(self.election_timeout)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ExpiryState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -114,7 +115,7 @@ impl Lessor {
     /// This member is leader in `term`, and has applied all entries of earlier terms.
     pub fn promote(&self, term: u64) {
         let now = (self.clock)();
-        self.deadlines_mut().promote(term, self.extend, now);
+        self.deadlines_mut().promote(term, self.election_timeout, now);
     }
 
     /// Like [`Lessor::promote`], but adds no time: without peers, no renewal has waited for an election.
@@ -140,7 +141,7 @@ impl Lessor {
 
     /// In a cluster, renewals wait for the apply stage. So the leases age for at most one election timeout of a batch.
     pub fn batch_started(&self, now: Instant) {
-        self.state().pause_at = Some(now + self.extend);
+        self.state().pause_at = Some(now + self.election_timeout);
     }
 
     /// The batch that apply was working on is complete.
@@ -171,6 +172,7 @@ impl Lessor {
     /// Restarts the TTL of a lease.
     pub fn renew(&self, id: i64) -> Renewal {
         let now = (self.clock)();
+        // The read lock is released at the end of this statement, before the write lock is taken.
         let in_place = self.deadlines().renew_in_place(id, now);
         in_place.unwrap_or_else(|| self.deadlines_mut().renew(id, now))
     }
@@ -202,7 +204,9 @@ impl Lessor {
     /// The checkpoints were applied or rejected.
     pub fn end_checkpoints(&self, ids: &[i64]) {
         let mut deadlines = self.deadlines_mut();
-        ids.iter().for_each(|&id| deadlines.end_checkpoint(id));
+        for &id in ids {
+            deadlines.end_checkpoint(id);
+        }
     }
 
     /// The remaining time of a lease, if it exists.
@@ -213,6 +217,7 @@ impl Lessor {
 
     /// All leases by deadline.
     pub fn list(&self) -> Vec<i64> {
+        // The lock is released before the sort.
         let expiries = self.deadlines().expiries();
         expiries.sorted_ids()
     }
@@ -222,7 +227,9 @@ impl Lessor {
     pub fn next_expired(&self) -> Option<ExpiredLease> {
         let now = (self.clock)();
         let mut state = self.state();
+        // The leases stop aging during a long batch.
         let now = state.pause_at.map_or(now, |paused| paused.min(now));
+
         let mut deadlines = self.deadlines_mut();
         let term = deadlines.term()?;
         let id = deadlines.expired(1, now).pop()?;
@@ -251,7 +258,8 @@ impl Lessor {
     /// Sleeps for `limit`. Returns false after `close`, at once.
     pub fn wait(&self, limit: Duration) -> bool {
         let waited = self.wakeup.wait_timeout_while(self.state(), limit, |state| !state.closed);
-        !waited.unwrap_or_else(PoisonError::into_inner).0.closed
+        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        !state.closed
     }
 
     /// Makes `wait` return false.
@@ -261,16 +269,22 @@ impl Lessor {
     }
 }
 
-impl State {
+impl ExpiryState {
     /// Returns the leases whose revocation failed, with the last error. An outcome does not name its lease and may
     /// overtake earlier ones, so these leases are known only when no revocation is in flight.
     fn end_revocation(&mut self, outcome: Result<(), Status>) -> Option<(BTreeSet<i64>, Status)> {
         self.in_flight = self.in_flight.saturating_sub(1);
-        self.failure = outcome.err().or(self.failure.take());
+        if let Err(status) = outcome {
+            self.failure = Some(status);
+        }
         if self.in_flight > 0 {
             return None;
         }
-        Some(std::mem::take(&mut self.revoking)).zip(self.failure.take())
+
+        // `revoked` has removed the leases whose revocation was applied.
+        let failed = std::mem::take(&mut self.revoking);
+        let status = self.failure.take()?;
+        Some((failed, status))
     }
 }
 

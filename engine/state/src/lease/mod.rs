@@ -1,14 +1,24 @@
 //! Leases: keys that are deleted unless a client keeps them alive.
 //!
 //! Which leases exist, and which keys they have, is replicated state that changes only through the log. Expiry depends
-//! on the leader's clock: the [`Lessor`] tracks the deadlines, and `tasks/lease_expiry.rs` proposes the revocations.
-//! `member/lease_renewal.rs` handles keep-alives.
+//! on the leader's clock, so the [`Lessor`] tracks the deadlines only in memory and only on the leader. A keep-alive
+//! moves a deadline, and usually needs no log entry. An expired lease exists until its revocation is applied.
+//!
+//! A crash or a change of leader loses the deadlines. The next leader starts each lease again with its full TTL, or
+//! with the remaining TTL of its last lease checkpoint (`checkpoint.rs`). So a lease may live longer than its TTL, but
+//! the loss never shortens it.
+//!
+//! This module has only the rules, and proposes nothing. The library handles keep-alives and revocations in
+//! `local/leases.rs`. The server handles them in `server/src/member/lease_renewal.rs` and
+//! `server/src/tasks/lease_expiry.rs`.
 
 mod checkpoint;
 mod deadlines;
 mod grant;
 mod lessor;
 mod pacer;
+
+use std::time::Duration;
 
 pub use checkpoint::{CheckpointMode, checkpoint_interval};
 pub use deadlines::Renewal;
@@ -18,3 +28,8 @@ pub use pacer::RevocationPacer;
 
 /// The maximum TTL in seconds: 285 years.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
+
+fn seconds_rounded_up(duration: Duration) -> i64 {
+    let whole_seconds = duration.as_secs().cast_signed();
+    if duration.subsec_nanos() > 0 { whole_seconds + 1 } else { whole_seconds }
+}

@@ -1,31 +1,32 @@
 //! Paces the revocation of expired leases, so that a mass expiry ends within seconds and delays no other request.
 //!
-//! Each revocation uses up a time slot that grows with its number of keys, and is several times as long as applying it
-//! takes. A batch of the log therefore holds revocations in proportion to its duration, on a fast disk and on a slow one.
+//! Each revocation delays the next one by its cost: a time that grows with its number of keys, and is several times as
+//! long as applying it takes. A batch of the log therefore holds revocations in proportion to its duration, on a fast
+//! disk and on a slow one.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// The slot of a lease without keys, and its increase for each key: 22,700 leases of one key a second.
-const LEASE_SLOT: Duration = Duration::from_micros(40);
-const KEY_SLOT: Duration = Duration::from_micros(4);
+/// The cost of a lease without keys, and its increase for each key: 22,700 leases of one key a second.
+const LEASE_COST: Duration = Duration::from_micros(40);
+const KEY_COST: Duration = Duration::from_micros(4);
 
 /// One huge lease delays the next revocation by at most this.
-const MAX_SLOT: Duration = Duration::from_millis(10);
+const MAX_COST: Duration = Duration::from_millis(10);
 
-/// A thread that wakes up late may use the slots that it missed, up to this long ago.
+/// A thread that wakes up late may catch up on the time that it missed, up to this much.
 const MAX_CATCH_UP: Duration = Duration::from_millis(20);
 
-/// The slots of revocations that are proposed and not applied add up to about this. It bounds a batch when the disk or
+/// The costs of revocations that are proposed and not applied add up to about this. It bounds a batch when the disk or
 /// the peers are slower than the pace.
 const MAX_IN_FLIGHT: Duration = Duration::from_millis(50);
 
 /// Limits the rate of revocations, so that other requests continue.
 #[derive(Debug, Default)]
 pub struct RevocationPacer {
-    /// The start of the next free slot. `None` while no lease waits.
-    next_slot: Option<Instant>,
-    /// The slots of the revocations in flight, oldest first, and their sum.
+    /// The earliest time for the next revocation. `None` while no lease waits.
+    next_due: Option<Instant>,
+    /// The costs of the revocations in flight, oldest first, and their sum.
     in_flight: VecDeque<Duration>,
     in_flight_sum: Duration,
 }
@@ -33,23 +34,34 @@ pub struct RevocationPacer {
 impl RevocationPacer {
     /// Whether another revocation may be proposed now, while `in_flight` earlier ones have not ended.
     pub fn admits(&mut self, now: Instant, in_flight: usize) -> bool {
+        // The caller does not say which revocations have ended, so the oldest are dropped.
         let ended = self.in_flight.len().saturating_sub(in_flight);
-        self.in_flight_sum -= self.in_flight.drain(..ended).sum::<Duration>();
-        self.in_flight_sum < MAX_IN_FLIGHT && self.next_slot.is_none_or(|next| next <= now)
+        let ended_cost: Duration = self.in_flight.drain(..ended).sum();
+        self.in_flight_sum -= ended_cost;
+
+        let is_due = self.next_due.is_none_or(|due| due <= now);
+        is_due && self.in_flight_sum < MAX_IN_FLIGHT
     }
 
     /// Records the revocation of a lease with this many keys.
     pub fn proposed(&mut self, now: Instant, keys: usize) {
-        let slot = (LEASE_SLOT + KEY_SLOT * u32::try_from(keys).unwrap_or(u32::MAX)).min(MAX_SLOT);
-        let earliest = now.checked_sub(MAX_CATCH_UP).unwrap_or(now);
-        self.next_slot = Some(self.next_slot.map_or(now, |next| next.max(earliest)) + slot);
-        self.in_flight.push_back(slot);
-        self.in_flight_sum += slot;
+        let keys = u32::try_from(keys).unwrap_or(u32::MAX);
+        let cost = (LEASE_COST + KEY_COST * keys).min(MAX_COST);
+
+        let earliest_start = now.checked_sub(MAX_CATCH_UP).unwrap_or(now);
+        let start = match self.next_due {
+            Some(due) => due.max(earliest_start),
+            None => now,
+        };
+        self.next_due = Some(start + cost);
+
+        self.in_flight.push_back(cost);
+        self.in_flight_sum += cost;
     }
 
-    /// No lease waits. The slots that pass unused do not allow a burst later.
+    /// No lease waits. The time that passes unused does not allow a burst later.
     pub fn idle(&mut self) {
-        self.next_slot = None;
+        self.next_due = None;
     }
 }
 
@@ -72,8 +84,8 @@ mod tests {
             let now = start + millis * MILLISECOND;
             while millis % wake == 0 && waiting > 0 && pacer.admits(now, queued + writing) {
                 pacer.proposed(now, keys);
-                waiting = waiting - 1;
-                queued = queued + 1;
+                waiting -= 1;
+                queued += 1;
             }
             if millis % commit == 0 {
                 writing = std::mem::take(&mut queued);
