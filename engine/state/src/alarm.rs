@@ -49,7 +49,8 @@ pub fn store_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(), engine:
 
 /// Removes a stored alarm.
 pub fn remove_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(), engine::Error> {
-    store.system_delete(SystemBucket::Alarm, &alarm.encode_to_vec()).map(drop)
+    store.system_delete(SystemBucket::Alarm, &alarm.encode_to_vec())?;
+    Ok(())
 }
 
 /// A shared handle to the current alarms.

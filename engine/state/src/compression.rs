@@ -26,8 +26,13 @@ impl Compression {
     /// `prefixes` are separated by commas. Spaces around each are dropped: with them it would silently match no key.
     #[doc(hidden)]
     pub fn of_flags(is_enabled: bool, prefixes: &str) -> Compression {
-        let prefixes = prefixes.split(',').map(str::trim).filter(|prefix| !prefix.is_empty());
-        prefixes.fold(Compression::default().enabled(is_enabled), Compression::with_uncompressed_prefix)
+        let mut compression = Compression::default().enabled(is_enabled);
+        for prefix in prefixes.split(',').map(str::trim) {
+            if !prefix.is_empty() {
+                compression = compression.with_uncompressed_prefix(prefix);
+            }
+        }
+        compression
     }
 
     /// Turns all compression on or off.

@@ -32,9 +32,10 @@ impl MemoryFollower {
 
     /// The memory, if a reading is due.
     pub(crate) fn poll(&mut self, now: Instant) -> Option<u64> {
-        self.next_read.is_none_or(|due| now >= due).then(|| {
-            self.next_read = Some(now + READ_INTERVAL);
-            (self.read)()
-        })
+        if self.next_read.is_some_and(|due| now < due) {
+            return None;
+        }
+        self.next_read = Some(now + READ_INTERVAL);
+        Some((self.read)())
     }
 }

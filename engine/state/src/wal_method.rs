@@ -12,21 +12,27 @@ const METHOD: &str = "method ";
 /// The files of a log. They use io_uring only if that cannot kill the process.
 #[doc(hidden)]
 pub fn os_io() -> OsIo {
-    match OptionalCall::IoUring.is_safe() {
-        true => OsIo::new(),
-        false => OsIo::without_io_uring("a system call filter may forbid it"),
+    if OptionalCall::IoUring.is_safe() {
+        OsIo::new()
+    } else {
+        OsIo::without_io_uring("a system call filter may forbid it")
     }
 }
 
 /// The measured method; `None` if the file is missing, incomplete, or for another device or kernel.
 pub fn cached(cache_file: &Path, wal_dir: &Path) -> Option<Method> {
     let text = fs::read_to_string(cache_file).ok()?;
-    explicit(text.strip_prefix(&device_and_kernel(wal_dir)?)?.strip_prefix(METHOD)?.strip_suffix('\n')?)
+    let first_lines = device_and_kernel(wal_dir)?;
+    let last_line = text.strip_prefix(&first_lines)?;
+    // An incomplete file lacks the last line break.
+    let name = last_line.strip_prefix(METHOD)?.strip_suffix('\n')?;
+    explicit(name)
 }
 
 /// The contents of the cache file; `None` if the device or the kernel is unknown.
 pub fn cache_text(picked: Method, wal_dir: &Path) -> Option<String> {
-    Some(format!("{}{METHOD}{}\n", device_and_kernel(wal_dir)?, picked.name()))
+    let first_lines = device_and_kernel(wal_dir)?;
+    Some(format!("{first_lines}{METHOD}{}\n", picked.name()))
 }
 
 /// The method to use for a measured one. [`Method::Auto`] uses direct writes, and may submit them through io_uring to

@@ -46,6 +46,7 @@ pub fn check_role_add(request: &AuthRoleAddRequest) -> Result<(), Status> {
     check_name(&request.name)
 }
 
+/// Changes the policy and the store together.
 pub(crate) struct Change<'s> {
     pub policy: &'s mut AuthPolicy,
     pub store: &'s mut Store,
@@ -86,7 +87,7 @@ impl Change<'_> {
             return Err(grpc::USER_ALREADY_EXIST.into());
         }
         let options = options.unwrap_or_default();
-        let password = password(options, &hashed_password)?;
+        let password = stored_password(options, &hashed_password)?;
         let record = authpb::User { name: name.into(), password, roles: Vec::new(), options: Some(options) };
         self.put_user(User::new(record))?;
         self.bump_revision()
@@ -105,7 +106,8 @@ impl Change<'_> {
 
     pub(crate) fn change_password(&mut self, request: &AuthUserChangePasswordRequest) -> Result<(), Failure> {
         let user = self.policy.user(&request.name).ok_or(grpc::USER_NOT_FOUND)?;
-        let password = password(user.record.options.unwrap_or_default(), &request.hashed_password)?;
+        let options = user.record.options.unwrap_or_default();
+        let password = stored_password(options, &request.hashed_password)?;
         let record = authpb::User { password, ..user.record.clone() };
         self.put_user(User::new(record))?;
         self.bump_revision_and_revocations()
@@ -136,7 +138,7 @@ impl Change<'_> {
         if !user.has_role(role) {
             return Err(grpc::ROLE_NOT_GRANTED.into());
         }
-        let user = without(user, role);
+        let user = without_role(user, role);
         self.put_user(user)?;
         self.bump_revision_and_revocations()
     }
@@ -148,10 +150,8 @@ impl Change<'_> {
         if self.policy.roles.contains_key(name) {
             return Err(grpc::ROLE_ALREADY_EXIST.into());
         }
-        self.put_role(authpb::Role {
-            name: Bytes::copy_from_slice(name.as_bytes()),
-            key_permission: vec![],
-        })?;
+        let role = authpb::Role { name: Bytes::copy_from_slice(name.as_bytes()), key_permission: Vec::new() };
+        self.put_role(role)?;
         self.bump_revision()
     }
 
@@ -164,8 +164,10 @@ impl Change<'_> {
             return Err(grpc::ROLE_NOT_FOUND.into());
         }
         self.store.system_delete(SystemBucket::AuthRoles, &name_key(name.as_bytes()))?;
+
         let holders = self.policy.users.values().filter(|user| user.has_role(name));
-        for user in holders.map(|user| without(user, name)).collect::<Vec<_>>() {
+        let changed_users: Vec<User> = holders.map(|user| without_role(user, name)).collect();
+        for user in changed_users {
             self.put_user(user)?;
         }
         self.bump_revision_and_revocations()
@@ -198,15 +200,17 @@ impl Change<'_> {
     ) -> Result<(), Failure> {
         let mut role = self.role(&request.role)?;
         let before = role.key_permission.len();
-        role.key_permission.retain(|held| (&held.key, &held.range_end) != (&request.key, &request.range_end));
+        role.key_permission.retain(|held| held.key != request.key || held.range_end != request.range_end);
         if role.key_permission.len() == before {
             return Err(grpc::PERMISSION_NOT_GRANTED.into());
         }
         self.change_role(role)
     }
 
+    /// A copy of the role, so that a rejected change leaves the policy as it is.
     fn role(&self, name: &str) -> Result<authpb::Role, Status> {
-        self.policy.roles.get(name).map(|role| authpb::Role::clone(role)).ok_or(grpc::ROLE_NOT_FOUND)
+        let role = self.policy.roles.get(name).ok_or(grpc::ROLE_NOT_FOUND)?;
+        Ok(authpb::Role::clone(role))
     }
 
     /// Stores a role, and clears the merged permissions of its users.
@@ -253,22 +257,26 @@ impl Change<'_> {
     }
 }
 
-fn without(user: &User, role: &str) -> User {
+fn without_role(user: &User, role: &str) -> User {
     let left = user.record.roles.iter().filter(|held| *held != role);
     user.with_roles(left.cloned().collect())
 }
 
 /// The stored hash; empty for a user without a password.
-fn password(options: UserAddOptions, hashed: &str) -> Result<Bytes, Status> {
+fn stored_password(options: UserAddOptions, hashed: &str) -> Result<Bytes, Status> {
     if options.no_password {
         return Ok(Bytes::new());
     }
     // A client may send the hash itself. Go ignores line breaks in it.
-    GO_BASE64.decode(hashed.replace(['\r', '\n'], "")).map(Bytes::from).map_err(|_| NO_PASSWORD_USER)
+    let encoded = hashed.replace(['\r', '\n'], "");
+    let hash = GO_BASE64.decode(encoded).map_err(|_| NO_PASSWORD_USER)?;
+    Ok(Bytes::from(hash))
 }
 
 /// Whether a permission covers at least one key.
 fn names_keys(granted: &Permission) -> bool {
     let Permission { key, range_end, .. } = granted;
-    !key.is_empty() && (range_end.is_empty() || range_end[..] == b"\0"[..] || key < range_end)
+    let is_single_key = range_end.is_empty();
+    let is_unbounded = range_end[..] == b"\0"[..];
+    !key.is_empty() && (is_single_key || is_unbounded || key < range_end)
 }

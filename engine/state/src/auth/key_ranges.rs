@@ -21,6 +21,7 @@ struct KeyInterval {
 pub(super) struct KeyRanges {
     /// Sorted, and neither overlapping nor adjacent, so that a request may span several permissions.
     merged: Vec<KeyInterval>,
+    /// The same permissions without merging, for ranges that have no keys.
     as_granted: Tree,
 }
 
@@ -29,7 +30,9 @@ impl KeyRanges {
     pub(super) fn merge(granted: impl Iterator<Item = (Bytes, Bytes)>) -> KeyRanges {
         let mut all: Vec<KeyInterval> =
             granted.map(|(key, range_end)| KeyInterval::new(key, &range_end)).collect();
+        // The tree's shape depends on the order of insertion, so it is built before the sort.
         let as_granted = Tree::of(&all);
+
         all.sort_by(|a, b| a.first.cmp(&b.first));
         let mut merged: Vec<KeyInterval> = Vec::new();
         for span in all {
@@ -57,8 +60,9 @@ impl KeyRanges {
 
     /// Whether the set contains the whole range.
     pub(super) fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
+        // Only the last interval that starts at or before the key can contain the range.
         let after = self.merged.partition_point(|span| span.first[..] <= *key);
-        let Some(span) = after.checked_sub(1).map(|at| &self.merged[at]) else { return false };
+        let Some(span) = self.merged[..after].last() else { return false };
         match range_end {
             [] => span.ends_after(key),
             FROM_KEY => span.end.is_none(),
@@ -71,6 +75,11 @@ impl KeyRanges {
 impl KeyInterval {
     fn ends_after(&self, key: &[u8]) -> bool {
         self.end.as_ref().is_none_or(|end| *key < end[..])
+    }
+
+    /// Orders intervals by their start and then by their end, with unbounded ones last.
+    fn sort_key(&self) -> impl Ord {
+        (&self.first, self.end.is_none(), &self.end)
     }
 
     fn new(key: Bytes, range_end: &Bytes) -> KeyInterval {

@@ -3,6 +3,9 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
+/// Keeps the first 64 bits of an IPv6 address.
+const IPV6_NETWORK_MASK: u128 = u128::MAX << 64;
+
 /// A login's user, source address and password.
 #[derive(Clone, Debug)]
 pub struct LoginAttempt {
@@ -20,11 +23,11 @@ impl LoginAttempt {
         (Arc::clone(&self.user), self.source())
     }
 
-    /// An IPv6 host controls its whole /64 network.
+    /// The address that limits apply to. For IPv6 it is the /64 network, because one host controls all of that.
     pub fn source(&self) -> Option<IpAddr> {
         self.from.map(|from| match from {
             IpAddr::V4(_) => from,
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & IPV6_NETWORK_MASK).into(),
         })
     }
 }

@@ -1,4 +1,8 @@
-//! Users, roles and permissions: the replicated part of authentication. Tokens and password hashes are the server's.
+//! Users, roles and permissions: the replicated part of authentication.
+//!
+//! The [`AuthPolicy`] is a copy in memory of the stored users and roles. Apply changes both together (`changes.rs`),
+//! and a restart loads the policy from the store. The server assigns tokens and computes password hashes; nothing here
+//! does.
 
 mod access;
 mod changes;

@@ -1,8 +1,8 @@
 //! Recognizes a verified password without the slow hash, but without letting an attacker guess faster.
 //!
 //! A wrong password disables the cache briefly, so the right one is then rate-limited like any guess
-//! (`login_limiter.rs`). It is disabled separately for each address that the user has logged in from, and for all other
-//! addresses together. So an attacker elsewhere cannot lock the user out.
+//! (`server/src/auth/login_limiter.rs`). It is disabled separately for each address that the user has logged in from,
+//! and for all other addresses together. So an attacker elsewhere cannot lock the user out.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,6 +12,7 @@ use subtle::ConstantTimeEq;
 
 use super::login_attempt::LoginAttempt;
 
+/// How long a wrong password disables the cache.
 const BYPASS_AFTER_FAILURE: Duration = Duration::from_millis(200);
 
 /// With more addresses than this, the list is cleared.
@@ -23,6 +24,7 @@ pub struct PasswordCache {
     fingerprint: Option<[u8; 32]>,
     /// For each address that has logged in: when the cache is enabled again.
     known_addresses: HashMap<Option<IpAddr>, Option<Instant>>,
+    /// When the cache is enabled again for all other addresses.
     other_addresses: Option<Instant>,
 }
 
@@ -39,15 +41,18 @@ impl PasswordCache {
     /// Whether the password is right and the cache is enabled for its address.
     pub fn accepts(&mut self, attempt: &LoginAttempt, now: Instant) -> bool {
         let Some(fingerprint) = self.fingerprint else { return false };
-        let opens = self.known_addresses.get_mut(&attempt.source()).unwrap_or(&mut self.other_addresses);
-        if !bool::from(fingerprint.ct_eq(&attempt.fingerprint)) {
-            *opens = Some(now + BYPASS_AFTER_FAILURE);
+        let disabled_until =
+            self.known_addresses.get_mut(&attempt.source()).unwrap_or(&mut self.other_addresses);
+        let is_right = bool::from(fingerprint.ct_eq(&attempt.fingerprint));
+        if !is_right {
+            *disabled_until = Some(now + BYPASS_AFTER_FAILURE);
+            return false;
         }
-        let is_open = opens.is_none_or(|opens| now >= opens);
-        if is_open {
-            self.learn(attempt);
+        if disabled_until.is_some_and(|until| now < until) {
+            return false;
         }
-        is_open
+        self.learn(attempt);
+        true
     }
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, OnceLock};
 
 use api::authpb::{self, permission};
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use bytes::Bytes;
 use engine::{Contents, KeyRange, SystemBucket};
 use grpc::Status;
@@ -74,9 +75,13 @@ pub struct Principal<'a> {
 
 impl Default for AuthPolicy {
     fn default() -> AuthPolicy {
-        let users = BTreeMap::new();
-        let roles = BTreeMap::new();
-        AuthPolicy { enabled: false, revision: FIRST_REVISION, revocations: 0, users, roles }
+        AuthPolicy {
+            enabled: false,
+            revision: FIRST_REVISION,
+            revocations: 0,
+            users: BTreeMap::new(),
+            roles: BTreeMap::new(),
+        }
     }
 }
 
@@ -126,6 +131,7 @@ impl AuthPolicy {
             policy.revision = u64::from_be_bytes(bytes);
         }
         fault!(Mutant::AuthRevisionDrifts, policy.revision = FIRST_REVISION);
+
         // The pages passed their checksums, so the records decode and the names are UTF-8.
         let name = |name: &[u8]| Arc::from(String::from_utf8_lossy(name));
         for (_, record) in contents.system_range(SystemBucket::AuthUsers)? {
@@ -185,43 +191,48 @@ impl AuthPolicy {
             return Ok(());
         }
         match access {
-            Access::Open | Access::Guest => Ok(()),
-            Access::Identity => Ok(require_user(principal)?),
-            Access::Admin => Ok(self.admin(principal)?),
-            // An anonymous caller may request the empty user name, and gets "user not found".
-            Access::User(name) if name == principal.name => Ok(()),
-            Access::User(_) => Ok(self.admin(principal)?),
-            Access::Role(role) => match self.user(principal.name) {
-                Some(user) if user.has_role(role) => Ok(()),
-                _ => Ok(self.admin(principal)?),
-            },
-            Access::Range(range) => Ok(self.caller(principal)?.read(&range.key, &range.range_end)?),
+            Access::Open | Access::Guest => {}
+            Access::Identity => require_user(principal)?,
+            Access::Admin => self.require_root(principal)?,
+            Access::User(name) => {
+                // An anonymous caller may request the empty user name, and gets "user not found".
+                if name != principal.name {
+                    self.require_root(principal)?;
+                }
+            }
+            Access::Role(role) => {
+                let has_role = self.user(principal.name).is_some_and(|user| user.has_role(role));
+                if !has_role {
+                    self.require_root(principal)?;
+                }
+            }
+            Access::Range(range) => self.access_of(principal)?.check_read(&range.key, &range.range_end)?,
             Access::Watch(watch) => {
                 // An empty key means the lowest key, as it does for the watcher.
                 let key = if watch.key.is_empty() { b"\0" } else { &watch.key[..] };
-                Ok(self.caller(principal)?.read(key, &watch.range_end)?)
+                self.access_of(principal)?.check_read(key, &watch.range_end)?;
             }
-            Access::Put(put) => self.caller(principal)?.put(put, contents),
-            Access::DeleteRange(delete) => Ok(self.caller(principal)?.delete(delete)?),
-            Access::Txn(txn) => self.txn(principal, txn, contents),
-            Access::Attached(lease) => self.lease(principal, lease, PermissionKind::Write, contents),
+            Access::Put(put) => self.access_of(principal)?.check_put(put, contents)?,
+            Access::DeleteRange(delete) => self.access_of(principal)?.check_delete(delete)?,
+            Access::Txn(txn) => self.check_txn(principal, txn, contents)?,
+            Access::Attached(lease) => self.check_lease(principal, lease, PermissionKind::Write, contents)?,
             Access::Lease(lease) => {
                 require_user(principal)?;
-                self.lease(principal, lease, PermissionKind::Write, contents)
+                self.check_lease(principal, lease, PermissionKind::Write, contents)?;
             }
             Access::LeaseKeys(lease) => {
                 require_user(principal)?;
-                self.lease(principal, lease, PermissionKind::Read, contents)
+                self.check_lease(principal, lease, PermissionKind::Read, contents)?;
             }
             Access::AllLeases => {
                 require_user(principal)?;
                 for (id, _) in contents().system_range(SystemBucket::Lease)? {
                     let Ok(id) = id[..].try_into() else { continue };
-                    self.lease(principal, i64::from_be_bytes(id), PermissionKind::Read, contents)?;
+                    self.check_lease(principal, i64::from_be_bytes(id), PermissionKind::Read, contents)?;
                 }
-                Ok(())
             }
         }
+        Ok(())
     }
 
     /// The keys that the caller may read. `None` for root, and while authentication is disabled.
@@ -229,29 +240,29 @@ impl AuthPolicy {
         if !self.enabled {
             return Ok(None);
         }
-        Ok(self.caller(principal)?.merged_permissions.map(|merged| merged.read.to_vec()))
+        let access = self.access_of(principal)?;
+        Ok(access.merged_permissions.map(|merged| merged.read.to_vec()))
     }
 
-    /// Every compare and every operation of both branches, at any depth.
-    fn txn(
+    /// Checks every compare and every operation of both branches, at any depth.
+    fn check_txn(
         &self,
         principal: Principal<'_>,
         txn: &Txn,
         contents: LazyContents<'_, '_>,
     ) -> Result<(), Failure> {
-        // An empty transaction needs no authentication.
+        // The user is looked up at the first key, because an empty transaction needs no authentication.
         let mut cached = None;
+        let mut access = || self.cached_access(&mut cached, principal);
         for part in txn.parts() {
             for compare in &part.compare {
-                self.cached(&mut cached, principal)?.read(&compare.key, &compare.range_end)?;
+                access()?.check_read(&compare.key, &compare.range_end)?;
             }
             for op in part.operations() {
                 match op {
-                    Op::Range(range) => {
-                        self.cached(&mut cached, principal)?.read(&range.key, &range.range_end)?
-                    }
-                    Op::Put(put) => self.cached(&mut cached, principal)?.put(put, contents)?,
-                    Op::DeleteRange(delete) => self.cached(&mut cached, principal)?.delete(delete)?,
+                    Op::Range(range) => access()?.check_read(&range.key, &range.range_end)?,
+                    Op::Put(put) => access()?.check_put(put, contents)?,
+                    Op::DeleteRange(delete) => access()?.check_delete(delete)?,
                     Op::Txn(_) | Op::Unknown => {}
                 }
             }
@@ -259,36 +270,38 @@ impl AuthPolicy {
         Ok(())
     }
 
-    fn cached<'r>(
+    fn cached_access<'r>(
         &'r self,
         cached: &mut Option<UserAccess<'r>>,
         principal: Principal<'_>,
     ) -> Result<UserAccess<'r>, Status> {
-        match cached {
-            Some(caller) => Ok(*caller),
-            None => Ok(*cached.insert(self.caller(principal)?)),
+        if let Some(access) = *cached {
+            return Ok(access);
         }
+        let access = self.access_of(principal)?;
+        *cached = Some(access);
+        Ok(access)
     }
 
     /// Checks every key attached to a lease. For root, or a lease without keys, the auth revision does not matter.
-    fn lease(
+    fn check_lease(
         &self,
         principal: Principal<'_>,
         lease: i64,
-        right: PermissionKind,
+        kind: PermissionKind,
         contents: LazyContents<'_, '_>,
     ) -> Result<(), Failure> {
-        if self.admin(principal).is_ok() {
+        if self.require_root(principal).is_ok() {
             return Ok(());
         }
         for key in contents().lease_keys(lease)? {
-            self.caller(principal)?.may(right, &key, b"")?;
+            self.access_of(principal)?.check(kind, &key, b"")?;
         }
         Ok(())
     }
 
     /// Checks the root role against the current policy, at any auth revision.
-    fn admin(&self, principal: Principal<'_>) -> Result<(), Status> {
+    fn require_root(&self, principal: Principal<'_>) -> Result<(), Status> {
         if principal.name.is_empty() {
             return Err(grpc::USER_EMPTY);
         }
@@ -300,7 +313,7 @@ impl AuthPolicy {
     }
 
     /// The caller's key permissions, if the auth revision is current.
-    fn caller(&self, principal: Principal<'_>) -> Result<UserAccess<'_>, Status> {
+    fn access_of(&self, principal: Principal<'_>) -> Result<UserAccess<'_>, Status> {
         if principal.revision == 0 {
             return Err(grpc::USER_EMPTY);
         }
@@ -311,24 +324,21 @@ impl AuthPolicy {
         if user.has_role(ROOT) {
             return Ok(UserAccess { merged_permissions: None });
         }
-        Ok(UserAccess {
-            merged_permissions: Some(
-                user.merged_permissions.get_or_init(|| self.merged_permissions(&user.record)),
-            ),
-        })
+        let merged = user.merged_permissions.get_or_init(|| MergedPermissions {
+            read: self.granted_keys(&user.record, permission::Type::Read),
+            write: self.granted_keys(&user.record, permission::Type::Write),
+        });
+        Ok(UserAccess { merged_permissions: Some(merged) })
     }
 
-    fn merged_permissions(&self, user: &authpb::User) -> MergedPermissions {
-        let held = || {
-            let roles = user.roles.iter().filter_map(|role| self.roles.get(role.as_str()));
-            roles.flat_map(|role| &role.key_permission)
-        };
-        let merged = |other: permission::Type| {
-            let counts = [permission::Type::Readwrite as i32, other as i32];
-            let granted = held().filter(|granted| counts.contains(&granted.perm_type));
-            KeyRanges::merge(granted.map(|granted| (granted.key.clone(), granted.range_end.clone())))
-        };
-        MergedPermissions { read: merged(permission::Type::Read), write: merged(permission::Type::Write) }
+    /// The keys for which a role of the user has a permission of this type, or of the type `Readwrite`.
+    fn granted_keys(&self, user: &authpb::User, wanted: permission::Type) -> KeyRanges {
+        let roles = user.roles.iter().filter_map(|role| self.roles.get(role.as_str()));
+        let permissions = roles.flat_map(|role| &role.key_permission);
+        let matching = permissions.filter(|granted| {
+            granted.perm_type == wanted as i32 || granted.perm_type == permission::Type::Readwrite as i32
+        });
+        KeyRanges::merge(matching.map(|granted| (granted.key.clone(), granted.range_end.clone())))
     }
 }
 
@@ -342,6 +352,7 @@ enum PermissionKind {
     Write,
 }
 
+/// The key permissions of one user.
 #[derive(Clone, Copy)]
 struct UserAccess<'r> {
     /// `None` for root.
@@ -349,39 +360,44 @@ struct UserAccess<'r> {
 }
 
 impl UserAccess<'_> {
-    fn may(self, right: PermissionKind, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+    fn check(self, kind: PermissionKind, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
         let Some(merged_permissions) = self.merged_permissions else { return Ok(()) };
-        let ranges = match right {
+        let ranges = match kind {
             PermissionKind::Read => &merged_permissions.read,
             PermissionKind::Write => &merged_permissions.write,
         };
         if ranges.cover(key, range_end) { Ok(()) } else { Err(grpc::PERMISSION_DENIED) }
     }
 
-    fn read(self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
-        self.may(PermissionKind::Read, key, range_end)
+    fn check_read(self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+        self.check(PermissionKind::Read, key, range_end)
     }
 
-    fn write(self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
-        self.may(PermissionKind::Write, key, range_end)
+    fn check_write(self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+        self.check(PermissionKind::Write, key, range_end)
     }
 
     /// Attaching a key to a lease needs the same permission as revoking the lease.
-    fn put(self, put: &api::etcdserverpb::PutRequest, contents: LazyContents<'_, '_>) -> Result<(), Failure> {
-        self.write(&put.key, b"")?;
+    fn check_put(self, put: &PutRequest, contents: LazyContents<'_, '_>) -> Result<(), Failure> {
+        self.check_write(&put.key, b"")?;
         if put.prev_kv {
-            self.read(&put.key, b"")?;
+            self.check_read(&put.key, b"")?;
         }
-        if put.lease != 0 && self.merged_permissions.is_some() {
+
+        let is_root = self.merged_permissions.is_none();
+        if put.lease != 0 && !is_root {
             for key in contents().lease_keys(put.lease)? {
-                self.write(&key, b"")?;
+                self.check_write(&key, b"")?;
             }
         }
         Ok(())
     }
 
-    fn delete(self, delete: &api::etcdserverpb::DeleteRangeRequest) -> Result<(), Status> {
-        self.write(&delete.key, &delete.range_end)?;
-        if delete.prev_kv { self.read(&delete.key, &delete.range_end) } else { Ok(()) }
+    fn check_delete(self, delete: &DeleteRangeRequest) -> Result<(), Status> {
+        self.check_write(&delete.key, &delete.range_end)?;
+        if delete.prev_kv {
+            self.check_read(&delete.key, &delete.range_end)?;
+        }
+        Ok(())
     }
 }

@@ -16,7 +16,7 @@ use super::members::{Membership, store_member};
 pub enum Effect {
     /// Adds the member, or replaces its record.
     Upsert(MemberRecord),
-    /// Remove the member. Its id is never used again.
+    /// Removes the member. Its id is never used again.
     Remove(u64),
 }
 
@@ -39,42 +39,55 @@ pub fn validate(
     if id == 0 || membership.removed.contains(&id) {
         return Err(grpc::MEMBER_NOT_FOUND);
     }
-    let existing = membership.member(id).cloned().ok_or(grpc::MEMBER_NOT_FOUND);
-    let given = || {
-        let given = decode_member(&change.context).ok_or(grpc::MEMBER_BAD_URLS)?;
-        let mut taken = membership.others(id).flat_map(|other| &other.peer_urls);
-        if taken.any(|url| given.peer_urls.contains(url)) { Err(grpc::PEER_URL_EXIST) } else { Ok(given) }
-    };
+
+    let existing = membership.member(id).cloned();
     match change.kind {
-        MembershipKind::AddVoter if is_promotion(&change.context) => match existing? {
-            member if member.is_learner => {
-                fault!(Mutant::PromotionNotStored, return Ok(Effect::Upsert(member)));
-                Ok(Effect::Upsert(MemberRecord { is_learner: false, ..member }))
+        MembershipKind::AddVoter if is_promotion(&change.context) => {
+            let member = existing.ok_or(grpc::MEMBER_NOT_FOUND)?;
+            if !member.is_learner {
+                return Err(grpc::MEMBER_NOT_LEARNER);
             }
-            _ => Err(grpc::MEMBER_NOT_LEARNER),
-        },
+            fault!(Mutant::PromotionNotStored, return Ok(Effect::Upsert(member)));
+            Ok(Effect::Upsert(MemberRecord { is_learner: false, ..member }))
+        }
         MembershipKind::AddVoter | MembershipKind::AddLearner => {
-            if existing.is_ok() {
+            if existing.is_some() {
                 return Err(grpc::MEMBER_EXIST);
             }
-            let given = given()?;
+            let proposed = proposed_record(membership, change)?;
             let is_learner = change.kind == MembershipKind::AddLearner;
-            if is_learner && membership.members.len() - membership.voters().count() >= max_learners {
+            let learners = membership.members.len() - membership.voters().count();
+            if is_learner && learners >= max_learners {
                 return Err(grpc::TOO_MANY_LEARNERS);
             }
-            Ok(Effect::Upsert(MemberRecord { id, is_learner, ..given }))
+            Ok(Effect::Upsert(MemberRecord { id, is_learner, ..proposed }))
         }
-        // etcd's members panic when the last voter is removed.
-        MembershipKind::Remove => match existing?.is_learner || membership.voters().count() > 1 {
-            true => Ok(Effect::Remove(id)),
-            false => Err(grpc::MEMBER_NOT_ENOUGH_STARTED),
-        },
+        MembershipKind::Remove => {
+            let member = existing.ok_or(grpc::MEMBER_NOT_FOUND)?;
+            // etcd's members panic when the last voter is removed.
+            let is_last_voter = !member.is_learner && membership.voters().count() <= 1;
+            if is_last_voter {
+                return Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
+            }
+            Ok(Effect::Remove(id))
+        }
         MembershipKind::Update => {
-            let member = existing?;
+            let member = existing.ok_or(grpc::MEMBER_NOT_FOUND)?;
             fault!(Mutant::UpdatePromotes, let member = MemberRecord { is_learner: false, ..member });
-            Ok(Effect::Upsert(MemberRecord { peer_urls: given()?.peer_urls, ..member }))
+            let proposed = proposed_record(membership, change)?;
+            Ok(Effect::Upsert(MemberRecord { peer_urls: proposed.peer_urls, ..member }))
         }
     }
+}
+
+/// The record in a change's context. No other member may have one of its peer URLs.
+fn proposed_record(membership: &Membership, change: &MembershipChange) -> Result<MemberRecord, Status> {
+    let proposed = decode_member(&change.context).ok_or(grpc::MEMBER_BAD_URLS)?;
+    let mut taken_urls = membership.others(change.member_id).flat_map(|other| &other.peer_urls);
+    if taken_urls.any(|url| proposed.peer_urls.contains(url)) {
+        return Err(grpc::PEER_URL_EXIST);
+    }
+    Ok(proposed)
 }
 
 /// Stores the result of a membership change.

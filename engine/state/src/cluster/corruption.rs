@@ -1,5 +1,8 @@
 //! Compares the members' hashes to find corrupt members, by the rules of etcd's corruption checks.
 
+/// The member id that stands for all members.
+const WHOLE_CLUSTER: u64 = 0;
+
 /// One member's hash of its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberHash {
@@ -47,16 +50,21 @@ pub enum Comparison {
 
 /// The compact-hash check. `None` is a peer that returned no hash.
 pub fn compare_compaction(own: &MemberHash, peers: &[Option<MemberHash>]) -> Comparison {
-    let comparable = peers.iter().flatten().filter(|peer| peer.compact_revision == own.compact_revision);
-    let (all, members): (Vec<_>, _) = (comparable.chain([own]).collect(), peers.len() + 1);
-    let votes = |hash: u32| all.iter().filter(|one| one.hash == hash).count();
-    if votes(own.hash) == all.len() {
-        return if all.len() == members { Comparison::Equal } else { Comparison::Incomplete };
+    let members = peers.len() + 1;
+    let mut comparable: Vec<&MemberHash> =
+        peers.iter().flatten().filter(|peer| peer.compact_revision == own.compact_revision).collect();
+    comparable.push(own);
+
+    let votes = |hash: u32| comparable.iter().filter(|member| member.hash == hash).count();
+    if votes(own.hash) == comparable.len() {
+        return if comparable.len() == members { Comparison::Equal } else { Comparison::Incomplete };
     }
-    Comparison::Corrupt(match all.iter().find(|one| votes(one.hash) > members / 2) {
-        Some(right) => all.iter().filter(|one| one.hash != right.hash).map(|one| one.member).collect(),
-        None => vec![0],
-    })
+
+    let Some(majority) = comparable.iter().find(|member| votes(member.hash) > members / 2) else {
+        return Comparison::Corrupt(vec![WHOLE_CLUSTER]);
+    };
+    let differing = comparable.iter().filter(|member| member.hash != majority.hash);
+    Comparison::Corrupt(differing.map(|member| member.member).collect())
 }
 
 #[cfg(test)]

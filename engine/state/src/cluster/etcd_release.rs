@@ -23,14 +23,23 @@ impl EtcdRelease {
     /// Reads `3.6.5` or `3.7.0-rc.1`.
     pub fn parse(text: &str) -> Option<EtcdRelease> {
         let mut numbers = text.split(['.', '-', '+']).map(str::parse);
-        Some(EtcdRelease(numbers.next()?.ok()?, numbers.next()?.ok()?, numbers.next()?.ok()?))
+        let major = numbers.next()?.ok()?;
+        let minor = numbers.next()?.ok()?;
+        let patch = numbers.next()?.ok()?;
+        Some(EtcdRelease(major, minor, patch))
     }
 
     /// The release to upgrade to, if this one is outdated.
     pub fn required_upgrade(self) -> Option<EtcdRelease> {
-        let matching = api::FIRST_MATCHING_ETCD.map(|(major, minor, patch)| EtcdRelease(major, minor, patch));
-        let first = matching.into_iter().find(|first| (self.0, self.1) <= (first.0, first.1))?;
-        (self < first).then_some(first)
+        let EtcdRelease(own_major, own_minor, _) = self;
+        // The list is ascending, so this finds the release's own minor version, or else the next newer one.
+        for (major, minor, patch) in api::FIRST_MATCHING_ETCD {
+            if (own_major, own_minor) <= (major, minor) {
+                let first_matching = EtcdRelease(major, minor, patch);
+                return (self < first_matching).then_some(first_matching);
+            }
+        }
+        None
     }
 
     /// Whether only the member that received a writing transaction checks its top-level ranges.

@@ -17,18 +17,32 @@ use entries::{MembershipChange, MembershipKind};
 pub fn learner_context(learner: &MemberRecord, max_learners: usize) -> Bytes {
     let member = snapshot::encode_member(learner);
     let fields = member.strip_suffix(b"}").expect("a member is a JSON object");
-    [fields, format!(r#","maxLearners":{max_learners}}}"#).as_bytes()].concat().into()
+    let last_field = format!(r#","maxLearners":{max_learners}}}"#);
+    [fields, last_field.as_bytes()].concat().into()
 }
 
 fn limit_in(change: &MembershipChange) -> Option<usize> {
     super::json::field(&change.context, "maxLearners")
 }
 
+/// Identifies the entry of a membership change.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ChangeIds {
+    request: u64,
+    member: u64,
+}
+
+impl ChangeIds {
+    fn of(change: &MembershipChange) -> ChangeIds {
+        ChangeIds { request: change.id, member: change.member_id }
+    }
+}
+
 /// The limits that this member has used for entries without one.
 pub struct LearnerLimits {
+    /// The current value of `--max-learners`.
     flag: usize,
-    /// By request id and member id.
-    used: BTreeMap<(u64, u64), usize>,
+    used: BTreeMap<ChangeIds, usize>,
     /// One line for each entry: the two ids in hexadecimal, and the limit.
     file: Option<PathBuf>,
 }
@@ -42,8 +56,9 @@ impl LearnerLimits {
     /// Reads `file` if it exists, and records further limits there.
     pub fn open(&mut self, file: PathBuf) -> io::Result<()> {
         let text = match fs::read_to_string(&file) {
+            Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            text => text?,
+            Err(error) => return Err(error),
         };
         for (number, line) in (1..).zip(text.lines()) {
             let invalid = || io::Error::new(io::ErrorKind::InvalidData, format!("line {number} is corrupt"));
@@ -56,32 +71,35 @@ impl LearnerLimits {
 
     /// The limit for a committed change.
     pub fn of(&self, change: &MembershipChange) -> usize {
-        limit_in(change)
-            .or_else(|| self.used.get(&(change.id, change.member_id)).copied())
-            .unwrap_or(self.flag)
+        if let Some(limit) = limit_in(change) {
+            return limit;
+        }
+        self.used.get(&ChangeIds::of(change)).copied().unwrap_or(self.flag)
     }
 
     /// Durably records the limit for a change that needs one and has none.
     pub fn record(&mut self, change: &MembershipChange) -> io::Result<()> {
-        let ids = (change.id, change.member_id);
-        if change.kind != MembershipKind::AddLearner
-            || limit_in(change).is_some()
-            || self.used.contains_key(&ids)
-        {
+        let ids = ChangeIds::of(change);
+        let needs_limit = change.kind == MembershipKind::AddLearner && limit_in(change).is_none();
+        if !needs_limit || self.used.contains_key(&ids) {
             return Ok(());
         }
         self.used.insert(ids, self.flag);
+
         let Some(file) = &self.file else { return Ok(()) };
         let mut text = String::new();
-        for ((request, member), limit) in &self.used {
+        for (ChangeIds { request, member }, limit) in &self.used {
             writeln!(text, "{request:x} {member:x} {limit}").expect("a string grows");
         }
         files::write_atomic(file, 0o600, text.as_bytes())
     }
 }
 
-fn parse_line(line: &str) -> Option<((u64, u64), usize)> {
-    let [request, member, limit] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
-    let id = |text| u64::from_str_radix(text, 16).ok();
-    Some(((id(request)?, id(member)?), limit.parse().ok()?))
+fn parse_line(line: &str) -> Option<(ChangeIds, usize)> {
+    let words: Vec<&str> = line.split(' ').collect();
+    let [request, member, limit] = words[..] else { return None };
+    let request = u64::from_str_radix(request, 16).ok()?;
+    let member = u64::from_str_radix(member, 16).ok()?;
+    let limit = limit.parse().ok()?;
+    Some((ChangeIds { request, member }, limit))
 }

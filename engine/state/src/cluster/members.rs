@@ -33,17 +33,30 @@ impl Membership {
         let mut members = Vec::new();
         for (_, record) in contents.system_range(SystemBucket::Members)? {
             // The page passed its checksum, so the record decodes.
-            members.extend(MemberRecord::decode(record).ok().filter(|member| !is_witness(member.id)));
+            let Ok(member) = MemberRecord::decode(record) else { continue };
+            if !is_witness(member.id) {
+                members.push(member);
+            }
         }
         members.sort_by_key(|member| member.id);
+
         let version = contents.system_get(SystemBucket::Cluster, VERSION_KEY)?;
         let cluster_version = version.map(|version| String::from_utf8_lossy(version).into_owned());
-        let removed = contents.system_range(SystemBucket::MembersRemoved)?.into_iter();
-        let removed =
-            removed.filter_map(|(id, _)| id.first_chunk().copied().map(u64::from_be_bytes)).collect();
-        let downgrade = contents.system_get(SystemBucket::Cluster, DOWNGRADE_KEY)?;
-        let downgrade = downgrade.filter(|stored| json::field(stored, "enabled") == Some(true));
-        let downgrade = downgrade.and_then(|stored| json::field(stored, "target-version"));
+
+        // The keys are big-endian, so the ids come out sorted.
+        let mut removed = Vec::new();
+        for (key, _) in contents.system_range(SystemBucket::MembersRemoved)? {
+            if let Some(id) = key.first_chunk() {
+                removed.push(u64::from_be_bytes(*id));
+            }
+        }
+
+        let downgrade = match contents.system_get(SystemBucket::Cluster, DOWNGRADE_KEY)? {
+            Some(stored) if json::field(stored, "enabled") == Some(true) => {
+                json::field(stored, "target-version")
+            }
+            _ => None,
+        };
         Ok(Membership { members, cluster_version, removed, downgrade })
     }
 
@@ -96,19 +109,25 @@ pub fn members_to_json(members: &[MemberRecord]) -> String {
 /// Decodes the body of the peer endpoint `/members`.
 pub fn members_from_json(page: &[u8]) -> Option<Vec<MemberRecord>> {
     let page = json::parse(page)?;
-    // `decode_member` would read any other value as protobuf.
-    let objects = page.value().to_array().ok()?.map(|member| member.kind().is_object().then_some(member));
-    objects.map(|member| decode_member(member?.as_raw_str().as_bytes())).collect()
+    let mut members = Vec::new();
+    for member in page.value().to_array().ok()? {
+        // `decode_member` would read any other value as protobuf.
+        if !member.kind().is_object() {
+            return None;
+        }
+        members.push(decode_member(member.as_raw_str().as_bytes())?);
+    }
+    Some(members)
 }
 
 type Observer = Box<dyn Fn(&Membership, Option<&Witness>) + Send + Sync>;
 
 /// A shared handle to the current membership and its options.
 #[derive(Clone, Default)]
-pub struct Members(Arc<Shared>);
+pub struct Members(Arc<ClusterState>);
 
 #[derive(Default)]
-struct Shared {
+struct ClusterState {
     newest: ArcSwap<Membership>,
     witness: ArcSwapOption<Witness>,
     options: ClusterOptions,
@@ -121,7 +140,7 @@ struct Shared {
 impl Members {
     /// Empty until a store is loaded.
     pub fn new(options: ClusterOptions) -> Members {
-        Members(Arc::new(Shared { options, ..Shared::default() }))
+        Members(Arc::new(ClusterState { options, ..ClusterState::default() }))
     }
 
     /// The current membership.
@@ -156,6 +175,7 @@ impl Members {
         &self,
         observer: impl Fn(&Membership, Option<&Witness>) + Send + Sync + 'static,
     ) {
+        // `set` holds the same lock, so no change falls between the first call and the registration.
         let mut observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
         observer(&self.get(), self.witness().as_deref());
         observers.push(Box::new(observer));
@@ -166,6 +186,7 @@ impl Members {
         let mut peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
         let is_new = peers.insert(id, release) != Some(release);
         drop(peers);
+
         let Some(release) = release else { return };
         if is_new && let Some(upgrade) = release.required_upgrade() {
             tracing::error!(
@@ -185,7 +206,8 @@ impl Members {
     /// Whether a member other than `own_id` is not known to be Graven.
     pub fn may_have_etcd(&self, own_id: u64) -> bool {
         let peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
-        self.get().members.iter().any(|member| member.id != own_id && peers.get(&member.id) != Some(&None))
+        let is_graven = |id| matches!(peers.get(&id), Some(None));
+        self.get().others(own_id).any(|member| !is_graven(member.id))
     }
 
     /// Records `--allow-outdated-etcd`.
@@ -203,13 +225,16 @@ impl Members {
     pub fn set(&self, membership: Membership) {
         let observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
         self.0.newest.store(Arc::new(membership));
-        observers.iter().for_each(|observer| observer(&self.get(), self.witness().as_deref()));
+        for observer in observers.iter() {
+            observer(&self.get(), self.witness().as_deref());
+        }
     }
 }
 
 /// Raft's stored membership; empty if there is none.
 pub fn conf_state(contents: Contents<'_>) -> Result<Vec<u8>, engine::Error> {
-    Ok(contents.system_get(SystemBucket::Cluster, CONF_STATE_KEY)?.unwrap_or_default().to_vec())
+    let stored = contents.system_get(SystemBucket::Cluster, CONF_STATE_KEY)?;
+    Ok(stored.unwrap_or_default().to_vec())
 }
 
 /// Stores raft's membership.
@@ -233,7 +258,11 @@ pub fn store_attributes(
 ) -> Result<(), engine::Error> {
     let key = id.to_be_bytes();
     let Some(bytes) = store.system_get(SystemBucket::Members, &key)? else { return Ok(()) };
-    let Some(member) = MemberRecord::decode(bytes).ok().filter(|_| !is_witness(id)) else { return Ok(()) };
+    let Ok(member) = MemberRecord::decode(bytes) else { return Ok(()) };
+    // The name in a witness's record has its instance and its URL, and must stay.
+    if is_witness(id) {
+        return Ok(());
+    }
     store_member(store, &MemberRecord { name, client_urls, ..member })
 }
 

@@ -46,20 +46,24 @@ impl Membership {
             return Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
         }
         // Removing a member that is down cannot cost the quorum.
-        match connections.contains_key(&id) && self.count_healthy(connections) <= needed {
-            true => Err(grpc::UNHEALTHY),
-            false => Ok(()),
+        let is_connected = connections.contains_key(&id);
+        if is_connected && self.count_healthy(connections) <= needed {
+            return Err(grpc::UNHEALTHY);
         }
+        Ok(())
     }
 
     /// Checks that the quorum survives one more voter.
     pub fn may_promote(&self) -> Result<(), Status> {
-        match self.started().count() + 1 < quorum(self.voters().count() + 1) {
-            true => Err(grpc::MEMBER_NOT_ENOUGH_STARTED),
-            false => Ok(()),
+        let voters_after = self.voters().count() + 1;
+        let started_after = self.started().count() + 1;
+        if started_after < quorum(voters_after) {
+            return Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
         }
+        Ok(())
     }
 
+    /// The voters that have started at least once. A member publishes its name after it starts.
     fn started(&self) -> impl Iterator<Item = &MemberRecord> {
         self.voters().filter(|member| !member.name.is_empty())
     }

@@ -25,6 +25,7 @@ impl Version {
         let numbers = text.split(['-', '+']).next()?;
         let parts: Vec<u32> = numbers.splitn(3, '.').map(|part| part.parse().ok()).collect::<Option<_>>()?;
         match parts[..] {
+            // Only a version with a patch number may have a suffix.
             [major, minor] if numbers == text => Some(Version(major, minor)),
             [major, minor, _] => Some(Version(major, minor)),
             _ => None,
@@ -36,8 +37,14 @@ impl Version {
         format!("{self}.0")
     }
 
+    fn major(self) -> u32 {
+        self.0
+    }
+
+    /// The minor version before this one.
     fn previous(self) -> Option<Version> {
-        Some(Version(self.0, self.1.checked_sub(1)?))
+        let Version(major, minor) = self;
+        Some(Version(major, minor.checked_sub(1)?))
     }
 }
 
@@ -65,13 +72,17 @@ impl Membership {
     /// The version that the leader should propose, given the members' versions. `None` is a member that did not
     /// respond.
     pub fn next_version(&self, reported: &[Option<Version>]) -> Option<Version> {
+        // `None` is less than any version, so the oldest is known only if all members have responded.
         let oldest = reported.iter().copied().min().flatten();
-        let Some(current) = self.version() else { return oldest.or(Some(Version::PROVISIONAL)) };
+        let Some(current) = self.version() else { return Some(oldest.unwrap_or(Version::PROVISIONAL)) };
         let oldest = oldest?;
-        match self.downgrade_target() {
-            Some(target) => (current == oldest && current.previous() == Some(target)).then_some(target),
-            None => (current < oldest && current.0 == oldest.0).then_some(oldest),
+
+        if let Some(target) = self.downgrade_target() {
+            let may_lower = current == oldest && current.previous() == Some(target);
+            return may_lower.then_some(target);
         }
+        let may_raise = current < oldest && current.major() == oldest.major();
+        may_raise.then_some(oldest)
     }
 
     /// Whether a downgrade is in progress and all members run its target version.

@@ -18,17 +18,22 @@ use super::members::Membership;
 
 const PLACEHOLDER_URL: &str = "unix://graven-witness:0";
 
-const EXISTS: Status = refusal("etcdserver: the cluster has a witness already; remove it first");
-const NEEDS_TWO_VOTERS: Status =
-    refusal("etcdserver: a witness needs two voting members; add and promote the second one first");
-const TOO_MANY_MEMBERS: Status =
-    refusal("etcdserver: a witness is for exactly two members, and this cluster has more than two");
-const NO_THIRD_MEMBER: Status = refusal(
+/// A witness is added to exactly this many voters, and the cluster cannot grow beyond them while it has one.
+const MEMBERS_WITH_WITNESS: usize = 2;
+
+const EXISTS: Status = failed_precondition("etcdserver: the cluster has a witness already; remove it first");
+const NEEDS_TWO_VOTERS: Status = failed_precondition(
+    "etcdserver: a witness needs two voting members; add and promote the second one first",
+);
+const TOO_MANY_MEMBERS: Status = failed_precondition(
+    "etcdserver: a witness is for exactly two members, and this cluster has more than two",
+);
+const NO_THIRD_MEMBER: Status = failed_precondition(
     "etcdserver: a cluster with a witness has at most two members; remove the witness first (gravenctl witness \
      remove), or the member that you replace",
 );
 
-const fn refusal(message: &'static str) -> Status {
+const fn failed_precondition(message: &'static str) -> Status {
     Status::fixed(Code::FailedPrecondition, message)
 }
 
@@ -47,16 +52,24 @@ pub struct Witness {
 impl Witness {
     /// A witness with an id that the cluster has never used. `None` if there is none left.
     pub fn next(membership: &Membership, instance: u64, url: String) -> Option<Witness> {
-        let id = (1..=u16::MAX).map(witness_id).find(|id| membership.removed.binary_search(id).is_err())?;
+        let is_unused = |id: &u64| membership.removed.binary_search(id).is_err();
+        let id = (1..=u16::MAX).map(witness_id).find(is_unused)?;
         Some(Witness { id, instance, url })
     }
 
     /// Reads the stored witness.
     pub fn load(contents: Contents<'_>) -> Result<Option<Witness>, engine::Error> {
-        let stored = contents.system_range(SystemBucket::Members)?.into_iter();
-        Ok(stored.filter_map(|(_, record)| MemberRecord::decode(record).ok()).find_map(Witness::of_record))
+        for (_, record) in contents.system_range(SystemBucket::Members)? {
+            if let Ok(record) = MemberRecord::decode(record)
+                && let Some(witness) = Witness::of_record(record)
+            {
+                return Ok(Some(witness));
+            }
+        }
+        Ok(None)
     }
 
+    /// The inverse of [`Witness::record`]. `None` for the record of a member.
     fn of_record(record: MemberRecord) -> Option<Witness> {
         let (instance, url) = record.name.strip_prefix("witness ")?.split_once(' ')?;
         let instance = u64::from_str_radix(instance, 16).ok()?;
@@ -92,7 +105,10 @@ impl Witness {
 
 /// Fails if the cluster's witness forbids one more member.
 pub fn check_room(membership: &Membership, witness: Option<&Witness>) -> Result<(), Status> {
-    if witness.is_some() && membership.members.len() >= 2 { Err(NO_THIRD_MEMBER) } else { Ok(()) }
+    if witness.is_some() && membership.members.len() >= MEMBERS_WITH_WITNESS {
+        return Err(NO_THIRD_MEMBER);
+    }
+    Ok(())
 }
 
 /// Like [`validate`], for a cluster that may have or get a witness.
@@ -110,18 +126,34 @@ pub fn validate_with_witness(
         }
         return Ok(effect);
     }
+
     match change.kind {
         MembershipKind::Remove if witness.is_some_and(|witness| witness.id == id) => Ok(Effect::Remove(id)),
         MembershipKind::AddVoter if !membership.removed.contains(&id) && !is_promotion(&change.context) => {
-            let new = Witness::decode(&change.context).filter(|new| new.id == id);
-            match (membership.members.len(), membership.voters().count()) {
-                _ if witness.is_some() => Err(EXISTS),
-                (2, 2) => Ok(Effect::Upsert(new.ok_or(grpc::MEMBER_BAD_URLS)?.record())),
-                (..=2, _) => Err(NEEDS_TWO_VOTERS),
-                _ => Err(TOO_MANY_MEMBERS),
-            }
+            validate_addition(membership, witness, change)
         }
         _ => Err(grpc::MEMBER_NOT_FOUND),
+    }
+}
+
+/// Validates a change that adds a witness with an unused id.
+fn validate_addition(
+    membership: &Membership,
+    witness: Option<&Witness>,
+    change: &MembershipChange,
+) -> Result<Effect, Status> {
+    if witness.is_some() {
+        return Err(EXISTS);
+    }
+    if membership.members.len() > MEMBERS_WITH_WITNESS {
+        return Err(TOO_MANY_MEMBERS);
+    }
+    if membership.voters().count() < MEMBERS_WITH_WITNESS {
+        return Err(NEEDS_TWO_VOTERS);
+    }
+    match Witness::decode(&change.context) {
+        Some(new) if new.id == change.member_id => Ok(Effect::Upsert(new.record())),
+        _ => Err(grpc::MEMBER_BAD_URLS),
     }
 }
 

@@ -9,7 +9,8 @@
 //!  revision 500   every 5 min, at the current revision minus 500
 //! ```
 //!
-//! This module has only the rules. `tasks/auto_compaction.rs` supplies the time and the revision, and proposes.
+//! This module has only the rules. The caller supplies the time and the revision, and proposes: `local/tasks.rs` in the
+//! library, and `server/src/tasks/auto_compaction.rs` in the server.
 
 mod periodic;
 mod revision;
@@ -63,7 +64,8 @@ pub struct Compactor {
     next_check: Instant,
     /// The revision and start time of the compaction in flight.
     in_flight: Option<(i64, Instant)>,
-    last: i64,
+    /// The revision of the last successful compaction, or 0.
+    last_compacted: i64,
 }
 
 impl Compactor {
@@ -75,7 +77,7 @@ impl Compactor {
             AutoCompaction::Revisions(retention) => Rule::ByRevision(ByRevision { retention }),
         };
         let next_check = now + rule.check_interval();
-        Some(Compactor { rule, next_check, in_flight: None, last: 0 })
+        Some(Compactor { rule, next_check, in_flight: None, last_compacted: 0 })
     }
 
     /// `None` while a compaction is in flight.
@@ -88,19 +90,16 @@ impl Compactor {
         if self.in_flight.is_some() || now < self.next_check {
             return None;
         }
-        let found = match &mut self.rule {
-            _ if !is_leader => None,
-            Rule::Periodic(periodic) => periodic.check(now, self.last),
-            Rule::ByRevision(newest) => newest.check(revision, self.last),
-        };
-        match found {
+
+        let due = if is_leader { self.rule.check(now, revision, self.last_compacted) } else { None };
+        match due {
             Some(at) => {
                 self.in_flight = Some((at, now));
                 self.log_start(at);
             }
             None => self.schedule_next_check(now, revision),
         }
-        found
+        due
     }
 
     /// Records the result of the compaction in flight. "Already compacted" counts as success.
@@ -109,7 +108,7 @@ impl Compactor {
         match outcome {
             Err(status) if *status != grpc::COMPACTED => self.log_failure(at, status),
             _ => {
-                self.last = at;
+                self.last_compacted = at;
                 if let Rule::Periodic(periodic) = &mut self.rule {
                     periodic.compacted(now);
                 }
@@ -127,7 +126,7 @@ impl Compactor {
     }
 
     fn log_start(&self, revision: i64) {
-        let (name, period, retention) = self.rule.log_fields();
+        let LogFields { name, period, retention } = self.rule.log_fields();
         tracing::info!(
             revision,
             "compact-period" = period,
@@ -137,7 +136,7 @@ impl Compactor {
     }
 
     fn log_end(&self, revision: i64, took: Duration) {
-        let (name, period, retention) = self.rule.log_fields();
+        let LogFields { name, period, retention } = self.rule.log_fields();
         tracing::info!(
             revision,
             "compact-period" = period,
@@ -148,7 +147,7 @@ impl Compactor {
     }
 
     fn log_failure(&self, revision: i64, status: &Status) {
-        let (name, period, retention) = self.rule.log_fields();
+        let LogFields { name, period, retention } = self.rule.log_fields();
         tracing::warn!(
             revision,
             "compact-period" = period,
@@ -160,12 +159,33 @@ impl Compactor {
     }
 }
 
+/// The fields of a log line that describe the rule.
+struct LogFields {
+    /// The name of the mode.
+    name: &'static str,
+    /// Set in periodic mode.
+    period: Option<String>,
+    /// Set in revision mode.
+    retention: Option<i64>,
+}
+
 impl Rule {
-    /// The mode's name and its retention, as a period or as revisions.
-    fn log_fields(&self) -> (&'static str, Option<String>, Option<i64>) {
+    /// The revision to compact at, if a compaction is due.
+    fn check(&mut self, now: Instant, revision: i64, last_compacted: i64) -> Option<i64> {
         match self {
-            Rule::Periodic(periodic) => ("periodic", Some(go_duration(periodic.period)), None),
-            Rule::ByRevision(newest) => ("revision", None, Some(newest.retention)),
+            Rule::Periodic(periodic) => periodic.check(now, last_compacted),
+            Rule::ByRevision(by_revision) => by_revision.check(revision, last_compacted),
+        }
+    }
+
+    fn log_fields(&self) -> LogFields {
+        match self {
+            Rule::Periodic(periodic) => {
+                LogFields { name: "periodic", period: Some(go_duration(periodic.period)), retention: None }
+            }
+            Rule::ByRevision(by_revision) => {
+                LogFields { name: "revision", period: None, retention: Some(by_revision.retention) }
+            }
         }
     }
 

@@ -34,15 +34,19 @@ impl Periodic {
 
     pub(super) fn record_revision(&mut self, revision: i64) {
         self.revisions.push_back(revision);
-        let max = self.period.as_nanos() / self.check_interval().as_nanos() + 1;
-        if self.revisions.len() as u128 > max {
+        let checks_per_period = self.period.as_nanos() / self.check_interval().as_nanos();
+        // A period has a sample at each of its ends.
+        let max_samples = checks_per_period + 1;
+        if self.revisions.len() as u128 > max_samples {
             self.revisions.pop_front();
         }
     }
 
-    pub(super) fn check(&mut self, now: Instant, last: i64) -> Option<i64> {
+    /// The revision to compact at, if a compaction is due.
+    pub(super) fn check(&mut self, now: Instant, last_compacted: i64) -> Option<i64> {
         let oldest = *self.revisions.front().expect("there is always one sample");
-        if now.saturating_duration_since(self.since) < self.wait || oldest == last {
+        let is_due = now.saturating_duration_since(self.since) >= self.wait;
+        if !is_due || oldest == last_compacted {
             return None;
         }
         self.wait = self.interval();

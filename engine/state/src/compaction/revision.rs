@@ -10,7 +10,12 @@ pub(super) struct ByRevision {
 impl ByRevision {
     pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
-    pub(super) fn check(&self, revision: i64, last: i64) -> Option<i64> {
-        Some(revision - self.retention).filter(|&at| at > 0 && at != last)
+    /// The revision to compact at, if a compaction is due.
+    pub(super) fn check(&self, revision: i64, last_compacted: i64) -> Option<i64> {
+        let oldest_kept = revision - self.retention;
+        if oldest_kept <= 0 || oldest_kept == last_compacted {
+            return None;
+        }
+        Some(oldest_kept)
     }
 }

@@ -56,7 +56,8 @@ pub fn member_removed(member: &MemberRecord) {
 }
 
 fn peer_urls(member: &MemberRecord) -> Box<[u8]> {
-    list(&member.peer_urls.iter().map(|url| text::redact_passwords(url)).collect::<Vec<_>>())
+    let redacted: Vec<String> = member.peer_urls.iter().map(|url| text::redact_passwords(url)).collect();
+    list(&redacted)
 }
 
 /// A membership change that this member proposed was applied.
@@ -78,17 +79,21 @@ pub fn change_applied(kind: entries::MembershipKind, member: u64) {
 
 /// `--strict-reconfig-check` rejected a change. `what` is `add`, `remove` or `promote`.
 pub fn change_rejected(what: &str, member: u64, status: &Status) {
-    let reason = match what {
-        _ if *status != grpc::UNHEALTHY => "not enough healthy members",
-        "add" => "local member has not been connected to majority peers, reconfigure breaks active quorum",
-        _ => "local member has not been connected to all peers, reconfigure breaks active quorum",
+    let is_addition = what == "add";
+    let is_unhealthy = *status == grpc::UNHEALTHY;
+    let reason = if !is_unhealthy {
+        "not enough healthy members"
+    } else if is_addition {
+        "local member has not been connected to majority peers, reconfigure breaks active quorum"
+    } else {
+        "local member has not been connected to all peers, reconfigure breaks active quorum"
     };
-    let field = match what {
-        "add" => [Some(hex(member)), None, None],
-        _ if *status == grpc::UNHEALTHY => [None, Some(hex(member)), None],
-        _ => [None, None, Some(hex(member))],
-    };
-    let [requested_member_add, requested_member_remove, requested_member_remove_id] = field;
+
+    // The member's id is in one of three fields. A field with `None` is not logged.
+    let id_if = |is_used: bool| is_used.then(|| hex(member));
+    let requested_member_add = id_if(is_addition);
+    let requested_member_remove = id_if(!is_addition && is_unhealthy);
+    let requested_member_remove_id = id_if(!is_addition && !is_unhealthy);
     warn!(
         name: "starting",
         local_member_id = local_member_id(),
@@ -115,7 +120,11 @@ pub fn version_accepted(version: impl Display) {
 
 /// Logs how the applied cluster version differs from the one before.
 pub fn version_changed<V: Display + Ord>(before: Option<V>, after: Option<V>, server_version: &str) {
-    let Some(to) = after.filter(|to| Some(to) != before.as_ref()) else { return };
+    let Some(to) = after else { return };
+    if before.as_ref() == Some(&to) {
+        return;
+    }
+
     match &before {
         None => info_in_cluster!(cluster_version = %to, "set initial cluster version"),
         Some(from) => info_in_cluster!(%from, %to, "updated cluster version"),
@@ -176,10 +185,12 @@ pub fn transfer_failed(error: &str) {
 
 /// A member stops without a leader transfer.
 pub fn transfer_skipped(status: &entries::Status, voters: usize) {
-    let reason = match voters {
-        _ if !status.is_leader() => "; local server is not leader",
-        1 => " for single voting member cluster",
-        _ => return transfer_failed(&grpc::UNHEALTHY.message),
+    let reason = if !status.is_leader() {
+        "; local server is not leader"
+    } else if voters == 1 {
+        " for single voting member cluster"
+    } else {
+        return transfer_failed(&grpc::UNHEALTHY.message);
     };
     info!(
         local_member_id = local_member_id(),

@@ -1,8 +1,8 @@
 //! The events that etcd logs too, with its levels, messages and fields: scripts, alerts and runbooks depend on them.
 //! `tests/system/cluster/log_lines.rs` compares the lines with etcd's. Fields that etcd lacks come last.
 //!
-//! Raft's lines are in the crate `replication`, the transport's in `peers`, and those about one request or one change of
-//! users in `kv/request_log.rs` and `apply/auth_log.rs`.
+//! Raft's lines are in the crate `replication`, and the transport's in `peers`. The lines about one request are in
+//! `server/src/kv/request_log.rs`, and those about a change of users in `apply/auth_log.rs`.
 
 pub mod cluster;
 pub mod snapshot;

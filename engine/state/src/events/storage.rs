@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 
 use engine::{DefragmentFinished, DefragmentStarted, HashKv};
 use grpc::Status;
-use text::LogRateLimiter;
-use text::byte_size;
+use text::{LogRateLimiter, byte_size};
 use tracing::{info, warn};
 
 use super::{database_path, hex, local_member_id};
@@ -126,7 +125,9 @@ pub fn hash_request_failed(peer: u64, revision: i64, error: &str) {
 pub fn revocations_failed(leases: impl IntoIterator<Item = i64>, status: &Status) {
     static LIMIT: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
     let now = Instant::now();
-    for id in leases.into_iter().filter(|_| LIMIT.allow_line(now).is_some()) {
-        warn!(lease_id = format!("{id:016x}"), error = %status.message, "failed to revoke lease");
+    for id in leases {
+        if LIMIT.allow_line(now).is_some() {
+            warn!(lease_id = format!("{id:016x}"), error = %status.message, "failed to revoke lease");
+        }
     }
 }

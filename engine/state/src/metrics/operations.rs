@@ -28,7 +28,9 @@ impl Executed {
     /// Adds one transaction.
     pub fn add(&mut self, one: Operations) {
         let Operations { ranges, puts, deletes, put_bytes } = one;
-        self.txns += u64::from(ranges + puts + deletes > 1);
+        if ranges + puts + deletes > 1 {
+            self.txns += 1;
+        }
         self.operations.ranges += ranges;
         self.operations.puts += puts;
         self.operations.deletes += deletes;

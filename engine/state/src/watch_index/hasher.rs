@@ -42,9 +42,12 @@ impl Hasher for FoldedMultiply {
     #[inline]
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks::<8>();
-        words.iter().for_each(|word| self.write_u64(u64::from_le_bytes(*word)));
+        for word in words {
+            self.write_u64(u64::from_le_bytes(*word));
+        }
         if !rest.is_empty() {
-            self.write_u64(rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)));
+            let last_word = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+            self.write_u64(last_word);
         }
     }
 
@@ -64,10 +67,13 @@ impl Hasher for FoldedMultiply {
     }
 }
 
+/// Multiplies, and combines the two halves of the product.
 #[inline]
 fn fold(one: u64, other: u64) -> u64 {
     let product = u128::from(one) * u128::from(other);
-    (product >> 64) as u64 ^ product as u64
+    let high = (product >> 64) as u64;
+    let low = product as u64;
+    high ^ low
 }
 
 #[cfg(test)]

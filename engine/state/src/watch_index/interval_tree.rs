@@ -25,8 +25,12 @@ impl Limit {
     }
 }
 
-/// The start and the end of a range.
-pub(super) type Interval = (Bytes, Limit);
+/// A range of keys. Intervals are ordered by their start, and then by their end.
+#[derive(Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Interval {
+    pub(super) start: Bytes,
+    pub(super) end: Limit,
+}
 
 type Link<V> = Option<Box<Node<V>>>;
 
@@ -35,6 +39,7 @@ struct Node<V> {
     interval: Interval,
     value: V,
     priority: u64,
+    /// The highest end in this subtree.
     max_end: Limit,
     left: Link<V>,
     right: Link<V>,
@@ -42,8 +47,14 @@ struct Node<V> {
 
 impl<V> Node<V> {
     fn update_max_end(&mut self) {
-        let children = [&self.left, &self.right].into_iter().flatten().map(|child| &child.max_end);
-        self.max_end = children.fold(&self.interval.1, Ord::max).clone();
+        let mut max_end = &self.interval.end;
+        if let Some(left) = &self.left {
+            max_end = max_end.max(&left.max_end);
+        }
+        if let Some(right) = &self.right {
+            max_end = max_end.max(&right.max_end);
+        }
+        self.max_end = max_end.clone();
     }
 }
 
@@ -78,9 +89,10 @@ impl<V> IntervalTree<V> {
     pub(super) fn insert(&mut self, interval: Interval, value: V) {
         let (below, above) = split(self.root.take(), &|other| *other < interval);
         let priority = self.priorities.hash_one(&interval);
-        let max_end = interval.1.clone();
+        let max_end = interval.end.clone();
         let node = Node { interval, value, priority, max_end, left: None, right: None };
-        self.root = merge(merge(below, Some(Box::new(node))), above);
+        let below_with_node = merge(below, Some(Box::new(node)));
+        self.root = merge(below_with_node, above);
     }
 
     pub(super) fn remove(&mut self, interval: &Interval) {
@@ -107,12 +119,13 @@ fn stab<V>(mut link: &Link<V>, key: &[u8], found: &mut impl FnMut(&V) -> Control
     while let Some(node) = link
         && node.max_end.is_above(key)
     {
-        if key < &node.interval.0[..] {
+        // This interval and all to its right start after the key.
+        if key < &node.interval.start[..] {
             link = &node.left;
             continue;
         }
         stab(&node.left, key, found)?;
-        if node.interval.1.is_above(key) {
+        if node.interval.end.is_above(key) {
             found(&node.value)?;
         }
         link = &node.right;

@@ -17,6 +17,10 @@ use engine::{End, KeyRange};
 pub use hasher::FoldedMultiply;
 use interval_tree::{Interval, IntervalTree, Limit};
 
+/// After a removal, the map of single keys keeps room for this many times its keys, and at least for [`MIN_CAPACITY`].
+const CAPACITY_FACTOR: usize = 4;
+const MIN_CAPACITY: usize = 256;
+
 /// Watchers by key or range. `T` identifies a watcher.
 #[derive(Debug)]
 pub struct Index<T> {
@@ -44,26 +48,32 @@ impl<T: Copy + Eq> Index<T> {
 
     /// Removes a watcher that was added with this range. It searches all watchers of the range.
     pub fn remove(&mut self, range: &KeyRange, watcher: T) {
-        let entries = self.group(range).into_iter().flat_map(|group| &group.entries);
-        let found: Vec<_> = entries.filter(|entry| entry.1 == Some(watcher)).map(|entry| entry.0).collect();
-        found.into_iter().for_each(|registration| self.unregister(range, registration));
+        let Some(group) = self.group(range) else { return };
+        let matching = group.entries.iter().filter(|entry| entry.watcher == Some(watcher));
+        let registrations: Vec<Registration> = matching.map(|entry| entry.registration).collect();
+        for registration in registrations {
+            self.unregister(range, registration);
+        }
     }
 
     /// Adds a watcher of a range, for [`unregister`](Self::unregister).
     #[doc(hidden)]
     pub fn register(&mut self, range: &KeyRange, watcher: T) -> Registration {
         self.last.0 += 1;
-        let entry = (self.last, Some(watcher));
+        let registration = self.last;
+        let entry = Entry { registration, watcher: Some(watcher) };
         if let Some(group) = self.group(range) {
             group.entries.push(entry);
-        } else {
-            let group = Group { entries: vec![entry], removed: 0 };
-            match interval(range) {
-                Some(interval) => self.ranges.insert(interval, group),
-                None => _ = self.exact.insert(range.start.clone(), group),
-            }
+            return registration;
         }
-        entry.0
+
+        let group = Group { entries: vec![entry], removed: 0 };
+        if let Some(interval) = interval(range) {
+            self.ranges.insert(interval, group);
+        } else {
+            self.exact.insert(range.start.clone(), group);
+        }
+        registration
     }
 
     /// Removes a watcher that was registered with this range.
@@ -71,13 +81,16 @@ impl<T: Copy + Eq> Index<T> {
     pub fn unregister(&mut self, range: &KeyRange, registration: Registration) {
         let Some(group) = self.group(range) else { return };
         group.remove(registration);
-        if group.entries.is_empty() {
-            match interval(range) {
-                Some(interval) => self.ranges.remove(&interval),
-                None => _ = self.exact.remove(&range.start),
-            }
-            self.exact.shrink_to(4 * self.exact.len().max(64));
+        if !group.entries.is_empty() {
+            return;
         }
+
+        if let Some(interval) = interval(range) {
+            self.ranges.remove(&interval);
+        } else {
+            self.exact.remove(&range.start);
+        }
+        self.exact.shrink_to((CAPACITY_FACTOR * self.exact.len()).max(MIN_CAPACITY));
     }
 
     /// Whether there is no watcher.
@@ -96,12 +109,14 @@ impl<T: Copy + Eq> Index<T> {
     /// Like [`stab`](Self::stab), until `found` breaks.
     #[doc(hidden)]
     pub fn try_stab(&self, key: &[u8], mut found: impl FnMut(T) -> ControlFlow<()>) -> ControlFlow<()> {
-        let mut each =
-            |group: &Group<T>| group.entries.iter().filter_map(|entry| entry.1).try_for_each(&mut found);
+        let mut visit = |group: &Group<T>| {
+            let mut watchers = group.entries.iter().filter_map(|entry| entry.watcher);
+            watchers.try_for_each(&mut found)
+        };
         if let Some(group) = self.exact.get(key) {
-            each(group)?;
+            visit(group)?;
         }
-        self.ranges.stab(key, &mut each)
+        self.ranges.stab(key, &mut visit)
     }
 
     fn group(&mut self, range: &KeyRange) -> Option<&mut Group<T>> {
@@ -119,23 +134,36 @@ fn interval(range: &KeyRange) -> Option<Interval> {
         End::Before(end) => Limit::Before(end.clone()),
         End::Unbounded => Limit::Unbounded,
     };
-    Some((range.start.clone(), end))
+    Some(Interval { start: range.start.clone(), end })
 }
 
 /// The watchers of one key or range, in the order of their registration.
 #[derive(Debug)]
 struct Group<T> {
-    /// A removed watcher leaves `None`, until more than half of the entries are removed.
-    entries: Vec<(Registration, Option<T>)>,
+    entries: Vec<Entry<T>>,
+    /// The number of entries without a watcher.
     removed: usize,
+}
+
+#[derive(Debug)]
+struct Entry<T> {
+    registration: Registration,
+    /// `None` after the watcher is removed.
+    watcher: Option<T>,
 }
 
 impl<T> Group<T> {
     fn remove(&mut self, registration: Registration) {
-        let Ok(at) = self.entries.binary_search_by_key(&registration, |entry| entry.0) else { return };
-        self.removed += usize::from(self.entries[at].1.take().is_some());
+        let Ok(index) = self.entries.binary_search_by_key(&registration, |entry| entry.registration) else {
+            return;
+        };
+        if self.entries[index].watcher.take().is_some() {
+            self.removed += 1;
+        }
+
+        // Dropping entries moves all later ones, so it waits until more than half of them are removed.
         if self.removed > self.entries.len() / 2 {
-            self.entries.retain(|entry| entry.1.is_some());
+            self.entries.retain(|entry| entry.watcher.is_some());
             self.entries.shrink_to(2 * self.entries.len());
             self.removed = 0;
         }

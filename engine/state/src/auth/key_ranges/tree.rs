@@ -7,6 +7,14 @@
 
 use super::KeyInterval;
 
+// The indices of `Node::sides`.
+const LEFT: usize = 0;
+const RIGHT: usize = 1;
+
+fn opposite(side: usize) -> usize {
+    if side == LEFT { RIGHT } else { LEFT }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tree(Option<Box<Node>>);
 
@@ -14,7 +22,6 @@ pub(super) struct Tree(Option<Box<Node>>);
 struct Node {
     span: KeyInterval,
     is_red: bool,
-    /// Left and right.
     sides: [Tree; 2],
 }
 
@@ -33,10 +40,13 @@ impl Tree {
     pub(super) fn finds(&self, key: &[u8], end: &[u8]) -> bool {
         let Some(node) = &self.0 else { return false };
         if *key < node.span.first[..] {
-            return node.sides[0].finds(key, end);
+            return node.sides[LEFT].finds(key, end);
         }
-        node.span.ends_after(key)
-            || (node.span.first[..] < *end && node.sides.iter().any(|side| side.finds(key, end)))
+        if node.span.ends_after(key) {
+            return true;
+        }
+        // The search stops at a permission that starts between the range's end and its start.
+        node.span.first[..] < *end && node.sides.iter().any(|side| side.finds(key, end))
     }
 
     fn insert(&mut self, span: &KeyInterval) {
@@ -44,8 +54,7 @@ impl Tree {
             self.0 = Some(Box::new(Node { span: span.clone(), is_red: true, sides: Default::default() }));
             return;
         };
-        let [new, here] = [span, &node.span].map(|span| (&span.first, span.end.is_none(), &span.end));
-        let side = usize::from(new >= here);
+        let side = if span.sort_key() < node.span.sort_key() { LEFT } else { RIGHT };
         node.sides[side].insert(span);
         self.balance(side);
     }
@@ -53,17 +62,23 @@ impl Tree {
     /// Fixes two consecutive red nodes on this side of the root.
     fn balance(&mut self, side: usize) {
         let node = self.root();
-        let other = 1 - side;
+        let other = opposite(side);
         let child = node.sides[side].root();
         let is_zigzag = child.sides[other].is_red();
-        if !(child.is_red && child.sides.iter().any(Tree::is_red)) {
+        let has_two_reds = child.is_red && child.sides.iter().any(Tree::is_red);
+        if !has_two_reds {
             return;
         }
+
+        // If both children are red, new colors are enough.
         node.is_red = true;
         if node.sides[other].is_red() {
-            node.sides.iter_mut().for_each(|child| child.root().is_red = false);
+            for child in &mut node.sides {
+                child.root().is_red = false;
+            }
             return;
         }
+
         if is_zigzag {
             node.sides[side].rotate(other);
         }
@@ -74,8 +89,9 @@ impl Tree {
     /// A rotation: the child on this side becomes the root.
     fn rotate(&mut self, side: usize) {
         let mut child = std::mem::take(&mut self.root().sides[side]);
-        self.root().sides[side] = std::mem::take(&mut child.root().sides[1 - side]);
-        child.root().sides[1 - side] = std::mem::take(self);
+        let other = opposite(side);
+        self.root().sides[side] = std::mem::take(&mut child.root().sides[other]);
+        child.root().sides[other] = std::mem::take(self);
         *self = child;
     }
 
