@@ -6,7 +6,7 @@ pub(crate) const PAGE_BYTES: usize = 4096;
 pub(crate) const HUGE_PAGE_BYTES: u64 = 2 << 20;
 /// Opaque bytes of the tree's user in the meta page.
 pub(crate) const USER_META_BYTES: usize = 256;
-/// Longest key in the tree. MVCC stores longer keys under a prefix and a label.
+/// Longest key in the tree. MVCC stores a long key under a prefix and a label, which together have this length.
 pub(crate) const MAX_KEY_BYTES: usize = 1800;
 /// Longest value: larger than any request the server admits.
 pub(crate) const MAX_VALUE_BYTES: usize = 64 << 20;

@@ -271,7 +271,7 @@ impl<'v> Contents<'v> {
         event: &CompressedEvent<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        // The value's checksum covers the dictionary, so its pages need no new verification.
+        // The value's checksum detects wrong bytes from the dictionary, so its pages need no new verification.
         let result = match self.trusting().dictionary(event.dictionary) {
             Ok(Some(dictionary)) => event.decompress(dictionary, out).map_err(|what| invalid(revision, what)),
             Ok(None) => Err(invalid(revision, "its dictionary is missing")),
