@@ -35,7 +35,7 @@ impl Options {
         restored.map_err(|error| failure(error, snapshot, &dir))?;
 
         let store = self.open(dir)?;
-        // The opening has found the directories that the restore has created, and has left their modes.
+        // `open` sets no modes on the outer directories that the restore has created, because they already exist then.
         modes.apply()?;
         Ok(store)
     }

@@ -267,7 +267,7 @@ impl Deletions {
             return deletions;
         }
 
-        // The net cost of a put already lacks the record that it replaces, so no deletion may count that key again.
+        // The net cost of a put already subtracts the record that it replaces, so no deletion may count that key again.
         for (part, sides) in txn.parts().iter().zip(Sides::of_parts(txn)) {
             for (side, ops) in sides.branches(part) {
                 for op in ops {

@@ -9,7 +9,7 @@
 //! the loss never shortens it.
 //!
 //! This module has only the rules, and proposes nothing. The library handles keep-alives and revocations in
-//! `local/leases.rs`. The server handles them in `server/src/member/lease_renewal.rs` and
+//! `local/leases.rs`. The server handles them in `server/src/member/cluster/lease_renewal.rs` and
 //! `server/src/tasks/lease_expiry.rs`.
 
 mod checkpoint;

@@ -200,7 +200,8 @@ impl Committer {
         Ok(())
     }
 
-    /// Runs steps 5 to 8 for the requests so far, because the next request needs a checkpoint or an exact room.
+    /// Runs steps 5 to 8 for the requests so far. The next request needs that before a checkpoint can make room for it,
+    /// and before the room that is left can be measured.
     fn commit_partial_group(&mut self) -> Result<(), Error> {
         self.log.append_and_sync(&self.shared, None)?;
         let now = Instant::now();

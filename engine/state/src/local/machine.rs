@@ -201,7 +201,8 @@ impl Machine {
     }
 }
 
-/// The maintainer has no background thread. `graven-store` runs its worker, and the timer wakes that thread.
+/// The maintainer's only thread is the writer, which wakes `graven-store` through the timer after each write.
+/// `graven-store` runs the returned worker.
 fn new_maintainer(
     store: &engine::Store,
     sizes: &Arc<StoreSizes>,
