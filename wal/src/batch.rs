@@ -31,6 +31,12 @@ pub struct Entry {
     pub data: Bytes,
 }
 
+impl Entry {
+    pub(crate) fn position(&self) -> Position {
+        Position { index: self.index, term: self.term }
+    }
+}
+
 /// Raft's persistent state. The newest one applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
@@ -54,11 +60,19 @@ pub struct Batch<'a> {
     pub hard_state: Option<HardState>,
 }
 
-/// An upper bound of a frame's fixed overhead. Sector headers add another 1/63.
+impl Batch<'_> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.hard_state.is_none()
+    }
+}
+
+/// An upper bound of a frame's fixed overhead.
 const FRAME_OVERHEAD_BYTES: u64 = 512;
+/// The stamps of the sectors add 1/63 to the bytes, which is less than one part in this many.
+const STAMP_OVERHEAD_DIVISOR: u64 = 32;
 
 /// The most space that an append takes whose encoded entries have this many bytes.
 #[inline]
 pub fn append_cost(bytes: u64) -> u64 {
-    bytes + bytes / 32 + FRAME_OVERHEAD_BYTES
+    bytes + bytes / STAMP_OVERHEAD_DIVISOR + FRAME_OVERHEAD_BYTES
 }

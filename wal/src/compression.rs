@@ -12,10 +12,14 @@ use zstd_safe::{CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDi
 const LEVEL: i32 = 1;
 /// A block refers back by at most 1 MiB. A reader rejects a larger window before it allocates one.
 const WINDOW_LOG: u32 = 20;
-/// Enough hash slots to find matches in the whole window.
+/// The hash table is large enough to find matches in the whole window.
 const HASH_LOG: u32 = 15;
 
+/// The output buffer shrinks to this multiple of the last block, but not below `MIN_OUTPUT_BYTES`.
+const MAX_OUTPUT_FACTOR: usize = 4;
 const MIN_OUTPUT_BYTES: usize = 64 << 10;
+/// The room that the output buffer has for each call of zstd.
+const OUTPUT_STEP_BYTES: usize = MIN_OUTPUT_BYTES / 4;
 
 /// A block counts as incompressible if it shrinks by less than this fraction. Keys and framing alone save up to a sixth
 /// on short random or encrypted values, and base64 text shrinks by a quarter.
@@ -41,6 +45,7 @@ pub struct Compressor {
     context_bytes: usize,
     /// The bytes that `skips` was asked about since the context began.
     stream_bytes: usize,
+    /// The multiple of its size that the next incompressible block makes the caller skip.
     backoff: usize,
     bytes_to_skip: usize,
     output: Vec<u8>,
@@ -78,30 +83,32 @@ impl Compressor {
 
     /// Compresses `parts` into one block, which may be a few bytes longer than they are. `None` if zstd lacks memory.
     pub fn compress<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>) -> Option<CompressedBlock<'_>> {
-        let mut before = std::mem::take(&mut self.context_bytes);
-        if before == 0 || self.stream_bytes > before.saturating_mul(MIN_SHARE_DIVISOR).max(MIN_STREAM_BYTES) {
-            before = 0;
+        // The count stays 0 if zstd fails, so that the next block begins a new context.
+        let mut earlier_bytes = std::mem::take(&mut self.context_bytes);
+        let max_stream_bytes = earlier_bytes.saturating_mul(MIN_SHARE_DIVISOR).max(MIN_STREAM_BYTES);
+        let begins_context = earlier_bytes == 0 || self.stream_bytes > max_stream_bytes;
+        if begins_context {
+            earlier_bytes = 0;
             self.stream_bytes = 0;
         }
-        let bytes = self.run(parts, before == 0)?;
-        self.context_bytes = before + bytes;
-        if self.output.len() > bytes - bytes / MIN_SAVING_DIVISOR {
+
+        let bytes = self.run_zstd(parts, begins_context)?;
+        self.context_bytes = earlier_bytes + bytes;
+
+        let is_incompressible = self.output.len() > bytes - bytes / MIN_SAVING_DIVISOR;
+        if is_incompressible {
             self.bytes_to_skip = bytes.saturating_mul(self.backoff).min(MAX_SKIPPED_BYTES);
             self.backoff = (2 * self.backoff).clamp(1, MAX_BACKOFF);
         } else {
             self.backoff = 0;
         }
-        Some(CompressedBlock { begins_context: before == 0, bytes: &self.output })
+        Some(CompressedBlock { begins_context, bytes: &self.output })
     }
 
-    /// Returns the number of bytes in `parts`.
-    fn run<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>, begins_context: bool) -> Option<usize> {
+    /// Compresses `parts` into `output`, and returns the number of bytes in them.
+    fn run_zstd<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>, begins_context: bool) -> Option<usize> {
         if self.context.is_none() {
-            let mut context = CCtx::try_create()?;
-            context.set_parameter(CParameter::CompressionLevel(LEVEL)).ok()?;
-            context.set_parameter(CParameter::WindowLog(WINDOW_LOG)).ok()?;
-            context.set_parameter(CParameter::HashLog(HASH_LOG)).ok()?;
-            self.context = Some(context);
+            self.context = Some(new_context()?);
         }
         let context = self.context.as_mut()?;
         let output = &mut self.output;
@@ -109,10 +116,11 @@ impl Compressor {
             context.reset(ResetDirective::SessionOnly).ok()?;
         }
         // The output of a burst is freed after the next block.
-        output.shrink_to(MIN_OUTPUT_BYTES.max(4 * output.len()));
+        output.shrink_to(MIN_OUTPUT_BYTES.max(MAX_OUTPUT_FACTOR * output.len()));
         output.clear();
+
         let mut step = |input: &mut InBuffer<'_>, directive| {
-            output.reserve(MIN_OUTPUT_BYTES / 4);
+            output.reserve(OUTPUT_STEP_BYTES);
             let end = output.len();
             context.compress_stream2(&mut OutBuffer::around_pos(output, end), input, directive).ok()
         };
@@ -124,9 +132,21 @@ impl Compressor {
             }
             bytes += part.len();
         }
-        while step(&mut InBuffer::around(&[]), ZSTD_e_flush)? > 0 {}
-        Some(bytes)
+        loop {
+            let unflushed_bytes = step(&mut InBuffer::around(&[]), ZSTD_e_flush)?;
+            if unflushed_bytes == 0 {
+                return Some(bytes);
+            }
+        }
     }
+}
+
+fn new_context() -> Option<CCtx<'static>> {
+    let mut context = CCtx::try_create()?;
+    context.set_parameter(CParameter::CompressionLevel(LEVEL)).ok()?;
+    context.set_parameter(CParameter::WindowLog(WINDOW_LOG)).ok()?;
+    context.set_parameter(CParameter::HashLog(HASH_LOG)).ok()?;
+    Some(context)
 }
 
 /// Decompresses the blocks of a [`Compressor`], in order. Allocates at the first block.

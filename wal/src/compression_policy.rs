@@ -18,7 +18,9 @@ const MAX_COMPRESSED_TRANSFERS: u32 = 8192;
 /// Compression is measured again after this many plain transfers, or after they have taken this long.
 const PLAIN_TRANSFERS: u32 = 1024;
 const PLAIN_SECONDS: f64 = 2.0;
-/// Both double after each period that ends in this way, up to this factor.
+/// A period without compression that fails before this many transfers doubles the backoff.
+const MIN_SUCCESSFUL_TRANSFERS: u32 = PLAIN_TRANSFERS / 4;
+/// Both limits of a period double after each one that reaches them, up to this factor.
 const MAX_PERIOD_FACTOR: u32 = 8;
 /// A device is slow or distant once this many transfers in a row have taken longer than this, apart from their
 /// compression. Load alone makes most transfers that slow.
@@ -57,7 +59,9 @@ impl CpuShortage {
 #[derive(Debug)]
 pub struct CompressionPolicy {
     min_share: f64,
+    /// How many transfers are compressed before the next decision.
     compressed_transfers: u32,
+    /// Multiplies the length of a period without compression.
     period_factor: u32,
     /// The transfers since the last fast one.
     slow_transfers: u32,
@@ -87,6 +91,7 @@ struct Sample {
 struct PlainPeriod {
     typical_transfer: f64,
     compression_per_byte: f64,
+    /// By how much the plain transfers may still be late. The period fails once this is negative.
     credit: f64,
     transfers: u32,
     seconds: f64,
@@ -113,40 +118,56 @@ impl CompressionPolicy {
     pub fn record(&mut self, bytes: u64, compression: Option<Duration>, transfer: Duration) {
         let bytes = bytes.max(1) as f64;
         let transfer = transfer.as_secs_f64();
-        let saved = compression.map_or(0.0, |time| time.as_secs_f64().min(MAX_SECONDS_PER_BYTE * bytes));
-        let is_fast = transfer <= MAX_FAST_TRANSFER_SECONDS + saved;
-        self.slow_transfers = if is_fast { 0 } else { self.slow_transfers.saturating_add(1) };
-        match (&mut self.state, compression) {
-            (State::Compressing { transfers, samples }, Some(compression)) => {
-                *transfers += 1;
-                if *transfers + MEASURED_TRANSFERS > self.compressed_transfers {
-                    samples.push(Sample { bytes, compression: compression.as_secs_f64(), transfer });
-                }
-                if *transfers >= self.compressed_transfers {
-                    let period = PlainPeriod::after(samples, self.min_share)
-                        .filter(|_| self.slow_transfers < MAX_SLOW_TRANSFERS);
-                    self.state = period.map_or_else(State::compressing, State::Skipping);
-                }
-            }
-            (State::Skipping(period), None) => {
-                period.record(bytes, transfer);
-                if period.credit < 0.0 {
-                    self.compressed_transfers = if period.transfers < PLAIN_TRANSFERS / 4 {
-                        (2 * self.compressed_transfers).min(MAX_COMPRESSED_TRANSFERS)
-                    } else {
-                        MEASURED_TRANSFERS
-                    };
-                    self.period_factor = 1;
-                } else if period.is_complete(self.period_factor) {
-                    self.compressed_transfers = MEASURED_TRANSFERS;
-                    self.period_factor = (2 * self.period_factor).min(MAX_PERIOD_FACTOR);
-                } else {
-                    return;
-                }
-                self.state = State::compressing();
-            }
-            // It began before the last decision, a core was free, or its data was short or incompressible.
-            _ => {}
+        let compression = compression.map(|time| time.as_secs_f64());
+
+        let compression_allowance = compression.unwrap_or(0.0).min(MAX_SECONDS_PER_BYTE * bytes);
+        if transfer <= MAX_FAST_TRANSFER_SECONDS + compression_allowance {
+            self.slow_transfers = 0;
+        } else {
+            self.slow_transfers = self.slow_transfers.saturating_add(1);
+        }
+
+        // A transfer that does not match the state is ignored: it began before the last decision, a core was free, or
+        // its data was short or incompressible.
+        match compression {
+            Some(compression) => self.record_compressed(Sample { bytes, compression, transfer }),
+            None => self.record_plain(bytes, transfer),
+        }
+    }
+
+    fn record_compressed(&mut self, sample: Sample) {
+        let State::Compressing { transfers, samples } = &mut self.state else { return };
+        *transfers += 1;
+        if *transfers + MEASURED_TRANSFERS > self.compressed_transfers {
+            samples.push(sample);
+        }
+        if *transfers < self.compressed_transfers {
+            return;
+        }
+        let is_fast_device = self.slow_transfers < MAX_SLOW_TRANSFERS;
+        self.state = match PlainPeriod::after(samples, self.min_share) {
+            Some(period) if is_fast_device => State::Skipping(period),
+            _ => State::compressing(),
+        };
+    }
+
+    fn record_plain(&mut self, bytes: f64, transfer: f64) {
+        let State::Skipping(period) = &mut self.state else { return };
+        period.record(bytes, transfer);
+        if period.credit < 0.0 {
+            // Plain transfers are slower.
+            self.compressed_transfers = if period.transfers < MIN_SUCCESSFUL_TRANSFERS {
+                (2 * self.compressed_transfers).min(MAX_COMPRESSED_TRANSFERS)
+            } else {
+                MEASURED_TRANSFERS
+            };
+            self.period_factor = 1;
+            self.state = State::compressing();
+        } else if period.is_complete(self.period_factor) {
+            // Plain transfers have kept up, so the next period may be longer.
+            self.compressed_transfers = MEASURED_TRANSFERS;
+            self.period_factor = (2 * self.period_factor).min(MAX_PERIOD_FACTOR);
+            self.state = State::compressing();
         }
     }
 }
@@ -160,17 +181,24 @@ impl State {
 impl PlainPeriod {
     /// `None` if compression is worth its time.
     fn after(samples: &[Sample], min_share: f64) -> Option<PlainPeriod> {
-        let sum = |value: &dyn Fn(&Sample) -> f64| samples.iter().map(value).sum::<f64>();
         let max_per_byte =
             outlier_limit(samples, |sample| sample.compression / sample.bytes).min(MAX_SECONDS_PER_BYTE);
         let max_transfer = outlier_limit(samples, |sample| sample.transfer);
-        let compression = sum(&|sample| sample.compression.min(max_per_byte * sample.bytes));
-        let transfer = sum(&|sample| sample.transfer.min(max_transfer));
-        let compression_per_byte = compression / sum(&|sample| sample.bytes);
-        let typical_transfer = transfer / samples.len() as f64;
-        (compression > transfer * min_share).then(|| PlainPeriod {
+        let mut total = Sample { bytes: 0.0, compression: 0.0, transfer: 0.0 };
+        for sample in samples {
+            total.bytes += sample.bytes;
+            total.compression += sample.compression.min(max_per_byte * sample.bytes);
+            total.transfer += sample.transfer.min(max_transfer);
+        }
+
+        let is_noticeable = total.compression > total.transfer * min_share;
+        if !is_noticeable {
+            return None;
+        }
+        let typical_transfer = total.transfer / samples.len() as f64;
+        Some(PlainPeriod {
             typical_transfer,
-            compression_per_byte,
+            compression_per_byte: total.compression / total.bytes,
             credit: typical_transfer * INITIAL_CREDIT,
             ..PlainPeriod::default()
         })
@@ -191,7 +219,8 @@ impl PlainPeriod {
 fn outlier_limit(samples: &[Sample], value: impl Fn(&Sample) -> f64) -> f64 {
     let mut values: Vec<f64> = samples.iter().map(value).collect();
     values.sort_unstable_by(f64::total_cmp);
-    MAX_OUTLIER * values[values.len() / 2]
+    let median = values[values.len() / 2];
+    MAX_OUTLIER * median
 }
 
 #[cfg(test)]

@@ -22,6 +22,10 @@ const MAX_BACKOFF_WRITES: u32 = 8192;
 const MAX_BASELINE_AGE_WRITES: u32 = 8192;
 /// Frames are padded for this many writes after a batch last arrived during a write.
 const PADDED_WRITES: u32 = 256;
+/// The writes whose median is the typical latency, or the baseline.
+const BASELINE_SAMPLES: usize = 7;
+/// The overlapping writes whose median is compared with the baseline.
+const OVERLAPPED_SAMPLES: usize = 15;
 
 /// How many writes a log may have in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,10 +49,14 @@ pub(crate) enum Overlap {
 pub(crate) struct DepthPolicy {
     setting: WriteDepth,
     depth: usize,
-    recent: Samples<7>,
-    exclusive: Samples<7>,
-    following: Samples<15>,
+    /// Of all writes.
+    recent: Samples<BASELINE_SAMPLES>,
+    /// Of writes that ran alone.
+    exclusive: Samples<BASELINE_SAMPLES>,
+    /// Of writes that began during another, since the depth last changed.
+    following: Samples<OVERLAPPED_SAMPLES>,
     baseline: Duration,
+    /// The writes since the baseline was measured.
     baseline_age: u32,
     /// The depth to return to once the baseline is measured again.
     suspended_depth: Option<usize>,
@@ -97,7 +105,8 @@ impl DepthPolicy {
     /// Whether the next frame should end at a block boundary, so that another write can overlap it. A caller that waits
     /// for each write is spared the padding.
     pub(crate) fn wants_padding(&self) -> bool {
-        self.depth > 1 && (self.setting != WriteDepth::Adaptive || self.padded_writes_left > 0)
+        let has_demand = !self.is_adaptive() || self.padded_writes_left > 0;
+        self.depth > 1 && has_demand
     }
 
     /// Records that a batch arrived during a write.
@@ -108,12 +117,13 @@ impl DepthPolicy {
     /// Records a successful write.
     pub(crate) fn record(&mut self, latency: Duration, overlap: Overlap) {
         self.recent.push(latency);
-        if self.setting != WriteDepth::Adaptive {
+        if !self.is_adaptive() {
             return;
         }
         self.padded_writes_left = self.padded_writes_left.saturating_sub(1);
         self.writes_until_increase = self.writes_until_increase.saturating_sub(1);
         self.baseline_age = self.baseline_age.saturating_add(1);
+
         match overlap {
             Overlap::Exclusive => {
                 if let Some(median) = self.exclusive.push_and_take_median(latency) {
@@ -127,6 +137,7 @@ impl DepthPolicy {
             }
             Overlap::Following | Overlap::Leading => {}
         }
+
         if self.depth > 1 && self.baseline_age > MAX_BASELINE_AGE_WRITES {
             self.suspended_depth = Some(self.depth);
             self.exclusive = Samples::new();
@@ -150,25 +161,37 @@ impl DepthPolicy {
     fn compare_with_baseline(&mut self, overlapped: Duration) {
         // A write that runs alone is no slower than one that overlaps, so the device has become faster.
         self.baseline = self.baseline.min(overlapped);
+        let max_overlapped = (self.baseline / 100).saturating_mul(MAX_OVERLAPPED_PERCENT);
         if self.baseline < MIN_BASELINE {
             self.set_depth(1);
-        } else if overlapped > (self.baseline / 100).saturating_mul(MAX_OVERLAPPED_PERCENT) {
-            self.rejected_depth = self.depth;
-            self.writes_until_increase = self.backoff;
-            self.backoff = (self.backoff * 2).min(MAX_BACKOFF_WRITES);
-            self.set_depth(self.depth / 2);
+        } else if overlapped > max_overlapped {
+            self.decrease_depth();
         } else {
-            if self.depth >= self.rejected_depth {
-                self.backoff = INITIAL_BACKOFF_WRITES;
-            }
-            if self.writes_until_increase == 0 {
-                self.set_depth((self.depth * 2).min(MAX_WRITES_IN_FLIGHT));
-            }
+            self.increase_depth();
+        }
+    }
+
+    /// The device queues the writes.
+    fn decrease_depth(&mut self) {
+        self.rejected_depth = self.depth;
+        self.writes_until_increase = self.backoff;
+        self.backoff = (self.backoff * 2).min(MAX_BACKOFF_WRITES);
+        self.set_depth(self.depth / 2);
+    }
+
+    /// The device serves the writes concurrently. The depth stays until the backoff has ended.
+    fn increase_depth(&mut self) {
+        if self.depth >= self.rejected_depth {
+            self.backoff = INITIAL_BACKOFF_WRITES;
+        }
+        if self.writes_until_increase == 0 {
+            self.set_depth((self.depth * 2).min(MAX_WRITES_IN_FLIGHT));
         }
     }
 
     fn set_depth(&mut self, depth: usize) {
-        if std::mem::replace(&mut self.depth, depth) != depth {
+        if depth != self.depth {
+            self.depth = depth;
             self.following = Samples::new();
         }
     }
@@ -195,7 +218,12 @@ impl<const N: usize> Samples<N> {
     /// With the `N`th latency, returns the median and starts again.
     fn push_and_take_median(&mut self, latency: Duration) -> Option<Duration> {
         self.push(latency);
-        (self.len == N).then(|| std::mem::replace(self, Self::new()).median())
+        if self.len < N {
+            return None;
+        }
+        let median = self.median();
+        *self = Self::new();
+        Some(median)
     }
 
     fn median(&self) -> Duration {

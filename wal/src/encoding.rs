@@ -1,8 +1,6 @@
 //! Encodes frames: copies and compresses their entries, and computes their checksums.
 //!
-//! A frame needs three results of the previous one: its end, its checksum and its compression context. So frames are
-//! encoded in order, but without access to the log. A write first encodes the earlier frames whose own writes have not
-//! done so yet. Therefore writes can run in any order, and none waits for a thread that has not begun.
+//! Frames are encoded in order, but without access to the log. `log/README.md` says how deferred frames keep that order.
 
 use std::mem;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -17,7 +15,7 @@ use crate::monitor::SyncMonitor;
 use crate::options::Options;
 use crate::segment::frame::{self, FrameHeader, PADDED_FRAME_BYTES};
 use crate::segment::payload::{Payload, PayloadEncoder};
-use crate::segment::sector::{BLOCK_LANES, LaneWriter, SECTOR, block_offset, offset_of};
+use crate::segment::sector::{BLOCK_LANES, LaneWriter, SECTOR, block_offset, lane_bytes, offset_of};
 use crate::sync::lock;
 
 /// How much of a segment is used.
@@ -25,13 +23,17 @@ use crate::sync::lock;
 pub(crate) struct Usage {
     /// Position after the last frame.
     pub(crate) end: u64,
-    /// The bytes that compression has saved. They count as used: see `segment/payload.rs`.
+    /// The bytes that compression has saved. They count as used: see `segment/README.md`.
     pub(crate) saved_bytes: u64,
     /// Lane bytes of the file.
     pub(crate) capacity: u64,
 }
 
 impl Usage {
+    pub(crate) fn empty(file_bytes: u64) -> Self {
+        Usage { end: 0, saved_bytes: 0, capacity: lane_bytes(file_bytes) }
+    }
+
     pub(crate) fn used_bytes(self) -> u64 {
         frame::start_at(self.end) + self.saved_bytes
     }
@@ -51,13 +53,14 @@ impl Usage {
 /// Describes the frame in a write's buffer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Encoded {
-    /// File offset and length of the write.
+    /// The file offset of the write.
     pub(crate) offset: u64,
+    /// The length of the write, in whole blocks.
     pub(crate) bytes: usize,
     pub(crate) checksum: u32,
     /// The position after the previous frame.
     pub(crate) previous_end: u64,
-    /// With this frame.
+    /// The usage of the segment after this frame.
     pub(crate) usage: Usage,
     /// Set if the frame is compressed.
     pub(crate) compression_time: Option<Duration>,
@@ -83,19 +86,20 @@ pub(crate) struct FrameEncoder {
 impl FramePlan {
     /// The most by which the frame increases [`Usage::used_bytes`].
     pub(crate) fn max_used_bytes(&self) -> u64 {
-        let bytes = self.header.frame_bytes();
+        let plain_bytes = self.header.frame_bytes();
         // zstd adds less than this to incompressible data, and the next header may have to skip the rest of a sector.
-        let bytes = bytes + bytes / 256 + 2 * frame::HEADER as u64;
-        bytes + if self.pads_for_overlap || bytes >= PADDED_FRAME_BYTES { BLOCK_LANES } else { 0 }
+        let max_bytes = plain_bytes + plain_bytes / 256 + 2 * frame::HEADER as u64;
+        let may_be_padded = self.pads_for_overlap || max_bytes >= PADDED_FRAME_BYTES;
+        if may_be_padded { max_bytes + BLOCK_LANES } else { max_bytes }
     }
 
     /// Pads long frames too. On a full disk the rest of this segment may be the only space left, so its last eighth is
     /// padded only for concurrent writes.
     fn padding(&self, usage: Usage, frame_bytes: u64) -> u32 {
         let padding = usage.padding(frame_bytes);
-        let for_length =
+        let pads_for_length =
             frame_bytes >= PADDED_FRAME_BYTES && !usage.reaches_last_eighth(frame_bytes + padding);
-        if for_length || self.pads_for_overlap { padding as u32 } else { 0 }
+        if pads_for_length || self.pads_for_overlap { padding as u32 } else { 0 }
     }
 }
 
@@ -112,47 +116,70 @@ impl FrameEncoder {
         usage: Usage,
         buffer: &mut AlignedBuffer,
     ) -> Encoded {
-        let mut header = plan.header;
         let plain = Payload::plain(plan.hard_state, entries);
+        let mut header = plan.header;
+        let mut payload = plain;
         let mut payloads = lock(&self.payloads);
-        let started = (plan.may_compress && payloads.filter.is_some()).then(self.clock);
-        let mut payload = if plan.may_compress { payloads.encode(plain) } else { plain };
-        let compression_time =
-            payload.block.and(started).map(|started| (self.clock)().saturating_duration_since(started));
+
+        // 1. Compress. The encoder returns the plain payload if that is not worth it.
+        let mut compression_time = None;
+        if plan.may_compress && payloads.filter.is_some() {
+            let started = (self.clock)();
+            payload = payloads.encode(plain);
+            if payload.block.is_some() {
+                compression_time = Some((self.clock)().saturating_duration_since(started));
+            }
+        }
+
+        // 2. Check that the result fits. Incompressible data grows by a few bytes, and only the plain frame is sure to.
         let mut is_block_dropped = false;
         if let Some(CompressedBlock { begins_context, .. }) = payload.block {
-            let compressed =
-                FrameHeader { is_compressed: true, begins_context, length: payload.length(), ..header };
-            // Incompressible data grows by a few bytes.
-            is_block_dropped = usage.used_bytes() + compressed.frame_bytes() > usage.capacity;
-            if is_block_dropped { payload = plain } else { header = compressed }
+            let compressed = FrameHeader {
+                is_compressed: true,
+                begins_context,
+                payload_bytes: payload.length(),
+                ..header
+            };
+            if usage.used_bytes() + compressed.frame_bytes() <= usage.capacity {
+                header = compressed;
+            } else {
+                payload = plain;
+                is_block_dropped = true;
+            }
         }
         self.monitor.count_frame(plan.header.frame_bytes(), header.frame_bytes());
-        header.length += plan.padding(usage, header.frame_bytes());
-        let encoded = write_frame(&header, &payload, usage, buffer);
+
+        // 3. Pad the frame, and copy it into the buffer.
+        header.payload_bytes += plan.padding(usage, header.frame_bytes());
+        let encoded = copy_frame(&header, &payload, usage, buffer);
         if is_block_dropped {
+            // No later block may refer to one that is not stored.
             payloads.reset();
         }
         Encoded { compression_time, ..encoded }
     }
 }
 
-fn write_frame(
+/// Copies a frame into the buffer, after the previous frame's part of the first block, and stamps its sectors.
+fn copy_frame(
     header: &FrameHeader,
     payload: &Payload<'_>,
     usage: Usage,
     buffer: &mut AlignedBuffer,
 ) -> Encoded {
     let previous_end = usage.end;
-    let offset = block_offset(usage.end);
     let position = frame::start_at(previous_end);
     let end = position + header.frame_bytes();
     assert!(end <= usage.capacity, "the log checked that the frame fits");
+
+    let offset = block_offset(previous_end);
+    // The last sector is completed with zeros and its stamp.
     buffer.grow((offset_of(end) - offset) as usize + SECTOR);
     let mut lanes = LaneWriter::new(buffer.as_mut(), header.segment, offset, previous_end);
     lanes.zero_until(position);
     let checksum = header.write(&mut lanes, position, payload);
     let bytes = lanes.finish(previous_end);
+
     let usage = Usage { end, saved_bytes: usage.saved_bytes + payload.saved_bytes(), ..usage };
     Encoded { offset, bytes, checksum, previous_end, usage, compression_time: None }
 }
@@ -193,7 +220,7 @@ impl DeferredFrame {
             if let Some(previous) = previous {
                 let previous = previous.encode();
                 usage = previous.usage;
-                plan.header.previous = previous.checksum;
+                plan.header.previous_checksum = previous.checksum;
             }
             encoder.encode(&plan, &entries, usage, &mut lock(&self.buffer))
         })

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// An error of the log.
 ///
@@ -179,6 +179,30 @@ impl From<Box<Corruption>> for Error {
 }
 
 impl Error {
+    /// An [`Error::Io`] to which no offset applies.
+    pub(crate) fn io(operation: &'static str, path: &Path, source: io::Error) -> Error {
+        Error::Io { operation, path: path.to_path_buf(), offset: 0, source }
+    }
+
+    pub(crate) fn failed_read(path: &Path, offset: u64, source: io::Error) -> Error {
+        Error::Io { operation: "read", path: path.to_path_buf(), offset, source }
+    }
+
+    pub(crate) fn corrupt(corruption: Corruption) -> Error {
+        Error::Damaged(Box::new(corruption))
+    }
+
+    /// The header of segment `id` is missing or invalid.
+    pub(crate) fn corrupt_header(path: &Path, id: u64, found: &str, evidence: Evidence) -> Error {
+        Error::corrupt(Corruption {
+            path: path.to_path_buf(),
+            offset: 0,
+            expected: format!("the header of segment {id}"),
+            found: found.to_owned(),
+            evidence,
+        })
+    }
+
     /// Whether the log is poisoned and rejects every further call.
     pub fn is_fatal(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::Poisoned { .. })

@@ -9,9 +9,9 @@ use crate::batch::{Entry, HardState, Metadata, Start};
 use crate::error::Error;
 use crate::io::{Access, Io};
 use crate::recovered::TornTail;
-use crate::recovery::reading::{ReadRequest, ReadSegment, read};
+use crate::recovery::reading::ReadRequest;
+use crate::recovery::scan::{Frame, Successor, valid_frames};
 use crate::recovery::{Keep, RecoveredState, Recovery};
-use crate::scan::{Frame, Successor, valid_frames};
 use crate::segment::lanes::ForeignSectors;
 use crate::segment::name::Name;
 use crate::segment::sector::offset_of;
@@ -72,7 +72,10 @@ impl Summary {
 
     /// The term at an index from `start` to `last_index`, or else `None`.
     pub fn term_at(&self, index: u64) -> Option<u64> {
-        (self.start.index..=self.last_index).contains(&index).then(|| self.terms.at(index))
+        if index < self.start.index || index > self.last_index {
+            return None;
+        }
+        Some(self.terms.at(index))
     }
 }
 
@@ -146,7 +149,7 @@ pub fn inspect(dir: &Path, io: Arc<dyn Io>) -> Result<Inspection, Error> {
 /// Like [`inspect`], but passes each segment to `each` and keeps none.
 pub fn walk(dir: &Path, io: Arc<dyn Io>, each: &mut dyn FnMut(SegmentReport)) -> Result<WalkResult, Error> {
     let recovery = Recovery { dir, io: &io, access: Access::Read };
-    let names = io.list(dir).map_err(|source| recovery.failed("list", dir.to_path_buf(), 0, source))?;
+    let names = io.list(dir).map_err(|source| Error::io("list", dir, source))?;
     let mut ids = Vec::new();
     let mut spares = Vec::new();
     let mut unfinished = Vec::new();
@@ -160,13 +163,14 @@ pub fn walk(dir: &Path, io: Arc<dyn Io>, each: &mut dyn FnMut(SegmentReport)) ->
         }
     }
     ids.sort_unstable();
+    spares.sort_unstable();
+    unfinished.sort_unstable();
+    others.sort_unstable();
+
     for (at, &id) in ids.iter().enumerate() {
-        let content =
-            content(&recovery, id, ids.get(at + 1).copied()).unwrap_or_else(SegmentContent::Unreadable);
+        let later_file = ids.get(at + 1).copied();
+        let content = content(&recovery, id, later_file).unwrap_or_else(SegmentContent::Unreadable);
         each(SegmentReport { file: Name::Segment(id).in_dir(dir), id, content });
-    }
-    for files in [&mut spares, &mut unfinished, &mut others] {
-        files.sort_unstable();
     }
     let verdict = recovery.run(Keep::Terms).map(|state| Summary::of(&state));
     Ok(WalkResult { spares, unfinished, others, verdict })
@@ -179,31 +183,35 @@ pub fn inspect_segment(path: &Path, io: Arc<dyn Io>) -> Option<(SegmentReport, R
     let Name::Segment(id) = Name::parse(name) else { return None };
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let recovery = Recovery { dir, io: &io, access: Access::Read };
-    let verdict = recovery.read_header(id, None).and_then(|header| match header {
-        Some(header) => recovery.segment(&header, &Successor::Nothing, &mut |_| {}).map(drop),
-        None => Ok(()),
-    });
+    let verdict = check_as_newest(&recovery, id);
     let content = content(&recovery, id, None).unwrap_or_else(SegmentContent::Unreadable);
     Some((SegmentReport { file: path.to_path_buf(), id, content }, verdict))
 }
 
-fn content(recovery: &Recovery<'_>, id: u64, next: Option<u64>) -> Result<SegmentContent, Error> {
-    let Some(header) = recovery.read_header(id, next)? else { return Ok(SegmentContent::Unused) };
+fn check_as_newest(recovery: &Recovery<'_>, id: u64) -> Result<(), Error> {
+    if let Some(header) = recovery.read_header(id, None)? {
+        recovery.scan_segment(&header, &Successor::Nothing, &mut |_| {})?;
+    }
+    Ok(())
+}
+
+fn content(recovery: &Recovery<'_>, id: u64, later_file: Option<u64>) -> Result<SegmentContent, Error> {
+    let Some(header) = recovery.read_header(id, later_file)? else { return Ok(SegmentContent::Unused) };
     let request = ReadRequest {
         id,
         file_bytes: header.file_bytes,
         access: Access::Read,
         foreign: ForeignSectors::Keep,
     };
-    let ReadSegment { path, lanes, .. } = read(recovery, request)?;
-    let start = header.start;
-    let oldest = header.oldest;
-    let hard_state = header.hard_state;
-    let file_bytes = header.file_bytes;
-    let scanned = valid_frames(&path, header, lanes);
-    let end = offset_of(scanned.end);
-    let frames = scanned.frames.into_iter().map(FrameReport::from).collect();
-    Ok(SegmentContent::Frames { start, file_bytes, oldest, hard_state, frames, end })
+    let scanned = valid_frames(&recovery.read(request)?, header);
+    Ok(SegmentContent::Frames {
+        start: scanned.header.start,
+        file_bytes: scanned.header.file_bytes,
+        oldest: scanned.header.oldest,
+        hard_state: scanned.header.hard_state,
+        frames: scanned.frames.into_iter().map(FrameReport::from).collect(),
+        end: offset_of(scanned.end.position),
+    })
 }
 
 impl From<Frame> for FrameReport {
@@ -217,7 +225,7 @@ impl From<Frame> for FrameReport {
             before: frame.header.before,
             entries: frame.entries,
             hard_state: frame.hard_state,
-            seal: frame.header.seal,
+            seal: frame.header.is_seal,
             checksum: frame.checksum,
         }
     }

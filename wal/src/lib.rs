@@ -3,6 +3,9 @@
 //! The log stores numbered entries, each with a term, and a small hard state. It knows nothing of consensus, of entry
 //! contents, or of async tasks. One thread uses it at a time, but its writes may run on others.
 //!
+//! This page says what the log guarantees, and why. The pages under [`design`] follow the code: the stored format, one
+//! append from the call to the sync, recovery, and the life of a segment file.
+//!
 //! # Guarantees
 //!
 //! * [`Wal::append`] makes a batch durable atomically, with one write. When it returns `Ok`, the batch survives `kill
@@ -11,7 +14,7 @@
 //!   acknowledged before `finish` returns `Ok`.
 //! * [`Wal::prepare`] hands the write to the caller, so that several can be in flight. [`Wal::complete`] takes them
 //!   back in any order, and acknowledges a batch once it and all earlier ones are durable. Such a write also encodes
-//!   its frame, unless that is short (`encoding.rs`).
+//!   its frame, unless that is short ([`design::appending`]).
 //! * [`Wal::open`] recovers every acknowledged batch unchanged, or fails with an error that names the file, the offset
 //!   and the expected contents. It never drops acknowledged data silently.
 //! * A torn write, which was never acknowledged, is discarded with all later ones and reported
@@ -72,18 +75,17 @@
 //!
 //! One append is one frame. A frame has a header with its own checksum, and a checksum over all of it. Each header
 //! contains the previous frame's checksum, also across segments. Every sector ends with a *stamp* derived from the
-//! segment id and the sector number, which shows whether this segment wrote the sector. The formats are documented in
-//! `segment/sector.rs`, `segment/header.rs` and `segment/frame.rs`.
+//! segment id and the sector number, which shows whether this segment wrote the sector. [`design::format`] has the
+//! bytes.
 //!
-//! After [`Wal::compress`], the data of entries is compressed across frames (`segment/payload.rs`). Checksums and
-//! stamps cover the stored bytes, and a frame is decompressed only after its checksum is verified. With
-//! [`WriteDepth::Adaptive`], a member without a free core skips compression while the device is faster
-//! (`compression_policy.rs`).
+//! After [`Wal::compress`], the data of entries is compressed across frames. Checksums and stamps cover the stored
+//! bytes, and a frame is decompressed only after its checksum is verified. With [`WriteDepth::Adaptive`], a member
+//! without a free core skips compression while the device is faster (`compression_policy.rs`).
 //!
 //! # Several writes in flight
 //!
 //! On a slow device that serves writes concurrently, up to [`MAX_WRITES_IN_FLIGHT`] are in flight (`depth.rs`). Four
-//! rules keep them apart (`log/in_flight.rs`):
+//! rules keep them apart (`log/prepare.rs`):
 //!
 //! * A write begins during another only if the previous frame is padded to a block boundary. So no two share a block.
 //! * The write that starts a segment runs alone. So all writes in flight are in one segment, whose header is durable.
@@ -107,7 +109,7 @@
 //!
 //! A frame was durable if a later segment exists, or a later frame whose watermark covers it. If the first two rules
 //! above forbid a concurrent write, any later sector proves it too. Recovery classifies the end of the newest segment
-//! in this order (`scan.rs`):
+//! in this order (`recovery/ending.rs`):
 //!
 //! | found where the next frame should be | result |
 //! |---|---|
@@ -160,6 +162,7 @@ mod compression;
 mod compression_policy;
 mod deprecated;
 mod depth;
+pub mod design;
 mod encoding;
 mod error;
 mod inspect;
@@ -173,7 +176,6 @@ mod probe;
 mod reader;
 mod recovered;
 mod recovery;
-mod scan;
 mod scrub;
 mod segment;
 mod stats;
@@ -211,7 +213,7 @@ pub use probe::{Probe, ProbeRow, Timing, probe};
 #[doc(hidden)]
 pub use reader::EntryReader;
 pub use recovered::{Recovered, TornTail};
-pub use recovery::read_ahead::RecoveredBatch;
+pub use recovery::streaming::RecoveredBatch;
 pub use scrub::{Scrub, ScrubProgress};
 pub use stats::{Histogram, NextSegment, Stats};
 pub use write::Write;

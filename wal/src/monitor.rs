@@ -2,24 +2,25 @@
 //! can use it for their syncs too.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use crate::compression_policy::CpuShortage;
 use crate::depth::MAX_WRITES_IN_FLIGHT;
+use crate::sync::lock;
 
 /// A log's sync progress, shared by all clones. Pass one in [`crate::Options::watch`] and keep a clone. It costs an
 /// append a few atomic operations, and no system call or lock unless a watchdog sleeps.
 #[derive(Clone, Debug, Default)]
-pub struct SyncMonitor(Arc<Cells>);
+pub struct SyncMonitor(Arc<MonitorState>);
 
 #[derive(Debug, Default)]
-struct Cells {
+struct MonitorState {
     /// The start of the first sync, from which the times below count.
     base: OnceLock<Instant>,
-    /// The start of each sync in flight, in nanoseconds after `base`, plus one; 0 in a free slot. The log's writes use
-    /// the slots by their sequence.
+    /// The start of each sync in flight, in nanoseconds after `base`, plus one; [`NO_SYNC`] in a free cell. The log's
+    /// writes choose their cells by their sequence.
     began: [AtomicU64; MAX_WRITES_IN_FLIGHT + 1],
     /// The slowest sync since the last `take_slowest`, in nanoseconds.
     slowest: AtomicU64,
@@ -27,8 +28,9 @@ struct Cells {
     durable: AtomicU64,
     /// Segments below this id are released, and may be overwritten at any time.
     oldest: AtomicU64,
-    /// The bytes of all frames before and after compression, without padding.
+    /// The bytes of all frames before compression, without padding.
     uncompressed_bytes: AtomicU64,
+    /// The same after compression.
     stored_bytes: AtomicU64,
     cpu_shortage: CpuShortage,
     /// The thread that the next sync unparks.
@@ -36,13 +38,14 @@ struct Cells {
     is_watchdog_parked: AtomicBool,
 }
 
-/// The slot of [`SyncMonitor::begin`].
-const SINGLE_SLOT: usize = MAX_WRITES_IN_FLIGHT;
+/// The cell of [`SyncMonitor::begin`], which follows those of the log's writes.
+const SINGLE_CELL: usize = MAX_WRITES_IN_FLIGHT;
+const NO_SYNC: u64 = 0;
 
 /// A write of the log that the monitor shows as in flight, until this is dropped.
 pub(crate) struct MonitoredWrite {
     monitor: SyncMonitor,
-    slot: usize,
+    cell: usize,
 }
 
 impl MonitoredWrite {
@@ -53,7 +56,7 @@ impl MonitoredWrite {
 
 impl Drop for MonitoredWrite {
     fn drop(&mut self) {
-        self.monitor.0.began[self.slot].store(0, Ordering::Release);
+        self.monitor.0.began[self.cell].store(NO_SYNC, Ordering::Release);
     }
 }
 
@@ -61,9 +64,9 @@ impl SyncMonitor {
     /// How long the oldest sync in flight has been running at `now`, if there is one. A watchdog uses this to warn
     /// *during* a stall.
     pub fn in_flight(&self, now: Instant) -> Option<Duration> {
-        let began =
-            self.0.began.iter().filter_map(|slot| slot.load(Ordering::Acquire).checked_sub(1)).min()?;
-        let began = *self.0.base.get()? + Duration::from_nanos(began);
+        let cells = self.0.began.iter().map(|cell| cell.load(Ordering::Acquire));
+        let earliest = cells.filter(|&began| began != NO_SYNC).min()?;
+        let began = *self.0.base.get()? + Duration::from_nanos(earliest - 1);
         Some(now.saturating_duration_since(began))
     }
 
@@ -75,19 +78,21 @@ impl SyncMonitor {
     /// Makes the next sync unpark `thread`, unless a later [`SyncMonitor::in_flight`] already sees that it has begun.
     #[doc(hidden)]
     pub fn unpark_at_next_write(&self, thread: Thread) {
-        *self.0.watchdog.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread);
+        *lock(&self.0.watchdog) = Some(thread);
+        // `occupy` stores the start of a sync and then loads this flag. The caller does the opposite, so at least one of
+        // the two sees the other.
         self.0.is_watchdog_parked.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
     }
 
     /// Records the start of a sync.
     pub fn begin(&self, now: Instant) {
-        self.occupy(SINGLE_SLOT, now);
+        self.occupy(SINGLE_CELL, now);
     }
 
     /// Records the end of a sync.
     pub fn end(&self, latency: Duration) {
-        self.0.began[SINGLE_SLOT].store(0, Ordering::Release);
+        self.0.began[SINGLE_CELL].store(NO_SYNC, Ordering::Release);
         self.record_latency(latency);
     }
 
@@ -109,18 +114,20 @@ impl SyncMonitor {
     }
 
     pub(crate) fn begin_write(&self, sequence: u64, now: Instant) -> MonitoredWrite {
-        let slot = (sequence % MAX_WRITES_IN_FLIGHT as u64) as usize;
-        self.occupy(slot, now);
-        MonitoredWrite { monitor: self.clone(), slot }
+        let cell = (sequence % MAX_WRITES_IN_FLIGHT as u64) as usize;
+        self.occupy(cell, now);
+        MonitoredWrite { monitor: self.clone(), cell }
     }
 
-    fn occupy(&self, slot: usize, now: Instant) {
+    fn occupy(&self, cell: usize, now: Instant) {
         let base = *self.0.base.get_or_init(|| now);
         let began = nanos(now.saturating_duration_since(base)).saturating_add(1);
-        self.0.began[slot].store(began, Ordering::SeqCst);
+        self.0.began[cell].store(began, Ordering::SeqCst);
         let is_parked = &self.0.is_watchdog_parked;
-        if is_parked.load(Ordering::SeqCst) && is_parked.swap(false, Ordering::SeqCst) {
-            self.0.watchdog.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Thread::unpark);
+        // The load spares most syncs the swap.
+        let must_unpark = is_parked.load(Ordering::SeqCst) && is_parked.swap(false, Ordering::SeqCst);
+        if must_unpark && let Some(watchdog) = &*lock(&self.0.watchdog) {
+            watchdog.unpark();
         }
     }
 

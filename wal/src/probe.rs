@@ -90,9 +90,8 @@ fn pick(rows: &[ProbeRow]) -> Method {
 
 struct Candidate {
     method: Method,
-    /// `None` after a failure.
-    file: Option<Box<dyn File>>,
-    failed: Option<String>,
+    /// The open file, or why the method is unusable.
+    file: Result<Box<dyn File>, String>,
     latencies: Vec<Duration>,
 }
 
@@ -100,12 +99,11 @@ fn measure(dir: &Path, io: &dyn Io, clock: fn() -> Instant) -> io::Result<Vec<Pr
     let path = dir.join(NAME);
     fill(&path, io)?;
     let started = clock();
-    let mut candidates = PREFERRED.map(|method| match io.open(&path, Access::Write, method) {
-        Ok(file) => Candidate { method, file: Some(file), failed: None, latencies: Vec::new() },
-        Err(error) => {
-            Candidate { method, file: None, failed: Some(error.to_string()), latencies: Vec::new() }
-        }
+    let mut candidates = PREFERRED.map(|method| {
+        let file = io.open(&path, Access::Write, method).map_err(|error| error.to_string());
+        Candidate { method, file, latencies: Vec::new() }
     });
+
     let block = AlignedBuffer::new(BLOCK);
     let mut offset = 0;
     'rounds: for round in 0..WARM_UP + ROUNDS {
@@ -114,10 +112,11 @@ fn measure(dir: &Path, io: &dyn Io, clock: fn() -> Instant) -> io::Result<Vec<Pr
             if before.saturating_duration_since(started) > BUDGET {
                 break 'rounds;
             }
+            // The first write absorbs the effects of the previous method, and only the second is measured.
             candidate.write(offset, block.as_ref());
             let between = clock();
             candidate.write(offset, block.as_ref());
-            if round >= WARM_UP && candidate.file.is_some() {
+            if round >= WARM_UP && candidate.file.is_ok() {
                 candidate.latencies.push(clock().saturating_duration_since(between));
             }
             offset += BLOCK as u64;
@@ -145,28 +144,29 @@ fn fill(path: &Path, io: &dyn Io) -> io::Result<()> {
 
 impl Candidate {
     fn write(&mut self, offset: u64, block: &[u8]) {
-        let Some(file) = &mut self.file else { return };
-        let failed = match file.write_durable(offset, block) {
+        let Ok(file) = &mut self.file else { return };
+        let failure = match file.write_durable(offset, block) {
             Ok(written) if written == block.len() => {
                 let chosen = file.chosen();
-                (chosen.method != self.method).then(|| chosen.refused.unwrap_or_else(|| "refused".to_owned()))
+                if chosen.method == self.method {
+                    return;
+                }
+                // The file has fallen back to another method.
+                chosen.refused.unwrap_or_else(|| "refused".to_owned())
             }
-            Ok(written) => Some(format!("short write, {written} of {} bytes", block.len())),
-            Err(error) => Some(error.to_string()),
+            Ok(written) => format!("short write, {written} of {} bytes", block.len()),
+            Err(error) => error.to_string(),
         };
-        if failed.is_some() {
-            self.failed = failed;
-            self.file = None;
-        }
+        self.file = Err(failure);
     }
 
     fn row(mut self) -> ProbeRow {
         self.latencies.sort_unstable();
         let count = self.latencies.len();
-        let outcome = match self.failed {
-            Some(why) => Err(why),
-            None if count == 0 => Err("the time ran out before it was measured".to_owned()),
-            None => Ok(Timing {
+        let outcome = match self.file {
+            Err(why) => Err(why),
+            Ok(_) if count == 0 => Err("the time ran out before it was measured".to_owned()),
+            Ok(_) => Ok(Timing {
                 writes: count as u32,
                 median: self.latencies[(count - 1) / 2],
                 p99: self.latencies[(count * 99).div_ceil(100) - 1],

@@ -12,10 +12,10 @@ use crate::batch::Entry;
 use crate::error::Error;
 use crate::io::{Access, AlignedBuffer, File, Io};
 use crate::recovery::Recovery;
-use crate::segment::frame::{self, FrameHeader};
+use crate::segment::frame::{self, ChainEnd, FrameHeader};
 use crate::segment::header::SegmentHeader;
 use crate::segment::payload::PayloadDecoder;
-use crate::segment::sector::{BLOCK, BLOCK_LANES, LANE, SECTOR, lane_bytes, offset_of};
+use crate::segment::sector::{BLOCK, LANE, SECTOR, block_position, lane_bytes, offset_of};
 
 /// The maximum size of one read, so that appends do not wait long behind it.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -26,20 +26,31 @@ const ENTRY_BYTES: u64 = 128;
 pub struct EntryReader {
     dir: PathBuf,
     io: Arc<dyn Io>,
-    /// Where the last read has ended, and the index after its last entry.
-    resume: Option<(Cursor, u64)>,
+    last_read: Option<ReadEnd>,
+}
+
+/// Where a read has ended.
+struct ReadEnd {
+    cursor: Cursor,
+    /// The index after its last entry.
+    next_index: u64,
 }
 
 /// A position between two entries of a segment.
 struct Cursor {
     header: SegmentHeader,
     payloads: PayloadDecoder,
-    /// The position after the last frame, and that frame's sequence and checksum.
-    end: u64,
-    sequence: u64,
-    checksum: u32,
+    /// The end of the last decoded frame.
+    end: ChainEnd,
     /// The rest of that frame.
     entries: VecDeque<Entry>,
+}
+
+/// Why a cursor cannot move to a further frame.
+enum Stop {
+    /// The segment has no further valid frame, for this reason.
+    NoFrame(&'static str),
+    Failed(Error),
 }
 
 /// An open segment. It lives for one read, because the log may append to the part that is buffered.
@@ -54,7 +65,7 @@ struct SegmentFile {
 
 impl EntryReader {
     pub(crate) fn new(dir: &Path, io: Arc<dyn Io>) -> EntryReader {
-        EntryReader { dir: dir.to_path_buf(), io, resume: None }
+        EntryReader { dir: dir.to_path_buf(), io, last_read: None }
     }
 
     /// Returns the first entries of `indexes`, until they take `max_bytes` of memory. All of `indexes` must be durable.
@@ -68,34 +79,38 @@ impl EntryReader {
         term_at: &dyn Fn(u64) -> u64,
     ) -> Result<Vec<Entry>, Error> {
         let recovery = Recovery { dir: &self.dir, io: &self.io, access: Access::Read };
-        let mut next = indexes.start;
-        let mut bytes = 0;
-        let mut entries = Vec::new();
-        let open = |id: u64, index: u64| {
-            let header = recovery.read_header(id, None)?;
-            header.map(Cursor::new).ok_or_else(|| missing(&self.dir, index, "a segment without a header"))
-        };
-        let mut cursor = match self.resume.take() {
-            Some((cursor, resumes_at)) if resumes_at <= next && cursor.header.id >= segment => cursor,
-            _ => open(segment, next)?,
+        // A cursor only moves forward, because each frame may need the compression context of the earlier ones.
+        let mut cursor = match self.last_read.take() {
+            Some(end) if end.next_index <= indexes.start && end.cursor.header.id >= segment => end.cursor,
+            _ => Cursor::open(&recovery, segment, indexes.start)?,
         };
         let mut file = SegmentFile::open(&recovery, cursor.header.id)?;
-        while next < indexes.end && bytes < max_bytes {
+
+        let mut next_index = indexes.start;
+        let mut bytes = 0;
+        let mut entries = Vec::new();
+        while next_index < indexes.end && bytes < max_bytes {
             if let Some(entry) = cursor.entries.pop_front() {
-                if entry.index == next && entry.term == term_at(next) {
-                    next += 1;
+                if entry.index == next_index && entry.term == term_at(next_index) {
+                    next_index += 1;
                     bytes += entry.data.len() as u64 + ENTRY_BYTES;
                     entries.push(entry);
                 }
-            } else if let Err(found) = cursor.next_frame(&recovery, &mut file)? {
-                // Frames that were in flight at a crash may follow the end that the next segment records.
-                let following = open(cursor.header.id + 1, next).ok();
-                let following = following.filter(|following| following.header.previous_end <= cursor.end);
-                cursor = following.ok_or_else(|| missing(&file.path, next, found))?;
-                file = SegmentFile::open(&recovery, cursor.header.id)?;
+                continue;
             }
+            let reason = match cursor.next_frame(&mut file) {
+                Ok(()) => continue,
+                Err(Stop::NoFrame(reason)) => reason,
+                Err(Stop::Failed(error)) => return Err(error),
+            };
+            // Frames that were in flight at a crash may follow the end that the next segment records.
+            cursor = match Cursor::open(&recovery, cursor.header.id + 1, next_index) {
+                Ok(following) if following.header.previous_end <= cursor.end.position => following,
+                _ => return Err(missing(&file.path, next_index, reason)),
+            };
+            file = SegmentFile::open(&recovery, cursor.header.id)?;
         }
-        self.resume = Some((cursor, next));
+        self.last_read = Some(ReadEnd { cursor, next_index });
         Ok(entries)
     }
 }
@@ -105,43 +120,35 @@ fn missing(path: &Path, index: u64, found: &str) -> Error {
 }
 
 impl Cursor {
-    fn new(header: SegmentHeader) -> Cursor {
-        Cursor {
+    /// The start of segment `id`. An error names the entry at `wanted_index`.
+    fn open(recovery: &Recovery<'_>, id: u64, wanted_index: u64) -> Result<Cursor, Error> {
+        let Some(header) = recovery.read_header(id, None)? else {
+            return Err(missing(recovery.dir, wanted_index, "a segment without a header"));
+        };
+        Ok(Cursor {
             payloads: PayloadDecoder::new(header.file_bytes),
-            end: LANE as u64,
-            sequence: header.sequence - 1,
-            checksum: header.previous_checksum,
+            end: header.chain_start(),
             entries: VecDeque::new(),
             header,
-        }
+        })
     }
 
-    /// Decodes the next frame into `entries`. The inner error says why there is none.
-    fn next_frame(
-        &mut self,
-        recovery: &Recovery<'_>,
-        file: &mut SegmentFile,
-    ) -> Result<Result<(), &'static str>, Error> {
-        let position = frame::start_at(self.end);
-        let bytes = file.get(recovery, position, frame::HEADER as u64)?;
-        let header = match FrameHeader::decode(bytes, self.header.id, position) {
-            Ok(header) => header,
-            Err(why) => return Ok(Err(why)),
-        };
-        let end = position + header.frame_bytes();
-        if (header.sequence, header.previous) != (self.sequence + 1, self.checksum)
-            || end > lane_bytes(self.header.file_bytes)
-        {
-            return Ok(Err("a frame that does not continue the log"));
+    /// Decodes the next frame into `entries`.
+    fn next_frame(&mut self, file: &mut SegmentFile) -> Result<(), Stop> {
+        let position = self.end.next_position();
+        let bytes = file.get(position, frame::HEADER as u64).map_err(Stop::Failed)?;
+        let header = FrameHeader::decode(bytes, self.header.id, position).map_err(Stop::NoFrame)?;
+        let is_within_file = position + header.frame_bytes() <= lane_bytes(self.header.file_bytes);
+        if !self.end.is_continued_by(&header) || !is_within_file {
+            return Err(Stop::NoFrame("a frame that does not continue the log"));
         }
-        let bytes = file.get(recovery, position, header.frame_bytes())?;
-        Ok(header.checksum_of(bytes).and_then(|checksum| {
-            self.entries = self.payloads.decode(&header, bytes)?.entries.into();
-            self.end = end;
-            self.sequence = header.sequence;
-            self.checksum = checksum;
-            Ok(())
-        }))
+
+        let bytes = file.get(position, header.frame_bytes()).map_err(Stop::Failed)?;
+        let checksum = header.checksum_of(bytes).map_err(Stop::NoFrame)?;
+        let decoded = self.payloads.decode(&header, bytes).map_err(Stop::NoFrame)?;
+        self.entries = decoded.entries.into();
+        self.end.advance(&header, checksum);
+        Ok(())
     }
 }
 
@@ -152,14 +159,17 @@ impl SegmentFile {
     }
 
     /// The bytes at a position that is not before the last one. Fewer than `len` at the end of the file.
-    fn get(&mut self, recovery: &Recovery<'_>, position: u64, len: u64) -> Result<&[u8], Error> {
+    fn get(&mut self, position: u64, len: u64) -> Result<&[u8], Error> {
         while self.start + (self.lanes.len() as u64) < position + len {
-            let start = position / BLOCK_LANES * BLOCK_LANES;
-            self.lanes.drain(..self.lanes.len().min((start - self.start) as usize));
+            // The blocks before the position are not needed again.
+            let start = block_position(position);
+            let passed_bytes = self.lanes.len().min((start - self.start) as usize);
+            self.lanes.drain(..passed_bytes);
             self.start = start;
+
             let offset = offset_of(start + self.lanes.len() as u64);
             let read = self.file.read_at(offset, self.buffer.as_mut());
-            let read = read.map_err(|source| recovery.failed("read", self.path.clone(), offset, source))?;
+            let read = read.map_err(|source| Error::failed_read(&self.path, offset, source))?;
             if read < BLOCK {
                 break;
             }

@@ -3,9 +3,6 @@
 use std::path::PathBuf;
 
 use crate::batch::{Entry, HardState, Metadata, Start};
-use crate::scan::{self, Scanned};
-use crate::segment::frame;
-use crate::segment::sector::offset_of;
 
 /// The contents of a log when it was opened.
 #[derive(Clone, Debug)]
@@ -31,16 +28,4 @@ pub struct TornTail {
     pub offset: u64,
     /// Its length, as far as it is known.
     pub bytes: u64,
-}
-
-impl TornTail {
-    pub(crate) fn of(newest: &Scanned) -> Option<Self> {
-        match newest.tail {
-            scan::Tail::Clean => None,
-            scan::Tail::Torn { bytes } => {
-                let offset = offset_of(frame::start_at(newest.end));
-                Some(Self { file: newest.path.clone(), offset, bytes })
-            }
-        }
-    }
 }

@@ -5,6 +5,7 @@
 //! skipped, because their files may contain anything.
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,9 +14,10 @@ use crate::error::{Corruption, Error, Evidence};
 use crate::io::{Access, AlignedBuffer, File, Io};
 use crate::monitor::SyncMonitor;
 use crate::recovery::Recovery;
-use crate::segment::frame::{self, FrameHasher, FrameHeader};
+use crate::segment::frame::{ChainEnd, FrameHasher, FrameHeader};
 use crate::segment::header::SegmentHeader;
-use crate::segment::sector::{BLOCK, LANE, Mark, SECTOR, classify_stamp, offset_of};
+use crate::segment::name::Name;
+use crate::segment::sector::{BLOCK, LANE, SECTOR, Stamp, classify_stamp, offset_of};
 
 /// The maximum size of one read, so that appends do not wait long behind it.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -38,24 +40,24 @@ pub struct ScrubProgress {
     pub round_done: bool,
 }
 
+/// How far the scrub has come in a segment.
 struct Cursor {
     path: PathBuf,
     file: Box<dyn File>,
     header: SegmentHeader,
+    /// The file offset of the next read.
     offset: u64,
-    /// The position after the last valid frame, and that frame's sequence, in this or an earlier segment.
-    end: u64,
-    sequence: u64,
-    /// `end`, `sequence` and `checksum` before each of the last frames, which the next segment may skip.
-    before: VecDeque<(u64, u64, u32)>,
-    checksum: u32,
+    /// The end of the last valid frame.
+    end: ChainEnd,
+    /// The ends before each of the last frames, newest first. The next segment may continue from one of these.
+    earlier_ends: VecDeque<ChainEnd>,
     /// The next frame, if part of it was read.
     partial: Option<PartialFrame>,
 }
 
 struct PartialFrame {
     header: FrameHeader,
-    sum: FrameHasher,
+    hasher: FrameHasher,
 }
 
 enum Outcome {
@@ -63,8 +65,8 @@ enum Outcome {
     Valid,
     /// Reached the last durable frame.
     Durable,
-    /// No valid frame at this file offset.
-    Invalid { offset: u64, expected: String, found: &'static str },
+    /// There is no valid frame at the cursor, for this reason.
+    Invalid(&'static str),
 }
 
 impl Scrub {
@@ -77,11 +79,14 @@ impl Scrub {
     /// offset and reason; the next slice then starts a new round.
     pub fn slice(&mut self, max_bytes: u64) -> Result<ScrubProgress, Error> {
         let mut progress = ScrubProgress::default();
-        let blocks = (max_bytes / BLOCK as u64).max(1);
-        while progress.bytes < blocks * BLOCK as u64 && !progress.round_done {
-            let max_len = (blocks * BLOCK as u64 - progress.bytes).min(CHUNK_BYTES as u64) as usize;
-            let segment = self.cursor.as_ref().map_or(self.monitor.oldest(), |cursor| cursor.header.id);
-            match self.chunk(segment, max_len, &mut progress.bytes) {
+        let max_bytes = (max_bytes / BLOCK as u64).max(1) * BLOCK as u64;
+        while progress.bytes < max_bytes && !progress.round_done {
+            let max_len = (max_bytes - progress.bytes).min(CHUNK_BYTES as u64) as usize;
+            let segment = match &self.cursor {
+                Some(cursor) => cursor.header.id,
+                None => self.monitor.oldest(),
+            };
+            match self.verify_chunk(segment, max_len, &mut progress.bytes) {
                 Ok(done) => progress.round_done = done,
                 Err(error) => {
                     self.cursor = None;
@@ -105,7 +110,7 @@ impl Scrub {
             }
             match recovery.open(id, Access::Read) {
                 Ok((path, file)) => {
-                    bytes += file.length().map_err(|source| recovery.failed("measure", path, 0, source))?;
+                    bytes += file.length().map_err(|source| Error::io("measure", &path, source))?;
                 }
                 // Released since the listing.
                 Err(_) if id < self.monitor.oldest() => {}
@@ -119,106 +124,100 @@ impl Scrub {
         Recovery { dir: &self.dir, io: &self.io, access: Access::Read }
     }
 
-    /// Returns whether the round is done.
-    fn chunk(&mut self, segment: u64, max_len: usize, bytes: &mut u64) -> Result<bool, Error> {
+    /// Reads and verifies up to `max_len` bytes, and adds them to `bytes_read`. Returns whether the round is done.
+    fn verify_chunk(&mut self, segment: u64, max_len: usize, bytes_read: &mut u64) -> Result<bool, Error> {
+        // This comes before the read: a frame that becomes durable later may be incomplete in the buffer.
         let durable = self.monitor.durable();
         let mut cursor = match self.cursor.take() {
             Some(cursor) => cursor,
             None => {
-                *bytes += BLOCK as u64;
+                *bytes_read += BLOCK as u64;
                 self.open_segment(segment)?.ok_or_else(|| self.no_header(segment, durable))?
             }
         };
-        if cursor.sequence >= durable {
+        if cursor.end.sequence >= durable {
             return Ok(true);
         }
-        let buffer = &mut self.buffer.as_mut()[..max_len];
-        let read = cursor.file.read_at(cursor.offset, buffer);
-        let read = read
-            .map_err(|source| self.recovery().failed("read", cursor.path.clone(), cursor.offset, source))?;
-        *bytes += read as u64;
-        let found = if read < SECTOR {
-            cursor.invalid("the end of the file")
+
+        let read = cursor.file.read_at(cursor.offset, &mut self.buffer.as_mut()[..max_len]);
+        let read = read.map_err(|source| Error::failed_read(&cursor.path, cursor.offset, source))?;
+        *bytes_read += read as u64;
+        let outcome = if read < SECTOR {
+            Outcome::Invalid("the end of the file")
         } else {
-            cursor.verify(&self.buffer.as_ref()[..read / SECTOR * SECTOR], durable)
+            cursor.verify(&self.buffer.as_ref()[..read], durable)
         };
-        match found {
+
+        match outcome {
             Outcome::Valid => self.cursor = Some(cursor),
             Outcome::Durable => return Ok(true),
-            Outcome::Invalid { offset, expected, found } => {
-                // Either the next segment's header confirms that this one ends here, or durable data is lost.
-                *bytes += BLOCK as u64;
-                let next = self.open_segment(cursor.header.id + 1)?;
-                let evidence = match next {
-                    Some(next) if next.follows(&cursor) => {
-                        self.cursor = Some(next);
-                        return Ok(false);
-                    }
-                    Some(next) => Evidence::LaterSegment { id: next.header.id },
-                    None => Evidence::Acknowledged { sequence: durable },
-                };
-                let found = found.to_owned();
-                return Err(
-                    Box::new(Corruption { path: cursor.path, offset, expected, found, evidence }).into()
-                );
+            Outcome::Invalid(found) => {
+                *bytes_read += BLOCK as u64;
+                self.cursor = Some(self.segment_after(cursor, found, durable)?);
             }
         }
         Ok(false)
     }
 
-    /// Opens a segment at its start; `None` if it was never started.
-    fn open_segment(&self, id: u64) -> Result<Option<Cursor>, Error> {
-        let recovery = self.recovery();
-        let absent = |error: &Error| matches!(error, Error::Io { operation: "open", source, .. } if source.kind() == std::io::ErrorKind::NotFound);
-        let header = match recovery.read_header(id, None) {
-            Ok(Some(header)) => header,
-            Ok(None) => return Ok(None),
-            Err(error) if absent(&error) => return Ok(None),
-            Err(error) => return Err(error),
+    /// Either the next segment's header confirms that a segment ends where its cursor has stopped, or durable data is
+    /// lost. `found` says why the cursor has stopped.
+    fn segment_after(&self, stopped: Cursor, found: &str, durable: u64) -> Result<Cursor, Error> {
+        let evidence = match self.open_segment(stopped.header.id + 1)? {
+            Some(next) if stopped.is_continued_by(&next.header) => return Ok(next),
+            Some(next) => Evidence::LaterSegment { id: next.header.id },
+            None => Evidence::Acknowledged { sequence: durable },
         };
-        let (path, file) = recovery.open(id, Access::Read)?;
-        let sequence = header.sequence - 1;
-        let checksum = header.previous_checksum;
-        Ok(Some(Cursor {
-            path,
-            file,
-            header,
-            offset: 0,
-            end: LANE as u64,
-            sequence,
-            checksum,
-            before: VecDeque::new(),
-            partial: None,
+        Err(Error::corrupt(Corruption {
+            path: stopped.path,
+            offset: offset_of(stopped.end.next_position()),
+            expected: format!("frame {} of segment {}", stopped.end.sequence + 1, stopped.header.id),
+            found: found.to_owned(),
+            evidence,
         }))
     }
 
+    /// Opens a segment at its start; `None` if it was never started.
+    fn open_segment(&self, id: u64) -> Result<Option<Cursor>, Error> {
+        let recovery = self.recovery();
+        let header = match recovery.read_header(id, None) {
+            Ok(Some(header)) => header,
+            Ok(None) => return Ok(None),
+            Err(Error::Io { operation: "open", source, .. }) if source.kind() == ErrorKind::NotFound => {
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+        let (path, file) = recovery.open(id, Access::Read)?;
+        let end = header.chain_start();
+        Ok(Some(Cursor { path, file, header, offset: 0, end, earlier_ends: VecDeque::new(), partial: None }))
+    }
+
     fn no_header(&self, id: u64, durable: u64) -> Error {
-        let path = crate::segment::name::Name::Segment(id).in_dir(&self.dir);
-        let evidence = Evidence::Acknowledged { sequence: durable };
-        let expected = format!("the header of segment {id}");
-        Box::new(Corruption { path, offset: 0, expected, found: "none".to_owned(), evidence }).into()
+        let path = Name::Segment(id).in_dir(&self.dir);
+        Error::corrupt_header(&path, id, "none", Evidence::Acknowledged { sequence: durable })
     }
 }
 
 impl Cursor {
-    /// Whether this unread segment's header confirms that `other` ends where its cursor stopped. The frames that were
-    /// in flight at a crash, or when a write failed for lack of space, may follow that end.
-    fn follows(&self, other: &Self) -> bool {
-        let ours = (self.header.previous_end, self.sequence, self.checksum);
-        let theirs = (other.end, other.sequence, other.checksum);
-        self.header.metadata == other.header.metadata && (ours == theirs || other.before.contains(&ours))
+    /// Whether the next segment's header confirms that this one ends where the cursor has stopped. The frames that were
+    /// in flight at a crash, or when a write failed for lack of space, may follow the recorded end.
+    fn is_continued_by(&self, next: &SegmentHeader) -> bool {
+        let recorded = next.previous_chain_end();
+        next.metadata == self.header.metadata
+            && (recorded == self.end || self.earlier_ends.contains(&recorded))
     }
 
-    /// Verifies whole sectors that were read at the cursor's offset.
+    /// Verifies the whole sectors of a chunk that was read at the cursor's offset.
     fn verify(&mut self, chunk: &[u8], durable: u64) -> Outcome {
         for sector in chunk.chunks_exact(SECTOR) {
             let number = self.offset / SECTOR as u64;
-            let (lane, stamp) = sector.split_at(LANE);
+            // Sector 0 has the segment's header, which was verified when the segment was opened.
             if number > 0 {
-                let ours = classify_stamp(self.header.id, number, stamp) == Mark::Ours;
-                match self.lane(number * LANE as u64, lane, ours, durable) {
+                let (lane, stamp) = sector.split_at(LANE);
+                let stamp = classify_stamp(self.header.id, number, stamp);
+                match self.verify_lane(number * LANE as u64, lane, stamp, durable) {
                     Outcome::Valid => {}
-                    other => return other,
+                    stop => return stop,
                 }
             }
             self.offset += SECTOR as u64;
@@ -226,53 +225,53 @@ impl Cursor {
         Outcome::Valid
     }
 
-    fn lane(&mut self, position: u64, lane: &[u8], ours: bool, durable: u64) -> Outcome {
+    /// Verifies the frames and the parts of frames in the lane that begins at `position`.
+    fn verify_lane(&mut self, position: u64, lane: &[u8], stamp: Stamp, durable: u64) -> Outcome {
         let mut at = 0;
-        loop {
+        while at < LANE {
             let Some(partial) = &mut self.partial else {
-                let next = frame::start_at(self.end);
-                let within = next.saturating_sub(position) as usize;
-                if lane[at..within.min(LANE)].iter().any(|&byte| byte != 0) {
-                    return self.invalid("nonzero bytes before the frame");
+                // Zeros lead up to the next frame, which may be in the next sector.
+                let start = LANE.min(self.end.next_position().saturating_sub(position) as usize);
+                if lane[at..start].iter().any(|&byte| byte != 0) {
+                    return Outcome::Invalid("nonzero bytes before the frame");
                 }
-                if within >= LANE {
-                    return Outcome::Valid;
-                }
-                match FrameHeader::decode(&lane[within..], self.header.id, next) {
-                    Ok(header)
-                        if header.sequence == self.sequence + 1 && header.previous == self.checksum =>
-                    {
-                        self.partial = Some(PartialFrame { header, sum: FrameHasher::default() });
-                        at = within;
-                    }
-                    Ok(_) => return self.invalid("a frame with the wrong previous checksum"),
-                    Err(why) => return self.invalid(why),
+                at = start;
+                if at < LANE
+                    && let Err(reason) = self.begin_frame(&lane[at..])
+                {
+                    return Outcome::Invalid(reason);
                 }
                 continue;
             };
-            if !ours {
-                return self.invalid("a sector with a wrong stamp");
+            if stamp != Stamp::Ours {
+                return Outcome::Invalid("a sector with a wrong stamp");
             }
-            at += partial.sum.take(&partial.header, &lane[at..]);
-            let Some(checksum) = partial.sum.finish(&partial.header) else { return Outcome::Valid };
-            let Ok(checksum) = checksum else { return self.invalid("frame checksum does not match") };
-            self.before.truncate(MAX_WRITES_IN_FLIGHT - 1);
-            self.before.push_front((self.end, self.sequence, self.checksum));
-            self.end = frame::start_at(self.end) + partial.header.frame_bytes();
-            self.checksum = checksum;
-            self.sequence += 1;
+            at += partial.hasher.take(&partial.header, &lane[at..]);
+            if !partial.hasher.is_complete(&partial.header) {
+                break;
+            }
+
+            let Some(checksum) = partial.hasher.valid_checksum() else {
+                return Outcome::Invalid("frame checksum does not match");
+            };
+            self.earlier_ends.truncate(MAX_WRITES_IN_FLIGHT - 1);
+            self.earlier_ends.push_front(self.end);
+            self.end.advance(&partial.header, checksum);
             self.partial = None;
-            if self.sequence >= durable {
+            if self.end.sequence >= durable {
                 return Outcome::Durable;
             }
-            if at == LANE {
-                return Outcome::Valid;
-            }
         }
+        Outcome::Valid
     }
 
-    fn invalid(&self, found: &'static str) -> Outcome {
-        let expected = format!("frame {} of segment {}", self.sequence + 1, self.header.id);
-        Outcome::Invalid { offset: offset_of(frame::start_at(self.end)), expected, found }
+    /// Decodes the header of the next frame, with which `bytes` begin.
+    fn begin_frame(&mut self, bytes: &[u8]) -> Result<(), &'static str> {
+        let header = FrameHeader::decode(bytes, self.header.id, self.end.next_position())?;
+        if !self.end.is_continued_by(&header) {
+            return Err("a frame with the wrong previous checksum");
+        }
+        self.partial = Some(PartialFrame { header, hasher: FrameHasher::default() });
+        Ok(())
     }
 }

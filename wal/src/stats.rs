@@ -64,11 +64,19 @@ pub struct Histogram {
     max: Duration,
 }
 
+/// Each range of buckets has one width.
 const RANGES: usize = 4;
-/// Width of the first range's buckets, in microseconds.
-const FINEST: u64 = 10;
-/// The first range has 100 buckets. The others have 90, because they begin where the previous range ends.
-const BUCKETS: usize = 100 + 90 * (RANGES - 1) + 1;
+/// The width of the first range's buckets.
+const FINEST_MICROS: u64 = 10;
+/// The buckets of each range are this many times as wide as those of the previous one.
+const WIDTH_FACTOR: u64 = 10;
+/// A range ends at this multiple of its width.
+const FIRST_RANGE_BUCKETS: usize = 100;
+/// A later range lacks its first buckets, because it begins where the previous range ends.
+const OMITTED_BUCKETS: usize = FIRST_RANGE_BUCKETS / WIDTH_FACTOR as usize;
+const LATER_RANGE_BUCKETS: usize = FIRST_RANGE_BUCKETS - OMITTED_BUCKETS;
+/// The last bucket has no upper bound.
+const BUCKETS: usize = FIRST_RANGE_BUCKETS + LATER_RANGE_BUCKETS * (RANGES - 1) + 1;
 
 impl Default for Histogram {
     fn default() -> Self {
@@ -79,7 +87,8 @@ impl Default for Histogram {
 impl Histogram {
     /// Counts one latency.
     pub fn record(&mut self, latency: Duration) {
-        self.counts[bucket(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX))] += 1;
+        let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
+        self.counts[bucket(micros)] += 1;
         self.sum += latency;
         self.max = self.max.max(latency);
     }
@@ -119,26 +128,25 @@ impl Histogram {
 }
 
 fn bucket(micros: u64) -> usize {
-    let mut width = FINEST;
-    let mut first = 0;
+    let mut width = FINEST_MICROS;
     for range in 0..RANGES {
-        if micros < 100 * width {
-            let skipped = if range == 0 { 0 } else { 10 };
-            return first + (micros / width) as usize - skipped;
+        if micros < FIRST_RANGE_BUCKETS as u64 * width {
+            return range * LATER_RANGE_BUCKETS + (micros / width) as usize;
         }
-        first += if range == 0 { 100 } else { 90 };
-        width *= 10;
+        width *= WIDTH_FACTOR;
     }
     BUCKETS - 1
 }
 
-fn upper(at: usize) -> Option<Duration> {
-    if at < 100 {
-        return Some(Duration::from_micros((at as u64 + 1) * FINEST));
+/// The upper bound of a bucket.
+fn upper(bucket: usize) -> Option<Duration> {
+    let range = bucket.saturating_sub(OMITTED_BUCKETS) / LATER_RANGE_BUCKETS;
+    if range >= RANGES {
+        return None;
     }
-    let range = (at - 100) / 90 + 1;
-    let within = (at - 100) % 90;
-    (range < RANGES).then(|| Duration::from_micros((within as u64 + 11) * FINEST * 10u64.pow(range as u32)))
+    let width = FINEST_MICROS * WIDTH_FACTOR.pow(range as u32);
+    let widths_below = (bucket - range * LATER_RANGE_BUCKETS) as u64;
+    Some(Duration::from_micros((widths_below + 1) * width))
 }
 
 #[cfg(test)]

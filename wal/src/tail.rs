@@ -5,14 +5,16 @@ use std::path::PathBuf;
 
 use crate::encoding::{Encoded, Usage};
 use crate::io::{Access, AlignedBuffer, EffectiveMethod, File, Io, Method};
-use crate::segment::header::SegmentHeader;
-use crate::segment::sector::{BLOCK, BLOCK_LANES, LANE, LaneWriter, block_offset, lane_bytes, offset_of};
-use crate::write::{Finished, Frame, Timer, Write};
+use crate::segment::header::{FIRST_FRAME_POSITION, SegmentHeader};
+use crate::segment::sector::{BLOCK, BLOCK_LANES, LaneWriter, block_offset, lane_bytes, offset_of};
+use crate::write::{Finished, OutgoingFrame, Timer, Write};
 
 /// The initial buffer size. A larger batch grows the buffer.
 const BUFFER_BYTES: usize = 64 << 10;
-/// After this many frames, the buffers that none of them has filled to a quarter are freed.
+/// The buffers are trimmed after this many frames.
 const FRAMES_PER_TRIM: u32 = 1024;
+/// A trim leaves no buffer that is more than this many times as long as those frames needed.
+const MAX_BUFFER_FACTOR: usize = 4;
 /// Of the buffers for concurrent writes, larger ones are freed after use.
 const MAX_SPARE_BUFFER_BYTES: usize = 2 << 20;
 
@@ -28,8 +30,9 @@ pub(crate) struct Tail {
     /// Starts with the block that contains `usage.end`. `None` while the newest frame's write has it.
     buffer: Option<AlignedBuffer>,
     spare_buffers: Vec<AlignedBuffer>,
-    /// The number of frames since the buffers were trimmed, and the most bytes that one of them needed.
-    recent_frames: (u32, usize),
+    frames_since_trim: u32,
+    /// The most buffer bytes that one of those frames needed.
+    most_bytes_since_trim: usize,
     /// After the last frame that is known to be encoded. It may be in flight.
     pub(crate) usage: Usage,
     /// The most that the frames after that one will use; 0 if there are none.
@@ -46,8 +49,9 @@ impl Tail {
             files: vec![file],
             buffer: Some(AlignedBuffer::new(BUFFER_BYTES.min(file_bytes as usize))),
             spare_buffers: Vec::new(),
-            recent_frames: (0, 0),
-            usage: Usage { end: 0, saved_bytes: 0, capacity: lane_bytes(file_bytes) },
+            frames_since_trim: 0,
+            most_bytes_since_trim: 0,
+            usage: Usage::empty(file_bytes),
             deferred_bytes: 0,
         }
     }
@@ -55,7 +59,8 @@ impl Tail {
     /// Continues after existing frames. `restore` fills the buffer with their last, partial block.
     pub(crate) fn resume(&mut self, end: u64, saved_bytes: u64, restore: impl FnOnce(&mut AlignedBuffer)) {
         restore(self.buffer.as_mut().expect("no write is in flight"));
-        self.usage = Usage { end, saved_bytes, ..self.usage };
+        self.usage.end = end;
+        self.usage.saved_bytes = saved_bytes;
     }
 
     /// Switches to another file, and keeps the buffers. No write may be in flight.
@@ -65,7 +70,7 @@ impl Tail {
         self.id = id;
         self.path = path;
         self.files = vec![file];
-        self.usage = Usage { end: 0, saved_bytes: 0, capacity: lane_bytes(file_bytes) };
+        self.usage = Usage::empty(file_bytes);
     }
 
     /// Makes sure that an open file is free for one more write.
@@ -88,17 +93,19 @@ impl Tail {
     /// The file bytes that a segment with frames like these leaves unwritten, if they grow by half. `None` until a
     /// sixteenth of this segment is used.
     pub(crate) fn expected_unused_bytes(&self, segment_bytes: u64) -> Option<u64> {
-        let used = self.usage.used_bytes();
-        let end = self.usage.end;
-        (used > self.usage.capacity / 16).then(|| {
-            let written = u128::from(segment_bytes) * u128::from(end + end / 2) / u128::from(used);
-            segment_bytes.saturating_sub(written as u64)
-        })
+        let uncompressed = self.usage.used_bytes();
+        if uncompressed <= self.usage.capacity / 16 {
+            return None;
+        }
+        let stored = self.usage.end + self.usage.end / 2;
+        let written = u128::from(segment_bytes) * u128::from(stored) / u128::from(uncompressed);
+        Some(segment_bytes.saturating_sub(written as u64))
     }
 
     /// Whether a frame may extend into the last eighth of the segment if it is padded.
     pub(crate) fn is_near_end(&self, frame_bytes: u64) -> bool {
-        self.usage.reaches_last_eighth(self.deferred_bytes + frame_bytes + self.usage.padding(frame_bytes))
+        let padded_bytes = frame_bytes + self.usage.padding(frame_bytes);
+        self.usage.reaches_last_eighth(self.deferred_bytes + padded_bytes)
     }
 
     /// Lane bytes that further frames can certainly take, before compression.
@@ -110,18 +117,19 @@ impl Tail {
         self.usage.capacity / BLOCK_LANES * BLOCK as u64
     }
 
+    /// The longest frame that fits into a file of this length.
     pub(crate) fn max_frame_bytes(file_bytes: u64) -> u64 {
-        lane_bytes(file_bytes) - LANE as u64
+        lane_bytes(file_bytes) - FIRST_FRAME_POSITION
     }
 
     /// Encodes the segment header into the buffer; it is written with the next frame.
-    pub(crate) fn begin(&mut self, header: &SegmentHeader) -> Encoded {
-        debug_assert_eq!(self.usage.end, 0);
+    pub(crate) fn encode_header(&mut self, header: &SegmentHeader) -> Encoded {
+        assert_eq!(self.usage.end, 0, "the header is the first thing in a segment");
         let buffer = self.buffer.get_or_insert_with(|| AlignedBuffer::new(BLOCK));
         let mut lanes = LaneWriter::new(buffer.as_mut(), self.id, 0, 0);
         lanes.put(&header.encode());
         let bytes = lanes.finish(0);
-        self.usage.end = LANE as u64;
+        self.usage.end = FIRST_FRAME_POSITION;
         Encoded {
             offset: 0,
             bytes,
@@ -134,49 +142,65 @@ impl Tail {
 
     /// Lends a buffer for the next frame, which may have to grow it.
     pub(crate) fn take_buffer(&mut self, frame_bytes: u64) -> AlignedBuffer {
+        // The write is rounded to whole blocks at both ends.
         self.trim_buffers(offset_of(frame_bytes) as usize + 2 * BLOCK);
-        self.buffer.take().or_else(|| self.spare_buffers.pop()).unwrap_or_else(|| AlignedBuffer::new(BLOCK))
+        if let Some(buffer) = self.buffer.take() {
+            return buffer;
+        }
+        // The previous frame is in flight and ends at a block boundary, so no partial block is needed.
+        self.spare_buffers.pop().unwrap_or_else(|| AlignedBuffer::new(BLOCK))
     }
 
     /// Frees the memory of an earlier burst. Call it for each frame, with the bytes that the frame needs.
     fn trim_buffers(&mut self, needed: usize) {
-        let (frames, most) = &mut self.recent_frames;
-        *frames = *frames + 1;
-        *most = needed.max(*most);
-        if *frames == FRAMES_PER_TRIM {
-            let limit = BUFFER_BYTES.max(4 * *most);
-            self.recent_frames = (0, 0);
-            self.spare_buffers.retain(|buffer| buffer.len() <= limit);
-            if let Some(buffer) = self.buffer.as_mut().filter(|buffer| buffer.len() > limit) {
-                buffer.resize(limit);
-            }
+        self.frames_since_trim += 1;
+        self.most_bytes_since_trim = self.most_bytes_since_trim.max(needed);
+        if self.frames_since_trim < FRAMES_PER_TRIM {
+            return;
         }
+        let limit = BUFFER_BYTES.max(MAX_BUFFER_FACTOR * self.most_bytes_since_trim);
+        self.frames_since_trim = 0;
+        self.most_bytes_since_trim = 0;
+        self.spare_buffers.retain(|buffer| buffer.len() <= limit);
+        self.shrink_buffer(limit);
     }
 
     /// Frees the memory of an earlier burst at once. No write may be in flight.
     pub(crate) fn free_buffers(&mut self) {
         self.spare_buffers.clear();
-        if let Some(buffer) = self.buffer.as_mut().filter(|buffer| buffer.len() > BUFFER_BYTES) {
-            buffer.resize(BUFFER_BYTES);
+        self.shrink_buffer(BUFFER_BYTES);
+    }
+
+    fn shrink_buffer(&mut self, limit: usize) {
+        if let Some(buffer) = &mut self.buffer
+            && buffer.len() > limit
+        {
+            buffer.resize(limit);
         }
     }
 
-    /// Lends an open file to the write of a frame.
-    pub(crate) fn lend(&mut self, frame: Frame, timer: Timer) -> Write {
-        Write::new(self.files.pop().expect("a file was reserved"), frame, timer)
+    /// Creates the write of a frame, and lends it an open file.
+    pub(crate) fn new_write(&mut self, frame: OutgoingFrame, timer: Timer) -> Write {
+        let file = self.files.pop().expect("a file was reserved");
+        Write::new(file, frame, timer)
     }
 
     /// Takes back a write's file and buffer, and returns its result. Keeps the newest frame's last block for the next
     /// write.
     pub(crate) fn take_back(&mut self, write: Finished) -> io::Result<()> {
         let Finished { file, mut buffer, encoded, result, .. } = write;
-        if std::mem::take(&mut self.is_method_tentative) {
+        if self.is_method_tentative {
+            self.is_method_tentative = false;
             self.method = file.chosen();
         }
         self.files.push(file);
-        if encoded.usage.end == self.usage.end && self.deferred_bytes == 0 {
+
+        let is_newest_frame = encoded.usage.end == self.usage.end && self.deferred_bytes == 0;
+        if is_newest_frame {
+            // The next write begins with the block in which this frame ends, so that block moves to the front. If the
+            // frame ends at a block boundary, there is no such block.
             let last_block = (block_offset(self.usage.end) - encoded.offset) as usize;
-            if result.is_ok() && (1..encoded.bytes).contains(&last_block) {
+            if result.is_ok() && last_block > 0 && last_block < encoded.bytes {
                 buffer.as_mut().copy_within(last_block..last_block + BLOCK, 0);
             }
             self.buffer = Some(buffer);

@@ -5,7 +5,7 @@ use crate::batch::{Entry, Position};
 /// The first entry of each run of equal terms.
 pub(crate) fn runs(entries: &[Entry]) -> impl Iterator<Item = Position> {
     let runs = entries.chunk_by(|a, b| a.term == b.term);
-    runs.map(|run| Position { index: run[0].index, term: run[0].term })
+    runs.map(|run| run[0].position())
 }
 
 /// Runs of equal terms, oldest first. The first run begins at the log's start.
@@ -19,8 +19,12 @@ impl Terms {
 
     /// The term at an index, which must not be before the first run.
     pub(crate) fn at(&self, index: u64) -> u64 {
-        let after = self.0.partition_point(|run| run.index <= index);
-        self.0[after.saturating_sub(1)].term
+        self.0[self.run_of(index)].term
+    }
+
+    /// The place of the run that contains an index, or of the first run.
+    fn run_of(&self, index: u64) -> usize {
+        self.0.partition_point(|run| run.index <= index).saturating_sub(1)
     }
 
     pub(crate) fn append(&mut self, runs: impl IntoIterator<Item = Position>) {
@@ -31,14 +35,14 @@ impl Terms {
         }
     }
 
+    /// Removes the runs that begin after an index, but never the first.
     pub(crate) fn truncate(&mut self, index: u64) {
-        let after = self.0.partition_point(|run| run.index <= index);
-        self.0.truncate(after.max(1));
+        self.0.truncate(self.run_of(index) + 1);
     }
 
+    /// Removes the runs that end before an index.
     pub(crate) fn forget_before(&mut self, index: u64) {
-        let after = self.0.partition_point(|run| run.index <= index);
-        self.0.drain(..after.saturating_sub(1));
+        self.0.drain(..self.run_of(index));
     }
 }
 

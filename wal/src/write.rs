@@ -19,12 +19,12 @@ use crate::options::Options;
 pub struct Write {
     /// No other write in flight uses this open file.
     file: Box<dyn File>,
-    frame: Frame,
+    frame: OutgoingFrame,
     state: State,
     timer: Timer,
 }
 
-pub(crate) enum Frame {
+pub(crate) enum OutgoingFrame {
     Deferred(Arc<DeferredFrame>),
     /// The buffer is empty while the state is `Started`.
     Encoded(Encoded, AlignedBuffer),
@@ -45,9 +45,21 @@ impl Timer {
         Self { clock: options.clock, started, monitored, latency: None }
     }
 
+    fn restart(&mut self) {
+        self.started = (self.clock)();
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.latency.is_some()
+    }
+
+    /// Returns the latency up to the first call.
     fn stop(&mut self) -> Duration {
-        let latency =
-            *self.latency.get_or_insert_with(|| (self.clock)().saturating_duration_since(self.started));
+        if let Some(latency) = self.latency {
+            return latency;
+        }
+        let latency = (self.clock)().saturating_duration_since(self.started);
+        self.latency = Some(latency);
         if let Some(monitored) = self.monitored.take() {
             monitored.end(latency);
         }
@@ -72,7 +84,7 @@ pub(crate) struct Finished {
 }
 
 impl Write {
-    pub(crate) fn new(file: Box<dyn File>, frame: Frame, timer: Timer) -> Self {
+    pub(crate) fn new(file: Box<dyn File>, frame: OutgoingFrame, timer: Timer) -> Self {
         Self { file, frame, state: State::Prepared, timer }
     }
 
@@ -80,19 +92,19 @@ impl Write {
     /// that has not begun counts from here.
     #[doc(hidden)]
     pub fn encode(&mut self) {
-        match (&self.frame, &self.state) {
-            (Frame::Deferred(_), _) => self.encode_deferred(),
-            (Frame::Encoded(..), State::Prepared) => self.timer.started = (self.timer.clock)(),
-            (Frame::Encoded(..), _) => {}
+        if matches!(self.frame, OutgoingFrame::Deferred(_)) {
+            self.encode_deferred();
+        } else if matches!(self.state, State::Prepared) {
+            self.timer.restart();
         }
     }
 
     fn encode_deferred(&mut self) {
-        if let Frame::Deferred(frame) = &self.frame {
-            self.frame = Frame::Encoded(frame.encode(), frame.take_buffer());
-            // The latency is that of the device.
-            self.timer.started = (self.timer.clock)();
-        }
+        let OutgoingFrame::Deferred(frame) = &self.frame else { return };
+        let encoded = frame.encode();
+        self.frame = OutgoingFrame::Encoded(encoded, frame.take_buffer());
+        // The latency is that of the device, without the encoding.
+        self.timer.restart();
     }
 
     /// Whether [`Write::start`] is expected to succeed. Encodes nothing.
@@ -106,7 +118,10 @@ impl Write {
     pub fn start(&mut self) -> bool {
         fault!(Mutant::LogNotSynced, return false);
         self.encode_deferred();
-        if let (State::Prepared, Frame::Encoded(encoded, buffer)) = (&self.state, &mut self.frame) {
+        let OutgoingFrame::Encoded(encoded, buffer) = &mut self.frame else {
+            unreachable!("the frame was encoded")
+        };
+        if matches!(self.state, State::Prepared) {
             match self.file.begin_durable(encoded.offset, mem::take(buffer), encoded.bytes) {
                 Ok(started) => self.state = State::Started(started),
                 Err(returned) => *buffer = returned,
@@ -119,25 +134,28 @@ impl Write {
     /// for the [`SyncMonitor`](crate::SyncMonitor), until either call finds it complete. So a caller that does other
     /// work after [`Write::start`] should poll.
     pub fn has_ended(&mut self) -> bool {
-        if let (None, State::Started(started)) = (self.timer.latency, &mut self.state)
+        if !self.timer.is_stopped()
+            && let State::Started(started) = &mut self.state
             && started.has_ended()
         {
             self.timer.stop();
         }
-        self.timer.latency.is_some()
+        self.timer.is_stopped()
     }
 
     /// Performs the write, or waits for the started one. [`Wal::complete`](crate::Wal::complete) reports the result.
     pub fn wait(&mut self) {
         self.encode_deferred();
-        let Frame::Encoded(encoded, buffer) = &mut self.frame else { unreachable!("the frame was encoded") };
+        let OutgoingFrame::Encoded(encoded, buffer) = &mut self.frame else {
+            unreachable!("the frame was encoded")
+        };
         let written = match mem::replace(&mut self.state, State::Prepared) {
             State::Prepared => {
                 write_blocking(&mut *self.file, encoded.offset, &buffer.as_ref()[..encoded.bytes])
             }
             State::Started(started) => {
-                let written;
-                (*buffer, written) = started.finish();
+                let (returned, written) = started.finish();
+                *buffer = returned;
                 written
             }
             State::Ended(written) => written,
@@ -146,22 +164,22 @@ impl Write {
         self.timer.stop();
     }
 
-    /// Waits for the write if necessary.
+    /// Performs the write or waits for it, unless that is done, and takes it apart.
     pub(crate) fn finish(mut self) -> Finished {
         self.wait();
-        let Self { file, frame: Frame::Encoded(encoded, buffer), state: State::Ended(written), mut timer } =
-            self
-        else {
-            unreachable!("the write was awaited")
+        let OutgoingFrame::Encoded(encoded, buffer) = self.frame else {
+            unreachable!("the frame was encoded")
         };
-        let result = written.and_then(|written| match written == encoded.bytes {
-            true => Ok(()),
-            false => Err(io::Error::new(
-                io::ErrorKind::WriteZero,
-                format!("short write, {written} of {} bytes", encoded.bytes),
-            )),
-        });
-        Finished { file, buffer, encoded, result, latency: timer.stop() }
+        let State::Ended(written) = self.state else { unreachable!("the write was awaited") };
+        let result = match written {
+            Ok(bytes) if bytes == encoded.bytes => Ok(()),
+            Ok(bytes) => {
+                let message = format!("short write, {bytes} of {} bytes", encoded.bytes);
+                Err(io::Error::new(io::ErrorKind::WriteZero, message))
+            }
+            Err(error) => Err(error),
+        };
+        Finished { file: self.file, buffer, encoded, result, latency: self.timer.stop() }
     }
 }
 

@@ -32,7 +32,8 @@ impl Descriptor {
             !system::is_in_memory(&self.fd) && system::links(&self.fd).is_some_and(|links| links > 0);
     }
 
-    /// Fails if the file was deleted. Call it after a durable write, which no start would find.
+    /// Fails if the file was deleted. Call it after a durable write: recovery would not find that write, so it must not
+    /// be acknowledged.
     pub(super) fn check_not_deleted(&self) -> io::Result<()> {
         if self.detects_deletion && system::links(&self.fd) == Some(0) {
             return Err(io::Error::other("the file was deleted while it was in use: restore the data"));

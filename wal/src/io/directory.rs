@@ -14,9 +14,9 @@ use super::system;
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Directory {
-    /// With `identity`, it is that of the parent.
+    /// The directory's descriptor, or that of its parent if `identity` is set.
     file: Arc<File>,
-    /// The device and the inode of a directory that is reached through the descriptor of its parent.
+    /// Set for a directory that is reached through the descriptor of its parent.
     identity: Option<Identity>,
     path: PathBuf,
     /// The working directory may change.
@@ -29,15 +29,20 @@ pub struct Directory {
     file_mode: Option<u32>,
 }
 
-type Identity = (u64, u64);
+/// Tells a directory from any other that exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Identity {
+    device: u64,
+    inode: u64,
+}
 
 impl Directory {
     /// Opens an existing directory.
     pub fn open(path: &Path) -> io::Result<Directory> {
         let file = File::open(path)?;
-        let own = file.metadata()?;
-        let link = system::path_of(&file)
-            .filter(|link| fs::metadata(link).is_ok_and(|found| identity(&found) == identity(&own)));
+        let own = identity(&file.metadata()?);
+        let leads_here = |link: &PathBuf| fs::metadata(link).is_ok_and(|found| identity(&found) == own);
+        let link = system::path_of(&file).filter(leads_here);
         let absolute = path::absolute(path)?;
         let has_awaited_writes = AtomicBool::new(false);
         Ok(Directory {
@@ -56,7 +61,9 @@ impl Directory {
     /// its own too. It then fails as soon as it is moved out of `parent`.
     pub fn save_descriptors(&mut self, parent: &Directory) -> io::Result<()> {
         self.saves_descriptors = true;
-        if let Some(name) = self.path.file_name().filter(|_| self.path.parent() == Some(&parent.path)) {
+        if self.path.parent() == Some(&parent.path)
+            && let Some(name) = self.path.file_name()
+        {
             self.identity = Some(self.own_identity()?);
             self.link = parent.link.as_ref().map(|link| link.join(name));
             self.file = Arc::clone(&parent.file);
@@ -83,11 +90,15 @@ impl Directory {
     }
 
     fn own_identity(&self) -> io::Result<Identity> {
-        self.identity.map_or_else(|| self.file.metadata().map(|own| identity(&own)), Ok)
+        match self.identity {
+            Some(own) => Ok(own),
+            None => Ok(identity(&self.file.metadata()?)),
+        }
     }
 
     fn is_at(&self, path: &Path) -> bool {
-        fs::metadata(path).is_ok_and(|found| self.own_identity().is_ok_and(|own| identity(&found) == own))
+        let Ok(found) = fs::metadata(path) else { return false };
+        self.own_identity().is_ok_and(|own| own == identity(&found))
     }
 
     /// Like [`await_earlier_writes`](super::await_earlier_writes). The caller has locked the directory and keeps it
@@ -97,7 +108,8 @@ impl Directory {
             |file: &Path, seconds| on_wait(&self.path.join(file.file_name().unwrap_or_default()), seconds);
         super::await_earlier_writes(&self.resolve(&self.path)?, &with_given_path)?;
         // Without a descriptor's path, the wait may have been for another directory.
-        self.has_awaited_writes.store(self.link.is_some() || self.check().is_ok(), Ordering::Relaxed);
+        let was_this_directory = self.link.is_some() || self.check().is_ok();
+        self.has_awaited_writes.store(was_this_directory, Ordering::Relaxed);
         Ok(())
     }
 
@@ -119,11 +131,15 @@ impl Directory {
     /// Turns a path below [`Directory::path`] into one that leads through the descriptor, and is valid while this value
     /// lives. Other paths are unchanged. Without `/proc`, it can only check that the directory is still at its path.
     pub fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
-        match (path.strip_prefix(&self.path), &self.link) {
-            (Ok(rest), Some(link)) if self.identity.is_none() || self.is_at(link) => Ok(link.join(rest)),
-            (Ok(rest), _) => self.check().map(|()| self.absolute.join(rest)),
-            (Err(_), _) => Ok(path.to_owned()),
+        let Ok(rest) = path.strip_prefix(&self.path) else { return Ok(path.to_owned()) };
+        // A link through the parent's descriptor ends with a name, which another directory may have taken.
+        if let Some(link) = &self.link
+            && (self.identity.is_none() || self.is_at(link))
+        {
+            return Ok(link.join(rest));
         }
+        self.check()?;
+        Ok(self.absolute.join(rest))
     }
 
     /// Fails if the directory was deleted, or if its path leads elsewhere. An error of the disk proves neither.
@@ -139,9 +155,7 @@ impl Directory {
             return Ok(());
         }
         let path = self.path.display();
-        let moved_to =
-            self.link.as_ref().and_then(|link| fs::canonicalize(link).ok()).filter(|to| self.is_at(to));
-        Err(io::Error::other(match moved_to {
+        Err(io::Error::other(match self.current_path() {
             Some(to) => format!(
                 "{path} was moved to {} while it was in use; it has every acknowledged write: move it back, or use it \
                  there",
@@ -152,10 +166,16 @@ impl Directory {
             ),
         }))
     }
+
+    /// Where the directory is now, if the descriptor's link shows that.
+    fn current_path(&self) -> Option<PathBuf> {
+        let path = fs::canonicalize(self.link.as_ref()?).ok()?;
+        self.is_at(&path).then_some(path)
+    }
 }
 
 fn identity(metadata: &Metadata) -> Identity {
-    (metadata.dev(), metadata.ino())
+    Identity { device: metadata.dev(), inode: metadata.ino() }
 }
 
 #[cfg(test)]
@@ -166,7 +186,8 @@ mod tests {
     #[test]
     fn reports_a_moved_replaced_or_deleted_directory() {
         let parent = tempfile::tempdir().unwrap();
-        let [path, moved] = ["data", "moved"].map(|name| parent.path().join(name));
+        let path = parent.path().join("data");
+        let moved = parent.path().join("moved");
         fs::create_dir(&path).unwrap();
         let dir = Directory::open(&path).unwrap();
         let message = || dir.check().unwrap_err().to_string();
@@ -182,7 +203,8 @@ mod tests {
     #[test]
     fn without_its_descriptor_it_follows_its_parent_and_no_replacement() {
         let top = tempfile::tempdir().unwrap();
-        let [member, moved] = ["member", "moved"].map(|name| top.path().join(name));
+        let member = top.path().join("member");
+        let moved = top.path().join("moved");
         fs::create_dir_all(member.join("wal")).unwrap();
         let mut log = Directory::open(&member.join("wal")).unwrap();
         log.save_descriptors(&Directory::open(&member).unwrap()).unwrap();
@@ -198,7 +220,8 @@ mod tests {
     #[test]
     fn never_resolves_to_another_directory() {
         let parent = tempfile::tempdir().unwrap();
-        let [path, moved] = ["data", "moved"].map(|name| parent.path().join(name));
+        let path = parent.path().join("data");
+        let moved = parent.path().join("moved");
         fs::create_dir(&path).unwrap();
         let with_proc = Directory::open(&path).unwrap();
         let without_proc = Directory { link: None, ..Directory::open(&path).unwrap() };

@@ -53,14 +53,15 @@ fn await_file(path: &Path, on_wait: &dyn Fn(&Path, u64) -> io::Result<()>) -> io
         return Ok(());
     }
     let flags = OFlags::NOFOLLOW.bits().cast_signed();
-    let open = |write| File::options().read(true).write(write).custom_flags(flags).open(path);
-    let readable = open(false)?;
+    let mut options = File::options();
+    options.read(true).custom_flags(flags);
+    let readable = options.open(path)?;
     // On other file systems the log does not use io_uring.
     if !system::allows_ring_writes(&readable) {
         return Ok(());
     }
     // NFS grants an exclusive lock only to a writer.
-    let file = open(true).unwrap_or(readable);
+    let file = options.write(true).open(path).unwrap_or(readable);
     await_lock(&file, |seconds| on_wait(path, seconds))?;
     system::await_direct_writes(&file)
 }

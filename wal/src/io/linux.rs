@@ -16,16 +16,18 @@ pub(super) const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
 
 const EXT4: u64 = 0xef53;
 const XFS: u64 = 0x5846_5342;
+const F2FS: u64 = 0xf2f5_2010;
+const NFS: u64 = 0x6969;
 const BTRFS: u64 = 0x9123_683e;
 const ZFS: u64 = 0x2fc1_2fc1;
 const BCACHEFS: u64 = 0xca45_1a4e;
 const TMPFS: u64 = 0x0102_1994;
 const RAMFS: u64 = 0x8584_58f6;
 
-/// File systems whose sources show that a write with `RWF_DSYNC` returns only when it is durable: ext2 to ext4, XFS,
-/// F2FS, NFS and those above (in memory there is nothing to flush). No others are trusted. FUSE passes the flag to a
-/// daemon that may ignore it, and an overlay hides the file system below it.
-const DURABLE_WRITES: [u64; 9] = [EXT4, XFS, 0xf2f5_2010, 0x6969, BTRFS, ZFS, BCACHEFS, TMPFS, RAMFS];
+/// File systems whose sources show that a write with `RWF_DSYNC` returns only when it is durable. ext2 and ext3 have the
+/// number of ext4, and in memory there is nothing to flush. No others are trusted. FUSE passes the flag to a daemon that
+/// may ignore it, and an overlay hides the file system below it.
+const DURABLE_WRITES: [u64; 9] = [EXT4, XFS, F2FS, NFS, BTRFS, ZFS, BCACHEFS, TMPFS, RAMFS];
 
 fn magic_of(file: impl AsFd) -> io::Result<u64> {
     // The kernel's type is signed on some architectures, and 32 bits wide on others.
@@ -49,7 +51,9 @@ pub(super) fn await_direct_writes(file: &File) -> io::Result<()> {
     }
     let modified = file.metadata()?.modified()?;
     // Only the wait matters, which comes before a failure for lack of space.
-    if retry_on_intr(|| fallocate(file, FallocateFlags::KEEP_SIZE, 0, 1)) != Err(Errno::BADF) {
+    let allocated = retry_on_intr(|| fallocate(file, FallocateFlags::KEEP_SIZE, 0, 1));
+    let is_read_only = allocated == Err(Errno::BADF);
+    if !is_read_only {
         // The contents are unchanged. Only the owner may set the time.
         let _ = file.set_modified(modified);
     }
@@ -75,7 +79,8 @@ pub(super) fn unshare(file: &File, from: u64, bytes: u64) -> Result<(), Errno> {
 /// The number of the file's names. `fstat` would also read its times, after which each write must update them precisely.
 pub(super) fn links(file: &File) -> Option<u64> {
     let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-    statx(file, c"", flags, StatxFlags::NLINK).ok().map(|found| found.stx_nlink.into())
+    let found = statx(file, c"", flags, StatxFlags::NLINK).ok()?;
+    Some(found.stx_nlink.into())
 }
 
 /// A path that leads through the descriptor, if `/proc` is mounted.

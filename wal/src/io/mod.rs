@@ -8,6 +8,7 @@ mod earlier_writes;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 mod os;
+mod os_file;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod unix;
 #[cfg(target_os = "linux")]
@@ -62,12 +63,14 @@ impl Method {
 
     /// The method's name.
     pub fn name(self) -> &'static str {
-        Method::NAMES.iter().find(|(_, method)| *method == self).map_or("auto", |(name, _)| name)
+        let row = Method::NAMES.iter().find(|(_, method)| *method == self);
+        row.map_or("auto", |(name, _)| name)
     }
 
     /// Looks up a method by its name.
     pub fn from_name(name: &str) -> Option<Method> {
-        Method::NAMES.iter().find(|(known, _)| *known == name).map(|&(_, method)| method)
+        let (_, method) = Method::NAMES.iter().find(|(known, _)| *known == name)?;
+        Some(*method)
     }
 }
 

@@ -5,7 +5,7 @@
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use io_uring::{IoUring, Probe, cqueue, opcode, squeue, types};
@@ -15,9 +15,13 @@ use super::descriptor::Descriptor;
 use super::system::write_dsync;
 use super::write_all::write_all;
 use super::{AlignedBuffer, AsyncWrite};
+use crate::sync::lock;
 
 /// The kernel's `RWF_DSYNC`: the write is durable when it completes.
 const RWF_DSYNC: i32 = 0x2;
+/// The size of the log's rings, each of which takes one write at a time.
+const RING_ENTRIES: u32 = 4;
+/// The time between two checks for a completion, if the system call that waits for one is denied.
 const POLL_INTERVAL: Duration = Duration::from_micros(50);
 
 /// A ring for one write at a time.
@@ -32,7 +36,7 @@ fn set_up(entries: u32) -> io::Result<IoUring> {
 impl Ring {
     /// Fails if io_uring is denied; containers often return `EPERM` or `ENOSYS`.
     pub(super) fn new() -> io::Result<Self> {
-        Ok(Self { ring: set_up(4)? })
+        Ok(Self { ring: set_up(RING_ENTRIES)? })
     }
 
     /// Writes durably and waits. Returns the bytes written.
@@ -54,16 +58,17 @@ impl Ring {
         // whole call. `next_completion` neither returns nor unwinds before it has that completion: if waiting fails, it
         // aborts the process.
         unsafe { self.ring.submission().push(&entry) }.map_err(|_| io::Error::other("the ring is full"))?;
-        repeat_if_canceled(result_of(&next_completion(&mut self.ring)), file, offset, bytes)
+        let completion = next_completion(&mut self.ring);
+        repeat_if_canceled(result_of(&completion), file, offset, bytes)
     }
 }
 
 /// Keeps the ring for asynchronous writes while no write is in flight.
 #[derive(Clone, Default)]
-pub(super) struct IdleRing(Arc<Mutex<RingSlot>>);
+pub(super) struct IdleRing(Arc<Mutex<IdleRingState>>);
 
 #[derive(Default)]
-enum RingSlot {
+enum IdleRingState {
     #[default]
     Untried,
     Ring(Box<IoUring>),
@@ -73,32 +78,32 @@ enum RingSlot {
 
 impl IdleRing {
     pub(super) fn unavailable() -> Self {
-        Self(Arc::new(Mutex::new(RingSlot::Unavailable)))
+        Self(Arc::new(Mutex::new(IdleRingState::Unavailable)))
     }
 
     pub(super) fn is_available(&self) -> bool {
-        !matches!(*self.0.lock().unwrap_or_else(PoisonError::into_inner), RingSlot::Unavailable)
+        !matches!(*lock(&self.0), IdleRingState::Unavailable)
     }
 
     fn take(&self) -> Option<Box<IoUring>> {
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match std::mem::replace(&mut *slot, RingSlot::Unavailable) {
-            RingSlot::Untried => set_up_for_async_writes().ok().map(Box::new),
-            RingSlot::Ring(ring) => Some(ring),
-            RingSlot::Unavailable => None,
+        let mut state = lock(&self.0);
+        match std::mem::replace(&mut *state, IdleRingState::Unavailable) {
+            IdleRingState::Untried => set_up_for_async_writes().ok().map(Box::new),
+            IdleRingState::Ring(ring) => Some(ring),
+            IdleRingState::Unavailable => None,
         }
     }
 
     /// Closes the ring unless a write has it. The next write sets up another.
     pub(super) fn close(&self) {
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if matches!(*slot, RingSlot::Ring(_)) {
-            *slot = RingSlot::Untried;
+        let mut state = lock(&self.0);
+        if matches!(*state, IdleRingState::Ring(_)) {
+            *state = IdleRingState::Untried;
         }
     }
 
     fn put(&self, ring: Box<IoUring>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = RingSlot::Ring(ring);
+        *lock(&self.0) = IdleRingState::Ring(ring);
     }
 
     /// Starts a durable write of the buffer's first `bytes`. Returns the buffer if io_uring is denied, another write
@@ -145,17 +150,22 @@ impl IdleRing {
 
 /// Completions interrupt the submitting thread, so that polling the queue needs no system call.
 fn set_up_for_async_writes() -> io::Result<IoUring> {
-    let ring = IoUring::new(4)?;
+    let ring = IoUring::new(RING_ENTRIES)?;
     let mut probe = Probe::new();
     ring.submitter().register_probe(&mut probe)?;
-    if probe.is_supported(opcode::Write::CODE) { Ok(ring) } else { Err(io::ErrorKind::Unsupported.into()) }
+    if !probe.is_supported(opcode::Write::CODE) {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    Ok(ring)
 }
 
 /// Makes each system call of io_uring that the log uses, without a write.
 pub(super) fn try_calls() -> io::Result<()> {
-    let ring = IoUring::new(4)?;
+    let ring = IoUring::new(RING_ENTRIES)?;
     let probed = ring.submitter().register_probe(&mut Probe::new());
-    ring.submit().and(probed)
+    // The second call is made even if the first has failed.
+    ring.submit()?;
+    probed
 }
 
 pub(super) struct RingWrite {
@@ -173,19 +183,34 @@ pub(super) struct RingWrite {
 impl RingWrite {
     /// When this returns, the kernel no longer uses the buffer or the file.
     fn wait(&mut self) {
-        if let Some(mut ring) = self.ring.take() {
-            if self.result.is_none() {
-                let Some(completion) = completion_if_submitted(&mut ring) else {
-                    // The entry goes away with the ring, and later writes block too.
-                    let bytes = &self.buffer.as_ref()[..self.bytes];
-                    let write = |from| write_dsync(&self.file, self.offset + from as u64, &bytes[from..]);
-                    self.result = Some(write_all(bytes.len(), write));
-                    return;
-                };
-                self.result = Some(result_of(&completion));
-            }
-            self.idle_ring.put(ring);
+        let Some(mut ring) = self.ring.take() else { return };
+        if self.result.is_none() {
+            let Some(completion) = completion_if_submitted(&mut ring) else {
+                // The entry goes away with the ring, and later writes block too.
+                self.result = Some(self.write_blocking(0));
+                return;
+            };
+            self.result = Some(result_of(&completion));
         }
+        self.idle_ring.put(ring);
+    }
+
+    /// Writes all but the first `skipped` bytes without the ring, and returns how many it wrote.
+    fn write_blocking(&self, skipped: usize) -> io::Result<usize> {
+        let offset = self.offset + skipped as u64;
+        let rest = &self.buffer.as_ref()[skipped..self.bytes];
+        write_all(rest.len(), |from| write_dsync(&self.file, offset + from as u64, &rest[from..]))
+    }
+
+    /// Turns the result of the ring into that of the whole write: repeats a canceled write, and continues a short one.
+    fn complete(&self, result: io::Result<usize>) -> io::Result<usize> {
+        let bytes = &self.buffer.as_ref()[..self.bytes];
+        let mut written = repeat_if_canceled(result, &self.file, self.offset, bytes)?;
+        if written > 0 {
+            written += self.write_blocking(written)?;
+        }
+        self.file.check_not_deleted()?;
+        Ok(written)
     }
 }
 
@@ -193,8 +218,9 @@ impl AsyncWrite for RingWrite {
     fn has_ended(&mut self) -> bool {
         if self.result.is_none()
             && let Some(ring) = &mut self.ring
+            && let Some(completion) = ring.completion().next()
         {
-            self.result = ring.completion().next().as_ref().map(result_of);
+            self.result = Some(result_of(&completion));
         }
         self.result.is_some()
     }
@@ -202,19 +228,7 @@ impl AsyncWrite for RingWrite {
     fn finish(mut self: Box<Self>) -> (AlignedBuffer, io::Result<usize>) {
         self.wait();
         let result = self.result.take().expect("the write has completed");
-        let mut result =
-            repeat_if_canceled(result, &self.file, self.offset, &self.buffer.as_ref()[..self.bytes]);
-        if let Ok(begun) = result
-            && begun > 0
-        {
-            let RingWrite { file, buffer, offset, bytes, .. } = &*self;
-            let rest = &buffer.as_ref()[begun..*bytes];
-            result = write_all(rest.len(), |from| {
-                write_dsync(file, offset + (begun + from) as u64, &rest[from..])
-            })
-            .map(|rest| begun + rest);
-        }
-        let result = result.and_then(|written| self.file.check_not_deleted().map(|()| written));
+        let result = self.complete(result);
         (std::mem::take(&mut self.buffer), result)
     }
 }
@@ -272,13 +286,14 @@ fn repeat_if_canceled(
     offset: u64,
     bytes: &[u8],
 ) -> io::Result<usize> {
-    match result.as_ref().map_err(Errno::from_io_error) {
-        Err(Some(Errno::CANCELED | Errno::AGAIN | Errno::INTR)) => {
-            file.avoids_ring.store(true, Ordering::Relaxed);
-            write_dsync(file, offset, bytes)
-        }
-        _ => result,
+    let Err(error) = &result else { return result };
+    let is_canceled =
+        matches!(Errno::from_io_error(error), Some(Errno::CANCELED | Errno::AGAIN | Errno::INTR));
+    if !is_canceled {
+        return result;
     }
+    file.avoids_ring.store(true, Ordering::Relaxed);
+    write_dsync(file, offset, bytes)
 }
 
 fn is_transient(error: &io::Error) -> bool {
@@ -306,17 +321,18 @@ pub struct RingWriter {
     file: OwnedFd,
     bytes: AlignedBuffer,
     sync: RingSync,
-    /// For each slot: whether it is in flight, and the result of its write until the linked fsync completes.
-    slots: Vec<Slot>,
+    /// By their numbers, which the caller chooses below the depth.
+    writes: Vec<WriteState>,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Slot {
+struct WriteState {
     in_flight: bool,
+    /// The result of the write, until its linked fsync completes.
     written: Option<i32>,
 }
 
-/// Marks the user data of a write that is linked to an fsync. The lower bits are the slot.
+/// Marks the user data of a write that is linked to an fsync. The lower bits are the write's number.
 const FSYNC_FOLLOWS: u64 = 1 << 32;
 
 impl RingWriter {
@@ -326,23 +342,24 @@ impl RingWriter {
         aligned.as_mut()[..bytes.len()].copy_from_slice(bytes);
         // A linked pair takes two entries.
         let ring = set_up(u32::from(depth).max(1) * 2)?;
-        let slots = vec![Slot::default(); usize::from(depth)];
-        Ok(Self { ring, file, bytes: aligned, sync, slots })
+        let writes = vec![WriteState::default(); usize::from(depth)];
+        Ok(Self { ring, file, bytes: aligned, sync, writes })
     }
 
-    /// Queues a durable write of the first `length` bytes in a slot. The next [`RingWriter::finish`] submits it.
+    /// Queues a durable write of the first `length` bytes, under a number that identifies it while it is in flight. The
+    /// next [`RingWriter::finish`] submits it.
     ///
     /// # Panics
     ///
-    /// If the slot is in flight or not below the depth, or if `length` exceeds the buffer.
-    pub fn start(&mut self, slot: u16, offset: u64, length: usize) -> io::Result<()> {
-        let state = &mut self.slots[usize::from(slot)];
-        assert!(!state.in_flight, "the slot is free");
+    /// If the number is in use or not below the depth, or if `length` exceeds the buffer.
+    pub fn start(&mut self, number: u16, offset: u64, length: usize) -> io::Result<()> {
+        let state = &mut self.writes[usize::from(number)];
+        assert!(!state.in_flight, "no write in flight has this number");
         assert!(length <= self.bytes.len(), "the length is within the buffer");
         let length = u32::try_from(length).map_err(|_| io::ErrorKind::InvalidInput)?;
         let file = types::Fd(self.file.as_raw_fd());
         let write = opcode::Write::new(file, self.bytes.as_ref().as_ptr(), length).offset(offset);
-        let number = u64::from(slot);
+        let number = u64::from(number);
         let entries = match self.sync {
             RingSync::Dsync => vec![write.rw_flags(RWF_DSYNC).build().user_data(number)],
             RingSync::LinkedFsync => vec![
@@ -355,28 +372,28 @@ impl RingWriter {
         // writer leaks them.
         unsafe { self.ring.submission().push_multiple(&entries) }
             .map_err(|_| io::Error::other("the ring is full"))?;
-        *state = Slot { in_flight: true, written: None };
+        *state = WriteState { in_flight: true, written: None };
         Ok(())
     }
 
-    /// Waits until a write is durable. Returns its slot, and the bytes written or the error.
+    /// Waits until a write is durable. Returns its number, and the bytes written or the error.
     ///
     /// # Panics
     ///
     /// If no write is in flight.
     pub fn finish(&mut self) -> (u16, io::Result<usize>) {
-        assert!(self.slots.iter().any(|slot| slot.in_flight), "a write is in flight");
+        assert!(self.writes.iter().any(|write| write.in_flight), "a write is in flight");
         loop {
             let completion = next_completion(&mut self.ring);
             let number = (completion.user_data() & u64::from(u16::MAX)) as u16;
-            let slot = &mut self.slots[usize::from(number)];
+            let write = &mut self.writes[usize::from(number)];
             if completion.user_data() & FSYNC_FOLLOWS != 0 {
-                slot.written = Some(completion.result());
+                write.written = Some(completion.result());
                 continue;
             }
-            slot.in_flight = false;
+            write.in_flight = false;
             // The fsync after a failed write only reports that it was canceled.
-            let result = match slot.written.take() {
+            let result = match write.written.take() {
                 Some(written) if written < 0 => Err(io::Error::from_raw_os_error(-written)),
                 Some(written) => result_of(&completion).map(|_| written as usize),
                 None => result_of(&completion),
@@ -388,7 +405,7 @@ impl RingWriter {
 
 impl Drop for RingWriter {
     fn drop(&mut self) {
-        while self.slots.iter().any(|slot| slot.in_flight) {
+        while self.writes.iter().any(|write| write.in_flight) {
             // Whatever the result, the kernel no longer uses the buffer.
             let _ = self.finish();
         }
@@ -467,17 +484,17 @@ mod tests {
         for sync in [RingSync::Dsync, RingSync::LinkedFsync] {
             let path = dir.path().join(format!("{sync:?}"));
             let Some(mut writer) = writer(File::create(&path).unwrap(), 4, sync) else { return };
-            for slot in 0..4 {
-                writer.start(slot, u64::from(slot) * 4096, 4096).unwrap();
+            for number in 0..4 {
+                writer.start(number, u64::from(number) * 4096, 4096).unwrap();
             }
             let mut seen = vec![];
             for next in 4..9 {
-                let (slot, written) = writer.finish();
+                let (number, written) = writer.finish();
                 assert_eq!(written.unwrap(), 4096);
-                seen.push(slot);
-                writer.start(slot, next * 4096, 4096).unwrap();
+                seen.push(number);
+                writer.start(number, next * 4096, 4096).unwrap();
             }
-            assert!(seen.iter().all(|slot| *slot < 4), "{seen:?}");
+            assert!(seen.iter().all(|number| *number < 4), "{seen:?}");
             // Four writes are still in flight.
             drop(writer);
             assert_eq!(std::fs::read(&path).unwrap(), vec![7; 9 * 4096]);
@@ -493,9 +510,9 @@ mod tests {
             // Open for reading only.
             let Some(mut writer) = writer(File::open(&path).unwrap(), 1, sync) else { return };
             writer.start(0, 0, 4096).unwrap();
-            let (slot, written) = writer.finish();
+            let (number, written) = writer.finish();
             let error = written.unwrap_err();
-            assert_eq!((slot, error.raw_os_error()), (0, Some(Errno::BADF.raw_os_error())));
+            assert_eq!((number, error.raw_os_error()), (0, Some(Errno::BADF.raw_os_error())));
         }
     }
 

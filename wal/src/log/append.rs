@@ -1,13 +1,21 @@
-//! Appends one batch at a time, and retries it in the next segment if the disk is full.
+//! Appends one batch at a time. [`Wal::append_frame`] has every step from the batch to the sync.
 
 use super::Wal;
 use super::in_flight::is_out_of_space;
-use super::prepare::Content;
-use crate::batch::Batch;
+use super::prepare::{Concurrency, Content};
+use crate::batch::{Batch, Entry};
 use crate::error::Error;
+use crate::write::Write;
 
 /// An append tries at most this many segments: the current one, the preallocated one, and one allocated for it.
 const MAX_SEGMENT_ATTEMPTS: u32 = 3;
+
+/// The append that [`Wal::begin`] has started.
+pub(super) struct Begun {
+    write: Write,
+    /// For another attempt, if the write finds no space.
+    entries: Vec<Entry>,
+}
 
 impl Wal {
     /// Makes a batch durable with one write. When this returns `Ok`, the batch survives a power cut. An empty batch
@@ -18,11 +26,40 @@ impl Wal {
     /// of space ([`Error::NoSegment`] from a `write`) and the process exits before the next append, recovery may find
     /// it, as after a crash during an append.
     pub fn append(&mut self, batch: &Batch<'_>) -> Result<(), Error> {
-        self.check_idle()?;
-        if batch.entries.is_empty() && batch.hard_state.is_none() {
+        self.ensure_idle()?;
+        if batch.is_empty() {
             return Ok(());
         }
-        self.write(&self.content_of(batch)?)
+        let content = self.content_of(batch)?;
+        self.append_frame(&content)
+    }
+
+    /// Makes one frame durable, while no other write is in flight.
+    pub(super) fn append_frame(&mut self, content: &Content<'_>) -> Result<(), Error> {
+        let mut attempts = 1;
+        loop {
+            // 1. Describe the frame. Its header links it to the last durable one.
+            let header = self.next_header(content)?;
+
+            // 2. Find room. A frame never spans two segments.
+            let previous_segment = self.rotate_if_needed(header.frame_bytes())?;
+
+            // 3. Encode the frame into a buffer, and queue it as in flight. Nothing is written yet.
+            let plan = self.plan(header, content.hard_state, Concurrency::Exclusive);
+            let write = self.encode_now(&plan, content, previous_segment);
+
+            // 4. Write and sync, in one call of `File::write_durable`. A crash here may tear the frame. Recovery then
+            //    discards it, which is right because it was never acknowledged.
+            let written = write.finish();
+
+            // 5. Record the result. Only now do the log's last index and hard state include the batch.
+            match self.complete_finished(written) {
+                Ok(_) => return Ok(()),
+                // The write found no space and has closed its segment, so the next attempt rotates.
+                Err(Error::NoSegment { .. }) if attempts < MAX_SEGMENT_ATTEMPTS => attempts += 1,
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Starts an append, and returns while the device is still writing if the system supports that. The batch is
@@ -32,15 +69,23 @@ impl Wal {
     /// After an error nothing was started. Finish on the same thread: the kernel may cancel the writes of a thread that
     /// exits.
     pub fn begin(&mut self, batch: &Batch<'_>) -> Result<(), Error> {
-        self.check_idle()?;
-        if batch.entries.is_empty() && batch.hard_state.is_none() {
+        self.ensure_idle()?;
+        if batch.is_empty() {
             return Ok(());
         }
-        let mut write = self.encode_exclusive(&self.content_of(batch)?)?;
-        if !write.start() {
+        let content = self.content_of(batch)?;
+
+        // These are steps 1 to 3 of `append_frame`.
+        let header = self.next_header(&content)?;
+        let previous_segment = self.rotate_if_needed(header.frame_bytes())?;
+        let plan = self.plan(header, content.hard_state, Concurrency::Exclusive);
+        let mut write = self.encode_now(&plan, &content, previous_segment);
+
+        let is_started = write.start();
+        if !is_started {
             write.wait();
         }
-        self.begun = Some((write, batch.entries.to_vec()));
+        self.begun = Some(Begun { write, entries: batch.entries.to_vec() });
         Ok(())
     }
 
@@ -48,23 +93,40 @@ impl Wal {
     /// measured up to the first call that finds it complete, so the caller should poll regularly while it does other
     /// work.
     pub fn is_writing(&mut self) -> bool {
-        self.begun.as_mut().is_some_and(|(write, _)| !write.has_ended())
+        self.begun.as_mut().is_some_and(|begun| !begun.write.has_ended())
     }
 
     /// Waits for the append in flight, if any, and returns the result as [`Wal::append`] would.
     pub fn finish(&mut self) -> Result<(), Error> {
-        self.check_usable()
+        self.ensure_usable()
+    }
+
+    pub(super) fn finish_begun(&mut self, begun: Begun) -> Result<(), Error> {
+        let written = begun.write.finish();
+        if !written.result.as_ref().is_err_and(is_out_of_space) {
+            self.complete_finished(written)?;
+            return Ok(());
+        }
+
+        // Completing the failed write forgets its frame, so the contents for another attempt are collected first.
+        let frame = &self.in_flight[0];
+        let content = Content::batch(frame.header.before, &begun.entries, frame.hard_state);
+        match self.complete_finished(written) {
+            Ok(_) => Ok(()),
+            Err(Error::NoSegment { .. }) => self.append_frame(&content),
+            Err(error) => Err(error),
+        }
     }
 
     /// Writes a frame that confirms that all earlier frames are durable, unless the last frame is already a seal. After
     /// that, recovery cannot mistake lost sectors of the last batch for a torn write. Call it when the log is idle, and
     /// before closing. It also records a pending release.
     pub fn seal(&mut self) -> Result<(), Error> {
-        self.check_idle()?;
+        self.ensure_idle()?;
         if self.sealed && self.released.is_empty() {
             return Ok(());
         }
-        self.write(&Content::seal(self.last))
+        self.append_frame(&Content::seal(self.last))
     }
 
     /// Seals and closes. After [`Wal::grow_segments`], it first waits until unneeded files are removed.
@@ -74,42 +136,5 @@ impl Wal {
             self.maintainer.finish();
         }
         Ok(())
-    }
-
-    /// Finishes the append that [`Wal::begin`] started, and fails if the log is poisoned.
-    pub(super) fn check_usable(&mut self) -> Result<(), Error> {
-        let Some((write, entries)) = self.begun.take() else {
-            return self.failed.as_ref().map_or(Ok(()), |failed| Err(failed.repeat()));
-        };
-        let write = write.finish();
-        if !write.result.as_ref().is_err_and(is_out_of_space) {
-            return self.complete_finished(write).map(drop);
-        }
-        let header = self.in_flight[0].header;
-        let hard_state = self.in_flight[0].hard_state;
-        match self.complete_finished(write) {
-            Err(Error::NoSegment { .. }) => {
-                self.write(&Content { before: header.before, entries: &entries, hard_state, seal: false })
-            }
-            completed => completed.map(drop),
-        }
-    }
-
-    /// Like `check_usable`, for operations that need the log to themselves.
-    pub(super) fn check_idle(&mut self) -> Result<(), Error> {
-        self.check_usable()?;
-        assert!(self.in_flight.is_empty(), "the caller has completed its prepared writes");
-        Ok(())
-    }
-
-    pub(super) fn write(&mut self, content: &Content<'_>) -> Result<(), Error> {
-        let mut segments = 1;
-        loop {
-            let write = self.encode_exclusive(content)?;
-            match self.complete(write) {
-                Err(Error::NoSegment { .. }) if segments < MAX_SEGMENT_ATTEMPTS => segments += 1,
-                completed => return completed.map(drop),
-            }
-        }
     }
 }

@@ -11,7 +11,7 @@
 
 use super::Wal;
 use super::prepare::Content;
-use crate::batch::{Entry, HardState, Start};
+use crate::batch::{Entry, Start};
 use crate::error::Error;
 use crate::segment::name::Name;
 
@@ -34,8 +34,9 @@ impl Wal {
     /// Starts to erase all that has been written so far, or starts again.
     #[doc(hidden)]
     pub fn begin_erasure(&mut self) {
+        // The next segment may already be preallocated from a recycled file.
         self.first_clean = Some(self.tail.id + 2);
-        self.maintainer.shared.set_erasing(true);
+        self.maintainer.state.set_erasing(true);
         self.set_spare_limit(0);
     }
 
@@ -43,20 +44,22 @@ impl Wal {
     /// its preallocation has failed.
     #[doc(hidden)]
     pub fn continue_erasure(&mut self, stored: u64) -> Result<Erasure, Error> {
-        self.check_idle()?;
+        self.ensure_idle()?;
         let Some(first_clean) = self.first_clean else { return Ok(Erasure::Done) };
         self.maintainer.resume();
         let erasure = match self.leave_old_segments(first_clean, stored) {
+            Ok(()) => self.erasure_progress(first_clean),
             // Without an older segment to reuse, only another program can make room.
             Err(error @ Error::NoSegment { .. }) if self.segments.len() == 1 => {
                 Erasure::Failed(error.to_string())
             }
             Err(Error::NoSegment { .. }) => Erasure::Pending,
             Err(error) => return Err(error),
-            Ok(()) if self.segments[0].id < first_clean || !self.maintainer.is_idle() => Erasure::Pending,
-            Ok(()) => self.check_removed(first_clean),
         };
-        Ok(if erasure == Erasure::Pending { erasure } else { self.end_erasure(erasure) })
+        if erasure == Erasure::Pending {
+            return Ok(erasure);
+        }
+        Ok(self.end_erasure(erasure))
     }
 
     /// Whether the erasure waits for a segment with entries from `stored` on, which may have been replaced. If the
@@ -64,8 +67,10 @@ impl Wal {
     #[doc(hidden)]
     pub fn is_erasure_blocked(&self, stored: u64) -> bool {
         let Some(first_clean) = self.first_clean else { return false };
-        let mut older = self.segments.iter().filter(|segment| segment.id < first_clean.min(self.tail.id));
-        older.any(|segment| segment.highest >= stored) && !self.is_next_segment_pending()
+        let first_kept = first_clean.min(self.tail.id);
+        let has_unstored_entries =
+            self.segments.iter().any(|segment| segment.id < first_kept && segment.highest >= stored);
+        has_unstored_entries && !self.is_next_segment_pending()
     }
 
     /// Erases everything but `later`, which are all entries after the index `stored`, and waits for that. Never returns
@@ -76,14 +81,13 @@ impl Wal {
         for _ in 0..MAX_STEPS {
             // The later entries move along with each rotation, so that a full disk can reuse their old segment.
             let must_rotate = self.first_clean.is_some_and(|first_clean| self.tail.id < first_clean);
-            if (must_rotate && !later.is_empty()) || self.is_erasure_blocked(stored + 1) {
+            let must_move = (must_rotate && !later.is_empty()) || self.is_erasure_blocked(stored + 1);
+            if must_move {
                 match self.move_to_next_segment(stored, later) {
-                    Err(error) if !error.is_fatal() => {
-                        return Ok(self.end_erasure(Erasure::Failed(error.to_string())));
-                    }
-                    result => result?,
+                    Ok(()) => continue,
+                    Err(error) if error.is_fatal() => return Err(error),
+                    Err(error) => return Ok(self.end_erasure(Erasure::Failed(error.to_string()))),
                 }
-                continue;
             }
             match self.continue_erasure(stored + 1)? {
                 Erasure::Pending => self.maintainer.await_idle(),
@@ -95,7 +99,7 @@ impl Wal {
 
     fn end_erasure(&mut self, outcome: Erasure) -> Erasure {
         self.first_clean = None;
-        self.maintainer.shared.set_erasing(false);
+        self.maintainer.state.set_erasing(false);
         self.trim_spares();
         outcome
     }
@@ -103,14 +107,18 @@ impl Wal {
     fn move_to_next_segment(&mut self, stored: u64, later: &[Entry]) -> Result<(), Error> {
         self.release_now(stored + 1)?;
         let start = Start { index: stored, term: self.terms.at(stored) };
-        let hard_state = self.hard_state.unwrap_or_default();
-        self.reset(start, later, HardState { commit: hard_state.commit.max(stored), ..hard_state })
+        let mut hard_state = self.hard_state.unwrap_or_default();
+        hard_state.commit = hard_state.commit.max(stored);
+        self.reset(start, later, hard_state)
     }
 
-    /// On a full disk, a released segment becomes the next one.
+    /// Also records the release, because on a full disk a released segment becomes the next one.
     fn release_now(&mut self, before: u64) -> Result<(), Error> {
         self.release_before(before)?;
-        if self.released.is_empty() { Ok(()) } else { self.seal() }
+        if self.released.is_empty() {
+            return Ok(());
+        }
+        self.seal()
     }
 
     fn leave_old_segments(&mut self, first_clean: u64, stored: u64) -> Result<(), Error> {
@@ -119,7 +127,7 @@ impl Wal {
             if self.tail.id >= first_clean || self.is_next_segment_pending() {
                 return Ok(());
             }
-            self.in_next_segment(|wal| wal.write(&Content::seal(wal.last)))?;
+            self.append_frame_in_next_segment(&Content::seal(self.last))?;
         }
     }
 
@@ -128,17 +136,24 @@ impl Wal {
         !self.maintainer.is_ready() && !self.maintainer.is_idle()
     }
 
-    /// Maintenance only counts its failures, so the directory must show that the files are gone.
-    fn check_removed(&self, first_clean: u64) -> Erasure {
+    fn erasure_progress(&self, first_clean: u64) -> Erasure {
+        if self.segments[0].id < first_clean || !self.maintainer.is_idle() {
+            return Erasure::Pending;
+        }
+
+        // Maintenance only counts its failures, so the directory must show that the files are gone.
         let dir = self.tail.path.parent().expect("a segment is in a directory");
+        let names = match self.io.list(dir) {
+            Ok(names) => names,
+            Err(error) => return Erasure::Failed(format!("cannot list {}: {error}", dir.display())),
+        };
         let is_old = |name: &String| match Name::parse(name) {
             Name::Segment(id) | Name::Spare(id) | Name::New(id) => id < first_clean,
             Name::Other => false,
         };
-        match self.io.list(dir).map(|names| names.into_iter().find(is_old)) {
-            Ok(None) => Erasure::Done,
-            Ok(Some(name)) => Erasure::Failed(format!("cannot remove {}", dir.join(name).display())),
-            Err(error) => Erasure::Failed(format!("cannot list {}: {error}", dir.display())),
+        match names.into_iter().find(is_old) {
+            None => Erasure::Done,
+            Some(name) => Erasure::Failed(format!("cannot remove {}", dir.join(name).display())),
         }
     }
 }

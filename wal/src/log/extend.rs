@@ -3,12 +3,12 @@
 //! The file is extended and synced before its header records the new length. A crash in between leaves a preallocated
 //! file of an unexpected length, which the next open replaces.
 
-use super::{Wal, fatal, no_segment};
+use super::Wal;
 use crate::error::Error;
-use crate::maintenance::{Failure, Preallocated};
-use crate::poison::Poison;
+use crate::maintenance::Preallocated;
 use crate::segment::MAX_EXTENDED_BYTES;
-use crate::segment::sector::{BLOCK, LANE, offset_of};
+use crate::segment::header::FIRST_FRAME_POSITION;
+use crate::segment::sector::{BLOCK, offset_of};
 use crate::tail::Tail;
 
 impl Wal {
@@ -21,7 +21,7 @@ impl Wal {
     /// Makes sure that one segment has space for `bytes` more bytes, counted as in [`Wal::headroom`]. Waits for the
     /// next segment and extends it if necessary. Fails with [`Error::NoSegment`] if the disk is too full.
     pub fn reserve(&mut self, bytes: u64) -> Result<(), Error> {
-        self.check_idle()?;
+        self.ensure_idle()?;
         if self.tail_headroom() >= bytes {
             return Ok(());
         }
@@ -32,7 +32,10 @@ impl Wal {
 
     pub(super) fn check_frame_size(&self, bytes: u64) -> Result<(), Error> {
         let limit = Tail::max_frame_bytes(self.max_segment_bytes);
-        if bytes > limit { Err(Error::TooLarge { bytes, limit }) } else { Ok(()) }
+        if bytes > limit {
+            return Err(Error::TooLarge { bytes, limit });
+        }
+        Ok(())
     }
 
     /// Does nothing if the next segment is long enough for the frame.
@@ -40,12 +43,13 @@ impl Wal {
         if frame_bytes <= Tail::max_frame_bytes(self.options.segment_bytes) {
             return Ok(());
         }
-        let next = self.take_segment(self.tail.id + 1)?;
+        let next = self.take_next_segment()?;
         if frame_bytes <= Tail::max_frame_bytes(next.file_bytes) {
             self.maintainer.put(next);
             return Ok(());
         }
-        self.resize_next_segment(next, offset_of(LANE as u64 + frame_bytes).next_multiple_of(BLOCK as u64))
+        let file_bytes = offset_of(FIRST_FRAME_POSITION + frame_bytes).next_multiple_of(BLOCK as u64);
+        self.resize_next_segment(next, file_bytes)
     }
 
     /// Changes the length of the next segment, and gives it back to maintenance.
@@ -54,26 +58,18 @@ impl Wal {
         mut next: Preallocated,
         file_bytes: u64,
     ) -> Result<(), Error> {
-        let file = next.file.as_mut().expect("a taken segment is open");
-        let allocated = file.allocate(file_bytes).map_err(|source| ("allocate", source));
-        let extended = allocated.and_then(|()| file.sync().map_err(|source| ("sync", source)));
-        let Err((operation, source)) = extended else {
-            self.maintainer.put(Preallocated { file_bytes, ..next });
+        let Err(failure) = next.resize("allocate", file_bytes) else {
+            self.maintainer.put(next);
             return Ok(());
         };
-        let failure = Failure { operation, path: next.path.clone(), source };
-        if !failure.is_transient() {
-            let error = fatal(failure);
-            self.failed = Some(Poison::of(&error));
-            return Err(error);
+        if failure.is_transient() {
+            if next.has_expected_length() {
+                self.maintainer.put(next);
+            } else {
+                // The file has a length whose space is not reserved, so a new file replaces it.
+                self.maintainer.recreate(next.id);
+            }
         }
-        if file.length().is_ok_and(|length| length == next.file_bytes) {
-            self.maintainer.put(next);
-        } else {
-            // The file has a length whose space is not reserved, so a new file replaces it.
-            self.maintainer.release([next.id]);
-            self.maintainer.request(next.id);
-        }
-        Err(no_segment(failure))
+        Err(self.fail_for_next_segment(failure))
     }
 }

@@ -10,6 +10,8 @@ use crate::segment::sector::BLOCK;
 
 /// Each segment is this many times as long as the previous one.
 const GROWTH_FACTOR: u64 = 4;
+/// The reserve is at least one part in this many of the current segment.
+const RESERVE_DIVISOR: u64 = 8;
 
 impl Wal {
     /// From now on, each segment is four times as long as the previous one, up to `max_bytes` and 1 GiB. On a full disk
@@ -17,18 +19,21 @@ impl Wal {
     ///
     /// Implies [`Wal::allow_longer_segments`]. Only [`Wal::reserve`] tells whether a batch fits.
     pub fn grow_segments(&mut self, max_bytes: u64) {
-        let max_bytes = max_bytes.min(MAX_EXTENDED_BYTES) / BLOCK as u64 * BLOCK as u64;
-        let max_bytes = max_bytes.max(self.options.segment_bytes);
+        let whole_blocks = max_bytes.min(MAX_EXTENDED_BYTES) / BLOCK as u64;
+        let max_bytes = (whole_blocks * BLOCK as u64).max(self.options.segment_bytes);
         self.allow_longer_segments();
         self.grown_segment_bytes = Some(max_bytes);
-        self.maintainer.shared.set_max_bytes(max_bytes);
+        self.maintainer.state.set_max_bytes(max_bytes);
     }
 
     /// The space that a batch which adds data should leave for those that free space on a full disk: an eighth of the
     /// current segment, and at least half of the configured length.
     pub fn reserve_bytes(&self) -> u64 {
-        let current = self.tail.file_bytes().min(self.grown_segment_bytes.unwrap_or(0));
-        (current / 8).max(self.options.segment_bytes / 2)
+        let min_reserve = self.options.segment_bytes / 2;
+        let Some(max_bytes) = self.grown_segment_bytes else { return min_reserve };
+        // A segment that was extended for one batch counts only up to the limit of growth.
+        let current_bytes = self.tail.file_bytes().min(max_bytes);
+        (current_bytes / RESERVE_DIVISOR).max(min_reserve)
     }
 
     /// Returns the log to two segments of the configured length, and [`Options::spares`](crate::Options::spares). For a
@@ -37,15 +42,18 @@ impl Wal {
     ///
     /// After [`Error::NoSegment`] the log continues, but is not yet small.
     pub fn shrink(&mut self) -> Result<(), Error> {
-        self.check_idle()?;
+        self.ensure_idle()?;
         let small = self.options.segment_bytes;
-        self.maintainer.shared.set_wanted_bytes(small);
-        // On a full disk, a released segment becomes the next one.
+        self.maintainer.state.set_wanted_bytes(small);
+
+        // The release comes first, because on a full disk a released segment becomes the next one.
         if self.segments.len() > 1 {
             self.release_before(self.last.index + 1)?;
         }
         self.seal()?;
         self.truncate_next_segment()?;
+
+        // Only a rotation gets rid of a long tail segment.
         if self.tail.file_bytes() > small || self.segments.len() > 1 {
             self.release_all()?;
             self.truncate_next_segment()?;
@@ -59,7 +67,7 @@ impl Wal {
         if self.maintainer.ready_bytes() == Some(self.options.segment_bytes) {
             return Ok(());
         }
-        let next = self.take_segment(self.tail.id + 1)?;
+        let next = self.take_next_segment()?;
         if next.file_bytes > self.options.segment_bytes {
             return self.resize_next_segment(next, self.options.segment_bytes);
         }
@@ -69,10 +77,12 @@ impl Wal {
 
     /// Chooses the length of the segment after one that has just started.
     pub(super) fn grow_next_segment(&self) {
+        let Some(max_bytes) = self.grown_segment_bytes else { return };
         // A segment that starts with a seal was not started for lack of room.
-        if let Some(max_bytes) = self.grown_segment_bytes.filter(|_| !self.sealed) {
-            let grown = (self.tail.file_bytes() * GROWTH_FACTOR).next_power_of_two();
-            self.maintainer.shared.set_wanted_bytes(grown.min(max_bytes));
+        if self.sealed {
+            return;
         }
+        let grown = (self.tail.file_bytes() * GROWTH_FACTOR).next_power_of_two();
+        self.maintainer.state.set_wanted_bytes(grown.min(max_bytes));
     }
 }

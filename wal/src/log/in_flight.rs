@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use mutants::fault;
 
-use super::{SegmentEnd, Wal};
+use super::Wal;
+use super::rotate::SegmentEnd;
 use crate::batch::{HardState, Position};
 use crate::depth::{DepthPolicy, Overlap, WriteDepth};
 use crate::encoding::{DeferredFrame, Encoded};
 use crate::error::Error;
-use crate::poison::Poison;
 use crate::segment::frame::FrameHeader;
 use crate::segment::sector::{BLOCK_LANES, offset_of};
 use crate::write::{Finished, Write};
@@ -25,13 +25,13 @@ pub(super) struct InFlight {
     pub(super) header: FrameHeader,
     pub(super) hard_state: Option<HardState>,
     /// The first entry of each new term in the frame.
-    pub(super) runs: Vec<Position>,
+    pub(super) new_terms: Vec<Position>,
     pub(super) encoding: Encoding,
     /// If the frame starts a segment: the end of the previous one.
     pub(super) previous_segment: Option<SegmentEnd>,
     pub(super) overlap: Overlap,
     /// Its write was taken back.
-    pub(super) returned: bool,
+    pub(super) has_returned: bool,
 }
 
 /// What the log knows about the stored form of a frame. The deferred frames are always the newest ones.
@@ -43,16 +43,29 @@ pub(super) enum Encoding {
 impl InFlight {
     /// The log's last entry, if the frame has entries.
     pub(super) fn last(&self) -> Option<Position> {
-        let index = self.header.before.index + u64::from(self.header.entries);
-        (self.header.entries > 0).then(|| Position { index, term: self.term_at(index) })
+        if self.header.entry_count == 0 {
+            return None;
+        }
+        let index = self.header.before.index + u64::from(self.header.entry_count);
+        Some(Position { index, term: self.term_at(index) })
     }
 
     pub(super) fn encoded(&self) -> Option<Encoded> {
-        if let Encoding::Done(encoded) = self.encoding { Some(encoded) } else { None }
+        match self.encoding {
+            Encoding::Deferred { .. } => None,
+            Encoding::Done(encoded) => Some(encoded),
+        }
     }
 
     pub(super) fn deferred(&self) -> Option<&Arc<DeferredFrame>> {
-        if let Encoding::Deferred { frame, .. } = &self.encoding { Some(frame) } else { None }
+        match &self.encoding {
+            Encoding::Deferred { frame, .. } => Some(frame),
+            Encoding::Done(_) => None,
+        }
+    }
+
+    pub(super) fn starts_segment(&self) -> bool {
+        self.previous_segment.is_some()
     }
 
     /// Whether the next write certainly shares no block with this one.
@@ -64,7 +77,10 @@ impl InFlight {
     }
 
     pub(super) fn term_at(&self, index: u64) -> u64 {
-        self.runs.iter().rfind(|run| run.index <= index).unwrap_or(&self.header.before).term
+        match self.new_terms.iter().rfind(|first| first.index <= index) {
+            Some(first) => first.term,
+            None => self.header.before.term,
+        }
     }
 }
 
@@ -108,7 +124,8 @@ impl Wal {
 
     /// The log's first index once the frames in flight are durable: one may replace entries that were since released.
     pub(super) fn lowest_replaceable_index(&self) -> u64 {
-        self.in_flight.iter().map(|frame| frame.header.before.index + 1).fold(self.first_index(), u64::min)
+        let first_indexes = self.in_flight.iter().map(|frame| frame.header.before.index + 1);
+        first_indexes.fold(self.first_index(), u64::min)
     }
 
     /// Takes the results of the frames that writes have encoded meanwhile.
@@ -122,101 +139,140 @@ impl Wal {
         }
     }
 
+    /// [`Wal::complete`] for a write that has ended.
     pub(super) fn complete_finished(&mut self, write: Finished) -> Result<usize, Error> {
         self.collect_encoded();
-        let offset = write.encoded.offset;
-        let frame = self.in_flight.iter_mut().find(|frame| frame.encoded() == Some(write.encoded));
-        let frame = frame.expect("this log prepared the write");
-        frame.returned = true;
+        let result = self.take_back(write);
+        if result.is_ok() && self.out_of_space.is_none() {
+            return Ok(self.advance());
+        }
+
+        // This write or an earlier one has failed. The log can go back only once no write uses its segment any more.
+        let mut forgotten = Ok(());
+        if self.in_flight.iter().all(|frame| frame.has_returned) {
+            forgotten = self.forget_in_flight();
+        }
+        result?;
+        forgotten?;
+        Ok(0)
+    }
+
+    /// Takes back the file and the buffer of a write, and notes its result. Fails if the log is poisoned, by this write
+    /// or earlier.
+    fn take_back(&mut self, write: Finished) -> Result<(), Error> {
+        let encoded = write.encoded;
         let latency = write.latency;
+        let frame = self.in_flight.iter_mut().find(|frame| frame.encoded() == Some(encoded));
+        let frame = frame.expect("this log prepared the write");
+        frame.has_returned = true;
         let overlap = frame.overlap;
         let plain_bytes = frame.header.frame_bytes();
-        let compression_time = write.encoded.compression_time;
-        let mut result = self.failed.as_ref().map_or(Ok(()), |failed| Err(failed.repeat()));
-        match self.tail.take_back(write) {
-            _ if result.is_err() => {}
+
+        let written = self.tail.take_back(write);
+        self.check_not_poisoned()?;
+        match written {
             Ok(()) => {
                 self.counters.latency.record(latency);
                 self.depth.record(latency, overlap);
                 if self.depth.is_adaptive() {
-                    self.compression.record(plain_bytes, compression_time, latency);
+                    self.compression.record(plain_bytes, encoded.compression_time, latency);
                 }
             }
             Err(source) if is_out_of_space(&source) => self.out_of_space = Some(source),
             Err(source) => {
-                let error = Error::Io { operation: "write", path: self.tail.path.clone(), offset, source };
-                self.failed = Some(Poison::of(&error));
-                result = Err(error);
+                let path = self.tail.path.clone();
+                let error = Error::Io { operation: "write", path, offset: encoded.offset, source };
+                return Err(self.poison_with(error));
             }
         }
-        if result.is_ok() && self.out_of_space.is_none() {
-            return Ok(self.advance());
-        }
-        if self.in_flight.iter().all(|frame| frame.returned) {
-            result = result.and(self.forget_in_flight());
-        }
-        result.map(|()| 0)
+        Ok(())
     }
 
     /// After a failure, returns to the end of the durable frames. Fails if a write lacked space.
     fn forget_in_flight(&mut self) -> Result<(), Error> {
-        let first = self.in_flight.drain(..).next().expect("a write has failed");
-        self.tail.usage.end = first.encoded().expect("all writes have returned").previous_end;
-        fault!(WalFault::ContinuesAfterFailure, self.failed = None);
-        let Some(source) = self.out_of_space.take().filter(|_| self.failed.is_none()) else { return Ok(()) };
+        let oldest = self.in_flight.pop_front().expect("a write has failed");
+        self.in_flight.clear();
+        self.tail.usage.end = oldest.encoded().expect("all writes have returned").previous_end;
+        fault!(WalFault::ContinuesAfterFailure, self.poison = None);
+
+        let Some(source) = self.out_of_space.take() else { return Ok(()) };
+        if self.poison.is_some() {
+            // A poisoned log changes no more files.
+            return Ok(());
+        }
         let path = self.tail.path.clone();
-        self.abandon_tail(first.previous_segment);
+        self.abandon_tail(oldest.previous_segment);
         Err(Error::NoSegment { operation: "write", path, source })
     }
 
     /// Adds the oldest frames to the durable log, as far as they are written. Returns their number.
     fn advance(&mut self) -> usize {
-        fault!(WalFault::CompletesOutOfOrder, return self.advance_by(1));
-        self.advance_by(self.in_flight.iter().take_while(|frame| frame.returned).count())
-    }
-
-    fn advance_by(&mut self, frames: usize) -> usize {
-        for _ in 0..frames {
+        // A written frame after an unwritten one must wait: after a crash, recovery would discard both.
+        let written_frames = self.in_flight.iter().take_while(|frame| frame.has_returned).count();
+        fault!(WalFault::CompletesOutOfOrder, let written_frames = 1);
+        for _ in 0..written_frames {
             let frame = self.in_flight.pop_front().expect("the frames were counted");
             self.record_durable(frame);
         }
-        frames
+        written_frames
     }
 
     fn record_durable(&mut self, frame: InFlight) {
-        let last = frame.last();
+        let header = frame.header;
         let encoded = frame.encoded().expect("a durable frame was encoded");
-        let InFlight { header, hard_state, runs, previous_segment, .. } = frame;
+        let starts_segment = frame.starts_segment();
+        assert_eq!(header.sequence, self.sequence + 1, "frames become durable in order");
+        assert_eq!(header.segment, self.tail.id, "all writes in flight are in the tail segment");
+
         self.sequence = header.sequence;
         self.checksum = encoded.checksum;
-        self.sealed = header.seal;
-        self.hard_state = hard_state.or(self.hard_state);
-        if let Some(last) = last {
+        self.sealed = header.is_seal;
+        if frame.hard_state.is_some() {
+            self.hard_state = frame.hard_state;
+        }
+        if let Some(last) = frame.last() {
             self.last = last;
             self.terms.truncate(header.before.index);
-            self.terms.append(runs);
+            self.terms.append(frame.new_terms);
             self.segments.back_mut().expect("the tail segment is listed").extend(header.before, last.index);
         }
-        self.counters.syncs += 1;
-        self.counters.bytes += encoded.bytes as u64;
-        self.counters.batches += u64::from(!header.seal);
-        self.counters.entries += u64::from(header.entries);
-        self.options.watch.set_durable(self.sequence);
-        self.maintainer.shared.set_used_bytes(offset_of(encoded.usage.end));
-        if let Some(bytes) = self.tail.expected_unused_bytes(self.maintainer.shared.wanted_bytes()) {
-            self.maintainer.shared.set_unused_bytes(bytes);
-        }
-        // A release during the write is recorded only by a later frame.
-        let recorded = self.released.partition_point(|&id| id < header.oldest);
-        fault!(WalFault::ReleasesWithEarlierFrame, let recorded = self.released.len());
-        if recorded > 0 {
-            self.options.watch.set_oldest(header.oldest);
-            self.maintainer.release(self.released.drain(..recorded));
-        }
-        if previous_segment.is_some() {
+
+        self.report_progress(&header, &encoded);
+        self.retire_released(header.oldest);
+        if starts_segment {
             self.counters.rotations += 1;
             self.grow_next_segment();
+            // Recovery takes the next file as proof that this frame was durable, so it is not requested earlier.
             self.maintainer.request(self.tail.id + 1);
+        }
+    }
+
+    /// Tells the counters, the monitor and maintenance about a durable frame.
+    fn report_progress(&mut self, header: &FrameHeader, encoded: &Encoded) {
+        self.counters.syncs += 1;
+        self.counters.bytes += encoded.bytes as u64;
+        self.counters.entries += u64::from(header.entry_count);
+        if !header.is_seal {
+            self.counters.batches += 1;
+        }
+        self.options.watch.set_durable(self.sequence);
+
+        let allocator = &self.maintainer.state;
+        allocator.set_used_bytes(offset_of(encoded.usage.end));
+        if let Some(bytes) = self.tail.expected_unused_bytes(allocator.wanted_bytes()) {
+            allocator.set_unused_bytes(bytes);
+        }
+    }
+
+    /// Passes the released segments to maintenance, as far as a durable frame says that they are before `oldest`.
+    fn retire_released(&mut self, oldest: u64) {
+        // A release during the write is recorded only by a later frame.
+        let recorded = self.released.partition_point(|&id| id < oldest);
+        fault!(WalFault::ReleasesWithEarlierFrame, let recorded = self.released.len());
+        if recorded > 0 {
+            // The scrub must know of the release before the files change, or it would report corruption.
+            self.options.watch.set_oldest(oldest);
+            self.maintainer.release(self.released.drain(..recorded));
         }
     }
 }

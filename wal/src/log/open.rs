@@ -7,24 +7,28 @@ use std::sync::Arc;
 
 use mutants::fault;
 
-use super::{Counters, Wal, fatal};
+use super::{Counters, Wal};
 use crate::batch::{Metadata, Start};
 use crate::compression_policy::CompressionPolicy;
 use crate::depth::{DepthPolicy, WriteDepth};
 use crate::encoding::FrameEncoder;
 use crate::error::Error;
 use crate::io::{Access, Io, Overwriting};
-use crate::maintenance::{Maintainer, SegmentAllocator, Worker as _};
+use crate::maintenance::{Failure, Maintainer, Preallocated, SegmentAllocator, Worker as _};
 use crate::options::{Options, SMALL_SEGMENT_BYTES};
 use crate::recovered::Recovered;
-use crate::recovery::read_ahead::{BatchConsumer, RecoveredBatch};
-use crate::recovery::{Keep, RecoveredState, Recovery, SegmentInfo, is_open, restore_block};
+use crate::recovery::next_file::NextFile;
+use crate::recovery::scan::Scanned;
+use crate::recovery::streaming::{BatchConsumer, RecoveredBatch};
+use crate::recovery::{Keep, RecoveredState, Recovery, SegmentInfo};
 use crate::segment::header::{MAX_METADATA, SegmentHeader};
 use crate::segment::name::Name;
-use crate::segment::sector::{BLOCK, offset_of};
+use crate::segment::sector::{BLOCK, block_offset};
 use crate::tail::Tail;
 use crate::terms::Terms;
-use crate::write::{Frame, Timer};
+use crate::write::{OutgoingFrame, Timer};
+
+const FIRST_SEGMENT: u64 = 1;
 
 /// Compression also saves wear, so the log keeps it while it takes less than this share of a write's time.
 const MIN_COMPRESSION_SHARE: f64 = 0.1;
@@ -40,7 +44,8 @@ pub fn exists(dir: &Path, io: &dyn Io) -> io::Result<bool> {
 
 /// Reads the metadata given at creation, from the segment headers only.
 pub fn metadata(dir: &Path, io: Arc<dyn Io>) -> Result<Metadata, Error> {
-    Ok(Wal::read_headers(dir, &io)?.0)
+    let (metadata, _) = Wal::read_headers(dir, &io)?;
+    Ok(metadata)
 }
 
 impl Wal {
@@ -57,35 +62,42 @@ impl Wal {
         if metadata.0.len() > MAX_METADATA {
             return Err(Error::MetadataTooLong { bytes: metadata.0.len() });
         }
-        if exists(dir, &*io).map_err(|source| failed_io("list", dir, source))? {
+        if exists(dir, &*io).map_err(|source| Error::io("list", dir, source))? {
             return Err(Error::Exists { dir: dir.to_path_buf() });
         }
+
+        // 1. Create the file under a temporary name.
         let mut allocator = SegmentAllocator::new(dir, &io, &options, Vec::new(), Vec::new());
-        let (temporary, file) = allocator.build_first().map_err(fatal)?;
-        let mut tail = Tail::new(1, temporary, file, options.segment_bytes);
+        let (temporary, file) = allocator.build_first(FIRST_SEGMENT).map_err(Failure::into_io_error)?;
+        let mut tail = Tail::new(FIRST_SEGMENT, temporary, file, options.segment_bytes);
+
+        // 2. Make its header durable.
         let header = SegmentHeader {
-            id: 1,
+            id: FIRST_SEGMENT,
             file_bytes: options.segment_bytes,
             start,
             sequence: 1,
-            oldest: 1,
+            oldest: FIRST_SEGMENT,
             previous_end: 0,
             previous_checksum: 0,
             hard_state: None,
             metadata: metadata.clone(),
-            bare: true,
+            is_written_alone: true,
             recycled: false,
         };
-        let frame = Frame::Encoded(tail.begin(&header), tail.take_buffer(0));
-        let write = tail.lend(frame, Timer::start(&options, 0)).finish();
-        tail.take_back(write).map_err(|source| failed_io("write", &tail.path, source))?;
-        tail.path = allocator.publish(&tail.path, 1).map_err(fatal)?;
-        let maintainer = Maintainer::start(allocator, options.upkeep)
-            .map_err(|e| failed_io("spawn a thread for", dir, e))?;
+        let encoded = tail.encode_header(&header);
+        let buffer = tail.take_buffer(0);
+        let write = tail.new_write(OutgoingFrame::Encoded(encoded, buffer), Timer::start(&options, 0));
+        tail.take_back(write.finish()).map_err(|source| Error::io("write", &tail.path, source))?;
+
+        // 3. Give it its name. The log exists from here on, and never without a header.
+        tail.path = allocator.publish(&tail.path, FIRST_SEGMENT).map_err(Failure::into_io_error)?;
+
+        let maintainer = start_maintenance(allocator, dir, &options)?;
         let mut wal = Self::empty(io, metadata, start, options, tail, maintainer);
-        wal.options.watch.set_oldest(1);
+        wal.options.watch.set_oldest(FIRST_SEGMENT);
         wal.options.watch.set_durable(0);
-        wal.maintainer.request(2);
+        wal.maintainer.request(FIRST_SEGMENT + 1);
         Ok(wal)
     }
 
@@ -104,7 +116,7 @@ impl Wal {
             max_segment_bytes: options.segment_bytes,
             encoder: FrameEncoder::new(&options),
             compression: CompressionPolicy::new(MIN_COMPRESSION_SHARE),
-            spares: options.spares,
+            spare_limit: options.spares,
             options,
             tail,
             tail_closed: false,
@@ -115,7 +127,7 @@ impl Wal {
             last: start,
             terms: Terms::new(start),
             hard_state: None,
-            segments: VecDeque::from([SegmentInfo::new(1, start)]),
+            segments: VecDeque::from([SegmentInfo::new(FIRST_SEGMENT, start)]),
             released: Vec::new(),
             first_clean: None,
             maintainer,
@@ -125,7 +137,7 @@ impl Wal {
             begun: None,
             out_of_space: None,
             depth: DepthPolicy::new(WriteDepth::Fixed(1)),
-            failed: None,
+            poison: None,
             counters: Counters::default(),
         }
     }
@@ -136,7 +148,7 @@ impl Wal {
         check_options(&options);
         await_earlier_writes(dir, &*io)?;
         let state = Recovery { dir, io: &io, access: Access::Write }.run(Keep::Entries)?;
-        Self::with(state, dir, io, options)
+        Self::from_recovered(state, dir, io, options)
     }
 
     /// Like [`Wal::open`], with the same result, but also passes batches to `on_batch` while the rest is being read, in
@@ -157,88 +169,67 @@ impl Wal {
         await_earlier_writes(dir, &*io)?;
         let recovery = Recovery { dir, io: &io, access: Access::Write };
         let state = recovery.run_streaming(BatchConsumer { after, on_batch })?;
-        Self::with(state, dir, io, options)
+        Self::from_recovered(state, dir, io, options)
     }
 
-    pub(super) fn with(
+    /// Makes a recovered log ready for appends.
+    pub(super) fn from_recovered(
         state: RecoveredState,
         dir: &Path,
         io: Arc<dyn Io>,
         options: Options,
     ) -> Result<(Self, Recovered), Error> {
+        let adoption = Adoption::choose(&state, &options);
         let newest = state.newest;
-        let mut file = io
-            .open(&newest.path, Access::Write, options.method)
-            .map_err(|source| failed_io("open", &newest.path, source))?;
-        let tail_closed = !is_open(&newest);
-        fault!(WalFault::ContinuesTornSegment, let tail_closed = false);
-        let from = if tail_closed { newest.header.file_bytes } else { offset_of(newest.end) };
-        let overwriting = file.keep_space(from / BLOCK as u64 * BLOCK as u64);
-        let overwriting = overwriting.map_err(|source| failed_io("take space for", &newest.path, source))?;
-        let mut tail = Tail::new(newest.header.id, newest.path.clone(), file, newest.header.file_bytes);
-        let saved_bytes = newest.frames.iter().map(|frame| frame.saved_bytes).sum();
-        tail.resume(newest.end, saved_bytes, |buffer| restore_block(&newest, buffer));
 
-        // Keeps all existing spares until `trim_spares`: the log may need them again.
-        let spares = state.spares.len().max(options.spares);
-        // Their removal could take the temporary name from a later `republish`.
-        let has_unfinished = !state.unfinished.is_empty();
+        // 1. Reopen the newest segment. After a torn write the rest of it is never used, so that no new frame can link
+        //    to a discarded one.
+        let tail_closed = newest.is_torn();
+        fault!(WalFault::ContinuesTornSegment, let tail_closed = false);
+        let writable_from =
+            if tail_closed { newest.header.file_bytes } else { block_offset(newest.end.position) };
+        let (tail, overwriting) = reopen_tail(&newest, writable_from, &*io, &options)?;
+
+        // 2. Adopt the file that the earlier process has preallocated, if it is usable. All existing spares stay until
+        //    `trim_spares`, because the log may need them again.
+        let mut spare_limit = state.spares.len().max(options.spares);
         let mut allocator = SegmentAllocator::new(dir, &io, &options, state.spares, state.unfinished);
-        let next = newest.header.id + 1;
-        let blank = state.blank.as_ref();
+        let adopted =
+            adoption.adopt(&mut allocator, state.next_file.as_ref()).map_err(Failure::into_io_error)?;
         let mut adopted_in = None;
-        let adopted = match blank {
-            // A small log is often closed again before it needs its next segment.
-            Some(blank)
-                if blank.usable
-                    && !has_unfinished
-                    && [newest.header.file_bytes, options.segment_bytes] == [SMALL_SEGMENT_BYTES; 2] =>
-            {
-                allocator.sync_dir().map_err(fatal)?;
-                let opened = allocator.open_preallocated(blank.id, blank.recycled).map_err(fatal)?;
-                adopted_in = opened.is_some().then(|| dir.to_owned());
-                opened
+        let mut unusable = None;
+        if adopted.is_none() {
+            unusable = state.next_file.map(|file| file.id);
+            // On a full disk such a file may be the only space for the next segment, so it must not be removed first.
+            if unusable.is_some() || !state.released.is_empty() {
+                spare_limit = spare_limit.max(1);
             }
-            Some(blank) if blank.usable && newest.header.file_bytes == options.segment_bytes => {
-                allocator.adopt(blank.id, blank.recycled).map_err(fatal)?
-            }
-            // Segments that grow differ in length. On a full disk, a new file might not get the space of this one.
-            Some(blank)
-                if options.segment_bytes == SMALL_SEGMENT_BYTES
-                    && blank.unwritten_bytes >= Some(SMALL_SEGMENT_BYTES) =>
-            {
-                allocator.adopt_truncated(blank.id, blank.recycled).map_err(fatal)?
-            }
-            _ => {
-                allocator.sync_dir().map_err(fatal)?;
-                None
-            }
-        };
-        let unusable = blank.map(|blank| blank.id).filter(|_| adopted.is_none());
-        // On a full disk one of these files may be the only space for the next segment, so it must not be removed first.
-        let has_unused_file = unusable.is_some() || !state.released.is_empty();
-        let spares = spares.max(usize::from(adopted.is_none() && has_unused_file));
-        allocator.set_spare_limit(spares);
-        let mut maintainer = Maintainer::start(allocator, options.upkeep)
-            .map_err(|e| failed_io("spawn a thread for", dir, e))?;
+        } else if adoption == Adoption::RepublishLater {
+            adopted_in = Some(dir.to_owned());
+        }
+        allocator.set_spare_limit(spare_limit);
+
+        // 3. Start maintenance. An unusable file is retired before the next one is requested: a rename over it would
+        //    unlink it all at once.
+        let mut maintainer = start_maintenance(allocator, dir, &options)?;
         options.watch.set_oldest(newest.oldest);
-        options.watch.set_durable(newest.sequence);
-        // An unusable preallocated file is retired first: a rename over it would unlink it all at once.
+        options.watch.set_durable(newest.end.sequence);
         maintainer.release(state.released.into_iter().chain(unusable));
         match adopted {
             Some(preallocated) => maintainer.put(preallocated),
-            None => maintainer.request(next),
+            None => maintainer.request(newest.header.id + 1),
         }
+
         let wal = Self {
             tail_closed,
             tail_has_space: overwriting != Overwriting::Elsewhere,
-            sealed: newest.frames.last().is_none_or(|frame| frame.header.seal),
-            sequence: newest.sequence,
-            checksum: newest.checksum,
+            sealed: newest.frames.last().is_none_or(|frame| frame.header.is_seal),
+            sequence: newest.end.sequence,
+            checksum: newest.end.checksum,
             terms: state.terms,
             hard_state: state.hard_state,
             segments: state.segments.into(),
-            spares,
+            spare_limit,
             adopted_in,
             ..Self::empty(io, state.metadata.clone(), state.last, options, tail, maintainer)
         };
@@ -253,9 +244,90 @@ impl Wal {
     }
 }
 
+/// Opens the newest segment for appends. Also returns how it is overwritten from the offset `writable_from` on.
+fn reopen_tail(
+    newest: &Scanned,
+    writable_from: u64,
+    io: &dyn Io,
+    options: &Options,
+) -> Result<(Tail, Overwriting), Error> {
+    let path = &newest.path;
+    let mut file =
+        io.open(path, Access::Write, options.method).map_err(|source| Error::io("open", path, source))?;
+    let first_block = writable_from / BLOCK as u64 * BLOCK as u64;
+    let overwriting =
+        file.keep_space(first_block).map_err(|source| Error::io("take space for", path, source))?;
+
+    let mut tail = Tail::new(newest.header.id, path.clone(), file, newest.header.file_bytes);
+    let saved_bytes = newest.frames.iter().map(|frame| frame.saved_bytes).sum();
+    tail.resume(newest.end.position, saved_bytes, |buffer| newest.restore_last_block(buffer));
+    Ok((tail, overwriting))
+}
+
+/// How the file that an earlier process has preallocated becomes the next segment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Adoption {
+    /// There is no such file, or it is replaced.
+    Never,
+    /// Its name is made durable at once.
+    Republish,
+    /// Its name is made durable when the log needs it.
+    RepublishLater,
+    /// Like `Republish`, and it is truncated to the configured length.
+    Truncate,
+}
+
+impl Adoption {
+    fn choose(state: &RecoveredState, options: &Options) -> Self {
+        let Some(NextFile { unwritten_bytes: Some(file_bytes), .. }) = state.next_file else {
+            return Adoption::Never;
+        };
+        let is_small_log = options.segment_bytes == SMALL_SEGMENT_BYTES;
+        let has_expected_length =
+            file_bytes == options.segment_bytes && file_bytes == state.newest.header.file_bytes;
+        if has_expected_length {
+            // A small log is often closed again before it needs its next segment. But the removal of an unfinished file
+            // could take the temporary name from a later `republish`.
+            let can_wait = is_small_log && state.unfinished.is_empty();
+            return if can_wait { Adoption::RepublishLater } else { Adoption::Republish };
+        }
+        // Segments that grow differ in length. On a full disk, a new file might not get the space of this one.
+        if is_small_log && file_bytes >= SMALL_SEGMENT_BYTES { Adoption::Truncate } else { Adoption::Never }
+    }
+
+    /// Every case syncs the directory: the earlier process may have been killed before its names were durable.
+    fn adopt(
+        self,
+        allocator: &mut SegmentAllocator,
+        file: Option<&NextFile>,
+    ) -> Result<Option<Preallocated>, Failure> {
+        match (self, file) {
+            (Adoption::Republish, Some(file)) => allocator.adopt(file.id, file.recycled),
+            (Adoption::Truncate, Some(file)) => allocator.adopt_truncated(file.id, file.recycled),
+            (Adoption::RepublishLater, Some(file)) => {
+                allocator.sync_dir()?;
+                allocator.open_preallocated(file.id, file.recycled)
+            }
+            (Adoption::Never, _) | (_, None) => {
+                allocator.sync_dir()?;
+                Ok(None)
+            }
+        }
+    }
+}
+
+fn start_maintenance(
+    allocator: SegmentAllocator,
+    dir: &Path,
+    options: &Options,
+) -> Result<Maintainer, Error> {
+    Maintainer::start(allocator, options.upkeep)
+        .map_err(|source| Error::io("spawn a thread for", dir, source))
+}
+
 pub(super) fn await_earlier_writes(dir: &Path, io: &dyn Io) -> Result<(), Error> {
     fault!(OperatorFault::IgnoresLateWrites, return Ok(()));
-    io.await_earlier_writes(dir).map_err(|source| failed_io("wait for earlier writes to", dir, source))
+    io.await_earlier_writes(dir).map_err(|source| Error::io("wait for earlier writes to", dir, source))
 }
 
 /// A segment needs at least two blocks: one for the header and one for a frame.
@@ -264,8 +336,4 @@ pub(super) fn check_options(options: &Options) {
         options.segment_bytes.is_multiple_of(BLOCK as u64) && options.segment_bytes >= 2 * BLOCK as u64,
         "segment_bytes is a multiple of 4096, at least 8192"
     );
-}
-
-fn failed_io(operation: &'static str, path: &Path, source: io::Error) -> Error {
-    Error::Io { operation, path: path.to_path_buf(), offset: 0, source }
 }

@@ -1,19 +1,20 @@
-//! Decides the contents, the segment and the padding of the next frame, and creates its write.
+//! Decides the contents and the padding of the next frame, and creates its write.
 
 use std::sync::Arc;
 
 use mutants::fault;
 
 use super::in_flight::{Encoding, InFlight};
-use super::{SegmentEnd, Wal, check_consecutive};
+use super::rotate::SegmentEnd;
+use super::{Wal, check_consecutive};
 use crate::batch::{Batch, Entry, HardState, Position};
-use crate::depth::Overlap;
+use crate::depth::{MAX_WRITES_IN_FLIGHT, Overlap};
 use crate::encoding::{DeferredFrame, DeferredInput, FramePlan};
 use crate::error::Error;
 use crate::segment::frame::{self, FrameHeader};
 use crate::segment::payload::Payload;
 use crate::terms::runs;
-use crate::write::{Frame, Timer, Write};
+use crate::write::{OutgoingFrame, Timer, Write};
 
 /// Encoding a frame of up to this length takes no longer than deferring it. It is never compressed.
 const MAX_SHORT_FRAME_BYTES: u64 = 1 << 10;
@@ -21,22 +22,32 @@ const MAX_SHORT_FRAME_BYTES: u64 = 1 << 10;
 /// The contents of a frame.
 #[derive(Clone, Copy)]
 pub(super) struct Content<'a> {
-    pub(super) before: Position,
-    pub(super) entries: &'a [Entry],
+    /// The entry that `entries` follow.
+    before: Position,
+    entries: &'a [Entry],
     pub(super) hard_state: Option<HardState>,
-    pub(super) seal: bool,
+    is_seal: bool,
 }
 
 /// Whether another write may begin during a frame's write.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Concurrency {
+pub(super) enum Concurrency {
     Exclusive,
-    Shared,
+    MayOverlap,
 }
 
-impl Content<'_> {
+impl<'a> Content<'a> {
+    pub(super) fn batch(before: Position, entries: &'a [Entry], hard_state: Option<HardState>) -> Self {
+        Content { before, entries, hard_state, is_seal: false }
+    }
+
     pub(super) fn seal(before: Position) -> Self {
-        Content { before, entries: &[], hard_state: None, seal: true }
+        Content { before, entries: &[], hard_state: None, is_seal: true }
+    }
+
+    /// Without compression, and without padding to a block boundary.
+    fn payload_bytes(&self) -> u32 {
+        if self.is_seal { frame::SEAL_BYTES } else { Payload::plain(self.hard_state, self.entries).length() }
     }
 }
 
@@ -58,128 +69,125 @@ impl Wal {
         entries: &Arc<Vec<Entry>>,
         hard_state: Option<HardState>,
     ) -> Result<Option<Write>, Error> {
-        self.check_usable()?;
+        self.ensure_usable()?;
         self.collect_encoded();
         let content = self.content_of(&Batch { entries, hard_state })?;
-        let header = self.next_header(&content);
-        let bytes = header.frame_bytes();
-        self.check_frame_size(bytes)?;
+        let header = self.next_header(&content)?;
+        let frame_bytes = header.frame_bytes();
+
         if !self.in_flight.is_empty() {
             self.depth.record_demand();
+            if !self.can_overlap(frame_bytes) {
+                return Ok(None);
+            }
             // Without another file descriptor, the batch waits for one that is in use.
-            if !self.can_overlap(bytes) || self.tail.reserve_file(&*self.io, self.options.method).is_err() {
+            if self.tail.reserve_file(&*self.io, self.options.method).is_err() {
                 return Ok(None);
             }
         }
-        let (plan, previous_segment) = self.plan(header, hard_state, Concurrency::Shared)?;
-        let previous = self.in_flight.back().and_then(InFlight::deferred).cloned();
-        if previous.is_none() && bytes <= MAX_SHORT_FRAME_BYTES {
-            return Ok(Some(self.encode_now(&plan, &content, previous_segment)));
-        }
-        let header = plan.header;
-        let max_used_bytes = plan.max_used_bytes();
-        let pads_for_overlap = plan.pads_for_overlap;
-        let encoder = Arc::clone(&self.encoder);
-        let entries = Arc::clone(entries);
-        let input = DeferredInput { encoder, plan, entries, usage: self.tail.usage, previous };
-        let frame = DeferredFrame::new(input, self.tail.take_buffer(bytes));
-        self.tail.deferred_bytes += max_used_bytes;
-        let encoding = Encoding::Deferred { frame: Arc::clone(&frame), max_used_bytes, pads_for_overlap };
-        self.push_in_flight(header, &content, encoding, previous_segment);
-        Ok(Some(self.tail.lend(Frame::Deferred(frame), Timer::start(&self.options, header.sequence))))
-    }
 
-    /// Encodes the next frame while no write is in flight.
-    pub(super) fn encode_exclusive(&mut self, content: &Content<'_>) -> Result<Write, Error> {
-        let header = self.next_header(content);
-        self.check_frame_size(header.frame_bytes())?;
-        let (plan, previous_segment) = self.plan(header, content.hard_state, Concurrency::Exclusive)?;
-        Ok(self.encode_now(&plan, content, previous_segment))
+        let previous_segment = self.rotate_if_needed(frame_bytes)?;
+        let plan = self.plan(header, hard_state, Concurrency::MayOverlap);
+        // Frames are encoded in order, so a frame after a deferred one is deferred too.
+        let write = if frame_bytes <= MAX_SHORT_FRAME_BYTES && self.newest_deferred().is_none() {
+            self.encode_now(&plan, &content, previous_segment)
+        } else {
+            self.defer_encoding(plan, &content, Arc::clone(entries), previous_segment)
+        };
+        Ok(Some(write))
     }
 
     /// Checks that the batch can follow the prepared ones.
     pub(super) fn content_of<'a>(&self, batch: &Batch<'a>) -> Result<Content<'a>, Error> {
-        let mut before = self.in_flight.iter().rev().find_map(InFlight::last).unwrap_or(self.last);
-        if let Some(first) = batch.entries.first() {
-            let lowest = self.lowest_replaceable_index();
-            let highest = before.index + 1;
-            if first.index < lowest || first.index > highest {
-                return Err(Error::Order { found: first.index, lowest, highest });
-            }
-            check_consecutive(first.index, batch.entries)?;
-            let index = first.index - 1;
-            let newest_with_index = self
-                .in_flight
-                .iter()
-                .rfind(|frame| frame.header.entries > 0 && frame.header.before.index < index);
-            let term = newest_with_index.map_or_else(|| self.terms.at(index), |frame| frame.term_at(index));
-            before = Position { index, term };
+        let last = self.in_flight.iter().rev().find_map(InFlight::last).unwrap_or(self.last);
+        let Some(first) = batch.entries.first() else {
+            return Ok(Content::batch(last, batch.entries, batch.hard_state));
+        };
+        let lowest = self.lowest_replaceable_index();
+        let highest = last.index + 1;
+        if first.index < lowest || first.index > highest {
+            return Err(Error::Order { found: first.index, lowest, highest });
         }
-        Ok(Content { before, entries: batch.entries, hard_state: batch.hard_state, seal: false })
+        check_consecutive(first.index, batch.entries)?;
+
+        let index = first.index - 1;
+        let before = Position { index, term: self.prepared_term_at(index) };
+        Ok(Content::batch(before, batch.entries, batch.hard_state))
     }
 
-    /// Whether a frame can be written during those in flight. Recovery relies on the last two conditions.
-    fn can_overlap(&self, frame_bytes: u64) -> bool {
-        let starts_own_block = self.in_flight.back().is_none_or(InFlight::ends_at_block_boundary);
-        fault!(WalFault::SharesBlocks, let starts_own_block = true);
-        self.in_flight.len() < self.depth.depth()
-            && self.out_of_space.is_none()
-            && self.tail.fits(frame_bytes)
-            && starts_own_block
-            && self.in_flight.iter().all(|frame| frame.previous_segment.is_none())
+    /// The term at an index once the frames in flight are durable.
+    fn prepared_term_at(&self, index: u64) -> u64 {
+        let writes_index =
+            |frame: &&InFlight| frame.header.entry_count > 0 && frame.header.before.index < index;
+        match self.in_flight.iter().rfind(writes_index) {
+            Some(newest) => newest.term_at(index),
+            None => self.terms.at(index),
+        }
     }
 
-    fn next_header(&self, content: &Content<'_>) -> FrameHeader {
+    /// The header of the next frame, as it is in the tail segment without compression and padding. Fails if no segment
+    /// can hold the frame.
+    pub(super) fn next_header(&self, content: &Content<'_>) -> Result<FrameHeader, Error> {
         let sequence = self.sequence + self.in_flight.len() as u64 + 1;
         let watermark = self.sequence;
         fault!(WalFault::OverstatesWatermark, let watermark = sequence - 1);
-        FrameHeader {
+        let previous_checksum = match self.in_flight.back().and_then(InFlight::encoded) {
+            Some(previous) => previous.checksum,
+            // If the previous frame is deferred, `DeferredFrame::encode` replaces this value.
+            None => self.checksum,
+        };
+        let header = FrameHeader {
             has_hard_state: content.hard_state.is_some(),
-            seal: content.seal,
+            is_seal: content.is_seal,
             is_compressed: false,
             begins_context: false,
-            length: match content.seal {
-                true => frame::SEAL_BYTES,
-                false => Payload::plain(content.hard_state, content.entries).length(),
-            },
-            entries: content.entries.len() as u32,
+            payload_bytes: content.payload_bytes(),
+            entry_count: content.entries.len() as u32,
             segment: self.tail.id,
             sequence,
             watermark,
             oldest: self.segments[0].id,
             before: content.before,
-            // A deferred frame supplies its checksum later.
-            previous: self
-                .in_flight
-                .back()
-                .and_then(InFlight::encoded)
-                .map_or(self.checksum, |frame| frame.checksum),
-        }
+            previous_checksum,
+        };
+        self.check_frame_size(header.frame_bytes())?;
+        Ok(header)
     }
 
-    /// Rotates first if the frame does not fit, and then also returns the end of the previous segment.
-    fn plan(
-        &mut self,
+    /// Whether a frame can be written during those in flight.
+    fn can_overlap(&self, frame_bytes: u64) -> bool {
+        if self.in_flight.len() >= self.depth.depth() || self.out_of_space.is_some() {
+            return false;
+        }
+        // Recovery relies on these rules: no two writes in flight share a block, and the write that starts a segment
+        // runs alone.
+        let starts_own_block = self.in_flight.back().is_none_or(InFlight::ends_at_block_boundary);
+        fault!(WalFault::SharesBlocks, let starts_own_block = true);
+        starts_own_block
+            && self.tail.fits(frame_bytes)
+            && !self.in_flight.iter().any(InFlight::starts_segment)
+    }
+
+    /// Decides the padding and the compression of a frame that fits into the tail segment.
+    pub(super) fn plan(
+        &self,
         mut header: FrameHeader,
         hard_state: Option<HardState>,
         concurrency: Concurrency,
-    ) -> Result<(FramePlan, Option<SegmentEnd>), Error> {
-        let bytes = header.frame_bytes();
-        let mut previous_segment = None;
-        if self.tail_closed || !self.tail.fits(bytes) {
-            self.extend_next_segment(bytes)?;
-            previous_segment = Some(self.rotate()?);
-            header.segment = self.tail.id;
-        }
+    ) -> FramePlan {
+        // The log may have rotated since the header was made.
+        header.segment = self.tail.id;
         if self.replaces_log {
             header.oldest = self.tail.id;
         }
+
+        let frame_bytes = header.frame_bytes();
         let pads_for_overlap =
-            concurrency == Concurrency::Shared && self.depth.wants_padding() && self.may_pad(bytes);
+            concurrency == Concurrency::MayOverlap && self.depth.wants_padding() && self.may_pad(frame_bytes);
         fault!(WalFault::SharesBlocks, let pads_for_overlap = false);
         let skips_compression = self.compression.skips() && self.options.watch.cpu_shortage().is_set();
-        let may_compress = bytes > MAX_SHORT_FRAME_BYTES && !skips_compression;
-        Ok((FramePlan { header, hard_state, pads_for_overlap, may_compress }, previous_segment))
+        let may_compress = frame_bytes > MAX_SHORT_FRAME_BYTES && !skips_compression;
+        FramePlan { header, hard_state, pads_for_overlap, may_compress }
     }
 
     /// On a full disk the rest of this segment may be the only space left, so its last eighth is padded only if the
@@ -188,12 +196,12 @@ impl Wal {
         if self.tail.is_near_end(frame_bytes) {
             self.maintainer.is_ready()
         } else {
-            !self.maintainer.shared.is_out_of_space()
+            !self.maintainer.state.is_out_of_space()
         }
     }
 
-    /// All earlier frames must be encoded.
-    fn encode_now(
+    /// Encodes a frame, queues it as in flight, and returns its write. All earlier frames must be encoded.
+    pub(super) fn encode_now(
         &mut self,
         plan: &FramePlan,
         content: &Content<'_>,
@@ -203,7 +211,41 @@ impl Wal {
         let encoded = self.encoder.encode(plan, content.entries, self.tail.usage, &mut buffer);
         self.tail.usage = encoded.usage;
         self.push_in_flight(plan.header, content, Encoding::Done(encoded), previous_segment);
-        self.tail.lend(Frame::Encoded(encoded, buffer), Timer::start(&self.options, plan.header.sequence))
+
+        let timer = Timer::start(&self.options, plan.header.sequence);
+        self.tail.new_write(OutgoingFrame::Encoded(encoded, buffer), timer)
+    }
+
+    /// Like `encode_now`, but the write encodes the frame. Until then, the frame counts with its greatest length.
+    fn defer_encoding(
+        &mut self,
+        plan: FramePlan,
+        content: &Content<'_>,
+        entries: Arc<Vec<Entry>>,
+        previous_segment: Option<SegmentEnd>,
+    ) -> Write {
+        let header = plan.header;
+        let max_used_bytes = plan.max_used_bytes();
+        let pads_for_overlap = plan.pads_for_overlap;
+        let input = DeferredInput {
+            encoder: Arc::clone(&self.encoder),
+            plan,
+            entries,
+            usage: self.tail.usage,
+            previous: self.newest_deferred().cloned(),
+        };
+        let frame = DeferredFrame::new(input, self.tail.take_buffer(header.frame_bytes()));
+        self.tail.deferred_bytes += max_used_bytes;
+        let encoding = Encoding::Deferred { frame: Arc::clone(&frame), max_used_bytes, pads_for_overlap };
+        self.push_in_flight(header, content, encoding, previous_segment);
+
+        let timer = Timer::start(&self.options, header.sequence);
+        self.tail.new_write(OutgoingFrame::Deferred(frame), timer)
+    }
+
+    /// The newest frame in flight, if it is deferred.
+    fn newest_deferred(&self) -> Option<&Arc<DeferredFrame>> {
+        self.in_flight.back()?.deferred()
     }
 
     fn push_in_flight(
@@ -213,6 +255,8 @@ impl Wal {
         encoding: Encoding,
         previous_segment: Option<SegmentEnd>,
     ) {
+        // Recovery looks no further back for a torn frame.
+        assert!(self.in_flight.len() < MAX_WRITES_IN_FLIGHT, "the depth limits the writes in flight");
         let overlap = match self.in_flight.front_mut() {
             None => Overlap::Exclusive,
             Some(oldest) => {
@@ -222,14 +266,15 @@ impl Wal {
                 Overlap::Following
             }
         };
+        let new_terms = runs(content.entries).skip_while(|run| run.term == content.before.term).collect();
         self.in_flight.push_back(InFlight {
             header,
             hard_state: content.hard_state,
-            runs: runs(content.entries).skip_while(|run| run.term == content.before.term).collect(),
+            new_terms,
             encoding,
             previous_segment,
             overlap,
-            returned: false,
+            has_returned: false,
         });
     }
 }

@@ -13,14 +13,16 @@ use crate::inspect::Summary;
 use crate::io::{Access, Io};
 use crate::options::Options;
 use crate::recovered::Recovered;
+use crate::recovery::scan::{Frame, Successor};
 use crate::recovery::{Keep, Recovery};
-use crate::scan::{Frame, Successor};
 
 impl Wal {
     /// The metadata, and an upper bound of the bytes of entries that [`Wal::open`] returns.
     #[doc(hidden)]
     pub fn read_headers(dir: &Path, io: &Arc<dyn Io>) -> Result<(Metadata, u64), Error> {
-        Recovery { dir, io, access: Access::Read }.read_headers()
+        let headers = Recovery { dir, io, access: Access::Read }.read_all_headers()?;
+        let bytes = headers.started.iter().map(|header| header.file_bytes).sum();
+        Ok((headers.newest().metadata.clone(), bytes))
     }
 
     /// Like [`Wal::open`], with the same checks, but [`Recovered`] has no entries: see [`Wal::read_entries`].
@@ -34,7 +36,8 @@ impl Wal {
         await_earlier_writes(dir, &*io)?;
         let state = Recovery { dir, io: &io, access: Access::Write }.run(Keep::Terms)?;
         let summary = Summary::of(&state);
-        Self::with(state, dir, io, options).map(|(wal, recovered)| (wal, recovered, summary))
+        let (wal, recovered) = Self::from_recovered(state, dir, io, options)?;
+        Ok((wal, recovered, summary))
     }
 
     /// Passes each entry after the index `after` to `on_entry`, once and in order. `summary` is from opening this log
@@ -50,8 +53,12 @@ impl Wal {
         let recovery = Recovery { dir, io: &self.io, access: Access::Read };
         let mut headers = Vec::new();
         for segment in self.segments.iter().skip_while(|segment| segment.highest <= after) {
-            headers.extend(recovery.read_header(segment.id, Some(segment.id + 1))?);
+            // All these segments were started. With a later file named, a missing header is an error.
+            if let Some(header) = recovery.read_header(segment.id, Some(segment.id + 1))? {
+                headers.push(header);
+            }
         }
+
         let mut next = after.max(summary.start.index) + 1;
         // An entry that a later frame replaces has another term, or is the same entry.
         let mut deliver = |frame: &mut Frame| {
@@ -64,9 +71,13 @@ impl Wal {
         };
         for (at, header) in headers.iter().enumerate() {
             let successor = headers.get(at + 1).map_or(Successor::Nothing, Successor::Started);
-            // The scan holds back the frames that may be torn.
-            recovery.segment(header, &successor, &mut deliver)?.frames.iter_mut().for_each(&mut deliver);
+            let mut scanned = recovery.scan_segment(header, &successor, &mut deliver)?;
+            // The scan holds back the frames that may be torn. The delivered ones have no entries left.
+            for frame in &mut scanned.frames {
+                deliver(frame);
+            }
         }
+
         if next <= summary.last_index {
             return Err(Error::Foreign {
                 path: dir.to_path_buf(),

@@ -22,10 +22,21 @@ use bytes::Bytes;
 use super::Wal;
 use crate::batch::{Batch, Entry, HardState, Position};
 use crate::error::Error;
-use crate::segment::Fields;
+use crate::segment::fields::{get_u32, get_u64, put_u32, put_u64};
 
-const CHECKSUM_BYTES: usize = 4;
-const HEADER_BYTES: usize = CHECKSUM_BYTES + 4 + 4 * 8 + 1;
+const HEADER_BYTES: usize = 41;
+
+/// The offsets of the fields of a record's header.
+mod offset {
+    pub(super) const CHECKSUM: usize = 0;
+    /// The checksum covers the record from here on.
+    pub(super) const DATA_BYTES: usize = 4;
+    pub(super) const INDEX_BEFORE: usize = 8;
+    pub(super) const TERM_BEFORE: usize = 16;
+    pub(super) const TERM: usize = 24;
+    pub(super) const VOTE: usize = 32;
+    pub(super) const KIND: usize = 40;
+}
 
 /// The entries of such a file that continue a log.
 #[doc(hidden)]
@@ -40,49 +51,64 @@ impl UnsyncedEntries {
     /// Decodes the records that follow `last`, up to the first invalid one.
     pub fn decode(mut file: Bytes, mut last: Position) -> UnsyncedEntries {
         let mut found = UnsyncedEntries::default();
-        while let Some(header) = file.get(..HEADER_BYTES) {
-            let mut fields = Fields(header);
-            let checksum = fields.u32();
-            let end = HEADER_BYTES + fields.u32() as usize;
-            let before = Position { index: fields.u64(), term: fields.u64() };
-            let term = fields.u64();
-            let vote = fields.u64();
-            let kind = fields.u8();
-            if before != last
-                || term < last.term
-                || file.get(CHECKSUM_BYTES..end).map(crc32fast::hash) != Some(checksum)
-            {
-                break;
-            }
-            last = Position { index: last.index + 1, term };
-            let data = file.split_to(end).slice(HEADER_BYTES..);
-            found.entries.push(Entry { index: last.index, term, kind, data });
-            found.vote = vote;
+        while let Some(record_bytes) = valid_record_bytes(&file, last) {
+            let record = file.split_to(record_bytes);
+            let entry = Entry {
+                index: last.index + 1,
+                term: get_u64(&record, offset::TERM),
+                kind: record[offset::KIND],
+                data: record.slice(HEADER_BYTES..),
+            };
+            last = entry.position();
+            found.entries.push(entry);
+            found.vote = get_u64(&record, offset::VOTE);
         }
         found
     }
+}
+
+/// The length of the first record of `file`, if it is intact and follows the entry `last`.
+fn valid_record_bytes(file: &[u8], last: Position) -> Option<usize> {
+    let header = file.get(..HEADER_BYTES)?;
+    let before =
+        Position { index: get_u64(header, offset::INDEX_BEFORE), term: get_u64(header, offset::TERM_BEFORE) };
+    if before != last || get_u64(header, offset::TERM) < last.term {
+        return None;
+    }
+    let record = file.get(..HEADER_BYTES + get_u32(header, offset::DATA_BYTES) as usize)?;
+    (get_u32(header, offset::CHECKSUM) == record_checksum(record)).then_some(record.len())
+}
+
+fn encode_record(before: Position, entry: &Entry, vote: u64, out: &mut Vec<u8>) {
+    let data_bytes = u32::try_from(entry.data.len()).expect("it fits in a segment");
+    let mut header = [0; HEADER_BYTES];
+    put_u32(&mut header, offset::DATA_BYTES, data_bytes);
+    put_u64(&mut header, offset::INDEX_BEFORE, before.index);
+    put_u64(&mut header, offset::TERM_BEFORE, before.term);
+    put_u64(&mut header, offset::TERM, entry.term);
+    put_u64(&mut header, offset::VOTE, vote);
+    header[offset::KIND] = entry.kind;
+
+    let start = out.len();
+    out.extend_from_slice(&header);
+    out.extend_from_slice(&entry.data);
+    let record = &mut out[start..];
+    let checksum = record_checksum(record);
+    put_u32(record, offset::CHECKSUM, checksum);
+}
+
+fn record_checksum(record: &[u8]) -> u32 {
+    crc32fast::hash(&record[offset::DATA_BYTES..])
 }
 
 impl Wal {
     /// Adds the records of `entries[from..]` to `out`. `entries` are those of the next append.
     #[doc(hidden)]
     pub fn encode_unsynced(&self, entries: &[Entry], from: usize, vote: u64, out: &mut Vec<u8>) {
-        let position = |entry: &Entry| Position { index: entry.index, term: entry.term };
-        let mut before = entries[..from].last().map_or(self.last, position);
+        let mut before = entries[..from].last().map_or(self.last, Entry::position);
         for entry in &entries[from..] {
-            let start = out.len();
-            out.extend_from_slice(&[0; CHECKSUM_BYTES]);
-            out.extend_from_slice(
-                &u32::try_from(entry.data.len()).expect("it fits in a segment").to_le_bytes(),
-            );
-            for number in [before.index, before.term, entry.term, vote] {
-                out.extend_from_slice(&number.to_le_bytes());
-            }
-            out.push(entry.kind);
-            out.extend_from_slice(&entry.data);
-            let (checksum, rest) = out[start..].split_at_mut(CHECKSUM_BYTES);
-            checksum.copy_from_slice(&crc32fast::hash(rest).to_le_bytes());
-            before = position(entry);
+            encode_record(before, entry, vote, out);
+            before = entry.position();
         }
     }
 
@@ -91,10 +117,12 @@ impl Wal {
     pub fn append_unsynced(&mut self, file: Bytes) -> Result<usize, Error> {
         let UnsyncedEntries { entries, vote } = UnsyncedEntries::decode(file, self.last);
         let Some(last) = entries.last() else { return Ok(0) };
-        let own = HardState { term: last.term, vote, commit: last.index };
-        let newer = self.hard_state.filter(|stored| stored.term > last.term);
-        let hard_state = Some(HardState { commit: last.index, ..newer.unwrap_or(own) });
-        self.append(&Batch { entries: &entries, hard_state })?;
+        let hard_state = match self.hard_state {
+            // The term must not go back.
+            Some(stored) if stored.term > last.term => HardState { commit: last.index, ..stored },
+            _ => HardState { term: last.term, vote, commit: last.index },
+        };
+        self.append(&Batch { entries: &entries, hard_state: Some(hard_state) })?;
         Ok(entries.len())
     }
 }

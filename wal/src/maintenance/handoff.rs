@@ -36,31 +36,34 @@ pub(crate) trait Worker: Send + 'static {
 /// The appending thread's side. Dropping it stops the maintenance thread, which still retires released segments but
 /// preallocates no more.
 pub(crate) struct Handoff<W: Worker> {
-    shared: Arc<Shared<W>>,
+    shared: Arc<HandoffState<W>>,
 }
 
-struct Shared<W: Worker> {
-    state: Mutex<State<W>>,
+/// All that the two threads share.
+struct HandoffState<W: Worker> {
+    locked: Mutex<LockedState<W>>,
     /// Signals new work.
     work: Condvar,
     /// Signals a finished attempt, or that the thread is idle.
     done: Condvar,
 }
 
-struct State<W: Worker> {
+struct LockedState<W: Worker> {
     /// `None` while a thread has it.
     worker: Option<W>,
     /// The last thread, which may have ended.
     thread: Option<JoinHandle<()>>,
     /// A thread will see new work.
     is_running: bool,
+    /// The thread stays when it has no work.
     is_required: bool,
     /// The segment to preallocate, until it is ready.
     requested: Option<u64>,
     /// The result of the last attempt, until it is taken.
     result: Option<Result<W::Ready, W::Failure>>,
     released: VecDeque<u64>,
-    set_spare_limit: Option<usize>,
+    /// A limit that the worker has not seen yet.
+    new_spare_limit: Option<usize>,
     /// The delay before the next attempt, after a failure.
     backoff: Option<Duration>,
     /// The thread waits for work.
@@ -79,19 +82,19 @@ pub(crate) struct Taken<W: Worker> {
 impl<W: Worker> Handoff<W> {
     pub(crate) fn start(worker: W) -> io::Result<Self> {
         let handoff = Self::on_demand(worker);
-        let mut state = lock(&handoff.shared.state);
+        let mut state = lock(&handoff.shared.locked);
         state.is_required = true;
         state.is_running = true;
         state.idle = false;
         drop(state);
-        let thread = Shared::spawn(&handoff.shared)?;
-        lock(&handoff.shared.state).thread = Some(thread);
+        let thread = HandoffState::spawn(&handoff.shared)?;
+        lock(&handoff.shared.locked).thread = Some(thread);
         Ok(handoff)
     }
 
     /// The first work starts the thread.
     pub(crate) fn on_demand(worker: W) -> Self {
-        let state = State {
+        let state = LockedState {
             worker: Some(worker),
             thread: None,
             is_running: false,
@@ -99,31 +102,35 @@ impl<W: Worker> Handoff<W> {
             requested: None,
             result: None,
             released: VecDeque::new(),
-            set_spare_limit: None,
+            new_spare_limit: None,
             backoff: None,
             idle: true,
             closing: false,
             exited: false,
         };
         let shared =
-            Arc::new(Shared { state: Mutex::new(state), work: Condvar::new(), done: Condvar::new() });
+            Arc::new(HandoffState { locked: Mutex::new(state), work: Condvar::new(), done: Condvar::new() });
         Self { shared }
     }
 
     /// Tells the thread about new work, or starts one. Returns false if that fails.
-    fn wake(&self, mut state: MutexGuard<'_, State<W>>) -> bool {
-        if std::mem::replace(&mut state.is_running, true) {
+    fn wake(&self, mut state: MutexGuard<'_, LockedState<W>>) -> bool {
+        if state.is_running {
             self.shared.work.notify_one();
             return true;
         }
+        state.is_running = true;
         state.idle = false;
         let ended = state.thread.take();
         drop(state);
-        // It has left the worker, so it has not panicked.
-        let _ = ended.map(JoinHandle::join);
-        let thread = Shared::spawn(&self.shared).ok();
+        if let Some(ended) = ended {
+            // That thread has left the worker, so it has not panicked.
+            let _ = ended.join();
+        }
+
+        let thread = HandoffState::spawn(&self.shared).ok();
         let is_started = thread.is_some();
-        let mut state = lock(&self.shared.state);
+        let mut state = lock(&self.shared.locked);
         state.thread = thread;
         if !is_started {
             state.is_running = false;
@@ -132,21 +139,29 @@ impl<W: Worker> Handoff<W> {
         is_started
     }
 
-    /// Starts the work for which there was no thread. If there is still none, does it on this thread.
-    pub(crate) fn resume(&self) {
-        let state = lock(&self.shared.state);
-        if !state.is_running && !state.is_idle() && !self.wake(state) {
+    /// Tells the thread about new work, or starts one. If that fails, does the work on this thread.
+    fn wake_or_run(&self, state: MutexGuard<'_, LockedState<W>>) {
+        let has_thread = self.wake(state);
+        if !has_thread {
             self.shared.run(Runner::Caller);
+        }
+    }
+
+    /// Starts the work for which there was no thread. It may block.
+    pub(crate) fn resume(&self) {
+        let state = lock(&self.shared.locked);
+        if !state.is_running && !state.is_idle() {
+            self.wake_or_run(state);
         }
     }
 
     /// Stores a segment that is already preallocated.
     pub(crate) fn put(&self, ready: W::Ready) {
-        lock(&self.shared.state).result = Some(Ok(ready));
+        lock(&self.shared.locked).result = Some(Ok(ready));
     }
 
     pub(crate) fn request(&self, id: u64) {
-        let mut state = lock(&self.shared.state);
+        let mut state = lock(&self.shared.locked);
         assert!(
             state.requested.is_none() && state.result.is_none(),
             "segments are preallocated one at a time"
@@ -156,7 +171,7 @@ impl<W: Worker> Handoff<W> {
     }
 
     pub(crate) fn release(&self, ids: impl IntoIterator<Item = u64>) {
-        let mut state = lock(&self.shared.state);
+        let mut state = lock(&self.shared.locked);
         state.released.extend(ids);
         if !state.released.is_empty() {
             self.wake(state);
@@ -165,31 +180,34 @@ impl<W: Worker> Handoff<W> {
 
     /// Takes effect before any later release.
     pub(crate) fn set_spare_limit(&self, spares: usize) {
-        let mut state = lock(&self.shared.state);
-        state.set_spare_limit = Some(spares);
+        let mut state = lock(&self.shared.locked);
+        state.new_spare_limit = Some(spares);
         self.wake(state);
     }
 
     /// Inspects the next segment, if it can be taken without waiting.
     pub(crate) fn peek<T>(&self, inspect: impl FnOnce(&mut W::Ready) -> T) -> Option<T> {
-        lock(&self.shared.state).result.as_mut()?.as_mut().ok().map(inspect)
+        let mut state = lock(&self.shared.locked);
+        match &mut state.result {
+            Some(Ok(ready)) => Some(inspect(ready)),
+            Some(Err(_)) | None => None,
+        }
     }
 
     /// Takes the requested segment. Waits if it is not ready, and for a new attempt if the last one failed.
     pub(crate) fn take(&self) -> Taken<W> {
-        let mut state = lock(&self.shared.state);
+        let mut state = lock(&self.shared.locked);
         assert!(
             state.requested.is_some() || state.result.is_some(),
             "a segment is requested before it is taken"
         );
         let waited = !matches!(state.result, Some(Ok(_)));
         if waited {
+            // An earlier failure is discarded, and the next attempt begins without its delay.
             state.result = None;
             state.backoff = None;
-            if !self.wake(state) {
-                self.shared.run(Runner::Caller);
-            }
-            state = lock(&self.shared.state);
+            self.wake_or_run(state);
+            state = lock(&self.shared.locked);
             while state.result.is_none() && !state.exited {
                 state = wait(&self.shared.done, state);
             }
@@ -199,7 +217,7 @@ impl<W: Worker> Handoff<W> {
 
     /// Whether [`Handoff::await_idle`] would return at once.
     pub(crate) fn is_idle(&self) -> bool {
-        let state = lock(&self.shared.state);
+        let state = lock(&self.shared.locked);
         state.exited || state.is_idle()
     }
 
@@ -207,34 +225,34 @@ impl<W: Worker> Handoff<W> {
     /// removed.
     pub(crate) fn await_idle(&self) {
         self.resume();
-        let mut state = lock(&self.shared.state);
+        let mut state = lock(&self.shared.locked);
         while !(state.exited || state.is_idle()) {
             state = wait(&self.shared.done, state);
         }
     }
 }
 
-impl<W: Worker> State<W> {
+impl<W: Worker> LockedState<W> {
     fn is_idle(&self) -> bool {
         let backing_off = self.requested.is_some() && self.backoff.is_some();
         self.idle
             && self.released.is_empty()
-            && self.set_spare_limit.is_none()
+            && self.new_spare_limit.is_none()
             && (self.requested.is_none() || backing_off)
     }
 }
 
 impl<W: Worker> Drop for Handoff<W> {
     fn drop(&mut self) {
-        lock(&self.shared.state).closing = true;
+        lock(&self.shared.locked).closing = true;
         self.shared.work.notify_one();
-        let thread = lock(&self.shared.state).thread.take();
+        let thread = lock(&self.shared.locked).thread.take();
         if let Some(thread) = thread {
             // A panic was already reported by its thread.
             let _ = thread.join();
         }
         // Released segments may be left if no thread could start.
-        let has_worker = lock(&self.shared.state).worker.is_some();
+        let has_worker = lock(&self.shared.locked).worker.is_some();
         if has_worker {
             self.shared.run(Runner::Caller);
         }
@@ -244,14 +262,15 @@ impl<W: Worker> Drop for Handoff<W> {
 /// Holds the worker while a thread runs. If it is dropped with the worker, also by a panic, it reports the exit, so that
 /// the appending thread does not wait forever.
 struct Running<'a, W: Worker> {
-    shared: &'a Shared<W>,
+    shared: &'a HandoffState<W>,
     worker: Option<W>,
+    may_have_surplus: bool,
 }
 
 impl<W: Worker> Drop for Running<'_, W> {
     fn drop(&mut self) {
         if self.worker.take().is_some() {
-            lock(&self.shared.state).exited = true;
+            lock(&self.shared.locked).exited = true;
             self.shared.done.notify_one();
         }
     }
@@ -271,33 +290,31 @@ enum Job {
     RemoveSurplus,
 }
 
-impl<W: Worker> Shared<W> {
+impl<W: Worker> HandoffState<W> {
     fn spawn(shared: &Arc<Self>) -> io::Result<JoinHandle<()>> {
         let shared = Arc::clone(shared);
         spawn(move || shared.run(Runner::Thread))
     }
 
+    /// Takes the worker and runs jobs, until `next_job` has no more.
     fn run(&self, runner: Runner) {
-        let mut running = Running { shared: self, worker: lock(&self.state).worker.take() };
+        let worker = lock(&self.locked).worker.take();
+        let mut running = Running { shared: self, worker, may_have_surplus: true };
         let mut next_backoff = INITIAL_BACKOFF;
-        let mut remove_surplus = true;
-        while let Some(job) = self.next_job(&mut running, runner, remove_surplus) {
+        while let Some(job) = self.next_job(&mut running, runner) {
             let worker = running.worker.as_mut().expect("one thread runs at a time");
+            // Any job but a removal may leave a surplus file.
+            running.may_have_surplus = true;
             match job {
-                Job::SetSpareLimit(spares) => {
-                    worker.set_spare_limit(spares);
-                    remove_surplus = true;
-                }
+                Job::SetSpareLimit(spares) => worker.set_spare_limit(spares),
                 Job::Release(id) => {
                     worker.release(id);
-                    remove_surplus = true;
                     // Retries now, because the released file can be reused.
-                    lock(&self.state).backoff = None;
+                    lock(&self.locked).backoff = None;
                 }
                 Job::Preallocate(id) => {
                     let result = worker.preallocate(id);
-                    remove_surplus = true;
-                    let mut state = lock(&self.state);
+                    let mut state = lock(&self.locked);
                     if result.is_ok() {
                         state.requested = None;
                         next_backoff = INITIAL_BACKOFF;
@@ -308,17 +325,18 @@ impl<W: Worker> Shared<W> {
                     state.result = Some(result);
                     self.done.notify_one();
                 }
-                Job::RemoveSurplus => remove_surplus = worker.remove_surplus(),
+                Job::RemoveSurplus => running.may_have_surplus = worker.remove_surplus(),
             }
         }
     }
 
     /// Waits for work. Returns `None` when the log is closing and all released segments are retired, and after
     /// leaving the worker for a later thread.
-    fn next_job(&self, running: &mut Running<'_, W>, runner: Runner, remove_surplus: bool) -> Option<Job> {
-        let mut state = lock(&self.state);
+    fn next_job(&self, running: &mut Running<'_, W>, runner: Runner) -> Option<Job> {
+        let mut state = lock(&self.locked);
         loop {
-            if let Some(spares) = state.set_spare_limit.take() {
+            // The limit decides what a release does, and a released file can serve the preallocation. Hence this order.
+            if let Some(spares) = state.new_spare_limit.take() {
                 return Some(Job::SetSpareLimit(spares));
             }
             if let Some(id) = state.released.pop_front() {
@@ -327,31 +345,41 @@ impl<W: Worker> Shared<W> {
             if state.closing {
                 return None;
             }
-            match (state.requested, state.backoff) {
-                (Some(id), None) => return Some(Job::Preallocate(id)),
-                _ if remove_surplus => return Some(Job::RemoveSurplus),
-                (requested, backoff) => {
-                    state.idle = true;
-                    self.done.notify_one();
-                    let backoff = backoff.filter(|_| requested.is_some());
-                    if runner == Runner::Caller || (!state.is_required && backoff.is_none()) {
-                        state.worker = running.worker.take();
-                        state.is_running = false;
-                        return None;
-                    }
-                    match backoff {
-                        Some(time) => {
-                            let timed_out;
-                            (state, timed_out) = wait_timeout(&self.work, state, time);
-                            if timed_out {
-                                state.backoff = None;
-                            }
-                        }
-                        None => state = wait(&self.work, state),
-                    }
-                    state.idle = false;
-                }
+            if let Some(id) = state.requested
+                && state.backoff.is_none()
+            {
+                return Some(Job::Preallocate(id));
             }
+            if running.may_have_surplus {
+                return Some(Job::RemoveSurplus);
+            }
+
+            // There is nothing to do now.
+            state.idle = true;
+            self.done.notify_one();
+            let retry_after = if state.requested.is_some() { state.backoff } else { None };
+            let stays = runner == Runner::Thread && (state.is_required || retry_after.is_some());
+            if !stays {
+                state.worker = running.worker.take();
+                state.is_running = false;
+                return None;
+            }
+            state = self.wait_for_work(state, retry_after);
+            state.idle = false;
         }
+    }
+
+    /// Also returns when a retry is due, and then ends the backoff.
+    fn wait_for_work<'a>(
+        &self,
+        state: MutexGuard<'a, LockedState<W>>,
+        retry_after: Option<Duration>,
+    ) -> MutexGuard<'a, LockedState<W>> {
+        let Some(delay) = retry_after else { return wait(&self.work, state) };
+        let (mut state, timed_out) = wait_timeout(&self.work, state, delay);
+        if timed_out {
+            state.backoff = None;
+        }
+        state
     }
 }

@@ -1,23 +1,23 @@
-//! Background maintenance: preallocates the next segment and recycles released ones.
-//!
-//! A segment gets its durable name before it is used, and only once its first sector is zeros. So a file after the
-//! newest segment with a zeroed header was never started. No step here affects the log's contents: a crash between any
-//! two leaves at most a file to reuse.
-//!
-//! `allocator.rs` has the file operations; `handoff.rs` runs them on a thread; `shared.rs` has what both threads see.
+#![doc = include_str!("README.md")]
 
 mod allocator;
+mod failure;
+mod fill;
 mod handoff;
-mod shared;
+mod publish;
+mod state;
 
 use std::io;
-use std::path::PathBuf;
+use std::mem;
+use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) use allocator::{Failure, Preallocated, SegmentAllocator, republish};
+pub(crate) use allocator::{Preallocated, SegmentAllocator};
+pub(crate) use failure::Failure;
 pub(crate) use handoff::Worker;
 use handoff::{Handoff, Taken};
-use shared::Shared;
+pub(crate) use publish::republish;
+use state::AllocatorState;
 
 use crate::options::Maintenance;
 use crate::stats::NextSegment;
@@ -25,7 +25,7 @@ use crate::stats::NextSegment;
 /// Runs the maintenance inline, or on a thread.
 pub(crate) struct Maintainer {
     mode: Mode,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) state: Arc<AllocatorState>,
 }
 
 enum Mode {
@@ -40,39 +40,50 @@ enum Next {
     Failed(u64),
 }
 
+impl Next {
+    fn preallocate(allocator: &mut SegmentAllocator, id: u64) -> Next {
+        match allocator.preallocate(id) {
+            Ok(preallocated) => Next::Ready(preallocated),
+            Err(_) => Next::Failed(id),
+        }
+    }
+}
+
 impl Maintainer {
     pub(crate) fn start(mut allocator: SegmentAllocator, maintenance: Maintenance) -> io::Result<Self> {
-        let shared = allocator.shared();
+        let state = allocator.state();
         let mode = match maintenance {
             Maintenance::Inline => Mode::Inline { allocator: Box::new(allocator), next: Next::Taken },
             Maintenance::Thread if allocator.is_small() => {
-                // Only a crash leaves such files.
-                shared.set_unpaced(true);
-                while allocator.remove_surplus() {}
-                shared.set_unpaced(false);
+                // Only a crash leaves surplus files, so they are removed here instead of starting a thread.
+                state.set_unpaced(true);
+                allocator.remove_all_surplus();
+                state.set_unpaced(false);
                 Mode::Thread(Handoff::on_demand(allocator))
             }
             Maintenance::Thread => Mode::Thread(Handoff::start(allocator)?),
         };
-        Ok(Self { mode, shared })
+        Ok(Self { mode, state })
     }
 
+    /// Stores the next segment: an adopted one, or one that was taken and not used.
     pub(crate) fn put(&mut self, preallocated: Preallocated) {
-        self.shared.set_next(NextSegment::Ready);
+        self.state.set_next(NextSegment::Ready);
         match &mut self.mode {
             Mode::Inline { next, .. } => *next = Next::Ready(preallocated),
             Mode::Thread(handoff) => handoff.put(preallocated),
         }
     }
 
+    /// Starts to preallocate the next segment.
     pub(crate) fn request(&mut self, id: u64) {
         match &mut self.mode {
             Mode::Inline { allocator, next } => {
-                *next = allocator.preallocate(id).map_or(Next::Failed(id), Next::Ready);
-                while allocator.remove_surplus() {}
+                *next = Next::preallocate(allocator, id);
+                allocator.remove_all_surplus();
             }
             Mode::Thread(handoff) => {
-                self.shared.set_next(NextSegment::Preparing);
+                self.state.set_next(NextSegment::Preparing);
                 handoff.request(id);
             }
         }
@@ -82,16 +93,16 @@ impl Maintainer {
     /// waited.
     pub(crate) fn take(&mut self, id: u64) -> Result<(Preallocated, bool), Failure> {
         let Taken { result, waited } = match &mut self.mode {
-            Mode::Inline { allocator, next } => match std::mem::replace(next, Next::Taken) {
+            Mode::Inline { allocator, next } => match mem::replace(next, Next::Taken) {
                 Next::Ready(preallocated) => Taken { result: Some(Ok(preallocated)), waited: false },
                 Next::Taken | Next::Failed(_) => {
                     Taken { result: Some(allocator.preallocate(id)), waited: true }
                 }
             },
             Mode::Thread(handoff) => {
-                self.shared.set_awaited(true);
+                self.state.set_awaited(true);
                 let taken = handoff.take();
-                self.shared.set_awaited(false);
+                self.state.set_awaited(false);
                 taken
             }
         };
@@ -101,11 +112,9 @@ impl Maintainer {
                 return Ok((preallocated, waited));
             }
             Some(Err(failure)) => failure,
-            None => Failure {
-                operation: "prepare",
-                path: PathBuf::new(),
-                source: io::Error::other("the maintenance thread has exited"),
-            },
+            None => {
+                Failure::new("prepare", Path::new(""), io::Error::other("the maintenance thread has exited"))
+            }
         };
         if let Mode::Inline { next, .. } = &mut self.mode {
             *next = Next::Failed(id);
@@ -113,11 +122,22 @@ impl Maintainer {
         Err(failure)
     }
 
+    /// Retires the file of a next segment that was taken, and preallocates that segment again.
+    pub(crate) fn recreate(&mut self, id: u64) {
+        self.release([id]);
+        self.request(id);
+    }
+
+    /// Closes the descriptor of the next segment, if that is ready.
     pub(crate) fn close_next_segment(&mut self) {
         match &mut self.mode {
             Mode::Inline { next: Next::Ready(next), .. } => next.file = None,
             Mode::Inline { .. } => {}
-            Mode::Thread(handoff) => drop(handoff.peek(|next| next.file.take())),
+            Mode::Thread(handoff) => {
+                // The file is closed outside the handoff's lock.
+                let file = handoff.peek(|next| next.file.take());
+                drop(file);
+            }
         }
     }
 
@@ -137,22 +157,24 @@ impl Maintainer {
 
     /// Finishes all work without the pauses that leave the device to appends.
     pub(crate) fn finish(&self) {
-        self.shared.set_unpaced(true);
+        self.state.set_unpaced(true);
         self.await_idle();
     }
 
+    /// Retires segments: their files become spares, or are removed.
     pub(crate) fn release(&mut self, ids: impl IntoIterator<Item = u64>) {
         match &mut self.mode {
             Mode::Inline { allocator, next } => {
-                let mut released = false;
+                let mut has_released = false;
                 for id in ids {
                     allocator.release(id);
-                    released = true;
+                    has_released = true;
                 }
-                if let (true, Next::Failed(id)) = (released, &*next) {
-                    *next = allocator.preallocate(*id).map_or(Next::Failed(*id), Next::Ready);
+                // Retries a failed preallocation, because a released file can be reused.
+                if has_released && let Next::Failed(id) = *next {
+                    *next = Next::preallocate(allocator, id);
                 }
-                while allocator.remove_surplus() {}
+                allocator.remove_all_surplus();
             }
             Mode::Thread(handoff) => handoff.release(ids),
         }
@@ -163,7 +185,7 @@ impl Maintainer {
         match &mut self.mode {
             Mode::Inline { allocator, .. } => {
                 allocator.set_spare_limit(spares);
-                while allocator.remove_surplus() {}
+                allocator.remove_all_surplus();
             }
             Mode::Thread(handoff) => handoff.set_spare_limit(spares),
         }
@@ -195,6 +217,6 @@ impl Maintainer {
 impl Drop for Maintainer {
     fn drop(&mut self) {
         // Interrupts a fill. Dropping the handoff then joins the thread.
-        self.shared.stop();
+        self.state.stop();
     }
 }

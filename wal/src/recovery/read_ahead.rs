@@ -1,250 +1,214 @@
-//! Reads and verifies segments on another thread during recovery, and streams valid batches before recovery is
-//! complete.
+//! Reads and scans segments on another thread, before recovery asks for them.
 //!
-//! Each streamed frame is valid, continues the chain, and is not torn: the scan passed on a later one. Recovery may
-//! still fail on corruption elsewhere. So the consumer may only change memory, and must expose nothing before
-//! [`crate::Wal::open_streaming`] returns.
+//! If there is no such thread, or no job for a file, recovery's own thread does the work when it needs the result.
 
 use std::collections::BTreeMap;
-use std::mem;
-use std::sync::mpsc::{Receiver, channel, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
 use std::thread::Scope;
 
-use mutants::fault;
 use threads::Kind;
 
-use crate::batch::{Entry, HardState, Position};
+use super::headers::Headers;
+use super::next_file::NextFile;
+use super::reading::{ReadRequest, ReadSegment, SINGLE_THREAD_BYTES};
+use super::scan::{Frame, Scanned, Successor};
+use super::streaming::{BatchEmitter, BatchGroup, ChainedBatch, RecoveredBatch};
+use super::{Keep, Recovery};
 use crate::error::Error;
-use crate::recovery::reading::{ReadRequest, ReadSegment, SINGLE_THREAD_BYTES, read};
-use crate::recovery::{Keep, Recovery};
-use crate::scan::{Frame, Scanned, Successor};
 use crate::segment::header::SegmentHeader;
 
-/// One append, as [`crate::Wal::open_streaming`] delivers it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RecoveredBatch {
-    /// The position before the first entry. These entries replace any earlier ones after it.
-    pub before: Position,
-    /// Consecutive; may be empty.
-    pub entries: Vec<Entry>,
-    /// The new hard state, if it changed.
-    pub hard_state: Option<HardState>,
-}
-
-pub(crate) struct BatchConsumer<'a> {
-    /// Entries up to this index need not be delivered.
-    pub(crate) after: u64,
-    pub(crate) on_batch: &'a mut dyn FnMut(RecoveredBatch),
-}
-
-pub(crate) enum Job<'a> {
+pub(super) enum Job<'a> {
     Segment(&'a SegmentHeader, Successor<'a>),
-    Blank(ReadRequest),
+    NextFile(ReadRequest),
 }
 
 enum JobResult {
     Segment(Result<Scanned, Error>),
-    Blank(Result<ReadSegment, Error>),
+    NextFile(Result<ReadSegment, Error>),
 }
 
-/// A batch and its position in the chain of frames.
-struct ChainedBatch {
-    batch: RecoveredBatch,
-    sequence: u64,
-    previous: u32,
-    checksum: u32,
+struct FinishedJob {
+    /// The id of its file.
+    id: u64,
+    result: JobResult,
 }
 
-impl ChainedBatch {
-    fn of(frame: &Frame) -> Self {
-        let batch = RecoveredBatch {
-            before: frame.header.before,
-            entries: frame.entries.clone(),
-            hard_state: frame.hard_state,
+/// A message of the thread that streams.
+struct Progress {
+    batches: Vec<ChainedBatch>,
+    /// Set if these are the last batches of a job.
+    finished: Option<FinishedJob>,
+}
+
+/// Lists the files to read, most urgent first. Without `after`, that is the newest segment, which names the others that
+/// are needed. With `after`, it is the segments that contain later entries, so that streaming starts at once. These
+/// cannot have been released, because the caller still needs them.
+pub(super) fn jobs(headers: &Headers, after: Option<u64>) -> Vec<Job<'_>> {
+    let started = &headers.started;
+    let newest = headers.newest();
+    let last = started.len() - 1;
+    let first_needed = started.iter().position(|header| header.id >= newest.oldest).unwrap_or(last);
+    let first_urgent = match after {
+        None => last,
+        Some(after) => first_to_stream(started, after),
+    };
+
+    let segment_job = |at: usize| {
+        let successor = match started.get(at + 1) {
+            Some(next) => Successor::Started(next),
+            None => headers.successor_of_newest(),
         };
-        Self {
-            batch,
-            sequence: frame.header.sequence,
-            previous: frame.header.previous,
-            checksum: frame.checksum,
-        }
+        Job::Segment(&started[at], successor)
+    };
+    let mut jobs = Vec::from_iter((first_urgent..=last).map(segment_job));
+    if let Some(id) = headers.next_file {
+        jobs.push(Job::NextFile(NextFile::read_request(id, newest)));
+    }
+    jobs.extend((first_needed..first_urgent).map(segment_job));
+    jobs
+}
+
+/// The place in `started` of the segment with the first entry after `after`, but of none before a missing segment.
+fn first_to_stream(started: &[SegmentHeader], after: u64) -> usize {
+    let with_entry = started.iter().rposition(|header| header.start.index <= after).unwrap_or(0);
+    match started.windows(2).rposition(|pair| pair[0].id + 1 != pair[1].id) {
+        Some(before_gap) => with_entry.max(before_gap + 1),
+        None => with_entry,
     }
 }
 
 impl Job<'_> {
-    fn id(&self) -> u64 {
-        match self {
-            Self::Segment(header, _) => header.id,
-            Self::Blank(request) => request.id,
-        }
-    }
-
     fn file_bytes(&self) -> u64 {
         match self {
             Self::Segment(header, _) => header.file_bytes,
-            Self::Blank(request) => request.file_bytes,
+            Self::NextFile(request) => request.file_bytes,
         }
     }
 
-    fn run(&self, recovery: &Recovery<'_>, on_frame: &mut dyn FnMut(&mut Frame)) -> JobResult {
+    fn run(&self, recovery: &Recovery<'_>, on_frame: &mut dyn FnMut(&mut Frame)) -> FinishedJob {
         match self {
             Self::Segment(header, successor) => {
-                JobResult::Segment(recovery.segment(header, successor, on_frame))
+                let scanned = recovery.scan_segment(header, successor, on_frame);
+                FinishedJob { id: header.id, result: JobResult::Segment(scanned) }
             }
-            Self::Blank(request) => JobResult::Blank(read(recovery, *request)),
+            Self::NextFile(request) => {
+                let read = recovery.read(*request);
+                FinishedJob { id: request.id, result: JobResult::NextFile(read) }
+            }
         }
     }
 }
 
 /// The results of jobs, fetched on demand.
-pub(crate) struct ReadAhead<'a> {
+pub(super) struct ReadAhead<'a> {
     recovery: &'a Recovery<'a>,
     /// Results in job order. The reader thread runs at most one job ahead.
-    results: Option<Receiver<(u64, JobResult)>>,
+    results: Option<Receiver<FinishedJob>>,
+    /// The results of all jobs, after streaming.
     finished: BTreeMap<u64, JobResult>,
     keep: Keep,
 }
 
-impl<'a> ReadAhead<'a> {
+impl<'scope> ReadAhead<'scope> {
     /// Starts the jobs, in order. Dropping the result stops them.
-    pub(crate) fn start<'scope>(
+    pub(super) fn start(
         recovery: &'scope Recovery<'scope>,
         jobs: &'scope [Job<'scope>],
         scope: &'scope Scope<'scope, '_>,
         keep: Keep,
-    ) -> ReadAhead<'scope> {
+    ) -> Self {
         let mut ahead = ReadAhead { recovery, results: None, finished: BTreeMap::new(), keep };
-        if !are_small(jobs) {
-            let (sender, receiver) = sync_channel(0);
-            let work = move || {
-                for job in jobs {
-                    if sender.send((job.id(), job.run(recovery, &mut |frame| keep.reduce(frame)))).is_err() {
-                        return;
-                    }
+        if are_small(jobs) {
+            return ahead;
+        }
+        let (sender, receiver) = sync_channel(0);
+        let run_jobs = move || {
+            for job in jobs {
+                let finished = job.run(recovery, &mut |frame| keep.reduce(frame));
+                if sender.send(finished).is_err() {
+                    return;
                 }
-            };
-            let started = threads::spawn_scoped(Kind::Job, scope, work);
-            ahead.results = started.is_ok().then_some(receiver);
+            }
+        };
+        if threads::spawn_scoped(Kind::Job, scope, run_jobs).is_ok() {
+            ahead.results = Some(receiver);
         }
         ahead
     }
 
     /// Runs all jobs in order, and meanwhile delivers the valid frames on this thread. There is no backpressure: the
     /// opened log keeps the queued entries anyway.
-    pub(crate) fn stream<'scope>(
+    pub(super) fn stream(
         recovery: &'scope Recovery<'scope>,
         jobs: &'scope [Job<'scope>],
         scope: &'scope Scope<'scope, '_>,
         on_batch: &mut dyn FnMut(RecoveredBatch),
-    ) -> ReadAhead<'scope> {
-        let mut ahead = ReadAhead { recovery, results: None, finished: BTreeMap::new(), keep: Keep::Entries };
-        let mut emitter = BatchEmitter { held_back: None, has_gap: false, on_batch };
+    ) -> Self {
+        let mut emitter = BatchEmitter::new(on_batch);
+        let mut finished = BTreeMap::new();
         let (sender, receiver) = channel();
-        let work = move || {
-            for job in jobs {
-                let mut links = BatchGroup::default();
-                let done = job.run(recovery, &mut |frame| {
-                    if let Some(full) = links.add(ChainedBatch::of(frame)) {
-                        // Fails only if the receiver has panicked.
-                        let _ = sender.send((full, None));
-                    }
-                });
-                let _ = sender.send((links.links, Some((job.id(), done))));
+        let run_jobs = move || run_and_send(recovery, jobs, &sender);
+        let has_thread = !are_small(jobs) && threads::spawn_scoped(Kind::Job, scope, run_jobs).is_ok();
+        if has_thread {
+            for progress in receiver {
+                for batch in progress.batches {
+                    emitter.push(batch);
+                }
+                if let Some(job) = progress.finished {
+                    finished.insert(job.id, job.result);
+                }
             }
-        };
-        let started = match are_small(jobs) {
-            // Drops the sender too, so that the loop over the receiver ends.
-            true => {
-                drop(work);
-                false
-            }
-            false => threads::spawn_scoped(Kind::Job, scope, work).is_ok(),
-        };
-        if !started {
+        } else {
             for job in jobs {
-                let done = job.run(recovery, &mut |frame| emitter.next(ChainedBatch::of(frame)));
-                ahead.finished.insert(job.id(), done);
+                let job = job.run(recovery, &mut |frame| emitter.push(ChainedBatch::of(frame)));
+                finished.insert(job.id, job.result);
             }
         }
-        for (links, done) in receiver {
-            links.into_iter().for_each(|link| emitter.next(link));
-            ahead.finished.extend(done);
-        }
-        ahead
+        ReadAhead { recovery, results: None, finished, keep: Keep::Entries }
     }
 
     /// Scans a segment that has a header.
-    pub(crate) fn segment(
+    pub(super) fn segment(
         &mut self,
         header: &SegmentHeader,
         successor: &Successor<'_>,
     ) -> Result<Scanned, Error> {
         match self.take(header.id) {
             Some(JobResult::Segment(scanned)) => scanned,
-            _ => self.recovery.segment(header, successor, &mut |frame| self.keep.reduce(frame)),
+            _ => self.recovery.scan_segment(header, successor, &mut |frame| self.keep.reduce(frame)),
         }
     }
 
-    pub(crate) fn blank(&mut self, request: ReadRequest) -> Result<ReadSegment, Error> {
+    /// Reads the preallocated file.
+    pub(super) fn next_file(&mut self, request: ReadRequest) -> Result<ReadSegment, Error> {
         match self.take(request.id) {
-            Some(JobResult::Blank(read)) => read,
-            _ => read(self.recovery, request),
+            Some(JobResult::NextFile(read)) => read,
+            _ => self.recovery.read(request),
         }
     }
 
-    /// Discards the results of earlier jobs.
+    /// Waits for the job of file `id`, and discards the thread's results of earlier jobs.
     fn take(&mut self, id: u64) -> Option<JobResult> {
-        let passed = |(found, done)| (found == id).then_some(done);
-        self.finished.remove(&id).or_else(|| self.results.iter().flatten().find_map(passed))
+        let Some(results) = &self.results else { return self.finished.remove(&id) };
+        let job = results.iter().find(|job| job.id == id)?;
+        Some(job.result)
+    }
+}
+
+/// The work of the thread that streams. Sending fails only if the receiver has panicked.
+fn run_and_send(recovery: &Recovery<'_>, jobs: &[Job<'_>], sender: &Sender<Progress>) {
+    for job in jobs {
+        let mut group = BatchGroup::default();
+        let finished = job.run(recovery, &mut |frame| {
+            group.add(ChainedBatch::of(frame));
+            if group.is_full() {
+                let _ = sender.send(Progress { batches: group.take(), finished: None });
+            }
+        });
+        let _ = sender.send(Progress { batches: group.take(), finished: Some(finished) });
     }
 }
 
 fn are_small(jobs: &[Job<'_>]) -> bool {
     jobs.iter().map(Job::file_bytes).sum::<u64>() <= SINGLE_THREAD_BYTES
-}
-
-/// Batches that are sent together, to avoid a wakeup for every frame.
-#[derive(Default)]
-struct BatchGroup {
-    links: Vec<ChainedBatch>,
-    bytes: usize,
-}
-
-const GROUP_BYTES: usize = 64 << 10;
-
-impl BatchGroup {
-    /// Returns the collected batches once they reach [`GROUP_BYTES`].
-    fn add(&mut self, link: ChainedBatch) -> Option<Vec<ChainedBatch>> {
-        self.bytes +=
-            link.batch.entries.iter().map(|entry| entry.data.len() + size_of::<Entry>()).sum::<usize>();
-        self.links.push(link);
-        (self.bytes >= GROUP_BYTES).then(|| mem::take(self).links)
-    }
-}
-
-/// Delivers each frame of a chain when the next one arrives, because the last frame may turn out to be torn.
-struct BatchEmitter<'a> {
-    held_back: Option<ChainedBatch>,
-    /// The chain has a gap; recovery will report the reason.
-    has_gap: bool,
-    on_batch: &'a mut dyn FnMut(RecoveredBatch),
-}
-
-impl BatchEmitter<'_> {
-    fn next(&mut self, link: ChainedBatch) {
-        if let Some(held_back) = &self.held_back {
-            if link.sequence <= held_back.sequence {
-                // The segment is being read a second time.
-                return;
-            }
-            self.has_gap |= link.sequence != held_back.sequence + 1 || link.previous != held_back.checksum;
-        }
-        if self.has_gap {
-            return;
-        }
-        fault!(WalFault::StreamsLastFrame, return (self.on_batch)(self.held_back.insert(link).batch.clone()));
-        if let Some(confirmed) = self.held_back.replace(link) {
-            (self.on_batch)(confirmed.batch);
-        }
-    }
 }

@@ -2,16 +2,19 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
+use std::sync::{Arc, Mutex};
+use std::thread::{self, Scope};
 
+use mutants::fault;
 use threads::Kind;
 
+use super::Recovery;
 use crate::error::Error;
-use crate::io::{Access, AlignedBuffer, File};
-use crate::recovery::Recovery;
+use crate::io::{Access, AlignedBuffer, File, Method};
 use crate::segment::lanes::{ForeignSectors, Lanes, PART_BYTES, Part};
+use crate::segment::name::Name;
 use crate::segment::sector::BLOCK;
+use crate::sync::lock;
 
 /// Concurrent reads of one file.
 const READERS: usize = 3;
@@ -36,60 +39,63 @@ pub(crate) struct ReadSegment {
     pub(crate) lanes: Arc<Lanes>,
 }
 
-pub(crate) fn read(recovery: &Recovery<'_>, request: ReadRequest) -> Result<ReadSegment, Error> {
-    read_while(recovery, request, |segment| segment)
-}
-
-/// Reads a whole file while `work` runs on it; `work` blocks on parts that have not arrived. If a read fails, the
-/// result of `work` is discarded.
-pub(crate) fn read_while<R>(
-    recovery: &Recovery<'_>,
-    request: ReadRequest,
-    work: impl FnOnce(ReadSegment) -> R,
-) -> Result<R, Error> {
-    let (path, mut file) = recovery.open(request.id, request.access)?;
-    if request.access != Access::Read {
-        // The caller will rely on this data, so it must not be only in a cache.
-        file.sync().map_err(|source| recovery.failed("sync", path.clone(), 0, source))?;
+impl Recovery<'_> {
+    pub(crate) fn open(&self, id: u64, access: Access) -> Result<(PathBuf, Box<dyn File>), Error> {
+        let path = Name::Segment(id).in_dir(self.dir);
+        // Always with direct I/O: after a failed sync, the page cache shows data that the device does not have.
+        let method = Method::DirectDsync;
+        fault!(WalFault::ReadsCache, let method = Method::Dsync);
+        let file = self.io.open(&path, access, method).map_err(|source| Error::io("open", &path, source))?;
+        Ok((path, file))
     }
-    let file_bytes = file.length().map_err(|source| recovery.failed("measure", path.clone(), 0, source))?;
-    let bytes = file_bytes.min(request.file_bytes);
-    let lanes = Arc::new(Lanes::new(bytes));
-    let reading = Reading {
-        recovery,
-        request,
-        path: &path,
-        bytes,
-        lanes: &lanes,
-        next: AtomicUsize::new(0),
-        failure: Mutex::default(),
-    };
-    let segment = ReadSegment { path: path.clone(), file_bytes, lanes: Arc::clone(&lanes) };
-    let done = if bytes <= SINGLE_THREAD_BYTES {
-        reading.run(&*file);
-        work(segment)
-    } else {
-        thread::scope(|scope| {
-            let mut helpers = (1..READERS).map_while(|_| {
-                let (_, file) = recovery.open(request.id, Access::Read).ok()?;
-                let reading = &reading;
-                threads::spawn_scoped(Kind::Job, scope, move || reading.run(&*file)).ok()
-            });
-            // If a helper cannot start, the others read its share. Without helpers this thread reads everything.
-            let helped = helpers.by_ref().count() > 0;
-            if helped {
-                let reading = &reading;
-                let spawned = threads::spawn_scoped(Kind::Job, scope, move || reading.run(&*file));
-                // If this thread cannot start, the helpers read its share.
-                drop(spawned);
-            } else {
-                reading.run(&*file);
-            }
+
+    /// Reads a whole file.
+    pub(crate) fn read(&self, request: ReadRequest) -> Result<ReadSegment, Error> {
+        self.read_while(request, |segment| segment)
+    }
+
+    /// Reads a whole file while `work` runs on it; `work` blocks on parts that have not arrived. If a read fails, the
+    /// result of `work` is discarded.
+    pub(super) fn read_while<R>(
+        &self,
+        request: ReadRequest,
+        work: impl FnOnce(ReadSegment) -> R,
+    ) -> Result<R, Error> {
+        let (path, mut file) = self.open(request.id, request.access)?;
+        if request.access != Access::Read {
+            // The caller will rely on this data, so it must not be only in a cache.
+            file.sync().map_err(|source| Error::io("sync", &path, source))?;
+        }
+        let file_bytes = file.length().map_err(|source| Error::io("measure", &path, source))?;
+
+        let bytes = file_bytes.min(request.file_bytes);
+        let lanes = Arc::new(Lanes::new(bytes));
+        let reading = Reading {
+            recovery: self,
+            request,
+            path: &path,
+            bytes,
+            lanes: &lanes,
+            next: AtomicUsize::new(0),
+            failure: Mutex::default(),
+        };
+        let segment = ReadSegment { path: path.clone(), file_bytes, lanes: Arc::clone(&lanes) };
+        let result = if bytes <= SINGLE_THREAD_BYTES {
+            reading.run(&*file);
             work(segment)
-        })
-    };
-    let failure = reading.failure.into_inner().unwrap_or_else(PoisonError::into_inner);
-    failure.map_or(Ok(done), Err)
+        } else {
+            thread::scope(|scope| {
+                reading.start_threads(scope, file);
+                work(segment)
+            })
+        };
+
+        let failure = lock(&reading.failure).take();
+        match failure {
+            Some(error) => Err(error),
+            None => Ok(result),
+        }
+    }
 }
 
 /// One file, read by several threads.
@@ -105,6 +111,24 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
+    /// Starts up to [`READERS`] threads, each with its own open file. If some cannot start, the others read their
+    /// share. If not even the first can, this thread reads everything before it returns.
+    fn start_threads<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>, file: Box<dyn File>) {
+        let mut has_thread = false;
+        for _ in 1..READERS {
+            let Ok((_, other_file)) = self.recovery.open(self.request.id, Access::Read) else { break };
+            if threads::spawn_scoped(Kind::Job, scope, move || self.run(&*other_file)).is_err() {
+                break;
+            }
+            has_thread = true;
+        }
+        if has_thread {
+            let _ = threads::spawn_scoped(Kind::Job, scope, move || self.run(&*file));
+        } else {
+            self.run(&*file);
+        }
+    }
+
     /// Reads parts until none is left. Sets every claimed part, to zeros after a failure, because another thread may
     /// wait for it.
     fn run(&self, file: &dyn File) {
@@ -127,7 +151,7 @@ impl Reading<'_> {
                     self.lanes.fill(at, self.request.id, &buffer.as_ref()[..read], self.request.foreign);
                 }
                 Err(source) => {
-                    self.fail(self.recovery.failed("read", self.path.to_path_buf(), offset, source));
+                    self.fail(Error::failed_read(self.path, offset, source));
                     self.lanes.set(at, Part::default());
                 }
             }
@@ -135,11 +159,12 @@ impl Reading<'_> {
     }
 
     fn has_failed(&self) -> bool {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        lock(&self.failure).is_some()
     }
 
+    /// Keeps the first error.
     fn fail(&self, error: Error) {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+        lock(&self.failure).get_or_insert(error);
     }
 }
 
@@ -149,7 +174,9 @@ struct FillIfPanicking<'a>(&'a Lanes);
 impl Drop for FillIfPanicking<'_> {
     fn drop(&mut self) {
         if thread::panicking() {
-            (0..self.0.parts()).for_each(|at| self.0.set(at, Part::default()));
+            for at in 0..self.0.parts() {
+                self.0.set(at, Part::default());
+            }
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Frames: one per append, one checksum each, chained.
+//! Frames: one for each append, chained by their checksums. `README.md` in this folder has the layout.
 
 use mutants::fault;
 
-use super::Fields;
+use super::fields::{get_u32, get_u64, put_bytes, put_u32, put_u64};
 use super::payload::Payload;
 use super::sector::{BLOCK_LANES, LANE, LaneWriter, position_seed};
 use crate::batch::Position;
@@ -13,58 +13,38 @@ const VERSION: u8 = 1;
 pub(crate) const HEADER: usize = 72;
 /// Bytes after the payload: the frame's checksum.
 const TRAILER: usize = 4;
+/// The position and the length of every frame are multiples of this.
+pub(crate) const ALIGNMENT: u64 = 8;
 
-const HARD_STATE: u8 = 1;
-const SEAL: u8 = 2;
-const COMPRESSED: u8 = 4;
-const BEGINS_CONTEXT: u8 = 8;
-
-/// The header of a frame.
-///
-/// | bytes | |
-/// |---|---|
-/// | 4 | magic `gfrm` |
-/// | 1, 1, 2 | version, flags (1 hard state, 2 seal, 4 compressed, 8 begins a context), zero |
-/// | 4, 4 | payload length with its padding, number of entries |
-/// | 8, 8 | segment id, sequence: one higher than the frame before, across segments |
-/// | 8 | watermark: highest sequence known durable when this was written |
-/// | 8 | lowest segment id that the log still needs |
-/// | 8, 8 | index of the first entry (of the next one, if there is none); term of the entry before it |
-/// | 4 | checksum of the frame before |
-/// | 4 | CRC-32 of the frame's location (segment, position) and the 68 bytes above |
-///
-/// Then the payload (`payload.rs`), and zeros until 4 bytes before a multiple of 8 (a seal: 500 of them; a padded
-/// frame: up to the end of a block, see [`PADDED_FRAME_BYTES`]). Then 4 bytes CRC-32 of the header (its own checksum
-/// left out) and the payload. Since the header contains the previous frame's checksum, the checksums chain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FrameHeader {
-    pub(crate) has_hard_state: bool,
-    pub(crate) seal: bool,
-    pub(crate) is_compressed: bool,
-    pub(crate) begins_context: bool,
-    pub(crate) length: u32,
-    pub(crate) entries: u32,
-    pub(crate) segment: u64,
-    pub(crate) sequence: u64,
-    pub(crate) watermark: u64,
-    pub(crate) oldest: u64,
-    pub(crate) before: Position,
-    pub(crate) previous: u32,
+/// The offsets of the fields of a frame header.
+mod offset {
+    pub(super) const MAGIC: usize = 0;
+    pub(super) const VERSION: usize = 4;
+    pub(super) const FLAGS: usize = 5;
+    pub(super) const ZEROS: usize = 6;
+    pub(super) const PAYLOAD_BYTES: usize = 8;
+    pub(super) const ENTRY_COUNT: usize = 12;
+    pub(super) const SEGMENT: usize = 16;
+    pub(super) const SEQUENCE: usize = 24;
+    pub(super) const WATERMARK: usize = 32;
+    pub(super) const OLDEST: usize = 40;
+    pub(super) const FIRST_INDEX: usize = 48;
+    pub(super) const TERM_BEFORE: usize = 56;
+    pub(super) const PREVIOUS_CHECKSUM: usize = 64;
+    pub(super) const HEADER_CHECKSUM: usize = 68;
 }
 
-/// The length of a payload with the zeros that align its frame.
-pub(super) fn aligned_length(bytes: u64) -> u64 {
-    (bytes + (HEADER + TRAILER) as u64).next_multiple_of(8) - (HEADER + TRAILER) as u64
+mod flag {
+    pub(super) const HARD_STATE: u8 = 1;
+    pub(super) const SEAL: u8 = 2;
+    pub(super) const COMPRESSED: u8 = 4;
+    pub(super) const BEGINS_CONTEXT: u8 = 8;
+    pub(super) const ALL: u8 = HARD_STATE | SEAL | COMPRESSED | BEGINS_CONTEXT;
 }
 
 /// Payload bytes of a seal, all zeros. They extend it into a further sector, whose stamp proves that the data in the
 /// seal's first sector was durable.
 pub(crate) const SEAL_BYTES: u32 = 500;
-
-const _: () = assert!(
-    SEAL_BYTES as usize + HEADER + TRAILER > LANE
-        && (SEAL_BYTES as usize + HEADER + TRAILER).is_multiple_of(8)
-);
 
 /// Frames of at least this many lane bytes (four blocks) are padded to a block boundary. Writes are whole blocks, so
 /// the next frame rewrites a partial last block: half a block on average, in addition to the empty rest of its own last
@@ -72,43 +52,138 @@ const _: () = assert!(
 /// are padded for concurrent writes.
 pub(crate) const PADDED_FRAME_BYTES: u64 = 4 * BLOCK_LANES;
 
-const _: () = assert!(BLOCK_LANES.is_multiple_of(8) && BLOCK_LANES > SEAL_BYTES as u64);
+const _: () = {
+    assert!(offset::HEADER_CHECKSUM + size_of::<u32>() == HEADER);
+    assert!((LANE as u64).is_multiple_of(ALIGNMENT));
+    let seal_frame_bytes = (HEADER + SEAL_BYTES as usize + TRAILER) as u64;
+    assert!(seal_frame_bytes > LANE as u64 && seal_frame_bytes.is_multiple_of(ALIGNMENT));
+    // `FrameHeader::write` has one block of zeros for the padding.
+    assert!(BLOCK_LANES > SEAL_BYTES as u64);
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FrameHeader {
+    pub(crate) has_hard_state: bool,
+    pub(crate) is_seal: bool,
+    pub(crate) is_compressed: bool,
+    pub(crate) begins_context: bool,
+    /// Includes the padding.
+    pub(crate) payload_bytes: u32,
+    pub(crate) entry_count: u32,
+    pub(crate) segment: u64,
+    /// One higher than that of the previous frame, also across segments.
+    pub(crate) sequence: u64,
+    /// The highest sequence that was known to be durable when the frame was prepared.
+    pub(crate) watermark: u64,
+    /// The lowest segment id that the log still needs.
+    pub(crate) oldest: u64,
+    /// The entry before the frame's first one.
+    pub(crate) before: Position,
+    pub(crate) previous_checksum: u32,
+}
+
+/// The end of a chain of frames, to which the next frame must link.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ChainEnd {
+    /// The position after the segment's last frame, or after its header.
+    pub(crate) position: u64,
+    /// The sequence of the last frame, which may be in an earlier segment.
+    pub(crate) sequence: u64,
+    /// The checksum of that frame.
+    pub(crate) checksum: u32,
+}
+
+impl ChainEnd {
+    /// The position of the next frame.
+    pub(crate) fn next_position(self) -> u64 {
+        start_at(self.position)
+    }
+
+    pub(crate) fn is_continued_by(self, header: &FrameHeader) -> bool {
+        header.sequence == self.sequence + 1 && header.previous_checksum == self.checksum
+    }
+
+    /// Moves past the next frame, which has this header and checksum.
+    pub(crate) fn advance(&mut self, header: &FrameHeader, checksum: u32) {
+        self.position = self.next_position() + header.frame_bytes();
+        self.sequence = header.sequence;
+        self.checksum = checksum;
+    }
+}
+
+/// The length of a payload with the zeros that align its frame.
+pub(super) fn aligned_length(payload_bytes: u64) -> u64 {
+    let overhead = (HEADER + TRAILER) as u64;
+    (payload_bytes + overhead).next_multiple_of(ALIGNMENT) - overhead
+}
 
 /// The first position from `position` on at which a frame header fits within one sector.
 pub(crate) fn start_at(position: u64) -> u64 {
-    let within = position % LANE as u64;
-    if within + HEADER as u64 > LANE as u64 { position - within + LANE as u64 } else { position }
+    let rest_of_lane = LANE as u64 - position % LANE as u64;
+    if rest_of_lane < HEADER as u64 { position + rest_of_lane } else { position }
 }
 
 impl FrameHeader {
     pub(crate) fn frame_bytes(&self) -> u64 {
-        HEADER as u64 + u64::from(self.length) + TRAILER as u64
+        HEADER as u64 + u64::from(self.payload_bytes) + TRAILER as u64
+    }
+
+    /// Writes the whole frame into the lanes and returns its checksum.
+    pub(crate) fn write(&self, lanes: &mut LaneWriter<'_>, position: u64, payload: &Payload<'_>) -> u32 {
+        let header = self.encode(position);
+        lanes.put(&header);
+
+        let payload_start = lanes.at();
+        payload.write(lanes);
+        let padding = payload_start + self.payload_bytes as usize - lanes.at();
+        lanes.put(&[0; BLOCK_LANES as usize][..padding]);
+
+        // The payload is hashed after it is copied, because a few large updates are much faster than many small ones.
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(&header[..offset::HEADER_CHECKSUM]);
+        for lane in lanes.since(payload_start) {
+            hasher.update(lane);
+        }
+        let checksum = hasher.finalize();
+        lanes.put(&checksum.to_le_bytes());
+        checksum
     }
 
     fn encode(&self, position: u64) -> [u8; HEADER] {
+        assert!(self.watermark < self.sequence, "recovery rejects a watermark that covers its own frame");
         let mut bytes = [0; HEADER];
-        bytes[..4].copy_from_slice(&MAGIC);
-        bytes[4] = VERSION;
-        bytes[5] = if self.has_hard_state { HARD_STATE } else { 0 } | if self.seal { SEAL } else { 0 };
-        bytes[5] |= if self.is_compressed { COMPRESSED } else { 0 };
-        bytes[5] |= if self.begins_context { BEGINS_CONTEXT } else { 0 };
-        bytes[8..12].copy_from_slice(&self.length.to_le_bytes());
-        bytes[12..16].copy_from_slice(&self.entries.to_le_bytes());
-        let numbers = [
-            self.segment,
-            self.sequence,
-            self.watermark,
-            self.oldest,
-            self.before.index + 1,
-            self.before.term,
-        ];
-        for (slot, number) in bytes[16..64].chunks_exact_mut(8).zip(numbers) {
-            slot.copy_from_slice(&number.to_le_bytes());
-        }
-        bytes[64..68].copy_from_slice(&self.previous.to_le_bytes());
-        let checksum = header_checksum(self.segment, position, &bytes[..HEADER - 4]);
-        bytes[HEADER - 4..].copy_from_slice(&checksum.to_le_bytes());
+        put_bytes(&mut bytes, offset::MAGIC, &MAGIC);
+        bytes[offset::VERSION] = VERSION;
+        bytes[offset::FLAGS] = self.flags();
+        put_u32(&mut bytes, offset::PAYLOAD_BYTES, self.payload_bytes);
+        put_u32(&mut bytes, offset::ENTRY_COUNT, self.entry_count);
+        put_u64(&mut bytes, offset::SEGMENT, self.segment);
+        put_u64(&mut bytes, offset::SEQUENCE, self.sequence);
+        put_u64(&mut bytes, offset::WATERMARK, self.watermark);
+        put_u64(&mut bytes, offset::OLDEST, self.oldest);
+        put_u64(&mut bytes, offset::FIRST_INDEX, self.before.index + 1);
+        put_u64(&mut bytes, offset::TERM_BEFORE, self.before.term);
+        put_u32(&mut bytes, offset::PREVIOUS_CHECKSUM, self.previous_checksum);
+        let checksum = header_checksum(self.segment, position, &bytes);
+        put_u32(&mut bytes, offset::HEADER_CHECKSUM, checksum);
         bytes
+    }
+
+    fn flags(&self) -> u8 {
+        let mut flags = 0;
+        if self.has_hard_state {
+            flags |= flag::HARD_STATE;
+        }
+        if self.is_seal {
+            flags |= flag::SEAL;
+        }
+        if self.is_compressed {
+            flags |= flag::COMPRESSED;
+        }
+        if self.begins_context {
+            flags |= flag::BEGINS_CONTEXT;
+        }
+        flags
     }
 
     /// A cheap check for the magic, before [`Self::decode`].
@@ -118,137 +193,107 @@ impl FrameHeader {
 
     /// Decodes the header of a frame of `segment` at `position`, or returns why it is invalid.
     pub(crate) fn decode(bytes: &[u8], segment: u64, position: u64) -> Result<Self, &'static str> {
-        if bytes.len() < HEADER {
+        let Some(bytes) = bytes.first_chunk::<HEADER>() else {
             return Err("the file ends within the frame header");
-        }
-        let bytes = &bytes[..HEADER];
-        if !bytes.starts_with(&MAGIC) {
+        };
+        if !Self::has_magic(bytes) {
             return Err("frame magic is not gfrm");
         }
-        let stored = &bytes[HEADER - 4..];
-        if stored != header_checksum(segment, position, &bytes[..HEADER - 4]).to_le_bytes() {
+        if get_u32(bytes, offset::HEADER_CHECKSUM) != header_checksum(segment, position, bytes) {
             return Err("frame header checksum does not match");
         }
-        let mut fields = Fields(&bytes[4..]);
-        let version = fields.u8();
-        let flags = fields.u8();
-        if version != VERSION
-            || flags & !(HARD_STATE | SEAL | COMPRESSED | BEGINS_CONTEXT) != 0
-            || fields.bytes(2) != [0, 0]
-        {
+
+        let flags = bytes[offset::FLAGS];
+        let is_known_format = bytes[offset::VERSION] == VERSION
+            && flags & !flag::ALL == 0
+            && bytes[offset::ZEROS..offset::PAYLOAD_BYTES] == [0, 0];
+        if !is_known_format {
             return Err("frame version or flags unknown");
         }
-        let length = fields.u32();
-        let entries = fields.u32();
-        let found_segment = fields.u64();
-        let sequence = fields.u64();
-        let watermark = fields.u64();
-        let oldest = fields.u64();
-        let first_index = fields.u64();
-        let term = fields.u64();
-        let previous = fields.u32();
-        let Some(index) = first_index.checked_sub(1) else { return Err("frame begins at index 0") };
-        if found_segment != segment || watermark >= sequence {
+        let Some(index_before) = get_u64(bytes, offset::FIRST_INDEX).checked_sub(1) else {
+            return Err("frame begins at index 0");
+        };
+
+        let header = Self {
+            has_hard_state: flags & flag::HARD_STATE != 0,
+            is_seal: flags & flag::SEAL != 0,
+            is_compressed: flags & flag::COMPRESSED != 0,
+            begins_context: flags & flag::BEGINS_CONTEXT != 0,
+            payload_bytes: get_u32(bytes, offset::PAYLOAD_BYTES),
+            entry_count: get_u32(bytes, offset::ENTRY_COUNT),
+            segment: get_u64(bytes, offset::SEGMENT),
+            sequence: get_u64(bytes, offset::SEQUENCE),
+            watermark: get_u64(bytes, offset::WATERMARK),
+            oldest: get_u64(bytes, offset::OLDEST),
+            before: Position { index: index_before, term: get_u64(bytes, offset::TERM_BEFORE) },
+            previous_checksum: get_u32(bytes, offset::PREVIOUS_CHECKSUM),
+        };
+        if header.segment != segment || header.watermark >= header.sequence {
             return Err("frame header is inconsistent");
         }
-        Ok(Self {
-            has_hard_state: flags & HARD_STATE != 0,
-            seal: flags & SEAL != 0,
-            is_compressed: flags & COMPRESSED != 0,
-            begins_context: flags & BEGINS_CONTEXT != 0,
-            length,
-            entries,
-            segment,
-            sequence,
-            watermark,
-            oldest,
-            before: Position { index, term },
-            previous,
-        })
+        Ok(header)
     }
 
     /// Verifies and returns the checksum of `frame`, which starts with this header.
     pub(crate) fn checksum_of(&self, frame: &[u8]) -> Result<u32, &'static str> {
-        let Some(frame) = usize::try_from(self.frame_bytes()).ok().and_then(|bytes| frame.get(..bytes))
-        else {
+        if (frame.len() as u64) < self.frame_bytes() {
             return Err("the file ends within the frame");
-        };
-        let (body, stored) = frame.split_at(frame.len() - TRAILER);
+        }
+        let payload_end = HEADER + self.payload_bytes as usize;
         let mut hasher = crc32fast::Hasher::new();
-        hasher.update(&body[..HEADER - 4]);
-        hasher.update(&body[HEADER..]);
+        hasher.update(&frame[..offset::HEADER_CHECKSUM]);
+        hasher.update(&frame[HEADER..payload_end]);
         let checksum = hasher.finalize();
         fault!(WalFault::IgnoresChecksum, return Ok(checksum));
-        if stored == checksum.to_le_bytes() { Ok(checksum) } else { Err("frame checksum does not match") }
-    }
-
-    /// Writes the whole frame into the lanes and returns its checksum.
-    pub(crate) fn write(&self, lanes: &mut LaneWriter<'_>, position: u64, payload: &Payload<'_>) -> u32 {
-        let header = self.encode(position);
-        let mut hasher = crc32fast::Hasher::new();
-        hasher.update(&header[..HEADER - 4]);
-        lanes.put(&header);
-        let begin = lanes.at();
-        payload.write(lanes);
-        let left = begin + self.length as usize - lanes.at();
-        lanes.put(&[0; BLOCK_LANES as usize][..left]);
-        // Hashes afterwards, because a few large updates are much faster than many small ones.
-        lanes.since(begin).for_each(|lane| hasher.update(lane));
-        let checksum = hasher.finalize();
-        lanes.put(&checksum.to_le_bytes());
-        checksum
+        if get_u32(frame, payload_end) != checksum {
+            return Err("frame checksum does not match");
+        }
+        Ok(checksum)
     }
 }
 
-/// Computes a frame's checksum incrementally.
+/// Computes a frame's checksum piece by piece.
 #[derive(Default)]
 pub(crate) struct FrameHasher {
     hasher: crc32fast::Hasher,
+    /// How many bytes of the frame it has consumed.
     taken: u64,
-    stored: [u8; TRAILER],
+    stored_checksum: [u8; TRAILER],
 }
 
 impl FrameHasher {
     /// Consumes the frame's next bytes, and returns how many of `bytes` belong to the frame.
     pub(crate) fn take(&mut self, header: &FrameHeader, bytes: &[u8]) -> usize {
-        let before = self.taken;
-        for (from, to, counts) in [
-            (0, HEADER as u64 - 4, true),
-            (HEADER as u64 - 4, HEADER as u64, false),
-            (HEADER as u64, header.frame_bytes() - TRAILER as u64, true),
-        ] {
-            if (from..to).contains(&self.taken) {
-                let rest = &bytes[(self.taken - before) as usize..];
-                let part = &rest[..rest.len().min((to - self.taken) as usize)];
-                if counts {
-                    self.hasher.update(part);
-                }
-                self.taken += part.len() as u64;
-            }
-        }
-        let trailer = header.frame_bytes() - TRAILER as u64;
-        for &byte in &bytes[(self.taken - before) as usize..] {
-            if !(trailer..header.frame_bytes()).contains(&self.taken) {
-                break;
-            }
-            self.stored[(self.taken - trailer) as usize] = byte;
-            self.taken += 1;
-        }
-        (self.taken - before) as usize
+        let frame_end = header.frame_bytes();
+        let payload_end = frame_end - TRAILER as u64;
+        let start = self.taken;
+        let end = frame_end.min(start + bytes.len() as u64);
+        // Turns an offset in the frame into the nearest one in `bytes`.
+        let at = |in_frame: u64| (in_frame.clamp(start, end) - start) as usize;
+
+        self.hasher.update(&bytes[..at(offset::HEADER_CHECKSUM as u64)]);
+        self.hasher.update(&bytes[at(HEADER as u64)..at(payload_end)]);
+        let trailer_bytes_taken = start.saturating_sub(payload_end) as usize;
+        put_bytes(&mut self.stored_checksum, trailer_bytes_taken, &bytes[at(payload_end)..at(frame_end)]);
+        self.taken = end;
+        at(frame_end)
     }
 
-    /// Once the frame is complete, returns its checksum or an error for a mismatch.
-    pub(crate) fn finish(&self, header: &FrameHeader) -> Option<Result<u32, ()>> {
-        (self.taken == header.frame_bytes()).then(|| {
-            let checksum = self.hasher.clone().finalize();
-            if self.stored == checksum.to_le_bytes() { Ok(checksum) } else { Err(()) }
-        })
+    pub(crate) fn is_complete(&self, header: &FrameHeader) -> bool {
+        self.taken == header.frame_bytes()
+    }
+
+    /// The checksum of the complete frame, if it matches the stored one.
+    pub(crate) fn valid_checksum(&self) -> Option<u32> {
+        let checksum = self.hasher.clone().finalize();
+        (self.stored_checksum == checksum.to_le_bytes()).then_some(checksum)
     }
 }
 
-fn header_checksum(segment: u64, position: u64, body: &[u8]) -> u32 {
+/// Covers the frame's location too, so that a header is invalid anywhere else.
+fn header_checksum(segment: u64, position: u64, header: &[u8; HEADER]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&position_seed(segment, position));
-    hasher.update(body);
+    hasher.update(&header[..offset::HEADER_CHECKSUM]);
     hasher.finalize()
 }

@@ -1,8 +1,10 @@
-//! The segment header: one lane, checksummed as a whole, written together with the segment's first frame.
+//! The segment header: one lane, written together with the segment's first frame. `README.md` in this folder has the
+//! layout.
 
 use bytes::Bytes;
 
-use super::Fields;
+use super::fields::{get_hard_state, get_u32, get_u64, put_bytes, put_hard_state, put_u32, put_u64};
+use super::frame::ChainEnd;
 use super::sector::{LANE, position_seed};
 use crate::batch::{HardState, Metadata, Position};
 
@@ -11,45 +13,66 @@ const MAGIC: [u8; 8] = *b"gravnwal";
 pub(crate) const VERSION: u32 = 1;
 /// The maximum metadata length, which fits into the rest of the lane.
 pub(crate) const MAX_METADATA: usize = 256;
+/// The header fills the first lane.
+pub(crate) const FIRST_FRAME_POSITION: u64 = LANE as u64;
 
-const BARE: u32 = 1;
-const RECYCLED: u32 = 2;
-const HARD_STATE: u32 = 4;
+/// The offsets of the fields of a segment header.
+mod offset {
+    pub(super) const MAGIC: usize = 0;
+    pub(super) const VERSION: usize = 8;
+    pub(super) const FLAGS: usize = 12;
+    pub(super) const ID: usize = 16;
+    pub(super) const FILE_BYTES: usize = 24;
+    pub(super) const START_INDEX: usize = 32;
+    pub(super) const START_TERM: usize = 40;
+    pub(super) const SEQUENCE: usize = 48;
+    pub(super) const OLDEST: usize = 56;
+    pub(super) const PREVIOUS_END: usize = 64;
+    pub(super) const HARD_STATE: usize = 72;
+    pub(super) const PREVIOUS_CHECKSUM: usize = 96;
+    pub(super) const METADATA_BYTES: usize = 100;
+    pub(super) const METADATA: usize = 104;
+    pub(super) const CHECKSUM: usize = 500;
+}
+
+mod flag {
+    pub(super) const WRITTEN_ALONE: u32 = 1;
+    pub(super) const RECYCLED: u32 = 2;
+    pub(super) const HARD_STATE: u32 = 4;
+    pub(super) const ALL: u32 = WRITTEN_ALONE | RECYCLED | HARD_STATE;
+}
+
+const _: () = {
+    assert!(offset::METADATA + MAX_METADATA <= offset::CHECKSUM);
+    assert!(offset::CHECKSUM + size_of::<u32>() == LANE);
+};
 
 /// Describes a segment, so that any suffix of the log can be recovered alone.
-///
-/// | bytes | |
-/// |---|---|
-/// | 8 | magic `gravnwal` |
-/// | 4, 4 | version, flags (1 bare, 2 recycled, 4 hard state present) |
-/// | 8, 8 | segment id, file length in bytes |
-/// | 8, 8 | index and term of the entry before this segment |
-/// | 8 | sequence of its first frame |
-/// | 8 | lowest segment id that the log still needed |
-/// | 8 | position at which the previous segment ends |
-/// | 24 | hard state: term, vote, commit |
-/// | 4 | checksum of the previous segment's last frame: the seed of this segment's chain |
-/// | 4, n | metadata length, metadata; then zeros |
-/// | 4 | at the lane's end: CRC-32 of segment id and everything before |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) id: u64,
     pub(crate) file_bytes: u64,
+    /// The entry before this segment.
     pub(crate) start: Position,
+    /// The sequence of this segment's first frame.
     pub(crate) sequence: u64,
+    /// The lowest segment id that the log still needed.
     pub(crate) oldest: u64,
+    /// The position at which the previous segment ends.
     pub(crate) previous_end: u64,
+    /// The checksum of the previous segment's last frame.
     pub(crate) previous_checksum: u32,
     pub(crate) hard_state: Option<HardState>,
     pub(crate) metadata: Metadata,
-    /// Written alone, when the log was created. Every other header is written with its first frame.
-    pub(crate) bare: bool,
+    /// True for the header that creates a log. Every other header is written with its first frame.
+    pub(crate) is_written_alone: bool,
     /// Unwritten parts of the file contain an older segment instead of zeros.
     pub(crate) recycled: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotAHeader {
+    /// The lane has only zeros.
     Blank,
     /// A valid header of a format newer than [`VERSION`].
     Newer(u32),
@@ -57,97 +80,113 @@ pub(crate) enum NotAHeader {
 }
 
 impl SegmentHeader {
-    pub(crate) fn encode(&self) -> [u8; LANE] {
-        assert!(self.metadata.0.len() <= MAX_METADATA, "checked when the log was created");
-        let hard_state = self.hard_state.unwrap_or_default();
-        let flags = if self.bare { BARE } else { 0 }
-            | if self.recycled { RECYCLED } else { 0 }
-            | if self.hard_state.is_some() { HARD_STATE } else { 0 };
-        let mut lane = Vec::with_capacity(LANE);
-        lane.extend_from_slice(&MAGIC);
-        lane.extend_from_slice(&VERSION.to_le_bytes());
-        lane.extend_from_slice(&flags.to_le_bytes());
-        for number in [
-            self.id,
-            self.file_bytes,
-            self.start.index,
-            self.start.term,
-            self.sequence,
-            self.oldest,
-            self.previous_end,
-            hard_state.term,
-            hard_state.vote,
-            hard_state.commit,
-        ] {
-            lane.extend_from_slice(&number.to_le_bytes());
+    /// The end of the chain of frames before this segment's first frame.
+    pub(crate) fn chain_start(&self) -> ChainEnd {
+        ChainEnd { position: FIRST_FRAME_POSITION, ..self.previous_chain_end() }
+    }
+
+    /// The end that the previous segment must have.
+    pub(crate) fn previous_chain_end(&self) -> ChainEnd {
+        ChainEnd {
+            position: self.previous_end,
+            sequence: self.sequence - 1,
+            checksum: self.previous_checksum,
         }
-        lane.extend_from_slice(&self.previous_checksum.to_le_bytes());
-        lane.extend_from_slice(&(self.metadata.0.len() as u32).to_le_bytes());
-        lane.extend_from_slice(&self.metadata.0);
-        lane.resize(LANE - 4, 0);
+    }
+
+    pub(crate) fn encode(&self) -> [u8; LANE] {
+        let metadata = &self.metadata.0;
+        assert!(metadata.len() <= MAX_METADATA, "checked when the log was created");
+        let mut lane = [0; LANE];
+        put_bytes(&mut lane, offset::MAGIC, &MAGIC);
+        put_u32(&mut lane, offset::VERSION, VERSION);
+        put_u32(&mut lane, offset::FLAGS, self.flags());
+        put_u64(&mut lane, offset::ID, self.id);
+        put_u64(&mut lane, offset::FILE_BYTES, self.file_bytes);
+        put_u64(&mut lane, offset::START_INDEX, self.start.index);
+        put_u64(&mut lane, offset::START_TERM, self.start.term);
+        put_u64(&mut lane, offset::SEQUENCE, self.sequence);
+        put_u64(&mut lane, offset::OLDEST, self.oldest);
+        put_u64(&mut lane, offset::PREVIOUS_END, self.previous_end);
+        put_hard_state(&mut lane, offset::HARD_STATE, self.hard_state.unwrap_or_default());
+        put_u32(&mut lane, offset::PREVIOUS_CHECKSUM, self.previous_checksum);
+        put_u32(&mut lane, offset::METADATA_BYTES, metadata.len() as u32);
+        put_bytes(&mut lane, offset::METADATA, metadata);
         let checksum = checksum(self.id, &lane);
-        lane.extend_from_slice(&checksum.to_le_bytes());
-        lane.try_into().expect("the lane was filled to its length")
+        put_u32(&mut lane, offset::CHECKSUM, checksum);
+        lane
+    }
+
+    fn flags(&self) -> u32 {
+        let mut flags = 0;
+        if self.is_written_alone {
+            flags |= flag::WRITTEN_ALONE;
+        }
+        if self.recycled {
+            flags |= flag::RECYCLED;
+        }
+        if self.hard_state.is_some() {
+            flags |= flag::HARD_STATE;
+        }
+        flags
     }
 
     /// Decodes a lane. The id comes from the header itself; the caller compares it with the file name.
     pub(crate) fn decode(lane: &[u8]) -> Result<Self, NotAHeader> {
         assert_eq!(lane.len(), LANE);
-        if lane.iter().all(|&b| b == 0) {
+        if lane.iter().all(|&byte| byte == 0) {
             return Err(NotAHeader::Blank);
         }
-        let (body, stored) = lane.split_at(LANE - 4);
-        let mut fields = Fields(body);
-        if fields.bytes(8) != MAGIC {
+        if !lane.starts_with(&MAGIC) {
             return Err(NotAHeader::Corrupt("magic is not gravnwal"));
         }
-        let version = fields.u32();
-        let flags = fields.u32();
-        let id = fields.u64();
-        if stored != checksum(id, body).to_le_bytes() {
+        // The checksum comes before the version, so that a flipped bit is not taken for a newer format.
+        let id = get_u64(lane, offset::ID);
+        if get_u32(lane, offset::CHECKSUM) != checksum(id, lane) {
             return Err(NotAHeader::Corrupt("checksum does not match"));
         }
+
+        let version = get_u32(lane, offset::VERSION);
         if version > VERSION {
             return Err(NotAHeader::Newer(version));
         }
-        if version == 0 || flags & !(BARE | RECYCLED | HARD_STATE) != 0 {
+        let flags = get_u32(lane, offset::FLAGS);
+        if version == 0 || flags & !flag::ALL != 0 {
             return Err(NotAHeader::Corrupt("version or flags unknown"));
         }
-        let file_bytes = fields.u64();
-        let start = Position { index: fields.u64(), term: fields.u64() };
-        let sequence = fields.u64();
-        let oldest = fields.u64();
-        let previous_end = fields.u64();
-        let hard_state = HardState { term: fields.u64(), vote: fields.u64(), commit: fields.u64() };
-        let previous_checksum = fields.u32();
+        let sequence = get_u64(lane, offset::SEQUENCE);
         if sequence == 0 {
             return Err(NotAHeader::Corrupt("first frame has sequence 0"));
         }
-        let length = fields.u32() as usize;
-        if length > MAX_METADATA {
+        let metadata_bytes = get_u32(lane, offset::METADATA_BYTES) as usize;
+        if metadata_bytes > MAX_METADATA {
             return Err(NotAHeader::Corrupt("metadata longer than 256 bytes"));
         }
-        let metadata = Metadata(Bytes::copy_from_slice(fields.bytes(length)));
+
+        let has_hard_state = flags & flag::HARD_STATE != 0;
         Ok(Self {
             id,
-            file_bytes,
-            start,
+            file_bytes: get_u64(lane, offset::FILE_BYTES),
+            start: Position {
+                index: get_u64(lane, offset::START_INDEX),
+                term: get_u64(lane, offset::START_TERM),
+            },
             sequence,
-            oldest,
-            previous_end,
-            previous_checksum,
-            hard_state: (flags & HARD_STATE != 0).then_some(hard_state),
-            metadata,
-            bare: flags & BARE != 0,
-            recycled: flags & RECYCLED != 0,
+            oldest: get_u64(lane, offset::OLDEST),
+            previous_end: get_u64(lane, offset::PREVIOUS_END),
+            previous_checksum: get_u32(lane, offset::PREVIOUS_CHECKSUM),
+            hard_state: has_hard_state.then(|| get_hard_state(lane, offset::HARD_STATE)),
+            metadata: Metadata(Bytes::copy_from_slice(&lane[offset::METADATA..][..metadata_bytes])),
+            is_written_alone: flags & flag::WRITTEN_ALONE != 0,
+            recycled: flags & flag::RECYCLED != 0,
         })
     }
 }
 
-fn checksum(id: u64, body: &[u8]) -> u32 {
+fn checksum(id: u64, lane: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&position_seed(id, 0));
-    hasher.update(body);
+    hasher.update(&lane[..offset::CHECKSUM]);
     hasher.finalize()
 }
 
@@ -166,7 +205,7 @@ mod tests {
             previous_checksum: 0xdead_beef,
             hard_state: Some(HardState { term: 3, vote: 1, commit: 99 }),
             metadata: Metadata(Bytes::from_static(b"cluster and member")),
-            bare: false,
+            is_written_alone: false,
             recycled: true,
         }
     }
@@ -185,9 +224,9 @@ mod tests {
     #[test]
     fn distinguishes_a_newer_version_from_corruption() {
         let mut lane = example().encode();
-        lane[8] = 2;
-        let sum = checksum(5, &lane[..LANE - 4]);
-        lane[LANE - 4..].copy_from_slice(&sum.to_le_bytes());
+        put_u32(&mut lane, offset::VERSION, 2);
+        let sum = checksum(5, &lane);
+        put_u32(&mut lane, offset::CHECKSUM, sum);
         assert_eq!(SegmentHeader::decode(&lane), Err(NotAHeader::Newer(2)));
         assert_eq!(SegmentHeader::decode(&[0; LANE]), Err(NotAHeader::Blank));
     }

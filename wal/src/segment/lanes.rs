@@ -1,4 +1,4 @@
-//! A segment's contents in memory: the sectors' payloads (lanes) joined, and one [`Mark`] per sector.
+//! A segment's contents in memory: the sectors' lanes joined, and one [`Stamp`] for each sector.
 //!
 //! Several threads deliver parts in any order. A read of a missing part blocks, so frames are verified while later
 //! parts are still being read.
@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::sector::{LANE, Mark, SECTOR, classify_stamp};
+use super::sector::{LANE, SECTOR, Stamp, classify_stamp};
 
 /// Sectors are kept or skipped in chunks of this many.
 const CHUNK_SECTORS: usize = 64;
@@ -41,10 +41,11 @@ enum Chunk {
     Skipped,
 }
 
-/// A segment's lanes. Offsets are positions.
+/// A segment's lanes, addressed by positions.
 pub(crate) struct Lanes {
     sectors: usize,
     parts: Box<[OnceLock<Part>]>,
+    /// A skipped sector was read.
     missed: AtomicBool,
 }
 
@@ -52,7 +53,7 @@ pub(crate) struct Lanes {
 #[derive(Clone, Default)]
 pub(crate) struct Part {
     bytes: Vec<u8>,
-    marks: Vec<Mark>,
+    stamps: Vec<Stamp>,
     chunks: Vec<Chunk>,
 }
 
@@ -74,7 +75,7 @@ impl Lanes {
         let _ = self.parts[at].set(part);
     }
 
-    /// Stores part `at` of the file of `segment`. Missing bytes read as zeros, with foreign marks.
+    /// Stores part `at` of the file of `segment`. Missing bytes read as zeros, with foreign stamps.
     pub(crate) fn fill(&self, at: usize, segment: u64, content: &[u8], foreign: ForeignSectors) {
         let first = at * PART_SECTORS;
         let sectors = PART_SECTORS.min(self.sectors - first);
@@ -85,7 +86,7 @@ impl Lanes {
     pub(crate) fn copy_around(&self, positions: Range<u64>) -> Lanes {
         let kept = positions.start as usize / PART_LANES..=positions.end as usize / PART_LANES;
         let copy = |at| if kept.contains(&at) { self.part(at).clone() } else { Part::default() };
-        let parts = (0..self.parts()).map(|at| copy(at).into()).collect();
+        let parts = (0..self.parts()).map(copy).map(OnceLock::from).collect();
         Lanes { sectors: self.sectors, parts, missed: AtomicBool::new(false) }
     }
 
@@ -93,6 +94,7 @@ impl Lanes {
         (self.sectors * LANE) as u64
     }
 
+    /// Waits until the part has arrived.
     fn part(&self, at: usize) -> &Part {
         self.parts[at].wait()
     }
@@ -100,36 +102,34 @@ impl Lanes {
     /// Returns `bytes` bytes from a position, or fewer at the end of the file.
     pub(crate) fn get(&self, position: u64, bytes: u64) -> Cow<'_, [u8]> {
         let end = position.saturating_add(bytes).min(self.lane_bytes()) as usize;
-        let mut at = position.min(end as u64) as usize;
-        let whole = at..end;
-        if whole.is_empty() {
+        let start = position.min(end as u64) as usize;
+        if start == end {
             return Cow::Borrowed(&[]);
         }
-        let mut joined = Vec::new();
-        loop {
-            let part = at / PART_LANES;
-            let first = part * PART_LANES;
-            let within = at - first..end.min(first + PART_LANES) - first;
-            at = first + within.end;
-            let found = self.within(self.part(part), within);
-            if joined.is_empty() && at == end {
-                return found;
-            }
-            joined.extend_from_slice(&found);
-            if at == end {
-                return Cow::Owned(joined);
-            }
+        if end <= end_of_part(start) {
+            return self.get_in_one_part(start..end);
         }
+        let mut joined = Vec::new();
+        let mut at = start;
+        while at < end {
+            let until = end.min(end_of_part(at));
+            joined.extend_from_slice(&self.get_in_one_part(at..until));
+            at = until;
+        }
+        Cow::Owned(joined)
     }
 
-    fn within<'a>(&self, part: &'a Part, range: Range<usize>) -> Cow<'a, [u8]> {
-        let chunks = range.start / CHUNK_LANES..range.end.div_ceil(CHUNK_LANES);
-        if part.chunks.get(chunks).is_some_and(|chunks| chunks.contains(&Chunk::Skipped)) {
+    fn get_in_one_part(&self, positions: Range<usize>) -> Cow<'_, [u8]> {
+        let part = self.part(positions.start / PART_LANES);
+        let start = positions.start % PART_LANES;
+        let end = start + positions.len();
+        let chunks = part.chunks.get(start / CHUNK_LANES..end.div_ceil(CHUNK_LANES));
+        if chunks.is_some_and(|chunks| chunks.contains(&Chunk::Skipped)) {
             self.missed.store(true, Ordering::Relaxed);
         }
-        match part.bytes.get(range.clone()) {
+        match part.bytes.get(start..end) {
             Some(found) => Cow::Borrowed(found),
-            None => Cow::Owned(vec![0; range.len()]),
+            None => Cow::Owned(vec![0; positions.len()]),
         }
     }
 
@@ -139,17 +139,18 @@ impl Lanes {
         let mut at = from.min(to as u64) as usize;
         while at < to {
             let part = self.part(at / PART_LANES);
-            let first = at / PART_LANES * PART_LANES;
-            let end = match part.chunks.is_empty() {
-                true => first + PART_LANES,
-                false => (at / CHUNK_LANES + 1) * CHUNK_LANES,
-            };
-            let end = end.min(first + PART_LANES).min(to);
-            let zero = part.chunk((at - first) / CHUNK_LANES) == Chunk::Zero;
-            if !zero && !all_zero(&self.within(part, at - first..end - first)) {
+            if part.chunks.is_empty() {
+                // The whole part is zeros.
+                at = end_of_part(at);
+                continue;
+            }
+            let end_of_chunk = (at / CHUNK_LANES + 1) * CHUNK_LANES;
+            let until = end_of_chunk.min(to);
+            let is_zero_chunk = part.chunk(at % PART_LANES / CHUNK_LANES) == Chunk::Zero;
+            if !is_zero_chunk && !all_zero(&self.get_in_one_part(at..until)) {
                 return false;
             }
-            at = end;
+            at = until;
         }
         true
     }
@@ -169,26 +170,24 @@ impl Lanes {
         self.sectors
     }
 
-    pub(crate) fn mark(&self, sector: usize) -> Mark {
+    pub(crate) fn stamp(&self, sector: usize) -> Stamp {
         if sector >= self.sectors {
-            return Mark::Foreign;
+            return Stamp::Foreign;
         }
-        self.part(sector / PART_SECTORS).mark(sector % PART_SECTORS)
+        self.part(sector / PART_SECTORS).stamp(sector % PART_SECTORS)
     }
 
-    pub(crate) fn mark_at(&self, position: u64) -> Mark {
-        self.mark(usize::try_from(position / LANE as u64).unwrap_or(usize::MAX))
+    pub(crate) fn stamp_at(&self, position: u64) -> Stamp {
+        self.stamp(usize::try_from(position / LANE as u64).unwrap_or(usize::MAX))
     }
 
     /// The sectors from `first` on that this segment wrote, corrupt or not.
     pub(crate) fn written_from(&self, first: usize) -> impl Iterator<Item = usize> {
         (first / PART_SECTORS..self.parts.len()).flat_map(move |at| {
-            let marks = &self.part(at).marks;
-            let begin = first.saturating_sub(at * PART_SECTORS).min(marks.len());
-            let sectors = (begin..).zip(&marks[begin..]);
-            sectors
-                .filter(|&(_, &mark)| mark != Mark::Foreign)
-                .map(move |(within, _)| at * PART_SECTORS + within)
+            let part_start = at * PART_SECTORS;
+            let stamps = self.part(at).stamps.iter().enumerate().skip(first.saturating_sub(part_start));
+            let written = stamps.filter(|&(_, &stamp)| stamp != Stamp::Foreign);
+            written.map(move |(within_part, _)| part_start + within_part)
         })
     }
 
@@ -201,70 +200,86 @@ impl Lanes {
 impl Part {
     /// Builds the part of `sectors` sectors that begins at `first_sector`.
     fn of(segment: u64, first_sector: u64, sectors: usize, content: &[u8], foreign: ForeignSectors) -> Self {
+        let chunks = sectors.div_ceil(CHUNK_SECTORS);
         let mut part = Self::default();
-        let mut after_ours = true;
-        for (at, content) in content.chunks(CHUNK_BYTES).enumerate().take(sectors.div_ceil(CHUNK_SECTORS)) {
-            if all_zero(content) {
+        // The previous part may not have arrived, so its end counts as stamped.
+        let mut follows_stamps = true;
+        for (at, chunk) in content.chunks(CHUNK_BYTES).enumerate().take(chunks) {
+            if all_zero(chunk) {
                 // Zeros never resemble a stamp.
-                after_ours = false;
+                follows_stamps = false;
                 continue;
             }
             if part.chunks.is_empty() {
-                part.chunks = vec![Chunk::Zero; sectors.div_ceil(CHUNK_SECTORS)];
+                part.chunks = vec![Chunk::Zero; chunks];
             }
-            let mut ours = false;
+
             let first = at * CHUNK_SECTORS;
-            for (within, sector) in content.chunks_exact(SECTOR).enumerate() {
-                let sector_number = first_sector + (first + within) as u64;
-                let mark = classify_stamp(segment, sector_number, &sector[LANE..]);
-                if mark == Mark::Foreign {
-                    continue;
+            let mut has_stamps = false;
+            for (within_part, sector) in (first..).zip(chunk.chunks_exact(SECTOR)) {
+                let stamp = classify_stamp(segment, first_sector + within_part as u64, &sector[LANE..]);
+                if stamp != Stamp::Foreign {
+                    has_stamps = true;
+                    part.set_stamp(within_part, stamp, sectors);
                 }
-                ours = true;
-                if part.marks.is_empty() {
-                    part.marks = vec![Mark::Foreign; sectors];
-                }
-                part.marks[first + within] = mark;
             }
-            let skip =
-                foreign == ForeignSectors::Skip && content.len() == CHUNK_BYTES && !ours && !after_ours;
-            after_ours = ours;
-            if skip {
+
+            let is_skippable = chunk.len() == CHUNK_BYTES && !has_stamps && !follows_stamps;
+            if foreign == ForeignSectors::Skip && is_skippable {
                 part.chunks[at] = Chunk::Skipped;
-                continue;
+            } else {
+                part.chunks[at] = Chunk::Kept;
+                part.copy_lanes(first, chunk, sectors);
             }
-            part.chunks[at] = Chunk::Kept;
-            if part.bytes.is_empty() {
-                // Untouched zero pages use no memory.
-                part.bytes = vec![0; sectors * LANE];
-            }
-            for (within, sector) in content.chunks(SECTOR).enumerate() {
-                let lane = &sector[..sector.len().min(LANE)];
-                let start = (first + within) * LANE;
-                part.bytes[start..start + lane.len()].copy_from_slice(lane);
-            }
+            follows_stamps = has_stamps;
         }
         part
+    }
+
+    fn set_stamp(&mut self, sector: usize, stamp: Stamp, part_sectors: usize) {
+        if self.stamps.is_empty() {
+            self.stamps = vec![Stamp::Foreign; part_sectors];
+        }
+        self.stamps[sector] = stamp;
+    }
+
+    /// Copies the lanes of a chunk that begins at the part's sector `first`.
+    fn copy_lanes(&mut self, first: usize, chunk: &[u8], part_sectors: usize) {
+        if self.bytes.is_empty() {
+            // Untouched zero pages use no memory.
+            self.bytes = vec![0; part_sectors * LANE];
+        }
+        for (within_part, sector) in (first..).zip(chunk.chunks(SECTOR)) {
+            let lane = &sector[..sector.len().min(LANE)];
+            let start = within_part * LANE;
+            self.bytes[start..start + lane.len()].copy_from_slice(lane);
+        }
     }
 
     fn chunk(&self, at: usize) -> Chunk {
         self.chunks.get(at).copied().unwrap_or(Chunk::Zero)
     }
 
-    fn mark(&self, sector: usize) -> Mark {
-        self.marks.get(sector).copied().unwrap_or(Mark::Foreign)
+    fn stamp(&self, sector: usize) -> Stamp {
+        self.stamps.get(sector).copied().unwrap_or(Stamp::Foreign)
     }
 }
 
-/// Works in blocks, so that the compiler vectorizes it.
+/// The position after the part that contains a position.
+fn end_of_part(position: usize) -> usize {
+    (position / PART_LANES + 1) * PART_LANES
+}
+
+/// Has no early exit within a step, so that the compiler vectorizes it.
 fn all_zero(bytes: &[u8]) -> bool {
-    bytes.chunks(1024).all(|step| step.iter().fold(0, |any, &byte| any | byte) == 0)
+    const STEP_BYTES: usize = 1024;
+    bytes.chunks(STEP_BYTES).all(|step| step.iter().fold(0, |any, &byte| any | byte) == 0)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::segment::sector::stamp;
+    use crate::segment::sector::stamp_of;
 
     const PARTS: usize = 3;
 
@@ -279,7 +294,7 @@ mod tests {
         for (number, sector) in file.chunks_exact_mut(SECTOR).enumerate() {
             let segment = if ours.iter().any(|range| range.contains(&(number * SECTOR))) { 7 } else { 5 };
             sector[..LANE].fill(number as u8 | 1);
-            sector[LANE..].copy_from_slice(&stamp(segment, number as u64).to_le_bytes());
+            sector[LANE..].copy_from_slice(&stamp_of(segment, number as u64).to_le_bytes());
         }
         file[2 * PART_BYTES + CHUNK_BYTES..2 * PART_BYTES + 5 * CHUNK_BYTES].fill(0);
         file[PARTS * PART_BYTES..].fill(3);
@@ -301,10 +316,11 @@ mod tests {
         let file = recycled();
         let all = read(&file, ForeignSectors::Keep);
         let fewer = read(&file, ForeignSectors::Skip);
-        let marks = |lanes: &Lanes| (0..lanes.sectors()).map(|sector| lanes.mark(sector)).collect::<Vec<_>>();
-        assert_eq!(marks(&all), marks(&fewer));
+        let stamps =
+            |lanes: &Lanes| (0..lanes.sectors()).map(|sector| lanes.stamp(sector)).collect::<Vec<_>>();
+        assert_eq!(stamps(&all), stamps(&fewer));
         let written: Vec<_> = all.written_from(100).collect();
-        let expected = (100..all.sectors()).filter(|&sector| all.mark(sector) != Mark::Foreign);
+        let expected = (100..all.sectors()).filter(|&sector| all.stamp(sector) != Stamp::Foreign);
         assert_eq!(written, expected.collect::<Vec<_>>());
         assert_eq!(all.written(), written.last().unwrap() + 1);
         assert_eq!(all.is_blank(), fewer.is_blank());
@@ -322,7 +338,7 @@ mod tests {
                 false => same += 1,
             }
             assert!(found || fewer.missed(), "sector {sector} differs, but is not reported as missed");
-            assert!(!fewer.missed() || fewer.mark_at(lane) == Mark::Foreign);
+            assert!(!fewer.missed() || fewer.stamp_at(lane) == Stamp::Foreign);
             fewer.missed.store(false, Ordering::Relaxed);
             assert!(
                 fewer.is_zero(lane, lane + LANE as u64) == expected.iter().all(|&b| b == 0) || fewer.missed()

@@ -2,6 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+/// The hexadecimal digits of the id in a file name.
+const ID_DIGITS: usize = 16;
+
 /// A parsed file name in the log's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
@@ -16,13 +19,13 @@ pub(crate) enum Name {
 
 impl Name {
     pub(crate) fn parse(name: &str) -> Self {
-        let Some((stem, ending)) = name.split_once('.') else { return Self::Other };
-        let lower_hex = stem.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
-        if stem.len() != 16 || !lower_hex {
+        let Some((stem, extension)) = name.split_once('.') else { return Self::Other };
+        let is_lower_hex = stem.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        if stem.len() != ID_DIGITS || !is_lower_hex {
             return Self::Other;
         }
         let Ok(id) = u64::from_str_radix(stem, 16) else { return Self::Other };
-        match ending {
+        match extension {
             "wal" => Self::Segment(id),
             "new" => Self::New(id),
             "spare" => Self::Spare(id),
@@ -32,9 +35,9 @@ impl Name {
 
     pub(crate) fn in_dir(self, dir: &Path) -> PathBuf {
         match self {
-            Self::Segment(id) => dir.join(format!("{id:016x}.wal")),
-            Self::New(id) => dir.join(format!("{id:016x}.new")),
-            Self::Spare(id) => dir.join(format!("{id:016x}.spare")),
+            Self::Segment(id) => dir.join(format!("{id:0ID_DIGITS$x}.wal")),
+            Self::New(id) => dir.join(format!("{id:0ID_DIGITS$x}.new")),
+            Self::Spare(id) => dir.join(format!("{id:0ID_DIGITS$x}.spare")),
             Self::Other => dir.to_path_buf(),
         }
     }

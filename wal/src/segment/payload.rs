@@ -1,37 +1,34 @@
-//! The payload of a frame, and the compression of its entries.
+//! The payload of a frame, and the compression of its entries. `README.md` in this folder has the layout.
 //!
-//! | bytes | |
-//! |---|---|
-//! | 24 | the hard state, if there is one: term, vote, commit |
-//! | 16 and the data | each entry: length (4), kind (1), 1 if its data is compressed (1), zeros (2), term (8), data |
-//! | 4 and the block | only in a compressed frame: the block's length, and the block |
-//!
-//! The block holds the data of the compressed entries, which is left out after their headers. It continues the context
-//! of the segment's previous block, unless the frame header says that it begins one. The first block of a segment does,
-//! and so does the first after the log is opened, and one after every 4 MiB of data. Frames are only ever discarded
-//! together with the rest of their segment, so no context continues over a lost frame. A frame that replaces entries
-//! leaves their frames in place.
-//!
-//! A segment holds no more data than it would without compression. So its length still bounds the memory for reading
-//! it, the time to replay it, and the entries that it keeps from being released.
+//! In this file, a *block* is the output of the compressor for one frame.
 
 use bytes::{Bytes, BytesMut};
 use mutants::fault;
 
-use super::Fields;
+use super::fields::{HARD_STATE_BYTES, get_hard_state, get_u32, get_u64, put_hard_state, put_u32, put_u64};
 use super::frame::{self, FrameHeader};
 use super::sector::{BLOCK_LANES, LaneWriter};
 use crate::batch::{Entry, HardState};
 use crate::compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};
 
 const ENTRY_HEADER: usize = 16;
-const HARD_STATE_BYTES: usize = 24;
+/// The length of the compressed block, which precedes it.
 const BLOCK_HEADER: usize = 4;
 
-/// Less data is not compressed: a write takes a whole block of the device anyway.
+/// The offsets of the fields of an entry's header.
+mod offset {
+    pub(super) const DATA_BYTES: usize = 0;
+    pub(super) const KIND: usize = 4;
+    pub(super) const IS_IN_BLOCK: usize = 5;
+    pub(super) const TERM: usize = 8;
+}
+
+/// Less data is not compressed: a write takes 4 KiB of the device anyway.
 const MIN_COMPRESSED_BYTES: usize = 1 << 10;
 /// A new context begins after this much data.
 const MAX_CONTEXT_BYTES: usize = 4 << 20;
+
+const TOO_SHORT: &str = "frame payload is shorter than its entries";
 
 /// The contents of a frame, as they are stored.
 #[derive(Clone, Copy)]
@@ -54,37 +51,43 @@ impl<'a> Payload<'a> {
 
     /// The length field of its frame, including the alignment. `u32::MAX` if it overflows.
     pub(crate) fn length(&self) -> u32 {
-        let mut bytes = if self.hard_state.is_some() { HARD_STATE_BYTES } else { 0 };
-        for (at, entry) in self.entries.iter().enumerate() {
-            bytes += ENTRY_HEADER + if self.is_in_block(at) { 0 } else { entry.data.len() };
+        let mut bytes = self.entries.len() * ENTRY_HEADER;
+        if self.hard_state.is_some() {
+            bytes += HARD_STATE_BYTES;
         }
-        bytes += self.block.map_or(0, |block| BLOCK_HEADER + block.bytes.len());
+        for (at, entry) in self.entries.iter().enumerate() {
+            if !self.is_in_block(at) {
+                bytes += entry.data.len();
+            }
+        }
+        if let Some(block) = self.block {
+            bytes += BLOCK_HEADER + block.bytes.len();
+        }
         u32::try_from(frame::aligned_length(bytes as u64)).unwrap_or(u32::MAX)
     }
 
     /// By how many bytes the block is shorter than its data.
     pub(crate) fn saved_bytes(&self) -> u64 {
-        let compressed = self.entries.iter().zip(self.in_block).filter(|(_, in_block)| **in_block);
-        let data: usize = compressed.map(|(entry, _)| entry.data.len()).sum();
-        data.saturating_sub(self.block.map_or(0, |block| block.bytes.len())) as u64
+        let Some(block) = self.block else { return 0 };
+        let data_bytes: usize = block_data(self.entries, self.in_block).map(<[u8]>::len).sum();
+        data_bytes.saturating_sub(block.bytes.len()) as u64
     }
 
     pub(super) fn write(&self, lanes: &mut LaneWriter<'_>) {
-        if let Some(state) = self.hard_state {
+        if let Some(hard_state) = self.hard_state {
             let mut bytes = [0; HARD_STATE_BYTES];
-            for (slot, number) in bytes.chunks_exact_mut(8).zip([state.term, state.vote, state.commit]) {
-                slot.copy_from_slice(&number.to_le_bytes());
-            }
+            put_hard_state(&mut bytes, 0, hard_state);
             lanes.put(&bytes);
         }
         for (at, entry) in self.entries.iter().enumerate() {
-            let mut bytes = [0; ENTRY_HEADER];
-            bytes[..4].copy_from_slice(&(entry.data.len() as u32).to_le_bytes());
-            bytes[4] = entry.kind;
-            bytes[5] = self.is_in_block(at).into();
-            bytes[8..].copy_from_slice(&entry.term.to_le_bytes());
-            lanes.put(&bytes);
-            if !self.is_in_block(at) {
+            let is_in_block = self.is_in_block(at);
+            let mut header = [0; ENTRY_HEADER];
+            put_u32(&mut header, offset::DATA_BYTES, entry.data.len() as u32);
+            header[offset::KIND] = entry.kind;
+            header[offset::IS_IN_BLOCK] = is_in_block.into();
+            put_u64(&mut header, offset::TERM, entry.term);
+            lanes.put(&header);
+            if !is_in_block {
                 lanes.put(&entry.data);
             }
         }
@@ -93,6 +96,12 @@ impl<'a> Payload<'a> {
             lanes.put(block.bytes);
         }
     }
+}
+
+/// The data of the entries for which `in_block` is true.
+fn block_data<'a>(entries: &'a [Entry], in_block: &'a [bool]) -> impl Iterator<Item = &'a [u8]> {
+    let chosen = entries.iter().zip(in_block).filter(|(_, is_in_block)| **is_in_block);
+    chosen.map(|(entry, _)| &entry.data[..])
 }
 
 /// Compresses the payloads of consecutive frames, once it has a filter.
@@ -109,31 +118,33 @@ impl PayloadEncoder {
         self.compressor.reset();
     }
 
-    /// Like [`PayloadEncoder::reset`].
+    /// Frees the compressor's memory. The next block begins a context.
     pub(crate) fn free_buffers(&mut self) {
         *self = PayloadEncoder { filter: self.filter.take(), ..PayloadEncoder::default() };
     }
 
     /// Returns `plain` itself if compression is not worth it. Otherwise the caller must write the result, or `reset`.
     pub(crate) fn encode<'a>(&'a mut self, plain: Payload<'a>) -> Payload<'a> {
-        let Self { filter: Some(filter), compressor, in_block } = self else { return plain };
-        let bytes = plain.entries.iter().map(|entry| entry.data.len()).sum();
-        if compressor.skips(bytes) || bytes < MIN_COMPRESSED_BYTES {
+        let Some(filter) = &self.filter else { return plain };
+        let data_bytes = plain.entries.iter().map(|entry| entry.data.len()).sum();
+        // `skips` comes first, because it must count short frames too.
+        if self.compressor.skips(data_bytes) || data_bytes < MIN_COMPRESSED_BYTES {
             return plain;
         }
-        in_block.clear();
-        in_block.extend(plain.entries.iter().map(|entry| filter(&entry.data)));
-        fault!(WalFault::CompressesSecrets, in_block.fill(true));
-        let chosen = plain.entries.iter().zip(in_block.iter()).filter(|(_, in_block)| **in_block);
-        let parts = chosen.map(|(entry, _)| &entry.data[..]);
-        if parts.clone().map(<[u8]>::len).sum::<usize>() < MIN_COMPRESSED_BYTES {
+
+        self.in_block.clear();
+        self.in_block.extend(plain.entries.iter().map(|entry| filter(&entry.data)));
+        fault!(WalFault::CompressesSecrets, self.in_block.fill(true));
+        let chosen_bytes: usize = block_data(plain.entries, &self.in_block).map(<[u8]>::len).sum();
+        if chosen_bytes < MIN_COMPRESSED_BYTES {
             return plain;
         }
-        if compressor.context_bytes() >= MAX_CONTEXT_BYTES {
-            compressor.reset();
+
+        if self.compressor.context_bytes() >= MAX_CONTEXT_BYTES {
+            self.compressor.reset();
         }
-        match compressor.compress(parts) {
-            Some(block) => Payload { block: Some(block), in_block, ..plain },
+        match self.compressor.compress(block_data(plain.entries, &self.in_block)) {
+            Some(block) => Payload { block: Some(block), in_block: &self.in_block, ..plain },
             None => plain,
         }
     }
@@ -147,9 +158,16 @@ pub(crate) struct Decoded {
     pub(crate) saved_bytes: u64,
 }
 
+/// An entry whose data is in the block.
+struct CompressedEntry {
+    /// Its place among the frame's entries.
+    at: usize,
+    data_bytes: usize,
+}
+
 /// Decodes the payloads of one segment, in order.
 pub(crate) struct PayloadDecoder {
-    arena: Arena,
+    copies: PayloadCopies,
     decompressor: Decompressor,
     /// How much more data the segment's blocks may hold.
     bytes_left: u64,
@@ -157,76 +175,106 @@ pub(crate) struct PayloadDecoder {
 
 impl PayloadDecoder {
     pub(crate) fn new(file_bytes: u64) -> Self {
-        Self { arena: Arena::default(), decompressor: Decompressor::default(), bytes_left: file_bytes }
+        Self {
+            copies: PayloadCopies::default(),
+            decompressor: Decompressor::default(),
+            bytes_left: file_bytes,
+        }
     }
 
     /// Decodes the payload of a verified frame. The entries share one copy of it, and one of the decompressed block.
     pub(crate) fn decode(&mut self, header: &FrameHeader, frame: &[u8]) -> Result<Decoded, &'static str> {
-        const SHORT: &str = "frame payload is shorter than its entries";
-        let payload = self.arena.copy(&frame[frame::HEADER..frame::HEADER + header.length as usize]);
+        let payload = self.copies.copy(&frame[frame::HEADER..][..header.payload_bytes as usize]);
         let mut rest = &payload[..];
-        let mut take = |bytes: usize| rest.split_off(..bytes).ok_or(SHORT);
+
         let mut hard_state = None;
         if header.has_hard_state {
-            let mut fields = Fields(take(HARD_STATE_BYTES)?);
-            hard_state = Some(HardState { term: fields.u64(), vote: fields.u64(), commit: fields.u64() });
+            hard_state = Some(get_hard_state(take(&mut rest, HARD_STATE_BYTES)?, 0));
         }
-        if header.entries as usize > payload.len() / ENTRY_HEADER {
-            return Err(SHORT);
+
+        // The count is checked before it decides the size of an allocation.
+        let entry_count = header.entry_count as usize;
+        if entry_count > payload.len() / ENTRY_HEADER {
+            return Err(TOO_SHORT);
         }
-        let mut entries = Vec::with_capacity(header.entries as usize);
-        // The position and the length of each entry whose data is in the block.
+        let mut entries = Vec::with_capacity(entry_count);
         let mut compressed = Vec::new();
-        for index in (header.before.index + 1..).take(header.entries as usize) {
-            let mut fields = Fields(take(ENTRY_HEADER)?);
-            let length = fields.u32() as usize;
-            let kind = fields.u8();
-            let data = if fields.bytes(3)[0] != 0 && header.is_compressed {
-                compressed.push((entries.len(), length));
+        for index in (header.before.index + 1..).take(entry_count) {
+            let entry_header = take(&mut rest, ENTRY_HEADER)?;
+            let data_bytes = get_u32(entry_header, offset::DATA_BYTES) as usize;
+            let is_in_block = header.is_compressed && entry_header[offset::IS_IN_BLOCK] != 0;
+            let data = if is_in_block {
+                compressed.push(CompressedEntry { at: entries.len(), data_bytes });
                 Bytes::new()
             } else {
-                payload.slice_ref(take(length)?)
+                payload.slice_ref(take(&mut rest, data_bytes)?)
             };
-            entries.push(Entry { index, term: fields.u64(), kind, data });
+            let term = get_u64(entry_header, offset::TERM);
+            entries.push(Entry { index, term, kind: entry_header[offset::KIND], data });
         }
+
         let mut saved_bytes = 0;
         if header.is_compressed {
-            let block_bytes = Fields(take(BLOCK_HEADER)?).u32();
-            let block = take(block_bytes as usize)?;
-            let length: u64 = compressed.iter().map(|(_, length)| *length as u64).sum();
-            let left = self.bytes_left.checked_sub(length);
-            self.bytes_left = left.ok_or("frame declares more data than its segment can hold")?;
-            let mut data =
-                Bytes::from(self.decompressor.decompress(block, header.begins_context, length as usize)?);
-            for (at, length) in compressed {
-                entries[at].data = data.split_to(length);
+            let block_bytes = get_u32(take(&mut rest, BLOCK_HEADER)?, 0);
+            let block = take(&mut rest, block_bytes as usize)?;
+            let data_bytes: u64 = compressed.iter().map(|entry| entry.data_bytes as u64).sum();
+            let mut data = self.decompress(header, block, data_bytes)?;
+            for entry in compressed {
+                entries[entry.at].data = data.split_to(entry.data_bytes);
             }
-            saved_bytes = length.saturating_sub(block_bytes.into());
+            saved_bytes = data_bytes.saturating_sub(block_bytes.into());
         }
-        if rest.len() >= BLOCK_LANES as usize || rest.iter().any(|&byte| byte != 0) {
+
+        let is_padding = rest.len() < BLOCK_LANES as usize && rest.iter().all(|&byte| byte == 0);
+        if !is_padding {
             return Err("frame payload is longer than its entries");
         }
         Ok(Decoded { hard_state, entries, saved_bytes })
     }
+
+    fn decompress(
+        &mut self,
+        header: &FrameHeader,
+        block: &[u8],
+        data_bytes: u64,
+    ) -> Result<Bytes, &'static str> {
+        // The decompressor allocates the declared length, so that is checked first.
+        if data_bytes > self.bytes_left {
+            return Err("frame declares more data than its segment can hold");
+        }
+        self.bytes_left -= data_bytes;
+        let data = self.decompressor.decompress(block, header.begins_context, data_bytes as usize)?;
+        Ok(Bytes::from(data))
+    }
+}
+
+/// Splits `bytes` bytes off the front of `rest`.
+fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], &'static str> {
+    rest.split_off(..bytes).ok_or(TOO_SHORT)
 }
 
 /// Packs copies of payloads into shared allocations. Each is freed with its last entry.
 #[derive(Default)]
-struct Arena(BytesMut);
+struct PayloadCopies {
+    /// The unused rest of the newest allocation.
+    unused: BytesMut,
+}
 
 /// The size of a shared allocation, and so the most memory that one small entry can pin.
-const ARENA_BYTES: usize = 64 << 10;
+const ALLOCATION_BYTES: usize = 64 << 10;
+/// A longer payload gets an allocation of its own.
+const MAX_PACKED_BYTES: usize = ALLOCATION_BYTES / 4;
 
-impl Arena {
+impl PayloadCopies {
     fn copy(&mut self, payload: &[u8]) -> Bytes {
-        if payload.len() > ARENA_BYTES / 4 {
+        if payload.len() > MAX_PACKED_BYTES {
             return Bytes::copy_from_slice(payload);
         }
-        if self.0.capacity() < payload.len() {
-            self.0 = BytesMut::with_capacity(ARENA_BYTES);
+        if self.unused.capacity() < payload.len() {
+            self.unused = BytesMut::with_capacity(ALLOCATION_BYTES);
         }
-        self.0.extend_from_slice(payload);
-        self.0.split().freeze()
+        self.unused.extend_from_slice(payload);
+        self.unused.split().freeze()
     }
 }
 
@@ -240,17 +288,17 @@ mod tests {
         let frame = [&[0; frame::HEADER][..], &length.to_le_bytes(), &[2, 1], &[0; 14]].concat();
         let header = FrameHeader {
             has_hard_state: false,
-            seal: false,
+            is_seal: false,
             is_compressed: true,
             begins_context,
-            length: (ENTRY_HEADER + BLOCK_HEADER) as u32,
-            entries: 1,
+            payload_bytes: (ENTRY_HEADER + BLOCK_HEADER) as u32,
+            entry_count: 1,
             segment: 1,
             sequence: 1,
             watermark: 0,
             oldest: 1,
             before: Position::default(),
-            previous: 0,
+            previous_checksum: 0,
         };
         PayloadDecoder::new(8192).decode(&header, &frame).err().unwrap()
     }

@@ -111,7 +111,8 @@ fn appends_continue_while_an_erasure_waits_for_a_segment() {
     let mut wal = Wal::create(dir(), Arc::new(io), metadata(), Start::default(), options).unwrap();
     append(&mut wal, &[entry(1, 1, 100)]).unwrap();
     wal.await_idle().unwrap();
-    let ((resume, resumed), waits) = (channel(), wal.stats().waits);
+    let (resume, resumed) = channel();
+    let waits = wal.stats().waits;
     *pause.lock().unwrap() = Some(resumed);
 
     wal.begin_erasure();

@@ -27,7 +27,8 @@ fn append(wal: &mut Wal, index: u64) -> Result<(), Error> {
 #[test]
 fn segments_are_created_recycled_and_removed_in_the_moved_directory() {
     let parent = tempfile::tempdir().unwrap();
-    let [path, moved] = ["log", "moved"].map(|name| parent.path().join(name));
+    let path = parent.path().join("log");
+    let moved = parent.path().join("moved");
     let mut wal = create(&path);
     fs::rename(&path, &moved).unwrap();
     fs::create_dir(&path).unwrap();

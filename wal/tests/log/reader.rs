@@ -23,7 +23,10 @@ fn returns_the_current_entries_across_truncations_restarts_and_releases() {
         for _ in 0..200 {
             let mut first = wal.last_index() + 1;
             match rng.random_range(0..20) {
-                0..3 => (first, term) = (rng.random_range(committed + 1..=first), term + 1),
+                0..3 => {
+                    first = rng.random_range(committed + 1..=first);
+                    term += 1;
+                }
                 3 => {
                     drop(wal);
                     wal = open(&disk, &options).unwrap().0;

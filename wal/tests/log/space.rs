@@ -250,7 +250,9 @@ fn skips_an_unusable_spare() {
     for number in 1.. {
         let (result, wal, trace) = continue_with_fault(number, Fault::Eio);
         let Some(failed) = trace.get(number as usize - 1) else { break };
-        if let (true, Err(error)) = (failed.starts_with("write durably"), &result) {
+        if failed.starts_with("write durably")
+            && let Err(error) = &result
+        {
             let of_append = matches!(error, Error::Io { operation: "write", path, .. } if path.extension().is_some_and(|name| name == "wal"));
             assert!(of_append, "{failed}: {error}");
             stopped += 1;
@@ -531,7 +533,7 @@ fn survives_a_full_copy_on_write_disk() {
                 (wal, recovered) = open(&io, &options).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
                 if with.check(&recovered, 0).is_ok() {
                     model = with;
-                    found = found + 1;
+                    found += 1;
                 } else {
                     model.check(&recovered, 0).unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
                 }
