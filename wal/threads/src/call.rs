@@ -1,51 +1,58 @@
 //! A job whose result an asynchronous task awaits.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
 
+use crate::lock;
 use crate::pool::Pool;
 
 /// The result of a job, or `None` if the job panicked or its pool was closed. If this is dropped before the job starts, the
 /// job does not run.
 #[must_use]
-pub struct Call<T>(Arc<Mutex<Slot<T>>>);
+pub struct Call<T>(Arc<Mutex<ResultCell<T>>>);
 
-struct Slot<T> {
+struct ResultCell<T> {
+    /// Set when the job has ended or was dropped.
     result: Option<Option<T>>,
     waker: Option<Waker>,
 }
 
-/// Completes the call when it is dropped.
+/// Completes the call when it is dropped, so also if the job panics or never runs.
 struct Completion<T> {
-    slot: Weak<Mutex<Slot<T>>>,
+    cell: Weak<Mutex<ResultCell<T>>>,
     result: Option<T>,
 }
 
 impl Pool {
     /// As [`Pool::run`], for a job with a result.
     pub fn call<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Call<T> {
-        let slot = Arc::new(Mutex::new(Slot { result: None, waker: None }));
-        let completion = Completion { slot: Arc::downgrade(&slot), result: None };
+        let cell = Arc::new(Mutex::new(ResultCell { result: None, waker: None }));
+        let completion = Completion { cell: Arc::downgrade(&cell), result: None };
         self.run(move || completion.run(job));
-        Call(slot)
+        Call(cell)
     }
 }
 
 impl<T> Completion<T> {
     fn run(mut self, job: impl FnOnce() -> T) {
-        self.result = (self.slot.strong_count() > 0).then(job);
+        let is_awaited = self.cell.strong_count() > 0;
+        if is_awaited {
+            self.result = Some(job());
+        }
     }
 }
 
 impl<T> Drop for Completion<T> {
     fn drop(&mut self) {
-        let Some(slot) = self.slot.upgrade() else { return };
-        let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
-        slot.result = Some(self.result.take());
-        let waker = slot.waker.take();
-        drop(slot);
-        waker.into_iter().for_each(Waker::wake);
+        let Some(cell) = self.cell.upgrade() else { return };
+        let mut cell = lock(&cell);
+        cell.result = Some(self.result.take());
+        let waker = cell.waker.take();
+        drop(cell);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 }
 
@@ -53,9 +60,12 @@ impl<T> Future for Call<T> {
     type Output = Option<T>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        slot.waker = Some(context.waker().clone());
-        slot.result.take().map_or(Poll::Pending, Poll::Ready)
+        let mut cell = lock(&self.0);
+        cell.waker = Some(context.waker().clone());
+        match cell.result.take() {
+            Some(result) => Poll::Ready(result),
+            None => Poll::Pending,
+        }
     }
 }
 
@@ -72,7 +82,9 @@ mod tests {
 
     #[test]
     fn a_call_ends_with_its_job_and_a_dropped_one_does_not_run() {
-        let (pool, (release, held), (ran, runs)) = (Pool::new(Kind::Job, 1), channel(), channel());
+        let pool = Pool::new(Kind::Job, 1);
+        let (release, held) = channel();
+        let (ran, runs) = channel();
         let mut first = pool.call(move || held.recv().unwrap());
         drop(pool.call(move || ran.send(())));
         let mut panicking = pool.call(|| panic!("expected"));

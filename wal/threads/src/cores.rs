@@ -20,7 +20,11 @@ impl CoreCount {
 
     /// `None` for 0. A huge count is lowered to 256, or to the machine's count if that is higher.
     pub fn new(count: usize) -> Option<CoreCount> {
-        (count > 0).then(|| CoreCount(count.min(MAX_CORES.max(CoreCount::detected().0))))
+        if count == 0 {
+            return None;
+        }
+        let limit = MAX_CORES.max(CoreCount::detected().get());
+        Some(CoreCount(count.min(limit)))
     }
 
     /// The cores that the CPU affinity and the cgroup's quota allow, as of the first call.
@@ -32,7 +36,8 @@ impl CoreCount {
 
     /// Parses a value of [`CoreCount::VARIABLE`]. As in Go, anything but a positive decimal `i32` is ignored.
     pub fn from_variable(value: &str) -> Option<CoreCount> {
-        CoreCount::new(value.parse::<i32>().ok()?.try_into().ok()?)
+        let count: i32 = value.parse().ok()?;
+        CoreCount::new(usize::try_from(count).ok()?)
     }
 
     /// For a program without `--cores`: the count in [`CoreCount::VARIABLE`], or else the machine's.

@@ -2,25 +2,26 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
+use crate::lock;
 use crate::pool::Pool;
 
 /// Starts jobs in the order of their arrival, a limited number at a time. It has no thread of its own.
 #[derive(Clone)]
-pub struct JobQueue(Arc<Shared>);
+pub struct JobQueue(Arc<QueueState>);
 
-struct Shared {
+struct QueueState {
     pool: &'static Pool,
     max_running: usize,
-    state: Mutex<State>,
+    state: Mutex<LockedState>,
     is_idle: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct LockedState {
     jobs: VecDeque<Box<dyn FnOnce() + Send>>,
-    /// The calls of `work` that the pool has.
+    /// How many calls of `work` the pool is running or has queued.
     running: usize,
     is_closed: bool,
 }
@@ -28,7 +29,7 @@ struct State {
 impl JobQueue {
     /// With `max_running` of 1, jobs run one after another.
     pub fn new(pool: &'static Pool, max_running: usize) -> JobQueue {
-        JobQueue(Arc::new(Shared { pool, max_running, state: Mutex::default(), is_idle: Condvar::new() }))
+        JobQueue(Arc::new(QueueState { pool, max_running, state: Mutex::default(), is_idle: Condvar::new() }))
     }
 
     /// As [`Pool::run`].
@@ -57,7 +58,9 @@ impl JobQueue {
 
     /// Drops the jobs that have not started.
     pub fn clear(&self) {
-        let _dropped_after_unlocking = std::mem::take(&mut self.state().jobs);
+        // The jobs are dropped after the lock is released.
+        let jobs = std::mem::take(&mut self.state().jobs);
+        drop(jobs);
     }
 
     /// Waits until no job is left.
@@ -71,8 +74,8 @@ impl JobQueue {
         self.wait();
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, LockedState> {
+        lock(&self.0.state)
     }
 
     fn schedule(&self) {
@@ -90,7 +93,8 @@ impl JobQueue {
             // The users of a pool that lacks threads take turns.
             if !state.jobs.is_empty() && self.0.pool.has_waiting_jobs() {
                 drop(state);
-                return self.schedule();
+                self.schedule();
+                return;
             }
         }
         state.running -= 1;
@@ -110,8 +114,9 @@ mod tests {
     #[test]
     fn queues_take_turns_on_one_thread_and_drop_jobs_after_joining() {
         let pool: &Pool = Box::leak(Box::new(Pool::new(Kind::Job, 1)));
-        let (queues, (release, held), (ran, runs)) =
-            ([(); 2].map(|()| JobQueue::new(pool, 1)), channel::<()>(), channel());
+        let queues = [JobQueue::new(pool, 1), JobQueue::new(pool, 1)];
+        let (release, held) = channel::<()>();
+        let (ran, runs) = channel();
         let run = |number: usize| {
             let ran = ran.clone();
             queues[number / 10].run(move || ran.send(number).unwrap());

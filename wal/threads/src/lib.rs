@@ -42,6 +42,9 @@ pub use wakes::{WakeBatch, WakeRelay};
 /// A thread that is not required ends after this long without work.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
+const MAX_IO_THREADS: usize = 128;
+const MAX_JOB_THREADS: usize = 256;
+
 /// Ignores poisoning: the panic that caused it is already reported.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -50,13 +53,13 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// The process's pool for short calls that block: pages that are not cached, small files. A job must not wait for another
 /// job of this pool, or for the network.
 pub fn io() -> &'static Pool {
-    static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Io, 128));
+    static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Io, MAX_IO_THREADS));
     &POOL
 }
 
 /// The process's pool for long jobs for requests or peers, such as snapshots and hashes. A job must not wait for another
 /// job of this pool. Each user bounds its own jobs.
 pub fn jobs() -> &'static Pool {
-    static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Job, 256));
+    static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Job, MAX_JOB_THREADS));
     &POOL
 }

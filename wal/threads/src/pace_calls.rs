@@ -27,5 +27,9 @@ impl PaceCalls {
 
 pub(crate) fn record(site: &'static Location<'static>) {
     // It fails while the thread ends.
-    _ = CALLS.try_with(|calls| calls.borrow_mut().as_mut().map(|calls| calls.0.insert(site)));
+    let _ = CALLS.try_with(|calls| {
+        if let Some(calls) = &mut *calls.borrow_mut() {
+            calls.0.insert(site);
+        }
+    });
 }

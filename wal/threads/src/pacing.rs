@@ -56,14 +56,19 @@ pub fn pace_item(bytes: usize) {
 /// Overrides the default of the calling thread's [`Kind`](crate::Kind).
 pub fn set_paced(is_paced: bool) {
     PACING.with_borrow_mut(|pacing| {
-        *pacing = is_paced.then(|| pacing.take().unwrap_or_else(|| Pacing::new(Instant::now())));
+        if !is_paced {
+            *pacing = None;
+        } else if pacing.is_none() {
+            *pacing = Some(Pacing::new(Instant::now()));
+        }
     });
 }
 
 /// The time that the calling thread has spent in yields since the last call, while it was paced.
 pub fn take_yield_time() -> Duration {
-    PACING.with_borrow_mut(|pacing| {
-        pacing.as_mut().map_or(Duration::ZERO, |it| std::mem::take(&mut it.yield_time))
+    PACING.with_borrow_mut(|pacing| match pacing {
+        Some(pacing) => std::mem::take(&mut pacing.yield_time),
+        None => Duration::ZERO,
     })
 }
 
@@ -88,7 +93,7 @@ struct Requests(AtomicU64);
 impl Requests {
     #[inline]
     fn record(&self) {
-        if self.0.load(Ordering::Relaxed) & 1 == 0 {
+        if self.0.load(Ordering::Relaxed).is_multiple_of(2) {
             self.0.fetch_or(1, Ordering::Relaxed);
         }
     }
@@ -100,15 +105,19 @@ impl Requests {
         if even != found {
             self.0.fetch_max(even, Ordering::Relaxed);
         }
-        std::mem::replace(seen, even) != even
+        let has_changed = *seen != even;
+        *seen = even;
+        has_changed
     }
 }
 
 struct Pacing {
+    /// The value of [`Requests`] at this thread's last check.
     seen: u64,
+    /// Until then, the thread assumes that requests arrive.
     has_requests_until: Instant,
     slice_ends: Instant,
-    /// The yields so far are the share of the time up to here.
+    /// The yields so far have used up their share of the time until then.
     share_used_until: Instant,
     yield_time: Duration,
 }
@@ -132,15 +141,18 @@ impl Pacing {
     }
 
     fn is_due(&mut self, requests: &Requests, now: Instant) -> bool {
-        now >= self.slice_ends
-            && self.share_used_until < now + MAX_ADVANCE
-            && self.has_requests(requests, now)
+        if now < self.slice_ends {
+            return false;
+        }
+        let has_share_left = self.share_used_until < now + MAX_ADVANCE;
+        has_share_left && self.has_requests(requests, now)
     }
 
     fn yielded(&mut self, began: Instant, ended: Instant) {
+        let yield_time = ended - began;
         self.slice_ends = ended + SLICE;
-        self.yield_time += ended - began;
-        self.share_used_until = self.share_used_until.max(began) + (ended - began) * SHARE_DIVISOR;
+        self.yield_time += yield_time;
+        self.share_used_until = self.share_used_until.max(began) + yield_time * SHARE_DIVISOR;
     }
 }
 
@@ -163,8 +175,8 @@ mod tests {
             now += SLICE;
             if pacing.is_due(&requests, now) {
                 pacing.yielded(now, now + yield_time);
-                now = now + yield_time;
-                yields = yields + 1;
+                now += yield_time;
+                yields += 1;
                 assert!(!pacing.is_due(&requests, now + SLICE / 2));
             }
         }

@@ -15,18 +15,18 @@ const START_BACKOFF: Duration = Duration::from_millis(10);
 type Job = Box<dyn FnOnce() + Send>;
 
 /// Starts jobs in the order of their arrival. After it is dropped, its threads finish the queued jobs and end.
-pub struct Pool(Arc<Shared>);
+pub struct Pool(Arc<PoolState>);
 
-struct Shared {
+struct PoolState {
     kind: Kind,
     max_threads: usize,
-    state: Mutex<State>,
+    state: Mutex<LockedState>,
     /// `threads` or `starting` has fallen.
     has_changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct LockedState {
     queue: VecDeque<Job>,
     /// The threads that take jobs, with those that are being started.
     threads: usize,
@@ -34,6 +34,7 @@ struct State {
     starting: usize,
     /// Set if the last start has failed.
     retry_at: Option<Instant>,
+    /// How many threads stay without work.
     required: usize,
     /// The last one is woken first, so that the others reach their timeout under a light load.
     sleeping: Vec<Arc<Condvar>>,
@@ -47,7 +48,7 @@ impl Pool {
     /// Starts no thread yet. With `max_threads` of 1, jobs run one after another.
     pub fn new(kind: Kind, max_threads: usize) -> Pool {
         let max_threads = max_threads.max(1);
-        Pool(Arc::new(Shared { kind, max_threads, state: Mutex::default(), has_changed: Condvar::new() }))
+        Pool(Arc::new(PoolState { kind, max_threads, state: Mutex::default(), has_changed: Condvar::new() }))
     }
 
     /// Makes at least `count` threads required: they start now, and stay.
@@ -90,14 +91,16 @@ impl Pool {
     /// Drops `job` and returns false, unless a thread can start it now.
     pub fn try_run(&self, job: impl FnOnce() + Send + 'static) -> bool {
         let mut state = self.0.state();
-        let Some(thread) = state.sleeping.pop() else {
-            let may_start = !state.is_closed && self.may_grow(&state);
-            return may_start && self.start_thread(state, Some(Box::new(job))).is_ok();
-        };
-        state.queue.push_back(Box::new(job));
-        drop(state);
-        thread.notify_one();
-        true
+        if let Some(thread) = state.sleeping.pop() {
+            state.queue.push_back(Box::new(job));
+            drop(state);
+            thread.notify_one();
+            return true;
+        }
+        if state.is_closed || !self.may_grow(&state) {
+            return false;
+        }
+        self.start_thread(state, Some(Box::new(job))).is_ok()
     }
 
     /// Whether a job has not got its thread yet.
@@ -107,33 +110,50 @@ impl Pool {
 
     /// Makes one more thread of a shared pool required, while the result lives.
     pub fn hold(&self) -> io::Result<Hold> {
+        // After an error, dropping the hold undoes the count.
         let hold = Hold(Arc::clone(&self.0));
         self.0.state().required += 1;
-        self.keep(0).map(|()| hold)
+        self.keep(0)?;
+        Ok(hold)
     }
 
-    fn may_grow(&self, state: &State) -> bool {
-        state.threads < self.0.max_threads && state.retry_at.is_none_or(|at| sync::now() >= at)
+    fn may_grow(&self, state: &LockedState) -> bool {
+        if state.threads >= self.0.max_threads {
+            return false;
+        }
+        state.retry_at.is_none_or(|retry_at| sync::now() >= retry_at)
     }
 
-    fn start_thread(&self, mut state: MutexGuard<'_, State>, first: Option<Job>) -> io::Result<()> {
+    fn start_thread(&self, mut state: MutexGuard<'_, LockedState>, first: Option<Job>) -> io::Result<()> {
         state.threads += 1;
         state.starting += 1;
         drop(state);
-        let shared = Arc::clone(&self.0);
+
+        let pool = Arc::clone(&self.0);
         let started = sync::spawn(self.0.kind, move || {
-            first.map(|job| catch_unwind(AssertUnwindSafe(job)));
-            shared.work();
-        });
-        let mut state = self.0.state();
-        let result = started.map(|handle| state.handles.push(handle));
-        state.retry_at = result.is_err().then(|| sync::now() + START_BACKOFF);
-        if result.is_err() {
-            while state.threads == 1 && !state.queue.is_empty() {
-                state = self.0.run_next(state);
+            if let Some(job) = first {
+                run_job(job);
             }
-            state.threads -= 1;
-        }
+            pool.work();
+        });
+
+        let mut state = self.0.state();
+        let result = match started {
+            Ok(handle) => {
+                state.handles.push(handle);
+                state.retry_at = None;
+                Ok(())
+            }
+            Err(error) => {
+                state.retry_at = Some(sync::now() + START_BACKOFF);
+                // Queued jobs may count on the thread that has failed. If there is no other, the caller runs them.
+                while state.threads == 1 && !state.queue.is_empty() {
+                    state = self.0.run_next(state);
+                }
+                state.threads -= 1;
+                Err(error)
+            }
+        };
         state.starting -= 1;
         self.0.has_changed.notify_all();
         result
@@ -144,7 +164,7 @@ impl Pool {
         let mut state = self.0.state();
         if state.required > count {
             state.required = count;
-            state.sleeping.iter().for_each(|thread| thread.notify_one());
+            state.notify_sleeping();
         }
     }
 
@@ -156,13 +176,16 @@ impl Pool {
         }
         let handles = mem::take(&mut state.handles);
         drop(state);
-        handles.into_iter().for_each(|handle| _ = handle.join());
+        for handle in handles {
+            let _ = handle.join();
+        }
     }
 
-    fn close(&self) -> MutexGuard<'_, State> {
+    fn close(&self) -> MutexGuard<'_, LockedState> {
         let mut state = self.0.state();
         state.is_closed = true;
-        state.sleeping.drain(..).for_each(|thread| thread.notify_one());
+        state.notify_sleeping();
+        state.sleeping.clear();
         state
     }
 }
@@ -174,34 +197,49 @@ impl Drop for Pool {
 }
 
 /// A required thread of a shared pool. A member inside another program leaves no thread behind.
-pub struct Hold(Arc<Shared>);
+pub struct Hold(Arc<PoolState>);
 
 impl Drop for Hold {
     fn drop(&mut self) {
         let mut state = self.0.state();
         state.required -= 1;
         state.is_released = state.required == 0 && state.threads > 0;
-        state.sleeping.iter().for_each(|thread| thread.notify_one());
+        state.notify_sleeping();
     }
 }
 
-fn wait<'a>(condvar: &Condvar, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+impl LockedState {
+    fn notify_sleeping(&self) {
+        for thread in &self.sleeping {
+            thread.notify_one();
+        }
+    }
+}
+
+fn run_job(job: Job) {
+    // The panic is already reported, and later jobs still need this thread.
+    let _ = catch_unwind(AssertUnwindSafe(job));
+}
+
+fn wait<'a>(condvar: &Condvar, state: MutexGuard<'a, LockedState>) -> MutexGuard<'a, LockedState> {
     condvar.wait(state).unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl PoolState {
+    fn state(&self) -> MutexGuard<'_, LockedState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run_next(&self, mut state: MutexGuard<'_, State>) -> MutexGuard<'_, State> {
+    fn run_next(&self, mut state: MutexGuard<'_, LockedState>) -> MutexGuard<'_, LockedState> {
         let job = state.queue.pop_front();
         drop(state);
-        // The panic is already reported, and later jobs still need this thread.
-        job.map(|job| catch_unwind(AssertUnwindSafe(job)));
+        if let Some(job) = job {
+            run_job(job);
+        }
         self.state()
     }
 
+    /// The body of each thread.
     fn work(&self) {
         let wake = Arc::new(Condvar::new());
         let mut state = self.state();
@@ -212,19 +250,31 @@ impl Shared {
                 is_idle = false;
                 continue;
             }
+
+            if state.is_released && state.required == 0 {
+                is_idle = true;
+            }
             let is_extra = state.threads > state.required;
-            is_idle |= state.is_released && state.required == 0;
             // A start may still fail, and leave this thread as the required one.
-            if state.is_closed || is_idle && is_extra && state.starting == 0 {
+            let may_end = is_idle && is_extra && state.starting == 0;
+            if state.is_closed || may_end {
                 break;
             }
+
             state.sleeping.push(Arc::clone(&wake));
-            (state, is_idle) =
-                if is_extra { sync::wait_until_idle(&wake, state) } else { (wait(&wake, state), false) };
+            if is_extra {
+                (state, is_idle) = sync::wait_until_idle(&wake, state);
+            } else {
+                state = wait(&wake, state);
+                is_idle = false;
+            }
             state.sleeping.retain(|other| !Arc::ptr_eq(other, &wake));
         }
+
         state.threads -= 1;
-        state.is_released &= state.threads > 0;
+        if state.threads == 0 {
+            state.is_released = false;
+        }
         if !state.is_closed {
             // A thread's stack is freed only once its handle is gone.
             state.handles.retain(|handle| handle.thread().id() != sync::current().id());

@@ -27,8 +27,10 @@ fn add_niceness() -> bool {
 
     /// Beside a busy thread of the process's priority, this leaves a tenth of a core.
     const NICENESS: i32 = 10;
+    const MAX_NICENESS: i32 = 19;
 
-    getpriority_process(None).and_then(|own| setpriority_process(None, (own + NICENESS).min(19))).is_ok()
+    let Ok(own) = getpriority_process(None) else { return false };
+    setpriority_process(None, (own + NICENESS).min(MAX_NICENESS)).is_ok()
 }
 
 /// Other systems would lower the whole process.

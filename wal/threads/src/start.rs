@@ -96,9 +96,14 @@ pub struct Reserve(PhantomData<*const ()>);
 impl Reserve {
     /// Starts a thread that waits for its work. A loop gets the number 0.
     pub fn add(&self, kind: Kind) -> io::Result<()> {
-        let name = [kind.name(), if kind == Kind::Loop { "-0" } else { "" }].concat();
+        let name = if kind == Kind::Loop { format!("{}-0", kind.name()) } else { kind.name().to_owned() };
         let (work, assigned): (Work, _) = sync_channel(1);
-        let run = move || assigned.recv().map_or((), |run| run());
+        let run = move || {
+            // This fails if the reserve is dropped without work for this thread.
+            if let Ok(run) = assigned.recv() {
+                run();
+            }
+        };
         let handle = Box::new(start(kind, name.clone(), |builder| builder.spawn(body(kind, run)))?);
         RESERVED.with_borrow_mut(|all| all.push(Reserved { name, work, handle }));
         Ok(())
@@ -113,9 +118,14 @@ impl Drop for Reserve {
 
 fn take_reserved<T: 'static>(name: &str) -> Option<(Work, JoinHandle<T>)> {
     let is_match = |thread: &Reserved| thread.name == name && thread.handle.is::<JoinHandle<T>>();
-    let take = |all: &mut Vec<Reserved>| all.iter().position(is_match).map(|at| all.remove(at));
-    let Reserved { work, handle, .. } = RESERVED.try_with(|all| take(&mut all.borrow_mut())).ok()??;
-    Some((work, *handle.downcast().ok()?))
+    let taken = RESERVED.try_with(|all| {
+        let mut all = all.borrow_mut();
+        let at = all.iter().position(is_match)?;
+        Some(all.remove(at))
+    });
+    let Ok(Some(reserved)) = taken else { return None };
+    let handle = reserved.handle.downcast().ok()?;
+    Some((reserved.work, *handle))
 }
 
 fn start<H>(kind: Kind, name: String, spawn: impl FnOnce(Builder) -> io::Result<H>) -> io::Result<H> {
@@ -127,17 +137,29 @@ fn start<H>(kind: Kind, name: String, spawn: impl FnOnce(Builder) -> io::Result<
     } else {
         spawn(Builder::new().name(name).stack_size(STACK_BYTES))
     };
-    started.inspect_err(|_| _ = FAILED_STARTS.fetch_add(1, Ordering::Relaxed))
+    if started.is_err() {
+        FAILED_STARTS.fetch_add(1, Ordering::Relaxed);
+    }
+    started
 }
 
+/// Wraps a thread's work in the steps that every thread takes.
 fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let inherits_lower = IS_LOWERED.get();
     move || {
-        IS_LOWERED.set(inherits_lower || kind == Kind::Background && priority::lower());
+        if inherits_lower {
+            IS_LOWERED.set(true);
+        } else if kind == Kind::Background {
+            IS_LOWERED.set(priority::lower());
+        }
         crate::set_paced(kind.is_paced());
-        AT_START.get().into_iter().for_each(|hook| hook());
+        if let Some(hook) = AT_START.get() {
+            hook();
+        }
         let result = run();
-        BEFORE_END.get().into_iter().for_each(|hook| hook(kind));
+        if let Some(hook) = BEFORE_END.get() {
+            hook(kind);
+        }
         result
     }
 }
@@ -145,9 +167,11 @@ fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
 /// `GRAVEN_TEST_FAIL_THREADS` names a file. While that holds a number N, every Nth start fails.
 fn is_failed_by_test() -> bool {
     static STARTS: AtomicU64 = AtomicU64::new(1);
-    let period =
-        || std::fs::read_to_string(std::env::var_os("GRAVEN_TEST_FAIL_THREADS")?).ok()?.trim().parse().ok();
-    cfg!(feature = "testing")
-        && period()
-            .is_some_and(|period| STARTS.fetch_add(1, Ordering::Relaxed).checked_rem(period) == Some(0))
+    if !cfg!(feature = "testing") {
+        return false;
+    }
+    let Some(path) = std::env::var_os("GRAVEN_TEST_FAIL_THREADS") else { return false };
+    let Ok(text) = std::fs::read_to_string(path) else { return false };
+    let Ok(period) = text.trim().parse() else { return false };
+    STARTS.fetch_add(1, Ordering::Relaxed).checked_rem(period) == Some(0)
 }

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-/// These do not wait for the end of their batch.
+/// The first wake-ups of a batch, up to this number, do not wait for its end.
 const DIRECT_WAKES: usize = 2;
 
 /// Threads that wake each other.
@@ -33,11 +33,17 @@ impl WakeBatch {
 
     /// Call it before a wake-up. If it returns true, leave that to `relay`, which starts at the end of the batch.
     pub fn defers_to(relay: &Arc<impl WakeRelay + 'static>) -> bool {
-        if OPEN_BATCHES.get() == 0 || WAKES.replace(WAKES.get() + 1) < DIRECT_WAKES {
+        if OPEN_BATCHES.get() == 0 {
+            return false;
+        }
+        WAKES.set(WAKES.get() + 1);
+        if WAKES.get() <= DIRECT_WAKES {
             return false;
         }
         RELAYS.with_borrow_mut(|relays| {
-            if !relays.iter().any(|known| std::ptr::addr_eq(Arc::as_ptr(known), Arc::as_ptr(relay))) {
+            let is_known =
+                relays.iter().any(|known| std::ptr::addr_eq(Arc::as_ptr(known), Arc::as_ptr(relay)));
+            if !is_known {
                 relays.push(relay.clone());
             }
         });
@@ -48,8 +54,15 @@ impl WakeBatch {
 impl Drop for WakeBatch {
     #[inline]
     fn drop(&mut self) {
-        if OPEN_BATCHES.replace(OPEN_BATCHES.get() - 1) == 1 && WAKES.take() > DIRECT_WAKES {
-            RELAYS.take().iter().for_each(|relay| relay.start());
+        OPEN_BATCHES.set(OPEN_BATCHES.get() - 1);
+        if OPEN_BATCHES.get() > 0 {
+            return;
+        }
+        let has_deferred_wakes = WAKES.take() > DIRECT_WAKES;
+        if has_deferred_wakes {
+            for relay in &RELAYS.take() {
+                relay.start();
+            }
         }
     }
 }

@@ -88,7 +88,8 @@ fn a_failed_start_is_retried_only_after_a_backoff_or_for_a_required_thread() {
         let pool = pool::Pool::new(Kind::Job, 2);
         while pool.keep(1).is_err() {}
         REFUSED.set(Some(0));
-        let ((release, held), (started, has_started)) = (mpsc::channel::<()>(), mpsc::channel());
+        let (release, held) = mpsc::channel::<()>();
+        let (started, has_started) = mpsc::channel();
         pool.run(move || {
             started.send(()).unwrap();
             held.recv().unwrap();
@@ -135,7 +136,8 @@ fn an_accepted_job_has_a_thread_while_holds_come_and_go() {
         let pool = pool::Pool::new(Kind::Job, 3);
         for _ in 0..2 {
             let _hold = std::iter::repeat_with(|| pool.hold()).flatten().next();
-            let ((second, first), (done, result)) = (mpsc::channel(), mpsc::channel());
+            let (second, first) = mpsc::channel();
+            let (done, result) = mpsc::channel();
             pool.run(move || done.send(first.recv().is_ok()).unwrap());
             let is_accepted = pool.try_run(move || second.send(()).unwrap());
             assert_eq!(result.recv(), Ok(is_accepted));
