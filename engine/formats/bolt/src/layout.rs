@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use crate::Error;
-use crate::page::{BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, PAGE_BYTES, check_lengths};
+use crate::page::{BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, META_PAGES, PAGE_BYTES, check_lengths};
 
-/// Pages 0 and 1 are meta pages, 2 is an empty freelist.
-pub(crate) const FREELIST_PAGE: u64 = 2;
-const FIRST_PAGE: u64 = 3;
+/// An empty freelist follows the meta pages, and the trees follow that.
+pub(crate) const FREELIST_PAGE: u64 = META_PAGES;
+const FIRST_PAGE: u64 = FREELIST_PAGE + 1;
 /// A bucket with one leaf up to this size is stored inline, as in bbolt.
 const MAX_INLINE_BYTES: usize = PAGE_BYTES / 4;
 /// bbolt panics when it deletes below a branch with a single child.
@@ -91,25 +91,38 @@ pub(crate) struct Planner {
     allocated: u64,
     /// `allocated` when the current bucket began.
     allocated_before: u64,
+    /// The values of `allocated` when the previous bucket began and ended.
     previous: Range<u64>,
-    /// The current bucket's name length and tree.
-    bucket: Option<(usize, Tree)>,
+    bucket: Option<OpenBucket>,
     root: Tree,
 }
 
+#[derive(Debug)]
+struct OpenBucket {
+    name_bytes: usize,
+    tree: Tree,
+}
+
 impl Planner {
-    pub(crate) fn bucket(&mut self, name: usize, on_step: OnStep<'_>) -> Result<(), Error> {
+    pub(crate) fn bucket(&mut self, name_bytes: usize, on_step: OnStep<'_>) -> Result<(), Error> {
         self.end_bucket(on_step)?;
-        check_lengths(name, 0)?;
+        check_lengths(name_bytes, 0)?;
         self.allocated_before = self.allocated;
-        self.bucket = Some((name, Tree::default()));
+        self.bucket = Some(OpenBucket { name_bytes, tree: Tree::default() });
         Ok(())
     }
 
-    pub(crate) fn record(&mut self, key: usize, value: usize, on_step: OnStep<'_>) -> Result<(), Error> {
-        check_lengths(key, value)?;
-        let (_, tree) = self.bucket.as_mut().ok_or(Error::Records("come before the first bucket"))?;
-        tree.record(&mut self.allocated, key, value, &mut |full| on_step(Step::OfBucket(full)))
+    pub(crate) fn record(
+        &mut self,
+        key_bytes: usize,
+        value_bytes: usize,
+        on_step: OnStep<'_>,
+    ) -> Result<(), Error> {
+        check_lengths(key_bytes, value_bytes)?;
+        let bucket = self.bucket.as_mut().ok_or(Error::Records("come before the first bucket"))?;
+        bucket
+            .tree
+            .record(&mut self.allocated, key_bytes, value_bytes, &mut |full| on_step(Step::OfBucket(full)))
     }
 
     pub(crate) fn finish(&mut self, on_step: OnStep<'_>) -> Result<Layout, Error> {
@@ -119,14 +132,16 @@ impl Planner {
     }
 
     fn end_bucket(&mut self, on_step: OnStep<'_>) -> Result<(), Error> {
-        let Some((name, mut tree)) = self.bucket.take() else { return Ok(()) };
-        let (root, inline) = match tree.inline() {
-            Some(bytes) => (None, bytes),
-            None => (Some(tree.finish(&mut self.allocated, &mut |full| on_step(Step::OfBucket(full)))?), 0),
-        };
+        let Some(OpenBucket { name_bytes, mut tree }) = self.bucket.take() else { return Ok(()) };
+        let mut root = None;
+        let mut entry_bytes = BUCKET_BYTES;
+        match tree.inline_bytes() {
+            Some(leaf_bytes) => entry_bytes += leaf_bytes,
+            None => root = Some(tree.finish(&mut self.allocated, &mut |full| on_step(Step::OfBucket(full)))?),
+        }
         self.previous = self.allocated_before..self.allocated;
-        let entry = BUCKET_BYTES + inline;
-        self.root.record(&mut self.allocated, name, entry, &mut |full| on_step(Step::OfRoot(full)))?;
+        self.root
+            .record(&mut self.allocated, name_bytes, entry_bytes, &mut |full| on_step(Step::OfRoot(full)))?;
         on_step(Step::BucketEnds { root })
     }
 }
@@ -147,25 +162,24 @@ struct OpenPage {
     elements: usize,
     /// Bytes of elements, keys and values.
     bytes: usize,
-    /// Lengths of the first and of the last key.
-    first: usize,
-    last: usize,
+    first_key_bytes: usize,
+    last_key_bytes: usize,
 }
 
 impl OpenPage {
     /// Whether an element fits without another overflow page.
-    fn fits(&self, element: usize) -> bool {
+    fn fits(&self, key_bytes: usize, value_bytes: usize) -> bool {
         let used = HEADER_BYTES + self.bytes;
-        used + element <= used.next_multiple_of(PAGE_BYTES)
+        used + ELEMENT_BYTES + key_bytes + value_bytes <= used.next_multiple_of(PAGE_BYTES)
     }
 
-    fn add(&mut self, key: usize, element: usize) {
+    fn add(&mut self, key_bytes: usize, value_bytes: usize) {
         if self.elements == 0 {
-            self.first = key;
+            self.first_key_bytes = key_bytes;
         }
-        self.last = key;
+        self.last_key_bytes = key_bytes;
         self.elements += 1;
-        self.bytes += element;
+        self.bytes += ELEMENT_BYTES + key_bytes + value_bytes;
     }
 }
 
@@ -173,52 +187,51 @@ impl Tree {
     fn record(
         &mut self,
         allocated: &mut u64,
-        key: usize,
-        value: usize,
+        key_bytes: usize,
+        value_bytes: usize,
         on_full: OnFullPage<'_>,
     ) -> Result<(), Error> {
         if self.levels.is_empty() {
             self.levels.push(OpenPage::default());
         }
-        let element = ELEMENT_BYTES + key + value;
-        if self.levels[0].elements > 0 && !self.levels[0].fits(element) {
+        if self.levels[0].elements > 0 && !self.levels[0].fits(key_bytes, value_bytes) {
             let leaf = std::mem::take(&mut self.levels[0]);
             self.complete_page(allocated, 0, &leaf, on_full)?;
-            self.child(allocated, 1, leaf.first, on_full)?;
+            self.add_child(allocated, 1, leaf.first_key_bytes, on_full)?;
         }
-        self.levels[0].add(key, element);
+        self.levels[0].add(key_bytes, value_bytes);
         Ok(())
     }
 
-    /// Adds a completed page to its parent on `level`, and continues upward while parents fill up.
-    fn child(
+    /// Adds a completed page to its parent on `level`, and continues upward while parents fill up. The elements of a
+    /// branch have no values.
+    fn add_child(
         &mut self,
         allocated: &mut u64,
-        level: usize,
-        mut key: usize,
+        mut level: usize,
+        mut key_bytes: usize,
         on_full: OnFullPage<'_>,
     ) -> Result<(), Error> {
-        for level in level.. {
+        loop {
             if level == self.levels.len() {
                 self.levels.push(OpenPage::default());
             }
-            let element = ELEMENT_BYTES + key;
             let open = &mut self.levels[level];
-            if open.elements <= MIN_CHILDREN || open.fits(element) {
-                open.add(key, element);
+            if open.elements <= MIN_CHILDREN || open.fits(key_bytes, 0) {
+                open.add(key_bytes, 0);
                 return Ok(());
             }
+
             // The last child moves to the next page, so that no branch has only one.
-            let mut next = OpenPage::default();
-            next.add(open.last, ELEMENT_BYTES + open.last);
-            next.add(key, element);
-            let mut full = std::mem::replace(open, next);
+            let mut full = std::mem::take(open);
             full.elements -= 1;
-            full.bytes -= ELEMENT_BYTES + full.last;
+            full.bytes -= ELEMENT_BYTES + full.last_key_bytes;
+            open.add(full.last_key_bytes, 0);
+            open.add(key_bytes, 0);
             self.complete_page(allocated, level, &full, on_full)?;
-            key = full.first;
+            key_bytes = full.first_key_bytes;
+            level += 1;
         }
-        unreachable!("the loop ends at the root")
     }
 
     /// Completes all open pages. Returns the root page.
@@ -232,14 +245,14 @@ impl Tree {
             self.complete_page(allocated, level, &full, on_full)?;
             level += 1;
             if level < self.levels.len() {
-                self.child(allocated, level, full.first, on_full)?;
+                self.add_child(allocated, level, full.first_key_bytes, on_full)?;
             }
         }
         Ok(self.newest)
     }
 
     /// The size of the only leaf, if it is small enough to be inline.
-    fn inline(&self) -> Option<usize> {
+    fn inline_bytes(&self) -> Option<usize> {
         let bytes = HEADER_BYTES + self.levels.first().map_or(0, |leaf| leaf.bytes);
         (self.levels.len() <= 1 && bytes <= MAX_INLINE_BYTES).then_some(bytes)
     }

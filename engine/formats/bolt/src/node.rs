@@ -4,7 +4,9 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use crate::Error;
-use crate::page::{ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, Kind, PageHeader, u32_at, u64_at};
+use crate::page::{
+    HEADER_BYTES, IS_BUCKET, Kind, PageHeader, branch_offset, element_offset, leaf_offset, u32_at, u64_at,
+};
 
 /// The maximum memory that a node caches. bbolt splits a node with more than one page and four keys.
 pub(crate) const MAX_CACHED_BYTES: u64 = 256 << 10;
@@ -29,40 +31,74 @@ pub(crate) enum Value<'n> {
     InFile(Range<usize>),
 }
 
-struct ElementRanges {
-    key: Range<usize>,
-    value: Range<usize>,
+/// Where an element says that its key and its value are, relative to the start of the run.
+#[derive(Clone, Copy)]
+struct Element {
+    key_start: u64,
+    key_bytes: u64,
+    /// 0 in a branch.
+    value_bytes: u64,
+}
+
+impl Element {
+    /// `table` contains the header and all elements.
+    fn decode(kind: Kind, table: &[u8], index: usize) -> Element {
+        let at = element_offset(index);
+        let field = |offset: usize| u64::from(u32_at(table, at + offset));
+        if kind == Kind::Branch {
+            Element {
+                key_start: at as u64 + field(branch_offset::KEY_POSITION),
+                key_bytes: field(branch_offset::KEY_BYTES),
+                value_bytes: 0,
+            }
+        } else {
+            Element {
+                key_start: at as u64 + field(leaf_offset::KEY_POSITION),
+                key_bytes: field(leaf_offset::KEY_BYTES),
+                value_bytes: field(leaf_offset::VALUE_BYTES),
+            }
+        }
+    }
+
+    fn key_end(self) -> u64 {
+        self.key_start + self.key_bytes
+    }
+
+    fn end(self) -> u64 {
+        self.key_end() + self.value_bytes
+    }
+
+    fn key(self) -> Range<usize> {
+        checked_offset(self.key_start)..checked_offset(self.key_end())
+    }
+
+    fn value(self) -> Range<usize> {
+        checked_offset(self.key_end())..checked_offset(self.end())
+    }
+}
+
+fn checked_offset(offset: u64) -> usize {
+    usize::try_from(offset).expect("bounds were checked")
 }
 
 /// Whether a header is a branch's or a leaf's. Any other kind is an error.
 pub(crate) fn kind(header: PageHeader) -> Result<Kind, String> {
     match header.kind {
-        1 => Ok(Kind::Branch),
-        2 => Ok(Kind::Leaf),
+        kind if kind == Kind::Branch as u16 => Ok(Kind::Branch),
+        kind if kind == Kind::Leaf as u16 => Ok(Kind::Leaf),
         other => Err(format!("its kind is {other:#x}, neither a branch nor a leaf")),
     }
 }
 
 /// Bytes up to the end of the elements, without keys and values.
 pub(crate) fn table_bytes(header: PageHeader) -> usize {
-    HEADER_BYTES + usize::from(header.count) * ELEMENT_BYTES
+    element_offset(usize::from(header.count))
 }
 
 /// The end of the last key or value, relative to the start of `table`, which contains all elements.
 pub(crate) fn end_of(kind: Kind, table: &[u8], count: usize) -> u64 {
     let Some(last) = count.checked_sub(1) else { return HEADER_BYTES as u64 };
-    let at = HEADER_BYTES + last * ELEMENT_BYTES;
-    let (position, key, value) = numbers(kind, table, at);
-    at as u64 + position + key + value
-}
-
-/// The position, key length and value length of the element at `at`.
-fn numbers(kind: Kind, bytes: &[u8], at: usize) -> (u64, u64, u64) {
-    let number = |index: usize| u64::from(u32_at(bytes, at + index * 4));
-    match kind {
-        Kind::Branch => (number(0), number(1), 0),
-        _ => (number(1), number(2), number(3)),
-    }
+    Element::decode(kind, table, last).end()
 }
 
 impl<'f> Node<'f> {
@@ -80,7 +116,7 @@ impl<'f> Node<'f> {
         read: impl Fn(Range<usize>) -> Result<Cow<'f, [u8]>, Error>,
     ) -> Result<Self, Error> {
         let mut node = Self::with_checked_bounds(page, table, length)?;
-        let keys = (0..node.count).map(|index| node.location(index).key);
+        let keys = (0..node.count).map(|index| node.element(index).key());
         let kept = node.bytes.len() + keys.clone().map(|key| key.len()).sum::<usize>();
         if kept as u64 > MAX_CACHED_BYTES {
             return Err(Error::corrupt(
@@ -100,71 +136,74 @@ impl<'f> Node<'f> {
         }
         let header = PageHeader::decode(&bytes);
         let kind = kind(header).map_err(corrupt)?;
-        let mut free = table_bytes(header);
-        if free > bytes.len() {
+        if table_bytes(header) > bytes.len() {
             return Err(corrupt(format!("{} elements do not fit into {} bytes", header.count, bytes.len())));
         }
+
         let node = Self { page, kind, count: usize::from(header.count), bytes, keys: None };
+        let mut previous_end = table_bytes(header) as u64;
         for index in 0..node.count {
-            let at = HEADER_BYTES + index * ELEMENT_BYTES;
-            let (position, key, value) = numbers(kind, &node.bytes, at);
-            let start = at as u64 + position;
-            if start < free as u64 || start + key + value > length {
+            let element = node.element(index);
+            if element.key_start < previous_end || element.end() > length {
                 return Err(corrupt(format!("element {index} is out of bounds")));
             }
-            if key == 0 {
+            if element.key_bytes == 0 {
                 return Err(corrupt(format!("element {index} has no key")));
             }
-            if kind == Kind::Leaf && u32_at(&node.bytes, at) > IS_BUCKET {
+            if kind == Kind::Leaf && node.flags(index) > IS_BUCKET {
                 return Err(corrupt(format!("element {index} has unknown flags")));
             }
-            if value > MAX_VALUE_BYTES {
+            if element.value_bytes > MAX_VALUE_BYTES {
+                let bytes = element.value_bytes;
                 return Err(corrupt(format!(
-                    "element {index} has {value} bytes; up to {MAX_VALUE_BYTES} are read"
+                    "element {index} has {bytes} bytes; up to {MAX_VALUE_BYTES} are read"
                 )));
             }
-            free = usize::try_from(start + key + value).expect("bounds were checked");
+            previous_end = element.end();
         }
         Ok(node)
     }
 
     fn check_order(self) -> Result<Self, Error> {
-        let Some(index) = (1..self.count).find(|index| self.key(index - 1) >= self.key(*index)) else {
-            return Ok(self);
-        };
-        Err(Error::corrupt(self.page, format!("the key of element {index} does not follow the one before")))
+        for index in 1..self.count {
+            if self.key(index - 1) >= self.key(index) {
+                let reason = format!("the key of element {index} does not follow the one before");
+                return Err(Error::corrupt(self.page, reason));
+            }
+        }
+        Ok(self)
     }
 
-    fn location(&self, index: usize) -> ElementRanges {
+    fn element(&self, index: usize) -> Element {
         assert!(index < self.count, "page {} has {} elements", self.page, self.count);
-        let at = HEADER_BYTES + index * ELEMENT_BYTES;
-        let (position, key, value) = numbers(self.kind, &self.bytes, at);
-        let [position, key, value] =
-            [position, key, value].map(|number| usize::try_from(number).expect("bounds were checked"));
-        let start = at + position;
-        ElementRanges { key: start..start + key, value: start + key..start + key + value }
+        Element::decode(self.kind, &self.bytes, index)
     }
 
     pub(crate) fn key(&self, index: usize) -> &[u8] {
         match &self.keys {
             Some(keys) => &keys[index],
-            None => &self.bytes[self.location(index).key],
+            None => &self.bytes[self.element(index).key()],
         }
     }
 
     /// For a leaf.
     pub(crate) fn value(&self, index: usize) -> Value<'_> {
-        let location = self.location(index).value;
+        let location = self.element(index).value();
         if self.keys.is_some() { Value::InFile(location) } else { Value::Cached(&self.bytes[location]) }
     }
 
     /// For a leaf: whether the value is a bucket.
     pub(crate) fn is_bucket(&self, index: usize) -> bool {
-        u32_at(&self.bytes, HEADER_BYTES + index * ELEMENT_BYTES) == IS_BUCKET
+        self.flags(index) == IS_BUCKET
+    }
+
+    /// For a leaf.
+    fn flags(&self, index: usize) -> u32 {
+        u32_at(&self.bytes, element_offset(index) + leaf_offset::FLAGS)
     }
 
     /// For a branch: the child's page.
     pub(crate) fn child(&self, index: usize) -> u64 {
-        u64_at(&self.bytes, HEADER_BYTES + index * ELEMENT_BYTES + 8)
+        u64_at(&self.bytes, element_offset(index) + branch_offset::CHILD)
     }
 }

@@ -20,9 +20,11 @@ impl Source for &[u8] {
     }
 
     fn read(&self, offset: u64, length: usize) -> io::Result<Cow<'_, [u8]>> {
-        let start = usize::try_from(offset).ok();
-        let bytes = start.and_then(|start| self.get(start..start.checked_add(length)?));
-        bytes.map(Cow::Borrowed).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        let start = usize::try_from(offset).unwrap_or(usize::MAX);
+        match self.get(start..).and_then(|rest| rest.get(..length)) {
+            Some(bytes) => Ok(Cow::Borrowed(bytes)),
+            None => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
     }
 }
 

@@ -42,7 +42,7 @@ impl<R: Read> BucketStream<R> {
     /// `stream` is positioned at the start of `bytes`, the range that
     /// [`Sizes::previous_bucket`](crate::Sizes::previous_bucket) gave the sender. Nothing after that range is read.
     pub fn new(stream: R, bytes: Range<u64>) -> Result<Self, Error> {
-        if !(bytes.start | bytes.end).is_multiple_of(PAGE) {
+        if !bytes.start.is_multiple_of(PAGE) || !bytes.end.is_multiple_of(PAGE) {
             return Err(Error::Foreign(format!("bytes {bytes:?} are not whole pages")));
         }
         Ok(Self { stream, pages: bytes.start / PAGE..bytes.end / PAGE, orphans: Vec::new() })
@@ -57,8 +57,11 @@ impl<R: Read> BucketStream<R> {
         while !self.pages.is_empty() {
             let node = self.next_node(&mut run)?;
             for index in 0..node.count {
+                if node.kind == Kind::Branch {
+                    self.mark_referenced(node.child(index))?;
+                    continue;
+                }
                 match node.value(index) {
-                    _ if node.kind == Kind::Branch => self.adopt(node.child(index))?,
                     Value::Cached(value) if !node.is_bucket(index) => each(node.key(index), value)?,
                     _ => return Err(Error::corrupt(node.page, "it has a bucket among its records").into()),
                 }
@@ -74,9 +77,11 @@ impl<R: Read> BucketStream<R> {
         }
     }
 
-    fn adopt(&mut self, child: u64) -> Result<(), Error> {
-        let misplaced = |_| Error::corrupt(child, "it does not come before its only parent");
-        self.orphans.remove(self.orphans.binary_search(&child).map_err(misplaced)?);
+    fn mark_referenced(&mut self, child: u64) -> Result<(), Error> {
+        let Ok(at) = self.orphans.binary_search(&child) else {
+            return Err(Error::corrupt(child, "it does not come before its only parent"));
+        };
+        self.orphans.remove(at);
         Ok(())
     }
 
@@ -84,7 +89,7 @@ impl<R: Read> BucketStream<R> {
         let page = self.pages.start;
         self.read(run, 0..PAGE_BYTES)?;
         let header = PageHeader::decode(run);
-        let pages = u64::from(header.overflow) + 1;
+        let pages = header.pages();
         if header.page != page || pages > self.pages.end - page || pages * PAGE > MAX_RUN_BYTES {
             let reason = format!("its header has page number {} and {pages} pages", header.page);
             return Err(Error::corrupt(page, reason));

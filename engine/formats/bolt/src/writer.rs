@@ -5,7 +5,10 @@ use std::io::Write;
 use crate::Error;
 use crate::layout::{FREELIST_PAGE, FullPage, Layout, Planner, Step};
 use crate::meta::Meta;
-use crate::page::{ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, Kind, PAGE_BYTES, PageHeader};
+use crate::page::{
+    BUCKET_BYTES, ELEMENT_BYTES, INLINE_ROOT, IS_BUCKET, Kind, META_PAGES, PAGE_BYTES, PageHeader,
+    branch_offset, bucket_offset, element_offset, leaf_offset, put_u32, put_u64,
+};
 
 /// Writes a file from the records whose lengths [`Sizes`](crate::Sizes) received, in the same order. Writes to `W` have
 /// any size.
@@ -26,7 +29,7 @@ impl<W: Write> Writer<W> {
             root: PendingTree::default(),
             name: Vec::new(),
         };
-        for txn in [0, 1] {
+        for txn in 0..META_PAGES {
             let meta = Meta {
                 page_bytes: PAGE_BYTES as u32,
                 root: layout.root,
@@ -86,6 +89,7 @@ struct Pages<W> {
     end: u64,
     bucket: PendingTree,
     root: PendingTree,
+    /// The name of the current bucket.
     name: Vec<u8>,
 }
 
@@ -118,6 +122,27 @@ enum ElementExtra {
     Child(u64),
 }
 
+impl Element {
+    /// `key_position` is the distance from the element's first byte to its key.
+    fn encode(&self, key_position: u32) -> [u8; ELEMENT_BYTES] {
+        let mut bytes = [0; ELEMENT_BYTES];
+        match self.extra {
+            ElementExtra::Flags(flags) => {
+                put_u32(&mut bytes, leaf_offset::FLAGS, flags);
+                put_u32(&mut bytes, leaf_offset::KEY_POSITION, key_position);
+                put_u32(&mut bytes, leaf_offset::KEY_BYTES, self.key_bytes);
+                put_u32(&mut bytes, leaf_offset::VALUE_BYTES, self.value_bytes);
+            }
+            ElementExtra::Child(page) => {
+                put_u32(&mut bytes, branch_offset::KEY_POSITION, key_position);
+                put_u32(&mut bytes, branch_offset::KEY_BYTES, self.key_bytes);
+                put_u64(&mut bytes, branch_offset::CHILD, page);
+            }
+        }
+        bytes
+    }
+}
+
 impl PendingTree {
     fn level(&mut self, level: usize) -> &mut PendingPage {
         while self.levels.len() <= level {
@@ -134,7 +159,9 @@ impl PendingPage {
         let value_bytes = length(value.iter().map(|part| part.len()).sum());
         self.elements.push(Element { key_bytes: length(key.len()), value_bytes, extra });
         self.data.extend_from_slice(key);
-        value.iter().for_each(|part| self.data.extend_from_slice(part));
+        for part in value {
+            self.data.extend_from_slice(part);
+        }
     }
 
     /// Encodes the header and the first `count` elements. Also returns the length of their keys and values.
@@ -150,27 +177,17 @@ impl PendingPage {
             count: u16::try_from(count).expect("a page's element count fits"),
             overflow: u32::try_from(overflow).expect("a run contains only a few values"),
         };
-        let mut bytes = Vec::with_capacity(HEADER_BYTES + count * ELEMENT_BYTES);
-        bytes.extend_from_slice(&header.encode());
-        let mut taken = 0;
-        for (at, element) in elements.iter().enumerate() {
-            // Relative to the element's first byte.
-            let position = u32::try_from((count - at) * ELEMENT_BYTES + taken)
-                .expect("a run contains only a few values");
-            let (numbers, child) = match element.extra {
-                ElementExtra::Flags(flags) => {
-                    ([flags, position, element.key_bytes, element.value_bytes], None)
-                }
-                ElementExtra::Child(page) => ([position, element.key_bytes, 0, 0], Some(page)),
-            };
-            numbers.iter().for_each(|number| bytes.extend_from_slice(&number.to_le_bytes()));
-            if let Some(page) = child {
-                let end = bytes.len();
-                bytes[end - 8..].copy_from_slice(&page.to_le_bytes());
-            }
-            taken += element.key_bytes as usize + element.value_bytes as usize;
+        let table_bytes = element_offset(count);
+        let mut table = Vec::with_capacity(table_bytes);
+        table.extend_from_slice(&header.encode());
+        let mut data_bytes = 0;
+        for (index, element) in elements.iter().enumerate() {
+            let key_position = table_bytes + data_bytes - element_offset(index);
+            let key_position = u32::try_from(key_position).expect("a run contains only a few values");
+            table.extend_from_slice(&element.encode(key_position));
+            data_bytes += element.key_bytes as usize + element.value_bytes as usize;
         }
-        (bytes, taken)
+        (table, data_bytes)
     }
 }
 
@@ -180,16 +197,24 @@ impl<W: Write> Pages<W> {
             Step::OfBucket(full) => write_full(&mut self.sink, self.end, &mut self.bucket, full),
             Step::OfRoot(full) => write_full(&mut self.sink, self.end, &mut self.root, full),
             Step::BucketEnds { root } => {
-                let mut entry = [0; 16];
-                entry[..8].copy_from_slice(&root.unwrap_or(0).to_le_bytes());
-                let leaf = self.bucket.level(0);
-                let (header, _) = leaf.encode(leaf.elements.len(), 0, 0);
-                let inline: &[&[u8]] =
-                    if root.is_none() { &[&entry, &header, &leaf.data] } else { &[&entry] };
-                self.root.level(0).add(&self.name, inline, ElementExtra::Flags(IS_BUCKET));
+                self.add_bucket_entry(root);
                 Ok(())
             }
         }
+    }
+
+    /// Adds the current bucket to the root bucket. Without a root page, its only leaf is stored inline.
+    fn add_bucket_entry(&mut self, root: Option<u64>) {
+        let mut entry = [0; BUCKET_BYTES];
+        put_u64(&mut entry, bucket_offset::ROOT, root.unwrap_or(INLINE_ROOT));
+        let parent = self.root.level(0);
+        if root.is_some() {
+            parent.add(&self.name, &[&entry], ElementExtra::Flags(IS_BUCKET));
+            return;
+        }
+        let leaf = self.bucket.level(0);
+        let (table, _) = leaf.encode(leaf.elements.len(), 0, 0);
+        parent.add(&self.name, &[&entry, &table, &leaf.data], ElementExtra::Flags(IS_BUCKET));
     }
 
     /// Writes a page that begins with `bytes`, padded with zeros.
@@ -205,16 +230,17 @@ fn write_full(sink: &mut impl Write, end: u64, tree: &mut PendingTree, full: Ful
         return Err(PASSES_DIFFER);
     }
     let pending = tree.level(full.level);
-    let (header, taken) = pending.encode(full.elements, full.page, full.pages - 1);
-    sink.write_all(&header)?;
-    sink.write_all(&pending.data[..taken])?;
-    let used = header.len() + taken;
-    sink.write_all(&[0; PAGE_BYTES][..used.next_multiple_of(PAGE_BYTES) - used])?;
+    let (table, data_bytes) = pending.encode(full.elements, full.page, full.pages - 1);
+    sink.write_all(&table)?;
+    sink.write_all(&pending.data[..data_bytes])?;
+    let used = table.len() + data_bytes;
+    let padding = used.next_multiple_of(PAGE_BYTES) - used;
+    sink.write_all(&[0; PAGE_BYTES][..padding])?;
 
-    let first = pending.elements.first().map_or(0, |element| element.key_bytes as usize);
-    let key = pending.data[..first].to_vec();
+    let first_key_bytes = pending.elements.first().map_or(0, |element| element.key_bytes as usize);
+    let first_key = pending.data[..first_key_bytes].to_vec();
     pending.elements.drain(..full.elements);
-    pending.data.drain(..taken);
-    tree.level(full.level + 1).add(&key, &[], ElementExtra::Child(full.page));
+    pending.data.drain(..data_bytes);
+    tree.level(full.level + 1).add(&first_key, &[], ElementExtra::Child(full.page));
     Ok(())
 }

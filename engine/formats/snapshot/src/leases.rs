@@ -16,14 +16,18 @@ pub enum LeaseTimes {
 
 /// A stored lease with its full TTL, or `None` if it already has that.
 pub(crate) fn renewed(stored: &[u8]) -> Option<Vec<u8>> {
-    let lease = Lease::decode(stored).ok().filter(|lease| lease.remaining_ttl != 0)?;
+    let lease = Lease::decode(stored).ok()?;
+    if lease.remaining_ttl == 0 {
+        return None;
+    }
     Some(Lease { remaining_ttl: 0, ..lease }.encode_to_vec())
 }
 
 /// Durably resets every lease in a store to its full TTL.
 pub(crate) fn renew_all(store: &mut Store) -> Result<(), engine::Error> {
-    store.reader().view().system_entries(SystemBucket::Lease, |id, stored| {
-        renewed(stored).map_or(Ok(()), |lease| store.system_put(SystemBucket::Lease, id, &lease))
+    store.reader().view().system_entries(SystemBucket::Lease, |id, stored| match renewed(stored) {
+        Some(lease) => store.system_put(SystemBucket::Lease, id, &lease),
+        None => Ok(()),
     })?;
     store.checkpoint_now()
 }

@@ -30,7 +30,8 @@ pub fn decode_member(context: &[u8]) -> Option<MemberRecord> {
     if !context.starts_with(b"{") {
         return MemberRecord::decode(context).ok();
     }
-    member_from_json(str::from_utf8(context).ok()?).ok()
+    let json = str::from_utf8(context).ok()?;
+    member_from_json(json).ok()
 }
 
 fn member_from_json(text: &str) -> Result<MemberRecord, JsonParseError> {

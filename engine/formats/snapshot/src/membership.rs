@@ -19,6 +19,7 @@ pub struct Membership {
     pub members: Vec<MemberRecord>,
     /// Ids that are never used again.
     pub removed: BTreeSet<u64>,
+    /// The keys and the values of the cluster version and the downgrade status.
     versions: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -28,12 +29,14 @@ impl Membership {
         let mut found = Membership::default();
         each_record(snapshot, "meta", |key, value| {
             if key == b"consistent_index" {
-                found.index = u64::from_be_bytes(value.try_into().map_err(|_| invalid_record("meta", key))?);
+                let index = value.try_into().map_err(|_| invalid_record("meta", key))?;
+                found.index = u64::from_be_bytes(index);
             }
             Ok(())
         })?;
         each_record(snapshot, "members", |key, json| {
-            found.members.push(decode_member(json).ok_or_else(|| invalid_record("members", key))?);
+            let member = decode_member(json).ok_or_else(|| invalid_record("members", key))?;
+            found.members.push(member);
             Ok(())
         })?;
         each_record(snapshot, "members_removed", |key, _| {
@@ -71,6 +74,9 @@ impl Membership {
         for id in &self.removed {
             store.system_put(SystemBucket::MembersRemoved, &id.to_be_bytes(), b"removed")?;
         }
-        self.versions.iter().try_for_each(|(key, value)| store.system_put(SystemBucket::Cluster, key, value))
+        for (key, value) in &self.versions {
+            store.system_put(SystemBucket::Cluster, key, value)?;
+        }
+        Ok(())
     }
 }

@@ -7,6 +7,9 @@ use prost::Message as _;
 
 use crate::{Error, LeaseTimes, VERSION_KEY};
 
+/// etcd has a separate storage version since 3.6.
+const FIRST_MINOR_WITH_STORAGE_VERSION: u32 = 6;
+
 /// The applied index, version and membership that a snapshot records.
 #[derive(Debug, Clone)]
 pub struct SnapshotMeta {
@@ -27,29 +30,38 @@ impl SnapshotMeta {
         let version = String::from_utf8_lossy(version).into_owned();
         let mut members = Vec::new();
         view.system_entries::<Error>(SystemBucket::Members, |_, record| {
-            members.extend(MemberRecord::decode(record).ok().filter(|member| !is_witness(member.id)));
+            if let Ok(member) = MemberRecord::decode(record)
+                && !is_witness(member.id)
+            {
+                members.push(member);
+            }
             Ok(())
         })?;
         Ok(SnapshotMeta { applied: view.applied(), version, members, leases: LeaseTimes::Remaining })
     }
 
-    /// etcd has a separate storage version since 3.6.
+    /// `None` if etcd has no storage version at the cluster's version.
     pub(crate) fn storage_version(&self) -> Option<&str> {
-        let minor: u32 = self.version.split('.').nth(1)?.parse().ok()?;
-        (minor >= 6).then_some(&self.version)
+        let minor = self.version.split('.').nth(1)?;
+        let minor: u32 = minor.parse().ok()?;
+        (minor >= FIRST_MINOR_WITH_STORAGE_VERSION).then_some(&self.version)
     }
 
     /// etcd's JSON form of the voters and learners.
     pub(crate) fn conf_state(&self) -> Vec<u8> {
-        let ids = |learners: bool| {
-            let members = self.members.iter().filter(|member| member.is_learner == learners);
-            let mut ids: Vec<u64> = members.map(|member| member.id).collect();
-            ids.sort_unstable();
-            ids
-        };
-        let learners = ids(true);
+        let mut voters = Vec::new();
+        let mut learners = Vec::new();
+        for member in &self.members {
+            if member.is_learner {
+                learners.push(member.id);
+            } else {
+                voters.push(member.id);
+            }
+        }
+        voters.sort_unstable();
+        learners.sort_unstable();
         let json = nojson::object(|object| {
-            object.member("voters", ids(false))?;
+            object.member("voters", &voters)?;
             if !learners.is_empty() {
                 object.member("learners", &learners)?;
             }

@@ -9,8 +9,8 @@ const MAX_KEY_BYTES: usize = 1024;
 
 /// The key of a user or role in the store, whose key limit is lower than etcd's. The record contains the full name.
 pub fn name_key(name: &[u8]) -> Cow<'_, [u8]> {
-    match name.split_at_checked(MAX_KEY_BYTES) {
-        Some((start, rest)) if !rest.is_empty() => [start, &Sha256::digest(name)[..]].concat().into(),
-        _ => name.into(),
+    if name.len() <= MAX_KEY_BYTES {
+        return Cow::Borrowed(name);
     }
+    Cow::Owned([&name[..MAX_KEY_BYTES], &Sha256::digest(name)[..]].concat())
 }

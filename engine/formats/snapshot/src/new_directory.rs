@@ -35,18 +35,17 @@ impl NewDirectory {
         new.lock_markers()?;
         new.create_dir(&wal)?;
         if wal_dir.is_some() {
-            let lock = wal.join(WAL_LOCK);
-            let is_new = !lock.exists();
-            new.locks.push(files::lock_or_create(&lock).map_err(not_locked)?);
-            new.created.extend(is_new.then_some(lock));
+            new.lock_separate_log()?;
         }
+
         // A member may have started and stopped before the locks were taken.
         check_vacant(data_dir, wal_dir)?;
+
+        // This file is durable before any state is written, so that no member starts on a part of it after a crash.
         let unfinished = new.unfinished();
         new.created.push(unfinished.clone());
-        let marked =
-            files::create_synced(&unfinished, 0o600, b"").and_then(|()| files::sync_parent(&unfinished));
-        marked.map_err(|error| at(&unfinished, error))?;
+        files::create_synced(&unfinished, 0o600, b"").map_err(|error| at(&unfinished, error))?;
+        files::sync_parent(&unfinished).map_err(|error| at(&unfinished, error))?;
         new.owns_state = true;
         Ok(new)
     }
@@ -57,9 +56,12 @@ impl NewDirectory {
 
     /// Keeps releases without compression from opening the directory.
     pub(crate) fn allow_compression(&self) -> Result<(), Error> {
-        let raise = |marker| files::raise_marker(&files::OsDisk, marker, files::COMPRESSED_FORMAT);
-        // A lock file that is no marker stays as it is.
-        self.locks.iter().try_for_each(raise).map_err(|error| at(&files::marker(&self.data_dir), error))
+        for lock in &self.locks {
+            // A lock file that is no marker stays as it is.
+            let raised = files::raise_marker(&files::OsDisk, lock, files::COMPRESSED_FORMAT);
+            raised.map_err(|error| at(&files::marker(&self.data_dir), error))?;
+        }
+        Ok(())
     }
 
     /// Makes the names of all files durable, and then lets a member start.
@@ -72,8 +74,8 @@ impl NewDirectory {
         for path in self.created.iter().chain([&restored]) {
             files::sync_parent(path).map_err(|error| at(path, error))?;
         }
-        let finished = fs::remove_file(&unfinished).and_then(|()| files::sync_parent(&unfinished));
-        finished.map_err(|error| at(&unfinished, error))?;
+        fs::remove_file(&unfinished).map_err(|error| at(&unfinished, error))?;
+        files::sync_parent(&unfinished).map_err(|error| at(&unfinished, error))?;
         self.owns_state = false;
         self.created.clear();
         Ok(())
@@ -88,6 +90,16 @@ impl NewDirectory {
             // Created parents are never removed, because others may use them by then.
             DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| at(path, error))?;
             self.created.push(path.to_owned());
+        }
+        Ok(())
+    }
+
+    fn lock_separate_log(&mut self) -> Result<(), Error> {
+        let lock = self.wal_dir.join(WAL_LOCK);
+        let is_new = !lock.exists();
+        self.locks.push(files::lock_or_create(&lock).map_err(not_locked)?);
+        if is_new {
+            self.created.push(lock);
         }
         Ok(())
     }
@@ -113,43 +125,65 @@ impl NewDirectory {
 impl Drop for NewDirectory {
     fn drop(&mut self) {
         if self.owns_state {
-            let mut state =
-                files::log_files(&self.wal_dir).into_iter().chain([files::database(&self.data_dir)]);
-            if state.any(|file| fs::remove_file(&file).is_err() && file.exists()) {
-                // Keep the file that says that the rest is incomplete.
-                return;
+            let mut state = files::log_files(&self.wal_dir);
+            state.push(files::database(&self.data_dir));
+            for file in state {
+                if fs::remove_file(&file).is_err() && file.exists() {
+                    // Keep the file that says that the rest is incomplete.
+                    return;
+                }
             }
         }
         for created in self.created.iter().rev() {
-            let _ = fs::remove_file(created).or_else(|_| fs::remove_dir(created));
+            if fs::remove_file(created).is_err() {
+                let _ = fs::remove_dir(created);
+            }
         }
     }
 }
 
 /// The messages begin with etcdutl's.
 fn check_vacant(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
-    let quoted = |path: &Path| text::quote(path.as_os_str().as_encoded_bytes());
-    let holds = |found: &Path| format!(": it holds {}; choose another directory", found.display());
-    let detail = match Contents::of(data_dir, None) {
-        Ok(Contents::Vacant) => None,
-        Ok(Contents::Member { found } | Contents::Unmarked { found } | Contents::Etcd { found }) => {
-            Some(holds(&found))
-        }
-        Ok(Contents::Unusable(reason)) => Some(format!(": it {reason}; {}", reason.remedy())),
-        Err(_) if data_dir.is_file() => Some(String::new()),
-        Err(error) => Some(format!(": {}: {error}", files::member(data_dir).display())),
-    };
-    if let Some(detail) = detail {
-        let data_dir = quoted(data_dir);
-        return Err(Error::Target(format!("data-dir {data_dir} not empty or could not be read{detail}")));
+    check_data_dir_vacant(data_dir)?;
+    match wal_dir {
+        Some(wal_dir) => check_wal_dir_vacant(wal_dir),
+        None => Ok(()),
     }
-    let Some(wal_dir) = wal_dir.filter(|dir| dir.symlink_metadata().is_ok()) else { return Ok(()) };
-    let detail = match (fs::read_dir(wal_dir), files::log_files(wal_dir).first()) {
-        (Ok(_), None) => return Ok(()),
-        (Ok(_), Some(found)) => holds(found),
-        (Err(error), _) => format!(": {error}"),
+}
+
+fn check_data_dir_vacant(data_dir: &Path) -> Result<(), Error> {
+    let detail = match Contents::of(data_dir, None) {
+        Ok(Contents::Vacant) => return Ok(()),
+        Ok(Contents::Member { found } | Contents::Unmarked { found } | Contents::Etcd { found }) => {
+            holds(&found)
+        }
+        Ok(Contents::Unusable(reason)) => format!(": it {reason}; {}", reason.remedy()),
+        Err(_) if data_dir.is_file() => String::new(),
+        Err(error) => format!(": {}: {error}", files::member(data_dir).display()),
+    };
+    Err(Error::Target(format!("data-dir {} not empty or could not be read{detail}", quoted(data_dir))))
+}
+
+fn check_wal_dir_vacant(wal_dir: &Path) -> Result<(), Error> {
+    if wal_dir.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    let detail = match fs::read_dir(wal_dir) {
+        Ok(_) => match files::log_files(wal_dir).first() {
+            Some(found) => holds(found),
+            None => return Ok(()),
+        },
+        Err(error) => format!(": {error}"),
     };
     Err(Error::Target(format!("wal-dir {} exists{detail}", quoted(wal_dir))))
+}
+
+fn holds(found: &Path) -> String {
+    format!(": it holds {}; choose another directory", found.display())
+}
+
+fn quoted(path: &Path) -> String {
+    text::quote(path.as_os_str().as_encoded_bytes())
 }
 
 fn not_locked(error: files::LockError) -> Error {

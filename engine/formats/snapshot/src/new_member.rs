@@ -37,10 +37,12 @@ impl NewMember {
         let database = files::database(data_dir);
         // Creates the file as a member does, but writes it through the page cache, because there is no log yet to
         // stall.
-        let file =
-            OsFile::open(&database).and_then(|_| File::options().read(true).write(true).open(&database));
-        let file = OsFile::new(file.map_err(|error| at(&database, error))?);
-        Ok(Self { store: Store::open(Arc::new(file), Options::default())?, directory })
+        let failed = |error| at(&database, error);
+        let created = OsFile::open(&database).map_err(failed)?;
+        let file = File::options().read(true).write(true).open(&database).map_err(failed)?;
+        drop(created);
+        let store = Store::open(Arc::new(OsFile::new(file)), Options::default())?;
+        Ok(Self { store, directory })
     }
 
     /// Compresses values while they are restored. Otherwise the member does that after its start.

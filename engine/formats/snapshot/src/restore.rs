@@ -13,6 +13,11 @@ use crate::{Error, name_key};
 const MAX_MINOR_VERSION: u64 = 7;
 /// The length of a revision key. A tombstone's key has one more byte.
 const REVISION_BYTES: usize = 17;
+/// The offset of the `_` between the main and the sub revision.
+const SEPARATOR_OFFSET: usize = 8;
+const TOMBSTONE_MARK: &[u8] = b"t";
+/// An error shows this much of a key.
+const MAX_SHOWN_KEY_BYTES: usize = 64;
 /// Records that compaction scans between checks of the dirty bytes.
 const SLICE_RECORDS: usize = 4096;
 
@@ -34,7 +39,8 @@ pub fn restore<S: Source>(
     compacted: Compacted,
 ) -> Result<(), Error> {
     let compact_revision = check_meta(snapshot)?;
-    if !restore_history(store, |each| each_record(snapshot, "key", each))? {
+    let has_history = restore_history(store, |each| each_record(snapshot, "key", each))?;
+    if !has_history {
         return Err(Error::Foreign("it has no bucket \"key\"".into()));
     }
     restore_rest(snapshot, store, compact_revision, compacted)
@@ -47,19 +53,15 @@ pub(crate) fn restore_rest<S: Source>(
     compact_revision: i64,
     compacted: Compacted,
 ) -> Result<(), Error> {
-    for (name, bucket, check) in [
-        ("lease", SystemBucket::Lease, is_lease as fn(&[u8], &[u8]) -> bool),
-        ("alarm", SystemBucket::Alarm, |alarm, _| AlarmMember::decode(alarm).is_ok()),
-        ("auth", SystemBucket::Auth, |_, _| true),
-        ("authUsers", SystemBucket::AuthUsers, |name, user| {
-            authpb::User::decode(user).is_ok_and(|user| user.name == name)
-        }),
-        ("authRoles", SystemBucket::AuthRoles, |name, role| {
-            authpb::Role::decode(role).is_ok_and(|role| role.name == name)
-        }),
-    ] {
-        restore_bucket(snapshot, store, name, bucket, check)?;
-    }
+    restore_bucket(snapshot, store, "lease", SystemBucket::Lease, is_lease)?;
+    restore_bucket(snapshot, store, "alarm", SystemBucket::Alarm, |alarm, _| is_alarm(alarm))?;
+    restore_bucket(snapshot, store, "auth", SystemBucket::Auth, |_, _| true)?;
+    restore_bucket(snapshot, store, "authUsers", SystemBucket::AuthUsers, |name, user| {
+        authpb::User::decode(user).is_ok_and(|user| user.name == name)
+    })?;
+    restore_bucket(snapshot, store, "authRoles", SystemBucket::AuthRoles, |name, role| {
+        authpb::Role::decode(role).is_ok_and(|role| role.name == name)
+    })?;
     compact(store, compact_revision, compacted)?;
     Ok(store.checkpoint_now()?)
 }
@@ -69,10 +71,9 @@ pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -
     let compact_revision = match compacted {
         Compacted::AsSaved => compact_revision,
         Compacted::AfterRaisingBy(revisions) => {
-            let newest = store.revision().max(compact_revision).checked_add(revisions);
-            let newest = newest.ok_or_else(|| {
-                Error::Target(format!("there are no {revisions} revisions after its last one"))
-            })?;
+            let Some(newest) = store.revision().max(compact_revision).checked_add(revisions) else {
+                return Err(Error::Target(format!("there are no {revisions} revisions after its last one")));
+            };
             store.bump_revision(newest)?;
             newest
         }
@@ -98,22 +99,24 @@ pub(crate) fn check_meta<S: Source>(snapshot: &Reader<S>) -> Result<i64, Error> 
                 let (revision, _) = revision_of(value).ok_or_else(|| invalid_record("meta", key))?;
                 compact_revision = compact_revision.max(revision.main);
             }
-            b"storageVersion" => {
-                let text = String::from_utf8_lossy(value);
-                let mut parts = text.split('.').map(str::parse::<u64>);
-                let known =
-                    matches!((parts.next(), parts.next()), (Some(Ok(3)), Some(Ok(..=MAX_MINOR_VERSION))));
-                if !known {
-                    return Err(Error::Foreign(format!(
-                        "its storage has version {text}; up to 3.{MAX_MINOR_VERSION} is understood"
-                    )));
-                }
-            }
+            b"storageVersion" => check_storage_version(&String::from_utf8_lossy(value))?,
             _ => {}
         }
         Ok(())
     })?;
     Ok(compact_revision)
+}
+
+fn check_storage_version(version: &str) -> Result<(), Error> {
+    let mut numbers = version.split('.').map(str::parse::<u64>);
+    let major = numbers.next();
+    let minor = numbers.next();
+    if major == Some(Ok(3)) && matches!(minor, Some(Ok(..=MAX_MINOR_VERSION))) {
+        return Ok(());
+    }
+    Err(Error::Foreign(format!(
+        "its storage has version {version}; up to 3.{MAX_MINOR_VERSION} is understood"
+    )))
 }
 
 type Each<'e> = &'e mut dyn FnMut(&[u8], &[u8]) -> Result<(), Error>;
@@ -123,19 +126,22 @@ pub(crate) fn restore_history<T>(
     store: &mut Store,
     records: impl FnOnce(Each<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let mut before = None;
+    let mut previous = None;
     let mut spill = Spill::start()?;
-    let found = records(&mut |key, stored| {
-        let (revision, tombstone) = revision_of(key)
-            .filter(|(revision, _)| Some(*revision) > before)
-            .ok_or_else(|| invalid_record("key", key))?;
-        before = Some(revision);
+    let imported = records(&mut |key, stored| {
+        let (revision, tombstone) = revision_of(key).ok_or_else(|| invalid_record("key", key))?;
+        if previous.is_some_and(|previous| revision <= previous) {
+            return Err(invalid_record("key", key));
+        }
+        previous = Some(revision);
         store.import_record(EtcdRecord { revision, tombstone, stored })?;
         spill.after_change(store)
     });
     // Reports a failed write first, because it is the cause of the store's later errors.
     spill.wait(store)?;
-    found.and_then(|found| spill.finish(store).map(|()| found))
+    let imported = imported?;
+    spill.finish(store)?;
+    Ok(imported)
 }
 
 fn restore_bucket<S: Source>(
@@ -145,15 +151,17 @@ fn restore_bucket<S: Source>(
     bucket: SystemBucket,
     is_valid: impl Fn(&[u8], &[u8]) -> bool,
 ) -> Result<(), Error> {
-    each_record(snapshot, name, |key, value| match is_valid(key, value) {
-        true if bucket == SystemBucket::Auth && crate::auth::is_implied(key, value) => Ok(()),
-        true => {
-            store.system_put(bucket, &name_key(key), value)?;
-            checkpoint_if_needed(store)
+    each_record(snapshot, name, |key, value| {
+        if !is_valid(key, value) {
+            return Err(invalid_record(name, key));
         }
-        false => Err(invalid_record(name, key)),
-    })
-    .map(drop)
+        if bucket == SystemBucket::Auth && crate::auth::is_implied(key, value) {
+            return Ok(());
+        }
+        store.system_put(bucket, &name_key(key), value)?;
+        checkpoint_if_needed(store)
+    })?;
+    Ok(())
 }
 
 /// Returns whether the bucket exists.
@@ -178,8 +186,17 @@ fn revision_of(key: &[u8]) -> Option<(Revision, bool)> {
     let (revision, mark) = key.split_at_checked(REVISION_BYTES)?;
     let main = i64::from_be_bytes(*revision.first_chunk()?);
     let sub = i64::from_be_bytes(*revision.last_chunk()?);
-    let valid = revision[8] == b'_' && main >= 0 && sub >= 0 && matches!(mark, b"" | b"t");
-    valid.then_some((Revision::new(main, sub), mark == b"t"))
+    let is_tombstone = mark == TOMBSTONE_MARK;
+    let is_well_formed = revision[SEPARATOR_OFFSET] == b'_' && (mark.is_empty() || is_tombstone);
+    if !is_well_formed || main < 0 || sub < 0 {
+        return None;
+    }
+    Some((Revision::new(main, sub), is_tombstone))
+}
+
+/// An alarm is stored as a key.
+pub(crate) fn is_alarm(key: &[u8]) -> bool {
+    AlarmMember::decode(key).is_ok()
 }
 
 pub(crate) fn is_lease(id: &[u8], lease: &[u8]) -> bool {
@@ -187,6 +204,6 @@ pub(crate) fn is_lease(id: &[u8], lease: &[u8]) -> bool {
 }
 
 pub(crate) fn invalid_record(bucket: &str, key: &[u8]) -> Error {
-    let shown = key[..key.len().min(64)].escape_ascii();
+    let shown = key[..key.len().min(MAX_SHOWN_KEY_BYTES)].escape_ascii();
     Error::Foreign(format!("its bucket \"{bucket}\" has \"{shown}\", which is invalid"))
 }

@@ -158,7 +158,10 @@ pub(crate) fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pas
     emit_history(view, pass)?;
     pass.bucket(AFTER_HISTORY)?;
     view.system_entries::<Error>(SystemBucket::Lease, |id, stored| {
-        let renewed = renewed(stored).filter(|_| meta.leases == LeaseTimes::Whole);
+        let renewed = match meta.leases {
+            LeaseTimes::Whole => renewed(stored),
+            LeaseTimes::Remaining => None,
+        };
         Ok(pass.record(id, renewed.as_deref().unwrap_or(stored))?)
     })?;
     emit_bucket("members", &members(meta), pass)?;
@@ -207,7 +210,8 @@ fn by_name(
 ) -> Result<Records, Error> {
     let mut records = Records::new();
     view.system_entries::<Error>(bucket, |key, value| {
-        records.insert(name_in(value).as_deref().unwrap_or(key).to_vec(), value.to_vec());
+        let name = name_in(value);
+        records.insert(name.as_deref().unwrap_or(key).to_vec(), value.to_vec());
         Ok(())
     })?;
     Ok(records)

@@ -14,11 +14,14 @@ const KEY_TAG: u8 = 0x0a;
 /// Whether the key of an encoded `mvccpb.KeyValue` has one of the prefixes, or cannot be found.
 #[doc(hidden)]
 pub fn is_secret_record(record: &[u8], secret_prefixes: &[Vec<u8>]) -> bool {
-    let key = record.strip_prefix(&[KEY_TAG]).and_then(|mut rest| {
-        let length = prost::decode_length_delimiter(&mut rest).ok()?;
-        rest.get(..length)
-    });
-    key.is_none_or(|key| secret_prefixes.iter().any(|prefix| key.starts_with(prefix)))
+    let Some(key) = key_of(record) else { return true };
+    secret_prefixes.iter().any(|prefix| key.starts_with(prefix))
+}
+
+fn key_of(record: &[u8]) -> Option<&[u8]> {
+    let mut rest = record.strip_prefix(&[KEY_TAG])?;
+    let length = prost::decode_length_delimiter(&mut rest).ok()?;
+    rest.get(..length)
 }
 
 impl SnapshotWriter {
@@ -52,7 +55,8 @@ struct MarkingSink<'a, F> {
 impl<F: FnMut(&[u8], bool) -> io::Result<()>> Write for MarkingSink<'_, F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.page.was_written.set(true);
-        (self.sink)(bytes, self.page.has_secret.get()).map(|()| bytes.len())
+        (self.sink)(bytes, self.page.has_secret.get())?;
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -97,6 +101,7 @@ impl<F: FnMut(&[u8], bool) -> io::Result<()>> Pass for Marking<'_, F> {
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error> {
         self.page.was_written.set(false);
         self.writer.record(key, value)?;
+        // If the writer has written its page, this record is the first of a new one.
         let follows_secret = self.page.has_secret.get() && !self.page.was_written.get();
         let is_secret = !self.is_in_history || is_secret_record(value, self.secret_prefixes);
         self.page.has_secret.set(follows_secret || is_secret);

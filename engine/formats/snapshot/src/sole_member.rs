@@ -15,6 +15,7 @@ const PEER_URL: &str = "http://localhost:2380";
 const CLUSTER_TOKEN: &str = "etcd-cluster";
 
 const HASH_BYTES: usize = 32;
+const READ_BYTES: usize = 1 << 20;
 /// The length of a database is a multiple of this.
 const MIN_PAGE_BYTES: u64 = 512;
 
@@ -43,11 +44,11 @@ fn check_hash(mut file: &File) -> Result<(), Error> {
     }
     let end = length - HASH_BYTES as u64;
     let mut hash = Sha256::new();
-    let mut chunk = vec![0; 1 << 20];
-    for offset in (0..end).step_by(chunk.len()) {
-        chunk.truncate(usize::try_from(end - offset).unwrap_or(usize::MAX));
-        file.read_exact(&mut chunk).map_err(failed(offset))?;
-        hash.update(&chunk);
+    let mut buffer = vec![0; READ_BYTES];
+    for offset in (0..end).step_by(READ_BYTES) {
+        let chunk = &mut buffer[..(end - offset).min(READ_BYTES as u64) as usize];
+        file.read_exact(chunk).map_err(failed(offset))?;
+        hash.update(chunk);
     }
     let mut stored = [0; HASH_BYTES];
     file.read_exact(&mut stored).map_err(failed(end))?;

@@ -54,14 +54,17 @@ impl Spill {
         let due = store.checkpoint_backlog();
         let max_dirty_bytes = self.max_dirty_bytes.min(store.max_dirty_bytes());
         self.held_bytes = self.held_bytes.min(due.whole_bytes);
-        if due.whole_bytes - self.held_bytes < BATCH_BYTES && due.dirty_bytes < max_dirty_bytes {
+        let has_full_batch = due.whole_bytes - self.held_bytes >= BATCH_BYTES;
+        if !has_full_batch && due.dirty_bytes < max_dirty_bytes {
             return Ok(());
         }
+
         self.wait(store)?;
         if store.checkpoint_backlog().dirty_bytes >= max_dirty_bytes {
             store.checkpoint_now()?;
         }
-        if !self.begin(store) {
+        let has_begun = self.begin(store);
+        if !has_begun {
             self.held_bytes = store.checkpoint_backlog().whole_bytes;
         }
         Ok(())

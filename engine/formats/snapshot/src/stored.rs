@@ -3,11 +3,10 @@
 use std::io::{BufReader, Read};
 
 use api::authpb;
-use api::etcdserverpb::AlarmMember;
 use engine::{ImportError, Store, StoredImport, SystemBucket, View};
 use prost::Message as _;
 
-use crate::restore::is_lease;
+use crate::restore::{is_alarm, is_lease};
 use crate::spill::Spill;
 use crate::{Error, name_key};
 
@@ -20,18 +19,23 @@ const READ_BYTES: usize = 4 << 10;
 pub fn restore_stored(stream: impl Read, store: &mut Store) -> Result<(), Error> {
     let mut import = StoredImport::begin(BufReader::with_capacity(READ_BYTES, stream)).map_err(convert)?;
     let mut spill = Spill::for_sorted_keys()?;
-    let mut import_all = || {
-        while import.import_next(store).map_err(convert)? {
-            spill.after_change(store)?;
-        }
-        Ok::<(), Error>(())
-    };
-    let imported = import_all();
+    let imported = import_all(&mut import, store, &mut spill);
     // Reports a failed write first, because it is the cause of the store's later errors.
     spill.wait(store)?;
     imported?;
     import.finish(store).map_err(convert)?;
     check_system_buckets(&store.reader().view())
+}
+
+fn import_all(
+    import: &mut StoredImport<impl Read>,
+    store: &mut Store,
+    spill: &mut Spill,
+) -> Result<(), Error> {
+    while import.import_next(store).map_err(convert)? {
+        spill.after_change(store)?;
+    }
+    Ok(())
 }
 
 fn convert(error: ImportError) -> Error {
@@ -44,20 +48,21 @@ fn convert(error: ImportError) -> Error {
 
 /// The same checks as for a snapshot file.
 fn check_system_buckets(view: &View) -> Result<(), Error> {
-    for (bucket, is_valid) in [
-        (SystemBucket::Lease, is_lease as fn(&[u8], &[u8]) -> bool),
-        (SystemBucket::Alarm, |alarm, _| AlarmMember::decode(alarm).is_ok()),
-        (SystemBucket::AuthUsers, |key, user| {
-            authpb::User::decode(user).is_ok_and(|it| name_key(&it.name) == key)
-        }),
-        (SystemBucket::AuthRoles, |key, role| {
-            authpb::Role::decode(role).is_ok_and(|it| name_key(&it.name) == key)
-        }),
-    ] {
-        view.system_entries(bucket, |key, value| match is_valid(key, value) {
-            true => Ok(()),
-            false => Err(convert(ImportError::Invalid(format!("an entry of {bucket:?} is malformed")))),
-        })?;
-    }
-    Ok(())
+    check_bucket(view, SystemBucket::Lease, is_lease)?;
+    check_bucket(view, SystemBucket::Alarm, |alarm, _| is_alarm(alarm))?;
+    check_bucket(view, SystemBucket::AuthUsers, |key, user| {
+        authpb::User::decode(user).is_ok_and(|user| name_key(&user.name) == key)
+    })?;
+    check_bucket(view, SystemBucket::AuthRoles, |key, role| {
+        authpb::Role::decode(role).is_ok_and(|role| name_key(&role.name) == key)
+    })
+}
+
+fn check_bucket(view: &View, bucket: SystemBucket, is_valid: fn(&[u8], &[u8]) -> bool) -> Result<(), Error> {
+    view.system_entries(bucket, |key, value| {
+        if !is_valid(key, value) {
+            return Err(convert(ImportError::Invalid(format!("an entry of {bucket:?} is malformed"))));
+        }
+        Ok(())
+    })
 }

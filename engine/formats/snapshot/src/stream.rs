@@ -29,16 +29,22 @@ pub fn restore_stream(
         restore(&file, store, Compacted::AsSaved)?;
         return Membership::read(&file);
     }
+
+    // The spool gets the pages before and after the history, at their offsets, and a hole in between.
     append(stream.by_ref().take(history.start), &spool)?;
     let bucket_stream = BucketStream::new(&mut stream, history.clone())?;
     let streamed = restore_history(store, |each| bucket_stream.records(each))?;
     spool.seek(SeekFrom::Start(history.end))?;
     append(stream, &spool)?;
+
+    // Only the root bucket, at the end of the file, confirms that the streamed pages were the history.
     let file = Reader::open(spool)?;
-    if !file.bucket(b"key")?.is_some_and(|bucket| streamed.is(&bucket)) {
+    let has_streamed_history = file.bucket(b"key")?.is_some_and(|bucket| streamed.is(&bucket));
+    if !has_streamed_history {
         return Err(Error::Foreign(format!("its history is not at bytes {history:?}")));
     }
-    restore_rest(&file, store, check_meta(&file)?, Compacted::AsSaved)?;
+    let compact_revision = check_meta(&file)?;
+    restore_rest(&file, store, compact_revision, Compacted::AsSaved)?;
     Membership::read(&file)
 }
 

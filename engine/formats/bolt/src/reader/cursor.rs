@@ -38,6 +38,7 @@ pub struct Cursor<'f, S> {
     path: Vec<Visit<'f>>,
     /// The last returned value, if its node does not cache it.
     large: Cow<'f, [u8]>,
+    /// The number of pages read. Without a cycle it cannot exceed those of the file.
     visited: u64,
     /// All visited pages, during a check of the whole file.
     pub(crate) seen: Option<PageSet>,
@@ -46,6 +47,7 @@ pub struct Cursor<'f, S> {
 #[derive(Debug)]
 struct Visit<'f> {
     node: Node<'f>,
+    /// The index of the element after the current one.
     next: usize,
 }
 
@@ -56,9 +58,9 @@ impl<'f, S: Source> Cursor<'f, S> {
             Location::Page(root) => cursor.descend(root)?,
             Location::Inline { page, leaf } => {
                 let node = Node::new(page, Cow::Owned(leaf))?;
-                let has_bucket =
-                    (0..node.count).any(|index| node.kind == Kind::Leaf && node.is_bucket(index));
-                if node.kind == Kind::Branch || has_bucket {
+                let refers_to_pages =
+                    node.kind == Kind::Branch || (0..node.count).any(|index| node.is_bucket(index));
+                if refers_to_pages {
                     return Err(Error::corrupt(page, "an inline bucket in it refers to other pages"));
                 }
                 cursor.path.push(Visit { node, next: 0 });
@@ -74,20 +76,10 @@ impl<'f, S: Source> Cursor<'f, S> {
     )]
     pub fn next(&mut self) -> Result<Option<Entry<'_>>, Error> {
         self.large = Cow::default();
-        loop {
-            let Some(visit) = self.path.last_mut() else { return Ok(None) };
-            if visit.next == visit.node.count {
-                self.path.pop();
-                continue;
-            }
-            visit.next += 1;
-            if visit.node.kind == Kind::Leaf {
-                break;
-            }
-            let child = visit.node.child(visit.next - 1);
-            self.descend(child)?;
+        if !self.advance()? {
+            return Ok(None);
         }
-        let Visit { node, next } = self.path.last().expect("the loop ends at a leaf");
+        let Visit { node, next } = self.path.last().expect("the path ends at a leaf");
         let index = next - 1;
         let key = node.key(index);
         let value = match node.value(index) {
@@ -100,10 +92,28 @@ impl<'f, S: Source> Cursor<'f, S> {
                 &self.large
             }
         };
-        Ok(Some(match node.is_bucket(index) {
-            true => Entry::Bucket { name: key, bucket: Bucket::decode(node.page, value)? },
-            false => Entry::Record { key, value },
-        }))
+        if node.is_bucket(index) {
+            return Ok(Some(Entry::Bucket { name: key, bucket: Bucket::decode(node.page, value)? }));
+        }
+        Ok(Some(Entry::Record { key, value }))
+    }
+
+    /// Moves to the next element of a leaf, and returns whether there is one.
+    fn advance(&mut self) -> Result<bool, Error> {
+        while let Some(visit) = self.path.last_mut() {
+            let index = visit.next;
+            if index == visit.node.count {
+                self.path.pop();
+                continue;
+            }
+            visit.next += 1;
+            if visit.node.kind == Kind::Leaf {
+                return Ok(true);
+            }
+            let child = visit.node.child(index);
+            self.descend(child)?;
+        }
+        Ok(false)
     }
 
     /// Descends to a child of the path's last branch.
@@ -126,10 +136,15 @@ impl<'f, S: Source> Cursor<'f, S> {
 
     /// Checks that the node's keys lie between its ancestors' separator keys.
     fn check_key_range(&self, node: &Node<'f>) -> Result<(), Error> {
-        let (Some(parent), true) = (self.path.last(), node.count > 0) else { return Ok(()) };
-        let after = self.path.iter().rev().find(|visit| visit.next < visit.node.count);
-        let follows = parent.node.key(parent.next - 1) <= node.key(0);
-        if !follows || after.is_some_and(|visit| visit.node.key(visit.next) <= node.key(node.count - 1)) {
+        let Some(parent) = self.path.last() else { return Ok(()) };
+        if node.count == 0 {
+            return Ok(());
+        }
+        let lower_bound = parent.node.key(parent.next - 1);
+        // The upper bound is the next key of the nearest ancestor that has one.
+        let ancestor = self.path.iter().rfind(|visit| visit.next < visit.node.count);
+        let upper_bound = ancestor.map(|visit| visit.node.key(visit.next));
+        if node.key(0) < lower_bound || upper_bound.is_some_and(|bound| node.key(node.count - 1) >= bound) {
             return Err(Error::corrupt(node.page, "its keys are outside its parent's range"));
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use crate::meta::{META_PAGE_BYTES, Meta};
 use crate::node::{self, MAX_CACHED_BYTES, Node};
-use crate::page::{BUCKET_BYTES, PageHeader, u64_at};
+use crate::page::{BUCKET_BYTES, INLINE_ROOT, META_PAGES, PageHeader, bucket_offset, u64_at};
 use crate::reader::cursor::{Cursor, Entry};
 use crate::{Error, Source};
 
@@ -45,11 +45,11 @@ impl Bucket {
         if entry.len() < BUCKET_BYTES {
             return Err(Self::invalid_entry(page, entry.len()));
         }
-        let location = match u64_at(entry, 0) {
-            0 => Location::Inline { page, leaf: entry[BUCKET_BYTES..].to_owned() },
+        let location = match u64_at(entry, bucket_offset::ROOT) {
+            INLINE_ROOT => Location::Inline { page, leaf: entry[BUCKET_BYTES..].to_owned() },
             root => Location::Page(root),
         };
-        Ok(Self { sequence: u64_at(entry, 8), location })
+        Ok(Self { sequence: u64_at(entry, bucket_offset::SEQUENCE), location })
     }
 
     pub(crate) fn invalid_entry(page: u64, bytes: usize) -> Error {
@@ -61,38 +61,46 @@ impl Bucket {
     }
 }
 
+/// The valid meta page with the higher transaction id. `length` is that of the file.
+fn newest_meta(source: &impl Source, length: u64) -> Result<Meta, Error> {
+    let reason = match Meta::decode(&read_meta_page(source, length, 0)?) {
+        Ok(first) => {
+            return match read_second_meta(source, length, first.page_bytes)? {
+                Some(second) if second.txn > first.txn => Ok(second),
+                _ => Ok(first),
+            };
+        }
+        Err(reason) => reason,
+    };
+    // The second meta page's offset is the page size, which only the first records. So this tries every size.
+    for power in MIN_PAGE_BYTES.ilog2()..=MAX_PAGE_BYTES.ilog2() {
+        if let Some(second) = read_second_meta(source, length, 1 << power)? {
+            return Ok(second);
+        }
+    }
+    Err(Error::Foreign(format!("of its first page, {reason}; and there is no valid second one")))
+}
+
+/// The second meta page, if it is valid and confirms this page size.
+fn read_second_meta(source: &impl Source, length: u64, page_bytes: u32) -> Result<Option<Meta>, Error> {
+    match Meta::decode(&read_meta_page(source, length, u64::from(page_bytes))?) {
+        Ok(meta) if meta.page_bytes == page_bytes => Ok(Some(meta)),
+        _ => Ok(None),
+    }
+}
+
+/// The start of the meta page at an offset, as far as the file has it.
+fn read_meta_page(source: &impl Source, length: u64, offset: u64) -> Result<Cow<'_, [u8]>, Error> {
+    let offset = offset.min(length);
+    let bytes = (length - offset).min(META_PAGE_BYTES as u64);
+    source.read(offset, bytes as usize).map_err(|source| Error::Read { offset, source })
+}
+
 impl<S: Source> Reader<S> {
     /// Opens a file at its newest valid meta page. Bytes after the last page are ignored.
     pub fn open(source: S) -> Result<Self, Error> {
         let length = source.length().map_err(|source| Error::Read { offset: 0, source })?;
-        let read = |offset: u64| {
-            let offset = offset.min(length);
-            let bytes = (length - offset).min(META_PAGE_BYTES as u64);
-            let found =
-                source.read(offset, bytes as usize).map_err(|source| Error::Read { offset, source })?;
-            Ok::<_, Error>(Meta::decode(&found))
-        };
-        let first = read(0)?;
-        let meta = match first {
-            Ok(first) => {
-                let second = read(u64::from(first.page_bytes))?;
-                let newer = second
-                    .ok()
-                    .filter(|second| second.txn > first.txn && second.page_bytes == first.page_bytes);
-                newer.unwrap_or(first)
-            }
-            // The second meta page's offset is the page size, which only the first records. So try every size.
-            Err(reason) => {
-                let mut sizes = (MIN_PAGE_BYTES.ilog2()..=MAX_PAGE_BYTES.ilog2()).map(|power| 1_u32 << power);
-                let found = sizes.find_map(|size| {
-                    let second = read(u64::from(size));
-                    second.map(|second| second.ok().filter(|second| second.page_bytes == size)).transpose()
-                });
-                found.transpose()?.ok_or_else(|| {
-                    Error::Foreign(format!("of its first page, {reason}; and there is no valid second one"))
-                })?
-            }
-        };
+        let meta = newest_meta(&source, length)?;
         let page_bytes = meta.page_bytes;
         if !page_bytes.is_power_of_two() || !(MIN_PAGE_BYTES..=MAX_PAGE_BYTES).contains(&page_bytes) {
             return Err(Error::Foreign(format!("its meta page declares pages of {page_bytes} bytes")));
@@ -125,9 +133,10 @@ impl<S: Source> Reader<S> {
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket>, Error> {
         let mut cursor = self.cursor(self.root())?;
         while let Some(entry) = cursor.next()? {
-            match entry {
-                Entry::Bucket { name: found, bucket } if found == name => return Ok(Some(bucket)),
-                _ => {}
+            if let Entry::Bucket { name: found, bucket } = entry
+                && found == name
+            {
+                return Ok(Some(bucket));
             }
         }
         Ok(None)
@@ -152,13 +161,15 @@ impl<S: Source> Reader<S> {
     /// usually the whole page.
     pub(crate) fn header(&self, page: u64) -> Result<(PageHeader, Cow<'_, [u8]>), Error> {
         let pages = self.meta.pages;
-        if !(2..pages).contains(&page) {
+        if !(META_PAGES..pages).contains(&page) {
+            let last = pages.saturating_sub(1);
             return Err(Error::corrupt(
                 page,
-                format!("it is referenced, but outside the range 2 to {}", pages.saturating_sub(1)),
+                format!("it is referenced, but outside the range {META_PAGES} to {last}"),
             ));
         }
-        let first = self.read(page, 0, u64::from(self.meta.page_bytes).min(MAX_CACHED_BYTES) as usize)?;
+        let first_bytes = u64::from(self.meta.page_bytes).min(MAX_CACHED_BYTES);
+        let first = self.read(page, 0, first_bytes as usize)?;
         let header = PageHeader::decode(&first);
         if header.page != page {
             return Err(Error::corrupt(page, format!("its header has page number {}", header.page)));
@@ -177,20 +188,22 @@ impl<S: Source> Reader<S> {
         let (header, first) = self.header(page)?;
         let kind = node::kind(header).map_err(|reason| Error::corrupt(page, reason))?;
         let page_bytes = u64::from(self.meta.page_bytes);
-        let pages = u64::from(header.overflow) + 1;
+        let pages = header.pages();
         let run_bytes = pages * page_bytes;
         let length = first.len() as u64;
         if length == run_bytes {
             return Ok((Node::new(page, first)?, pages));
         }
+
         // Reads overflow pages only after checking that the elements need them.
         let corrupt = |reason: String| Err(Error::corrupt(page, reason));
-        let table = match node::table_bytes(header) as u64 {
-            bytes if bytes > run_bytes => {
-                return corrupt(format!("{} elements do not fit into its pages", header.count));
-            }
-            bytes if bytes <= length => Cow::Owned(first[..bytes as usize].to_vec()),
-            bytes => self.read(page, 0, bytes as usize)?,
+        let table_bytes = node::table_bytes(header);
+        if table_bytes as u64 > run_bytes {
+            return corrupt(format!("{} elements do not fit into its pages", header.count));
+        }
+        let table = match first.get(..table_bytes) {
+            Some(table) => Cow::Owned(table.to_vec()),
+            None => self.read(page, 0, table_bytes)?,
         };
         let end = node::end_of(kind, &table, usize::from(header.count));
         // Old versions of bbolt allocated an extra page if the last one was exactly full.
@@ -200,10 +213,12 @@ impl<S: Source> Reader<S> {
         if run_bytes > MAX_RUN_BYTES {
             return corrupt(format!("it has {run_bytes} bytes; up to {MAX_RUN_BYTES} are read"));
         }
-        let node = match run_bytes {
-            ..=MAX_CACHED_BYTES => Node::new(page, self.read(page, 0, run_bytes as usize)?),
-            _ => Node::large(page, table, run_bytes, |part| self.read(page, part.start as u64, part.len())),
+
+        let node = if run_bytes <= MAX_CACHED_BYTES {
+            Node::new(page, self.read(page, 0, run_bytes as usize)?)?
+        } else {
+            Node::large(page, table, run_bytes, |part| self.read(page, part.start as u64, part.len()))?
         };
-        Ok((node?, pages))
+        Ok((node, pages))
     }
 }
