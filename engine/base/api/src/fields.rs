@@ -4,6 +4,10 @@ use prost::encoding::WireType;
 
 use crate::varint;
 
+/// The key of a field has its wire type in this many low bits, and its number above them.
+const WIRE_TYPE_BITS: u32 = 3;
+const WIRE_TYPE_MASK: u32 = (1 << WIRE_TYPE_BITS) - 1;
+
 /// The unread part of a message.
 ///
 /// A method that does not find its field, or finds it malformed, consumes nothing. So the caller asks for each field
@@ -51,17 +55,22 @@ impl<'m> Fields<'m> {
     fn after_key(self, field: u32, wire_type: WireType) -> Option<&'m [u8]> {
         let mut rest = self.0;
         let key = varint::take_strict(&mut rest)?;
-        (key == u64::from(field << 3 | wire_type as u32)).then_some(rest)
+        let expected = field << WIRE_TYPE_BITS | wire_type as u32;
+        (key == u64::from(expected)).then_some(rest)
     }
 }
 
 /// The fields up to the first that is neither a varint nor length-delimited: the tag, the value or length, and the bytes.
 pub fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, u64, Option<&[u8]>)> {
     std::iter::from_fn(move || {
-        let key =
-            u32::try_from(varint::take_strict(&mut message)?).ok().filter(|k| matches!(k & 7, 0 | 2))?;
+        let key = u32::try_from(varint::take_strict(&mut message)?).ok()?;
+        let wire_type = key & WIRE_TYPE_MASK;
+        let has_bytes = wire_type == WireType::LengthDelimited as u32;
+        if !has_bytes && wire_type != WireType::Varint as u32 {
+            return None;
+        }
         let number = varint::take_strict(&mut message)?;
-        let bytes = if key & 7 == 2 { Some(message.split_off(..number as usize)?) } else { None };
-        Some((key >> 3, number, bytes))
+        let bytes = if has_bytes { Some(message.split_off(..number as usize)?) } else { None };
+        Some((key >> WIRE_TYPE_BITS, number, bytes))
     })
 }

@@ -25,7 +25,8 @@ pub trait DecodeFlat: Message + Default {
     #[inline]
     fn decode_part(buffer: &Bytes, part: &[u8]) -> Result<Self, DecodeError> {
         let mut message = Self::default();
-        message.merge_part(buffer, part).map(|()| message)
+        message.merge_part(buffer, part)?;
+        Ok(message)
     }
 
     /// Like `Message::merge`. It saves moving the message.

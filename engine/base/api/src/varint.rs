@@ -36,7 +36,8 @@ fn split_long<const MAX_TENTH_BYTE: u8>(bytes: &[u8]) -> Option<(u64, &[u8])> {
     for (at, &byte) in bytes.iter().take(MAX_BYTES).enumerate() {
         value |= u64::from(byte & 0x7f) << (7 * at);
         if byte < 0x80 {
-            return (at < MAX_BYTES - 1 || byte <= MAX_TENTH_BYTE).then_some((value, &bytes[at + 1..]));
+            let is_valid = at < MAX_BYTES - 1 || byte <= MAX_TENTH_BYTE;
+            return is_valid.then_some((value, &bytes[at + 1..]));
         }
     }
     None

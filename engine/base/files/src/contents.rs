@@ -95,6 +95,7 @@ impl Contents {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !exists(&member) => None,
             found => found?,
         };
+
         if exists(&member.join(UNFINISHED)) {
             return Ok(Contents::Unusable(Unusable::Unfinished));
         }
@@ -106,35 +107,32 @@ impl Contents {
         {
             return Ok(Contents::Etcd { found });
         }
+
         let Some(found) = found else {
-            let is_member = data_dir.join("snap/db").is_file()
-                || data_dir.join("db").is_file() && was_complete(data_dir, &data_dir.join("wal"));
-            return Ok(if is_member {
-                Contents::Unusable(Unusable::MemberDirectory)
-            } else {
-                Contents::Vacant
-            });
+            if is_member_directory(data_dir) {
+                return Ok(Contents::Unusable(Unusable::MemberDirectory));
+            }
+            return Ok(Contents::Vacant);
         };
         if !crate::markers(data_dir).is_empty() {
             return Ok(Contents::Member { found });
         }
-        Ok(
-            match Some(database)
-                .filter(|file| exists(file))
-                .or_else(|| log_files(&crate::wal(data_dir)).pop())
-            {
-                None => Contents::Vacant,
-                Some(found) if was_complete(&member, &wal) => Contents::Unmarked { found },
-                Some(_) => Contents::Unusable(Unusable::Incomplete),
-            },
-        )
+
+        // Without a marker, only a database or a log counts as state.
+        let state = if exists(&database) { Some(database) } else { log_files(&crate::wal(data_dir)).pop() };
+        Ok(match state {
+            None => Contents::Vacant,
+            Some(found) if was_complete(&member, &wal) => Contents::Unmarked { found },
+            Some(_) => Contents::Unusable(Unusable::Incomplete),
+        })
     }
 }
 
 /// The files of Graven's or etcd's log in a directory, sorted. Empty if the directory can't be listed.
 pub fn log_files(wal_dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(wal_dir).into_iter().flatten().flatten();
+    let Ok(entries) = fs::read_dir(wal_dir) else { return Vec::new() };
     let mut found: Vec<_> = entries
+        .filter_map(Result::ok)
         .filter(|entry| is_log_file(&entry.file_name().to_string_lossy()))
         .map(|entry| entry.path())
         .collect();
@@ -144,11 +142,24 @@ pub fn log_files(wal_dir: &Path) -> Vec<PathBuf> {
 
 /// Segments, and the files that change how a member reads them.
 fn is_log_file(name: &str) -> bool {
-    let is_number =
-        |stem: &str| stem.len() >= 16 && stem.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
-    matches!(name.split_once('.'), Some((stem, "wal" | "new" | "spare")) if is_number(stem))
+    let is_segment = match name.split_once('.') {
+        Some((stem, "wal" | "new" | "spare")) => is_segment_number(stem),
+        _ => false,
+    };
+    is_segment
         || name.starts_with("installing-")
-        || [RESTORED, "diverged", "recovering", "wiped"].contains(&name)
+        || matches!(name, RESTORED | "diverged" | "recovering" | "wiped")
+}
+
+/// One number in hexadecimal, or two of them with a hyphen.
+fn is_segment_number(stem: &str) -> bool {
+    const MIN_DIGITS: usize = 16;
+    stem.len() >= MIN_DIGITS && stem.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+}
+
+/// Whether a directory has the files of etcd's or Graven's `member/`.
+fn is_member_directory(dir: &Path) -> bool {
+    dir.join("snap/db").is_file() || (dir.join("db").is_file() && was_complete(dir, &dir.join("wal")))
 }
 
 /// etcd names a segment `SEQUENCE-INDEX.wal`.
@@ -157,9 +168,12 @@ fn file_of_etcd(member: &Path, wal: &Path) -> Option<PathBuf> {
         file.extension() == Some(OsStr::new("wal"))
             && file.file_name().is_some_and(|name| name.as_encoded_bytes().contains(&b'-'))
     };
-    let segment = |dir: &Path| log_files(dir).into_iter().find(is_segment);
-    let database = Some(member.join("snap/db")).filter(|file| exists(file));
-    database.or_else(|| segment(wal)).or_else(|| segment(&member.join("wal")))
+    let database = member.join("snap/db");
+    if exists(&database) {
+        return Some(database);
+    }
+    let segment_in = |dir: &Path| log_files(dir).into_iter().find(is_segment);
+    segment_in(wal).or_else(|| segment_in(&member.join("wal")))
 }
 
 /// Whether a member has run on these files, or a restore has written all of them.
@@ -172,17 +186,32 @@ const MAX_DEPTH: u32 = 1;
 
 /// The first file that may be part of a state. Locks, and the entries that file systems and tools add, are not.
 fn first_file(dir: &Path, depth: u32) -> io::Result<Option<PathBuf>> {
-    let mut names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    let mut names = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        names.push(entry?.file_name());
+    }
     names.sort();
-    let is_ignored = |name: &OsStr| {
-        name.as_encoded_bytes().starts_with(b".")
-            || ["lost+found", MARKER, NEW_MARKER, WAL_LOCK].iter().any(|known| name == *known)
-    };
-    let mut paths = names.iter().filter(|name| !is_ignored(name)).map(|name| dir.join(name));
-    Ok(paths.find_map(|path| match depth {
-        0 => Some(path),
-        _ => first_file(&path, depth - 1).unwrap_or(Some(path)),
-    }))
+    for name in names {
+        if is_ignored(&name) {
+            continue;
+        }
+        let path = dir.join(name);
+        if depth == 0 {
+            return Ok(Some(path));
+        }
+        match first_file(&path, depth - 1) {
+            Ok(None) => {}
+            Ok(Some(found)) => return Ok(Some(found)),
+            // It is a file, or a directory that cannot be listed.
+            Err(_) => return Ok(Some(path)),
+        }
+    }
+    Ok(None)
+}
+
+fn is_ignored(name: &OsStr) -> bool {
+    let is_hidden = name.as_encoded_bytes().starts_with(b".");
+    is_hidden || matches!(name.to_str(), Some("lost+found" | MARKER | NEW_MARKER | WAL_LOCK))
 }
 
 /// True also for a broken symbolic link.

@@ -29,7 +29,10 @@ pub trait Disk: Debug + Send + Sync + RefUnwindSafe {
 
     /// Syncs the directory that contains `path`.
     fn sync_parent(&self, path: &Path) -> io::Result<()> {
-        self.sync_dir(path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+        match path.parent() {
+            Some(dir) if !dir.as_os_str().is_empty() => self.sync_dir(dir),
+            _ => self.sync_dir(Path::new(".")),
+        }
     }
 }
 

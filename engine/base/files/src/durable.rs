@@ -71,11 +71,17 @@ pub fn create_dirs_on(disk: &dyn Disk, path: &Path) -> io::Result<()> {
         let _ = disk.sync_parent(path);
         return Ok(());
     }
-    if let Some(parent) = path.parent().filter(|parent| parent.is_dir() || !parent.exists()) {
+    if let Some(parent) = path.parent()
+        && (parent.is_dir() || !parent.exists())
+    {
         create_dirs_on(disk, parent)?;
     }
     // Another process may create it at the same time.
-    disk.create_dir(path).or_else(|error| if path.is_dir() { Ok(()) } else { Err(error) })?;
+    if let Err(error) = disk.create_dir(path)
+        && !path.is_dir()
+    {
+        return Err(error);
+    }
     match disk.sync_parent(path) {
         // The parent is writable, but not readable.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),

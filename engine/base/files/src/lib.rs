@@ -31,9 +31,17 @@ pub use temporary::TemporaryDir;
 /// For messages: replaces a directory's descriptor in `/proc` at the start of `path` by the path of that directory.
 #[doc(hidden)]
 pub fn shown(path: &Path) -> String {
-    let descriptor = path.ancestors().find(|dir| dir.parent() == Some(Path::new("/proc/self/fd")));
-    let real = descriptor.and_then(|dir| Some(dir.read_link().ok()?.join(path.strip_prefix(dir).ok()?)));
-    real.as_deref().unwrap_or(path).components().as_path().display().to_string()
+    let real = without_descriptor(path);
+    let path = real.as_deref().unwrap_or(path);
+    // This drops a slash at the end.
+    path.components().as_path().display().to_string()
+}
+
+fn without_descriptor(path: &Path) -> Option<PathBuf> {
+    let descriptor = path.ancestors().find(|dir| dir.parent() == Some(Path::new("/proc/self/fd")))?;
+    let directory = descriptor.read_link().ok()?;
+    let rest = path.strip_prefix(descriptor).ok()?;
+    Some(directory.join(rest))
 }
 
 /// The marker's name. A member holds a lock on this file while it runs.
@@ -81,8 +89,16 @@ pub fn marker(data_dir: &Path) -> PathBuf {
 /// Earlier releases wrote the marker beside `member/`. That one is kept and locked too, so that such a release can open
 /// the directory again, but not at the same time.
 pub fn markers(data_dir: &Path) -> Vec<PathBuf> {
-    let earlier = Some(data_dir.join(MARKER)).filter(|file| file.is_file());
-    earlier.into_iter().chain(Some(marker(data_dir)).filter(|file| contents::exists(file))).collect()
+    let mut markers = Vec::new();
+    let earlier = data_dir.join(MARKER);
+    if earlier.is_file() {
+        markers.push(earlier);
+    }
+    let current = marker(data_dir);
+    if contents::exists(&current) {
+        markers.push(current);
+    }
+    markers
 }
 
 /// The engine's file.
@@ -114,12 +130,14 @@ pub fn wal(data_dir: &Path) -> PathBuf {
 /// # Errors
 /// If the file can't be read or contains no revision.
 pub fn restored(wal_dir: &Path) -> io::Result<Option<i64>> {
-    match std::fs::read_to_string(wal_dir.join(RESTORED)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        text => match text?.trim().parse() {
-            Ok(revision) => Ok(Some(revision)),
-            Err(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "it contains no revision")),
-        },
+    let text = match std::fs::read_to_string(wal_dir.join(RESTORED)) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    match text.trim().parse() {
+        Ok(revision) => Ok(Some(revision)),
+        Err(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "it contains no revision")),
     }
 }
 

@@ -93,9 +93,11 @@ pub fn create_marker_with_format(disk: &dyn Disk, data_dir: &Path, format: u32) 
         // The lock belongs to the file, not to its name.
         rename_synced_on(disk, &temporary, &marker)
     };
-    let created = match exists(&marker) {
-        true => Err(LockError::Held(marker.clone())),
-        false => write().map_err(failed("write", &marker)),
+    // This check comes after the lock, because another process may have finished its marker until then.
+    let created = if exists(&marker) {
+        Err(LockError::Held(marker.clone()))
+    } else {
+        write().map_err(failed("write", &marker))
     };
     if created.is_err() {
         // A leftover is harmless: the next attempt overwrites it.
@@ -114,7 +116,10 @@ pub fn raise_marker(disk: &dyn Disk, marker: &File, format: u32) -> io::Result<(
 #[doc(hidden)]
 pub fn set_witness_format(disk: &dyn Disk, marker: &File, has_witness: bool) -> io::Result<()> {
     let offset = if has_witness { WITNESS_OFFSET } else { 0 };
-    change_marker(disk, marker, |old| (old - witness_offset(old)).max(FORMAT) + offset)
+    change_marker(disk, marker, |old| {
+        let without_witness = old - witness_offset(old);
+        without_witness.max(FORMAT) + offset
+    })
 }
 
 fn witness_offset(format: u32) -> u32 {
@@ -125,12 +130,15 @@ fn change_marker(disk: &dyn Disk, mut marker: &File, change: impl Fn(u32) -> u32
     let mut text = Vec::new();
     marker.rewind()?;
     marker.take(2 * FORMAT_AT).read_to_end(&mut text)?;
-    // An editor may have put a carriage return at the end of the first line.
-    let at = FORMAT_AT + u64::from(text.iter().take(FORMAT_AT as usize).any(|byte| *byte == b'\r'));
     let Ok(old) = crate::read_format(&text[..]) else { return Ok(()) };
-    let digit = b'0' + change(old) as u8;
-    if text.get(at as usize).is_some_and(|found| *found == b'0' + old as u8 && *found != digit) {
-        disk.write_at(marker, at, &[digit])?;
+
+    // An editor may have put a carriage return at the end of the first line.
+    let has_carriage_return = text.iter().take(FORMAT_AT as usize).any(|byte| *byte == b'\r');
+    let at = if has_carriage_return { FORMAT_AT + 1 } else { FORMAT_AT };
+    let old_digit = b'0' + old as u8;
+    let new_digit = b'0' + change(old) as u8;
+    if new_digit != old_digit && text.get(at as usize) == Some(&old_digit) {
+        disk.write_at(marker, at, &[new_digit])?;
     }
     // Also if the number is current: a killed process may have written it without a sync.
     disk.sync(marker)

@@ -47,8 +47,8 @@ impl OptionalCall {
 
 /// A kernel without seccomp has no such line.
 fn is_unfiltered() -> bool {
-    fs::read("/proc/thread-self/status").is_ok_and(|status| {
-        let status = String::from_utf8_lossy(&status);
-        status.lines().filter_map(|line| line.strip_prefix("Seccomp:")).all(|mode| mode.trim() == "0")
-    })
+    let Ok(status) = fs::read("/proc/thread-self/status") else { return false };
+    let status = String::from_utf8_lossy(&status);
+    let mut modes = status.lines().filter_map(|line| line.strip_prefix("Seccomp:"));
+    modes.all(|mode| mode.trim() == "0")
 }

@@ -30,9 +30,12 @@ impl TemporaryDir {
     pub fn new_in(parent: &Path) -> io::Result<TemporaryDir> {
         let process = std::process::id();
         let parent = std::path::absolute(parent)?;
-        let path = parent.join(format!("{PREFIX}{:016x}", RandomState::new().hash_one(process)));
+        let random = RandomState::new().hash_one(process);
+        let path = parent.join(format!("{PREFIX}{random:016x}"));
         DirBuilder::new().mode(0o700).create(&path)?;
-        let lock = File::open(&path).inspect_err(|_| _ = fs::remove_dir(&path))?;
+        let lock = File::open(&path).inspect_err(|_| {
+            let _ = fs::remove_dir(&path);
+        })?;
         let user = lock.metadata().map(|own| own.uid());
         let is_locked = lock.try_lock().is_ok();
         let dir = TemporaryDir { path, lock: Some(lock), process };
@@ -46,9 +49,13 @@ impl TemporaryDir {
 
     /// Closes the descriptor of the directory's own lock, if a store has locked `member/`. The caller keeps that lock.
     pub fn rely_on_store_lock(&mut self) {
-        let [own, of_store] = [MARKER_PREFIX, STORE_MARKER_PREFIX].map(|prefix| marker(&self.path, prefix));
         let is_locked = |member: File| matches!(member.try_lock(), Err(TryLockError::WouldBlock));
-        if File::open(crate::member(&self.path)).is_ok_and(is_locked) && fs::rename(own, of_store).is_ok() {
+        if !File::open(crate::member(&self.path)).is_ok_and(is_locked) {
+            return;
+        }
+        let own_marker = marker(&self.path, MARKER_PREFIX);
+        let store_marker = marker(&self.path, STORE_MARKER_PREFIX);
+        if fs::rename(own_marker, store_marker).is_ok() {
             self.lock = None;
         }
     }
@@ -73,7 +80,8 @@ fn marker(dir: &Path, prefix: &str) -> PathBuf {
 
 /// Errors are ignored, because the caller does not depend on this.
 fn remove_abandoned(parent: &Path, user: u32) {
-    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+    let Ok(entries) = fs::read_dir(parent) else { return };
+    for entry in entries.filter_map(Result::ok) {
         // The metadata is that of a symbolic link itself.
         if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes())
             && entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == user)
@@ -84,14 +92,18 @@ fn remove_abandoned(parent: &Path, user: u32) {
     }
 }
 
-/// The owner renames the marker before it releases the first lock, so the marker is checked again under the lock.
 fn is_abandoned(dir: &Path) -> bool {
-    [(MARKER_PREFIX, dir.to_owned()), (STORE_MARKER_PREFIX, crate::member(dir))].iter().any(
-        |(prefix, locked)| {
-            let is_marked = || marker(dir, prefix).exists();
-            is_marked() && File::open(locked).is_ok_and(|lock| lock.try_lock().is_ok() && is_marked())
-        },
-    )
+    is_marked_and_unlocked(&marker(dir, MARKER_PREFIX), dir)
+        || is_marked_and_unlocked(&marker(dir, STORE_MARKER_PREFIX), &crate::member(dir))
+}
+
+fn is_marked_and_unlocked(marker: &Path, locked_dir: &Path) -> bool {
+    if !marker.exists() {
+        return false;
+    }
+    let Ok(lock) = File::open(locked_dir) else { return false };
+    // The owner renames the marker before it releases the first lock, so the marker is checked again under the lock.
+    lock.try_lock().is_ok() && marker.exists()
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use bytes::{Bytes, BytesMut};
 
 /// The size of the compression flag and the length.
 pub const PREFIX_BYTES: usize = 5;
+/// The offset of the length in the prefix. It is big endian.
+const LENGTH_OFFSET: usize = 1;
 
 /// The capacity of a new arena. A full arena allocates that much again, while an empty buffer would allocate for every
 /// message. It is small, because one frame that a slow client does not read keeps the whole allocation alive.
@@ -24,7 +26,7 @@ pub fn begin(arena: &mut BytesMut) {
 pub fn finish(arena: &mut BytesMut, tail_bytes: usize) -> Bytes {
     let length = arena.len() - PREFIX_BYTES + tail_bytes;
     let length = u32::try_from(length).expect("a message is shorter than 4 GiB");
-    arena[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+    arena[LENGTH_OFFSET..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
     take(arena)
 }
 

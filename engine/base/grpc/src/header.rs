@@ -8,10 +8,15 @@ use crate::framing::PREFIX_BYTES;
 
 /// The key of field 1 with a length.
 const KEY: u8 = 0x0a;
-/// Where the header's own fields begin: after the prefix, the key and the length.
+/// The header is short, so only the last byte of the length in gRPC's prefix is not zero.
+const MESSAGE_LENGTH_OFFSET: usize = PREFIX_BYTES - 1;
+const KEY_OFFSET: usize = PREFIX_BYTES;
+const HEADER_LENGTH_OFFSET: usize = PREFIX_BYTES + 1;
+/// Where the header's own fields begin.
 const FIELDS_START: usize = PREFIX_BYTES + 2;
-/// Four fields, each with a key and a varint of up to ten bytes.
-const MAX_BYTES: usize = FIELDS_START + 4 * 11;
+/// A key, and a varint of up to ten bytes.
+const MAX_FIELD_BYTES: usize = 11;
+const MAX_BYTES: usize = FIELDS_START + 4 * MAX_FIELD_BYTES;
 
 /// The fields of a `ResponseHeader`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,7 +42,8 @@ impl Header {
     #[inline]
     pub fn encoded_len(&self) -> usize {
         let length = |value| if value == 0 { 0 } else { 1 + encoded_len_varint(value) };
-        2 + self.values().into_iter().map(length).sum::<usize>()
+        let fields: usize = self.values().into_iter().map(length).sum();
+        FIELDS_START - KEY_OFFSET + fields
     }
 
     /// The same bytes as prost writes.
@@ -49,9 +55,9 @@ impl Header {
         header.push(2, self.member_id);
         header.push(3, self.revision.cast_unsigned());
         header.push(4, self.raft_term);
-        header.bytes[PREFIX_BYTES - 1] = (header.end - PREFIX_BYTES) as u8;
-        header.bytes[PREFIX_BYTES] = KEY;
-        header.bytes[PREFIX_BYTES + 1] = (header.end - FIELDS_START) as u8;
+        header.bytes[MESSAGE_LENGTH_OFFSET] = (header.end - PREFIX_BYTES) as u8;
+        header.bytes[KEY_OFFSET] = KEY;
+        header.bytes[HEADER_LENGTH_OFFSET] = (header.end - FIELDS_START) as u8;
         header
     }
 
@@ -77,13 +83,14 @@ impl EncodedHeader {
         if value == 0 {
             return;
         }
-        let place = &mut self.bytes[self.end..self.end + 11];
+        let place = &mut self.bytes[self.end..self.end + MAX_FIELD_BYTES];
         place[0] = field << 3;
         if value < 0x80 {
             place[1] = value as u8;
             self.end += 2;
             return;
         }
+        // Writes all ten bytes as if the varint were that long, and then its real last byte without a continuation bit.
         let length = encoded_len_varint(value);
         place[1..9].copy_from_slice(&low_varint_bytes(value));
         place[9..].copy_from_slice(&[(value >> 56) as u8 | 0x80, 1]);

@@ -2,15 +2,26 @@
 
 use super::quote;
 
+const MICROSECOND: u64 = 1_000;
+const MILLISECOND: u64 = 1_000 * MICROSECOND;
+const SECOND: u64 = 1_000 * MILLISECOND;
+const MINUTE: u64 = 60 * SECOND;
+const HOUR: u64 = 60 * MINUTE;
+
+/// The magnitude of the most negative duration.
+const MAX_MAGNITUDE: u64 = i64::MIN.unsigned_abs();
+/// Further digits of a fraction cannot matter to a count of nanoseconds.
+const MAX_FRACTION_DIGITS: usize = 18;
+
 const UNITS: [(&str, u64); 8] = [
     ("ns", 1),
-    ("us", 1_000),
-    ("\u{b5}s", 1_000),
-    ("\u{3bc}s", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
+    ("us", MICROSECOND),
+    ("\u{b5}s", MICROSECOND),
+    ("\u{3bc}s", MICROSECOND),
+    ("ms", MILLISECOND),
+    ("s", SECOND),
+    ("m", MINUTE),
+    ("h", HOUR),
 ];
 
 /// Parses a duration to nanoseconds, like Go's `time.ParseDuration`.
@@ -42,19 +53,18 @@ pub fn parse_duration(text: &[u8]) -> Result<i64, String> {
             return Err(format!("time: missing unit in duration {}", quote(text)));
         }
         let (name, tail) = after.split_at(unit_end);
-        let unit = UNITS.iter().find(|(unit, _)| unit.as_bytes() == name).map(|(_, nanos)| *nanos);
-        let Some(unit) = unit else {
+        let Some(&(_, unit)) = UNITS.iter().find(|(known, _)| known.as_bytes() == name) else {
             return Err(format!("time: unknown unit {} in duration {}", quote(name), quote(text)));
         };
-        let part = value_of(whole, fraction, unit).and_then(|part| total.checked_add(part));
-        total = part.filter(|&nanos| nanos <= 1 << 63).ok_or_else(invalid)?;
+        let part = value_of(whole, fraction, unit).ok_or_else(invalid)?;
+        total = total.saturating_add(part);
+        if total > MAX_MAGNITUDE {
+            return Err(invalid());
+        }
         rest = tail;
     }
-    match (negative, i64::try_from(total)) {
-        (true, Ok(nanos)) => Ok(-nanos),
-        (true, Err(_)) => Ok(i64::MIN),
-        (false, nanos) => nanos.map_err(|_| invalid()),
-    }
+    let nanos = if negative { -i128::from(total) } else { i128::from(total) };
+    i64::try_from(nanos).map_err(|_| invalid())
 }
 
 fn leading_digits(text: &[u8]) -> (&[u8], &[u8]) {
@@ -62,15 +72,19 @@ fn leading_digits(text: &[u8]) -> (&[u8], &[u8]) {
 }
 
 fn value_of(whole: &[u8], fraction: &[u8], unit: u64) -> Option<u64> {
-    let number = |digits: &[u8]| {
-        digits.iter().try_fold(0_u64, |n, d| n.checked_mul(10)?.checked_add(u64::from(d - b'0')))
-    };
-    let whole = number(whole)?.checked_mul(unit)?;
-    // Digits beyond the 18th cannot matter to a nanosecond count.
-    let fraction = &fraction[..fraction.len().min(18)];
+    let whole = number_of(whole)?.checked_mul(unit)?;
+    let fraction = &fraction[..fraction.len().min(MAX_FRACTION_DIGITS)];
     let scale = 10_u128.pow(u32::try_from(fraction.len()).ok()?);
-    let part = u128::from(number(fraction)?) * u128::from(unit) / scale;
+    let part = u128::from(number_of(fraction)?) * u128::from(unit) / scale;
     whole.checked_add(u64::try_from(part).ok()?)
+}
+
+fn number_of(digits: &[u8]) -> Option<u64> {
+    let mut number: u64 = 0;
+    for digit in digits {
+        number = number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))?;
+    }
+    Some(number)
 }
 
 /// Formats nanoseconds like Go's `Duration.String`.
@@ -79,13 +93,13 @@ pub fn format_duration(nanos: i64) -> String {
     let n = nanos.unsigned_abs();
     let text = match n {
         0 => return "0s".to_owned(),
-        1..1_000 => format!("{n}ns"),
-        1_000..1_000_000 => format!("{}\u{b5}s", decimal(n, 3)),
-        1_000_000..1_000_000_000 => format!("{}ms", decimal(n, 6)),
+        1..MICROSECOND => format!("{n}ns"),
+        MICROSECOND..MILLISECOND => format!("{}\u{b5}s", decimal(n, 3)),
+        MILLISECOND..SECOND => format!("{}ms", decimal(n, 6)),
         _ => {
-            let hours = n / 3_600_000_000_000;
-            let minutes = n / 60_000_000_000 % 60;
-            let seconds = decimal(n % 60_000_000_000, 9);
+            let hours = n / HOUR;
+            let minutes = n % HOUR / MINUTE;
+            let seconds = decimal(n % MINUTE, 9);
             match (hours, minutes) {
                 (0, 0) => format!("{seconds}s"),
                 (0, _) => format!("{minutes}m{seconds}s"),

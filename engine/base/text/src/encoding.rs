@@ -31,8 +31,11 @@ impl Encoding {
             Encoding::Utf16Big => u16::from_be_bytes,
         };
         let (pairs, rest) = text.as_chunks::<2>();
+        if !rest.is_empty() {
+            return None;
+        }
         let units: Vec<u16> = pairs.iter().map(|&pair| unit(pair)).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty())?;
+        let text = String::from_utf16(&units).ok()?;
         Some(text.strip_prefix('\u{feff}').unwrap_or(&text).as_bytes().to_vec())
     }
 }

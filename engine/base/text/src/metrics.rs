@@ -3,7 +3,8 @@
 /// The value of the first series of that name on a page of metrics.
 #[doc(hidden)]
 pub fn metric_value(page: &str, name: &str) -> Option<f64> {
-    page.lines().filter_map(Series::parse).find(|series| series.name == name).map(|series| series.value)
+    let series = page.lines().filter_map(Series::parse).find(|series| series.name == name)?;
+    Some(series.value)
 }
 
 /// One line of a page of metrics.
@@ -18,19 +19,22 @@ pub struct Series {
 impl Series {
     /// `None` for a comment or an invalid line.
     pub fn parse(line: &str) -> Option<Series> {
-        let (name, mut rest) = line.split_at(line.find(['{', ' ']).filter(|_| !line.starts_with('#'))?);
+        if line.starts_with('#') {
+            return None;
+        }
+        let (name, mut rest) = line.split_at(line.find(['{', ' '])?);
         let mut labels = Vec::new();
         while let Some(pair) = rest.strip_prefix(['{', ',']) {
             let Some((label, quoted)) = pair.split_once("=\"") else {
                 rest = pair;
                 break;
             };
-            let value;
-            (value, rest) = unquote(quoted)?;
+            let (value, after) = unquote(quoted)?;
             labels.push((label.to_owned(), value));
+            rest = after;
         }
-        let value = rest.trim_start_matches('}').split_whitespace().next()?.parse().ok()?;
-        Some(Series { name: name.to_owned(), labels, value })
+        let value = rest.trim_start_matches('}').split_whitespace().next()?;
+        Some(Series { name: name.to_owned(), labels, value: value.parse().ok()? })
     }
 
     /// Empty if the label is missing.
@@ -46,7 +50,10 @@ fn unquote(text: &str) -> Option<(String, &str)> {
     loop {
         match letters.next()? {
             '"' => return Some((value, letters.as_str())),
-            '\\' => value.push(letters.next().map(|letter| if letter == 'n' { '\n' } else { letter })?),
+            '\\' => match letters.next()? {
+                'n' => value.push('\n'),
+                escaped => value.push(escaped),
+            },
             letter => value.push(letter),
         }
     }

@@ -2,6 +2,9 @@
 
 use super::quote;
 
+/// This is out of range for every 64-bit type, and one more digit cannot overflow an `i128`.
+const MAX_MAGNITUDE: i128 = 1 << 100;
+
 /// `strconv.ParseInt(text, base, 64)`; base 0 reads the base from a prefix and allows underscores.
 pub fn parse_int(text: &[u8], base: u32) -> Result<i64, String> {
     let (negative, digits) = match text.split_first() {
@@ -19,21 +22,23 @@ pub fn parse_uint(text: &[u8], base: u32) -> Result<u64, String> {
 }
 
 fn in_range<T: TryFrom<i128>>(function: &str, text: &[u8], value: Option<i128>) -> Result<T, String> {
-    let value =
-        value.ok_or("invalid syntax").and_then(|value| T::try_from(value).map_err(|_| "value out of range"));
-    value.map_err(|what| format!("strconv.{function}: parsing {}: {what}", quote(text)))
+    let error = |what: &str| format!("strconv.{function}: parsing {}: {what}", quote(text));
+    let value = value.ok_or_else(|| error("invalid syntax"))?;
+    T::try_from(value).map_err(|_| error("value out of range"))
 }
 
-/// Returns `None` for invalid digits. Saturates at a value that is out of range for every 64-bit type.
+/// Returns `None` for invalid digits. Saturates at [`MAX_MAGNITUDE`].
 fn magnitude(digits: &[u8], base: u32) -> Option<i128> {
     let (base, digits) = if base == 0 { detect_base(digits)? } else { (base, digits.to_vec()) };
     if digits.is_empty() {
         return None;
     }
-    digits.into_iter().try_fold(0_i128, |value, digit| {
+    let mut value = 0;
+    for digit in digits {
         let digit = char::from(digit).to_digit(base)?;
-        Some((value * i128::from(base) + i128::from(digit)).min(1 << 100))
-    })
+        value = MAX_MAGNITUDE.min(value * i128::from(base) + i128::from(digit));
+    }
+    Some(value)
 }
 
 /// Returns the base that the prefix selects, and the digits without prefix and underscores.
@@ -43,28 +48,20 @@ fn detect_base(digits: &[u8]) -> Option<(u32, Vec<u8>)> {
         [b'0', b'b' | b'B', rest @ ..] => (2, rest),
         [b'0', b'o' | b'O', rest @ ..] => (8, rest),
         [b'0', rest @ ..] if !rest.is_empty() => (8, rest),
-        _ => return Some((10, underscore_free(digits, false)?)),
+        // An underscore may follow a prefix, but it may not come first.
+        [b'_', ..] => return None,
+        _ => (10, digits),
     };
-    Some((base, underscore_free(rest, true)?))
+    Some((base, without_underscores(rest)?))
 }
 
-/// Removes underscores, which are valid only between digits and after a prefix.
-fn underscore_free(digits: &[u8], after_prefix: bool) -> Option<Vec<u8>> {
-    let mut previous_is_digit = after_prefix;
-    let mut out = Vec::new();
-    for &digit in digits {
-        if digit == b'_' {
-            if !previous_is_digit {
-                return None;
-            }
-            previous_is_digit = false;
-        } else {
-            previous_is_digit = true;
-            out.push(digit);
-        }
+/// Removes underscores. A digit must follow each of them.
+fn without_underscores(digits: &[u8]) -> Option<Vec<u8>> {
+    let has_double_underscore = digits.windows(2).any(|pair| pair == b"__");
+    if has_double_underscore || digits.ends_with(b"_") {
+        return None;
     }
-    // A base prefix alone, or an underscore at the end, is malformed.
-    (previous_is_digit && digits.contains(&b'_') || !digits.contains(&b'_')).then_some(out)
+    Some(digits.iter().copied().filter(|&digit| digit != b'_').collect())
 }
 
 /// `strconv.ParseBool`.

@@ -48,10 +48,11 @@ impl Progress {
 
     /// The report, if one is due.
     pub fn poll(&mut self, done_bytes: u64, now: Instant) -> Option<ProgressReport> {
-        (now >= self.due).then(|| {
-            self.due = now + self.interval;
-            self.report(done_bytes, now)
-        })
+        if now < self.due {
+            return None;
+        }
+        self.due = now + self.interval;
+        Some(self.report(done_bytes, now))
     }
 
     /// The report, whether or not one is due.
@@ -68,22 +69,32 @@ impl Progress {
 impl ProgressReport {
     /// Rounded down.
     pub fn percent(&self) -> u64 {
-        (u128::from(self.done_bytes) * 100).checked_div(self.total_bytes.into()).unwrap_or(100) as u64
+        if self.total_bytes == 0 {
+            return 100;
+        }
+        (u128::from(self.done_bytes) * 100 / u128::from(self.total_bytes)) as u64
     }
 
     /// As a duration of Go, or `unknown`.
     pub fn time_left(&self) -> String {
-        let nanos =
-            self.seconds_left.and_then(|seconds| i64::try_from(seconds).ok()?.checked_mul(1_000_000_000));
-        nanos.map_or_else(|| "unknown".to_owned(), format_duration)
+        let nanos = self.seconds_left.map(|seconds| Duration::from_secs(seconds).as_nanos());
+        match nanos.map(i64::try_from) {
+            Some(Ok(nanos)) => format_duration(nanos),
+            _ => "unknown".to_owned(),
+        }
     }
 }
 
 impl fmt::Display for ProgressReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [done, total, rate] = [self.done_bytes, self.total_bytes, self.bytes_per_second].map(byte_size);
+        let done = byte_size(self.done_bytes);
+        let total = byte_size(self.total_bytes);
+        let rate = byte_size(self.bytes_per_second);
         write!(f, "{done} of {total} ({}%), {rate}/s", self.percent())?;
-        self.seconds_left.map_or(Ok(()), |_| write!(f, ", {} left", self.time_left()))
+        if self.seconds_left.is_some() {
+            write!(f, ", {} left", self.time_left())?;
+        }
+        Ok(())
     }
 }
 
@@ -117,13 +128,17 @@ impl<T, F: FnMut(u64)> Counted<T, F> {
 
 impl<T: Read, F: FnMut(u64)> Read for Counted<T, F> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.inner.read(into).inspect(|bytes| self.add(*bytes))
+        let read = self.inner.read(into)?;
+        self.add(read);
+        Ok(read)
     }
 }
 
 impl<T: Write, F: FnMut(u64)> Write for Counted<T, F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.inner.write(bytes).inspect(|bytes| self.add(*bytes))
+        let written = self.inner.write(bytes)?;
+        self.add(written);
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -7,7 +7,9 @@ pub fn quote(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
     out.push('"');
     for chunk in bytes.utf8_chunks() {
-        chunk.valid().chars().for_each(|c| push_escaped(&mut out, c));
+        for c in chunk.valid().chars() {
+            push_escaped(&mut out, c);
+        }
         for byte in chunk.invalid() {
             write!(out, "\\x{byte:02x}").expect("writing to a String cannot fail");
         }
@@ -62,8 +64,10 @@ fn is_printable(c: char) -> bool {
 pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     match text.first()? {
         b'`' => {
-            let end = text[1..].iter().position(|&b| b == b'`')? + 1;
-            Some((text[1..end].iter().copied().filter(|&b| b != b'\r').collect(), &text[end + 1..]))
+            let rest = &text[1..];
+            let end = rest.iter().position(|&byte| byte == b'`')?;
+            let literal = rest[..end].iter().copied().filter(|&byte| byte != b'\r').collect();
+            Some((literal, &rest[end + 1..]))
         }
         b'"' => unquote_double(&text[1..]),
         _ => None,
@@ -87,16 +91,6 @@ fn unquote_double(mut rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
 /// Decodes one escape sequence. `text` starts after the backslash.
 fn unescape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
     let (&kind, rest) = text.split_first()?;
-    let digits = |count: usize, radix: u32, from: &'t [u8]| -> Option<(u32, &'t [u8])> {
-        let digits = std::str::from_utf8(from.get(..count)?).ok()?;
-        digits.chars().all(|c| c.is_digit(radix)).then_some(())?;
-        Some((u32::from_str_radix(digits, radix).ok()?, &from[count..]))
-    };
-    let mut push_char = |code: u32| -> Option<()> {
-        let c = char::from_u32(code)?;
-        out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-        Some(())
-    };
     let simple = match kind {
         b'a' => 0x07,
         b'b' => 0x08,
@@ -108,17 +102,19 @@ fn unescape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
         b'\\' => b'\\',
         b'"' => b'"',
         b'u' | b'U' => {
-            let (code, rest) = digits(if kind == b'u' { 4 } else { 8 }, 16, rest)?;
-            push_char(code)?;
+            let digits = if kind == b'u' { 4 } else { 8 };
+            let (code, rest) = split_number(rest, digits, 16)?;
+            let c = char::from_u32(code)?;
+            out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
             return Some(rest);
         }
         b'x' => {
-            let (code, rest) = digits(2, 16, rest)?;
+            let (code, rest) = split_number(rest, 2, 16)?;
             out.push(u8::try_from(code).ok()?);
             return Some(rest);
         }
         b'0'..=b'7' => {
-            let (code, rest) = digits(3, 8, text)?;
+            let (code, rest) = split_number(text, 3, 8)?;
             out.push(u8::try_from(code).ok()?);
             return Some(rest);
         }
@@ -126,6 +122,16 @@ fn unescape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
     };
     out.push(simple);
     Some(rest)
+}
+
+/// Parses a number of exactly this many digits, and also returns the text after it.
+fn split_number(text: &[u8], digits: usize, radix: u32) -> Option<(u32, &[u8])> {
+    let (digits, rest) = text.split_at_checked(digits)?;
+    let mut number = 0;
+    for &digit in digits {
+        number = number * radix + char::from(digit).to_digit(radix)?;
+    }
+    Some((number, rest))
 }
 
 #[cfg(test)]

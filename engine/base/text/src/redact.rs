@@ -6,9 +6,12 @@ pub fn redact_passwords(text: &str) -> String {
     let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         redacted += "://";
-        match part.rsplit_once('@').and_then(|(user, rest)| Some((user.split_once(':')?.0, rest))) {
-            Some((user, rest)) => redacted.extend([user, ":xxxxx@", rest]),
-            None => redacted += part,
+        if let Some((credentials, rest)) = part.rsplit_once('@')
+            && let Some((user, _password)) = credentials.split_once(':')
+        {
+            redacted.extend([user, ":xxxxx@", rest]);
+        } else {
+            redacted += part;
         }
     }
     redacted
