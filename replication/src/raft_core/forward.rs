@@ -1,7 +1,7 @@
 //! Forwarding of proposals to the leader: the part of a write that differs on a follower.
 //!
 //! ```text
-//!   follower   server/src/member/propose.rs -> queue/ -> propose.rs -> here -> server/src/transport/raft_messages.rs
+//!   follower   server/src/member/writes/propose.rs -> queue/ -> propose.rs -> here -> server/src/transport/raft_messages.rs
 //!   leader     messages.rs -> here -> persist.rs
 //!   follower   messages.rs -> apply.rs -> apply_stage.rs -> server/src/apply/machine.rs, which responds
 //! ```

@@ -1,6 +1,6 @@
 //! Asks the peers before a member is forced. Any of them that reaches a forced member exits as removed.
 //!
-//! A voter counts as lost only if no connection to it can be opened, or if it stays silent. Any other answer may come
+//! A voter counts as lost only if its port is closed, or if it stays silent. Any other answer may come
 //! from a healthy voter: one that rejects this member's certificate still accepts writes.
 
 use std::sync::mpsc;
@@ -31,8 +31,8 @@ pub(super) enum ClusterRuns {
     )]
     Voter(String),
     #[error(
-        "the voter at {url} may still run, because its address answers ({answer}). Only silence or a closed port counts \
-         as lost. Repair the connection, or stop the program that listens there"
+        "the voter at {url} may still run ({answer}). Only silence or a closed port counts as lost. \
+         Repair the connection, or stop the program that listens there"
     )]
     Unclear { url: String, answer: String },
 }
@@ -250,6 +250,16 @@ mod tests {
         assert_eq!(check("xxx", LONG), Ok(()));
         assert_eq!(unclear_answer(check("xex", LONG)), "HTTP status 503");
         assert_eq!(unclear_answer(check("xox", LONG)), "a member of another cluster, 8");
+    }
+
+    #[test]
+    fn a_failure_on_this_machine_does_not_count_as_a_lost_voter() {
+        // No interface has this address, so `bind` fails before anything is sent.
+        let options = DialOptions { local_address: Some([192, 0, 2, 1].into()), ..DialOptions::default() };
+        let client = Client::start(options).unwrap();
+        let closed = Port::reserve().unwrap();
+        let answer = unclear_answer(check_urls(&client, vec![format!("http://{}", closed.address())], LONG));
+        assert!(answer.contains("assign requested address"), "{answer}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Faults of replicas, which `server/src/simulation/tests/replicas.rs` must find.
 
-/// Each breaks a rule of `server/src/member/replica.rs`.
+/// Each breaks a rule of `server/src/member/cluster/replica.rs`.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaFault {

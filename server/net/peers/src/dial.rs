@@ -99,16 +99,14 @@ impl Dialer {
     }
 
     pub(crate) async fn connect(&self, url: &Url) -> Result<NetStream, Error> {
-        let socket = self.open_socket(url).await?;
+        let socket = self.open_socket(url).await.map_err(|error| dial_error(url, &error))?;
         let secured = timeout(HANDSHAKE_TIMEOUT, self.secure(url, socket)).await;
         secured.map_err(|elapsed| dial_error(url, &io::Error::from(elapsed)))?
     }
 
     /// The first step of [`Dialer::connect`].
-    pub(crate) async fn open_socket(&self, url: &Url) -> Result<NetStream, Error> {
-        let opened =
-            if url.unix { self.unix(&url.address).await } else { self.any_address(&url.address).await };
-        opened.map_err(|error| dial_error(url, &error))
+    pub(crate) async fn open_socket(&self, url: &Url) -> io::Result<NetStream> {
+        if url.unix { self.unix(&url.address).await } else { self.any_address(&url.address).await }
     }
 
     /// The second step: the TLS handshake, if the URL asks for one. It has no timeout of its own.
@@ -150,6 +148,20 @@ impl Dialer {
     }
 }
 
-fn dial_error(url: &Url, why: &impl fmt::Display) -> Error {
+/// Whether this error of [`Dialer::open_socket`] shows a closed port or silence. Any other error, such as a lack of
+/// descriptors, says nothing about the peer.
+pub(crate) fn is_closed_or_silent(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::ConnectionRefused
+            | io::ErrorKind::TimedOut
+            | io::ErrorKind::HostUnreachable
+            | io::ErrorKind::NetworkUnreachable
+            // The file of a Unix socket is gone.
+            | io::ErrorKind::NotFound
+    )
+}
+
+pub(crate) fn dial_error(url: &Url, why: &impl fmt::Display) -> Error {
     Error::Dial { address: url.address.clone(), why: why.to_string() }
 }
