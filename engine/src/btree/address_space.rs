@@ -6,9 +6,11 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{Ordering, fence};
 
 use rustix::io::Errno;
 
+use super::checkpoint::meta::META_PAGE_COUNT;
 use super::{Tree, TreeOptions};
 use crate::error::Error;
 use crate::file::File;
@@ -27,11 +29,16 @@ const ARENA_SHARE: u64 = 8;
 pub(super) fn map_file(file: &dyn File, options: &TreeOptions, len: u64) -> Result<(Map, u64), Error> {
     let max_bytes = whole_pages(within_limit(options.reserve_bytes, FILE_SHARE)).max(len);
     // A new file gets its meta pages at once.
-    let needed = len.max(2 * PAGE_BYTES as u64).min(max_bytes);
-    let at_once = file.reserves_at_once();
-    let wanted = if at_once { max_bytes } else { map_bytes(needed, max_bytes, unmapped_share(0)) };
-    let map = map_up_to(file, needed, wanted).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e))?;
-    let max_bytes = if at_once { map.reserved() } else { max_bytes };
+    let needed = len.max(META_PAGE_COUNT * PAGE_BYTES as u64).min(max_bytes);
+    let map = |wanted| map_up_to(file, needed, wanted).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e));
+
+    if file.reserves_at_once() {
+        // This map never grows, so the file is limited to what the OS has granted.
+        let map = map(max_bytes)?;
+        let granted_bytes = map.reserved();
+        return Ok((map, granted_bytes));
+    }
+    let map = map(map_bytes(needed, max_bytes, unmapped_share(0)))?;
     Ok((map, max_bytes))
 }
 
@@ -54,25 +61,29 @@ pub(super) fn grow_map(file: &dyn File, map: &Map, needed: u64, max_bytes: u64) 
 
 pub(super) fn arena(file: &dyn File, options: &TreeOptions) -> Result<(Arc<Arena>, ArenaWriter), Error> {
     let max_bytes = within_limit(options.memory_bytes as u64, ARENA_SHARE) as usize;
-    match file.reserves_at_once() {
-        true => Arena::reserve(max_bytes).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e)),
-        false => Ok(Arena::on_demand(max_bytes)),
+    if file.reserves_at_once() {
+        Arena::reserve(max_bytes).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e))
+    } else {
+        Ok(Arena::on_demand(max_bytes))
     }
 }
 
 /// What the other maps of the process have left of the files' share.
 fn unmapped_share(own_bytes: u64) -> u64 {
-    within_limit(u64::MAX, FILE_SHARE).saturating_sub(mapped_bytes_of_process().saturating_sub(own_bytes))
+    let other_bytes = mapped_bytes_of_process().saturating_sub(own_bytes);
+    within_limit(u64::MAX, FILE_SHARE).saturating_sub(other_bytes)
 }
 
 /// The length of a map for `needed` bytes. The last step is long, because the old mapping must fit beside the new one.
 fn map_bytes(needed: u64, max_bytes: u64, unmapped_share: u64) -> u64 {
     let doubled = needed.saturating_mul(2).max(MIN_MAP_BYTES);
     let wanted = if doubled > max_bytes / 4 { max_bytes } else { doubled };
-    whole_pages(wanted.min(unmapped_share.max(needed + needed / 4))).max(needed)
+    // Even if the other maps have used up the share, the file may grow by a quarter.
+    let allowed = unmapped_share.max(needed + needed / 4);
+    whole_pages(wanted.min(allowed)).max(needed)
 }
 
-/// Halves the room for growth while the OS has no address space.
+/// Maps `wanted` bytes. While the OS has too little address space, it halves the part beyond the `needed` bytes.
 fn map_up_to(file: &dyn File, needed: u64, mut wanted: u64) -> io::Result<Map> {
     loop {
         match file.map(wanted) {
@@ -109,7 +120,7 @@ impl MapGrowth {
 impl Tree {
     /// Call it before a view is published.
     pub(super) fn observe_map_growth(&mut self) {
-        let bytes = self.shared.map.reserved();
+        let bytes = self.pager.map.reserved();
         if bytes != self.map_growth.bytes {
             self.map_growth = MapGrowth { bytes, first_epoch: Some(self.pages.epoch()) };
         }
@@ -117,15 +128,16 @@ impl Tree {
 
     /// Unmaps the outgrown mappings once nothing can refer to them.
     ///
-    /// Every reference into the map borrows from an owner of `Shared`: this tree, which is borrowed mutably; a view; or
-    /// a background write. So none is left if all other owners are views that were published after the growth.
+    /// Every reference into the map borrows from an owner of the pager: this tree, which is borrowed mutably; a view;
+    /// or a background write. So none is left if all other owners are views that were published after the growth.
     pub(super) fn unmap_outgrown(&mut self) {
         let MapGrowth { bytes, first_epoch: Some(first_epoch) } = self.map_growth else { return };
-        let (views, oldest_epoch) = self.pages.views();
-        if oldest_epoch >= first_epoch && Arc::strong_count(&self.shared) == 1 + views {
-            // Synchronizes with the reads of the owners that are gone.
-            std::sync::atomic::fence(std::sync::atomic::Ordering::Acquire);
-            self.shared.map.unmap_shorter_than(bytes);
+        let views = &self.pages.views;
+        let has_only_newer_views = views.oldest_epoch() >= first_epoch;
+        if has_only_newer_views && Arc::strong_count(&self.pager) == 1 + views.count() {
+            // The fence synchronizes with the reads of the owners that are gone.
+            fence(Ordering::Acquire);
+            self.pager.map.unmap_shorter_than(bytes);
             self.map_growth.first_epoch = None;
         }
     }

@@ -4,185 +4,209 @@
 
 use crate::error::Error;
 use crate::limits::{MERGE_BELOW_BYTES, MERGE_SLACK_BYTES, PAGE_BYTES};
-use crate::mmap::PageBytes;
+use crate::mmap::{ArenaSlot, PageBytes, PageRange};
 use crate::schema::Bucket;
 
-use super::checkpoint::meta::Root;
-use super::edit::{self, Entry, Shape, build, child_bytes, common_prefix_len, entries, entry, set_child};
-use super::page::{Child, Page, Ref};
-use super::shared::ExpectedPage;
-use super::tree::{Step, Tree};
+use super::Tree;
+use super::page::build::{Entry, SplitPoint, build, common_prefix_len, split_index};
+use super::page::{Child, ExpectedPage, Page, PageRef, Root, Shape, edit};
+use super::path::Step;
 
-/// The right half of a page that was split.
+/// Where [`Tree::rebuild`] puts an entry.
+#[derive(Clone, Copy)]
+pub(super) enum Place {
+    Insert(usize),
+    Replace(usize),
+}
+
+/// What the parent must learn about a page that was split. The left half stays in the slot of that page.
 pub(super) struct Split {
-    separator: Vec<u8>,
-    right: u32,
     left_count: u64,
-    right_count: u64,
+    separator: Vec<u8>,
+    right: Child,
 }
 
 impl Tree {
-    /// Whether the last descent ended in the rightmost leaf.
-    pub(super) fn at_right_edge(&self) -> bool {
-        self.path.iter().all(|step| step.index + 1 == self.arena_page(step.slot).len())
-    }
-
-    /// Rebuilds a page with `new` inserted or replaced at `index`, and splits the page if the entries do not fit.
+    /// Builds a private page again with the entry `new`, and splits the page if the entries do not fit.
     pub(super) fn rebuild(
         &mut self,
-        slot: u32,
-        index: usize,
-        replaces: bool,
+        slot: ArenaSlot,
+        place: Place,
         new: Entry<'_>,
-        ascending: bool,
+        split_point: SplitPoint,
     ) -> Result<Option<Split>, Error> {
-        let old: PageBytes = *self.shared.arena().page(slot);
+        // The entries borrow from a copy, because the slot is overwritten.
+        let old: PageBytes = *self.pager.arena().page(slot);
         let page = Page::new(&old);
-        let shape = Shape::at(page.bucket(), page.level());
-        let mut all = Vec::with_capacity(page.len() + 1);
-        entries(page, &mut all);
-        if replaces {
-            all[index] = new;
-        } else {
-            all.insert(index, new);
+        let shape = page.shape();
+        let mut entries = Vec::with_capacity(page.len() + 1);
+        entries.extend(page.entries());
+        match place {
+            Place::Insert(index) => entries.insert(index, new),
+            Place::Replace(index) => entries[index] = new,
         }
-        if build(self.pages.page_mut(slot), shape, &all, 0) {
+        // An edit in place also fails if the key only lacks the common prefix. One page may then be enough.
+        if build(self.pages.page_mut(slot), shape, &entries, 0) {
             return Ok(None);
         }
-        let split_index = edit::split_at(shape, &all, ascending);
-        let right = self.pages.alloc(1)?;
-        let built = build(self.pages.page_mut(slot), shape, &all[..split_index], 0)
-            && build(self.pages.page_mut(right), shape, &all[split_index..], 0);
-        assert!(built, "both halves were measured to fit");
-        let mut separator = all[split_index].key();
+
+        let (left, right) = entries.split_at(split_index(shape, &entries, split_point));
+        let right_slot = self.pages.alloc(1)?;
+        let is_left_built = build(self.pages.page_mut(slot), shape, left, 0);
+        let is_right_built = build(self.pages.page_mut(right_slot), shape, right, 0);
+        assert!(is_left_built && is_right_built, "both halves were measured to fit");
+
+        let mut separator = right[0].key();
         if shape.level == 0 {
-            // Suffix truncation: keep just enough of the key to distinguish it from its left neighbor.
-            separator.truncate(common_prefix_len(&all[split_index - 1], &all[split_index]) + 1);
+            // The separator keeps just enough of the key to distinguish it from its left neighbor.
+            separator.truncate(common_prefix_len(&left[left.len() - 1], &right[0]) + 1);
         }
-        let counts = [slot, right].map(|slot| {
-            let page = self.arena_page(slot);
-            page.count_before(page.len())
-        });
-        Ok(Some(Split { separator, right, left_count: counts[0], right_count: counts[1] }))
+        Ok(Some(Split {
+            left_count: self.live_entries(slot),
+            separator,
+            right: Child { page: PageRef::in_arena(right_slot), count: self.live_entries(right_slot) },
+        }))
+    }
+
+    /// The number of live entries in or below a page.
+    fn live_entries(&self, slot: ArenaSlot) -> u64 {
+        let page = self.arena_page(slot);
+        page.count_before(page.len())
     }
 
     /// Inserts a split's separator into the parent, and splits further ancestors as needed.
     pub(super) fn propagate_split(
         &mut self,
         bucket: Bucket,
-        mut split: Option<Split>,
-        ascending: bool,
+        mut pending: Option<Split>,
+        split_point: SplitPoint,
     ) -> Result<(), Error> {
-        while let Some(Split { separator, right, left_count, right_count }) = split {
-            let right = Child { page: Ref::arena(right), checksum: 0, count: right_count };
-            let fixed = child_bytes(right);
+        while let Some(split) = pending {
             let Some(Step { slot, index }) = self.path.pop() else {
-                return self.new_root(bucket, &separator, left_count, &fixed);
+                return self.add_root(bucket, &split);
             };
-            let bytes = self.pages.page_mut(slot);
-            let left = Page::new(bytes).child(index);
-            set_child(bytes, index, Child { count: left_count, ..left });
-            if edit::insert(bytes, index + 1, &separator, &fixed, &[]) {
+            let right = split.right.encode();
+            let parent = self.pages.page_mut(slot);
+            edit::set_child_count(parent, index, split.left_count);
+            if edit::insert(parent, index + 1, &split.separator, &right, &[]) {
                 return Ok(());
             }
-            let new = Entry { prefix: &[], suffix: &separator, fixed: &fixed, value: &[] };
-            split = self.rebuild(slot, index + 1, false, new, ascending)?;
+            let new = Entry::of_child(&split.separator, &right);
+            pending = self.rebuild(slot, Place::Insert(index + 1), new, split_point)?;
         }
         Ok(())
     }
 
-    fn new_root(&mut self, bucket: Bucket, separator: &[u8], count: u64, right: &[u8]) -> Result<(), Error> {
-        let root = self.roots[usize::from(bucket.0)];
-        let left = child_bytes(Child { page: root.page, checksum: root.checksum, count });
+    /// Adds a level above a root that was split.
+    fn add_root(&mut self, bucket: Bucket, split: &Split) -> Result<(), Error> {
+        let old = self.working.root(bucket);
+        let left_page = old.page.expect("a bucket with a split page has a root");
+        let left = Child { page: left_page, count: split.left_count }.encode();
+        let right = split.right.encode();
+        let children = [Entry::of_child(&[], &left), Entry::of_child(&split.separator, &right)];
+
         let slot = self.pages.alloc(1)?;
-        let both = [
-            Entry { prefix: &[], suffix: &[], fixed: &left, value: &[] },
-            Entry { prefix: &[], suffix: separator, fixed: right, value: &[] },
-        ];
-        let built = build(self.pages.page_mut(slot), Shape::at(bucket.0, root.level + 1), &both, 0);
-        assert!(built, "two children fit in a page");
-        let page = Ref::arena(slot);
-        let level = root.level + 1;
-        self.roots[usize::from(bucket.0)] = Root { page, checksum: 0, level, count: root.count };
+        let level = old.level + 1;
+        let is_built = build(self.pages.page_mut(slot), Shape::new(bucket, level), &children, 0);
+        assert!(is_built, "two children fit in a page");
+        *self.working.root_mut(bucket) =
+            Root { page: Some(PageRef::in_arena(slot)), level, count: old.count };
         Ok(())
     }
 
     /// After a removal, frees empty pages and merges underfull ones, from the leaf up.
-    pub(super) fn rebalance(&mut self, bucket: Bucket, leaf: u32) -> Result<(), Error> {
+    pub(super) fn rebalance(&mut self, bucket: Bucket, leaf: ArenaSlot) -> Result<(), Error> {
         let mut slot = leaf;
-        while let Some(Step { slot: parent, index }) = self.path.pop() {
+        while let Some(parent) = self.path.pop() {
             let page = self.arena_page(slot);
-            if page.len() == 0 {
-                self.pages.retire_slots(slot, 1);
-                edit::remove_child(self.pages.page_mut(parent), index);
-            } else if page.used() >= MERGE_BELOW_BYTES || !self.merge(parent, index, slot)? {
+            let has_parent_lost_child = if page.len() == 0 {
+                self.pages.retire_slot(slot);
+                edit::remove_child(self.pages.page_mut(parent.slot), parent.index);
+                true
+            } else if page.used_bytes() < MERGE_BELOW_BYTES {
+                self.merge_with_either_sibling(parent, slot)?
+            } else {
+                false
+            };
+            if !has_parent_lost_child {
                 break;
             }
-            slot = parent;
+            slot = parent.slot;
         }
-        // Remove the root while it is empty or has only one child.
+        self.remove_needless_roots(bucket);
+        Ok(())
+    }
+
+    /// Removes the root while it is empty or has only one child.
+    fn remove_needless_roots(&mut self, bucket: Bucket) {
         loop {
-            let root = self.roots[usize::from(bucket.0)];
-            let Some(slot) = root.page.slot() else { return Ok(()) };
+            let root = self.working.root(bucket);
+            let Some(PageRef::Arena { slot, .. }) = root.page else { return };
             let page = self.arena_page(slot);
-            let below = match page.len() {
+            let new_root = match page.len() {
                 0 => Root::EMPTY,
                 1 if root.level > 0 => {
-                    let Child { page, checksum, .. } = page.child(0);
-                    Root { page, checksum, level: root.level - 1, count: root.count }
+                    Root { page: Some(page.child_page(0)), level: root.level - 1, count: root.count }
                 }
-                _ => return Ok(()),
+                _ => return,
             };
-            self.pages.retire_slots(slot, 1);
-            self.roots[usize::from(bucket.0)] = below;
+            self.pages.retire_slot(slot);
+            *self.working.root_mut(bucket) = new_root;
         }
     }
 
-    /// Merges a sibling into the page in `slot`, which is child `index` of `parent`. Returns false if neither sibling
-    /// fits.
-    fn merge(&mut self, parent: u32, index: usize, slot: u32) -> Result<bool, Error> {
-        let children = self.arena_page(parent).len();
-        let neighbors = [Some(index + 1), index.checked_sub(1)];
-        for neighbor in neighbors.into_iter().flatten().filter(|neighbor| *neighbor < children) {
-            let above = self.arena_page(parent);
-            let own = self.arena_page(slot);
-            let child = above.child(neighbor);
-            let bucket = own.bucket();
-            let level = own.level();
-            let mut copy = [0; PAGE_BYTES];
-            self.shared.copy_page(
-                ExpectedPage { page: child.page, checksum: child.checksum, bucket, level },
-                &mut copy,
-                self.shared.context(),
-            )?;
-            let other = Page::new(&copy);
-            let (left, right) = if neighbor > index { (own, other) } else { (other, own) };
-            let mut all = Vec::with_capacity(left.len() + right.len());
-            entries(left, &mut all);
-            let middle = all.len();
-            entries(right, &mut all);
-            if level > 0 {
-                // Only the parent stores the first separator of the right page.
-                let Entry { prefix, suffix, .. } = entry(above, index.max(neighbor));
-                all[middle] = Entry { prefix, suffix, ..all[middle] };
-            }
-            let mut merged = [0; PAGE_BYTES];
-            if !build(&mut merged, Shape::at(bucket, level), &all, MERGE_SLACK_BYTES) {
-                continue;
-            }
-            let count = child.count.wrapping_add(above.child(index).count);
-            let generation = other.generation();
-            self.pages.page_mut(slot).copy_from_slice(&merged);
-            match child.page.slot() {
-                Some(slot) => self.pages.retire_slots(slot, 1),
-                None => self.pages.retire_file(child.page.0, 1, generation),
-            }
-            let bytes = self.pages.page_mut(parent);
-            let merged = Child { page: Ref::arena(slot), checksum: 0, count };
-            set_child(bytes, index.min(neighbor), merged);
-            edit::remove_child(bytes, index.max(neighbor));
+    /// Merges a sibling into the page in `slot`, to which the step `parent` leads. Returns false if neither one fits.
+    fn merge_with_either_sibling(&mut self, parent: Step, slot: ArenaSlot) -> Result<bool, Error> {
+        let has_right_sibling = parent.index + 1 < self.arena_page(parent.slot).len();
+        if has_right_sibling && self.merge(parent, slot, parent.index + 1)? {
             return Ok(true);
         }
-        Ok(false)
+        let has_left_sibling = parent.index > 0;
+        Ok(has_left_sibling && self.merge(parent, slot, parent.index - 1)?)
+    }
+
+    /// Merges the child `sibling_index` of the parent into the page in `slot`. Returns false if it does not fit.
+    fn merge(&mut self, parent: Step, slot: ArenaSlot, sibling_index: usize) -> Result<bool, Error> {
+        let branch = self.arena_page(parent.slot);
+        let page = self.arena_page(slot);
+        let shape = page.shape();
+        let sibling_ref = branch.child_page(sibling_index);
+        let mut sibling_bytes = [0; PAGE_BYTES];
+        let expected = ExpectedPage { page: sibling_ref, shape };
+        self.pager.copy_page(expected, &mut sibling_bytes, self.pager.context())?;
+        let sibling = Page::new(&sibling_bytes);
+
+        let left_index = parent.index.min(sibling_index);
+        let right_index = left_index + 1;
+        let (left, right) = if left_index == parent.index { (page, sibling) } else { (sibling, page) };
+        let mut entries = Vec::with_capacity(left.len() + right.len());
+        entries.extend(left.entries());
+        entries.extend(right.entries());
+        if shape.level > 0 {
+            // Only the parent stores the first separator of the right page.
+            let separator = branch.entry(right_index);
+            entries[left.len()].prefix = separator.prefix;
+            entries[left.len()].suffix = separator.suffix;
+        }
+        let mut merged = [0; PAGE_BYTES];
+        if !build(&mut merged, shape, &entries, MERGE_SLACK_BYTES) {
+            return Ok(false);
+        }
+        let count = branch.child_count(left_index).wrapping_add(branch.child_count(right_index));
+
+        self.pages.page_mut(slot).copy_from_slice(&merged);
+        match sibling_ref {
+            PageRef::Arena { slot, .. } => self.pages.retire_slot(slot),
+            PageRef::File { page, .. } => {
+                self.pages.retire_file_pages(PageRange::single(page), sibling.generation());
+            }
+        }
+
+        // The merged page takes the place of the left one, whose separator covers all its keys.
+        let branch = self.pages.page_mut(parent.slot);
+        edit::set_child_page(branch, left_index, PageRef::in_arena(slot));
+        edit::set_child_count(branch, left_index, count);
+        edit::remove_child(branch, right_index);
+        Ok(true)
     }
 }

@@ -1,22 +1,25 @@
 //! Consistency check of a database file: every page is either free or reachable exactly once, and matches its parent.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
-use crate::mmap::Arena;
+use crate::mmap::{Arena, FilePage, PageNumber, PageRange};
 use crate::schema::{self, Bucket};
 
 use super::Weight;
-use super::checkpoint::meta::{self, FileState, Meta};
-use super::edit::entry;
-use super::page::{Page, RUN_HEADER_BYTES, Value};
+use super::checkpoint::meta::{self, FileState, META_PAGES, Meta};
+use super::page::run::RUN_HEADER_BYTES;
+use super::page::{Page, PageRef, Root};
+use super::pager::Pager;
 use super::search::read::BucketView;
-use super::shared::Shared;
-use super::space::freelist::{Space, read_map};
+use super::space::free_map::{self, FreeMap};
+use super::space::freelist::Freelist;
 use super::verified::Trust;
+
+/// A report lists at most this many findings.
+const MAX_FINDINGS: usize = 1000;
 
 /// The result of checking a whole database.
 #[derive(Debug)]
@@ -85,68 +88,32 @@ pub(crate) fn check_with(file: &dyn File, entry: CheckEntry<'_>) -> Result<Repor
 fn check_named(file: &dyn File, name: &str, entry: CheckEntry<'_>) -> Result<Report, Error> {
     let len = file.len().map_err(|e| Error::io("length", 0, e))?;
     let map = file.map(meta::mapped_bytes(len)).map_err(|e| Error::io("map", 0, e))?;
-    let metas = meta::read_from_device(file, &map, len)?;
-    let (meta, other) = match meta::select(len, |slot| metas[slot as usize])? {
+    let (meta, other_meta) = match meta::read_state(file, &map, len)? {
         FileState::New => (Meta::empty(), None),
-        FileState::Existing(meta, other) => (*meta, other.map(|e| e.to_string())),
+        FileState::Existing { newest, other_error } => (*newest, other_error.map(|e| e.to_string())),
     };
-    // The check reads only the file, but `Shared` needs an arena.
+    // The check reads only the file, but a pager needs an arena.
     let (arena, _) = Arena::reserve(PAGE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
-    let shared = Arc::new(Shared::new(map, arena, meta.pages, name.into()));
+    let pager = Pager::new(map, arena, meta.pages, name.into());
     let mut walk =
-        Walk { shared: &shared, marked: Space::new(meta.pages), findings: Vec::new(), check_entry: entry };
-    walk.mark(0, 2);
-    let mut buckets = BTreeMap::new();
-    for (number, root) in meta.roots.iter().enumerate() {
-        let bucket = Bucket(u8::try_from(number).expect("bucket numbers fit a byte"));
-        let known = schema::ALL.iter().any(|(known, _)| *known == bucket);
-        if root.page.is_none() && !known {
-            continue;
-        }
-        let view = BucketView {
-            shared: &shared,
-            bucket,
-            root: *root,
-            trust: Trust::Unexpired,
-            context: shared.context(),
-        };
-        let report = walk.bucket(&view);
-        if report.live != root.count && walk.findings.is_empty() {
-            let reason = format!(
-                "{} live keys in {}, but the meta page stores {}",
-                report.live,
-                bucket.name(),
-                root.count
-            );
-            walk.add_finding(u64::from(meta.slot()), reason);
-        }
-        buckets.insert(bucket.name(), report);
+        Walk { pager: &pager, marked: Freelist::new(meta.pages), findings: Vec::new(), check_entry: entry };
+
+    for page in META_PAGES {
+        walk.mark(PageRange::single(page));
     }
-    let mut free_pages = 0;
-    let mut holes = Holes::default();
-    if meta.generation > 0 {
-        match read_map(&shared, meta.free_map, meta.pages) {
-            Ok((space, stored_in)) => {
-                free_pages = space.free_pages();
-                for page in stored_in {
-                    walk.mark(page, 1);
-                }
-                for (first, pages) in space.runs(0) {
-                    walk.mark(first, pages);
-                    holes.count += 1;
-                    holes.longest = holes.longest.max(pages.into());
-                    let ends = u64::from(first) + u64::from(pages) == meta.pages;
-                    holes.at_end = if ends { pages.into() } else { 0 };
-                }
-                walk.report_leaked_pages();
-            }
-            Err(e) => walk.error(e),
-        }
-    }
-    let generation = meta.generation;
-    let pages = meta.pages;
-    let findings = walk.findings;
-    Ok(Report { generation, pages, free_pages, holes, buckets, findings, other_meta: other })
+    let buckets = walk.buckets(&meta);
+    // The free map comes last, because a page that is still unmarked after it has leaked.
+    let (free_pages, holes) = walk.free_map(&meta);
+
+    Ok(Report {
+        generation: meta.generation,
+        pages: meta.pages,
+        free_pages,
+        holes,
+        buckets,
+        findings: walk.findings,
+        other_meta,
+    })
 }
 
 /// [`check_with`] without validation of entries.
@@ -156,137 +123,198 @@ pub(crate) fn check(file: &dyn File) -> Result<Report, Error> {
 }
 
 struct Walk<'a> {
-    shared: &'a Shared,
-    /// Pages already accounted for. A marked page is "free" in this bitmap.
-    marked: Space,
+    pager: &'a Pager,
+    /// The pages that are already accounted for, as the free ones of this list.
+    marked: Freelist,
     findings: Vec<Finding>,
     check_entry: CheckEntry<'a>,
 }
 
-const MAX_FINDINGS: usize = 1000;
+/// The keys that a subtree may have: from `low` on, and below `high`. `None` is no bound.
+#[derive(Clone, Copy, Default)]
+struct KeyBounds<'k> {
+    low: Option<&'k [u8]>,
+    high: Option<&'k [u8]>,
+}
+
+impl<'k> KeyBounds<'k> {
+    fn contain(self, sorted_keys: &[Vec<u8>]) -> bool {
+        let Some(first) = sorted_keys.first() else { return true };
+        let last = &sorted_keys[sorted_keys.len() - 1];
+        self.low.is_none_or(|low| low <= first.as_slice())
+            && self.high.is_none_or(|high| last.as_slice() < high)
+    }
+
+    /// The bounds of the child `index`, in a branch with these bounds and `separators`.
+    fn of_child(self, separators: &'k [Vec<u8>], index: usize) -> KeyBounds<'k> {
+        let low = if index == 0 { self.low } else { Some(separators[index].as_slice()) };
+        let high = separators.get(index + 1).map(Vec::as_slice).or(self.high);
+        KeyBounds { low, high }
+    }
+}
 
 impl<'a> Walk<'a> {
-    fn add_finding(&mut self, page: u64, reason: impl Into<String>) {
+    fn add_finding(&mut self, page: impl Into<u64>, reason: impl Into<String>) {
         if self.findings.len() < MAX_FINDINGS {
-            self.findings.push(Finding { page, reason: reason.into() });
+            self.findings.push(Finding { page: page.into(), reason: reason.into() });
         }
     }
 
-    fn error(&mut self, error: Error) {
+    fn add_error(&mut self, error: Error) {
         match error {
             Error::Damaged { page, reason, .. } => self.add_finding(page, reason),
-            other => self.add_finding(0, other.to_string()),
+            other => self.add_finding(0_u64, other.to_string()),
         }
     }
 
     /// Marks pages as accounted for. Returns false if one of them was already marked.
-    fn mark(&mut self, first: u32, pages: u32) -> bool {
-        for page in first..first + pages {
-            if u64::from(page) >= self.marked.pages() || self.marked.is_free(page) {
-                self.add_finding(page.into(), "used twice, or used and free");
+    fn mark(&mut self, range: PageRange) -> bool {
+        for page in range.iter() {
+            if self.marked.try_free(PageRange::single(page)).is_err() {
+                self.add_finding(page, "used twice, or used and free");
                 return false;
             }
-            self.marked.free(page, 1);
         }
         true
     }
 
-    fn report_leaked_pages(&mut self) {
-        let lost = (0..self.marked.pages()).filter(|page| !self.marked.is_free(*page as u32));
-        for page in lost.take(MAX_FINDINGS).collect::<Vec<_>>() {
-            self.add_finding(page, "neither reachable nor free");
+    fn buckets(&mut self, meta: &Meta) -> BTreeMap<&'static str, BucketReport> {
+        let mut reports = BTreeMap::new();
+        for (bucket, root) in (0..).map(Bucket).zip(meta.roots) {
+            let is_known = schema::ALL.iter().any(|(known, _)| *known == bucket);
+            if root.page.is_none() && !is_known {
+                continue;
+            }
+            let name = bucket.name();
+            let report = self.bucket(bucket, root);
+            // After another finding, the walk may have skipped entries.
+            if report.live != root.count && self.findings.is_empty() {
+                let reason =
+                    format!("{} live keys in {name}, but the meta page stores {}", report.live, root.count);
+                self.add_finding(meta.page(), reason);
+            }
+            reports.insert(name, report);
         }
+        reports
     }
 
-    fn bucket(&mut self, view: &BucketView<'a>) -> BucketReport {
+    fn bucket(&mut self, bucket: Bucket, root: Root) -> BucketReport {
+        let pager = self.pager;
+        let view = BucketView { pager, bucket, root, trust: Trust::Unexpired, context: pager.context() };
         let mut report = BucketReport::default();
-        match view.root_page() {
-            Ok(Some(root_page)) => self.tree(view, view.root.page.0, root_page, None, None, &mut report),
-            Ok(None) => {}
-            Err(e) => self.error(e),
+        if let Some(reference) = root.page {
+            self.subtree(&view, reference, root.level, KeyBounds::default(), &mut report);
         }
         report
     }
 
-    /// Checks a subtree whose keys must lie in `low..high`. The recursion is bounded, because each step lowers the
-    /// level.
-    fn tree(
+    /// The recursion is bounded, because each step lowers the level.
+    fn subtree(
         &mut self,
         view: &BucketView<'a>,
-        number: u32,
-        page: Page<'a>,
-        low: Option<&[u8]>,
-        high: Option<&[u8]>,
+        reference: PageRef,
+        level: u8,
+        bounds: KeyBounds<'_>,
         report: &mut BucketReport,
     ) {
-        if !self.mark(number, 1) {
+        let page = match view.page(reference, level) {
+            Ok(page) => page,
+            Err(error) => return self.add_error(error),
+        };
+        // A page from the file refers only to the file, which `validate` has checked.
+        let number = FilePage(reference.stored_number());
+        if !self.mark(PageRange::single(number)) {
             return;
         }
         report.pages += 1;
-        report.bytes += page.used() as u64;
-        let keys: Vec<Vec<u8>> = (0..page.len()).map(|index| entry(page, index).key()).collect();
-        let first = usize::from(!page.is_leaf());
-        let below = low.zip(keys.get(first)).is_some_and(|(low, key)| key.as_slice() < low);
-        let above = high.zip(keys[first..].last()).is_some_and(|(high, key)| key.as_slice() >= high);
-        if below || above {
-            self.add_finding(number.into(), "keys outside the range that the parent gives");
+        report.bytes += page.used_bytes() as u64;
+
+        let keys: Vec<Vec<u8>> = page.entries().map(|entry| entry.key()).collect();
+        if !bounds.contain(&keys[page.shape().first_key_index()..]) {
+            self.add_finding(number, "keys outside the range that the parent gives");
         }
-        if page.is_leaf() {
-            return self.leaf(number, page, view.bucket, &keys, report);
+        if level == 0 {
+            return self.leaf(number, page, &keys, report);
         }
+
         for index in 0..page.len() {
-            let before = report.live;
+            let live_before = report.live;
+            let findings_before = self.findings.len();
             let child = page.child(index);
-            let low = if index == 0 { low } else { Some(keys[index].as_slice()) };
-            let high = keys.get(index + 1).map(Vec::as_slice).or(high);
-            let found = self.findings.len();
-            match view.child(page, index) {
-                Ok(below) => self.tree(view, child.page.0, below, low, high, report),
-                Err(e) => self.error(e),
-            }
-            if report.live - before != child.count && self.findings.len() == found {
-                let live = report.live - before;
-                let expected = child.count;
-                self.add_finding(
-                    number.into(),
-                    format!("child {index} has {live} live keys, but its parent stores {expected}"),
-                );
+            self.subtree(view, child.page, level - 1, bounds.of_child(&keys, index), report);
+            let live = report.live - live_before;
+            // After another finding in the subtree, the walk may have skipped entries.
+            if live != child.count && self.findings.len() == findings_before {
+                let reason =
+                    format!("child {index} has {live} live keys, but its parent stores {}", child.count);
+                self.add_finding(number, reason);
             }
         }
     }
 
-    fn leaf(
-        &mut self,
-        number: u32,
-        page: Page<'a>,
-        bucket: Bucket,
-        keys: &[Vec<u8>],
-        report: &mut BucketReport,
-    ) {
+    fn leaf(&mut self, number: FilePage, page: Page<'a>, keys: &[Vec<u8>], report: &mut BucketReport) {
         for (index, key) in keys.iter().enumerate() {
             report.entries += 1;
-            report.live += u64::from(page.weight(index) == Weight::Live);
-            let value = page.value(index);
-            let bytes = match self.shared.value(value, Trust::Unexpired, self.shared.context()) {
-                Ok(bytes) => bytes,
-                Err(e) => {
-                    self.error(e);
+            if page.weight(index) == Weight::Live {
+                report.live += 1;
+            }
+            let value = match self.pager.value(page.value(index), Trust::Unexpired, self.pager.context()) {
+                Ok(value) => value,
+                Err(error) => {
+                    self.add_error(error);
                     continue;
                 }
             };
-            let mut value_page = number;
-            if let Value::Run(run) = value {
-                value_page = run.page.0;
-                report.pages += u64::from(run.pages());
+
+            let mut page_of_value = number;
+            if let Some(run) = page.file_run(index) {
+                page_of_value = run.first;
+                report.pages += u64::from(run.range().pages);
                 report.runs += 1;
                 report.bytes += u64::from(run.len) + RUN_HEADER_BYTES as u64;
-                if !self.mark(run.page.0, run.pages()) {
-                    self.add_finding(number.into(), "refers to a value whose pages are used twice");
+                if !self.mark(run.range()) {
+                    self.add_finding(number, "refers to a value whose pages are used twice");
                 }
             }
-            if let Err(reason) = (self.check_entry)(bucket, key, bytes) {
-                self.add_finding(value_page.into(), reason);
+            if let Err(reason) = (self.check_entry)(page.bucket(), key, value) {
+                self.add_finding(page_of_value, reason);
             }
         }
+    }
+
+    /// Marks the free pages and those that store the free map, and then reports all unmarked pages. Returns the number
+    /// of free pages, and their holes.
+    fn free_map(&mut self, meta: &Meta) -> (u64, Holes) {
+        let mut holes = Holes::default();
+        // The first checkpoint writes the first free map.
+        if meta.generation == 0 {
+            return (0, holes);
+        }
+        let FreeMap { freelist, stored_in } = match free_map::read(self.pager, meta.free_map, meta.pages) {
+            Ok(free_map) => free_map,
+            Err(error) => {
+                self.add_error(error);
+                return (0, holes);
+            }
+        };
+
+        for page in stored_in {
+            self.mark(PageRange::single(page));
+        }
+        for hole in freelist.runs() {
+            self.mark(hole);
+            holes.count += 1;
+            holes.longest = holes.longest.max(hole.pages.into());
+            if hole.end() == meta.pages {
+                holes.at_end = hole.pages.into();
+            }
+        }
+
+        for page in (0..meta.pages as usize).map(FilePage::from_index) {
+            if !self.marked.is_free(page) {
+                self.add_finding(page, "neither reachable nor free");
+            }
+        }
+        (freelist.free_pages(), holes)
     }
 }

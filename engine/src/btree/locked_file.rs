@@ -11,50 +11,56 @@ use crate::file::File;
 use crate::limits::PAGE_BYTES;
 
 use super::address_space::grow_map;
-use super::shared::Shared;
+use super::pager::Pager;
 
-/// Upper bound of the proportional growth step of the file: 64 MiB.
+/// The file grows by this fraction of its length, up to [`MAX_GROWTH_PAGES`].
+const GROWTH_DIVISOR: u64 = 16;
 const MAX_GROWTH_PAGES: u64 = (64 << 20) / PAGE_BYTES as u64;
 
 pub(super) struct LockedFile<'a> {
     file: &'a dyn File,
-    shared: &'a Shared,
+    pager: &'a Pager,
     _guard: MutexGuard<'a, ()>,
 }
 
 impl<'a> LockedFile<'a> {
-    pub(super) fn new(file: &'a dyn File, shared: &'a Shared) -> LockedFile<'a> {
-        let _guard = shared.growth.file_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        LockedFile { file, shared, _guard }
+    pub(super) fn new(file: &'a dyn File, pager: &'a Pager) -> LockedFile<'a> {
+        let _guard = pager.growth.file_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        LockedFile { file, pager, _guard }
     }
 
-    pub(super) fn try_new(file: &'a dyn File, shared: &'a Shared) -> Option<LockedFile<'a>> {
-        Some(LockedFile { file, shared, _guard: shared.growth.file_lock.try_lock().ok()? })
+    /// `None` if another thread is using the file.
+    pub(super) fn try_new(file: &'a dyn File, pager: &'a Pager) -> Option<LockedFile<'a>> {
+        let _guard = pager.growth.file_lock.try_lock().ok()?;
+        Some(LockedFile { file, pager, _guard })
     }
 
     /// A copy-on-write file system, or one without preallocation, may report a full disk only now.
     pub(super) fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), Error> {
-        let to_error = |e| Error::writing(self.shared.name(), offset, bytes.len() as u64, e);
-        self.file.write_at(offset, bytes).map_err(|e| self.shared.failed(to_error(e)))
+        let to_error = |e| Error::writing(self.pager.name(), offset, bytes.len() as u64, e);
+        self.file.write_at(offset, bytes).map_err(|e| self.pager.on_write_error(to_error(e)))
     }
 
-    /// `offset` is for the error.
+    /// Syncs the whole file. An error names `offset`.
     pub(super) fn sync(&self, offset: u64) -> Result<(), Error> {
-        self.file.sync().map_err(|e| self.shared.failed(Error::io("sync", offset, e)))
+        self.file.sync().map_err(|e| self.pager.on_write_error(Error::io("sync", offset, e)))
     }
 
-    /// Makes the file at least `pages` pages longer than `old`, and if possible `min_step` pages. Returns the end of the
-    /// pages to use.
+    /// Makes the file at least `pages` pages longer than `old`, and if possible `min_step` pages. Returns the end of
+    /// the pages to use.
     pub(super) fn lengthen(&self, old: u64, pages: u64, min_step: u64) -> Result<u64, Error> {
-        let limit = self.shared.max_pages();
+        let limit = self.pager.max_pages();
         let min = old + pages;
         if min > limit {
             return Err(Error::Limit { what: "pages of the database", found: min, limit });
         }
-        let step = pages.max(min_step).max((old / 16).min(MAX_GROWTH_PAGES));
+        let proportional_step = (old / GROWTH_DIVISOR).min(MAX_GROWTH_PAGES);
+        let step = pages.max(min_step).max(proportional_step);
         let wanted = (old + step).min(limit);
-        if min <= self.shared.file_pages() {
-            return Ok(wanted.min(self.shared.file_pages()));
+
+        // `old` may be the length of the free map, and the file may already be longer than that.
+        if min <= self.pager.file_pages() {
+            return Ok(wanted.min(self.pager.file_pages()));
         }
         match self.extend(wanted) {
             // A nearly full file system may still have space for the minimum.
@@ -65,18 +71,20 @@ impl<'a> LockedFile<'a> {
 
     fn extend(&self, end: u64) -> Result<u64, Error> {
         let bytes = end * PAGE_BYTES as u64;
-        let wanted = (end - self.shared.file_pages()) * PAGE_BYTES as u64;
-        grow_map(self.file, &self.shared.map, bytes, self.shared.max_pages() * PAGE_BYTES as u64)?;
-        let to_error = |e| Error::growing(self.shared.name(), bytes, wanted, e);
-        self.file.set_len(bytes).map_err(|e| self.shared.failed(to_error(e)))?;
-        self.shared.set_file_pages(end);
+        let added_bytes = (end - self.pager.file_pages()) * PAGE_BYTES as u64;
+        // The map and the file grow before other threads learn the new length, because they read up to it.
+        grow_map(self.file, &self.pager.map, bytes, self.pager.max_pages() * PAGE_BYTES as u64)?;
+        let to_error = |e| Error::growing(self.pager.name(), bytes, added_bytes, e);
+        self.file.set_len(bytes).map_err(|e| self.pager.on_write_error(to_error(e)))?;
+        self.pager.set_file_pages(end);
         Ok(end)
     }
 
     /// No state or view may refer to the pages from `end` on.
     pub(super) fn truncate(&self, end: u64) -> Result<(), Error> {
-        self.shared.set_file_pages(end);
+        // Other threads learn the new length first, because reading a mapped page beyond the end raises SIGBUS.
+        self.pager.set_file_pages(end);
         let bytes = end * PAGE_BYTES as u64;
-        self.file.set_len(bytes).map_err(|e| self.shared.failed(Error::io("set length", bytes, e)))
+        self.file.set_len(bytes).map_err(|e| self.pager.on_write_error(Error::io("set length", bytes, e)))
     }
 }

@@ -1,33 +1,29 @@
 //! Scrubbing: verifying all pages again, from the device.
 //!
-//! Other readers verify only the pages that they visit, and see the page cache, in which a page may stay for months. The
-//! scrub reads through [`crate::File::read_device_at`]: with O_DIRECT if available, otherwise through the page cache,
-//! and through the map as a last resort. It verifies the meta pages and every file page and run that a view can reach.
+//! Other readers verify only the pages that they visit, and see the page cache, in which a page may stay for months.
+//! The scrub reads through [`crate::File::read_device_at`]: with O_DIRECT if available, otherwise through the page
+//! cache, and through the map as a last resort. It verifies the meta pages and every file page and run that a view can
+//! reach.
 //!
 //! A round proceeds in key order, like a swap, and may continue in a newer view. A page that is rewritten before the
 //! cursor's position is left to the next round.
 
-use std::sync::atomic::Ordering;
-
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mmap::{PageBuffer, PageBytes};
-use crate::schema::Bucket;
+use crate::mmap::{FilePage, PageBuffer, PageBytes, PageRange};
 
-use super::checkpoint::meta;
-use super::edit::entry;
-use super::page::{self, Page, RunRef, u32_at};
+use super::checkpoint::meta::{META_PAGES, Meta};
+use super::page::{Checksum, ExpectedPage, FileRun, Page, PageRef, RunRef, Shape, run};
+use super::pager::{Pager, new_buffer};
 use super::search::read::ReadTxn;
-use super::shared::{ExpectedPage, Shared};
 use super::verified::Trust;
+use super::walk::WalkPosition;
 
 /// The position of a scrub. A new cursor is at the start, and it returns there after each round.
 #[derive(Clone, Debug, Default)]
 pub struct ScrubCursor {
-    begun: bool,
-    bucket: usize,
-    /// The key at which the scrub resumes in `bucket`.
-    position: Vec<u8>,
+    has_checked_meta_pages: bool,
+    position: WalkPosition,
 }
 
 /// The result of one slice of a scrub.
@@ -41,9 +37,11 @@ pub struct ScrubProgress {
     pub done: bool,
 }
 
+/// One slice of a scrub.
 struct Scrub<'t> {
-    shared: &'t Shared,
+    pager: &'t Pager,
     buffer: PageBuffer,
+    /// The pages that were read so far.
     pages: u64,
     max_pages: u64,
 }
@@ -55,29 +53,26 @@ impl ReadTxn {
         cursor: &mut ScrubCursor,
         max_bytes: usize,
     ) -> Result<ScrubProgress, Error> {
-        let shared = &*self.view.shared;
+        let pager = &*self.view.pager;
         let max_pages = (max_bytes / PAGE_BYTES).max(1) as u64;
-        let buffer = buffer(PAGE_BYTES).map_err(|e| e.with_file_name(shared.name()))?;
-        let mut scrub = Scrub { shared, buffer, pages: 0, max_pages };
-        if !cursor.begun {
-            scrub.metas()?;
-            cursor.begun = true;
+        let buffer = new_buffer(PAGE_BYTES).map_err(|e| e.with_file_name(pager.name()))?;
+        let mut scrub = Scrub { pager, buffer, pages: 0, max_pages };
+
+        if !cursor.has_checked_meta_pages {
+            for page in META_PAGES {
+                scrub.meta_page(page)?;
+            }
+            cursor.has_checked_meta_pages = true;
         }
-        while cursor.bucket < self.view.roots.len() && scrub.pages < max_pages {
-            let root = self.view.roots[cursor.bucket];
-            let bucket = Bucket(u8::try_from(cursor.bucket).expect("bucket numbers fit a byte"));
-            let expect = ExpectedPage {
-                page: root.page,
-                checksum: root.checksum,
-                bucket: bucket.0,
-                level: root.level,
+        while !cursor.position.is_at_end() && !scrub.is_used_up() {
+            let stopped_at = match self.bucket(cursor.position.bucket()).expected_root() {
+                Some(root) => scrub.subtree(root, Some(cursor.position.key()))?,
+                None => None,
             };
-            let stopped_at =
-                if root.page.is_none() { None } else { scrub.tree(expect, &cursor.position, true)? };
-            cursor.bucket += usize::from(stopped_at.is_none());
-            cursor.position = stopped_at.unwrap_or_default();
+            cursor.position.resume_at(stopped_at);
         }
-        let done = cursor.bucket == self.view.roots.len();
+
+        let done = cursor.position.is_at_end();
         if done {
             *cursor = ScrubCursor::default();
         }
@@ -85,109 +80,99 @@ impl ReadTxn {
     }
 }
 
-fn buffer(bytes: usize) -> Result<PageBuffer, Error> {
-    PageBuffer::new(bytes).map_err(|e| Error::io("reserve memory", 0, e))
-}
-
 impl Scrub<'_> {
-    fn read(&mut self, first: u32, pages: u32) -> Result<&[u8], Error> {
-        let bytes = pages as usize * PAGE_BYTES;
-        if self.buffer.capacity() < bytes {
-            self.buffer = buffer(bytes)?;
+    fn is_used_up(&self) -> bool {
+        self.pages >= self.max_pages
+    }
+
+    fn read(&mut self, range: PageRange) -> Result<&[u8], Error> {
+        if self.buffer.capacity() < range.bytes() {
+            self.buffer = new_buffer(range.bytes())?;
         }
-        self.shared.read_device(first, self.buffer.fill(bytes))?;
-        self.pages += u64::from(pages);
+        self.pager.read_device(range.first, self.buffer.fill(range.bytes()))?;
+        self.pages += u64::from(range.pages);
         Ok(self.buffer.filled())
     }
 
-    /// Checks that each meta page holds the generation last written to it, unless a checkpoint is writing it now.
-    fn metas(&mut self) -> Result<(), Error> {
-        for slot in [0, 1] {
-            let generation = self.shared.metas[slot as usize].load(Ordering::Acquire);
-            if generation == 0 {
-                continue;
-            }
-            let bytes: PageBytes = *self.read(slot, 1)?.first_chunk().expect("the slice is one page long");
-            let found = match meta::Meta::decode(&bytes, slot) {
-                Ok(meta) if meta.generation + 1 == generation => continue,
-                Ok(meta) => format!(
-                    "meta page of generation {} where {} was written",
-                    meta.generation,
-                    generation - 1
-                ),
-                Err(Error::Damaged { reason, .. }) => reason,
-                Err(other) => other.to_string(),
-            };
-            if self.shared.metas[slot as usize].load(Ordering::Acquire) == generation {
-                return Err(self.shared.corrupt(slot.into(), found));
-            }
-        }
-        Ok(())
+    fn read_page(&mut self, page: FilePage) -> Result<PageBytes, Error> {
+        let bytes = self.read(PageRange::single(page))?;
+        Ok(*bytes.first_chunk().expect("the slice is one page long"))
     }
 
-    /// Verifies a subtree from the key `from` on; `inside` means that the subtree covers `from`. Returns the resume key
-    /// if the slice ended in the subtree. Each step lowers the level by one, so the recursion ends.
-    fn tree(&mut self, expect: ExpectedPage, from: &[u8], inside: bool) -> Result<Option<Vec<u8>>, Error> {
-        let shared = self.shared;
+    /// Checks that a meta page holds the generation last written to it, unless a checkpoint is writing it now.
+    fn meta_page(&mut self, page: FilePage) -> Result<(), Error> {
+        let generations = &self.pager.meta_generations;
+        let Some(written) = generations.get(page) else { return Ok(()) };
+        let reason = match Meta::decode(&self.read_page(page)?, page) {
+            Ok(meta) if meta.generation == written => return Ok(()),
+            Ok(meta) => format!("meta page of generation {} where {written} was written", meta.generation),
+            Err(Error::Damaged { reason, .. }) => reason,
+            Err(other) => other.to_string(),
+        };
+        // A checkpoint may have begun to write the page during the read.
+        if generations.get(page) != Some(written) {
+            return Ok(());
+        }
+        Err(self.pager.corrupt(page, reason))
+    }
+
+    /// Verifies a subtree, from the key `from` on if there is one. Returns the key at which to resume if the slice
+    /// ended in the subtree. Each step lowers the level by one, so the recursion ends.
+    fn subtree(&mut self, expected: ExpectedPage, from: Option<&[u8]>) -> Result<Option<Vec<u8>>, Error> {
+        let pager = self.pager;
         let copy: PageBytes;
-        let page = if expect.page.slot().is_some() {
+        let page = match expected.page {
             // An arena page can have children in the file.
-            shared.page(expect, Trust::Unexpired, shared.context())?
-        } else {
-            let number = expect.page.0;
-            let bytes = self.read(number, 1)?;
-            copy = *bytes.first_chunk().expect("the slice is one page long");
-            shared.verify_page(&copy, expect)?
+            PageRef::Arena { .. } => pager.page(expected, Trust::Unexpired, pager.context())?,
+            PageRef::File { page, checksum } => {
+                copy = self.read_page(page)?;
+                pager.verify_page(&copy, page, checksum, expected.shape)?
+            }
         };
         if page.is_leaf() {
-            return self.runs(page, from, inside);
+            return self.runs_of(page, from);
         }
-        let first = if inside { page.child_for(from) } else { 0 };
+
+        let shape = Shape::new(expected.shape.bucket, expected.shape.level - 1);
+        let first = page.resume_index(from);
         for index in first..page.len() {
-            let inside = inside && index == first;
-            let low = if inside || index == 0 { from.to_vec() } else { entry(page, index).key() };
-            let child = page.child(index);
-            let level = expect.level - 1;
-            let expect =
-                ExpectedPage { page: child.page, checksum: child.checksum, bucket: expect.bucket, level };
-            let stopped_at = self.tree(expect, &low, inside)?;
-            if stopped_at.is_some() {
-                return Ok(stopped_at);
+            let child = ExpectedPage { page: page.child_page(index), shape };
+            let child_from = if index == first { from } else { None };
+            if let Some(key) = self.subtree(child, child_from)? {
+                return Ok(Some(key));
             }
-            if self.pages >= self.max_pages && index + 1 < page.len() {
-                return Ok(Some(entry(page, index + 1).key()));
+            if self.is_used_up() {
+                return Ok(page.key_after(index));
             }
         }
         Ok(None)
     }
 
-    fn runs(&mut self, page: Page<'_>, from: &[u8], inside: bool) -> Result<Option<Vec<u8>>, Error> {
-        let first = if inside { page.search(from).unwrap_or_else(|at| at) } else { 0 };
-        for index in first..page.len() {
-            let Some(run) = page.run(index).filter(|run| run.page.slot().is_none()) else { continue };
-            self.run(run)?;
-            if self.pages >= self.max_pages && index + 1 < page.len() {
-                return Ok(Some(entry(page, index + 1).key()));
+    /// Like [`Scrub::subtree`], for the large values of a leaf.
+    fn runs_of(&mut self, leaf: Page<'_>, from: Option<&[u8]>) -> Result<Option<Vec<u8>>, Error> {
+        for index in leaf.resume_index(from)..leaf.len() {
+            let Some(run) = leaf.file_run(index) else { continue };
+            self.verify_run(run)?;
+            if self.is_used_up() {
+                return Ok(leaf.key_after(index));
             }
         }
         Ok(None)
     }
 
-    fn run(&mut self, run: RunRef) -> Result<(), Error> {
-        let shared = self.shared;
-        shared.check_len(run)?;
-        let bytes = self.read(run.page.0, run.pages())?;
-        let sum = page::checksum(bytes, run.page.0);
-        let stored = u32_at(bytes, 0);
-        let len = u32_at(bytes, 4);
-        if stored != run.checksum || sum != stored || len != run.len {
-            let pages = run.pages();
-            let reason = format!(
-                "value in {pages} pages from here on: expected {:08x} over {} bytes, found {stored:08x}, {sum:08x} over {len}",
-                run.checksum, run.len
-            );
-            return Err(shared.corrupt(run.page.0.into(), reason));
+    fn verify_run(&mut self, run: FileRun) -> Result<(), Error> {
+        self.pager.check_len(RunRef::File(run))?;
+        let bytes = self.read(run.range())?;
+        let computed = Checksum::of(bytes, run.first);
+        let stored = Checksum::stored_in(bytes);
+        let len = run::value_len(bytes);
+        if stored == run.checksum && computed == stored && len == run.len {
+            return Ok(());
         }
-        Ok(())
+        let pages = run.range().pages;
+        let expected = format!("{} over {} bytes", run.checksum, run.len);
+        let found = format!("{stored}, {computed} over {len}");
+        let reason = format!("value in {pages} pages from here on: expected {expected}, found {found}");
+        Err(self.pager.corrupt(run.first, reason))
     }
 }

@@ -13,57 +13,73 @@
 //! ```
 
 use crate::error::Error;
-use crate::limits::PAGE_BYTES;
-use crate::mmap::OpenRun;
+use crate::mmap::{ArenaSlot, OpenRun, SlotRange};
 use crate::schema::Bucket;
 
-use super::edit::put_u32;
-use super::page::{RUN_HEADER_BYTES, Ref, RunRef};
-use super::shared::Shared;
+use super::page::ArenaRun;
+use super::page::run::{self, RUN_HEADER_BYTES};
+use super::pager::Pager;
+use super::search::descent::Descent;
 use super::{Tree, Weight};
 
 /// Bytes of the key of an open value.
 pub(crate) const OPEN_KEY_BYTES: usize = 16;
 
+/// The open value of the working state.
 #[derive(Debug)]
 pub(crate) struct OpenValue {
     key: [u8; OPEN_KEY_BYTES],
     weight: Weight,
     /// Bytes of the value before its front.
-    head: usize,
+    head_bytes: usize,
     run: OpenRun,
 }
 
 impl OpenValue {
     pub(crate) fn view(&self) -> OpenView {
+        let slots = self.run.slots();
         let gap = self.run.gap();
-        let start = RUN_HEADER_BYTES + self.head;
-        let end = self.run.pages() as usize * PAGE_BYTES;
-        let offset = |at: usize| u32::try_from(at).expect("a run is shorter than 4 GiB");
-        let offsets = [start, gap.start, gap.end, end].map(offset);
-        OpenView { key: self.key, weight: self.weight, slot: self.run.slot(), offsets }
+        OpenView {
+            key: self.key,
+            weight: self.weight,
+            first: slots.first,
+            front_start: offset_in_run(RUN_HEADER_BYTES + self.head_bytes),
+            front_end: offset_in_run(gap.start),
+            back_start: offset_in_run(gap.end),
+            back_end: offset_in_run(slots.bytes()),
+        }
     }
 }
 
+fn offset_in_run(offset: usize) -> u32 {
+    u32::try_from(offset).expect("a run is shorter than 4 GiB")
+}
+
+/// The part of the open value that one view sees. The offsets count from the start of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OpenView {
     key: [u8; OPEN_KEY_BYTES],
     weight: Weight,
-    slot: u32,
-    /// Offsets in the run: where the front begins and ends, where the back begins and ends.
-    pub(super) offsets: [u32; 4],
+    first: ArenaSlot,
+    front_start: u32,
+    pub(super) front_end: u32,
+    pub(super) back_start: u32,
+    back_end: u32,
 }
 
 impl OpenView {
-    pub(crate) fn bytes(self, shared: &Shared) -> OpenBytes<'_> {
-        let [start, front, back, end] = self.offsets.map(|offset| offset as usize);
-        let part = |bytes| shared.arena().part(self.slot, bytes);
-        let front = part(start..front);
-        let back = part(back..end);
-        OpenBytes { key: self.key, weight: self.weight, front, back }
+    pub(crate) fn bytes(self, pager: &Pager) -> OpenBytes<'_> {
+        let part = |start: u32, end: u32| pager.arena().part(self.first, start as usize..end as usize);
+        OpenBytes {
+            key: self.key,
+            weight: self.weight,
+            front: part(self.front_start, self.front_end),
+            back: part(self.back_start, self.back_end),
+        }
     }
 }
 
+/// The bytes of an open value, without its head.
 #[derive(Clone, Copy)]
 pub(crate) struct OpenBytes<'t> {
     pub(crate) key: [u8; OPEN_KEY_BYTES],
@@ -77,23 +93,23 @@ pub(crate) struct OpenBytes<'t> {
 
 impl Tree {
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'_>> {
-        self.open.as_ref().map(|open| open.view().bytes(&self.shared))
+        self.open.as_ref().map(|open| open.view().bytes(&self.pager))
     }
 
-    /// Opens a value that can grow to `pages` pages. No value may be open. `head` bytes are reserved and written on
-    /// close.
+    /// Opens a value that can grow to `pages` pages. No value may be open. `head_bytes` are reserved, and written
+    /// on close.
     pub(crate) fn open_at(
         &mut self,
         key: [u8; OPEN_KEY_BYTES],
         pages: u32,
-        head: usize,
+        head_bytes: usize,
         weight: Weight,
     ) -> Result<(), Error> {
         assert!(self.open.is_none(), "one value is open at a time");
         self.check_usable()?;
-        let slot = self.pages.alloc(pages)?;
-        let run = self.pages.arena().open(slot, pages, RUN_HEADER_BYTES + head);
-        self.open = Some(OpenValue { key, weight, head, run });
+        let slots = SlotRange::new(self.pages.alloc(pages)?, pages);
+        let run = self.pages.arena().open(slots, RUN_HEADER_BYTES + head_bytes);
+        self.open = Some(OpenValue { key, weight, head_bytes, run });
         Ok(())
     }
 
@@ -114,24 +130,23 @@ impl Tree {
     /// Closes the open value and puts it under its key: `head`, then the front, then the back.
     pub(crate) fn close_open(&mut self, bucket: Bucket, head: &[u8]) -> Result<(), Error> {
         self.check_usable()?;
-        let Some(OpenValue { key, weight, head: reserved, mut run }) = self.open.take() else {
+        let Some(OpenValue { key, weight, head_bytes, mut run }) = self.open.take() else {
             return Ok(());
         };
-        assert_eq!(head.len(), reserved, "the head has the reserved length");
-        let slot = run.slot();
-        let pages = run.pages();
-        let back = self.shared.arena().part(slot, run.gap().end..pages as usize * PAGE_BYTES);
+        assert_eq!(head.len(), head_bytes, "the head has the reserved length");
+        let slots = run.slots();
+
+        // The back is copied, not moved, because views still read it at the end of the run.
+        let back = self.pager.arena().part(slots.first, run.gap().end..slots.bytes());
         self.pages.arena().append(&mut run, [back]);
-        let len = u32::try_from(run.gap().start - RUN_HEADER_BYTES).expect("a run is shorter than 4 GiB");
-        let mut start = vec![0; RUN_HEADER_BYTES];
-        put_u32(&mut start, 4, len);
-        start.extend_from_slice(head);
-        let used = self.pages.arena().close(run, &start);
-        if used < pages {
-            self.pages.retire_slots(slot + used, pages - used);
+        let len = offset_in_run(run.gap().start - RUN_HEADER_BYTES);
+        let before_front = [&run::new_header(len)[..], head].concat();
+        let used_pages = self.pages.arena().close(run, &before_front);
+
+        // For the same reason the remaining slots are retired, not freed.
+        if used_pages < slots.pages {
+            self.pages.retire_slots(SlotRange::new(slots.first + used_pages, slots.pages - used_pages));
         }
-        let run = RunRef { page: Ref::arena(slot), len, checksum: 0 };
-        self.queue_early_write(bucket, key.to_vec(), run);
-        self.put_run(bucket, &key, run, weight)
+        self.put_run(&Descent::unknown(bucket, &key), ArenaRun { first: slots.first, len }, weight)
     }
 }

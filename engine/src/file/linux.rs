@@ -14,12 +14,18 @@ use crate::limits::HUGE_PAGE_BYTES;
 /// The flag for I/O that bypasses the page cache, if there is one.
 pub(super) const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
 
+// The magic numbers of file systems. That of ext4 also stands for ext2 and ext3.
+const EXT4: u32 = 0xef53;
+const XFS: u32 = 0x5846_5342;
 const BTRFS: u32 = 0x9123_683e;
+const F2FS: u32 = 0xf2f5_2010;
+const BCACHEFS: u32 = 0xca45_1a4e;
+const ZFS: u32 = 0x2fc1_2fc1;
+const TMPFS: u32 = 0x0102_1994;
+const OVERLAY: u32 = 0x794c_7630;
 
-/// The file systems whose maps show direct writes: ext2 to ext4, XFS, btrfs, F2FS, bcachefs, ZFS, tmpfs, and overlays,
-/// which pass both to a local file system.
-const COHERENT: [u32; 8] =
-    [0xef53, 0x5846_5342, BTRFS, 0xf2f5_2010, 0xca45_1a4e, 0x2fc1_2fc1, 0x0102_1994, 0x794c_7630];
+/// The file systems whose maps show direct writes. An overlay passes both to a local file system.
+const COHERENT: [u32; 8] = [EXT4, XFS, BTRFS, F2FS, BCACHEFS, ZFS, TMPFS, OVERLAY];
 
 /// The magic number of the file's file system.
 fn file_system(file: &File) -> Option<u32> {
@@ -53,10 +59,11 @@ pub(super) fn alignment(file: &File) -> Option<Alignment> {
 
 /// Opens the same file with `O_DIRECT` if `file` lacks it, and else without. This needs `/proc`.
 pub(super) fn reopen_with_other_caching(file: &File) -> io::Result<File> {
-    let flags = rustix::fs::fcntl_getfl(file)? & (OFlags::RWMODE | OFlags::DIRECT);
+    let current = rustix::fs::fcntl_getfl(file)? & (OFlags::RWMODE | OFlags::DIRECT);
+    let flags = (current ^ OFlags::DIRECT) | OFlags::CLOEXEC;
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    Ok(retry_on_intr(|| rustix::fs::open(&path, (flags ^ OFlags::DIRECT) | OFlags::CLOEXEC, Mode::empty()))?
-        .into())
+    let descriptor = retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))?;
+    Ok(descriptor.into())
 }
 
 /// Lengthens the file from `len` to `bytes`, and reserves the space if the file system can.

@@ -9,6 +9,7 @@ use rustix::fs::OFlags;
 
 use super::Alignment;
 
+/// The zeros that [`grow`] writes in one call.
 const ZEROS_BYTES: u64 = 256 << 10;
 
 pub(super) const DIRECT: Option<OFlags> = None;
@@ -34,9 +35,11 @@ pub(super) fn reopen_with_other_caching(_: &File) -> io::Result<File> {
 pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {
     file.set_len(bytes)?;
     let zeros = vec![0; ZEROS_BYTES.min(bytes - len) as usize];
-    (len..bytes)
-        .step_by(zeros.len())
-        .try_for_each(|offset| file.write_all_at(&zeros[..ZEROS_BYTES.min(bytes - offset) as usize], offset))
+    for offset in (len..bytes).step_by(zeros.len()) {
+        let chunk_bytes = ZEROS_BYTES.min(bytes - offset) as usize;
+        file.write_all_at(&zeros[..chunk_bytes], offset)?;
+    }
+    Ok(())
 }
 
 pub(super) fn load(_: &File, _offset: u64, _as_huge_page: bool) -> io::Result<()> {

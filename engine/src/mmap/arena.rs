@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 
 use memmap2::{MmapOptions, MmapRaw};
 
-use super::{ArenaWriter, LentSlot, PageBytes, SharedPage, prefetch_line};
-use crate::limits::PAGE_BYTES;
+use super::{ArenaSlot, ArenaWriter, LentSlot, PageBytes, SharedPage, SlotRange, prefetch_line};
+use crate::limits::{MAX_PAGES, PAGE_BYTES};
 
 /// Which reserved memory the OS counts against its commit limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,8 @@ impl Accounting {
     /// The mode of this system: `vm.overcommit_memory` is 2 for strict accounting.
     fn of_system() -> Accounting {
         let mode = std::fs::read_to_string("/proc/sys/vm/overcommit_memory");
-        if mode.is_ok_and(|mode| mode.trim() == "2") { Accounting::Writable } else { Accounting::Written }
+        let is_strict = mode.is_ok_and(|mode| mode.trim() == "2");
+        if is_strict { Accounting::Writable } else { Accounting::Written }
     }
 
     pub(super) fn map(self, bytes: usize) -> io::Result<MmapRaw> {
@@ -44,7 +45,10 @@ impl Accounting {
 /// The slots of one entry of an arena's table: 4 MiB. A segment consists of whole groups, except at the arena's end.
 pub(super) const GROUP_SLOTS: u32 = 1024;
 
-/// Anonymous memory for dirty pages, addressed by slot number. It consists of *segments*, each one mapping.
+/// [`Arena::reserve`] fails if the OS rejects even this many bytes.
+const MIN_RESERVED_BYTES: usize = 64 << 20;
+
+/// Anonymous memory for dirty pages, addressed by [`ArenaSlot`]. It consists of *segments*, each one mapping.
 #[derive(Debug)]
 pub(crate) struct Arena {
     /// By group of slots: its segment.
@@ -67,7 +71,7 @@ pub(super) struct Segment {
 
 impl Arena {
     /// Reserves all address space at once. Memory is allocated page by page when slots are first written. If the OS
-    /// rejects `reserve`, the size is halved repeatedly, down to 64 MiB.
+    /// rejects `reserve`, the size is halved repeatedly, down to [`MIN_RESERVED_BYTES`].
     pub(crate) fn reserve(reserve: usize) -> io::Result<(Arc<Arena>, ArenaWriter)> {
         Arena::reserve_as(Accounting::of_system(), reserve)
     }
@@ -79,7 +83,7 @@ impl Arena {
         let map = loop {
             match accounting.map(reserve) {
                 Ok(map) => break map,
-                Err(e) if reserve <= 64 << 20 => return Err(e),
+                Err(e) if reserve <= MIN_RESERVED_BYTES => return Err(e),
                 Err(_) => reserve /= 2,
             }
         };
@@ -95,9 +99,10 @@ impl Arena {
     }
 
     pub(super) fn unmapped(accounting: Accounting, max_bytes: usize) -> Arena {
-        let max_slots = u32::try_from(max_bytes / PAGE_BYTES).unwrap_or(u32::MAX).min(1 << 31);
+        let max_slots = (max_bytes / PAGE_BYTES).min(MAX_PAGES as usize) as u32;
+        let groups = max_slots.div_ceil(GROUP_SLOTS) as usize;
         // SAFETY: all zeros is a valid `Segment`. The allocator need not touch such memory.
-        let table = unsafe { Box::new_zeroed_slice(max_slots.div_ceil(GROUP_SLOTS) as usize).assume_init() };
+        let table = unsafe { Box::new_zeroed_slice(groups).assume_init() };
         Arena {
             table,
             mappings: Mutex::default(),
@@ -108,39 +113,42 @@ impl Arena {
     }
 
     /// The most slots that the arena can have.
-    pub(crate) fn slots(&self) -> u32 {
+    pub(crate) fn max_slots(&self) -> u32 {
         self.max_slots
     }
 
     /// The address of `slot`, if `bytes` bytes from there on lie in one segment.
     #[inline]
-    pub(super) fn find(&self, slot: u32, bytes: usize) -> Option<*mut u8> {
-        let segment = self.table.get((slot / GROUP_SLOTS) as usize)?;
-        let offset = slot as usize * PAGE_BYTES;
-        (offset.checked_add(bytes)? <= segment.end.load(Ordering::Acquire))
-            .then(|| segment.origin.load(Ordering::Relaxed).wrapping_add(offset))
+    pub(super) fn find(&self, slot: ArenaSlot, bytes: usize) -> Option<*mut u8> {
+        let segment = self.table.get((slot.0 / GROUP_SLOTS) as usize)?;
+        let end = slot.offset().checked_add(bytes)?;
+        // The writer stores `end` last, so a thread that sees it also sees `origin`.
+        if end > segment.end.load(Ordering::Acquire) {
+            return None;
+        }
+        Some(segment.origin.load(Ordering::Relaxed).wrapping_add(slot.offset()))
     }
 
     #[inline]
-    pub(super) fn address(&self, slot: u32, bytes: usize) -> *mut u8 {
+    pub(super) fn address(&self, slot: ArenaSlot, bytes: usize) -> *mut u8 {
         self.find(slot, bytes).unwrap_or_else(|| panic!("slot {slot} is in the arena"))
     }
 
     #[inline]
-    pub(crate) fn is_mapped(&self, slot: u32) -> bool {
+    pub(crate) fn is_mapped(&self, slot: ArenaSlot) -> bool {
         self.find(slot, PAGE_BYTES).is_some()
     }
 
-    /// `pages` consecutive slots as one slice. Not for a published leaf.
+    /// Consecutive slots as one slice. Do not use it for a published leaf.
     #[inline]
-    pub(crate) fn run(&self, slot: u32, pages: u32) -> &[u8] {
-        self.part(slot, 0..pages as usize * PAGE_BYTES)
+    pub(crate) fn run(&self, slots: SlotRange) -> &[u8] {
+        self.part(slots.first, 0..slots.bytes())
     }
 
     /// Part of the run that starts at `slot`. For an open run, the caller must request only bytes that were written
     /// before its state was published: see [`super`].
     #[inline]
-    pub(crate) fn part(&self, slot: u32, bytes: Range<usize>) -> &[u8] {
+    pub(crate) fn part(&self, slot: ArenaSlot, bytes: Range<usize>) -> &[u8] {
         assert!(bytes.start <= bytes.end, "the range is not reversed");
         let address = self.address(slot, bytes.end.max(1));
         // SAFETY: in one segment (checked by `address`); anonymous memory reads as zeros before it is first written.
@@ -149,15 +157,15 @@ impl Arena {
         unsafe { std::slice::from_raw_parts(address.add(bytes.start), bytes.end - bytes.start) }
     }
 
-    /// Not for a published leaf, which the writer may extend: see [`Arena::shared_page`].
+    /// Do not use it for a published leaf, which the writer may extend: see [`Arena::shared_page`].
     #[inline]
-    pub(crate) fn page(&self, slot: u32) -> &PageBytes {
-        self.run(slot, 1).first_chunk().expect("the run is one page long")
+    pub(crate) fn page(&self, slot: ArenaSlot) -> &PageBytes {
+        self.run(SlotRange::single(slot)).first_chunk().expect("the run is one page long")
     }
 
     /// Like [`Arena::page`], for a leaf that the writer may extend.
     #[inline]
-    pub(crate) fn shared_page(&self, slot: u32) -> SharedPage<'_> {
+    pub(crate) fn shared_page(&self, slot: ArenaSlot) -> SharedPage<'_> {
         let start = NonNull::new(self.address(slot, PAGE_BYTES)).expect("a mapping does not start at 0");
         SharedPage { start, lifetime: PhantomData }
     }
@@ -173,25 +181,29 @@ impl Arena {
 
     /// Prefetches lines of any slot or run into the CPU cache, also of one that another thread is writing.
     #[inline]
-    pub(crate) fn prefetch(&self, slot: u32, offsets: impl Iterator<Item = usize>) {
+    pub(crate) fn prefetch(&self, slot: ArenaSlot, offsets: impl Iterator<Item = usize>) {
         let Some(start) = self.find(slot, PAGE_BYTES) else { return };
-        offsets.for_each(|offset| prefetch_line(start.wrapping_add(offset)));
-    }
-
-    /// Backs slots of one segment with memory, so that writing them causes no page fault. Their contents do not change,
-    /// so they may be in use. This is only a hint, and needs Linux 5.14.
-    #[cfg(all(target_os = "linux", not(feature = "portable")))]
-    pub(crate) fn populate(&self, slots: Range<u32>) {
-        let bytes = slots.len() * PAGE_BYTES;
-        let before = slots.start as usize * PAGE_BYTES % self.system_page;
-        if let Some(address) = self.find(slots.start, bytes).filter(|_| bytes > 0) {
-            let start = address.wrapping_sub(before).cast();
-            // SAFETY: the range lies in one segment, and the advice does not change its contents.
-            let _ =
-                unsafe { rustix::mm::madvise(start, before + bytes, rustix::mm::Advice::LinuxPopulateWrite) };
+        for offset in offsets {
+            prefetch_line(start.wrapping_add(offset));
         }
     }
 
+    /// Backs slots of one segment with memory, so that writing them causes no page fault. Their contents do not change,
+    /// so they may be in use. This needs Linux 5.14, and a failure only costs time.
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
+    pub(crate) fn populate(&self, slots: SlotRange) {
+        if slots.pages == 0 {
+            return;
+        }
+        let Some(address) = self.find(slots.first, slots.bytes()) else { return };
+        // The advice must begin at a page of the OS.
+        let before = slots.first.offset() % self.system_page;
+        let start = address.wrapping_sub(before).cast();
+        let advice = rustix::mm::Advice::LinuxPopulateWrite;
+        // SAFETY: the range lies in one segment, and the advice does not change its contents.
+        let _ = unsafe { rustix::mm::madvise(start, before + slots.bytes(), advice) };
+    }
+
     #[cfg(any(not(target_os = "linux"), feature = "portable"))]
-    pub(crate) fn populate(&self, _slots: Range<u32>) {}
+    pub(crate) fn populate(&self, _slots: SlotRange) {}
 }

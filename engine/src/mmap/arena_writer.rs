@@ -9,14 +9,14 @@ use memmap2::MmapRaw;
 use rustix::mm::MprotectFlags;
 
 use super::arena::{Accounting, GROUP_SLOTS};
-use super::{Arena, PageBytes, aligned_range, prefetch_line};
+use super::{Arena, ArenaSlot, PageBytes, PageNumber, SlotRange, aligned_range, prefetch_line};
 use crate::limits::PAGE_BYTES;
 
 /// The only handle that can write to an [`Arena`].
 #[derive(Debug)]
 pub(crate) struct ArenaWriter {
     pub(super) arena: Arc<Arena>,
-    /// The slots that have address space.
+    /// The number of slots that have address space.
     mapped: u32,
     /// With strict accounting: the length of the prefix that was made writable.
     writable: usize,
@@ -31,16 +31,19 @@ pub(super) const FREE: u64 = u64::MAX;
 /// The birth epoch of a lent slot.
 const LENT: u64 = u64::MAX - 1;
 
+/// Debug builds fill a freed slot with this byte, so that a use after free does not see a valid page.
+const FREED_BYTE: u8 = 0xdd;
+
 /// The only handle of a slot that the writer has lent to another thread.
 #[derive(Debug)]
 pub(crate) struct LentSlot {
-    pub(super) slot: u32,
+    pub(super) slot: ArenaSlot,
     /// The address of its arena.
     pub(super) arena: usize,
 }
 
 impl LentSlot {
-    pub(crate) fn slot(&self) -> u32 {
+    pub(crate) fn slot(&self) -> ArenaSlot {
         self.slot
     }
 }
@@ -50,7 +53,7 @@ impl ArenaWriter {
         ArenaWriter { arena: Arc::new(arena), mapped: 0, writable: 0, births: Vec::new(), epoch: 1 }
     }
 
-    /// The end of the last segment.
+    /// The number of slots up to the end of the last segment.
     pub(crate) fn mapped_slots(&self) -> u32 {
         self.mapped
     }
@@ -62,8 +65,9 @@ impl ArenaWriter {
             let slots = slots.next_multiple_of(GROUP_SLOTS).min(self.arena.max_slots - self.mapped);
             self.arena.accounting.map(slots as usize * PAGE_BYTES)
         };
-        let map = map((2 * slots).max(self.mapped / 2)).or_else(|_| map(slots))?;
-        self.add_segment(map);
+        let preferred = (2 * slots).max(self.mapped / 2);
+        let segment = map(preferred).or_else(|_| map(slots))?;
+        self.add_segment(segment);
         Ok(())
     }
 
@@ -73,6 +77,7 @@ impl ArenaWriter {
         let origin = map.as_mut_ptr().wrapping_sub(self.mapped as usize * PAGE_BYTES);
         for group in self.mapped / GROUP_SLOTS..end.div_ceil(GROUP_SLOTS) {
             let segment = &self.arena.table[group as usize];
+            // A reader that sees the new `end` must also see `origin`.
             segment.origin.store(origin, Ordering::Relaxed);
             segment.end.store(end as usize * PAGE_BYTES, Ordering::Release);
         }
@@ -90,8 +95,14 @@ impl ArenaWriter {
     }
 
     /// The epoch in which `slot` was allocated.
-    pub(crate) fn birth(&self, slot: u32) -> u64 {
-        self.births[slot as usize]
+    pub(crate) fn birth(&self, slot: ArenaSlot) -> u64 {
+        self.births[slot.index()]
+    }
+
+    /// Whether all slots were allocated in the epoch being built, so that no view can see them.
+    #[inline]
+    pub(super) fn is_unpublished(&self, slots: SlotRange) -> bool {
+        self.births[slots.indexes()].iter().all(|birth| *birth == self.epoch)
     }
 
     /// Makes the first `slots` slots usable. The new ones must be in one segment. Fails if the OS cannot commit the
@@ -103,7 +114,7 @@ impl ArenaWriter {
             return Ok(());
         }
         let bytes = end - self.writable;
-        let start = self.arena.address((self.writable / PAGE_BYTES) as u32, bytes);
+        let start = self.arena.address(ArenaSlot::from_index(self.writable / PAGE_BYTES), bytes);
         // SAFETY: the range consists of whole OS pages within the map. They stay readable and keep their contents.
         unsafe { rustix::mm::mprotect(start.cast(), bytes, MprotectFlags::READ | MprotectFlags::WRITE)? };
         self.writable = end;
@@ -111,14 +122,13 @@ impl ArenaWriter {
     }
 
     /// Marks free slots as allocated in the epoch being built.
-    pub(crate) fn take(&mut self, slot: u32, pages: u32) {
-        let start = slot as usize;
-        let end = slot as usize + pages as usize;
-        if self.births.len() < end {
-            self.births.resize(end, FREE);
+    pub(crate) fn take(&mut self, slots: SlotRange) {
+        let indexes = slots.indexes();
+        if self.births.len() < indexes.end {
+            self.births.resize(indexes.end, FREE);
         }
-        for birth in &mut self.births[start..end] {
-            assert_eq!(*birth, FREE, "slot {slot} is allocated only once");
+        for birth in &mut self.births[indexes] {
+            assert_eq!(*birth, FREE, "slot {} is allocated only once", slots.first);
             *birth = self.epoch;
         }
     }
@@ -126,74 +136,72 @@ impl ArenaWriter {
     /// Allocates a slot again, with its contents, in the epoch being built. The caller guarantees the same as for
     /// [`ArenaWriter::free`].
     #[inline]
-    pub(crate) fn reuse(&mut self, slot: u32) {
+    pub(crate) fn reuse(&mut self, slot: ArenaSlot) {
         assert!(self.birth(slot) < self.epoch, "slot {slot} was published");
-        self.births[slot as usize] = self.epoch;
+        self.births[slot.index()] = self.epoch;
     }
 
     /// Lends a free slot.
-    pub(crate) fn lend(&mut self, slot: u32) -> LentSlot {
-        self.take(slot, 1);
-        self.births[slot as usize] = LENT;
+    pub(crate) fn lend(&mut self, slot: ArenaSlot) -> LentSlot {
+        self.take(SlotRange::single(slot));
+        self.births[slot.index()] = LENT;
         LentSlot { slot, arena: Arc::as_ptr(&self.arena).addr() }
     }
 
     /// Takes back a lent slot with its contents, as allocated in the epoch being built.
-    pub(crate) fn adopt(&mut self, lent: LentSlot) -> u32 {
+    pub(crate) fn adopt(&mut self, lent: LentSlot) -> ArenaSlot {
         let LentSlot { slot, arena } = lent;
-        assert!(arena == Arc::as_ptr(&self.arena).addr() && self.birth(slot) == LENT, "slot {slot} was lent");
-        self.births[slot as usize] = self.epoch;
+        let is_own = arena == Arc::as_ptr(&self.arena).addr();
+        assert!(is_own && self.birth(slot) == LENT, "slot {slot} was lent");
+        self.births[slot.index()] = self.epoch;
         slot
     }
 
     #[inline]
-    pub(crate) fn prefetch_birth(&self, slot: u32) {
-        prefetch_line(self.births.as_ptr().wrapping_add(slot as usize).cast());
+    pub(crate) fn prefetch_birth(&self, slot: ArenaSlot) {
+        prefetch_line(self.births.as_ptr().wrapping_add(slot.index()).cast());
     }
 
     /// Frees slots. The caller guarantees that no view reaches them: see [`super`].
-    pub(crate) fn free(&mut self, slot: u32, pages: u32) {
-        for slot in slot..slot + pages {
-            assert_ne!(self.births[slot as usize], FREE, "slot {slot} is freed only once");
+    pub(crate) fn free(&mut self, slots: SlotRange) {
+        for slot in slots.iter() {
+            assert_ne!(self.birth(slot), FREE, "slot {slot} is freed only once");
             if cfg!(debug_assertions) {
-                // Fill the slot with a pattern, so that a use after free does not see a valid page.
-                self.births[slot as usize] = self.epoch;
-                self.page_mut(slot).fill(0xdd);
+                // `page_mut` accepts only a slot of the epoch being built.
+                self.births[slot.index()] = self.epoch;
+                self.page_mut(slot).fill(FREED_BYTE);
             }
-            self.births[slot as usize] = FREE;
+            self.births[slot.index()] = FREE;
         }
     }
 
     /// The writable page in `slot`. Panics unless the slot was allocated in the epoch being built.
     #[inline]
-    pub(crate) fn page_mut(&mut self, slot: u32) -> &mut PageBytes {
-        self.run_mut(slot, 1).first_chunk_mut().expect("the run is one page long")
+    pub(crate) fn page_mut(&mut self, slot: ArenaSlot) -> &mut PageBytes {
+        self.run_mut(SlotRange::single(slot)).first_chunk_mut().expect("the run is one page long")
     }
 
     /// Like [`ArenaWriter::page_mut`], for consecutive slots.
     #[inline]
-    pub(crate) fn run_mut(&mut self, slot: u32, pages: u32) -> &mut [u8] {
-        let start = slot as usize;
-        let end = slot as usize + pages as usize;
-        let bytes = pages as usize * PAGE_BYTES;
-        let address = self.arena.address(slot, bytes.max(1));
-        let unpublished = self.births[start..end].iter().all(|birth| *birth == self.epoch);
-        assert!(unpublished, "slot {slot} may be seen by a view");
+    pub(crate) fn run_mut(&mut self, slots: SlotRange) -> &mut [u8] {
+        let address = self.arena.address(slots.first, slots.bytes().max(1));
+        assert!(self.is_unpublished(slots), "slot {} may be seen by a view", slots.first);
         // SAFETY: in bounds (asserted). The slots were allocated in the unpublished epoch (asserted), so all references
         // to them come from this writer, which is borrowed mutably.
-        unsafe { std::slice::from_raw_parts_mut(address, bytes) }
+        unsafe { std::slice::from_raw_parts_mut(address, slots.bytes()) }
     }
 
-    /// Two ranges of a published page, in ascending order. The caller guarantees that no view uses them, and that it has no
-    /// reference to them: see [`super`].
+    /// Two ranges of a published page, in ascending order. The caller guarantees that no view uses them, and that it
+    /// has no reference to them: see [`super`].
     #[inline]
     pub(crate) fn unused_bytes(
         &mut self,
-        slot: u32,
+        slot: ArenaSlot,
         low: Range<usize>,
         high: Range<usize>,
     ) -> (&mut [u8], &mut [u8]) {
-        assert!([low.start, low.end, high.start, high.end, PAGE_BYTES].is_sorted());
+        let bounds = [low.start, low.end, high.start, high.end, PAGE_BYTES];
+        assert!(bounds.is_sorted(), "the ranges lie in the page and do not overlap");
         assert!(self.birth(slot) < self.epoch, "slot {slot} was published");
         let page = self.arena.address(slot, PAGE_BYTES);
         // SAFETY: the ranges lie in the page and do not overlap (asserted), and nothing else refers to them.
@@ -205,21 +213,25 @@ impl ArenaWriter {
 
     /// Returns the memory of free slots to the OS; their contents are lost. If OS pages are larger than slots, a page
     /// that also holds a slot in use is kept.
-    pub(crate) fn release(&mut self, slot: u32, pages: u32) -> io::Result<()> {
-        let start = slot as usize;
-        let end = slot as usize + pages as usize;
-        let is_free = |slot: &usize| self.births.get(*slot).is_none_or(|birth| *birth == FREE);
-        assert!((start..end).all(|slot| is_free(&slot)));
-        // An earlier call may have kept the OS pages at both ends.
-        let per_page = self.arena.system_page.div_ceil(PAGE_BYTES);
-        let start = start - (start - start % per_page..start).rev().take_while(is_free).count();
-        let end =
-            end + (end..end.next_multiple_of(per_page).min(self.mapped as usize)).take_while(is_free).count();
+    pub(crate) fn release(&mut self, slots: SlotRange) -> io::Result<()> {
+        let is_free = |index: usize| self.births.get(index).is_none_or(|birth| *birth == FREE);
+        assert!(slots.indexes().all(is_free), "only free slots are released");
+
+        // An earlier call may have kept the OS pages at both ends, so the free slots in them are included.
+        let slots_per_page = self.arena.system_page.div_ceil(PAGE_BYTES);
+        let Range { mut start, mut end } = slots.indexes();
+        while !start.is_multiple_of(slots_per_page) && is_free(start - 1) {
+            start -= 1;
+        }
+        while !end.is_multiple_of(slots_per_page) && end < self.mapped as usize && is_free(end) {
+            end += 1;
+        }
+
         let aligned = aligned_range(start * PAGE_BYTES..end * PAGE_BYTES, self.arena.system_page);
         if aligned.is_empty() {
             return Ok(());
         }
-        let address = self.arena.address((aligned.start / PAGE_BYTES) as u32, aligned.len());
+        let address = self.arena.address(ArenaSlot::from_index(aligned.start / PAGE_BYTES), aligned.len());
         // SAFETY: nothing refers to free slots (asserted), and a newly allocated slot is written before it is read. The
         // OS drops whole OS pages. The map and the range are aligned to them, and the range lies within the free slots,
         // so no neighboring slot is affected.

@@ -5,6 +5,12 @@ use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 
 use crate::limits::PAGE_BYTES;
 
+/// The maps of a process that the handler can name.
+const MAX_WATCHED: usize = 16;
+/// The longest message, and the part of it that a file's name may take.
+const MAX_MESSAGE_BYTES: usize = 1024;
+const MAX_NAME_BYTES: usize = 800;
+
 /// A map registered with the SIGBUS handler. It has only atomics, because a signal handler reads it.
 struct Watched {
     /// 0 if this entry is unused.
@@ -14,31 +20,32 @@ struct Watched {
     name_len: AtomicUsize,
 }
 
-static WATCHED: [Watched; 16] = [const {
+static WATCHED: [Watched; MAX_WATCHED] = [const {
     Watched {
         start: AtomicUsize::new(0),
         len: AtomicUsize::new(0),
         name: AtomicPtr::new(std::ptr::null_mut()),
         name_len: AtomicUsize::new(0),
     }
-}; 16];
+}; MAX_WATCHED];
 
 /// Returns the index in the table; `None` if that is full.
 pub(super) fn register(start: usize, len: usize, name: &str) -> Option<usize> {
     static HANDLER: Once = Once::new();
     HANDLER.call_once(install_handler);
-    let watched = WATCHED.iter().position(|index| {
-        index.start.compare_exchange(0, start, Ordering::AcqRel, Ordering::Acquire).is_ok()
-    });
-    if let Some(index) = watched {
-        // Leaked, because the handler may be reading it. A process opens few databases.
-        let name: &'static mut [u8] = Box::leak(name.as_bytes().into());
-        WATCHED[index].name_len.store(0, Ordering::Release);
-        WATCHED[index].name.store(name.as_mut_ptr(), Ordering::Release);
-        WATCHED[index].name_len.store(name.len(), Ordering::Release);
-        WATCHED[index].len.store(len, Ordering::Release);
-    }
-    watched
+    let claim =
+        |entry: &Watched| entry.start.compare_exchange(0, start, Ordering::AcqRel, Ordering::Acquire).is_ok();
+    let index = WATCHED.iter().position(claim)?;
+    let entry = &WATCHED[index];
+
+    // The name is leaked, because the handler may be reading it. A process opens few databases.
+    let name: &'static mut [u8] = Box::leak(name.as_bytes().into());
+    entry.name_len.store(0, Ordering::Release);
+    entry.name.store(name.as_mut_ptr(), Ordering::Release);
+    entry.name_len.store(name.len(), Ordering::Release);
+    // The length comes last, because the handler skips maps of length zero.
+    entry.len.store(len, Ordering::Release);
+    Some(index)
 }
 
 pub(super) fn unregister(index: usize) {
@@ -72,16 +79,16 @@ extern "C" fn on_bus_error(signal: libc::c_int, info: *mut libc::siginfo_t, _con
         }
         let name = map.name.load(Ordering::Acquire);
         let name_len = map.name_len.load(Ordering::Acquire);
-        // SAFETY: leaked by `Map::watched` with this length.
+        // SAFETY: leaked by `register` with this length.
         let name = unsafe { std::slice::from_raw_parts(name, name_len) };
         let byte = (address - start) / PAGE_BYTES * PAGE_BYTES;
-        let mut line = Line { bytes: [0; 1024], len: 0 };
+        let mut line = Line { bytes: [0; MAX_MESSAGE_BYTES], len: 0 };
         line.push(b"graven: SIGBUS: page ");
         line.number(byte / PAGE_BYTES);
         line.push(b" (byte ");
         line.number(byte);
         line.push(b") of ");
-        line.push(&name[..name.len().min(800)]);
+        line.push(&name[..name.len().min(MAX_NAME_BYTES)]);
         line.push(b" can't be read: the device has failed, or the file was truncated\n");
         // SAFETY: the pointer and the length describe `line`. A failure cannot be handled here.
         unsafe { libc::write(2, line.bytes.as_ptr().cast(), line.len) };
@@ -96,7 +103,7 @@ extern "C" fn on_bus_error(signal: libc::c_int, info: *mut libc::siginfo_t, _con
 
 /// A line of text that is built without allocation.
 struct Line {
-    bytes: [u8; 1024],
+    bytes: [u8; MAX_MESSAGE_BYTES],
     len: usize,
 }
 

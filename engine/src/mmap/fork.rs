@@ -22,16 +22,20 @@ impl Default for ForkDetector {
 
     #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn default() -> Self {
-        let page = memmap2::MmapMut::map_anon(1).ok().and_then(|mut page| {
-            page[0] = 1;
-            let wipe = rustix::mm::Advice::LinuxWipeOnFork;
-            // SAFETY: the range is this map, and the advice changes nothing in this process. No reference to the page
-            // outlives this block, and later reads are atomic.
-            unsafe { rustix::mm::madvise(page.as_mut_ptr().cast(), page.len(), wipe) }.ok()?;
-            Some(page.into())
-        });
-        ForkDetector { page, process: std::process::id() }
+        ForkDetector { page: page_wiped_on_fork(), process: std::process::id() }
     }
+}
+
+/// A page that begins with 1 in this process, and with 0 in its children.
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+fn page_wiped_on_fork() -> Option<MmapRaw> {
+    let mut page = memmap2::MmapMut::map_anon(1).ok()?;
+    page[0] = 1;
+    let wipe = rustix::mm::Advice::LinuxWipeOnFork;
+    // SAFETY: the range is this map, and the advice changes nothing in this process. No reference to the page outlives
+    // this function, and later reads are atomic.
+    unsafe { rustix::mm::madvise(page.as_mut_ptr().cast(), page.len(), wipe) }.ok()?;
+    Some(page.into())
 }
 
 impl ForkDetector {

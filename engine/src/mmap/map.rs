@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use memmap2::{MmapOptions, MmapRaw, UncheckedAdvice};
 
-use super::{PageBytes, aligned_range, bus_error};
+use super::{FilePage, PageBytes, aligned_range, bus_error};
 use crate::limits::PAGE_BYTES;
 
 /// The address space of all mappings of files in this process.
@@ -20,15 +20,15 @@ pub(crate) fn mapped_bytes_of_process() -> u64 {
 #[derive(Debug)]
 pub struct Map {
     /// The last of `mappings`.
-    map: Newest,
+    newest: Newest,
     /// Each one is longer than the one before.
     mappings: Mutex<Vec<Mapping>>,
     /// The memory of the process with its page cache. While it is 0, [`Map::is_cached`] does not ask the kernel.
     memory_bytes: AtomicU64,
 }
 
-/// The address and the length of a map's newest mapping. The address is stored first, so a thread that has read a length
-/// then reads the address of a mapping that is at least that long.
+/// The address and the length of a map's newest mapping. The address is stored first, so a thread that has read a
+/// length then reads the address of a mapping that is at least that long.
 #[derive(Debug)]
 struct Newest {
     start: AtomicPtr<u8>,
@@ -62,13 +62,13 @@ impl Newest {
 struct Mapping {
     raw: MmapRaw,
     /// The index in the SIGBUS handler's table, if it is registered.
-    watched: Option<usize>,
+    handler_index: Option<usize>,
 }
 
 impl Drop for Mapping {
     fn drop(&mut self) {
         MAPPED_BYTES.fetch_sub(self.raw.len() as u64, Ordering::Relaxed);
-        if let Some(index) = self.watched {
+        if let Some(index) = self.handler_index {
             bus_error::unregister(index);
         }
     }
@@ -88,8 +88,8 @@ impl Map {
         let raw = MmapOptions::new().len(reserve).map_raw_read_only(file)?;
         MAPPED_BYTES.fetch_add(raw.len() as u64, Ordering::Relaxed);
         Ok(Map {
-            map: Newest { start: raw.as_mut_ptr().into(), len: raw.len().into() },
-            mappings: Mutex::new(vec![Mapping { raw, watched: None }]),
+            newest: Newest { start: raw.as_mut_ptr().into(), len: raw.len().into() },
+            mappings: Mutex::new(vec![Mapping { raw, handler_index: None }]),
             memory_bytes: AtomicU64::new(0),
         })
     }
@@ -102,8 +102,9 @@ impl Map {
     pub(crate) fn grow(&self, longer: Map) {
         let mut mappings = self.mappings();
         assert!(longer.reserved() > self.reserved(), "a map never shrinks");
-        self.map.start.store(longer.map.as_mut_ptr(), Ordering::Release);
-        self.map.len.store(longer.map.len(), Ordering::Release);
+        // The address comes before the length: see `Newest`.
+        self.newest.start.store(longer.newest.as_mut_ptr(), Ordering::Release);
+        self.newest.len.store(longer.newest.len(), Ordering::Release);
         for old in mappings.iter() {
             // Frees the page tables. If that fails, they are freed with the mapping.
             // SAFETY: the mapping is shared and read-only, so the next access reads the same bytes from the file.
@@ -127,15 +128,15 @@ impl Map {
     /// Registers a new map with the SIGBUS handler, which prints the page and the file to stderr before the process
     /// dies. Reading a mapped page raises SIGBUS if the device fails or another process has truncated the file.
     pub(crate) fn watched(self, name: &str) -> Self {
-        let watched = bus_error::register(self.map.as_mut_ptr() as usize, self.map.len(), name);
-        self.mappings()[0].watched = watched;
+        let index = bus_error::register(self.newest.as_mut_ptr() as usize, self.newest.len(), name);
+        self.mappings()[0].handler_index = index;
         self
     }
 
     /// The length of the newest mapping, not of the file.
     #[inline]
     pub(crate) fn reserved(&self) -> u64 {
-        self.map.len() as u64
+        self.newest.len() as u64
     }
 
     /// `bytes` bytes at `offset`. The caller has checked that the *file* is that long; this checks the map.
@@ -145,18 +146,17 @@ impl Map {
         assert!(end <= self.reserved(), "the file never grows beyond its map");
         // SAFETY: the range lies in the map (asserted) and in the file (checked by the caller; the file is never
         // truncated below a page that a view can reach). The bytes do not change while referenced: see [`super`].
-        unsafe { std::slice::from_raw_parts(self.map.as_mut_ptr().add(offset as usize), bytes) }
+        unsafe { std::slice::from_raw_parts(self.newest.as_mut_ptr().add(offset as usize), bytes) }
     }
 
-    /// Starts an asynchronous read into the page cache. This is only a hint.
+    /// Starts an asynchronous read into the page cache. A failure only costs time.
     pub(crate) fn prefetch(&self, offset: u64, bytes: usize) {
         let Ok(offset) = usize::try_from(offset) else { return };
-        if self.map.advise_range(libc::MADV_WILLNEED, offset, bytes).is_err() {
-            // The later access is only slower.
-        }
+        let _ = self.newest.advise_range(libc::MADV_WILLNEED, offset, bytes);
     }
 
-    /// Like [`Map::prefetch`], for any length. The kernel cuts one call down to the device's read-ahead or request size.
+    /// Like [`Map::prefetch`], for any length. The kernel cuts one call down to the device's read-ahead or request
+    /// size.
     pub(crate) fn prefetch_all(&self, offset: u64, bytes: usize) {
         const CALL_BYTES: usize = 128 << 10;
         for start in (0..bytes).step_by(CALL_BYTES) {
@@ -164,30 +164,34 @@ impl Map {
         }
     }
 
-    /// Unmaps the pages of the range until their next access, so that `File::evict` can remove them. This is only a hint.
+    /// Unmaps the pages of the range until their next access, so that `File::evict` can remove them. A failure only
+    /// costs time.
     pub(crate) fn unmap(&self, offset: u64, bytes: usize) {
-        let end = (offset as usize + bytes).min(self.map.len());
+        let end = (offset as usize + bytes).min(self.newest.len());
         let range = aligned_range(offset as usize..end, rustix::param::page_size());
-        let _ = self.map.advise_range(libc::MADV_DONTNEED, range.start, range.len());
+        let _ = self.newest.advise_range(libc::MADV_DONTNEED, range.start, range.len());
     }
 
-    /// Makes a page fault read only its own page. This is only a hint.
+    /// Makes a page fault read only its own page. A failure only costs time.
     pub(crate) fn disable_read_ahead(&self) {
-        let _ = self.map.advise_range(libc::MADV_RANDOM, 0, usize::MAX);
+        let _ = self.newest.advise_range(libc::MADV_RANDOM, 0, usize::MAX);
     }
 
     pub(crate) fn enable_read_ahead(&self) {
-        let _ = self.map.advise_range(libc::MADV_NORMAL, 0, usize::MAX);
+        let _ = self.newest.advise_range(libc::MADV_NORMAL, 0, usize::MAX);
     }
 
-    /// Also changes the memory of a map that checks the cache already.
+    /// Lets [`Map::is_cached`] ask the kernel, and records the memory of the process. A later call updates that.
     pub(crate) fn enable_cache_checks(&self, memory_bytes: u64) {
         self.memory_bytes.store(memory_bytes.max(1), Ordering::Relaxed);
     }
 
     #[inline]
     pub(crate) fn memory_bytes(&self) -> Option<u64> {
-        Some(self.memory_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+        match self.memory_bytes.load(Ordering::Relaxed) {
+            0 => None,
+            bytes => Some(bytes),
+        }
     }
 
     #[inline]
@@ -197,26 +201,33 @@ impl Map {
 
     /// Whether the bytes can be read without waiting for the device. Also true if that is unknown.
     pub(crate) fn is_cached(&self, offset: u64, bytes: usize) -> bool {
+        if !self.checks_cache() {
+            return true;
+        }
         let page = rustix::param::page_size();
+        let first = offset as usize / page * page;
+        let end = (offset as usize + bytes).min(self.newest.len());
         let mut states = [0_u8; 64];
-        let end = (offset as usize + bytes).min(self.map.len());
         let step = states.len() * page;
-        !self.checks_cache()
-            || (offset as usize / page * page..end).step_by(step).all(|start| {
-                let address = self.map.as_mut_ptr().wrapping_add(start);
-                let len = step.min(end - start);
-                // SAFETY: the call does not access the range. It writes one byte for each page, and `states` has room.
-                let failed = unsafe { libc::mincore(address.cast(), len, states.as_mut_ptr().cast()) } != 0;
-                failed || states[..len.div_ceil(page)].iter().all(|state| state & 1 == 1)
-            })
+        for start in (first..end).step_by(step) {
+            let address = self.newest.as_mut_ptr().wrapping_add(start);
+            let len = step.min(end - start);
+            // SAFETY: the call does not access the range. It writes one byte for each page, and `states` has room.
+            let is_known = unsafe { libc::mincore(address.cast(), len, states.as_mut_ptr().cast()) } == 0;
+            // The lowest bit is set for a cached page.
+            if is_known && states[..len.div_ceil(page)].iter().any(|state| state & 1 == 0) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Loads bytes into the page cache and maps them, so that accessing them causes no page fault. Falls back to a
     /// prefetch.
     pub(crate) fn populate(&self, offset: u64, bytes: usize) {
         #[cfg(all(target_os = "linux", not(feature = "portable")))]
-        if usize::try_from(offset)
-            .is_ok_and(|at| self.map.advise_range(libc::MADV_POPULATE_READ, at, bytes).is_ok())
+        if let Ok(offset) = usize::try_from(offset)
+            && self.newest.advise_range(libc::MADV_POPULATE_READ, offset, bytes).is_ok()
         {
             return;
         }
@@ -235,15 +246,15 @@ impl Map {
         use rustix::mm::MlockFlags;
         // SAFETY: the range is the map, and locking does not change its contents.
         unsafe {
-            rustix::mm::mlock_with(self.map.as_mut_ptr().cast(), self.map.len(), MlockFlags::ONFAULT)?;
+            rustix::mm::mlock_with(self.newest.as_mut_ptr().cast(), self.newest.len(), MlockFlags::ONFAULT)?;
         }
-        self.populate(0, usize::try_from(bytes).unwrap_or(usize::MAX).min(self.map.len()));
+        self.populate(0, usize::try_from(bytes).unwrap_or(usize::MAX).min(self.newest.len()));
         Ok(self)
     }
 
-    /// The page at `page * PAGE_BYTES`.
-    pub(crate) fn page(&self, page: u32) -> &PageBytes {
-        let bytes = self.bytes(u64::from(page) * PAGE_BYTES as u64, PAGE_BYTES);
+    /// Like [`Map::bytes`], for one page.
+    pub(crate) fn page(&self, page: FilePage) -> &PageBytes {
+        let bytes = self.bytes(page.offset(), PAGE_BYTES);
         bytes.first_chunk().expect("the slice is one page long")
     }
 }

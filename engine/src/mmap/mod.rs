@@ -24,6 +24,7 @@ mod arena_writer;
 mod bus_error;
 mod fork;
 mod map;
+mod numbers;
 mod open_run;
 mod page;
 mod stack;
@@ -37,6 +38,7 @@ pub(crate) use arena_writer::{ArenaWriter, LentSlot};
 pub use fork::ForkDetector;
 pub(crate) use map::mapped_bytes_of_process;
 pub use map::{Map, try_mincore};
+pub(crate) use numbers::{ArenaSlot, FilePage, PageNumber, PageRange, SlotRange};
 pub(crate) use open_run::OpenRun;
 pub(crate) use page::{
     LINE_BYTES, PageBuffer, PageBytes, SharedPage, prefetch, prefetch_line, prefetch_together,
@@ -46,18 +48,23 @@ pub use stack::remaining_stack_bytes;
 /// Caps `requested` bytes of address space at `1 / share` of the process's limit (`ulimit -v`).
 pub(crate) fn within_limit(requested: u64, share: u64) -> u64 {
     let limit = rustix::process::getrlimit(rustix::process::Resource::As).current;
-    requested.min(limit.map_or(u64::MAX, |limit| limit / share))
+    match limit {
+        Some(limit) => requested.min(limit / share),
+        None => requested,
+    }
 }
 
 /// The memory of the machine in bytes, if it is known.
 pub(crate) fn machine_memory() -> Option<u64> {
     // SAFETY: the call takes no pointer.
     let pages = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) };
-    u64::try_from(pages).ok()?.checked_mul(rustix::param::page_size() as u64)
+    let pages = u64::try_from(pages).ok()?;
+    pages.checked_mul(rustix::param::page_size() as u64)
 }
 
 /// The largest range within `bytes` that is aligned to `page` bytes; it may be empty.
 fn aligned_range(bytes: Range<usize>, page: usize) -> Range<usize> {
     let start = bytes.start.next_multiple_of(page);
-    start..(bytes.end / page * page).max(start)
+    let end = bytes.end / page * page;
+    start..end.max(start)
 }

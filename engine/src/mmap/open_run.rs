@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::arena_writer::FREE;
-use super::{ArenaWriter, LINE_BYTES};
+use super::{ArenaWriter, LINE_BYTES, SlotRange};
 use crate::limits::PAGE_BYTES;
 use crate::short_bytes::copy_short;
 
@@ -14,8 +14,7 @@ const MAX_PREFETCH_BYTES: usize = 512;
 /// end of the run, and shrinks from both sides.
 #[derive(Debug)]
 pub(crate) struct OpenRun {
-    slot: u32,
-    pages: u32,
+    slots: SlotRange,
     /// Bytes at the start that [`ArenaWriter::close`] writes.
     head: usize,
     /// The range that is not yet written.
@@ -23,12 +22,8 @@ pub(crate) struct OpenRun {
 }
 
 impl OpenRun {
-    pub(crate) fn slot(&self) -> u32 {
-        self.slot
-    }
-
-    pub(crate) fn pages(&self) -> u32 {
-        self.pages
+    pub(crate) fn slots(&self) -> SlotRange {
+        self.slots
     }
 
     /// The bytes that were never written, as offsets in the run.
@@ -39,12 +34,12 @@ impl OpenRun {
 
 impl ArenaWriter {
     /// Opens a run that was allocated in the epoch being built. Its first `head` bytes are written on close.
-    pub(crate) fn open(&mut self, slot: u32, pages: u32, head: usize) -> OpenRun {
-        let end = pages as usize * PAGE_BYTES;
-        assert!(head <= end && self.arena.find(slot, end).is_some());
-        let births = &self.births[slot as usize..(slot + pages) as usize];
-        assert!(births.iter().all(|birth| *birth == self.epoch), "slot {slot} may be seen by a view");
-        OpenRun { slot, pages, head, gap: head..end }
+    pub(crate) fn open(&mut self, slots: SlotRange, head: usize) -> OpenRun {
+        let end = slots.bytes();
+        assert!(head <= end, "the head fits into the run");
+        assert!(self.arena.find(slots.first, end).is_some(), "the run lies in one segment");
+        assert!(self.is_unpublished(slots), "slot {} may be seen by a view", slots.first);
+        OpenRun { slots, head, gap: head..end }
     }
 
     /// Writes the first bytes of the gap.
@@ -52,22 +47,24 @@ impl ArenaWriter {
     pub(crate) fn append<const N: usize>(&mut self, run: &mut OpenRun, parts: [&[u8]; N]) {
         let at = run.gap.start;
         let len = parts.iter().map(|part| part.len()).sum::<usize>();
-        assert!(len <= run.gap.len(), "the gap of the run at slot {} is too small", run.slot);
+        assert!(len <= run.gap.len(), "the gap of the run at slot {} is too small", run.slots.first);
         run.gap.start += len;
+
         let mut rest = self.unwritten(run, at..at + len);
         for part in parts {
             copy_short(part, rest.split_off_mut(..part.len()).expect("the lengths were added"));
         }
+
         // The next append is probably about as long, and would wait for these cache lines.
         let next = run.gap.start;
         let end = run.gap.end.min(next + len.min(MAX_PREFETCH_BYTES) + LINE_BYTES);
-        self.arena.prefetch(run.slot, (next..end).step_by(LINE_BYTES));
+        self.arena.prefetch(run.slots.first, (next..end).step_by(LINE_BYTES));
     }
 
     /// Writes the last bytes of the gap.
     #[inline]
     pub(crate) fn prepend(&mut self, run: &mut OpenRun, bytes: &[u8]) {
-        assert!(bytes.len() <= run.gap.len(), "the gap of the run at slot {} is too small", run.slot);
+        assert!(bytes.len() <= run.gap.len(), "the gap of the run at slot {} is too small", run.slots.first);
         run.gap.end -= bytes.len();
         self.unwritten(run, run.gap.end..run.gap.end + bytes.len()).copy_from_slice(bytes);
     }
@@ -86,14 +83,13 @@ impl ArenaWriter {
     /// The head, or bytes that were just removed from the gap.
     #[inline]
     fn unwritten(&mut self, run: &OpenRun, bytes: Range<usize>) -> &mut [u8] {
-        let taken = self.births[run.slot as usize] != FREE;
-        let end = run.pages as usize * PAGE_BYTES;
-        assert!(taken && bytes.start <= bytes.end && bytes.end <= end, "slot {} is open", run.slot);
+        let is_allocated = self.birth(run.slots.first) != FREE;
+        let is_within_run = bytes.start <= bytes.end && bytes.end <= run.slots.bytes();
+        assert!(is_allocated && is_within_run, "slot {} is open", run.slots.first);
+        let address = self.arena.address(run.slots.first, run.slots.bytes());
         // SAFETY: in bounds (asserted; `open` checked the run against the arena). The bytes were in the gap or are the
         // head, so no state includes them, and readers access only the ranges of their state ([`Arena::part`]). The
         // writer's own references borrow from the tree that owns this writer. So nothing refers to the bytes.
-        unsafe {
-            std::slice::from_raw_parts_mut(self.arena.address(run.slot, end).add(bytes.start), bytes.len())
-        }
+        unsafe { std::slice::from_raw_parts_mut(address.add(bytes.start), bytes.len()) }
     }
 }

@@ -9,6 +9,7 @@ use memmap2::MmapMut;
 
 use crate::limits::PAGE_BYTES;
 
+/// The length of a cache line of the CPU.
 pub(crate) const LINE_BYTES: usize = 64;
 
 pub(crate) type PageBytes = [u8; PAGE_BYTES];
@@ -35,9 +36,11 @@ impl<'a> SharedPage<'a> {
     /// [`super`].
     #[inline(always)]
     pub(crate) fn get(self, at: usize, len: usize) -> Option<&'a [u8]> {
+        if len > PAGE_BYTES || at > PAGE_BYTES - len {
+            return None;
+        }
         // SAFETY: the range lies in the page, which lives for `'a`. Its bytes do not change: see [`super`].
-        (len <= PAGE_BYTES && at <= PAGE_BYTES - len)
-            .then(|| unsafe { std::slice::from_raw_parts(self.start.as_ptr().add(at), len) })
+        Some(unsafe { std::slice::from_raw_parts(self.start.as_ptr().add(at), len) })
     }
 
     /// An address for [`prefetch_together`].
@@ -49,8 +52,10 @@ impl<'a> SharedPage<'a> {
     /// Prefetches bytes into the CPU cache, whether or not they are used.
     #[inline]
     pub(crate) fn prefetch(self, bytes: Range<usize>) {
-        let lines = (bytes.start..bytes.end.min(PAGE_BYTES)).step_by(LINE_BYTES);
-        lines.for_each(|at| prefetch_line(self.start.as_ptr().wrapping_add(at)));
+        let end = bytes.end.min(PAGE_BYTES);
+        for at in (bytes.start..end).step_by(LINE_BYTES) {
+            prefetch_line(self.start.as_ptr().wrapping_add(at));
+        }
     }
 }
 
@@ -112,14 +117,16 @@ pub(crate) fn prefetch(bytes: &[u8]) {
 /// Prefetches lines in different pages. Each waits for its TLB miss, and these overlap only if no work separates them.
 #[inline(never)]
 pub(crate) fn prefetch_together<const N: usize>(addresses: [Option<NonNull<u8>>; N]) {
-    addresses.iter().flatten().for_each(|address| prefetch_line(address.as_ptr()));
+    for address in addresses.iter().flatten() {
+        prefetch_line(address.as_ptr());
+    }
 }
 
 /// Prefetches the cache line of any address. Does nothing on other architectures than x86-64 and arm64.
 #[inline]
 pub(crate) fn prefetch_line(address: *const u8) {
     #[cfg(target_arch = "x86_64")]
-    // SAFETY: a prefetch is a hint. It neither reads nor writes memory, and it never faults.
+    // SAFETY: a prefetch neither reads nor writes memory, and it never faults.
     unsafe {
         std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-/// `None` if it is unknown, as in a coroutine.
+/// The bytes by which the stack can still grow. `None` if that is unknown, as in a coroutine.
 #[doc(hidden)]
 pub fn remaining_stack_bytes() -> Option<usize> {
     thread_local!(static BOUNDS: Range<usize> = bounds());

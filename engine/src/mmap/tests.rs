@@ -3,10 +3,14 @@
 use std::sync::Arc;
 
 use super::arena::{Accounting, GROUP_SLOTS};
-use super::{Arena, ArenaWriter, aligned_range};
+use super::{Arena, ArenaSlot, ArenaWriter, SlotRange, aligned_range};
 use crate::limits::PAGE_BYTES;
 
 const SYSTEM_PAGES: [usize; 4] = [4 << 10, 8 << 10, 16 << 10, 64 << 10];
+
+fn slots(first: u32, pages: u32) -> SlotRange {
+    SlotRange::new(ArenaSlot(first), pages)
+}
 
 #[test]
 fn aligned_range_covers_exactly_the_whole_os_pages() {
@@ -34,15 +38,15 @@ fn release_keeps_neighboring_slots() {
             ArenaWriter::new(Arena { system_page: system, ..Arena::unmapped(Accounting::Written, 1 << 20) });
         writer.map_segment(128).unwrap();
         let arena = Arc::clone(&writer.arena);
-        writer.take(0, 128);
-        writer.run_mut(0, 128).fill(7);
-        writer.free(5, 100);
-        (5..105).step_by(10).for_each(|slot| writer.release(slot, 10).unwrap());
+        writer.take(slots(0, 128));
+        writer.run_mut(slots(0, 128)).fill(7);
+        writer.free(slots(5, 100));
+        (5..105).step_by(10).for_each(|slot| writer.release(slots(slot, 10)).unwrap());
         let per_page = u32::try_from(system / PAGE_BYTES).unwrap();
         let input = 5u32.next_multiple_of(per_page)..105 / per_page * per_page;
         assert!(input.len() >= 64, "{input:?}");
         for slot in 0..128 {
-            let page = arena.page(slot);
+            let page = arena.page(ArenaSlot(slot));
             if input.contains(&slot) {
                 assert!(page.iter().all(|byte| *byte == 0), "slot {slot} of pages of {system}");
             } else {
@@ -55,8 +59,8 @@ fn release_keeps_neighboring_slots() {
 
 /// The writable bytes of the arena, which strict accounting counts as committed.
 fn committed(arena: &Arena) -> usize {
-    let start = arena.address(0, 1) as usize;
-    let end = start + arena.slots() as usize * PAGE_BYTES;
+    let start = arena.address(ArenaSlot(0), 1) as usize;
+    let end = start + arena.max_slots() as usize * PAGE_BYTES;
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
     let lines = maps.lines().filter_map(|line| {
         let (range, rest) = line.split_once(' ')?;
@@ -73,17 +77,18 @@ fn committed(arena: &Arena) -> usize {
 #[test]
 fn strict_accounting_commits_memory_on_demand() {
     let (arena, mut writer) = Arena::reserve_as(Accounting::Writable, 8 << 30).unwrap();
-    assert_eq!((arena.slots() as usize * PAGE_BYTES, committed(&arena)), (8 << 30, 0));
+    assert_eq!((arena.max_slots() as usize * PAGE_BYTES, committed(&arena)), (8 << 30, 0));
     for slots in [1024, 1024, 2048, 5000] {
         writer.grow(slots).unwrap();
         assert_eq!(committed(&arena), slots as usize * PAGE_BYTES);
     }
-    writer.take(0, 5000);
-    writer.run_mut(0, 5000).fill(7);
-    writer.free(100, 4900);
-    writer.release(100, 4900).unwrap();
+    writer.take(slots(0, 5000));
+    writer.run_mut(slots(0, 5000)).fill(7);
+    writer.free(slots(100, 4900));
+    writer.release(slots(100, 4900)).unwrap();
     assert!(
-        arena.run(0, 100).iter().all(|byte| *byte == 7) && arena.run(100, 4900).iter().all(|byte| *byte == 0)
+        arena.run(slots(0, 100)).iter().all(|byte| *byte == 7)
+            && arena.run(slots(100, 4900)).iter().all(|byte| *byte == 0)
     );
 }
 
@@ -93,18 +98,21 @@ fn an_arena_grows_by_segments_and_its_pages_do_not_move() {
         let mut writer = ArenaWriter::new(Arena::unmapped(accounting, 100 << 20));
         let arena = Arc::clone(&writer.arena);
         let mut pages = Vec::new();
-        while writer.mapped_slots() < arena.slots() {
+        while writer.mapped_slots() < arena.max_slots() {
             let first = writer.mapped_slots();
-            assert!(!arena.is_mapped(first));
+            assert!(!arena.is_mapped(ArenaSlot(first)));
             writer.map_segment(1).unwrap();
             let end = writer.mapped_slots();
             assert!(end <= first + first / 2 + GROUP_SLOTS, "from {first} to {end}");
-            assert!(first == 0 || arena.find(first - 1, 2 * PAGE_BYTES).is_none(), "a run spans segments");
+            assert!(
+                first == 0 || arena.find(ArenaSlot(first - 1), 2 * PAGE_BYTES).is_none(),
+                "a run spans segments"
+            );
             writer.grow(end).unwrap();
             for slot in [first, end - 1] {
-                writer.take(slot, 1);
-                writer.page_mut(slot)[..4].copy_from_slice(&slot.to_le_bytes());
-                pages.push((slot, arena.page(slot)));
+                writer.take(slots(slot, 1));
+                writer.page_mut(ArenaSlot(slot))[..4].copy_from_slice(&slot.to_le_bytes());
+                pages.push((slot, arena.page(ArenaSlot(slot))));
             }
         }
         assert!(pages.len() > 10 && pages.iter().all(|(slot, page)| page[..4] == slot.to_le_bytes()));

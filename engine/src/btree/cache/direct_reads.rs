@@ -5,75 +5,97 @@
 //!
 //! This is only a shortcut. After any failure the caller uses the map, which reports a page that is really corrupt.
 
-use super::page_cache::{PageRange, READ_GAP_PAGES};
-use crate::btree::page::{checksum, u32_at};
-use crate::btree::shared::Shared;
+use super::page_cache::READ_GAP_PAGES;
+use crate::btree::page::Checksum;
+use crate::btree::pager::Pager;
 use crate::limits::PAGE_BYTES;
-use crate::mmap::PageBuffer;
+use crate::mmap::{FilePage, PageBuffer, PageRange};
 
 /// Shorter reads need the parallelism of the read-ahead.
 const MIN_BYTES: usize = 256 << 10;
 const MAX_BYTES: usize = 2 << 20;
+const MAX_PAGES: u64 = (MAX_BYTES / PAGE_BYTES) as u64;
 
 /// The pages of the last read. Use one reader only for runs that were all written before its first read.
 #[derive(Default)]
 pub(in crate::btree) struct DirectReader {
     buffer: Option<PageBuffer>,
-    first: u32,
+    /// The first page in `buffer`.
+    first: FilePage,
     /// Further reads could include the same bad sector, and each may take seconds.
-    pub(in crate::btree) has_failed: bool,
+    has_failed: bool,
 }
 
-impl Shared {
+impl Pager {
     pub(in crate::btree) fn reads_directly(&self) -> bool {
         self.exceeds_memory() && self.writes_directly()
     }
 }
 
 impl DirectReader {
-    /// The pages of `run`, if they have this checksum. The runs that will be needed `next` are read with them.
+    pub(in crate::btree) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// The pages of `run`, if they have this checksum. The `following` runs will be needed next, and are read with
+    /// them.
     pub(in crate::btree) fn read(
         &mut self,
-        shared: &Shared,
+        pager: &Pager,
         run: PageRange,
-        expected: u32,
-        next: impl Iterator<Item = PageRange>,
+        expected: Checksum,
+        following: impl Iterator<Item = PageRange>,
     ) -> Option<&[u8]> {
         if self.buffered(run).is_none() {
-            self.fill(shared, run.direct_read(next)?)?;
+            let range = direct_read_from(run, following)?;
+            self.fill(pager, range);
         }
-        self.buffered(run)
-            .filter(|bytes| u32_at(bytes, 0) == expected && checksum(bytes, run.first) == expected)
+        let bytes = self.buffered(run)?;
+        let is_intact = Checksum::stored_in(bytes) == expected && Checksum::of(bytes, run.first) == expected;
+        is_intact.then_some(bytes)
     }
 
     fn buffered(&self, run: PageRange) -> Option<&[u8]> {
-        let start = run.first.checked_sub(self.first)? as usize * PAGE_BYTES;
+        if run.first < self.first {
+            return None;
+        }
+        let start = (run.first - self.first) as usize * PAGE_BYTES;
         self.buffer.as_ref()?.filled().get(start..start + run.bytes())
     }
 
-    fn fill(&mut self, shared: &Shared, range: PageRange) -> Option<()> {
-        (!self.has_failed && shared.is_missing(range)).then_some(())?;
-        let mut buffer = self.buffer.take().or_else(|| PageBuffer::new(MAX_BYTES).ok())?;
-        shared.reads.count_direct(range);
-        let has_failed = shared.read_device(range.first, buffer.fill(range.bytes())).is_err();
-        *self = DirectReader { buffer: (!has_failed).then_some(buffer), first: range.first, has_failed };
-        Some(())
+    /// Reads the pages into the buffer, unless the page cache has them.
+    fn fill(&mut self, pager: &Pager, range: PageRange) {
+        if self.has_failed || !pager.is_missing(range) {
+            return;
+        }
+        let Some(mut buffer) = self.buffer.take().or_else(|| PageBuffer::new(MAX_BYTES).ok()) else { return };
+        pager.reads.count_direct(range);
+        match pager.read_device(range.first, buffer.fill(range.bytes())) {
+            Ok(()) => {
+                self.buffer = Some(buffer);
+                self.first = range.first;
+            }
+            Err(_) => self.has_failed = true,
+        }
     }
 }
 
-impl PageRange {
-    /// The read that begins with this run, if it has a suitable length.
-    pub(in crate::btree) fn direct_read(
-        mut self,
-        next: impl Iterator<Item = PageRange>,
-    ) -> Option<PageRange> {
-        for run in next {
-            let follows = (self.end()..=self.end() + u64::from(READ_GAP_PAGES)).contains(&run.first.into());
-            if !follows || run.end() - u64::from(self.first) > (MAX_BYTES / PAGE_BYTES) as u64 {
-                break;
-            }
-            self.pages = run.first - self.first + run.pages;
+/// The read that begins with the run `first` and includes the `following` ones nearby, if it has a suitable length.
+pub(super) fn direct_read_from(
+    first: PageRange,
+    following: impl Iterator<Item = PageRange>,
+) -> Option<PageRange> {
+    let mut read = first;
+    for run in following {
+        let nearby = read.end()..=read.end() + u64::from(READ_GAP_PAGES);
+        if !nearby.contains(&run.first.into()) {
+            break;
         }
-        (MIN_BYTES..=MAX_BYTES).contains(&self.bytes()).then_some(self)
+        let pages = run.end() - u64::from(read.first);
+        if pages > MAX_PAGES {
+            break;
+        }
+        read.pages = pages as u32;
     }
+    (MIN_BYTES..=MAX_BYTES).contains(&read.bytes()).then_some(read)
 }

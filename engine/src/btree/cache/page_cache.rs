@@ -7,87 +7,79 @@
 //! While no page is missing, only a sample of the pages that were read before is checked.
 //!
 //! The reader's [`OnMiss`] decides what happens to a missing page. Reads are started with `MADV_WILLNEED`, which needs
-//! neither threads nor io_uring, and reads exactly its range. Outside of scans the map has no advice, so other faults keep the
-//! kernel's read-ahead, unless the file exceeds the memory. `scan_pages` limits the memory that scans take.
+//! neither threads nor io_uring, and reads exactly its range. Outside of scans the map has no advice, so other faults
+//! keep the kernel's read-ahead, unless the file exceeds the memory. `scan_pages` limits the memory that scans take.
 //!
 //! All of this is off unless the file was opened with `OsFile::with_cache_checks`. A wrong guess only costs time.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
 
+use super::direct_reads::direct_read_from;
 use super::read_mode::{OnMiss, ReadContext, ReadMode};
 use crate::btree::page::Page;
+use crate::btree::pager::Pager;
 use crate::btree::search::cursor::Direction;
 use crate::btree::search::read::BucketView;
-use crate::btree::shared::Shared;
 use crate::btree::verified::Trust;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
+use crate::mmap::{FilePage, PageRange};
 
-/// Well below the page cache of the smallest member.
+/// It is well below the page cache of the smallest member.
 const EXPIRY_BYTES: u64 = 32 << 20;
-/// The reads in flight that the callers of [`Shared::in_parallel`] share equally.
+/// The reads in flight that the callers of [`Pager::in_parallel`] share equally.
 const MAX_SHARED_READS: usize = 256;
 /// A reader starts no further read while it has this many pages in flight.
-pub(super) const MAX_PAGES: u32 = (4 << 20) / PAGE_BYTES as u32;
+pub(super) const MAX_PAGES_IN_FLIGHT: u32 = (4 << 20) / PAGE_BYTES as u32;
 /// One read covers two ranges if at most this many pages (16 KiB) lie between them. Those pages are never used.
 pub(in crate::btree) const READ_GAP_PAGES: u32 = 4;
-/// Ends the rounds even if pages are evicted as fast as they arrive.
+/// This ends the rounds even if pages are evicted as fast as they arrive.
 const MAX_ROUNDS: usize = 32;
 /// A long scan reads this many entries ahead, and extends that after every `SCAN_STEPS`.
 const SCAN_READS: usize = 64;
 const SCAN_STEPS: usize = 16;
+/// A shorter scan reads this many entries ahead for each step that it has taken.
+const READS_PER_STEP: usize = 8;
 /// While no page is missing, a reader checks one in this many of the pages that were read before.
 const SAMPLED_PAGES: usize = 16;
 /// A reader that must not wait does that only after this many checks in a lifetime of verifications, because the OS
 /// evicts the pages of an idle member.
 const UNSAMPLED_CHECKS: u32 = 64;
-const RECENT_SLOTS: usize = 1024;
+/// The length of the table of recent reads.
+const RECENT_READS: usize = 1024;
+/// What was noted in one lifetime of verifications, a *period*, still counts in the next.
+pub(super) const NOTED_PERIODS: u8 = 2;
 
-/// Consecutive pages of the file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::btree) struct PageRange {
-    pub(in crate::btree) first: u32,
-    pub(in crate::btree) pages: u32,
+impl Page<'_> {
+    /// The pages of the child or the run of a cell, if they are in the file.
+    pub(in crate::btree) fn file_range(self, index: usize) -> Option<PageRange> {
+        if self.is_leaf() {
+            Some(self.file_run(index)?.range())
+        } else {
+            Some(PageRange::single(self.child_page(index).file_page()?))
+        }
+    }
+
+    /// The [`Page::file_range`] of the cells from `first` on, up to one that has none.
+    pub(in crate::btree) fn file_ranges_from(self, first: usize) -> impl Iterator<Item = PageRange> {
+        (first..self.len()).map_while(move |index| self.file_range(index))
+    }
 }
 
-impl PageRange {
-    /// The child or the run of an entry, if it is in the file.
-    pub(in crate::btree) fn of_entry(page: Page<'_>, index: usize) -> Option<PageRange> {
-        let (first, pages) = match page.is_leaf() {
-            true => page.run(index).map(|run| (run.page, run.pages()))?,
-            false => (page.child(index).page, 1),
-        };
-        first.slot().is_none().then_some(PageRange { first: first.0, pages })
-    }
-
-    /// The page ranges of the entries from `index` on, up to the first that is not in the file.
-    pub(in crate::btree) fn from_entry_on(page: Page<'_>, index: usize) -> impl Iterator<Item = PageRange> {
-        (index..page.len()).map_while(move |index| PageRange::of_entry(page, index))
-    }
-
-    pub(in crate::btree) fn end(self) -> u64 {
-        u64::from(self.first) + u64::from(self.pages)
-    }
-
-    pub(in crate::btree) fn offset(self) -> u64 {
-        u64::from(self.first) * PAGE_BYTES as u64
-    }
-
-    pub(in crate::btree) fn bytes(self) -> usize {
-        self.pages as usize * PAGE_BYTES
-    }
-
-    fn hash(self) -> usize {
-        (self.first.wrapping_mul(0x9e37_79b9) >> 16) as usize
-    }
+/// A hash of 16 bits.
+fn hash(page: FilePage) -> usize {
+    /// 2^32 divided by the golden ratio.
+    const MULTIPLIER: u32 = 0x9e37_79b9;
+    (page.0.wrapping_mul(MULTIPLIER) >> u16::BITS) as usize
 }
 
 /// Sorts the ranges, and joins adjacent ones up to `max_pages`.
 pub(in crate::btree) fn merge(ranges: &mut Vec<PageRange>, max_pages: u32) {
     ranges.sort_unstable();
     ranges.dedup_by(|next, last| {
-        let joins = last.end() == u64::from(next.first) && last.pages + next.pages <= max_pages;
+        let is_adjacent = last.end() == u64::from(next.first);
+        let joins = is_adjacent && last.pages + next.pages <= max_pages;
         if joins {
             last.pages += next.pages;
         }
@@ -101,18 +93,18 @@ pub(in crate::btree) fn merge(ranges: &mut Vec<PageRange>, max_pages: u32) {
 pub(in crate::btree) struct DeviceReads {
     count: AtomicU64,
     bytes: AtomicU64,
-    /// Not part of `bytes`, because they evict nothing.
+    /// The bytes of direct reads are not part of `bytes`, because they evict nothing.
     direct_bytes: AtomicU64,
     /// The periodic expiries until the last miss is forgotten.
     cold_periods: AtomicU8,
-    /// The same for [`Shared::is_cold_for_keys`].
+    /// The same for [`Pager::is_cold_for_keys`].
     key_cold_periods: AtomicU8,
     /// The checks since the last periodic expiry.
     checks: AtomicU32,
-    /// The callers of [`Shared::in_parallel`] that are waiting.
+    /// The callers of [`Pager::in_parallel`] that are waiting.
     readers: AtomicUsize,
     /// The first pages of recent reads, by hash. A page that is being read is still missing, but must count once.
-    recent: [AtomicU32; RECENT_SLOTS],
+    recent: [AtomicU32; RECENT_READS],
 }
 
 impl DeviceReads {
@@ -131,8 +123,9 @@ impl DeviceReads {
 
     pub(in crate::btree) fn end_period(&self) {
         self.checks.store(0, Relaxed);
-        let _ = self.key_cold_periods.fetch_update(Relaxed, Relaxed, |periods| periods.checked_sub(1));
-        if self.cold_periods.fetch_update(Relaxed, Relaxed, |periods| periods.checked_sub(1)).is_ok() {
+        count_down(&self.key_cold_periods);
+        let was_cold = count_down(&self.cold_periods);
+        if was_cold {
             self.forget_recent();
         }
     }
@@ -143,26 +136,41 @@ impl DeviceReads {
     }
 
     fn forget_recent(&self) {
-        self.recent.iter().for_each(|slot| slot.store(0, Relaxed));
+        for entry in &self.recent {
+            entry.store(0, Relaxed);
+        }
     }
 
-    /// The next read of the range counts again.
-    pub(super) fn forget(&self, range: PageRange) {
-        let _ = self.slot(range).compare_exchange(range.first, 0, Relaxed, Relaxed);
+    /// Makes the next read that begins at `page` count again.
+    pub(super) fn forget(&self, page: FilePage) {
+        let _ = self.recent_entry(page).compare_exchange(page.0, 0, Relaxed, Relaxed);
     }
 
-    fn slot(&self, range: PageRange) -> &AtomicU32 {
-        &self.recent[range.hash() % RECENT_SLOTS]
+    fn is_recent(&self, page: FilePage) -> bool {
+        self.recent_entry(page).load(Relaxed) == page.0
+    }
+
+    /// Records a read that begins at `page`. Returns false if it was already recorded.
+    fn add_recent(&self, page: FilePage) -> bool {
+        self.recent_entry(page).swap(page.0, Relaxed) != page.0
+    }
+
+    fn recent_entry(&self, page: FilePage) -> &AtomicU32 {
+        &self.recent[hash(page) % RECENT_READS]
     }
 }
 
-impl Shared {
+/// Subtracts one period. Returns false if none was left.
+fn count_down(periods: &AtomicU8) -> bool {
+    periods.fetch_update(Relaxed, Relaxed, |periods| periods.checked_sub(1)).is_ok()
+}
+
+impl Pager {
     /// The number and the bytes of the reads so far.
     pub(crate) fn device_reads(&self) -> (u64, u64) {
-        (
-            self.reads.count.load(Relaxed),
-            self.reads.bytes.load(Relaxed) + self.reads.direct_bytes.load(Relaxed),
-        )
+        let count = self.reads.count.load(Relaxed);
+        let bytes = self.reads.bytes.load(Relaxed) + self.reads.direct_bytes.load(Relaxed);
+        (count, bytes)
     }
 
     /// Whether a page was missing in this or the previous lifetime of verifications.
@@ -171,35 +179,31 @@ impl Shared {
         self.reads.cold_periods.load(Relaxed) > 0
     }
 
-    /// Like [`Shared::is_cold`], for reads and writes of single keys. The OS may evict old history although the file fits
-    /// into the memory. A scan then misses pages, which does not justify a check of each write.
+    /// Like [`Pager::is_cold`], for reads and writes of single keys. The OS may evict old history although the file
+    /// fits into the memory. A scan then misses pages, which does not justify a check of each write.
     #[inline]
     pub(crate) fn is_cold_for_keys(&self) -> bool {
         self.reads.key_cold_periods.load(Relaxed) > 0
     }
 
-    /// Call this before pages are read for a verification.
+    /// Call this before pages are read for a verification. Fails if they are missing and the reader must not wait.
     #[inline(never)]
     pub(in crate::btree) fn check_cached(
         &self,
-        first: u32,
-        pages: u32,
+        range: PageRange,
         context: ReadContext<'_>,
     ) -> Result<(), Error> {
-        if !self.map.checks_cache() || self.verified.accepts(first, Trust::Unexpired) {
+        if !self.map.checks_cache() || self.verified.accepts(range.first, Trust::Unexpired) {
             return Ok(());
         }
-        let (range, ReadContext { mode, misses }) = (PageRange { first, pages }, context);
-        let may_be_evicted =
-            || self.reads.checks.load(Relaxed) < UNSAMPLED_CHECKS || self.is_cold() || self.exceeds_memory();
-        let is_checked = (mode.on_miss == OnMiss::Fail && may_be_evicted())
-            || if mode.is_scan { self.is_cold() } else { self.is_cold_for_keys() }
-            || range.hash().is_multiple_of(SAMPLED_PAGES)
-            || !self.verified.was_verified(first);
-        let is_wanted = mode.on_miss == OnMiss::Collect && misses.is_wanted(range);
-        if !(is_wanted || (is_checked && self.is_missing_in(range, mode))) {
+        let ReadContext { mode, misses } = context;
+        let is_known_missing = mode.on_miss == OnMiss::Collect && misses.is_wanted(range);
+        let is_missing = is_known_missing
+            || (self.is_worth_checking(range.first, mode) && self.is_missing_in(range, mode));
+        if !is_missing {
             return Ok(());
         }
+
         match mode.on_miss {
             OnMiss::Fault if !self.exceeds_memory() => self.count_read(range, mode),
             OnMiss::Fault | OnMiss::ReadExactly => self.start_reads(&mut vec![range], mode),
@@ -208,43 +212,64 @@ impl Shared {
         Ok(())
     }
 
+    /// Whether a page is missing with enough probability to justify a system call.
+    #[inline]
+    fn is_worth_checking(&self, page: FilePage, mode: ReadMode) -> bool {
+        if mode.on_miss == OnMiss::Fail {
+            let has_checked_few = self.reads.checks.load(Relaxed) < UNSAMPLED_CHECKS;
+            if has_checked_few || self.is_cold() || self.exceeds_memory() {
+                return true;
+            }
+        }
+        let is_cold = if mode.is_scan { self.is_cold() } else { self.is_cold_for_keys() };
+        let is_in_sample = hash(page).is_multiple_of(SAMPLED_PAGES);
+        is_cold || is_in_sample || !self.verified.was_verified(page)
+    }
+
+    /// Asks the kernel whether any of the pages is not in the page cache.
     pub(in crate::btree) fn is_missing(&self, range: PageRange) -> bool {
         self.is_missing_in(range, ReadMode::default())
     }
 
     fn is_missing_in(&self, range: PageRange, mode: ReadMode) -> bool {
         self.reads.checks.fetch_add(1, Relaxed);
-        let is_missing =
-            range.end() <= self.file_pages() && !self.map.is_cached(range.offset(), range.bytes());
-        if is_missing {
-            self.reads.cold_periods.store(2, Relaxed);
-            if !mode.is_scan || self.exceeds_memory() {
-                self.reads.key_cold_periods.store(2, Relaxed);
-            }
+        if range.end() > self.file_pages() || self.map.is_cached(range.offset(), range.bytes()) {
+            return false;
         }
-        is_missing
+        self.reads.cold_periods.store(NOTED_PERIODS, Relaxed);
+        if !mode.is_scan || self.exceeds_memory() {
+            self.reads.key_cold_periods.store(NOTED_PERIODS, Relaxed);
+        }
+        true
     }
 
     fn count_read(&self, range: PageRange, mode: ReadMode) {
-        if self.reads.slot(range).swap(range.first, Relaxed) == range.first {
+        if !self.reads.add_recent(range.first) {
             return;
         }
         self.reads.count.fetch_add(1, Relaxed);
         if mode.is_scan {
             self.evict_later(range);
         }
+
         let bytes = range.bytes() as u64;
-        if self.reads.bytes.fetch_add(bytes, Relaxed) % EXPIRY_BYTES + bytes >= EXPIRY_BYTES {
+        let since_expiry = self.reads.bytes.fetch_add(bytes, Relaxed) % EXPIRY_BYTES;
+        if since_expiry + bytes >= EXPIRY_BYTES {
             self.verified.expire();
             self.reads.forget_recent();
         }
     }
 
-    /// Starts the reads in the order of the file, and does not wait for them.
+    /// Starts the reads in the order of the file, and does not wait for them. It leaves `ranges` merged.
     pub(in crate::btree) fn start_reads(&self, ranges: &mut Vec<PageRange>, mode: ReadMode) {
-        ranges.iter().for_each(|range| self.count_read(*range, mode));
-        merge(ranges, MAX_PAGES);
-        ranges.iter().for_each(|range| self.map.prefetch_all(range.offset(), range.bytes()));
+        // Reads are counted by their first pages, so that comes before the merge.
+        for range in ranges.iter() {
+            self.count_read(*range, mode);
+        }
+        merge(ranges, MAX_PAGES_IN_FLIGHT);
+        for range in ranges.iter() {
+            self.map.prefetch_all(range.offset(), range.bytes());
+        }
     }
 
     pub(in crate::btree) fn start_read_if_missing(&self, range: PageRange, mode: ReadMode) {
@@ -261,22 +286,26 @@ impl Shared {
         if !self.map.checks_cache() || !mode.may_wait() {
             return lookups(mode);
         }
+        let collecting = ReadMode { on_miss: OnMiss::Collect, ..mode };
         for _ in 0..MAX_ROUNDS {
-            if misses.check(|| lookups(ReadMode { on_miss: OnMiss::Collect, ..mode })).is_ok() {
+            if misses.check(|| lookups(collecting)).is_ok() {
                 return;
             }
             self.read_together(&misses.take_wanted(), mode);
         }
     }
 
+    /// Reads the pages with many requests in flight, and waits for them.
     #[cold]
     fn read_together(&self, wanted: &[PageRange], mode: ReadMode) {
         let readers = self.reads.readers.fetch_add(1, Relaxed) + 1;
-        for share in wanted.chunks((MAX_SHARED_READS / readers).max(1)) {
+        let max_reads = (MAX_SHARED_READS / readers).max(1);
+        for share in wanted.chunks(max_reads) {
             let mut ranges = share.to_vec();
             self.start_reads(&mut ranges, mode);
             for range in ranges {
-                // The lookups' view pins these pages. A failed read raises SIGBUS, like any access to the map.
+                // Touching a page waits for its read. The lookups' view pins these pages. A failed read raises
+                // SIGBUS, like any access to the map.
                 for page in self.map.bytes(range.offset(), range.bytes()).chunks(PAGE_BYTES) {
                     std::hint::black_box(page[0]);
                 }
@@ -306,48 +335,58 @@ impl ScanReadAhead {
         index: usize,
         direction: Direction,
     ) {
-        if bucket.shared.is_cold() {
+        if bucket.pager.is_cold() {
             self.read_ahead(bucket, page, index, direction);
         }
     }
 
     #[cold]
     fn read_ahead(&mut self, bucket: &BucketView<'_>, page: Page<'_>, index: usize, direction: Direction) {
-        let shared = bucket.shared;
+        let pager = bucket.pager;
         let mode = bucket.context.mode;
         self.steps += 1;
-        let is_due = self.steps.is_power_of_two()
-            || self.steps.is_multiple_of(SCAN_STEPS)
-            || index <= 1
-            || self.stopped_at.is_some_and(|stop| index > stop);
-        if !is_due || mode.on_miss == OnMiss::Fail {
+        if !self.is_due(index) || mode.on_miss == OnMiss::Fail {
             return;
         }
-        let indexes = (0..(8 * self.steps).min(SCAN_READS)).map_while(|distance| match direction {
-            Direction::Forward => Some(index + distance).filter(|index| *index < page.len()),
-            Direction::Back => index.checked_sub(distance),
-        });
+
         let mut missing = Vec::new();
         let mut pages = 0;
         self.stopped_at = None;
-        for (index, range) in indexes.filter_map(|index| Some((index, PageRange::of_entry(page, index)?))) {
+        for distance in 0..(READS_PER_STEP * self.steps).min(SCAN_READS) {
+            let ahead = match direction {
+                Direction::Forward if index + distance < page.len() => index + distance,
+                Direction::Back if distance <= index => index - distance,
+                _ => break,
+            };
+            let Some(range) = page.file_range(ahead) else { continue };
             if self.stops_at_direct_reads
-                && range.direct_read(PageRange::from_entry_on(page, index + 1)).is_some()
+                && direct_read_from(range, page.file_ranges_from(ahead + 1)).is_some()
             {
-                self.stopped_at = Some(index);
+                self.stopped_at = Some(ahead);
                 break;
             }
-            let is_known = shared.reads.slot(range).load(Relaxed) == range.first
-                || shared.verified.accepts(range.first, Trust::Unexpired);
-            if !is_known && shared.is_missing_in(range, mode) {
+
+            let is_known =
+                pager.reads.is_recent(range.first) || pager.verified.accepts(range.first, Trust::Unexpired);
+            if !is_known && pager.is_missing_in(range, mode) {
                 missing.push(range);
             }
             pages += range.pages;
-            if pages >= MAX_PAGES {
+            if pages >= MAX_PAGES_IN_FLIGHT {
                 break;
             }
         }
-        shared.start_reads(&mut missing, mode.for_scan());
+        pager.start_reads(&mut missing, mode.for_scan());
+    }
+
+    /// Whether the step to `index` extends the read-ahead.
+    fn is_due(&self, index: usize) -> bool {
+        let is_regular_step = self.steps.is_power_of_two() || self.steps.is_multiple_of(SCAN_STEPS);
+        // The read-ahead stays within one page, so it starts again in each. A cursor descends to the first child of a
+        // branch without a step, so its first step there is to the second.
+        let is_in_new_page = index <= 1;
+        let has_passed_stop = self.stopped_at.is_some_and(|stop| index > stop);
+        is_regular_step || is_in_new_page || has_passed_stop
     }
 }
 
@@ -375,7 +414,7 @@ mod tests {
                     assert_eq!(reader.if_cached(|view| view.get_key_value(&key, 0).is_ok()), Ok(true));
                 }
             }
-            let checks = store.tree.shared.reads.checks.load(Relaxed);
+            let checks = store.tree.pager.reads.checks.load(Relaxed);
             assert!(expected.contains(&checks), "{checks} checks");
         }
     }

@@ -7,44 +7,44 @@
 
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
+use crate::mmap::PageRange;
 use crate::schema::Bucket;
 
-use super::page_cache::PageRange;
-use crate::btree::edit::entry;
-use crate::btree::page::{Page, Value};
+use crate::btree::page::{FileRun, Page};
 use crate::btree::search::read::{BucketView, ReadTxn};
+use crate::btree::walk::WalkPosition;
 
-/// A position in a walk over all buckets: bucket and key.
-type Position = (usize, Vec<u8>);
-
+/// How far the pages of one walk of a defragmentation were read ahead.
 #[derive(Debug)]
 pub(in crate::btree) struct ReadAheadWindow {
-    round: u64,
+    /// The number of the walk.
+    walk: u64,
     /// The start and the end of the last range that was read.
-    from: Position,
-    to: Position,
+    from: WalkPosition,
+    to: WalkPosition,
 }
 
 impl ReadAheadWindow {
-    pub(in crate::btree) fn new(round: u64) -> ReadAheadWindow {
-        ReadAheadWindow { round, from: Position::default(), to: Position::default() }
+    pub(in crate::btree) fn new(walk: u64) -> ReadAheadWindow {
+        ReadAheadWindow { walk, from: WalkPosition::default(), to: WalkPosition::default() }
     }
 
-    pub(in crate::btree) fn covers(&self, bucket: usize, key: &[u8]) -> bool {
-        (bucket, key) < (self.to.0, &self.to.1)
+    pub(in crate::btree) fn covers(&self, bucket: Bucket, key: &[u8]) -> bool {
+        self.to.is_after(bucket, key)
     }
 
-    /// Whether the walk has entered the last range that was read, and more remains to be read.
-    pub(in crate::btree) fn needs_next_range(&self, bucket: usize, key: &[u8], buckets: usize) -> bool {
-        (bucket, key) >= (self.from.0, &self.from.1) && self.to.0 < buckets
+    /// Whether the walk, which is at `position`, has entered the last range that was read, and more remains to be read.
+    pub(in crate::btree) fn needs_next_range(&self, position: &WalkPosition) -> bool {
+        *position >= self.from && !self.to.is_at_end()
     }
 
-    pub(in crate::btree) fn ahead(&self, target: u64, min_unfit_pages: u32) -> DefragmentReadAhead {
-        DefragmentReadAhead { round: self.round, target, min_unfit_pages, position: self.to.clone() }
+    pub(in crate::btree) fn next_range(&self, target: u64, min_unfit_pages: u32) -> DefragmentReadAhead {
+        DefragmentReadAhead { walk: self.walk, target, min_unfit_pages, position: self.to.clone() }
     }
 
+    /// Takes the result of [`ReadTxn::read_ahead_moves`]. Ignores that of another walk.
     pub(in crate::btree) fn extend(&mut self, ahead: DefragmentReadAhead) {
-        if ahead.round == self.round && ahead.position > self.to {
+        if ahead.walk == self.walk && ahead.position > self.to {
             self.from = std::mem::replace(&mut self.to, ahead.position);
         }
     }
@@ -53,11 +53,11 @@ impl ReadAheadWindow {
 /// A read-ahead request for the pages that defragmentation will visit and move, starting at `position`.
 #[derive(Clone, Debug)]
 pub(crate) struct DefragmentReadAhead {
-    round: u64,
-    /// File pages from here on will be moved, except runs of `min_unfit_pages` pages or more.
+    walk: u64,
+    /// The pages beyond this length of the file will be moved, except runs of `min_unfit_pages` pages or more.
     target: u64,
     min_unfit_pages: u32,
-    position: Position,
+    position: WalkPosition,
 }
 
 impl ReadTxn {
@@ -67,88 +67,91 @@ impl ReadTxn {
         ahead: &mut DefragmentReadAhead,
         max_bytes: usize,
     ) -> Result<(), Error> {
-        let mut left = (max_bytes / PAGE_BYTES).max(1);
-        while left > 0 && ahead.position.0 < self.view.roots.len() {
-            let bucket = Bucket(u8::try_from(ahead.position.0).expect("bucket numbers fit a byte"));
-            let mut view = self.bucket(bucket);
+        let mut budget = (max_bytes / PAGE_BYTES).max(1);
+        while budget > 0 && !ahead.position.is_at_end() {
+            let mut view = self.bucket(ahead.position.bucket());
             view.context.mode.is_scan = true;
             let stopped_at = match view.root_page()? {
-                Some(root_page) => ahead.read(&view, root_page, &ahead.position.1, true, &mut left)?,
+                Some(root) => ahead.read_subtree(&view, root, Some(ahead.position.key()), &mut budget)?,
                 None => None,
             };
-            ahead.position = match stopped_at {
-                Some(key) => (ahead.position.0, key),
-                None => (ahead.position.0 + 1, Vec::new()),
-            };
+            ahead.position.resume_at(stopped_at);
         }
         Ok(())
     }
 }
 
 impl DefragmentReadAhead {
-    /// Reads a subtree from the key `from` on; `inside` means that the subtree covers `from`. Returns the resume key if
-    /// `left` reached zero. The recursion is as deep as the tree.
-    fn read(
+    /// Reads a subtree, from the key `from` on if there is one. Returns the key at which to resume if the `budget` of
+    /// pages ran out in the subtree. The recursion is as deep as the tree.
+    fn read_subtree(
         &self,
         view: &BucketView<'_>,
         page: Page<'_>,
-        from: &[u8],
-        inside: bool,
-        left: &mut usize,
+        from: Option<&[u8]>,
+        budget: &mut usize,
     ) -> Result<Option<Vec<u8>>, Error> {
         threads::pace(PAGE_BYTES);
-        *left = left.saturating_sub(1);
+        *budget = budget.saturating_sub(1);
+        let first = page.resume_index(from);
         if page.is_leaf() {
-            return self.read_runs(view, page, from, inside, left);
+            return self.read_runs(view, page, first, budget);
         }
-        let first = if inside { page.child_for(from) } else { 0 };
+
+        // The reads of the leaves start together, so that they overlap.
         if page.level() == 1 {
-            (first..page.len())
-                .take(*left)
-                .for_each(|index| view.shared.prefetch_page(page.child(index).page));
+            for index in (first..page.len()).take(*budget) {
+                if let Some(leaf) = page.child_page(index).file_page() {
+                    view.pager.start_read(PageRange::single(leaf));
+                }
+            }
         }
         for index in first..page.len() {
-            let inside = inside && index == first;
-            let low = if inside || index == 0 { from.to_vec() } else { entry(page, index).key() };
-            let stopped_at = self.read(view, view.child(page, index)?, &low, inside, left)?;
-            if stopped_at.is_some() {
-                return Ok(stopped_at);
+            let child_from = if index == first { from } else { None };
+            if let Some(key) = self.read_subtree(view, view.child(page, index)?, child_from, budget)? {
+                return Ok(Some(key));
             }
-            if *left == 0 && index + 1 < page.len() {
-                return Ok(Some(entry(page, index + 1).key()));
+            if *budget == 0 {
+                return Ok(page.key_after(index));
             }
         }
         Ok(None)
     }
 
+    /// Like [`DefragmentReadAhead::read_subtree`], for the runs of a leaf from the index `first` on.
     fn read_runs(
         &self,
         view: &BucketView<'_>,
-        page: Page<'_>,
-        from: &[u8],
-        inside: bool,
-        left: &mut usize,
+        leaf: Page<'_>,
+        first: usize,
+        budget: &mut usize,
     ) -> Result<Option<Vec<u8>>, Error> {
-        let first = if inside { page.search(from).unwrap_or_else(|at| at) } else { 0 };
-        let moved = (first..page.len()).filter_map(|index| {
-            let range = PageRange::of_entry(page, index)?;
-            (range.end() > self.target && range.pages < self.min_unfit_pages).then_some((index, range))
-        });
+        // The reads start together, so that they overlap.
         let mut started = 0;
-        for (_, range) in moved.clone() {
-            view.shared.start_read_if_missing(range, view.context.mode);
-            started += range.pages as usize;
-            if started >= *left {
+        for index in first..leaf.len() {
+            let Some(run) = self.run_to_move(leaf, index) else { continue };
+            view.pager.start_read_if_missing(run.range(), view.context.mode);
+            started += run.range().pages as usize;
+            if started >= *budget {
                 break;
             }
         }
-        for (index, run) in moved.filter_map(|(index, _)| Some((index, page.run(index)?))) {
-            view.shared.read_ahead(Value::Run(run), view.context)?;
-            *left = left.saturating_sub(run.pages() as usize);
-            if *left == 0 && index + 1 < page.len() {
-                return Ok(Some(entry(page, index + 1).key()));
+
+        for index in first..leaf.len() {
+            let Some(run) = self.run_to_move(leaf, index) else { continue };
+            view.pager.read_ahead(run, view.context)?;
+            *budget = budget.saturating_sub(run.range().pages as usize);
+            if *budget == 0 {
+                return Ok(leaf.key_after(index));
             }
         }
         Ok(None)
+    }
+
+    /// The run of an entry, if the defragmentation will move it.
+    fn run_to_move(&self, leaf: Page<'_>, index: usize) -> Option<FileRun> {
+        let run = leaf.file_run(index)?;
+        let range = run.range();
+        (range.end() > self.target && range.pages < self.min_unfit_pages).then_some(run)
     }
 }

@@ -1,7 +1,7 @@
 //! How a read treats pages that are not in the page cache, and the record of the pages that it has missed.
 //!
-//! The mode is a field of the handle that reads. A view passes it to its contents, and they pass it to their buckets and
-//! cursors. So it affects no other handle, and in particular no write.
+//! The mode is a field of the handle that reads. A view passes it to its contents, and they pass it to their buckets
+//! and cursors. So it affects no other handle, and in particular no write.
 //!
 //! A lookup that must not wait stops at a missing page with an [`Error`], because that public type cannot get another
 //! variant. [`Misses::check`] discards the whole result of such a read, and returns [`NotCached`] instead.
@@ -11,19 +11,21 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::page_cache::{MAX_PAGES, PageRange};
+use super::page_cache::MAX_PAGES_IN_FLIGHT;
 use super::warm_up::WarmUp;
 use crate::error::Error;
+use crate::mmap::PageRange;
 
 /// The most reads that one round of lookups collects.
 const MAX_READS: usize = 128;
 
+/// What a lookup does with a page that is not in the page cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum OnMiss {
-    /// A page fault, with the kernel's read-ahead.
+    /// The lookup waits in a page fault, with the kernel's read-ahead.
     #[default]
     Fault,
-    /// Waits for a read of only this page or run.
+    /// The lookup waits for a read of only this page or run.
     ReadExactly,
     /// The lookup stops.
     Fail,
@@ -82,7 +84,7 @@ pub(crate) struct Misses {
 #[derive(Debug, Default)]
 struct MissedPages {
     last: Option<PageRange>,
-    /// Those of [`OnMiss::Collect`] that are not yet being read.
+    /// The pages that lookups with [`OnMiss::Collect`] have missed, and that are not yet being read.
     wanted: Vec<PageRange>,
 }
 
@@ -92,7 +94,10 @@ impl Misses {
     pub(crate) fn check<T>(&self, read: impl FnOnce() -> T) -> Result<T, NotCached> {
         let before = self.count.load(Relaxed);
         let result = read();
-        self.last_after(before).map_or(Ok(result), Err)
+        match self.last_after(before) {
+            None => Ok(result),
+            Some(missed) => Err(missed),
+        }
     }
 
     /// The last miss, unless there are still only `count` of them.
@@ -101,11 +106,11 @@ impl Misses {
         if self.count.load(Relaxed) == count { None } else { self.pages().last.map(NotCached) }
     }
 
-    /// Returns the error that stops the lookup.
+    /// Records a miss, and returns the error that stops the lookup.
     pub(super) fn record(&self, range: PageRange, on_miss: OnMiss) -> Error {
         let MissedPages { last, wanted } = &mut *self.pages();
-        let has_room =
-            wanted.len() < MAX_READS && wanted.iter().map(|range| range.pages).sum::<u32>() < MAX_PAGES;
+        let wanted_pages: u32 = wanted.iter().map(|range| range.pages).sum();
+        let has_room = wanted.len() < MAX_READS && wanted_pages < MAX_PAGES_IN_FLIGHT;
         if on_miss == OnMiss::Collect && has_room && !wanted.contains(&range) {
             wanted.push(range);
         }

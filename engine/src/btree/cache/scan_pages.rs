@@ -15,17 +15,18 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use super::page_cache::PageRange;
-use crate::btree::shared::Shared;
+use super::page_cache::NOTED_PERIODS;
+use crate::btree::pager::Pager;
+use crate::btree::space::disk_state::EXTENT_PAGES;
 use crate::btree::verified::Trust;
 use crate::file::File;
-use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
-use crate::mmap::Map;
+use crate::limits::PAGE_BYTES;
+use crate::mmap::{FilePage, Map, PageRange};
 
 /// Scans together keep this fraction of the memory, and at least twice the read-ahead of one.
 const MEMORY_DIVISOR: u64 = 8;
 const MIN_BYTES: u64 = 8 << 20;
-/// Limits the queue itself to 6 MiB.
+/// This limits the queue itself to 6 MiB.
 const MAX_RANGES: usize = 1 << 18;
 
 #[derive(Debug, Default)]
@@ -60,13 +61,21 @@ impl ScanPages {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn unit_pages(&self, file: &dyn File) -> u32 {
+        *self.unit_pages.get_or_init(|| file.cache_unit_bytes().div_ceil(PAGE_BYTES as u64) as u32)
+    }
+
+    /// `from_now` accepts only the verifications that begin after this call.
     pub(in crate::btree) fn end_period(&self, from_now: Trust, map: &Map) {
         let mut queue = self.queue();
         queue.moving_periods = queue.moving_periods.saturating_sub(1);
-        if queue.scanning_periods == 1 {
+        let is_last_scanning_period = queue.scanning_periods == 1;
+        if is_last_scanning_period {
             map.enable_read_ahead();
         }
         queue.scanning_periods = queue.scanning_periods.saturating_sub(1);
+
+        // The newest ranges are last, so the loop can end at the first old one.
         for (_, age) in queue.ranges.iter_mut().rev() {
             *age = match age {
                 Age::ThisPeriod => Age::LastPeriod,
@@ -77,7 +86,7 @@ impl ScanPages {
     }
 }
 
-impl Shared {
+impl Pager {
     /// Whether the file is too large for the page cache, which gets about three quarters of the memory.
     pub(crate) fn exceeds_memory(&self) -> bool {
         self.map.memory_bytes().is_some_and(|memory| self.file_pages() * PAGE_BYTES as u64 > memory / 4 * 3)
@@ -85,70 +94,84 @@ impl Shared {
 
     /// The part of the page cache that scans may fill; `None` if the whole file fits.
     pub(crate) fn max_scan_bytes(&self) -> Option<u64> {
-        let memory = self.map.memory_bytes().filter(|_| self.exceeds_memory())?;
+        let memory = self.map.memory_bytes()?;
+        if !self.exceeds_memory() {
+            return None;
+        }
         Some((memory / MEMORY_DIVISOR).max(MIN_BYTES))
     }
 
-    /// Defragmentation is about to move runs.
+    /// Records that defragmentation is about to move runs.
     pub(crate) fn expect_moves(&self) {
-        self.scan_pages.queue().moving_periods = 2;
+        self.scan_pages.queue().moving_periods = NOTED_PERIODS;
     }
 
+    /// Queues a run that was read back, if defragmentation has moved it.
     pub(in crate::btree) fn note_read_back(&self, range: PageRange) {
         if range.pages > 1 && self.exceeds_memory() && self.scan_pages.queue().moving_periods > 0 {
             self.evict_later(range);
         }
     }
 
+    /// Queues pages that a scan has read from the device, and evicts the oldest ones while the queue is too long.
     pub(super) fn evict_later(&self, range: PageRange) {
-        let (Some(max_bytes), Some(file)) = (self.max_scan_bytes(), self.file()) else { return };
-        let unit = *self
-            .scan_pages
-            .unit_pages
-            .get_or_init(|| file.cache_unit_bytes().div_ceil(PAGE_BYTES as u64) as u32);
+        let Some(max_bytes) = self.max_scan_bytes() else { return };
+        let Some(file) = self.file() else { return };
+        let unit_pages = self.scan_pages.unit_pages(file);
+
         let mut queue = self.scan_pages.queue();
-        // Once in each period, because the map may have grown.
-        if std::mem::replace(&mut queue.scanning_periods, 2) < 2 {
+        // The advice is given once in each period, because the map may have grown.
+        if queue.scanning_periods < NOTED_PERIODS {
+            queue.scanning_periods = NOTED_PERIODS;
             self.map.disable_read_ahead();
         }
         queue.ranges.push_back((range, Age::ThisPeriod));
-        queue.bytes += range.whole_units(unit).bytes() as u64;
+        queue.bytes += whole_units(range, unit_pages).bytes() as u64;
+
         while (queue.bytes > max_bytes || queue.ranges.len() >= MAX_RANGES)
             && let Some((oldest, age)) = queue.ranges.pop_front()
         {
-            queue.bytes -= oldest.whole_units(unit).bytes() as u64;
+            queue.bytes -= whole_units(oldest, unit_pages).bytes() as u64;
+            // The lock is not held during the system calls.
             drop(queue);
-            if !matches!(age, Age::Older(since) if self.verified.accepts(oldest.first, since)) {
-                self.evict(file, oldest, unit);
+            let is_still_read =
+                matches!(age, Age::Older(since) if self.verified.accepts(oldest.first, since));
+            if !is_still_read {
+                self.evict(file, oldest, unit_pages);
             }
             queue = self.scan_pages.queue();
         }
     }
 
-    /// `MADV_PAGEOUT` would leave the pages that were read but never mapped, and most large folios.
-    fn evict(&self, file: &dyn File, range: PageRange, unit: u32) {
-        let units = range.whole_units(unit);
-        // An extent that begins before the units may reach into them.
-        let before = if units.first < range.first { (EXTENT_MAX_BYTES / PAGE_BYTES) as u32 } else { 0 };
-        let expire = || {
-            for page in (units.first.saturating_sub(before)..=range.first)
-                .chain(range.first + range.pages..units.first + units.pages)
-            {
-                self.verified.expire_page(page);
-                self.reads.forget(PageRange { first: page, pages: 1 });
-            }
-        };
-        // Otherwise an event loop would take the pages for cached. A reader may verify them between the calls.
-        expire();
+    /// Removes the units of a range from the page cache.
+    fn evict(&self, file: &dyn File, range: PageRange, unit_pages: u32) {
+        let units = whole_units(range, unit_pages);
+        // A verified page counts as cached, so an event loop would read it and wait for the device. The verifications
+        // expire twice, because a reader may verify a page between the calls.
+        self.expire_units(range, units);
+        // `MADV_PAGEOUT` would leave the pages that were read but never mapped, and most large folios.
         self.map.unmap(units.offset(), units.bytes());
         file.evict(units.offset(), units.bytes() as u64);
-        expire();
+        self.expire_units(range, units);
+    }
+
+    /// Lets the verifications expire of the page or run `range`, and of all others that have a page in its `units`.
+    fn expire_units(&self, range: PageRange, units: PageRange) {
+        // A run has the state of its first page. An extent that begins before the units may reach into them.
+        let pages_before = if units.first < range.first { EXTENT_PAGES } else { 0 };
+        let start = u64::from(units.first).saturating_sub(pages_before.into());
+        let up_to_range = PageRange::between(start, u64::from(range.first) + 1);
+        let after_range = PageRange::between(range.end(), units.end());
+        for page in up_to_range.iter().chain(after_range.iter()) {
+            self.verified.expire_page(page);
+            self.reads.forget(page);
+        }
     }
 }
 
-impl PageRange {
-    fn whole_units(self, unit_pages: u32) -> PageRange {
-        let first = self.first / unit_pages * unit_pages;
-        PageRange { first, pages: (self.first - first + self.pages).next_multiple_of(unit_pages) }
-    }
+/// The units of the page cache that contain `range`.
+fn whole_units(range: PageRange, unit_pages: u32) -> PageRange {
+    let first = FilePage(range.first.0 / unit_pages * unit_pages);
+    let pages = (range.first - first) + range.pages;
+    PageRange::new(first, pages.next_multiple_of(unit_pages))
 }

@@ -22,61 +22,103 @@ use std::sync::Arc;
 use mutants::fault;
 
 use crate::error::Error;
-use crate::schema::BUCKETS;
+use crate::mmap::{ArenaSlot, FilePage, PageNumber};
+use crate::schema::{BUCKETS, Bucket};
 
-use super::meta::Root;
-use super::{CheckpointDone, Placement};
+use super::CheckpointDone;
+use super::page_writer::Placement;
 use crate::btree::Tree;
-use crate::btree::edit::{entry, set_child, set_run};
-use crate::btree::page::{Child, Ref, RunRef};
+use crate::btree::page::{Checksum, FileRun, PageRef, RunRef, edit};
 use crate::btree::search::read::ReadTxn;
-use crate::btree::shared::ExpectedPage;
 
-pub(crate) struct Swap {
-    /// The checkpoint's view, which keeps placed slots from being reused.
-    txn: ReadTxn,
-    /// By arena slot: the file page (0 if not written) and its checksum.
-    locations: Vec<(u32, u32)>,
-    /// The placed pages that are not yet retired.
-    placed: Vec<Placement>,
+/// A slice retires this many placements for each page that it may visit, because that is cheaper.
+const RETIRED_PER_VISIT: usize = 8;
+
+/// The copies that a checkpoint has made of arena pages and runs.
+pub(super) struct FileCopies {
+    /// The placements whose slots are not yet retired.
+    placements: Vec<Placement>,
+    /// By the first slot of a placement: the first page and the checksum of its copy. Otherwise [`NOT_PLACED`].
+    by_slot: Vec<(FilePage, Checksum)>,
     /// By bucket: whether a leaf may refer to a placed run. Otherwise the walk need not read the leaves.
     has_runs: [bool; BUCKETS],
-    bucket: usize,
+}
+
+/// No copy is in a meta page.
+const NOT_PLACED: FilePage = FilePage(0);
+
+impl FileCopies {
+    pub(super) fn new(placements: Vec<Placement>, has_runs: [bool; BUCKETS]) -> FileCopies {
+        let slots = placements.iter().map(|placement| placement.slots.first.index() + 1).max().unwrap_or(0);
+        let mut by_slot = vec![(NOT_PLACED, Checksum::default()); slots];
+        for placement in &placements {
+            by_slot[placement.slots.first.index()] = (placement.page, placement.checksum);
+        }
+        FileCopies { placements, by_slot, has_runs }
+    }
+
+    fn of(&self, slot: ArenaSlot) -> Option<(FilePage, Checksum)> {
+        self.by_slot.get(slot.index()).copied().filter(|(page, _)| *page != NOT_PLACED)
+    }
+}
+
+/// A swap in progress.
+pub(in crate::btree) struct Swap {
+    /// The checkpoint's view, which keeps placed slots from being reused.
+    txn: ReadTxn,
+    copies: FileCopies,
+    /// The number of the bucket that the walk is in.
+    bucket: u8,
     /// The key at which the walk resumes in `bucket`.
     position: Option<Vec<u8>>,
 }
 
 impl Swap {
-    fn location_of(&self, slot: u32) -> Option<(Ref, u32)> {
-        let (page, checksum) = self.locations.get(slot as usize).copied()?;
-        (page != 0).then_some((Ref(page), checksum))
+    fn is_walking(&self) -> bool {
+        usize::from(self.bucket) < BUCKETS
     }
 }
 
-/// The new reference to a visited page, and the resume key if the slice ended in its subtree.
+/// The result of the walk through one subtree.
+#[derive(Default)]
 struct Visited {
-    page: Ref,
-    checksum: u32,
+    /// The reference that replaces the one to the subtree: its copy in the file, or a private copy with swapped
+    /// references.
+    replacement: Option<PageRef>,
+    /// The key at which to resume, if the slice ended in the subtree.
     stopped_at: Option<Vec<u8>>,
 }
 
+impl Visited {
+    /// The result for a page that was in the slot `before`, and stays in the arena.
+    fn in_arena(before: ArenaSlot, now: ArenaSlot, stopped_at: Option<Vec<u8>>) -> Visited {
+        // An unchanged page keeps its reference, which for an extended leaf also names its header.
+        let replacement = if now == before { None } else { Some(PageRef::in_arena(now)) };
+        Visited { replacement, stopped_at }
+    }
+}
+
 impl Tree {
+    /// Whether `done` is the result of a checkpoint of this tree.
     pub(crate) fn has_begun(&self, done: &CheckpointDone) -> bool {
-        Arc::ptr_eq(&done.txn.view.shared, &self.shared)
+        Arc::ptr_eq(&done.txn.view.pager, &self.pager)
+    }
+
+    /// Completes a checkpoint with the whole swap in one call.
+    pub(crate) fn end_checkpoint(&mut self, done: CheckpointDone) -> Result<(), Error> {
+        self.swap_begin(done);
+        while self.swap_slice(usize::MAX)? {}
+        Ok(())
     }
 
     /// Completes a checkpoint and starts its swap, which [`Tree::swap_slice`] continues. The state is now durable, and
     /// the pages that it no longer contains become free. The next checkpoint can start after the last slice.
     pub(crate) fn swap_begin(&mut self, done: CheckpointDone) {
-        let CheckpointDone { txn, space, meta, map, placed, locations, has_runs } = done;
-        assert!(self.swap.is_none() && self.write_in_progress, "one checkpoint at a time");
-        self.pages.record_checkpoint_slots();
-        self.pages.return_space(space, meta.generation);
-        self.durable_epoch = txn.view.epoch;
-        self.durable = meta;
-        self.checkpoint_wanted = false;
-        self.durable_map = map;
-        self.swap = Some(Swap { txn, locations, placed, has_runs, bucket: 0, position: None });
+        let CheckpointDone { txn, freelist, meta, free_map_pages, copies } = done;
+        assert!(self.swap.is_none() && self.is_writing(), "one checkpoint at a time");
+        self.pages.complete_checkpoint(freelist, meta.generation);
+        self.checkpoints.record_durable(meta, txn.view.epoch, free_map_pages);
+        self.swap = Some(Swap { txn, copies, bucket: 0, position: None });
     }
 
     /// Swaps references in up to `max_pages` pages, or retires swapped slots at a similar cost. Returns whether work
@@ -84,119 +126,132 @@ impl Tree {
     pub(crate) fn swap_slice(&mut self, max_pages: usize) -> Result<bool, Error> {
         let Some(mut swap) = self.swap.take() else { return Ok(false) };
         let mut budget = max_pages.max(1);
-        while budget > 0 && swap.bucket < self.roots.len() {
+        while budget > 0 && swap.is_walking() {
             self.swap_bucket(&mut swap, &mut budget)?;
         }
-        if swap.bucket == self.roots.len() {
-            self.retire_placed(&mut swap, budget);
+        // The working state may refer to any placed slot until the walk has ended.
+        if !swap.is_walking() {
+            self.retire_placed(&mut swap, budget.saturating_mul(RETIRED_PER_VISIT));
         }
-        if swap.bucket < self.roots.len() || !swap.placed.is_empty() {
+        if swap.is_walking() || !swap.copies.placements.is_empty() {
             self.swap = Some(swap);
             return Ok(true);
         }
-        self.swapped_epoch = self.pages.epoch();
-        self.write_in_progress = false;
-        self.pages.end_checkpoint();
+
+        self.checkpoints.record_swap(self.pages.epoch());
+        self.checkpoints.end_write();
+        self.pages.end_swap();
+        // The checkpoint's view is dropped before the sweep, so that the sweep can free the slots that it has pinned.
         drop(swap);
         self.pages.sweep();
-        self.pages.release_surplus();
+        self.pages.slots.release_surplus();
         Ok(false)
     }
 
     fn swap_bucket(&mut self, swap: &mut Swap, budget: &mut usize) -> Result<(), Error> {
-        let root = self.roots[swap.bucket];
-        let mut stopped_at = None;
-        if let Some(slot) = root.page.slot() {
-            let from = swap.position.take();
-            let visited = self.swap_below(slot, root.level, swap, from.as_deref(), budget)?;
-            let Visited { page, checksum, .. } = visited;
-            if page != root.page {
-                self.roots[swap.bucket] = Root { page, checksum, ..root };
+        let bucket = Bucket(swap.bucket);
+        let root = self.working.root(bucket);
+        let from = swap.position.take();
+        let visited = match root.page {
+            Some(PageRef::Arena { slot, .. }) => {
+                self.swap_subtree(slot, root.level, swap, from.as_deref(), budget)?
             }
-            stopped_at = visited.stopped_at;
-        } else {
-            *budget -= 1;
+            Some(PageRef::File { .. }) | None => {
+                *budget -= 1;
+                Visited::default()
+            }
+        };
+
+        if let Some(page) = visited.replacement {
+            self.working.root_mut(bucket).page = Some(page);
         }
-        if stopped_at.is_none() {
-            swap.bucket += 1;
+        match visited.stopped_at {
+            Some(key) => swap.position = Some(key),
+            None => swap.bucket += 1,
         }
-        swap.position = stopped_at;
         Ok(())
     }
 
-    /// Returns the file location of `slot` if it is placed. Otherwise swaps the references in its subtree from the key
-    /// `from` on, and returns `slot` or its private copy. The recursion is as deep as the tree.
-    fn swap_below(
+    /// Swaps the subtree in `slot`: as a whole if it is placed, and else its references from the key `from` on. The
+    /// recursion is as deep as the tree.
+    fn swap_subtree(
         &mut self,
-        slot: u32,
+        slot: ArenaSlot,
         level: u8,
         swap: &Swap,
         from: Option<&[u8]>,
         budget: &mut usize,
     ) -> Result<Visited, Error> {
-        if let Some((page, checksum)) = swap.location_of(slot) {
-            return Ok(Visited { page, checksum, stopped_at: None });
+        if let Some((page, checksum)) = swap.copies.of(slot) {
+            return Ok(Visited { replacement: Some(PageRef::File { page, checksum }), stopped_at: None });
         }
         *budget = budget.saturating_sub(1);
-        if level == 0 && !swap.has_runs[swap.bucket] {
-            return Ok(Visited { page: Ref::arena(slot), checksum: 0, stopped_at: None });
+        if level > 0 {
+            self.swap_children(slot, level, swap, from, budget)
+        } else if swap.copies.has_runs[usize::from(swap.bucket)] {
+            self.swap_runs(slot, &swap.copies)
+        } else {
+            Ok(Visited::default())
         }
-        let mut slot = slot;
-        let page = self.arena_page(slot);
-        if page.is_leaf() {
-            for index in 0..page.len() {
-                let Some(run) = self.arena_page(slot).run(index) else { continue };
-                let Some((page, checksum)) = run.page.slot().and_then(|slot| swap.location_of(slot)) else {
-                    continue;
-                };
-                slot = self.private_copy(slot)?;
-                set_run(self.pages.page_mut(slot), index, RunRef { page, checksum, len: run.len });
-            }
-            return Ok(Visited { page: Ref::arena(slot), checksum: 0, stopped_at: None });
-        }
-        let first = from.map_or(0, |key| page.child_for(key));
-        fault!(EngineFault::SwapSkips, let first = from.map_or(0, |_| (first + 1).min(page.len() - 1)));
-        for index in first..page.len() {
-            let child = self.arena_page(slot).child(index);
-            let mut stopped_at = None;
-            if let Some(below) = child.page.slot() {
-                // Only the first child can be partly before the position.
-                let from = from.filter(|_| index == first);
-                let visited = self.swap_below(below, level - 1, swap, from, budget)?;
-                let Visited { page, checksum, .. } = visited;
-                if page != child.page {
-                    slot = self.private_copy(slot)?;
-                    set_child(self.pages.page_mut(slot), index, Child { page, checksum, count: child.count });
-                }
-                stopped_at = visited.stopped_at;
-            }
-            let page = self.arena_page(slot);
-            if stopped_at.is_none() && *budget == 0 && index + 1 < page.len() {
-                stopped_at = Some(entry(page, index + 1).key());
-            }
-            if stopped_at.is_some() {
-                return Ok(Visited { page: Ref::arena(slot), checksum: 0, stopped_at });
-            }
-        }
-        Ok(Visited { page: Ref::arena(slot), checksum: 0, stopped_at: None })
     }
 
+    fn swap_runs(&mut self, leaf: ArenaSlot, copies: &FileCopies) -> Result<Visited, Error> {
+        let mut slot = leaf;
+        for index in 0..self.arena_page(slot).len() {
+            let Some(RunRef::Arena(run)) = self.arena_page(slot).run(index) else { continue };
+            let Some((first, checksum)) = copies.of(run.first) else { continue };
+            slot = self.make_private(slot)?;
+            let copy = FileRun { first, len: run.len, checksum };
+            edit::set_run(self.pages.page_mut(slot), index, RunRef::File(copy));
+        }
+        Ok(Visited::in_arena(leaf, slot, None))
+    }
+
+    fn swap_children(
+        &mut self,
+        branch: ArenaSlot,
+        level: u8,
+        swap: &Swap,
+        from: Option<&[u8]>,
+        budget: &mut usize,
+    ) -> Result<Visited, Error> {
+        let len = self.arena_page(branch).len();
+        let first = self.arena_page(branch).resume_index(from);
+        fault!(EngineFault::SwapSkips, let first = from.map_or(0, |_| (first + 1).min(len - 1)));
+
+        let mut slot = branch;
+        for index in first..len {
+            if let PageRef::Arena { slot: child, .. } = self.arena_page(slot).child_page(index) {
+                // Only the first child can be partly before the position.
+                let child_from = if index == first { from } else { None };
+                let visited = self.swap_subtree(child, level - 1, swap, child_from, budget)?;
+                if let Some(page) = visited.replacement {
+                    slot = self.make_private(slot)?;
+                    edit::set_child_page(self.pages.page_mut(slot), index, page);
+                }
+                if visited.stopped_at.is_some() {
+                    return Ok(Visited::in_arena(branch, slot, visited.stopped_at));
+                }
+            }
+            if *budget == 0 {
+                return Ok(Visited::in_arena(branch, slot, self.arena_page(slot).key_after(index)));
+            }
+        }
+        Ok(Visited::in_arena(branch, slot, None))
+    }
+
+    /// Retires up to `max` placements.
     fn retire_placed(&mut self, swap: &mut Swap, max: usize) {
         let epoch = swap.txn.view.epoch;
-        // Retiring a slot is cheaper than visiting a page.
-        let from = swap.placed.len().saturating_sub(max.saturating_mul(8));
-        for placed in swap.placed.drain(from..) {
-            if self.pages.is_retired(placed.slot) {
+        let placements = &mut swap.copies.placements;
+        let kept = placements.len().saturating_sub(max);
+        for placement in placements.drain(kept..) {
+            if self.pages.is_retired(placement.slots.first) {
                 // The page was changed in the meantime, so only the durable state refers to its copy.
-                self.pages.retire_unreferenced(placed.page, placed.pages, epoch);
+                self.pages.file.retire_unreferenced(placement.range(), epoch);
             } else {
-                self.pages.retire_slots(placed.slot, placed.pages);
+                self.pages.retire_slots(placement.slots);
             }
         }
-    }
-
-    fn private_copy(&mut self, slot: u32) -> Result<u32, Error> {
-        // Copying an arena page ignores checksum, bucket and level.
-        self.copy_on_write(ExpectedPage { page: Ref::arena(slot), checksum: 0, bucket: 0, level: 0 })
     }
 }

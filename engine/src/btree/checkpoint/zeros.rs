@@ -1,33 +1,41 @@
 //! Overwriting free pages with zeros, for `space::erasure`.
 
-use super::PageWriter;
+use super::page_writer::PageWriter;
+use crate::btree::pager::new_buffer;
 use crate::error::Error;
 use crate::limits::{PAGE_BYTES, WRITE_BYTES};
-use crate::mmap::PageBuffer;
+use crate::mmap::PageRange;
 
 const CHUNK_PAGES: u32 = (WRITE_BYTES / PAGE_BYTES) as u32;
 
 impl PageWriter<'_> {
     /// Durably overwrites runs of free pages. Pages that are zeros already, such as most of the reserve, are only read.
-    pub(super) fn write_zeros(&mut self, runs: &[(u32, u32)]) -> Result<(), Error> {
-        let mut found = PageBuffer::new(WRITE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
+    pub(super) fn write_zeros(&mut self, runs: &[PageRange]) -> Result<(), Error> {
+        let mut buffer = new_buffer(WRITE_BYTES)?;
         let zeros = [0; PAGE_BYTES];
         let mut has_written = false;
-        for &(first, pages) in runs {
-            for from in (first..first + pages).step_by(CHUNK_PAGES as usize) {
-                let chunk = found.fill(CHUNK_PAGES.min(first + pages - from) as usize * PAGE_BYTES);
-                // Nothing needs these pages, so one that cannot be read is no error.
-                let is_read = self.shared.read_device(from, chunk).is_ok();
-                (self.pace)(0);
-                for (page, bytes) in (from..).zip(chunk.chunks(PAGE_BYTES)) {
-                    if !is_read || bytes != zeros {
-                        self.put(page, &zeros)?;
-                        has_written = true;
-                    }
+        for chunk in runs.iter().copied().flat_map(chunks) {
+            let found = buffer.fill(chunk.bytes());
+            // Nothing needs these pages, so one that cannot be read is no error.
+            let is_read = self.pager.read_device(chunk.first, found).is_ok();
+            (self.pace)(0);
+            for (page, bytes) in chunk.iter().zip(found.chunks(PAGE_BYTES)) {
+                if !is_read || bytes != zeros {
+                    self.put(page, &zeros)?;
+                    has_written = true;
                 }
             }
         }
+
         self.flush()?;
-        if has_written { self.file().sync(0) } else { Ok(()) }
+        if has_written {
+            self.locked_file().sync(0)?;
+        }
+        Ok(())
     }
+}
+
+fn chunks(run: PageRange) -> impl Iterator<Item = PageRange> {
+    let starts = (0..run.pages).step_by(CHUNK_PAGES as usize);
+    starts.map(move |start| PageRange::new(run.first + start, CHUNK_PAGES.min(run.pages - start)))
 }

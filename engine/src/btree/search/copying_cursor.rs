@@ -1,7 +1,7 @@
 //! A cursor for callers that copy, send or hash what they read.
 //!
-//! It copies each page and run out of the file and verifies the copy. So its results are correct however long the caller
-//! takes between two steps, and whatever happens to the file meanwhile.
+//! It copies each page and run out of the file and verifies the copy. So its results are correct however long the
+//! caller takes between two steps, and whatever happens to the file meanwhile.
 
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
@@ -11,10 +11,9 @@ use super::cursor::Direction;
 use super::read::BucketView;
 use crate::btree::Weight;
 use crate::btree::cache::direct_reads::DirectReader;
-use crate::btree::cache::page_cache::{PageRange, ScanReadAhead};
-use crate::btree::checkpoint::meta::Root;
-use crate::btree::page::{Page, RUN_HEADER_BYTES, Value, u32_at};
-use crate::btree::shared::ExpectedPage;
+use crate::btree::cache::page_cache::ScanReadAhead;
+use crate::btree::page::run::{self, RUN_HEADER_BYTES};
+use crate::btree::page::{ExpectedPage, Page, RunRef, Value};
 
 /// A cursor that has copied this much counts as a long scan. A compression job copies less.
 const LONG_SCAN_BYTES: u64 = 8 << 20;
@@ -27,12 +26,14 @@ pub(crate) struct CopyingCursor<'t> {
     key: Vec<u8>,
     /// The run of the current entry, once [`CopyingCursor::load`] has copied it.
     run: Vec<u8>,
+    /// The read-ahead for the children of branches, and for the runs of leaves.
     children: ScanReadAhead,
     runs: ScanReadAhead,
     copied_bytes: u64,
     direct: DirectReader,
 }
 
+/// The copy of a page on the path, and the index of the cell that the cursor is in or below.
 struct Frame {
     bytes: Box<PageBytes>,
     index: usize,
@@ -46,16 +47,23 @@ impl Frame {
 
 impl<'t> CopyingCursor<'t> {
     pub(crate) fn new(bucket: BucketView<'t>) -> Self {
-        let (frames, key, run, children, runs, direct) = Default::default();
-        CopyingCursor { bucket, frames, key, run, children, runs, copied_bytes: 0, direct }
+        CopyingCursor {
+            bucket,
+            frames: Vec::new(),
+            key: Vec::new(),
+            run: Vec::new(),
+            children: ScanReadAhead::default(),
+            runs: ScanReadAhead::default(),
+            copied_bytes: 0,
+            direct: DirectReader::default(),
+        }
     }
 
     /// Moves to the first key >= `key`. Returns false, and becomes unpositioned, if there is none.
     pub(crate) fn seek(&mut self, key: &[u8]) -> Result<bool, Error> {
         self.frames.clear();
-        let Root { page, checksum, level, .. } = self.bucket.root;
-        if !page.is_none() {
-            self.descend(ExpectedPage { page, checksum, bucket: self.bucket.bucket.0, level }, key)?;
+        if let Some(root) = self.bucket.expected_root() {
+            self.descend(root, key)?;
         }
         self.load_current()
     }
@@ -87,57 +95,61 @@ impl<'t> CopyingCursor<'t> {
     /// Copies and verifies the current value, for [`CopyingCursor::value`].
     pub(crate) fn load(&mut self) -> Result<(), Error> {
         let Some(leaf) = self.frames.last() else { return Ok(()) };
-        let Some(run) = leaf.page().run(leaf.index) else {
-            return Ok(());
-        };
-        self.bucket.shared.check_len(run)?;
-        self.copied_bytes += u64::from(run.len);
-        let shared = self.bucket.shared;
-        let context = self.bucket.context;
         let page = leaf.page();
-        self.runs.stops_at_direct_reads = self.copied_bytes > LONG_SCAN_BYTES
-            && !self.direct.has_failed
+        let Some(run) = page.run(leaf.index) else { return Ok(()) };
+        let BucketView { pager, context, .. } = self.bucket;
+        pager.check_len(run)?;
+        self.copied_bytes += run.len() as u64;
+
+        let reads_directly = self.copied_bytes > LONG_SCAN_BYTES
+            && !self.direct.has_failed()
             && context.mode.may_wait()
-            && shared.reads_directly();
-        if self.runs.stops_at_direct_reads
-            && let Some(range) = PageRange::of_entry(page, leaf.index)
-            && let Some(bytes) =
-                self.direct.read(shared, range, run.checksum, PageRange::from_entry_on(page, leaf.index + 1))
-            && u32_at(bytes, 4) == run.len
+            && pager.reads_directly();
+        self.runs.stops_at_direct_reads = reads_directly;
+        if reads_directly
+            && let RunRef::File(run) = run
+            && let following = page.file_ranges_from(leaf.index + 1)
+            && let Some(bytes) = self.direct.read(pager, run.range(), run.checksum, following)
+            && run::value_len(bytes) == run.len
         {
             bytes.clone_into(&mut self.run);
             return Ok(());
         }
+
         self.runs.step(&self.bucket, page, leaf.index, Direction::Forward);
         self.run.resize(run.pages() as usize * PAGE_BYTES, 0);
-        shared.copy_run(run, &mut self.run, context).inspect_err(|_| self.frames.clear())
+        if let Err(error) = pager.copy_run(run, &mut self.run, context) {
+            self.frames.clear();
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// The current value, after [`CopyingCursor::load`]; empty if unpositioned.
     pub(crate) fn value(&self) -> &[u8] {
         match self.frames.last().map(|leaf| leaf.page().value(leaf.index)) {
             Some(Value::Inline(bytes)) => bytes,
-            Some(Value::Run(run)) => &self.run[RUN_HEADER_BYTES..][..run.len as usize],
+            Some(Value::Run(run)) => &self.run[RUN_HEADER_BYTES..][..run.len()],
             None => &[],
         }
     }
 
     /// Pushes the path from a page to the position of `key` in its leaf. Each step lowers the level by one.
-    fn descend(&mut self, mut expect: ExpectedPage, key: &[u8]) -> Result<(), Error> {
+    fn descend(&mut self, mut expected: ExpectedPage, key: &[u8]) -> Result<(), Error> {
         loop {
             let mut bytes = Box::new([0; PAGE_BYTES]);
-            self.bucket
-                .shared
-                .copy_page(expect, &mut bytes, self.bucket.context)
-                .inspect_err(|_| self.frames.clear())?;
+            if let Err(error) = self.bucket.pager.copy_page(expected, &mut bytes, self.bucket.context) {
+                self.frames.clear();
+                return Err(error);
+            }
             let page = Page::new(&bytes);
             if page.is_leaf() {
-                let (Ok(index) | Err(index)) = page.search(key);
+                let index = page.lower_bound(key);
                 self.frames.push(Frame { bytes, index });
                 return Ok(());
             }
             let index = page.child_for(key);
-            expect = self.bucket.expected_child(page, index);
+            expected = self.bucket.expected_child(page, index);
             self.frames.push(Frame { bytes, index });
         }
     }

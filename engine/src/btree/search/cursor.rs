@@ -1,5 +1,7 @@
 //! A cursor that iterates over a bucket in both directions.
 
+use std::ops::Range;
+
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 
@@ -17,6 +19,7 @@ pub(crate) struct Cursor<'t> {
     key: Vec<u8>,
     /// Steps taken within the current leaf.
     steps: u32,
+    /// The read-ahead for the children of branches, and for the runs of leaves.
     children: ScanReadAhead,
     runs: ScanReadAhead,
 }
@@ -24,6 +27,7 @@ pub(crate) struct Cursor<'t> {
 /// Steps within a leaf before the next leaf is prefetched, so that short scans do not pay for it.
 const STEPS_BEFORE_PREFETCH: u32 = 8;
 
+/// A page on the path, and the index of the cell that the cursor is in or below.
 #[derive(Clone, Copy)]
 struct Frame<'t> {
     page: Page<'t>,
@@ -36,6 +40,7 @@ pub(crate) enum Direction {
     Back,
 }
 
+/// The entries that a step passes over.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Skip {
     Nothing,
@@ -45,30 +50,36 @@ pub(crate) enum Skip {
 
 impl<'t> Cursor<'t> {
     pub(crate) fn new(bucket: BucketView<'t>) -> Self {
-        let (children, runs) = Default::default();
-        Cursor { bucket, frames: Vec::new(), key: Vec::new(), steps: 0, children, runs }
+        Cursor {
+            bucket,
+            frames: Vec::new(),
+            key: Vec::new(),
+            steps: 0,
+            children: ScanReadAhead::default(),
+            runs: ScanReadAhead::default(),
+        }
     }
 
     /// Moves to the first key >= `key`. Returns false, and becomes unpositioned, if there is none.
     pub(crate) fn seek(&mut self, key: &[u8]) -> Result<bool, Error> {
         let found = self.try_seek(key);
-        self.build_key(found)
+        self.finish_move(found)
     }
 
     /// Moves to the last key < `key`. Returns false, and becomes unpositioned, if there is none.
     pub(crate) fn seek_before(&mut self, key: &[u8]) -> Result<bool, Error> {
-        let found = self.descend_to(key).and_then(|()| self.try_step(Direction::Back, Skip::Nothing));
-        self.build_key(found)
+        let found = self.try_seek_before(key);
+        self.finish_move(found)
     }
 
     pub(crate) fn first(&mut self) -> Result<bool, Error> {
-        let found = self.try_end(Direction::Forward);
-        self.build_key(found)
+        let found = self.try_start(Direction::Forward);
+        self.finish_move(found)
     }
 
     pub(crate) fn last(&mut self) -> Result<bool, Error> {
-        let found = self.try_end(Direction::Back);
-        self.build_key(found)
+        let found = self.try_start(Direction::Back);
+        self.finish_move(found)
     }
 
     /// Moves to the next key. After the last key the cursor becomes unpositioned and stays so.
@@ -85,7 +96,7 @@ impl<'t> Cursor<'t> {
     pub(crate) fn next_leaf(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
         self.frames.pop();
         let found = self.try_step(direction, skip);
-        self.build_key(found)
+        self.finish_move(found)
     }
 
     /// The current key; empty if unpositioned.
@@ -127,6 +138,11 @@ impl<'t> Cursor<'t> {
         self.try_step(Direction::Forward, Skip::Nothing)
     }
 
+    fn try_seek_before(&mut self, key: &[u8]) -> Result<bool, Error> {
+        self.descend_to(key)?;
+        self.try_step(Direction::Back, Skip::Nothing)
+    }
+
     /// Sets the path to `key` or its insertion point, which may be the end of its leaf.
     fn descend_to(&mut self, key: &[u8]) -> Result<(), Error> {
         self.frames.clear();
@@ -136,12 +152,12 @@ impl<'t> Cursor<'t> {
             self.frames.push(Frame { page, index });
             page = self.bucket.child(page, index)?;
         }
-        let (Ok(index) | Err(index)) = page.search(key);
-        self.frames.push(Frame { page, index });
+        self.frames.push(Frame { page, index: page.lower_bound(key) });
         Ok(())
     }
 
-    fn try_end(&mut self, direction: Direction) -> Result<bool, Error> {
+    /// Moves to the entry at which a scan in `direction` starts.
+    fn try_start(&mut self, direction: Direction) -> Result<bool, Error> {
         self.frames.clear();
         let Some(root_page) = self.bucket.root_page()? else { return Ok(false) };
         self.descend(root_page, direction, Skip::Nothing)?;
@@ -149,12 +165,15 @@ impl<'t> Cursor<'t> {
     }
 
     pub(in crate::btree) fn step(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
-        let before = self.frames.last().map(|leaf| leaf.page.header_bytes().as_ptr());
+        let address = |leaf: &Frame<'_>| leaf.page.header_and_pointers().as_ptr();
+        let leaf_before = self.frames.last().map(address);
         let found = self.try_step(direction, skip);
-        if let (Ok(true), Some(leaf)) = (&found, self.frames.last())
-            && before == Some(leaf.page.header_bytes().as_ptr())
+        // Within a leaf, the key keeps its common prefix.
+        if let Ok(true) = found
+            && let Some(leaf) = self.frames.last()
+            && leaf_before == Some(address(leaf))
         {
-            self.key.truncate(leaf.page.prefix_len());
+            self.key.truncate(leaf.page.common_prefix_len());
             self.key.extend_from_slice(leaf.page.suffix(leaf.index));
             self.steps += 1;
             if self.steps == STEPS_BEFORE_PREFETCH {
@@ -163,7 +182,7 @@ impl<'t> Cursor<'t> {
             return Ok(true);
         }
         self.steps = 0;
-        self.build_key(found)
+        self.finish_move(found)
     }
 
     /// Prefetches the next leaf into the CPU cache, for a scan that is likely to reach it.
@@ -174,19 +193,17 @@ impl<'t> Cursor<'t> {
             Direction::Back => branch.index.wrapping_sub(1),
         };
         if next < branch.page.len() {
-            self.bucket.shared.cpu_prefetch(branch.page.child(next).page, PAGE_BYTES);
+            self.bucket.pager.cpu_prefetch(branch.page.child_page(next), PAGE_BYTES);
         }
     }
 
     fn try_step(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
         while let Some(frame) = self.frames.last_mut() {
-            let next = match direction {
-                Direction::Forward => {
-                    (frame.index + 1..frame.page.len()).find(|index| wanted(frame.page, *index, skip))
-                }
-                Direction::Back => (0..frame.index).rev().find(|index| wanted(frame.page, *index, skip)),
+            let remaining = match direction {
+                Direction::Forward => frame.index + 1..frame.page.len(),
+                Direction::Back => 0..frame.index,
             };
-            let Some(next) = next else {
+            let Some(next) = first_wanted(frame.page, remaining, direction, skip) else {
                 self.frames.pop();
                 continue;
             };
@@ -207,11 +224,7 @@ impl<'t> Cursor<'t> {
     /// entry that does not exist; the caller then continues from the partial path.
     fn descend(&mut self, mut page: Page<'t>, direction: Direction, skip: Skip) -> Result<bool, Error> {
         loop {
-            let index = match direction {
-                Direction::Forward => (0..page.len()).find(|index| wanted(page, *index, skip)),
-                Direction::Back => (0..page.len()).rev().find(|index| wanted(page, *index, skip)),
-            };
-            let Some(index) = index else { return Ok(false) };
+            let Some(index) = first_wanted(page, 0..page.len(), direction, skip) else { return Ok(false) };
             self.frames.push(Frame { page, index });
             if page.is_leaf() {
                 return Ok(true);
@@ -220,23 +233,35 @@ impl<'t> Cursor<'t> {
         }
     }
 
-    fn build_key(&mut self, found: Result<bool, Error>) -> Result<bool, Error> {
-        self.key.clear();
-        match (&found, self.frames.last()) {
-            (Ok(true), Some(leaf)) => {
-                self.key.extend_from_slice(leaf.page.prefix());
-                self.key.extend_from_slice(leaf.page.suffix(leaf.index));
-            }
-            _ => self.frames.clear(),
+    /// Builds the key after a move that has `found` an entry. Otherwise makes the cursor unpositioned.
+    fn finish_move(&mut self, found: Result<bool, Error>) -> Result<bool, Error> {
+        if let Ok(true) = found
+            && let Some(leaf) = self.frames.last()
+        {
+            leaf.page.key(leaf.index, &mut self.key);
+        } else {
+            self.key.clear();
+            self.frames.clear();
         }
         found
     }
 }
 
-fn wanted(page: Page<'_>, index: usize, skip: Skip) -> bool {
-    match skip {
+/// The first of these `indexes`, in `direction`, that a step does not skip.
+#[inline(always)]
+fn first_wanted(
+    page: Page<'_>,
+    mut indexes: Range<usize>,
+    direction: Direction,
+    skip: Skip,
+) -> Option<usize> {
+    let is_wanted = |index: &usize| match skip {
         Skip::Nothing => true,
-        Skip::Dead if page.is_leaf() => page.weight(index) == Weight::Live,
-        Skip::Dead => page.child(index).count > 0,
+        Skip::Dead if page.is_leaf() => page.weight(*index) == Weight::Live,
+        Skip::Dead => page.child_count(*index) > 0,
+    };
+    match direction {
+        Direction::Forward => indexes.find(is_wanted),
+        Direction::Back => indexes.rfind(is_wanted),
     }
 }

@@ -1,7 +1,7 @@
 //! Interleaved searches, which hide memory latency, in a bucket whose keys are 16-byte numbers.
 //!
-//! A search can miss the CPU cache three times: on the leaf's header, on a slot and on a cell. Each step ends by
-//! prefetching what the next step reads. The caller runs one step for all its searches before the next step, so the
+//! A search can miss the CPU cache three times: on the leaf's header, on a cell pointer and on a cell. Each step ends
+//! by prefetching what the next step reads. The caller runs one step for all its searches before the next step, so the
 //! misses overlap.
 //!
 //! This is only the fast path: pages that are already verified, and keys that are nearly evenly distributed, as in
@@ -11,22 +11,25 @@
 use crate::mmap::prefetch;
 
 use super::read::{BucketView, Floor};
-use crate::btree::page::{HEADER_BYTES, Page, SLOT_BYTES, u64_at};
-use crate::btree::shared::{ExpectedPage, Shared};
+use crate::btree::page::bytes::u64_at;
+use crate::btree::page::{ExpectedPage, Page};
+use crate::btree::pager::Pager;
 use crate::btree::verified::Trust;
 
-/// Maximum linear steps from the interpolated position.
-const NEAR: usize = 8;
+/// The most linear steps from the interpolated position.
+const MAX_STEPS: usize = 8;
+/// A fraction is a number of 65536ths.
+const FRACTION_BITS: u32 = 16;
 
 /// A search for the entry with the greatest key that is not above `key`.
 pub(crate) struct InterleavedSearch<'t> {
     key: u128,
     leaf: ExpectedPage,
-    /// The interpolated position in the leaf, in 65536ths.
+    /// The interpolated position in the leaf, as a fraction of its length.
     fraction: u32,
-    /// The leaf once it is known, the key's hint in it, and the index of the entry or the current guess.
+    /// The leaf once it is known, the key's key prefix in it, and the index of the entry or the current guess.
     page: Option<Page<'t>>,
-    hint: u32,
+    key_prefix: u32,
     index: usize,
 }
 
@@ -40,41 +43,48 @@ impl<'t> BucketView<'t> {
         let mut page = root_page;
         // The loop ends, because `verified_page` checks that each step lowers the level.
         while !page.is_leaf() {
-            let hint = page.hint_of(key)?;
-            let index = page.near(hint, 1, page.interpolate(hint))?;
-            let leaf = self.expected_child(page, index);
-            if leaf.level == 0 {
-                self.shared.cpu_prefetch(leaf.page, 1);
-                let fraction = page.fraction(hint, index);
-                return Some(InterleavedSearch { key, leaf, fraction, page: None, hint: 0, index: 0 });
+            let key_prefix = page.key_prefix_of(key)?;
+            let index = page.floor_near(key_prefix, 1, page.interpolate(key_prefix))?;
+            let child = self.expected_child(page, index);
+            if child.shape.level == 0 {
+                self.pager.cpu_prefetch(child.page, 1);
+                let fraction = page.fraction_in_child(key_prefix, index);
+                return Some(InterleavedSearch {
+                    key,
+                    leaf: child,
+                    fraction,
+                    page: None,
+                    key_prefix: 0,
+                    index: 0,
+                });
             }
-            page = self.shared.verified_page(leaf)?;
+            page = self.pager.verified_page(child)?;
         }
         None
     }
 }
 
 impl<'t> InterleavedSearch<'t> {
-    /// Reads the leaf's header and prefetches a slot.
+    /// Reads the leaf's header and prefetches a cell pointer.
     #[inline]
-    pub(crate) fn enter(&mut self, shared: &'t Shared) -> bool {
-        let Some(page) = shared.verified_page(self.leaf) else { return false };
-        let Some(hint) = page.hint_of(self.key) else { return false };
-        let index = (self.fraction as usize * page.len()) >> 16;
+    pub(crate) fn enter(&mut self, pager: &'t Pager) -> bool {
+        let Some(page) = pager.verified_page(self.leaf) else { return false };
+        let Some(key_prefix) = page.key_prefix_of(self.key) else { return false };
+        let index = (self.fraction as usize * page.len()) >> FRACTION_BITS;
         self.page = Some(page);
-        self.hint = hint;
+        self.key_prefix = key_prefix;
         self.index = index;
-        prefetch(page.slice(page.slot_at(index), 1));
+        prefetch(page.slice(page.pointer_offset(index), 1));
         true
     }
 
-    /// Finds the entry among the slots and prefetches its cell.
+    /// Finds the entry among the cell pointers and prefetches its cell.
     #[inline]
     pub(crate) fn search(&mut self) -> bool {
         let Some(page) = self.page else { return false };
-        let Some(index) = page.near(self.hint, 0, self.index) else { return false };
+        let Some(index) = page.floor_near(self.key_prefix, 0, self.index) else { return false };
         self.index = index;
-        prefetch(page.slice(page.cell_at(index), 1));
+        prefetch(page.slice(page.cell_offset(index), 1));
         true
     }
 
@@ -86,72 +96,73 @@ impl<'t> InterleavedSearch<'t> {
 }
 
 impl Page<'_> {
-    fn slot_at(self, index: usize) -> usize {
-        self.slots_start() + index * SLOT_BYTES
-    }
-
-    /// The hint of `key` in this page; `None` if the key lacks the page's prefix, or if that has 8 bytes or more.
+    /// The key prefix that `key` would have in this page. `None` if the key lacks the common prefix, or if that has 8
+    /// bytes or more.
     #[inline]
-    fn hint_of(self, key: u128) -> Option<u32> {
-        let prefix_len = self.prefix_len();
-        if prefix_len >= 8 {
+    fn key_prefix_of(self, key: u128) -> Option<u32> {
+        let prefix_len = self.common_prefix_len();
+        if prefix_len >= size_of::<u64>() {
             return None;
         }
-        let high = (key >> 64) as u64;
+        let prefix_bits = 8 * prefix_len as u32;
+        // This keeps the first `prefix_bits` bits of a word. It takes two steps, because a shift by 64 overflows.
+        let first_bits = |word: u64| word >> 1 >> (u64::BITS - 1 - prefix_bits);
+
+        let high = (key >> u64::BITS) as u64;
         let low = key as u64;
-        // One less than the number of bits after the prefix, because a shift by 64 overflows.
-        let suffix_bits = 63 - 8 * prefix_len as u32;
-        let first = u64_at(self.slice(self.header() + HEADER_BYTES, 8), 0).swap_bytes();
-        if (first ^ high) >> 1 >> suffix_bits != 0 {
+        let stored = u64_at(self.slice(self.common_prefix_start(), size_of::<u64>()), 0).swap_bytes();
+        if first_bits(stored ^ high) != 0 {
             return None;
         }
-        Some(((high << (63 - suffix_bits) | low >> 1 >> suffix_bits) >> 32) as u32)
+        let suffix_start = high << prefix_bits | first_bits(low);
+        Some((suffix_start >> u32::BITS) as u32)
     }
 
     /// Like [`Page::floor_number`], if the result is near `guess`. Returns 0 for a key before the entry `from`.
     #[cfg(test)]
     pub(in crate::btree) fn near_number(self, key: u128, from: usize, guess: usize) -> Option<usize> {
-        self.near(self.hint_of(key)?, from, guess)
+        self.floor_near(self.key_prefix_of(key)?, from, guess)
     }
 
-    /// The interpolated index of `hint` in a branch.
+    /// The index that `key_prefix` would have in a branch with evenly distributed separators.
     #[inline]
-    fn interpolate(self, hint: u32) -> usize {
-        let slots = self.slot_at(0);
+    fn interpolate(self, key_prefix: u32) -> usize {
+        let pointers = self.pointers_start();
         let last = self.len() - 1;
-        let min = self.hint_at(slots, last.min(1));
-        let max = self.hint_at(slots, last);
-        if hint <= min || max <= min {
+        // The first separator is empty, so the range begins at the second.
+        let min = self.key_prefix_at(pointers, last.min(1));
+        let max = self.key_prefix_at(pointers, last);
+        if key_prefix <= min || max <= min {
             return 0;
         }
-        let offset = u64::from(hint.min(max) - min);
+        let offset = u64::from(key_prefix.min(max) - min);
         let span = u64::from(max - min);
         1 + (offset * (last as u64 - 1) / span) as usize
     }
 
-    /// The relative position of `hint` between entry `index` and the next one, in 65536ths.
+    /// Where `key_prefix` lies between the separator `index` and the next one. It is 0 if the branch lacks one of them.
     #[inline]
-    fn fraction(self, hint: u32, index: usize) -> u32 {
+    fn fraction_in_child(self, key_prefix: u32, index: usize) -> u32 {
         if index == 0 || index + 1 == self.len() {
             return 0;
         }
-        let slots = self.slot_at(0);
-        let min = self.hint_at(slots, index);
-        let next = self.hint_at(slots, index + 1);
-        ((u64::from(hint - min) << 16) / u64::from(next - min)) as u32
+        let pointers = self.pointers_start();
+        let start = self.key_prefix_at(pointers, index);
+        let end = self.key_prefix_at(pointers, index + 1);
+        ((u64::from(key_prefix - start) << FRACTION_BITS) / u64::from(end - start)) as u32
     }
 
-    /// The last entry whose hint is below `hint`, if it is near `guess` and the next entry's hint is above. Entries
-    /// before `from` count as below everything.
+    /// The last cell whose key prefix is below `key_prefix`, if it is near `guess` and that of the next cell is above.
+    /// Cells before `from` count as below everything.
     #[inline]
-    fn near(self, hint: u32, from: usize, guess: usize) -> Option<usize> {
-        let slots = self.slot_at(0);
+    fn floor_near(self, key_prefix: u32, from: usize, guess: usize) -> Option<usize> {
+        let pointers = self.pointers_start();
         let last = self.len() - 1;
         let mut index = guess.min(last);
-        for _ in 0..NEAR {
-            if index >= from && self.hint_at(slots, index) >= hint {
+        for _ in 0..MAX_STEPS {
+            if index >= from && self.key_prefix_at(pointers, index) >= key_prefix {
                 index = index.checked_sub(1)?;
-            } else if index < last && self.hint_at(slots, index + 1) <= hint {
+            } else if index < last && self.key_prefix_at(pointers, index + 1) <= key_prefix {
                 index += 1;
             } else {
                 return Some(index);

@@ -1,10 +1,16 @@
-//! Reading a published state: lookups, counts and cursors.
+//! Searches in a state: a view, or the working state.
+//!
+//! | module | job |
+//! |---|---|
+//! | `read` | views, lookups and counts; start here |
+//! | `cursor`, `copying_cursor` | iteration |
+//! | `descent`, `cached_positions` | searches that a later put reuses |
+//! | `run_table`, `interleaved_search` | faster lookups of many numeric keys |
 
-mod child_search;
+pub(super) mod cached_positions;
 pub(super) mod copying_cursor;
 pub(super) mod cursor;
 pub(super) mod descent;
-pub(super) mod hints;
 pub(super) mod interleaved_search;
 pub(super) mod read;
 pub(super) mod run_table;

@@ -9,9 +9,8 @@ use crate::schema::Bucket;
 
 use super::run_table::{RunTable, RunTables};
 use crate::btree::cache::read_mode::ReadContext;
-use crate::btree::checkpoint::meta::{Root, Roots};
-use crate::btree::page::{Child, Page, RunRef, Value};
-use crate::btree::shared::{ExpectedPage, Shared};
+use crate::btree::page::{ExpectedPage, Page, PageRef, Root, Roots, RunRef, Shape, Value};
+use crate::btree::pager::Pager;
 use crate::btree::tail::{OpenBytes, OpenView};
 use crate::btree::verified::Trust;
 use crate::btree::{UserMeta, Weight};
@@ -19,7 +18,7 @@ use crate::btree::{UserMeta, Weight};
 /// A published state.
 #[derive(Debug)]
 pub(crate) struct View {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) pager: Arc<Pager>,
     pub(crate) epoch: u64,
     pub(crate) roots: Roots,
     pub(crate) meta: UserMeta,
@@ -49,7 +48,7 @@ impl ReadTxn {
 
     /// The part of the open value that is visible in this state.
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'_>> {
-        self.view.open.map(|open| open.bytes(&self.view.shared))
+        self.view.open.map(|open| open.bytes(&self.view.pager))
     }
 
     /// The table of the runs in `revisions`, once readers have built one.
@@ -65,12 +64,12 @@ impl ReadTxn {
 
     /// Whether both transactions belong to the same tree.
     pub(crate) fn is_of_same_tree(&self, other: &ReadTxn) -> bool {
-        Arc::ptr_eq(&self.view.shared, &other.view.shared)
+        Arc::ptr_eq(&self.view.pager, &other.view.pager)
     }
 
     /// Makes the reads of all views verify each page again before they use it.
     pub(crate) fn expire_verifications(&self) {
-        self.view.shared.expire_verifications();
+        self.view.pager.expire_verifications();
     }
 
     /// A bucket for reads, which accept any verification that has not expired.
@@ -78,15 +77,16 @@ impl ReadTxn {
     pub(crate) fn bucket(&self, bucket: Bucket) -> BucketView<'_> {
         let view = &*self.view;
         BucketView {
-            shared: &view.shared,
+            pager: &view.pager,
             bucket,
             root: view.roots[usize::from(bucket.0)],
             trust: Trust::Unexpired,
-            context: view.shared.context(),
+            context: view.pager.context(),
         }
     }
 }
 
+/// An entry that a search has found.
 #[derive(Clone, Copy)]
 pub(crate) struct Floor<'t> {
     pub(in crate::btree) page: Page<'t>,
@@ -115,12 +115,13 @@ impl<'t> Floor<'t> {
     }
 }
 
-/// The bytes at the start of a page that a search probes: the header and most slots.
+/// The bytes at the start of a page that a search probes: the header and most cell pointers.
 pub(in crate::btree) const SEARCHED_BYTES: usize = 640;
 
+/// One bucket of a state, and the way in which its pages are read.
 #[derive(Clone, Copy)]
 pub(crate) struct BucketView<'t> {
-    pub(crate) shared: &'t Shared,
+    pub(crate) pager: &'t Pager,
     pub(crate) bucket: Bucket,
     pub(crate) root: Root,
     pub(crate) trust: Trust,
@@ -128,19 +129,30 @@ pub(crate) struct BucketView<'t> {
 }
 
 impl<'t> BucketView<'t> {
+    /// `None` if the bucket is empty.
+    #[inline]
+    pub(in crate::btree) fn expected_root(&self) -> Option<ExpectedPage> {
+        self.root.expected(self.bucket)
+    }
+
+    /// `None` if the bucket is empty.
     pub(crate) fn root_page(&self) -> Result<Option<Page<'t>>, Error> {
-        let Root { page, checksum, level, .. } = self.root;
-        if page.is_none() {
-            return Ok(None);
+        match self.root.page {
+            Some(root) => self.page(root, self.root.level).map(Some),
+            None => Ok(None),
         }
-        self.shared
-            .page(ExpectedPage { page, checksum, bucket: self.bucket.0, level }, self.trust, self.context)
-            .map(Some)
+    }
+
+    /// A page of this bucket that must have this level.
+    #[inline]
+    pub(in crate::btree) fn page(&self, page: PageRef, level: u8) -> Result<Page<'t>, Error> {
+        let expected = ExpectedPage { page, shape: Shape::new(self.bucket, level) };
+        self.pager.page(expected, self.trust, self.context)
     }
 
     #[inline]
     pub(crate) fn value(&self, value: Value<'t>) -> Result<&'t [u8], Error> {
-        self.shared.value(value, self.trust, self.context)
+        self.pager.value(value, self.trust, self.context)
     }
 
     /// The child at `index`. Each step lowers the level by one, so every descent ends.
@@ -155,21 +167,22 @@ impl<'t> BucketView<'t> {
         index: usize,
         bytes: usize,
     ) -> Result<Page<'t>, Error> {
-        let expect = self.expected_child(branch, index);
-        self.shared.prefetch_header(expect, bytes);
-        self.shared.page(expect, self.trust, self.context)
+        let child = self.expected_child(branch, index);
+        self.pager.prefetch_header(child.page, bytes);
+        self.pager.page(child, self.trust, self.context)
     }
 
     /// The child at `index`, for a caller that reads little of it or has already prefetched it.
     #[inline]
     fn child_without_prefetch(&self, branch: Page<'t>, index: usize) -> Result<Page<'t>, Error> {
-        self.shared.page(self.expected_child(branch, index), self.trust, self.context)
+        self.pager.page(self.expected_child(branch, index), self.trust, self.context)
     }
 
     #[inline]
     pub(in crate::btree) fn expected_child(&self, branch: Page<'_>, index: usize) -> ExpectedPage {
-        let Child { page, checksum, .. } = branch.child(index);
-        ExpectedPage { page, checksum, bucket: self.bucket.0, level: branch.level().wrapping_sub(1) }
+        // The level of a mapped branch that has become corrupt may be zero. No page has the level that this gives.
+        let level = branch.level().wrapping_sub(1);
+        ExpectedPage { page: branch.child_page(index), shape: Shape::new(self.bucket, level) }
     }
 
     fn leaf_for(&self, key: &[u8]) -> Result<Option<Page<'t>>, Error> {
@@ -191,7 +204,8 @@ impl<'t> BucketView<'t> {
     /// The run of `key`, if its value is large.
     pub(crate) fn run(&self, key: &[u8]) -> Result<Option<RunRef>, Error> {
         let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
-        Ok(leaf.search(key).ok().and_then(|index| leaf.run(index)))
+        let Ok(index) = leaf.search(key) else { return Ok(None) };
+        Ok(leaf.run(index))
     }
 
     /// The entry with the greatest key that is not above `key`, in a bucket whose keys are 16-byte numbers.
@@ -208,43 +222,41 @@ impl<'t> BucketView<'t> {
     pub(crate) fn floor_below(&self, root_page: Page<'t>, key: u128) -> Result<Option<Floor<'t>>, Error> {
         let mut page = root_page;
         // The lowest branch in which the descent had a left sibling, and that sibling's index.
-        let mut smaller = None;
+        let mut left_sibling = None;
         while !page.is_leaf() {
             let index = page.floor_number(key, 1).unwrap_or(0);
             if index > 0 {
-                smaller = Some((page, index - 1));
+                left_sibling = Some((page, index - 1));
             }
             page = self.child_without_prefetch(page, index)?;
         }
         if let Some(index) = page.floor_number(key, 0) {
             return Ok(Some(Floor { page, index }));
         }
+
         // A separator can be smaller than the first key of its leaf. The result is then the last entry of the previous
         // leaf.
-        let Some((branch, index)) = smaller else { return Ok(None) };
-        page = self.child(branch, index)?;
-        while !page.is_leaf() {
-            page = self.child(page, page.len() - 1)?;
-        }
-        Ok(Some(Floor { page, index: page.len() - 1 }))
+        let Some((branch, index)) = left_sibling else { return Ok(None) };
+        self.last_in(branch, index).map(Some)
     }
 
-    /// Binary search among the entries between `from` and `to`, in an order that only the caller knows. `below` is
+    /// Binary search among the entries between `from` and `to`, in an order that only the caller knows. `is_below` is
     /// called for few entries, which include both neighbors of the point where it changes from true to false. It may be
     /// called for an entry after `to`, and must then return false.
     pub(crate) fn bisect(
         &self,
         from: &[u8],
         to: &[u8],
-        mut below: impl FnMut(Floor<'t>) -> Result<bool, Error>,
+        mut is_below: impl FnMut(Floor<'t>) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         let Some(mut page) = self.root_page()? else { return Ok(()) };
         while !page.is_leaf() {
+            // This finds the last child whose first entry is below.
             let mut low = page.child_for(from);
             let mut high = page.child_for(to);
             while low < high {
                 let middle = low + (high - low).div_ceil(2);
-                if below(self.first_in(page, middle)?)? {
+                if is_below(self.first_in(page, middle)?)? {
                     low = middle;
                 } else {
                     high = middle - 1;
@@ -252,10 +264,12 @@ impl<'t> BucketView<'t> {
             }
             page = self.child(page, low)?;
         }
-        let (Ok(mut low) | Err(mut low), Ok(mut high) | Err(mut high)) = (page.search(from), page.search(to));
+
+        let mut low = page.lower_bound(from);
+        let mut high = page.lower_bound(to);
         while low < high {
             let index = low.midpoint(high);
-            if below(Floor { page, index })? {
+            if is_below(Floor { page, index })? {
                 low = index + 1;
             } else {
                 high = index;
@@ -264,6 +278,7 @@ impl<'t> BucketView<'t> {
         Ok(())
     }
 
+    /// The first entry below the child `index`.
     fn first_in(&self, branch: Page<'t>, index: usize) -> Result<Floor<'t>, Error> {
         let mut page = self.child(branch, index)?;
         while !page.is_leaf() {
@@ -272,28 +287,39 @@ impl<'t> BucketView<'t> {
         Ok(Floor { page, index: 0 })
     }
 
+    /// The last entry below the child `index`.
+    fn last_in(&self, branch: Page<'t>, index: usize) -> Result<Floor<'t>, Error> {
+        let mut page = self.child(branch, index)?;
+        while !page.is_leaf() {
+            page = self.child(page, page.len() - 1)?;
+        }
+        Ok(Floor { page, index: page.len() - 1 })
+    }
+
+    /// `None` if the key does not exist.
     pub(crate) fn weight(&self, key: &[u8]) -> Result<Option<Weight>, Error> {
         let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
-        Ok(leaf.search(key).ok().map(|index| leaf.weight(index)))
+        let Ok(index) = leaf.search(key) else { return Ok(None) };
+        Ok(Some(leaf.weight(index)))
     }
 
     /// Entries of weight [`Weight::Live`] in a key range, in O(log n).
     pub(crate) fn count(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<u64, Error> {
         let below_end = match to {
             Bound::Unbounded => self.root.count,
-            Bound::Included(key) => self.rank(key, Weight::Live)?,
-            Bound::Excluded(key) => self.rank(key, Weight::Dead)?,
+            Bound::Included(key) => self.rank(key, OwnEntry::Included)?,
+            Bound::Excluded(key) => self.rank(key, OwnEntry::Excluded)?,
         };
         let below_start = match from {
             Bound::Unbounded | Bound::Included([]) => 0,
-            Bound::Included(key) => self.rank(key, Weight::Dead)?,
-            Bound::Excluded(key) => self.rank(key, Weight::Live)?,
+            Bound::Included(key) => self.rank(key, OwnEntry::Excluded)?,
+            Bound::Excluded(key) => self.rank(key, OwnEntry::Included)?,
         };
         Ok(below_end.saturating_sub(below_start))
     }
 
-    /// The number of live entries below `key`. If `own` is live, the entry of `key` itself is included.
-    fn rank(&self, key: &[u8], own: Weight) -> Result<u64, Error> {
+    /// The number of live entries up to `key`.
+    fn rank(&self, key: &[u8], own_entry: OwnEntry) -> Result<u64, Error> {
         let Some(mut page) = self.root_page()? else { return Ok(0) };
         let mut rank: u64 = 0;
         while !page.is_leaf() {
@@ -301,10 +327,17 @@ impl<'t> BucketView<'t> {
             rank = rank.wrapping_add(page.count_before(index));
             page = self.child(page, index)?;
         }
-        let end = match (page.search(key), own) {
-            (Ok(index), Weight::Live) => index + 1,
-            (Ok(index), Weight::Dead) | (Err(index), _) => index,
+        let end = match page.search(key) {
+            Ok(index) if own_entry == OwnEntry::Included => index + 1,
+            Ok(index) | Err(index) => index,
         };
         Ok(rank.wrapping_add(page.count_before(end)))
     }
+}
+
+/// Whether the rank of a key counts the entry of that key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OwnEntry {
+    Included,
+    Excluded,
 }

@@ -22,23 +22,26 @@ use arc_swap::ArcSwapOption;
 use super::cursor::{Cursor, Direction, Skip};
 use super::read::BucketView;
 use crate::btree::Weight;
-use crate::btree::page::{Ref, RunRef};
+use crate::btree::page::{Checksum, FileRun};
 use crate::error::Error;
-use crate::mmap::prefetch_line;
+use crate::mmap::{FilePage, prefetch_line};
 
 /// Adding a leaf costs as much as about 30 searches.
 const MISSES_PER_LEAF: usize = 256;
 /// Limits a table to about 32 MiB. That covers at least 16 GiB of history.
 const MAX_ENTRIES: usize = 1 << 20;
 
-/// Stands for a value that is inline or in the arena.
-const UNLISTED: RunRef = RunRef { page: Ref::NONE, len: 0, checksum: 0 };
+/// A packed key has at most this many bits for the low half of a key.
+const MAX_LOW_BITS: u32 = 63;
+
+/// It stands for a value that is inline or in the arena. No run begins at a meta page.
+const UNLISTED: FileRun = FileRun { first: FilePage(0), len: 0, checksum: Checksum(0) };
 
 /// The entry with the greatest key that is not above the searched one.
 #[derive(Clone, Copy)]
 pub(crate) struct ListedRun {
     pub(crate) key: u128,
-    pub(crate) run: RunRef,
+    pub(crate) run: FileRun,
     pub(crate) weight: Weight,
 }
 
@@ -46,7 +49,7 @@ pub(crate) struct ListedRun {
 struct Entry {
     /// See [`RunTable::pack`].
     key: u64,
-    run: RunRef,
+    run: FileRun,
     weight: Weight,
 }
 
@@ -58,44 +61,78 @@ pub(crate) struct RunTable {
     base: u64,
     low_bits: u32,
     entries: Vec<Entry>,
-    /// By `packed key >> shift`: the last entry at or below the smallest such key, or 0.
+    /// The packed keys are divided into *intervals* of equal length, about one for each entry. By interval: the index
+    /// of the last entry at or below its smallest key, or 0.
     starts: Vec<u32>,
+    /// The interval of a packed key is `key >> shift`.
     shift: u32,
 }
 
+#[inline]
+fn high_half(key: u128) -> u64 {
+    (key >> u64::BITS) as u64
+}
+
+#[inline]
+fn low_half(key: u128) -> u64 {
+    key as u64
+}
+
 impl RunTable {
-    /// The table is empty if the keys do not fit into 64 bits.
+    /// The table is empty if the keys do not fit into 64 bits, or do not ascend.
     fn new(epoch: u64, runs: &[ListedRun]) -> RunTable {
-        let empty = RunTable { epoch, ..RunTable::default() };
-        let Some(first) = runs.first() else { return empty };
-        let max_low = runs.iter().map(|run| run.key as u64).max().unwrap_or(0);
-        let low_bits = (max_low.saturating_add(1).ilog2() + 1).min(63);
-        let table = RunTable { epoch, base: (first.key >> 64) as u64, low_bits, ..RunTable::default() };
-        let entry =
-            |run: &ListedRun| Some(Entry { key: table.pack(run.key)?, run: run.run, weight: run.weight });
-        let mut entries = Vec::with_capacity(runs.len());
-        entries.extend(runs.iter().map_while(entry));
-        if entries.len() < runs.len() || max_low >> 62 != 0 || !entries.is_sorted_by(|a, b| a.key < b.key) {
-            return empty;
+        RunTable::try_new(epoch, runs).unwrap_or(RunTable { epoch, ..RunTable::default() })
+    }
+
+    fn try_new(epoch: u64, runs: &[ListedRun]) -> Option<RunTable> {
+        // The low half needs room for a value above all entries, which stands for any larger one.
+        let max_low = runs.iter().map(|run| low_half(run.key)).max()?;
+        if max_low >> (MAX_LOW_BITS - 1) != 0 {
+            return None;
         }
-        let last = entries[entries.len() - 1].key;
-        let shift = (last / entries.len() as u64).checked_ilog2().unwrap_or(0);
-        let mut at = 0;
-        let starts = (0..=last >> shift).map(|slot| {
-            while entries.get(at + 1).is_some_and(|next| next.key <= slot << shift) {
-                at += 1;
+        let low_bits = (max_low + 1).ilog2() + 1;
+        let mut table = RunTable { epoch, base: high_half(runs[0].key), low_bits, ..RunTable::default() };
+
+        let mut entries = Vec::with_capacity(runs.len());
+        for &ListedRun { key, run, weight } in runs {
+            entries.push(Entry { key: table.pack(key)?, run, weight });
+        }
+        if !entries.is_sorted_by(|a, b| a.key < b.key) {
+            return None;
+        }
+
+        let last_key = entries.last()?.key;
+        let mean_distance = last_key / entries.len() as u64;
+        table.shift = mean_distance.checked_ilog2().unwrap_or(0);
+        let last_interval = last_key >> table.shift;
+        table.starts.reserve_exact(last_interval as usize + 1);
+        let mut index = 0;
+        for interval in 0..=last_interval {
+            let smallest_key = interval << table.shift;
+            while entries.get(index + 1).is_some_and(|next| next.key <= smallest_key) {
+                index += 1;
             }
-            at as u32
-        });
-        RunTable { starts: starts.collect(), entries, shift, ..table }
+            table.starts.push(index as u32);
+        }
+        table.entries = entries;
+        Some(table)
     }
 
     /// Packs a key into 64 bits without changing its order relative to any entry.
     #[inline]
     fn pack(&self, key: u128) -> Option<u64> {
-        let high =
-            ((key >> 64) as u64).checked_sub(self.base).filter(|high| *high <= u64::MAX >> self.low_bits)?;
-        Some(high << self.low_bits | (key as u64).min(self.low_mask()))
+        let high = high_half(key).checked_sub(self.base)?;
+        if high > u64::MAX >> self.low_bits {
+            return None;
+        }
+        Some(high << self.low_bits | low_half(key).min(self.low_mask()))
+    }
+
+    #[inline]
+    fn unpack(&self, packed: u64) -> u128 {
+        let high = self.base + (packed >> self.low_bits);
+        let low = packed & self.low_mask();
+        u128::from(high) << u64::BITS | u128::from(low)
     }
 
     #[inline]
@@ -106,30 +143,35 @@ impl RunTable {
     /// Prefetches the entries that [`RunTable::floor`] reads first.
     #[inline]
     pub(crate) fn prefetch(&self, key: u128) {
-        if let Some(&at) = self.pack(key).and_then(|key| self.starts.get((key >> self.shift) as usize)) {
-            let first = self.entries.as_ptr().wrapping_add(at as usize);
-            prefetch_line(first.cast());
-            prefetch_line(first.wrapping_add(2).cast());
-        }
+        let Some(key) = self.pack(key) else { return };
+        let Some(&start) = self.starts.get((key >> self.shift) as usize) else { return };
+        // It usually reads three entries, which may lie in two cache lines.
+        let first = self.entries.as_ptr().wrapping_add(start as usize);
+        prefetch_line(first.cast());
+        prefetch_line(first.wrapping_add(2).cast());
     }
 
     /// The same result as [`BucketView::floor`], if that is a listed run.
     #[inline(always)]
     pub(crate) fn floor(&self, key: u128) -> Option<ListedRun> {
         let key = self.pack(key)?;
-        let slot = usize::try_from(key >> self.shift).ok()?;
-        let mut at = *self.starts.get(slot)? as usize;
-        // Usually at most one entry begins within a slot, and this step needs no branch.
-        at += usize::from(self.entries.get(at + 1)?.key <= key);
-        if self.entries.get(at + 1)?.key <= key {
-            let last = self.starts.get(slot + 1).map_or(self.entries.len() - 1, |last| *last as usize);
-            at += self.entries[at + 1..=last].partition_point(|entry| entry.key <= key);
-            self.entries.get(at + 1)?;
+        let interval = usize::try_from(key >> self.shift).ok()?;
+        let mut index = *self.starts.get(interval)? as usize;
+
+        // Usually at most one entry begins within an interval, and this step needs no branch. Each `?` below gives up
+        // at the last entry, which is never listed.
+        index += usize::from(self.entries.get(index + 1)?.key <= key);
+        if self.entries.get(index + 1)?.key <= key {
+            let last = self.starts.get(interval + 1).map_or(self.entries.len() - 1, |last| *last as usize);
+            index += self.entries[index + 1..=last].partition_point(|entry| entry.key <= key);
+            self.entries.get(index + 1)?;
         }
-        let Entry { key: found, run, weight } = self.entries[at];
-        let unpacked =
-            u128::from(self.base + (found >> self.low_bits)) << 64 | u128::from(found & self.low_mask());
-        (found <= key && !run.page.is_none()).then_some(ListedRun { key: unpacked, run, weight })
+
+        let entry = self.entries[index];
+        if entry.key > key || entry.run.first == UNLISTED.first {
+            return None;
+        }
+        Some(ListedRun { key: self.unpack(entry.key), run: entry.run, weight: entry.weight })
     }
 }
 
@@ -157,7 +199,7 @@ impl Builder {
         let Some((leaf, first)) = cursor.leaf() else { return Ok(false) };
         for index in first..leaf.len() {
             let Some(key) = leaf.number(index) else { return Ok(false) };
-            let run = leaf.run(index).filter(|run| run.page.slot().is_none()).unwrap_or(UNLISTED);
+            let run = leaf.file_run(index).unwrap_or(UNLISTED);
             self.runs.push(ListedRun { key, run, weight: leaf.weight(index) });
         }
         cursor.next_leaf(Direction::Forward, Skip::Nothing)
@@ -199,29 +241,41 @@ impl RunTables {
             return;
         }
         let before = self.cache.misses.fetch_add(misses, Ordering::Relaxed);
-        if before % MISSES_PER_LEAF + misses < MISSES_PER_LEAF {
+        let is_leaf_due = before % MISSES_PER_LEAF + misses >= MISSES_PER_LEAF;
+        if !is_leaf_due {
             return;
         }
+        // A reader does not wait for another one that is adding a leaf.
         let Ok(mut builder) = self.cache.builder.try_lock() else { return };
-        let is_other =
-            |newest: &Arc<RunTable>| !self.inherited.as_ref().is_some_and(|own| Arc::ptr_eq(own, newest));
-        if let Some(newest) = self.cache.newest.load_full().filter(is_other) {
+
+        if let Some(newest) = self.table_completed_since_publish() {
+            // A table that was read from a newer view may list runs that this view does not have.
             if newest.epoch <= epoch {
                 self.later.get_or_init(|| newest);
             }
             return;
         }
-        if builder.epoch > epoch {
-            return;
+        if builder.epoch <= epoch {
+            builder.epoch = epoch;
+            self.continue_table(&mut builder, bucket);
         }
-        builder.epoch = epoch;
+    }
+
+    fn table_completed_since_publish(&self) -> Option<Arc<RunTable>> {
+        let newest = self.cache.newest.load_full()?;
+        let is_inherited = self.inherited.as_ref().is_some_and(|inherited| Arc::ptr_eq(inherited, &newest));
+        if is_inherited { None } else { Some(newest) }
+    }
+
+    /// Adds one leaf to the next table, and completes the table after the last one.
+    fn continue_table(&self, builder: &mut Builder, bucket: BucketView<'_>) {
         // The table outlives the verification of a leaf, so the leaf is verified now.
-        let bucket = BucketView { trust: bucket.shared.fresh_trust(), ..bucket };
+        let bucket = BucketView { trust: bucket.pager.fresh_trust(), ..bucket };
         let Ok(has_more) = bucket.context.misses.check(|| builder.add_leaf(bucket)) else { return };
         match has_more {
             Ok(true) if builder.runs.len() < MAX_ENTRIES => {}
             Ok(_) => {
-                let table = Arc::new(RunTable::new(epoch, &std::mem::take(&mut builder.runs)));
+                let table = Arc::new(RunTable::new(builder.epoch, &std::mem::take(&mut builder.runs)));
                 self.cache.newest.store(Some(Arc::clone(&table)));
                 self.later.get_or_init(|| table);
             }
@@ -239,7 +293,7 @@ mod tests {
     use super::*;
 
     fn listed(key: u128, page: u32) -> ListedRun {
-        ListedRun { key, run: RunRef { page: Ref(page), ..UNLISTED }, weight: Weight::Live }
+        ListedRun { key, run: FileRun { first: FilePage(page), ..UNLISTED }, weight: Weight::Live }
     }
 
     #[test]
@@ -259,8 +313,7 @@ mod tests {
             let near = |key: u128| [key - 1, key, key + 1, key + (1 << 40), key + (1 << 64), key << 32];
             for key in runs.iter().flat_map(|run| near(run.key)) {
                 let after = runs.partition_point(|run| run.key <= key);
-                let expected =
-                    runs[..after].last().filter(|run| after < runs.len() && !run.run.page.is_none());
+                let expected = runs[..after].last().filter(|run| after < runs.len() && run.run != UNLISTED);
                 let found = table.floor(key).map(|found| (found.key, found.run));
                 assert_eq!(found, expected.map(|run| (run.key, run.run)), "seed {seed}, key {key:x}");
             }

@@ -1,11 +1,13 @@
 //! Chooses the free pages for one background write.
 //!
-//! The lowest free pages keep a file short. But with random puts over millions of keys, each put frees one leaf somewhere
-//! in the file, and filling those holes costs one write and one read of the device for every put. So a large file is
-//! written in long free runs, and may keep a part of its pages free for that. Small holes join while they wait.
+//! The lowest free pages keep a file short. But with random puts over millions of keys, each put frees one leaf
+//! somewhere in the file, and filling those holes costs one write and one read of the device for every put. So a large
+//! file is written in long free runs, and may keep a part of its pages free for that. Small holes join while they wait.
 
-use super::freelist::Space;
+use super::freelist::Freelist;
+use crate::btree::Tree;
 use crate::limits::PAGE_BYTES;
+use crate::mmap::{FilePage, PageRange};
 
 /// The free run that is worth a longer file.
 pub(in crate::btree) const LONG_RUN_PAGES: u32 = 16;
@@ -21,53 +23,64 @@ pub(crate) enum Preference {
     FewWrites,
 }
 
+impl Tree {
+    /// What the next background write should prefer.
+    pub(in crate::btree) fn preference(&self) -> Preference {
+        let may_lengthen_file = self.disk_state().can_grow() && !self.defragmentation.wants_short_file();
+        if may_lengthen_file { Preference::FewWrites } else { Preference::ShortFile }
+    }
+}
+
 pub(in crate::btree) struct Allocator {
     /// The length of the runs to look for. At 1, every allocation takes the lowest pages.
     run_pages: u32,
     /// The page after the last allocation.
-    next: u32,
+    next: FilePage,
 }
 
 impl Allocator {
-    /// On a nearly full disk, long runs are reserved for the values that need them.
     pub(in crate::btree) fn new(
         preference: Preference,
-        space: &Space,
+        freelist: &Freelist,
         available_bytes: Option<u64>,
     ) -> Allocator {
-        let file_bytes = space.pages() * PAGE_BYTES as u64;
-        let uses_runs = preference == Preference::FewWrites
-            && file_bytes >= LARGE_FILE_BYTES
-            && available_bytes.is_some_and(|bytes| bytes >= LARGE_FILE_BYTES + file_bytes / FREE_DIVISOR);
-        Allocator { run_pages: if uses_runs { LONG_RUN_PAGES } else { 1 }, next: 0 }
+        let file_bytes = freelist.pages() * PAGE_BYTES as u64;
+        let is_large_file = file_bytes >= LARGE_FILE_BYTES;
+        // On a nearly full disk, long runs are left to the values that need them.
+        let needed_bytes = LARGE_FILE_BYTES + file_bytes / FREE_DIVISOR;
+        let has_disk_space = available_bytes.is_some_and(|bytes| bytes >= needed_bytes);
+        let uses_long_runs = preference == Preference::FewWrites && is_large_file && has_disk_space;
+        Allocator { run_pages: if uses_long_runs { LONG_RUN_PAGES } else { 1 }, next: FilePage(0) }
     }
 
     /// Whether the file should grow by a long run before `pages` pages are allocated.
-    pub(in crate::btree) fn wants_growth(&self, space: &mut Space, pages: u32) -> bool {
+    pub(in crate::btree) fn wants_growth(&self, freelist: &mut Freelist, pages: u32) -> bool {
         self.run_pages == LONG_RUN_PAGES
-            && space.free_pages() < space.pages() / FREE_DIVISOR
-            && self.find(space, pages).is_none()
+            && freelist.free_pages() < freelist.pages() / FREE_DIVISOR
+            && self.find(freelist, pages).is_none()
     }
 
     /// Allocates consecutive pages. `None` if no free run is that long.
-    pub(in crate::btree) fn allocate(&mut self, space: &mut Space, pages: u32) -> Option<u32> {
+    pub(in crate::btree) fn allocate(&mut self, freelist: &mut Freelist, pages: u32) -> Option<FilePage> {
         while self.run_pages > 1 {
-            if let Some(first) = self.find(space, pages) {
-                space.take(first, pages);
+            if let Some(first) = self.find(freelist, pages) {
+                freelist.take(PageRange::new(first, pages));
                 self.next = first + pages;
                 return Some(first);
             }
             if pages >= self.run_pages {
                 return None;
             }
+            // No run of this length is left, so the rest of the write uses shorter ones.
             self.run_pages /= 2;
         }
-        if pages == 1 { space.alloc() } else { space.alloc_run(pages) }
+        freelist.alloc(pages)
     }
 
-    fn find(&self, space: &mut Space, pages: u32) -> Option<u32> {
-        let continues = (self.next..self.next + pages).all(|page| space.is_free(page));
-        if continues { Some(self.next) } else { space.next_run(pages.max(self.run_pages)) }
+    /// The pages that follow the last allocation if they are free, and else the start of the next run.
+    fn find(&self, freelist: &mut Freelist, pages: u32) -> Option<FilePage> {
+        let can_continue = PageRange::new(self.next, pages).iter().all(|page| freelist.is_free(page));
+        if can_continue { Some(self.next) } else { freelist.lowest_run(pages.max(self.run_pages)) }
     }
 }
 
@@ -85,27 +98,26 @@ mod tests {
 
     /// Each checkpoint rewrites random leaves. Returns the writes of the last one, and the length of the file.
     fn rewrite_leaves(preference: Preference, available_bytes: u64) -> (usize, u64) {
-        let mut space = Space::new(FILE_PAGES);
+        let mut freelist = Freelist::new(FILE_PAGES);
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let (mut leaves, mut writes): (Vec<u32>, _) = ((2..).take(LEAVES).collect(), 0);
+        let mut leaves: Vec<_> = (2..).take(LEAVES).map(FilePage).collect();
+        let mut writes = 0;
         for _ in 0..200 {
-            let mut allocator = Allocator::new(preference, &space, Some(available_bytes));
+            let mut allocator = Allocator::new(preference, &freelist, Some(available_bytes));
             let mut old = Vec::new();
             let mut new = Vec::new();
             for index in rand::seq::index::sample(&mut rng, LEAVES, CHANGED) {
-                if space.free_pages() == 0 || allocator.wants_growth(&mut space, 1) {
-                    let end = space.pages();
-                    space.extend(end + 256);
-                    space.free(end as u32, 256);
+                if freelist.free_pages() == 0 || allocator.wants_growth(&mut freelist, 1) {
+                    freelist.extend_free(freelist.pages() + 256);
                 }
-                let page = allocator.allocate(&mut space, 1).unwrap();
+                let page = allocator.allocate(&mut freelist, 1).unwrap();
                 old.push(std::mem::replace(&mut leaves[index], page));
                 new.push(page);
             }
-            old.into_iter().for_each(|page| space.free(page, 1));
-            writes = new.chunk_by(|page, next| page + 1 == *next).count();
+            old.into_iter().for_each(|page| freelist.free(PageRange::single(page)));
+            writes = new.chunk_by(|page, next| *page + 1 == *next).count();
         }
-        (writes, space.pages())
+        (writes, freelist.pages())
     }
 
     #[test]
@@ -132,7 +144,7 @@ mod tests {
         maintainer.defragment();
         for expected in [Preference::ShortFile, Preference::FewWrites] {
             maintainer.step(&mut store, MaintenanceInput::default(), &mut || now).unwrap();
-            assert!(store.tree.defragmenter.is_none());
+            assert!(!store.tree.defragmentation.is_running());
             assert_eq!(store.tree.preference(), expected);
             maintainer.stop_defragmenting(now);
         }
@@ -140,11 +152,13 @@ mod tests {
 
     #[test]
     fn a_file_with_many_small_holes_does_not_grow() {
-        let mut space = Space::new(FILE_PAGES);
-        (1..FILE_PAGES as u32 / 4).for_each(|hole| space.free(hole * 4, 1 + u32::from(hole == 9)));
-        let mut allocator = Allocator::new(Preference::FewWrites, &space, Some(u64::MAX));
-        assert!(!allocator.wants_growth(&mut space, 1));
-        let pages = [3, 1, 1, 1, 1].map(|pages| allocator.allocate(&mut space, pages));
+        let mut freelist = Freelist::new(FILE_PAGES);
+        for hole in 1..FILE_PAGES as u32 / 4 {
+            freelist.free(PageRange::new(FilePage(hole * 4), if hole == 9 { 2 } else { 1 }));
+        }
+        let mut allocator = Allocator::new(Preference::FewWrites, &freelist, Some(u64::MAX));
+        assert!(!allocator.wants_growth(&mut freelist, 1));
+        let pages = [3, 1, 1, 1, 1].map(|pages| allocator.allocate(&mut freelist, pages).map(|page| page.0));
         assert_eq!(pages, [None, Some(36), Some(37), Some(4), Some(8)]);
     }
 }

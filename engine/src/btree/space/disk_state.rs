@@ -10,19 +10,22 @@
 //! | a page that is being written ([`Growth::allocation_failed`]) | any | no change | `Full` |
 //!
 //! The thread of the background writes makes most attempts. But it also compresses, and has a low priority. Until it
-//! tries, nobody knows that the disk is full, and changes are accepted. So once they have used a quarter of the reserve,
-//! the tree's own thread grows the file.
+//! tries, nobody knows that the disk is full, and changes are accepted. So once they have used a quarter of the
+//! reserve, the tree's own thread grows the file.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use crate::btree::Tree;
-use crate::btree::checkpoint::{PageWriter, run_poisoning};
+use crate::btree::checkpoint::page_writer::PageWriter;
 use crate::btree::locked_file::LockedFile;
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
 
-/// A number of pages that is not known.
+/// The pages of the longest extent.
+pub(in crate::btree) const EXTENT_PAGES: u32 = (EXTENT_MAX_BYTES / PAGE_BYTES) as u32;
+
+/// A number of pages that is not known. It is larger than any need.
 pub(super) const UNKNOWN: u64 = u64::MAX;
 
 /// The result of the last attempt to grow the file.
@@ -47,10 +50,10 @@ pub(crate) struct Growth {
     /// The length in pages that the file should reach, or 0.
     wanted_pages: AtomicU64,
     state: AtomicU8,
-    /// For the views. Unknown if there is no reserve.
-    pub(super) deletion_room_pages: AtomicU64,
+    /// The deletion room, for the views. It is [`UNKNOWN`] if there is no reserve.
+    deletion_room_pages: AtomicU64,
     /// The free space of the file system when it was last asked, which each background write does.
-    pub(super) disk_pages: AtomicU64,
+    disk_pages: AtomicU64,
     /// See [`LockedFile`].
     pub(in crate::btree) file_lock: Mutex<()>,
 }
@@ -69,12 +72,25 @@ impl Default for Growth {
 
 impl Growth {
     pub(in crate::btree) fn set_disk_bytes(&self, bytes: Option<u64>) {
-        self.disk_pages.store(bytes.map_or(UNKNOWN, |bytes| bytes / PAGE_BYTES as u64), Ordering::Relaxed);
+        let pages = bytes.map_or(UNKNOWN, |bytes| bytes / PAGE_BYTES as u64);
+        self.disk_pages.store(pages, Ordering::Relaxed);
+    }
+
+    pub(super) fn disk_pages(&self) -> u64 {
+        self.disk_pages.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn deletion_room_pages(&self) -> u64 {
+        self.deletion_room_pages.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_deletion_room_pages(&self, pages: u64) {
+        store_if_changed(&self.deletion_room_pages, pages);
     }
 
     pub(super) fn state(&self) -> DiskState {
-        [DiskState::Available, DiskState::Low, DiskState::Full]
-            [usize::from(self.state.load(Ordering::Relaxed))]
+        const BY_NUMBER: [DiskState; 3] = [DiskState::Available, DiskState::Low, DiskState::Full];
+        BY_NUMBER[usize::from(self.state.load(Ordering::Relaxed))]
     }
 
     fn set_state(&self, state: DiskState) {
@@ -88,16 +104,19 @@ impl Growth {
         lengthen: impl FnOnce(u64) -> Result<u64, Error>,
     ) -> Result<(), Error> {
         let missing = self.wanted_pages.load(Ordering::Relaxed).saturating_sub(file_pages);
-        if missing > 0 && self.state().can_grow() {
-            match lengthen(missing) {
-                Err(error) if error.is_lack_of_space() => self.set_state(DiskState::Low),
-                result => _ = result?,
-            }
+        if missing == 0 || !self.state().can_grow() {
+            return Ok(());
+        }
+        match lengthen(missing) {
+            Ok(_) => {}
+            // The write in progress does not need these pages, so it goes on.
+            Err(error) if error.is_lack_of_space() => self.set_state(DiskState::Low),
+            Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// A write has found no free page, and the file could not grow.
+    /// Records that a write has found no free page, and the file could not grow.
     pub(in crate::btree) fn allocation_failed(&self) {
         self.set_state(DiskState::Full);
     }
@@ -106,82 +125,77 @@ impl Growth {
 /// The free pages that an early write provides before it writes.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::btree) struct NeededPages {
-    dirty: u64,
-    reserve: u64,
-    /// Replaces the reserve if it is larger, because more pages will be dirty when the next checkpoint starts.
-    future: u64,
+    pub(in crate::btree) dirty: u64,
+    pub(in crate::btree) reserve: u64,
+    /// It replaces the reserve if it is larger, because more pages will be dirty when the next checkpoint starts.
+    pub(in crate::btree) future: u64,
     /// The dirty pages of large values, each of which needs consecutive pages, and the length of the longest.
-    run_pages: u64,
-    longest_run: u32,
+    pub(in crate::btree) run_pages: u64,
+    pub(in crate::btree) longest_run: u32,
 }
 
 impl NeededPages {
     /// Grows the file as far as needed, and records the result.
     pub(in crate::btree) fn provide(self, writer: &mut PageWriter<'_>, growth: &Growth) -> Result<(), Error> {
-        let with_future = match writer.ensure_free(self.dirty + self.reserve.max(self.future)) {
-            Err(error) if !error.is_lack_of_space() => return Err(error),
-            result => result,
+        // The larger need comes first, so that the file usually grows in one step.
+        let no_space_for_future = match writer.ensure_free(self.dirty + self.reserve.max(self.future)) {
+            Ok(()) => None,
+            Err(error) if error.is_lack_of_space() => Some(error),
+            Err(error) => return Err(error),
         };
-        let with_reserve =
-            writer.ensure_free(self.dirty + self.reserve).and_then(|()| self.provide_consecutive(writer));
-        growth.set_state(match (&with_reserve, &with_future) {
-            (Err(_), _) => DiskState::Full,
-            (Ok(()), Err(_)) => DiskState::Low,
-            (Ok(()), Ok(())) => DiskState::Available,
-        });
-        with_reserve.and(with_future)
+        if let Err(error) = self.provide_reserve(writer) {
+            growth.set_state(DiskState::Full);
+            return Err(error);
+        }
+        if let Some(error) = no_space_for_future {
+            growth.set_state(DiskState::Low);
+            return Err(error);
+        }
+        growth.set_state(DiskState::Available);
+        Ok(())
     }
 
-    /// Half of the reserve must be usable for extents, which hold the records of deletions.
-    fn provide_consecutive(self, writer: &mut PageWriter<'_>) -> Result<(), Error> {
+    fn provide_reserve(self, writer: &mut PageWriter<'_>) -> Result<(), Error> {
+        writer.ensure_free(self.dirty + self.reserve)?;
         if self.reserve == 0 {
             return Ok(());
         }
         writer.ensure_consecutive(self.run_pages, self.longest_run.max(1))?;
-        writer.ensure_consecutive(self.run_pages + self.reserve / 2, (EXTENT_MAX_BYTES / PAGE_BYTES) as u32)
+        // Half of the reserve must be usable for extents, which hold the records of deletions.
+        writer.ensure_consecutive(self.run_pages + self.reserve / 2, EXTENT_PAGES)
     }
 }
 
 impl Tree {
     pub(crate) fn disk_state(&self) -> DiskState {
-        self.shared.growth.state()
-    }
-
-    /// What an early write needs while `run_pages` of the dirty pages are large values.
-    pub(in crate::btree) fn needed_pages(
-        &self,
-        future: u64,
-        run_pages: u64,
-        longest_run: u32,
-    ) -> NeededPages {
-        let reserve = self.reserve_pages();
-        NeededPages { dirty: self.pages.dirty() as u64, reserve, future, run_pages, longest_run }
+        self.pager.growth.state()
     }
 
     /// Whether three quarters of the reserve are free after `more_pages` further dirty pages. If not, grows the file on
-    /// this thread, and records a failure. It does not wait for a background write that is using the file: that write
-    /// grows the file next, and its disk may hang.
+    /// this thread, and records a failure.
     pub(crate) fn secure_reserve(&self, more_pages: u64) -> Result<bool, Error> {
+        let pager = &*self.pager;
         let reserve = self.reserve_pages();
-        let shared = &*self.shared;
-        let used = self.pages.allocated_pages() + self.pages.dirty() as u64 + more_pages;
-        if reserve == 0 || used + reserve - reserve / 4 <= shared.file_pages() {
+        let needed_now = self.allocated_and_dirty_pages() + reserve;
+        let needed = needed_now + more_pages;
+        if reserve == 0 || needed - reserve / 4 <= pager.file_pages() {
             return Ok(true);
         }
         if self.disk_state() == DiskState::Full {
             return Ok(false);
         }
-        let Some(file) = LockedFile::try_new(&*self.file, shared) else { return Ok(false) };
-        let current = shared.file_pages();
-        let grow = || file.lengthen(current, (used + reserve).saturating_sub(current), self.grow_pages());
-        match run_poisoning(shared, grow) {
+
+        // This does not wait for a background write that is using the file. That write grows the file next, and its
+        // disk may hang.
+        let Some(file) = LockedFile::try_new(&*self.file, pager) else { return Ok(false) };
+        let current = pager.file_pages();
+        let missing = needed.saturating_sub(current);
+        match pager.run_write(|| file.lengthen(current, missing, self.grow_pages)) {
             Ok(_) => Ok(true),
             Err(error) if error.is_lack_of_space() => {
-                // The caller does without the further pages.
-                shared.growth.set_state(match used - more_pages + reserve <= current {
-                    true => DiskState::Low,
-                    false => DiskState::Full,
-                });
+                // The caller does without the further pages, so they do not count for the state.
+                let state = if needed_now <= current { DiskState::Low } else { DiskState::Full };
+                pager.growth.set_state(state);
                 Ok(false)
             }
             Err(error) => Err(error),
@@ -191,14 +205,15 @@ impl Tree {
     /// Tells the background write in progress how long the file should be.
     pub(crate) fn request_growth(&self) {
         let reserve = self.reserve_pages();
-        let needed = self.pages.allocated_pages() + self.pages.dirty() as u64 + reserve;
-        let is_needed = reserve > 0 && self.pages.space().is_none() && needed > self.shared.file_pages();
-        store_if_changed(&self.shared.growth.wanted_pages, if is_needed { needed } else { 0 });
+        let needed = self.allocated_and_dirty_pages() + reserve;
+        let is_freelist_borrowed = self.pages.file.freelist().is_none();
+        let should_grow = reserve > 0 && is_freelist_borrowed && needed > self.pager.file_pages();
+        store_if_changed(&self.pager.growth.wanted_pages, if should_grow { needed } else { 0 });
     }
 }
 
-/// Readers use the same cache line.
-pub(super) fn store_if_changed(cell: &AtomicU64, value: u64) {
+/// Avoids a needless store, because readers use the same cache line.
+fn store_if_changed(cell: &AtomicU64, value: u64) {
     if cell.load(Ordering::Relaxed) != value {
         cell.store(value, Ordering::Relaxed);
     }

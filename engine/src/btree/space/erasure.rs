@@ -19,25 +19,26 @@
 use mutants::fault;
 
 use crate::btree::Tree;
-use crate::btree::edit::{Entry, Shape, build, child_bytes, entries, entry};
+use crate::btree::balance::Place;
 use crate::btree::page::Page;
+use crate::btree::page::build::{Entry, SplitPoint, build, common_prefix_len};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mmap::PageBytes;
+use crate::mmap::{FilePage, PageBytes, PageRange};
 use crate::schema::{self, Bucket};
 
-use super::freelist::Space;
+use super::freelist::Freelist;
 
 /// The pages that one background write overwrites: 16 MiB.
 const MAX_ZEROED_PAGES: u32 = 4096;
 
 /// The pages of the file that may have bytes of deleted entries. Each set has its pages as the free ones of a
-/// [`Space`].
+/// [`Freelist`].
 pub(in crate::btree) struct Unerased {
     /// They were free at some time. One that is in use now has been overwritten.
-    free: Space,
+    free: Freelist,
     /// A view or the last checkpoint still refers to them.
-    pinned: Space,
+    pinned: Freelist,
     has_begun: bool,
     /// A file system that copies on write had no space for the zeros.
     lacks_space: bool,
@@ -45,196 +46,224 @@ pub(in crate::btree) struct Unerased {
 
 impl Default for Unerased {
     fn default() -> Unerased {
-        Unerased { free: Space::new(0), pinned: Space::new(0), has_begun: false, lacks_space: false }
+        Unerased { free: Freelist::new(0), pinned: Freelist::new(0), has_begun: false, lacks_space: false }
     }
 }
 
 impl Unerased {
     /// Call it for the pages that become free.
     #[inline]
-    pub(super) fn on_free(&mut self, first: u32, pages: u32) {
+    pub(super) fn on_free(&mut self, range: PageRange) {
         if self.pinned.free_pages() == 0 {
             return;
         }
-        for page in first..first + pages {
+        for page in range.iter() {
             if self.pinned.is_free(page) {
-                self.pinned.take(page, 1);
+                self.pinned.take(PageRange::single(page));
                 // Only a corrupt free map has a page in both sets, and the caller reports that.
-                _ = self.free.try_free(page, 1);
+                let _ = self.free.try_free(PageRange::single(page));
             }
         }
     }
 
     /// Takes the result of [`Tree::next_unerased_runs`] after its write.
-    pub(in crate::btree) fn on_zeroed(&mut self, runs: &[(u32, u32)]) {
-        for page in runs.iter().flat_map(|&(first, pages)| first..first + pages) {
-            if self.free.is_free(page) {
-                self.free.take(page, 1);
-            }
+    pub(in crate::btree) fn on_zeroed(&mut self, runs: &[PageRange]) {
+        for run in runs {
+            self.free.take_those_free(*run);
         }
     }
 
+    /// Gives up the zeroing.
     pub(in crate::btree) fn on_lack_of_space(&mut self) {
         *self = Unerased { has_begun: true, lacks_space: true, ..Unerased::default() };
     }
 }
 
-/// What the path to a leaf needs.
-#[derive(Default)]
-struct LeafPath {
-    has_old_bytes: bool,
-    /// Replaces the separator before the leaf.
-    separator: Option<Vec<u8>>,
-    /// The separator after the leaf.
-    next: Option<Vec<u8>>,
-}
-
+/// Overwriting the pages that are not in use.
 impl Tree {
-    /// Ends any defragmentation in progress.
+    /// Begins an erasure, and ends any defragmentation in progress.
     pub(crate) fn begin_erasure(&mut self) {
-        self.defragmenter = None;
-        self.pages.unerased.has_begun = true;
-        self.pages.unerased.lacks_space = false;
+        self.defragmentation.stop();
+        let unerased = &mut self.pages.file.unerased;
+        unerased.has_begun = true;
+        unerased.lacks_space = false;
     }
 
     /// False for a tree that has replaced the one in which the erasure began.
     pub(crate) fn has_begun_erasure(&self) -> bool {
-        self.pages.unerased.has_begun
+        self.pages.file.unerased.has_begun
     }
 
     /// Whether the file system had no space for the zeros.
     pub(crate) fn zeroing_lacked_space(&self) -> bool {
-        self.pages.unerased.lacks_space
+        self.pages.file.unerased.lacks_space
     }
 
-    /// The number of puts and deletes in a bucket since the tree was opened.
-    pub(crate) fn changes_of(&self, bucket: Bucket) -> u64 {
-        self.changes[usize::from(bucket.0)]
-    }
-
-    /// Whether [`Tree::note_unerased_pages`] must wait for a background write.
-    pub(crate) fn is_writing(&self) -> bool {
-        self.write_in_progress
-    }
-
-    /// Notes all pages that the working state does not refer to. It must be published. The next checkpoint starts even
-    /// if nothing has changed: afterward neither meta page refers to a noted page.
+    /// Notes all pages that the working state does not refer to. It must be published, and no background write may be
+    /// in progress.
     pub(crate) fn note_unerased_pages(&mut self) {
         assert!(self.is_published(), "the pages that were retired last are not listed yet");
-        let mut free = self.pages.space().expect("no background write is in progress").clone();
-        let mapped = free.pages();
-        let file_pages = self.shared.file_pages();
-        free.extend(file_pages);
-        free.free(mapped as u32, file_pages.saturating_sub(mapped) as u32);
-        self.checkpoint_wanted = true;
+        let file = &mut self.pages.file;
+        let mut free = file.freelist().expect("no background write is in progress").clone();
+        // The file may be longer than the freelist.
+        free.extend_free(self.pager.file_pages());
+        // After the next checkpoint, neither meta page refers to a noted page.
+        self.checkpoints.request();
+
         fault!(ErasureFault::KeepsFreePages, return);
-        self.pages.unerased.pinned = self.pages.pending_free().clone();
-        self.pages.unerased.free = free;
+        file.unerased.pinned = file.pending_free().clone();
+        file.unerased.free = free;
     }
 
     /// Whether noted pages wait for a background write.
     pub(crate) fn has_unerased_free_pages(&self) -> bool {
-        self.pages.unerased.free.free_pages() > 0
+        self.pages.file.unerased.free.free_pages() > 0
     }
 
     /// Whether noted pages wait for a background write, a checkpoint or the end of a view.
     pub(crate) fn has_unerased_pages(&self) -> bool {
-        self.has_unerased_free_pages() || self.pages.unerased.pinned.free_pages() > 0
-    }
-
-    /// Frees pages that no view needs any more. Returns whether work remains.
-    pub(crate) fn reclaim_pages(&mut self) -> bool {
-        self.pages.sweep()
+        self.has_unerased_free_pages() || self.pages.file.unerased.pinned.free_pages() > 0
     }
 
     /// The next runs to overwrite. No background write may be in progress.
-    pub(in crate::btree) fn next_unerased_runs(&mut self) -> Vec<(u32, u32)> {
-        let mut runs = Vec::<(u32, u32)>::new();
+    pub(in crate::btree) fn next_unerased_runs(&mut self) -> Vec<PageRange> {
+        let mut runs: Vec<PageRange> = Vec::new();
         let mut total = 0;
-        let mut from = 0;
+        let mut from = FilePage(0);
         while total < MAX_ZEROED_PAGES
-            && let Some((page, _)) = self.pages.unerased.free.first_run(from, 1)
+            && let Some(page) = self.pages.file.unerased.free.first_free(from)
         {
             from = page + 1;
-            let space = self.pages.space().expect("no background write is in progress");
-            if !space.is_free(page) && !(space.pages()..self.shared.file_pages()).contains(&page.into()) {
-                // It was overwritten or truncated.
-                self.pages.unerased.free.take(page, 1);
+            if !self.is_unused(page) {
+                // The page was overwritten or truncated in the meantime.
+                self.pages.file.unerased.free.take(PageRange::single(page));
                 continue;
             }
-            match runs.last_mut().filter(|(first, pages)| first + pages == page) {
-                Some((_, pages)) => *pages += 1,
-                None => runs.push((page, 1)),
+            match runs.last_mut() {
+                Some(last) if last.first + last.pages == page => last.pages += 1,
+                _ => runs.push(PageRange::single(page)),
             }
             total += 1;
         }
         runs
     }
 
+    /// Whether the page is free, or lies in the file beyond the freelist.
+    fn is_unused(&self, page: FilePage) -> bool {
+        let freelist = self.pages.file.freelist().expect("no background write is in progress");
+        let beyond_freelist = freelist.pages()..self.pager.file_pages();
+        freelist.is_free(page) || beyond_freelist.contains(&page.into())
+    }
+}
+
+/// What the cleaning has found on the path to a leaf.
+#[derive(Default)]
+struct LeafPath {
+    has_old_bytes: bool,
+    /// It replaces the separator before the leaf.
+    new_separator: Option<Vec<u8>>,
+    /// The separator after the leaf.
+    next_leaf: Option<Vec<u8>>,
+}
+
+/// Cleaning the pages that are in use.
+impl Tree {
     /// Cleans the path to the leaf that covers `key`. Returns the separator after that leaf.
     pub(super) fn clean_path(&mut self, bucket: Bucket, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        let LeafPath { has_old_bytes, separator, next } = self.examine_path(bucket, key)?;
+        // The path is only read at first, so that a clean one is not copied.
+        let LeafPath { has_old_bytes, new_separator, next_leaf } = self.examine_path(bucket, key)?;
         fault!(ErasureFault::KeepsUnusedBytes, let has_old_bytes = false);
-        fault!(ErasureFault::KeepsSeparators, let separator = None);
-        if has_old_bytes || separator.is_some() {
-            let leaf = self.descend(bucket, key)?;
-            self.changes[usize::from(bucket.0)] += 1;
-            for slot in self.path.iter().map(|step| step.slot).chain([leaf]).filter(|_| has_old_bytes) {
-                build_again(self.pages.page_mut(slot));
-            }
-            separator.map_or(Ok(()), |separator| self.replace_separator(bucket, &separator))?;
+        fault!(ErasureFault::KeepsSeparators, let new_separator = None);
+        if !has_old_bytes && new_separator.is_none() {
+            return Ok(next_leaf);
         }
-        Ok(next)
+
+        let leaf = self.descend(bucket, key)?;
+        self.working.count_change(bucket);
+        if has_old_bytes {
+            for step in self.path.steps() {
+                build_again(self.pages.page_mut(step.slot));
+            }
+            build_again(self.pages.page_mut(leaf));
+        }
+        // The separator comes last, because replacing it consumes the path.
+        if let Some(separator) = new_separator {
+            self.replace_separator(bucket, &separator)?;
+        }
+        Ok(next_leaf)
     }
 
     fn examine_path(&self, bucket: Bucket, key: &[u8]) -> Result<LeafPath, Error> {
         let view = self.bucket(bucket);
         let Some(mut page) = view.root_page()? else { return Ok(LeafPath::default()) };
-        let mut has_old = has_old_bytes(page);
-        let mut before = None;
-        let mut after = None;
+        let mut has_old_bytes = may_have_old_bytes(page);
+        // The lowest branch with a separator on one side of the path has the one that is next to the leaf.
+        let mut separator_before = None;
+        let mut separator_after = None;
         while !page.is_leaf() {
             let index = page.child_for(key);
-            before = (index > 0).then(|| entry(page, index)).or(before);
-            after = (index + 1 < page.len()).then(|| entry(page, index + 1)).or(after);
+            if index > 0 {
+                separator_before = Some(page.entry(index));
+            }
+            if index + 1 < page.len() {
+                separator_after = Some(page.entry(index + 1));
+            }
             page = view.child(page, index)?;
-            has_old |= has_old_bytes(page);
+            has_old_bytes |= may_have_old_bytes(page);
         }
-        // The keys of these buckets are only revisions.
-        let has_names = ![schema::REVISIONS, schema::DROPPED].contains(&bucket);
-        let separator = before.filter(|_| has_names).and_then(|before| {
-            let old = before.key();
-            let first = entry(page, 0).key();
-            let common = old.iter().zip(&first).take_while(|(old, first)| old == first).count();
-            first.get(..=common).filter(|_| common < old.len()).map(<[u8]>::to_vec)
-        });
-        Ok(LeafPath { has_old_bytes: has_old, separator, next: after.map(|after| after.key()) })
+
+        // The keys of these buckets are only revisions, which need no erasure.
+        let has_only_revisions = matches!(bucket, schema::REVISIONS | schema::DROPPED);
+        let new_separator = match separator_before {
+            Some(separator) if !has_only_revisions => replacement_for(separator, page.entry(0)),
+            _ => None,
+        };
+        Ok(LeafPath {
+            has_old_bytes,
+            new_separator,
+            next_leaf: separator_after.map(|separator| separator.key()),
+        })
     }
 
     /// Replaces the separator before the leaf of the last descent. The new one is not longer, but it may shorten the
     /// common prefix of its page, which then splits.
     fn replace_separator(&mut self, bucket: Bucket, separator: &[u8]) -> Result<(), Error> {
-        let step = std::iter::from_fn(|| self.path.pop()).find(|step| step.index > 0);
-        let step = step.expect("the leaf has a separator before it");
-        let fixed = child_bytes(self.arena_page(step.slot).child(step.index));
-        let new = Entry { prefix: &[], suffix: separator, fixed: &fixed, value: &[] };
-        let split = self.rebuild(step.slot, step.index, true, new, false)?;
-        self.propagate_split(bucket, split, false)
+        let step = loop {
+            let step = self.path.pop().expect("the leaf has a separator before it");
+            if step.index > 0 {
+                break step;
+            }
+        };
+        let child = self.arena_page(step.slot).child(step.index).encode();
+        let new = Entry::of_child(separator, &child);
+        let split = self.rebuild(step.slot, Place::Replace(step.index), new, SplitPoint::Middle)?;
+        self.propagate_split(bucket, split, SplitPoint::Middle)
     }
 }
 
+/// The shortest start of a leaf's `first` key that is above its `separator`. `None` if the key begins with the
+/// separator, which then has no bytes of another key.
+fn replacement_for(separator: Entry<'_>, first: Entry<'_>) -> Option<Vec<u8>> {
+    let common = common_prefix_len(&separator, &first);
+    if common == separator.key_len() {
+        return None;
+    }
+    first.key().get(..=common).map(<[u8]>::to_vec)
+}
+
 /// Whether a page may have bytes that belong to none of its entries.
-fn has_old_bytes(page: Page<'_>) -> bool {
-    let gap = page.bytes().get(page.slots_end()..page.heap_start()).unwrap_or_default();
-    let has_unused_prefix = !page.is_leaf() && page.len() == 1 && page.prefix_len() > 0;
-    page.dead() > 0 || has_unused_prefix || gap != &[0; PAGE_BYTES][..gap.len()]
+fn may_have_old_bytes(page: Page<'_>) -> bool {
+    let gap = page.bytes().get(page.pointers_end()..page.cells_start()).unwrap_or_default();
+    let is_gap_zeros = gap == &[0; PAGE_BYTES][..gap.len()];
+    // The only separator of such a branch is empty, so the common prefix is left from removed ones.
+    let has_unused_prefix = !page.is_leaf() && page.len() == 1 && page.common_prefix_len() > 0;
+    page.unused_bytes() > 0 || has_unused_prefix || !is_gap_zeros
 }
 
 fn build_again(bytes: &mut PageBytes) {
     let old = *bytes;
     let page = Page::new(&old);
-    let mut all = Vec::new();
-    entries(page, &mut all);
-    let built = build(bytes, Shape::at(page.bucket(), page.level()), &all, 0);
-    assert!(built, "the entries of a page fit in a page");
+    let entries: Vec<_> = page.entries().collect();
+    let is_built = build(bytes, page.shape(), &entries, 0);
+    assert!(is_built, "the entries of a page fit in a page");
 }

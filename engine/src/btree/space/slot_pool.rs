@@ -1,4 +1,4 @@
-//! Free arena slots that the writer lends to other threads, which copy leaves into them (`search::hints`).
+//! Free arena slots that the writer lends to other threads, which copy leaves into them (`search::cached_positions`).
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,7 @@ use crate::mmap::LentSlot;
 #[repr(align(128))]
 pub(in crate::btree) struct SlotPool {
     slots: Mutex<Vec<LentSlot>>,
-    /// The slots that were requested since the writer has last asked.
+    /// The number of slots that were requested since the writer has last asked.
     requested: AtomicUsize,
 }
 
@@ -24,6 +24,7 @@ impl SlotPool {
     }
 
     pub(super) fn take_requested(&self) -> usize {
+        // The load avoids a write to the cache line if nothing was requested.
         match self.requested.load(Ordering::Relaxed) {
             0 => 0,
             _ => self.requested.swap(0, Ordering::Relaxed),

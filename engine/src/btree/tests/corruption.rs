@@ -7,27 +7,27 @@ use test_size::variable;
 
 use super::{Model, change, checkpoint, dump, memory_file, open, random, user_meta};
 use crate::btree::checkpoint::meta;
-use crate::btree::shared::Shared;
-use crate::btree::space::freelist::read_map;
+use crate::btree::pager::Pager;
+use crate::btree::space::free_map;
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
-use crate::mmap::Arena;
+use crate::mmap::{Arena, FilePage};
 use crate::tests::campaign::by_size;
 
 /// By page: whether it is free.
 fn free_pages(file: &dyn File) -> Vec<bool> {
     let map = file.map(1 << 30).unwrap();
-    let meta::FileState::Existing(meta, None) =
-        meta::select(file.len().unwrap(), |slot| *map.page(slot)).unwrap()
+    let meta::FileState::Existing { newest: meta, other_error: None } =
+        meta::read_state(file, &map, file.len().unwrap()).unwrap()
     else {
         panic!("both meta pages are valid")
     };
     let (arena, _) = Arena::reserve(PAGE_BYTES).unwrap();
-    let shared = Shared::new(map, arena, meta.pages, file.describe());
-    let (space, _) = read_map(&shared, meta.free_map, meta.pages).unwrap();
+    let pager = Pager::new(map, arena, meta.pages, file.describe());
+    let freelist = free_map::read(&pager, meta.free_map, meta.pages).unwrap().freelist;
     (0..file.len().unwrap() / PAGE_BYTES as u64)
-        .map(|page| page >= meta.pages || space.is_free(page as u32))
+        .map(|page| page >= meta.pages || freelist.is_free(FilePage(page as u32)))
         .collect()
 }
 

@@ -163,7 +163,7 @@ fn interrupt_truncation(interruption: Interruption) {
         tree.publish();
         moved
     };
-    let is_truncating = |tree: &Tree| tree.defragmenter.as_ref().is_some_and(|run| run.is_truncating());
+    let is_truncating = |tree: &Tree| tree.defragmentation.is_truncating();
     let long = file.len().unwrap();
     tree.defragment_begin();
     while !is_truncating(&tree) {
@@ -322,7 +322,7 @@ fn examines_too_small_holes_only_once() {
     let mut checkpoints = 1;
     loop {
         let moved = tree.defragment_slice(64).unwrap();
-        max = max.max(tree.defragmenter.as_ref().map_or(0, |run| run.holes_examined));
+        max = max.max(tree.defragmentation.holes_examined());
         tree.publish();
         match moved {
             Defragment::More => {}
@@ -376,7 +376,7 @@ fn a_slice_examines_a_bounded_number_of_holes() {
         slices += 1;
         assert!(slices < 20_000, "defragmentation ends");
         let moved = tree.defragment_slice(2).unwrap();
-        let now = tree.defragmenter.as_ref().map_or(0, |run| run.holes_examined);
+        let now = tree.defragmentation.holes_examined();
         assert!(now.saturating_sub(holes_examined) <= 2 * 64, "{} holes in a slice", now - holes_examined);
         holes_examined = now;
         tree.publish();

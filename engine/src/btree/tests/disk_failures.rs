@@ -181,8 +181,8 @@ fn a_failure_poisons_the_tree_while_the_file_is_locked() {
         let disk = Disk::default();
         let tree = Tree::open(Arc::new(disk.database()), small_options()).unwrap();
         disk.fail_at(0, Fault::Eio);
-        let file = LockedFile::new(&*tree.file, &tree.shared);
-        assert!(!succeeds(&file, tree.shared.file_pages()), "operation {number}");
-        assert!(matches!(tree.shared.check_poison(), Err(Error::Poisoned)), "operation {number}");
+        let file = LockedFile::new(&*tree.file, &tree.pager);
+        assert!(!succeeds(&file, tree.pager.file_pages()), "operation {number}");
+        assert!(matches!(tree.pager.check_poison(), Err(Error::Poisoned)), "operation {number}");
     }
 }

@@ -10,33 +10,46 @@ use test_size::{sized, variable};
 use super::{Model, change, checkpoint, dump, file_with, memory_file, open, random, user_meta};
 use crate::btree::Weight;
 use crate::btree::checkpoint::meta;
-use crate::btree::edit::put_u32;
-use crate::btree::page::{Page, checksum, hint, u16_at};
+use crate::btree::page::build::{Entry, build};
+use crate::btree::page::cell::key_prefix;
+use crate::btree::page::edit::set_child_page;
+use crate::btree::page::header::HEADER_BYTES;
+use crate::btree::page::{Checksum, Page, PageRef, Shape};
 use crate::btree::search::cursor::{Direction, Skip};
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
-use crate::mmap::PageBytes;
+use crate::mmap::{FilePage, PageBytes};
 use crate::schema::{self, Bucket};
 use crate::tests::campaign::by_size;
 
 /// The pages from a bucket's root to a leaf, with the index chosen in each.
-struct Path(Vec<(u32, usize)>);
+struct Path(Vec<(FilePage, usize)>);
 
-fn page(image: &[u8], number: u32) -> &PageBytes {
-    image[number as usize * PAGE_BYTES..].first_chunk().unwrap()
+fn page(image: &[u8], number: FilePage) -> &PageBytes {
+    image[number.offset() as usize..].first_chunk().unwrap()
+}
+
+fn page_mut(image: &mut [u8], number: FilePage) -> &mut PageBytes {
+    image[number.offset() as usize..].first_chunk_mut().unwrap()
+}
+
+fn repair_checksum(image: &mut [u8], number: FilePage) -> Checksum {
+    let checksum = Checksum::of(page(image, number), number);
+    checksum.store_in(page_mut(image, number));
+    checksum
 }
 
 fn newest(image: &[u8]) -> meta::Meta {
-    match meta::select(image.len() as u64, |slot| *page(image, slot)).unwrap() {
-        meta::FileState::Existing(meta, _) => *meta,
+    match meta::select(image.len() as u64, &meta::META_PAGES.map(|number| *page(image, number))).unwrap() {
+        meta::FileState::Existing { newest, .. } => *newest,
         meta::FileState::New => panic!("there is a state"),
     }
 }
 
 fn random_path(random: &mut ChaCha8Rng, image: &[u8], bucket: Bucket) -> Path {
     let mut path = Vec::new();
-    let mut number = newest(image).roots[usize::from(bucket.0)].page.0;
+    let mut number = newest(image).roots[usize::from(bucket.0)].page.unwrap().file_page().unwrap();
     loop {
         let here = Page::new(page(image, number));
         let index = random.random_range(0..here.len());
@@ -44,26 +57,22 @@ fn random_path(random: &mut ChaCha8Rng, image: &[u8], bucket: Bucket) -> Path {
         if here.is_leaf() {
             return Path(path);
         }
-        number = here.child(index).page.0;
+        number = here.child_page(index).file_page().unwrap();
     }
 }
 
-/// Repairs every checksum from the end of the path up to the meta page.
-fn seal(image: &mut [u8], path: &Path, depth: usize, bucket: Bucket) {
+/// Repairs every checksum from the page at `depth` of the path up to the meta page.
+fn repair_checksums(image: &mut [u8], path: &Path, depth: usize, bucket: Bucket) {
     let mut meta = newest(image);
-    let mut below = 0;
-    for (at, (number, index)) in path.0.iter().enumerate().take(depth + 1).rev() {
-        let start = *number as usize * PAGE_BYTES;
-        if at < depth {
-            let cell = Page::new(page(image, *number)).cell_at(*index);
-            put_u32(image, start + cell + 6, below);
+    let mut below = None;
+    for &(number, index) in path.0[..=depth].iter().rev() {
+        if let Some(child) = below {
+            set_child_page(page_mut(image, number), index, child);
         }
-        below = checksum(page(image, *number), *number);
-        put_u32(image, start, below);
+        below = Some(PageRef::File { page: number, checksum: repair_checksum(image, number) });
     }
-    meta.roots[usize::from(bucket.0)].checksum = below;
-    let at = meta.slot() as usize * PAGE_BYTES;
-    image[at..at + PAGE_BYTES].copy_from_slice(&meta.encode());
+    meta.roots[usize::from(bucket.0)].page = below;
+    *page_mut(image, meta.page()) = meta.encode();
 }
 
 /// Checks, reads and changes a file with arbitrary contents.
@@ -135,12 +144,12 @@ fn forged_pages_are_errors_or_harmless() {
         let path = random_path(random, &image, bucket);
         let depth = random.random_range(0..path.0.len());
         let (number, index) = path.0[depth];
-        let start = number as usize * PAGE_BYTES;
+        let start = number.offset() as usize;
         let here = Page::new(page(&intact, number));
         let at = match random.random_range(0..4) {
-            0 => random.random_range(4..24),
-            1 => 24 + random.random_range(0..here.slots_end() - 24),
-            2 => here.cell_at(index) + random.random_range(0..here.cell_len(index).min(24)),
+            0 => random.random_range(4..HEADER_BYTES),
+            1 => HEADER_BYTES + random.random_range(0..here.pointers_end() - HEADER_BYTES),
+            2 => here.cell_offset(index) + random.random_range(0..here.cell_len(index).min(24)),
             _ => random.random_range(4..PAGE_BYTES),
         };
         let other = *intact.get(random.random_range(0..intact.len())).unwrap();
@@ -149,7 +158,7 @@ fn forged_pages_are_errors_or_harmless() {
         } else {
             image[start + at] ^ 1 << random.random_range(0..8)
         };
-        seal(&mut image, &path, depth, bucket);
+        repair_checksums(&mut image, &path, depth, bucket);
         let result = catch_unwind(AssertUnwindSafe(|| exercise(&image)));
         match result
             .unwrap_or_else(|_| panic!("round {round}: byte {at} of page {number}, level {}", here.level()))
@@ -192,22 +201,19 @@ fn a_forged_free_map_is_an_error_or_harmless() {
     for round in 0..variable("GRAVEN_TREE_FORGED_MAPS").unwrap_or(sized(50, 300)) {
         let mut image = intact.clone();
         let mut meta = newest(&image);
-        let start = map.page as usize * PAGE_BYTES;
+        let start = map.page.offset() as usize;
         let body = (meta.pages as usize).div_ceil(8);
         for _ in 0..random.random_range(1..20) {
             // Flip bits of the bitmap, and sometimes of the header.
             let at = if random.random_range(0..8) == 0 {
-                random.random_range(4..24)
+                random.random_range(4..HEADER_BYTES)
             } else {
-                24 + random.random_range(0..body)
+                HEADER_BYTES + random.random_range(0..body)
             };
             image[start + at] ^= 1 << random.random_range(0..8);
         }
-        let sum = checksum(page(&image, map.page), map.page);
-        put_u32(&mut image, start, sum);
-        meta.free_map.checksum = sum;
-        let at = meta.slot() as usize * PAGE_BYTES;
-        image[at..at + PAGE_BYTES].copy_from_slice(&meta.encode());
+        meta.free_map.checksum = repair_checksum(&mut image, map.page);
+        *page_mut(&mut image, meta.page()) = meta.encode();
         let result = catch_unwind(AssertUnwindSafe(|| exercise_free_map(&image)));
         match result.unwrap_or_else(|_| panic!("round {round}")) {
             Ok(()) => harmless += 1,
@@ -228,9 +234,11 @@ fn a_cycle_is_an_error() {
     assert!(path.0.len() > 1, "there is a branch");
     // Make the root its own child.
     let (root, index) = path.0[0];
-    let cell = Page::new(page(&image, root)).cell_at(index);
-    put_u32(&mut image, root as usize * PAGE_BYTES + cell + 2, root);
-    seal(&mut image, &path, 0, bucket);
+    let PageRef::File { checksum, .. } = Page::new(page(&image, root)).child_page(index) else {
+        panic!("a page in the file refers to the file")
+    };
+    set_child_page(page_mut(&mut image, root), index, PageRef::File { page: root, checksum });
+    repair_checksums(&mut image, &path, 0, bucket);
     let file = file_with(&image);
     let mut tree = open(&file).unwrap();
     assert!(matches!(dump(&tree.publish()), Err(Error::Damaged { page, .. }) if page == u64::from(root)));
@@ -241,18 +249,14 @@ fn a_cycle_is_an_error() {
 fn matches_the_documented_page_example() {
     let both = [(b"a", b"1".as_slice(), 1u16), (b"b", b"22".as_slice(), 2u16)];
     let fixed = both.map(|(_, _, word)| word.to_le_bytes());
-    let entries = [0, 1].map(|i| crate::btree::edit::Entry {
-        prefix: b"pod-",
-        suffix: both[i].0,
-        fixed: &fixed[i],
-        value: both[i].1,
-    });
+    let entries =
+        [0, 1].map(|i| Entry { prefix: b"pod-", suffix: both[i].0, fixed: &fixed[i], value: both[i].1 });
     let mut bytes = [0; PAGE_BYTES];
-    assert!(crate::btree::edit::build(&mut bytes, crate::btree::edit::Shape::at(0, 0), &entries, 0));
+    assert!(build(&mut bytes, Shape::new(schema::KEYS, 0), &entries, 0));
     assert_eq!(bytes[16..24], [2, 0, 4, 0, 0xf3, 0x0f, 0, 0]);
     assert_eq!(&bytes[24..28], b"pod-");
     assert_eq!(bytes[28..40], [0xfa, 0x0f, 0, 0, 0, b'a', 0xf3, 0x0f, 0, 0, 0, b'b']);
     assert_eq!(bytes[4083..4090], [1, 0, 2, 0, b'b', b'2', b'2']);
     assert_eq!(bytes[4090..], [1, 0, 1, 0, b'a', b'1']);
-    assert_eq!((u16_at(&bytes, 20), hint(b"a")), (4083, 0x6100_0000));
+    assert_eq!((Page::new(&bytes).cells_start(), key_prefix(b"a")), (4083, 0x6100_0000));
 }

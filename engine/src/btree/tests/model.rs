@@ -12,7 +12,7 @@ use super::{
     user_meta, weight,
 };
 use crate::btree::search::cursor::{Direction, Skip};
-use crate::btree::{Copies, ReadTxn, Tree, TreeHints, Weight};
+use crate::btree::{CachedPositions, Copies, ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::schema::{self, Bucket};
 use crate::tests::campaign::{by_size, on_all_cores, scaled};
@@ -24,16 +24,16 @@ fn run(seed: u64, steps: u64, keys: u64) {
     let mut model = Model::new();
     let mut number = 0;
     let mut old: Vec<(ReadTxn, Model)> = Vec::new();
-    let mut prepared = Vec::new();
+    let mut batches = Vec::new();
     for step in 0..steps {
         match random.random_range(0..1000) {
             0..600 => change(random, &mut tree, &mut model, keys).unwrap(),
             600..880 => put_at(random, &mut tree, &mut model, keys),
-            880..890 => prepared.push(prepare(random, &mut tree, keys)),
-            890..900 if prepared.is_empty() => {}
+            880..890 => batches.push(new_batch(random, &mut tree, keys)),
+            890..900 if batches.is_empty() => {}
             890..900 => {
-                let batch = prepared.swap_remove(random.random_range(0..prepared.len()));
-                change_with_hints(random, &mut tree, &mut model, batch);
+                let batch = batches.swap_remove(random.random_range(0..batches.len()));
+                change_with_positions(random, &mut tree, &mut model, batch);
             }
             900..940 => point(random, &tree, &model, keys),
             940..960 => range(random, &tree, &model, keys),
@@ -124,30 +124,30 @@ fn put_at(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64
     model.insert((bucket.0, key), (value, live));
 }
 
-/// Keys with their hints, which are used after any number of other steps.
-struct Prepared {
+/// Keys with their cached positions, which are used after any number of other steps.
+struct Batch {
     bucket: Bucket,
     keys: Vec<Vec<u8>>,
-    hints: TreeHints,
+    positions: CachedPositions,
 }
 
-fn prepare(random: &mut ChaCha8Rng, tree: &mut Tree, keys: u64) -> Prepared {
+fn new_batch(random: &mut ChaCha8Rng, tree: &mut Tree, keys: u64) -> Batch {
     let bucket = Bucket(random.random_range(0..3));
     let keys: Vec<_> = (0..random.random_range(1..24)).map(|_| random_key(random, keys)).collect();
     let txn = tree.publish();
     tree.after_publish();
-    let mut hints =
-        txn.prepare(bucket, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(), Copies::AllLeaves);
+    let mut positions =
+        txn.find_positions(bucket, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(), Copies::AllLeaves);
     if random.random_range(0..4) == 0 {
-        hints.give_to_wrong_keys();
+        positions.give_to_wrong_keys();
     }
-    Prepared { bucket, keys, hints }
+    Batch { bucket, keys, positions }
 }
 
-/// Reads, puts, deletes or skips each key. The unused hints stay for the following steps.
-fn change_with_hints(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, batch: Prepared) {
-    let Prepared { bucket, keys, hints } = batch;
-    tree.offer_hints(hints);
+/// Reads, puts, deletes or skips each key. The unused positions stay for the following steps.
+fn change_with_positions(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, batch: Batch) {
+    let Batch { bucket, keys, positions } = batch;
+    tree.offer_positions(positions);
     for key in keys {
         let entry = (bucket.0, key.clone());
         let expected = model.get(&entry).map(|(value, _)| value.as_slice());
@@ -156,7 +156,7 @@ fn change_with_hints(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model
             1..4 => tree.find(bucket, &key).unwrap(),
             _ => tree.find_for_put(bucket, &key).unwrap(),
         };
-        assert_eq!(found, expected, "the value found with a hint");
+        assert_eq!(found, expected, "the value found with a cached position");
         if random.random_range(0..8) == 0 {
             assert_eq!(tree.delete(bucket, &key).unwrap(), model.remove(&entry).is_some());
         } else {
@@ -234,7 +234,7 @@ fn agrees_with_a_map() {
 }
 
 #[test]
-fn a_wrong_index_from_a_hint_is_found() {
+fn a_wrong_index_from_a_cached_position_is_found() {
     let runs = std::thread::spawn(|| {
         HintFault::TrustsIndex.plant();
         (0..20).for_each(|seed| run(seed, 4000, 200));
@@ -253,7 +253,7 @@ fn appending_leaves_full_pages() {
     tree.publish();
     checkpoint(&mut tree).unwrap();
     let report = crate::btree::check(&*file).unwrap();
-    // A cell is 4 + 4..8 + 100 bytes and its slot 6: 34 to 35 entries a page, and a few branches.
+    // A cell is 4 + 4..8 + 100 bytes and its pointer 6: 34 to 35 entries a page, and a few branches.
     let pages = report.buckets["revisions"].pages;
     assert!(pages < 20_000 / 34 + 12, "{pages} pages");
 }

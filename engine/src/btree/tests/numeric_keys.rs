@@ -4,9 +4,10 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;
 
-use crate::btree::edit::{Entry, Shape, build};
-use crate::btree::page::Page;
+use crate::btree::page::build::{Entry, build};
+use crate::btree::page::{Page, Shape};
 use crate::limits::PAGE_BYTES;
+use crate::schema::REVISIONS;
 
 /// Ascending numbers, with both realistic and extreme distributions.
 fn numbers(rng: &mut ChaCha8Rng) -> Vec<u128> {
@@ -49,7 +50,7 @@ fn floor_matches_a_linear_scan() {
             let entry = |at| Entry { prefix: &[], suffix: cut(at), fixed, value: &[] };
             let entries: Vec<_> = (0..all.len()).map(entry).collect();
             let mut page = [0; PAGE_BYTES];
-            assert!(build(&mut page, Shape::at(1, level), &entries, 0), "seed {seed}");
+            assert!(build(&mut page, Shape::new(REVISIONS, level), &entries, 0), "seed {seed}");
             let page = Page::new(&page);
             let near = all.iter().flat_map(|number| {
                 [number.saturating_sub(1), *number, number.saturating_add(1), number.saturating_add(1 << 64)]

@@ -128,11 +128,10 @@ fn a_view_keeps_its_references_while_the_map_grows_and_then_gives_the_old_mappin
     };
     let view = store(&mut tree, 0);
     let borrowed = view.bucket(KEYS).get(&[0]).unwrap().unwrap();
-    let first_bytes = tree.shared.map.reserved();
+    let first_bytes = tree.pager.map.reserved();
     (1..24).for_each(|key| drop(store(&mut tree, key)));
-    let shared = Arc::downgrade(&tree.shared);
-    let lengths =
-        || shared.upgrade().map(|shared| (shared.map.reserved(), shared.map.mapped_bytes())).unwrap();
+    let pager = Arc::downgrade(&tree.pager);
+    let lengths = || pager.upgrade().map(|pager| (pager.map.reserved(), pager.map.mapped_bytes())).unwrap();
     let (newest, all) = lengths();
     assert!(first_bytes <= 4 << 20 && newest <= 2 * tree.file_bytes() && all > newest, "{newest} {all}");
     assert!(borrowed == value(0));

@@ -127,8 +127,7 @@ fn a_failed_read_names_the_page() {
     let file: Arc<dyn File> = Arc::new(memory(u64::MAX));
     let (mut tree, _) = filled(&file);
     let view = tree.publish().view;
-    let in_file = view.roots.iter().filter(|root| !root.page.is_none() && root.page.slot().is_none());
-    let root = in_file.map(|root| root.page.0).max().unwrap();
+    let root = view.roots.iter().filter_map(|root| root.page?.file_page()).max().unwrap();
     let file: Arc<dyn File> = Arc::new(memory(root.into()));
     let (mut tree, _) = filled(&file);
     let error = round(&tree.publish(), &mut ScrubCursor::default(), 1 << 30).unwrap_err();

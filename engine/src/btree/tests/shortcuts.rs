@@ -1,4 +1,4 @@
-//! The cases in which a put must not extend a leaf, or must not use the copy of a hint.
+//! The cases in which a put must not extend a leaf, or must not use the copy of a cached position.
 
 use std::sync::Arc;
 
@@ -58,13 +58,13 @@ fn the_copy_of_another_leaf_is_not_used() {
     let key = KEY.to_be_bytes();
     let other = (KEY / 3).to_be_bytes();
     let txn = tree.publish();
-    let prepare = || txn.prepare(KEYS, &[&key[..], &other[..]], Copies::AllLeaves);
+    let find = || txn.find_positions(KEYS, &[&key[..], &other[..]], Copies::AllLeaves);
     // The writer lends slots only after a request.
-    drop(prepare());
+    drop(find());
     tree.after_publish();
-    let mut hints = prepare();
-    hints.give_to_wrong_keys();
-    tree.offer_hints(hints);
+    let mut positions = find();
+    positions.give_to_wrong_keys();
+    tree.offer_positions(positions);
     assert_eq!(tree.find_for_put(KEYS, &key).unwrap().0, Some(&[0; 100][..]));
 }
 

@@ -10,20 +10,25 @@ use test_size::variable;
 use super::{
     Model, assert_intact, change, checkpoint, dump, memory_file, open, plant, random, random_key, user_meta,
 };
-use crate::btree::page::Ref;
+use crate::btree::page::{PageRef, RunRef};
 use crate::btree::{ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
-use crate::schema::{self, Bucket};
+use crate::schema::{self, BUCKETS, Bucket};
 use crate::tests::campaign::by_size;
 
 /// Counts the arena pages that are reachable from `page`.
-fn in_memory(tree: &Tree, page: Ref) -> usize {
+fn in_memory(tree: &Tree, page: PageRef) -> usize {
     let Some(slot) = page.slot() else { return 0 };
     let page = tree.arena_page(slot);
-    let below = (0..page.len()).map(|index| match page.is_leaf() {
-        true => page.run(index).filter(|run| run.page.slot().is_some()).map_or(0, |run| run.pages() as usize),
-        false => in_memory(tree, page.child(index).page),
+    let below = (0..page.len()).map(|index| {
+        if !page.is_leaf() {
+            return in_memory(tree, page.child_page(index));
+        }
+        match page.run(index) {
+            Some(run @ RunRef::Arena(_)) => run.pages() as usize,
+            _ => 0,
+        }
     });
     1 + below.sum::<usize>()
 }
@@ -88,7 +93,8 @@ pub(crate) fn run(seed: u64, checkpoints: u64, keys: u64) -> Result<u64, String>
                 break;
             }
         }
-        let found: usize = tree.roots.iter().map(|root| in_memory(&tree, root.page)).sum();
+        let roots = (0..BUCKETS as u8).filter_map(|bucket| tree.working.root(Bucket(bucket)).page);
+        let found: usize = roots.map(|root| in_memory(&tree, root)).sum();
         if found * PAGE_BYTES != tree.dirty_bytes() {
             return Err(format!("{found} pages in memory, {} bytes accounted", tree.dirty_bytes()));
         }
@@ -137,7 +143,7 @@ fn free_memory_stays_until_the_load_falls_or_pauses() {
         tree.publish();
         checkpoint(tree).unwrap();
         (0..200).for_each(|_| drop(tree.publish()));
-        tree.pages.resident_free_slots()
+        tree.resident_free_slots()
     };
     let file: Arc<dyn File> = Arc::new(memory_file());
     let mut tree = open(&file).unwrap();
@@ -145,7 +151,7 @@ fn free_memory_stays_until_the_load_falls_or_pauses() {
     assert!(load(&mut tree, 1) < 5000, "the load has fallen");
     assert!(load(&mut tree, 33) > 8000);
     while tree.release_memory() {}
-    assert!(tree.pages.resident_free_slots() < 5000, "the writer is idle");
+    assert!(tree.resident_free_slots() < 5000, "the writer is idle");
 }
 
 #[test]
@@ -162,8 +168,8 @@ fn memory_that_only_an_old_view_needed_is_released_under_load() {
     }
     tree.publish();
     checkpoint(&mut tree).unwrap();
-    assert!(tree.pages.reader_slots() > 8000);
+    assert!(tree.pages.views.reader_slots() > 8000);
     drop(old_view);
     (0..200).for_each(|_| drop(tree.publish()));
-    assert!(tree.pages.slots_in_use() < 100 && tree.pages.resident_free_slots() < 5000);
+    assert!(tree.pages.slots_in_use() < 100 && tree.resident_free_slots() < 5000);
 }

@@ -1,7 +1,7 @@
 //! [`Page::child_for`] in steps, so that the cache misses of several searches overlap.
 //!
-//! With keys like those of Kubernetes, many separators of a branch have the same hint, and a search must read several
-//! cells. Each step prefetches the cell that the next one reads.
+//! With keys like those of Kubernetes, many separators of a branch have the same key prefix, and a search must read
+//! several cells. Each step prefetches the cell that the next one reads.
 
 use std::cmp::Ordering;
 use std::hint::select_unpredictable;
@@ -23,12 +23,13 @@ pub(super) struct ChildSearch<'a, 'k> {
 impl<'a, 'k> ChildSearch<'a, 'k> {
     #[inline(always)]
     pub(super) fn new(branch: Page<'a>, key: &'k [u8]) -> Self {
-        let (suffix, (low, high)) = match branch.strip(key) {
-            Ok(suffix) => (suffix, branch.same_hint(suffix, 1)),
-            Err(Ordering::Less) => (key, (1, 1)),
-            Err(_) => (key, (branch.len(), branch.len())),
+        // The first separator covers all smaller keys, so the search begins at the second.
+        let (suffix, candidates) = match branch.strip_common_prefix(key) {
+            Ok(suffix) => (suffix, branch.same_key_prefix(suffix, 1)),
+            Err(Ordering::Less) => (key, 1..1),
+            Err(_) => (key, branch.len()..branch.len()),
         };
-        let search = ChildSearch { branch, suffix, low, high };
+        let search = ChildSearch { branch, suffix, low: candidates.start, high: candidates.end };
         search.prefetch();
         search
     }
@@ -52,10 +53,11 @@ impl<'a, 'k> ChildSearch<'a, 'k> {
         self.low.saturating_sub(1)
     }
 
+    /// Prefetches the cell that the next step compares, or after the last step the cell of the result.
     #[inline(always)]
     fn prefetch(&self) {
         let next = if self.low < self.high { self.low.midpoint(self.high) } else { self.child() };
-        let cell = self.branch.cell_at(next);
+        let cell = self.branch.cell_offset(next);
         self.branch.prefetch_line(cell);
         self.branch.prefetch_line(cell + CELL_BYTES);
     }
@@ -64,23 +66,19 @@ impl<'a, 'k> ChildSearch<'a, 'k> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::btree::edit::{Entry, Shape, build};
-    use crate::btree::page::CHILD_BYTES;
+    use crate::btree::page::Shape;
+    use crate::btree::page::build::{Entry, build};
     use crate::limits::PAGE_BYTES;
+    use crate::schema::KEYS;
 
     #[test]
     fn finds_the_child_that_covers_the_key() {
         let key = |number: usize| format!("/{}/pod-{:02}", number / 30, number % 30).into_bytes();
         for children in 1..60 {
             let separators: Vec<_> = (0..children).map(|child| key(30 + 2 * child)).collect();
-            let entries = separators.iter().map(|suffix| Entry {
-                prefix: &[],
-                suffix,
-                fixed: &[0; CHILD_BYTES],
-                value: &[],
-            });
+            let entries = separators.iter().map(|separator| Entry::of_child(separator, &[0; 16]));
             let mut bytes = [0; PAGE_BYTES];
-            assert!(build(&mut bytes, Shape::at(0, 1), &entries.collect::<Vec<_>>(), 0));
+            assert!(build(&mut bytes, Shape::new(KEYS, 1), &entries.collect::<Vec<_>>(), 0));
             for key in (0..180).map(key).chain([Vec::new(), b"z".to_vec()]) {
                 let mut search = ChildSearch::new(Page::new(&bytes), &key);
                 while search.step() {}

@@ -1,0 +1,234 @@
+//! Edits of single cells in place, and the copy of a page.
+//!
+//! An edited page has a valid structure, and its header is at the start.
+
+use super::build::Entry;
+use super::cell::{self, FIXED_OFFSET, LEAF_SUFFIX_OFFSET, POINTER_BYTES, key_prefix};
+use super::header::{self, HEADER_BYTES};
+use super::reference::{CHILD_COUNT_OFFSET, RUN_REF_BYTES};
+use super::{Lines, Page, PageRef, RunRef, ValueWord};
+use crate::limits::PAGE_BYTES;
+use crate::mmap::PageBytes;
+use crate::short_bytes::{copy_short, strip_prefix};
+
+/// A copy removes the unused bytes between the cells if there are at least this many.
+const MIN_PACKED_BYTES: usize = PAGE_BYTES / 16;
+/// The shortest cell is that of a leaf with an empty suffix and an empty value.
+const MAX_CELLS: usize = PAGE_BYTES / (POINTER_BYTES + LEAF_SUFFIX_OFFSET);
+
+/// Sets an entry of a leaf at the place that a search has `found`. Returns the changed lines, or `None` without a
+/// change if the entry does not fit.
+#[inline]
+pub(crate) fn put(
+    bytes: &mut PageBytes,
+    found: Result<usize, usize>,
+    key: &[u8],
+    word: ValueWord,
+    value: &[u8],
+) -> Option<Lines> {
+    let page = Page::new(bytes);
+    let (Ok(index) | Err(index)) = found;
+    let fixed = word.encode();
+    let entry = Entry::new(key, &fixed, value);
+    let may_compact = page.gap_bytes() < entry.stored_bytes();
+
+    if found.is_ok() {
+        let old_len = page.value_part(index).len();
+        if old_len == value.len() {
+            return Some(overwrite_value(bytes, index, word, value));
+        }
+        // The space is checked before the removal, so that a failure changes nothing.
+        if page.used_bytes() - old_len + value.len() > PAGE_BYTES {
+            return None;
+        }
+        remove(bytes, index);
+    }
+    if !insert(bytes, index, key, &fixed, value) {
+        assert!(found.is_err(), "the space was checked above");
+        return None;
+    }
+
+    if may_compact {
+        return Some(Lines::ALL);
+    }
+    let page = Page::new(bytes);
+    let moved_pointers = page.pointer_offset(index)..page.pointers_end();
+    let cell = page.cell_offset(index);
+    Some(Lines::of(0..HEADER_BYTES).with(moved_pointers).with(cell..cell + page.cell_len(index)))
+}
+
+/// Replaces a value with one of the same length. Returns the changed lines.
+#[inline]
+fn overwrite_value(bytes: &mut PageBytes, index: usize, word: ValueWord, value: &[u8]) -> Lines {
+    let page = Page::new(bytes);
+    let start = page.cell_offset(index);
+    let end = start + page.cell_len(index);
+    cell::set_value_word(&mut bytes[start..], word);
+    bytes[end - value.len()..end].copy_from_slice(value);
+    Lines::of(start..end)
+}
+
+/// Inserts a cell at `index`. Returns false, without a change, if the page is full or the key lacks its common prefix.
+pub(crate) fn insert(bytes: &mut PageBytes, index: usize, key: &[u8], fixed: &[u8], value: &[u8]) -> bool {
+    let page = Page::new(bytes);
+    let Some(suffix) = strip_prefix(key, page.common_prefix()) else { return false };
+    let entry = Entry::new(suffix, fixed, value);
+    if page.used_bytes() + entry.stored_bytes() > PAGE_BYTES {
+        return false;
+    }
+    widen_gap(bytes, entry.stored_bytes());
+    push_cell(bytes, index, &entry);
+    true
+}
+
+/// Adds a cell at the end of the gap, and its pointer at `index`. The key of `entry` must be the cell's suffix.
+pub(super) fn push_cell(bytes: &mut PageBytes, index: usize, entry: &Entry<'_>) {
+    let page = Page::new(bytes);
+    let len = page.len();
+    let pointer = page.pointer_offset(index);
+    let pointers_end = page.pointers_end();
+    assert!(index <= len, "a new cell leaves no index unused");
+    assert!(pointers_end + entry.stored_bytes() <= page.cells_start(), "the caller has checked the space");
+    let start = page.cells_start() - entry.cell_bytes();
+
+    cell::set_suffix_len(&mut bytes[start..], entry.key_len());
+    let mut at = start + FIXED_OFFSET;
+    for part in [entry.fixed, entry.prefix, entry.suffix, entry.value] {
+        copy_short(part, &mut bytes[at..at + part.len()]);
+        at += part.len();
+    }
+
+    // The key prefix is read from the cell, where the two parts of the key are joined.
+    let suffix_start = start + FIXED_OFFSET + entry.fixed.len();
+    let prefix = key_prefix(&bytes[suffix_start..suffix_start + entry.key_len()]);
+    if index < len {
+        bytes.copy_within(pointer..pointers_end, pointer + POINTER_BYTES);
+    }
+    cell::set_cell_offset(bytes, pointer, start);
+    cell::set_key_prefix(bytes, pointer, prefix);
+
+    header::set_len(bytes, len + 1);
+    header::set_cells_start(bytes, start);
+}
+
+/// Removes a cell. Its bytes stay in the page until they are overwritten: see `space::erasure`.
+pub(crate) fn remove(bytes: &mut PageBytes, index: usize) {
+    let page = Page::new(bytes);
+    let len = page.len();
+    assert!(index < len, "the removed cell exists");
+    let cell = page.cell_offset(index);
+    let cell_len = page.cell_len(index);
+    let cells_start = page.cells_start();
+    let unused_bytes = page.unused_bytes();
+    let pointer = page.pointer_offset(index);
+    let pointers_end = page.pointers_end();
+
+    bytes.copy_within(pointer + POINTER_BYTES..pointers_end, pointer);
+    header::set_len(bytes, len - 1);
+    if len == 1 {
+        // An empty page accepts any key.
+        header::set_common_prefix_len(bytes, 0);
+        header::set_cells_start(bytes, PAGE_BYTES);
+        header::set_unused_bytes(bytes, 0);
+    } else if cell == cells_start {
+        header::set_cells_start(bytes, cells_start + cell_len);
+    } else {
+        header::set_unused_bytes(bytes, unused_bytes + cell_len);
+    }
+}
+
+/// Removes a child from a branch. A child that becomes the first loses its separator.
+pub(crate) fn remove_child(bytes: &mut PageBytes, index: usize) {
+    remove(bytes, index);
+    let page = Page::new(bytes);
+    let has_first_separator = index == 0 && page.len() > 0 && !page.suffix(0).is_empty();
+    if has_first_separator {
+        let child = page.child(0).encode();
+        let entry = Entry::of_child(&[], &child);
+        remove(bytes, 0);
+        widen_gap(bytes, entry.stored_bytes());
+        push_cell(bytes, 0, &entry);
+    }
+}
+
+/// Points a child of a branch at another page. Returns the changed lines.
+#[inline]
+pub(crate) fn set_child_page(bytes: &mut PageBytes, index: usize, page: PageRef) -> Lines {
+    let at = Page::new(bytes).cell_offset(index) + FIXED_OFFSET;
+    overwrite(bytes, at, page.encode())
+}
+
+/// Sets the number of live entries below a child of a branch. Returns the changed lines.
+#[inline]
+pub(crate) fn set_child_count(bytes: &mut PageBytes, index: usize, count: u64) -> Lines {
+    let at = Page::new(bytes).cell_offset(index) + FIXED_OFFSET + CHILD_COUNT_OFFSET;
+    overwrite(bytes, at, count.to_le_bytes())
+}
+
+/// Points a large value of a leaf at another run.
+pub(crate) fn set_run(bytes: &mut PageBytes, index: usize, run: RunRef) {
+    let page = Page::new(bytes);
+    assert!(page.run(index).is_some(), "the cell has a large value");
+    let cell_end = page.cell_offset(index) + page.cell_len(index);
+    overwrite(bytes, cell_end - RUN_REF_BYTES, run.encode());
+}
+
+#[inline]
+fn overwrite<const N: usize>(bytes: &mut PageBytes, at: usize, field: [u8; N]) -> Lines {
+    bytes[at..at + N].copy_from_slice(&field);
+    Lines::of(at..at + N)
+}
+
+/// Copies a page of the arena without reading its gap, to which the writer may be writing. The copy has its header at
+/// the start.
+pub(crate) fn copy(page: Page<'_>, into: &mut PageBytes) {
+    let header = page.header_and_pointers();
+    into[..header.len()].copy_from_slice(header);
+    let cells_start = if page.unused_bytes() < MIN_PACKED_BYTES {
+        let start = page.cells_start();
+        into[start..].copy_from_slice(page.slice(start, PAGE_BYTES - start));
+        start
+    } else {
+        pack_cells(page, into)
+    };
+    into[header.len()..cells_start].fill(0);
+}
+
+/// If the gap has fewer than `needed` bytes, adds the unused bytes between the cells to it.
+#[inline]
+fn widen_gap(bytes: &mut PageBytes, needed: usize) {
+    if Page::new(bytes).gap_bytes() < needed {
+        compact(bytes);
+    }
+}
+
+/// Removes the unused bytes between the cells. The common prefix and the order stay the same.
+fn compact(bytes: &mut PageBytes) {
+    let old = *bytes;
+    pack_cells(Page::new(&old), bytes);
+}
+
+/// Writes the cells of `page` without unused bytes into a page that has a copy of its header and pointers. Returns the
+/// offset at which they begin.
+fn pack_cells(page: Page<'_>, into: &mut PageBytes) -> usize {
+    // All offsets and lengths are read first, because a load that follows a store may have to wait for the address of
+    // that store.
+    let mut cells = [(0_u16, 0_u16); MAX_CELLS];
+    let cells = &mut cells[..page.len()];
+    for (index, (offset, len)) in cells.iter_mut().enumerate() {
+        *offset = page.cell_offset(index) as u16;
+        *len = page.cell_len(index) as u16;
+    }
+
+    let pointers = HEADER_BYTES + page.common_prefix_len();
+    let mut start = PAGE_BYTES;
+    for (index, &(offset, len)) in cells.iter().enumerate() {
+        let cell = page.slice(offset.into(), len.into());
+        start -= cell.len();
+        copy_short(cell, &mut into[start..start + cell.len()]);
+        cell::set_cell_offset(into, pointers + index * POINTER_BYTES, start);
+    }
+    header::set_cells_start(into, start);
+    header::set_unused_bytes(into, 0);
+    start
+}

@@ -1,0 +1,233 @@
+//! Following a reference to a page or a run, and copying one.
+//!
+//! Bytes in the arena need no check. Bytes of the file are verified first, unless the caller's [`Trust`] accepts an
+//! earlier verification.
+
+use std::ops::Range;
+
+use mutants::fault;
+
+use super::Pager;
+use super::verify::ExpectedFilePage;
+use crate::btree::cache::read_mode::ReadContext;
+use crate::btree::page::run::{self, RUN_HEADER_BYTES};
+use crate::btree::page::{Checksum, ExpectedPage, FileRun, HeaderOffset, Page, PageRef, RunRef, Value, edit};
+use crate::btree::verified::Trust;
+use crate::error::Error;
+use crate::limits::MAX_VALUE_BYTES;
+use crate::mmap::{ArenaSlot, FilePage, PageBytes, PageRange};
+
+impl Pager {
+    /// Returns a leaf or branch after checking it against its reference.
+    pub(in crate::btree) fn page(
+        &self,
+        expected: ExpectedPage,
+        trust: Trust,
+        context: ReadContext<'_>,
+    ) -> Result<Page<'_>, Error> {
+        #[cfg(test)]
+        crate::tests::on_page_visit();
+        let shape = expected.shape;
+        match expected.page {
+            PageRef::Arena { slot, header } => {
+                let page = self.arena_page(slot, header);
+                // Release builds omit this, because every search runs it for each level.
+                debug_assert_eq!(page.shape(), shape, "slot {slot}");
+                Ok(page)
+            }
+            PageRef::File { page, checksum } => {
+                self.file_page(ExpectedFilePage { page, checksum, shape }, trust, context)
+            }
+        }
+    }
+
+    /// A leaf or branch in the arena.
+    #[inline]
+    pub(in crate::btree) fn arena_page(&self, slot: ArenaSlot, header: HeaderOffset) -> Page<'_> {
+        Page::with_header(self.arena.shared_page(slot), header)
+    }
+
+    #[inline(always)]
+    fn file_page(
+        &self,
+        expected: ExpectedFilePage,
+        trust: Trust,
+        context: ReadContext<'_>,
+    ) -> Result<Page<'_>, Error> {
+        let range = PageRange::single(expected.page);
+        let bytes = self.mapped(range)?;
+        let is_verified = self.is_verified(expected.page, trust);
+        // Reading the header could wait for the device, so the page cache is checked before that.
+        if !is_verified {
+            self.check_cached(range, context)?;
+        }
+
+        let page = Page::new(bytes.first_chunk().expect("the slice is one page long"));
+        fault!(EngineFault::IgnoresParentChecksum, let expected = ExpectedFilePage {
+            checksum: page.checksum(),
+            ..expected
+        });
+        // Even a verified page is compared with its reference, because it may be valid and yet not the expected one.
+        if !expected.matches(page) || !is_verified {
+            self.verify_mapped_page(page, expected)?;
+        }
+        Ok(page)
+    }
+
+    /// The fast path of [`Pager::page`] with [`Trust::Unexpired`]. After `None`, call [`Pager::page`].
+    #[inline]
+    pub(in crate::btree) fn verified_page(&self, expected: ExpectedPage) -> Option<Page<'_>> {
+        let PageRef::File { page: number, checksum } = expected.page else {
+            return self.page(expected, Trust::Unexpired, self.context()).ok();
+        };
+        if !self.is_verified_in_file(PageRange::single(number), Trust::Unexpired) {
+            return None;
+        }
+        let page = Page::new(self.map.page(number));
+        let expected = ExpectedFilePage { page: number, checksum, shape: expected.shape };
+        expected.matches(page).then_some(page)
+    }
+
+    /// Whether the page or run lies within the file and is already verified.
+    #[inline]
+    fn is_verified_in_file(&self, range: PageRange, trust: Trust) -> bool {
+        self.is_in_file(range) && self.is_verified(range.first, trust)
+    }
+
+    /// Copies a leaf or branch. For a file page it verifies the copy, because the file could change after a check.
+    pub(in crate::btree) fn copy_page(
+        &self,
+        expected: ExpectedPage,
+        into: &mut PageBytes,
+        context: ReadContext<'_>,
+    ) -> Result<(), Error> {
+        #[cfg(test)]
+        crate::tests::on_page_visit();
+        match expected.page {
+            PageRef::Arena { slot, header } => {
+                edit::copy(self.arena_page(slot, header), into);
+                Ok(())
+            }
+            PageRef::File { page, checksum } => {
+                let range = PageRange::single(page);
+                self.check_cached(range, context)?;
+                into.copy_from_slice(self.mapped(range)?);
+                fault!(
+                    EngineFault::CopyUnverified,
+                    return self.page(expected, Trust::Unexpired, context).map(drop)
+                );
+                fault!(EngineFault::IgnoresParentChecksum, let checksum = Checksum::stored_in(into));
+                let expected = ExpectedFilePage { page, checksum, shape: expected.shape };
+                self.verify_mapped_page(Page::new(into), expected)
+            }
+        }
+    }
+
+    /// Like [`Pager::copy_page`], for all pages of a run.
+    pub(in crate::btree) fn copy_run(
+        &self,
+        run: RunRef,
+        into: &mut [u8],
+        context: ReadContext<'_>,
+    ) -> Result<(), Error> {
+        match run {
+            RunRef::Arena(run) => {
+                into.copy_from_slice(self.arena.run(run.slots()));
+                Ok(())
+            }
+            RunRef::File(run) => {
+                self.check_cached(run.range(), context)?;
+                into.copy_from_slice(self.mapped(run.range())?);
+                fault!(
+                    EngineFault::CopyUnverified,
+                    return self.file_run(run, Trust::Unexpired, context).map(drop)
+                );
+                self.verify_mapped_run(into, run)
+            }
+        }
+    }
+
+    pub(crate) fn value<'a>(
+        &'a self,
+        value: Value<'a>,
+        trust: Trust,
+        context: ReadContext<'_>,
+    ) -> Result<&'a [u8], Error> {
+        match value {
+            Value::Inline(bytes) => Ok(bytes),
+            Value::Run(run) => self.run_value(run, trust, context),
+        }
+    }
+
+    fn run_value(&self, run: RunRef, trust: Trust, context: ReadContext<'_>) -> Result<&[u8], Error> {
+        self.check_len(run)?;
+        let pages = match run {
+            RunRef::Arena(run) => self.arena.run(run.slots()),
+            RunRef::File(run) => self.file_run(run, trust, context)?,
+        };
+        Ok(&pages[RUN_HEADER_BYTES..RUN_HEADER_BYTES + run.len()])
+    }
+
+    /// All pages of a run in the file.
+    #[inline]
+    fn file_run(&self, run: FileRun, trust: Trust, context: ReadContext<'_>) -> Result<&[u8], Error> {
+        let bytes = self.mapped(run.range())?;
+        // Reading the header could wait for the device, so that is done only for a verified run.
+        let is_usable = self.is_verified(run.first, trust)
+            && Checksum::stored_in(bytes) == run.checksum
+            && run::value_len(bytes) == run.len;
+        if !is_usable {
+            self.check_cached(run.range(), context)?;
+            self.verify_mapped_run(bytes, run)?;
+        }
+        Ok(bytes)
+    }
+
+    /// Part of a value; `None` if the value is too short. If the value is already verified, this touches only the part.
+    /// That is safe, because a page is overwritten only when nothing refers to it, and must then be verified again.
+    #[inline]
+    pub(crate) fn part<'a>(
+        &'a self,
+        value: Value<'a>,
+        part: Range<usize>,
+        trust: Trust,
+        context: ReadContext<'_>,
+    ) -> Result<Option<&'a [u8]>, Error> {
+        if let Value::Run(run) = value
+            && let Some(bytes) = self.verified_part(run, part.clone(), trust)
+        {
+            return Ok(Some(bytes));
+        }
+        Ok(self.value(value, trust, context)?.get(part))
+    }
+
+    /// The fast path of [`Pager::part`], for a run that is already verified. After `None`, call [`Pager::part`].
+    #[inline(always)]
+    pub(crate) fn verified_part(&self, run: RunRef, part: Range<usize>, trust: Trust) -> Option<&[u8]> {
+        if part.start > part.end || part.end > run.len() || run.len() > MAX_VALUE_BYTES {
+            return None;
+        }
+        let start = RUN_HEADER_BYTES + part.start;
+        let end = RUN_HEADER_BYTES + part.end;
+        match run {
+            RunRef::Arena(run) => Some(self.arena.part(run.first, start..end)),
+            RunRef::File(run) if self.is_verified_in_file(run.range(), trust) => {
+                Some(self.map.bytes(run.first.offset() + start as u64, end - start))
+            }
+            RunRef::File(_) => None,
+        }
+    }
+
+    /// Rejects a run that is longer than any value can be.
+    pub(in crate::btree) fn check_len(&self, run: RunRef) -> Result<(), Error> {
+        if run.len() > MAX_VALUE_BYTES {
+            return Err(self.corrupt(FilePage(run.stored_number()), format!("value of {} bytes", run.len())));
+        }
+        Ok(())
+    }
+
+    /// The generation in which a run was written. This does not verify the run.
+    pub(in crate::btree) fn run_generation(&self, run: FileRun) -> Result<u64, Error> {
+        Ok(run::generation(self.mapped(run.range())?))
+    }
+}

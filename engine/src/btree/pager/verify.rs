@@ -1,0 +1,217 @@
+//! Checking bytes of the file against their checksum and their reference. `btree::verified` records the results.
+
+use std::sync::atomic::Ordering;
+
+use mutants::fault;
+
+use super::Pager;
+use crate::btree::page::{Checksum, FileRun, Page, Shape, run, validate};
+use crate::btree::verified::Trust;
+use crate::error::Error;
+use crate::mmap::{FilePage, PageBytes, PageRange};
+
+/// A reference to a leaf or branch in the file, with the shape that the page must have.
+#[derive(Clone, Copy)]
+pub(super) struct ExpectedFilePage {
+    pub(super) page: FilePage,
+    pub(super) checksum: Checksum,
+    pub(super) shape: Shape,
+}
+
+impl ExpectedFilePage {
+    /// Whether the header agrees with the reference. This reads none of the page's other bytes.
+    #[inline]
+    pub(super) fn matches(self, page: Page<'_>) -> bool {
+        page.checksum() == self.checksum && has_shape(page, self.shape) && page.len() > 0
+    }
+}
+
+#[inline]
+fn has_shape(page: Page<'_>, shape: Shape) -> bool {
+    page.has_kind(shape.kind()) && page.shape() == shape
+}
+
+impl Pager {
+    /// The trust of an operation that starts now and verifies every page that it uses.
+    #[inline]
+    pub(crate) fn fresh_trust(&self) -> Trust {
+        fault!(EngineFault::UsesOldVerification, return Trust::Unexpired);
+        self.verified.fresh()
+    }
+
+    /// Makes reads verify each page again before they use it.
+    pub(in crate::btree) fn expire_verifications(&self) {
+        fault!(EngineFault::VerificationNeverExpires, return);
+        self.verified.expire();
+        self.reads.end_period();
+        self.scan_pages.end_period(self.verified.fresh(), &self.map);
+    }
+
+    /// Whether a page can be used without verification. In a poisoned tree every visit verifies, because the OS may
+    /// have dropped unsynced writes, including extents that views refer to.
+    #[inline]
+    pub(super) fn is_verified(&self, page: FilePage, trust: Trust) -> bool {
+        fault!(EngineFault::TrustsAfterFailure, return self.verified.accepts(page, trust));
+        self.verified.accepts(page, trust) && !self.is_poisoned.load(Ordering::Relaxed)
+    }
+
+    /// Verifies a page in the map or a copy of it, and records the result.
+    #[inline(never)]
+    pub(super) fn verify_mapped_page(&self, page: Page<'_>, expected: ExpectedFilePage) -> Result<(), Error> {
+        let ExpectedFilePage { page: number, checksum, shape } = expected;
+        self.record_verification(number, || {
+            // If the checksum is the same as in an earlier verification, the structure need not be validated again.
+            if expected.matches(page) && self.verified.was_verified(number) {
+                return self.verify_checksum(number, page.bytes());
+            }
+            self.verify_page(page.bytes(), number, checksum, shape)?;
+            Ok(())
+        })
+    }
+
+    /// Verifies a run in the map or a copy of it, and records the result.
+    #[inline(never)]
+    pub(super) fn verify_mapped_run(&self, bytes: &[u8], run: FileRun) -> Result<(), Error> {
+        #[cfg(any(test, feature = "testing"))]
+        crate::page_counts::on_run(run.first.0, bytes);
+        self.record_verification(run.first, || self.verify_run(bytes, run))
+    }
+
+    fn record_verification(
+        &self,
+        page: FilePage,
+        verify: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        #[cfg(test)]
+        if !self.verified.was_verified(page) {
+            crate::tests::on_first_verification();
+        }
+        // The number is taken first, so that an operation that starts during the verification does not accept it.
+        let verification = self.verified.begin();
+        let result = verify();
+        match &result {
+            Ok(()) => self.verified.passed(page, verification),
+            Err(error) => {
+                self.verified.forget(page);
+                if let Error::Damaged { reason, .. } = error {
+                    self.corruption.get_or_init(|| (page, reason.clone()));
+                }
+            }
+        }
+        result
+    }
+
+    /// Fully verifies the bytes of the leaf or branch `number`, and does not record the result.
+    pub(in crate::btree) fn verify_page<'p>(
+        &self,
+        bytes: &'p PageBytes,
+        number: FilePage,
+        checksum: Checksum,
+        shape: Shape,
+    ) -> Result<Page<'p>, Error> {
+        self.compare_with_reference(number, bytes, checksum)?;
+        self.verify_checksum(number, bytes)?;
+        validate(bytes).map_err(|reason| self.corrupt(number, reason))?;
+
+        // A forged reference may point into another bucket or level.
+        let page = Page::new(bytes);
+        if !has_shape(page, shape) {
+            let reason = format!(
+                "expected level {} of bucket {}, found kind {}, level {} of bucket {}",
+                shape.level,
+                shape.bucket.0,
+                page.kind_byte(),
+                page.level(),
+                page.bucket().0
+            );
+            return Err(self.corrupt(number, reason));
+        }
+        Ok(page)
+    }
+
+    fn verify_run(&self, bytes: &[u8], run: FileRun) -> Result<(), Error> {
+        self.compare_with_reference(run.first, bytes, run.checksum)?;
+        // The checksum covers the whole run, so the corrupt page is unknown.
+        self.verify_checksum(run.first, bytes).map_err(|error| match error {
+            Error::Damaged { reason, .. } => {
+                let pages = run.range().pages;
+                self.corrupt(run.first, format!("value in {pages} pages from here on: {reason}"))
+            }
+            other => other,
+        })?;
+        let len = run::value_len(bytes);
+        if len != run.len {
+            let reason = format!("run of {len} bytes where {} were expected", run.len);
+            return Err(self.corrupt(run.first, reason));
+        }
+        Ok(())
+    }
+
+    /// Returns a page of the free map. It is verified on every visit.
+    pub(in crate::btree) fn free_map_page(
+        &self,
+        page: FilePage,
+        checksum: Checksum,
+    ) -> Result<&PageBytes, Error> {
+        let bytes = self.mapped(PageRange::single(page))?;
+        self.compare_with_reference(page, bytes, checksum)?;
+        self.verify_checksum(page, bytes)?;
+        Ok(bytes.first_chunk().expect("the slice is one page long"))
+    }
+
+    /// Verifies a leaf, branch or run that was just written with the checksum `written`.
+    pub(in crate::btree) fn read_back(&self, range: PageRange, written: Checksum) -> Result<(), Error> {
+        let bytes = self.mapped(range)?;
+        let found = Checksum::stored_in(bytes);
+        if found != written {
+            let reason = format!("read back with checksum {found}, written with {written}");
+            return Err(self.corrupt(range.first, reason));
+        }
+        let verification = self.verified.begin();
+        self.verify_checksum(range.first, bytes)?;
+        self.verified.passed(range.first, verification);
+        self.note_read_back(range);
+        Ok(())
+    }
+
+    /// Verifies that a page of the free map is the one written in `generation`.
+    pub(in crate::btree) fn read_back_free_map_page(
+        &self,
+        page: FilePage,
+        generation: u64,
+    ) -> Result<(), Error> {
+        let bytes = self.mapped(PageRange::single(page))?;
+        let found = Page::new(bytes.first_chunk().expect("the slice is one page long")).generation();
+        if found != generation {
+            let reason = format!("read back as written by generation {found}, not {generation}");
+            return Err(self.corrupt(page, reason));
+        }
+        self.verify_checksum(page, bytes)
+    }
+
+    /// Compares the checksum that a page stores with the one in its reference. They differ after a lost or misdirected
+    /// write.
+    fn compare_with_reference(&self, page: FilePage, bytes: &[u8], expected: Checksum) -> Result<(), Error> {
+        let found = Checksum::stored_in(bytes);
+        if found != expected {
+            let reason = format!("page with checksum {found} where its parent expects {expected}");
+            return Err(self.corrupt(page, reason));
+        }
+        Ok(())
+    }
+
+    /// Compares the checksum that a page or run stores with that of its bytes.
+    fn verify_checksum(&self, page: FilePage, bytes: &[u8]) -> Result<(), Error> {
+        #[cfg(any(test, feature = "testing"))]
+        crate::page_counts::on_verification(page.0, bytes);
+        threads::pace(bytes.len());
+        let computed = Checksum::of(bytes, page);
+        let stored = Checksum::stored_in(bytes);
+        fault!(EngineFault::ChecksumUnchecked, return Ok(()));
+        if computed != stored {
+            let reason = format!("checksum of its bytes is {computed}, but the page stores {stored}");
+            return Err(self.corrupt(page, reason));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,284 @@
+//! Finding the positions of a batch of keys in a view, and copying their leaves. Any thread may do this.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use super::child_search::{CELL_BYTES, ChildSearch};
+use super::{CachedPosition, CachedPositions, Copies, Leaf, NO_LEAF, fingerprint};
+use crate::btree::cache::read_mode::{Misses, OnMiss, ReadContext, ReadMode};
+use crate::btree::extend::next_header;
+use crate::btree::page::cell::POINTER_BYTES;
+use crate::btree::page::{ExpectedPage, HeaderOffset, Lines, Page, PageRef};
+use crate::btree::pager::Pager;
+use crate::btree::search::read::{BucketView, ReadTxn};
+use crate::limits::PAGE_BYTES;
+use crate::mmap::{prefetch, prefetch_together};
+use crate::schema::Bucket;
+
+/// The number of searches whose cache misses overlap. So many keys are a *group*.
+const GROUP_KEYS: usize = 16;
+/// If a whole group lies in fewer leaves, the writer finds them in its CPU cache and needs no positions.
+const MIN_LEAVES: usize = 3;
+/// The leaves that are prefetched while one is copied and searched.
+const LEAVES_AHEAD: usize = 2;
+
+/// One element for each key of a group. It is `None` beyond the last key, and after a page that cannot be read.
+type Group<T> = [Option<T>; GROUP_KEYS];
+
+impl ReadTxn {
+    /// The positions for changes of `keys`, in this order. A key whose pages cannot be read gets a useless position.
+    pub(crate) fn find_positions(&self, bucket: Bucket, keys: &[&[u8]], copies: Copies) -> CachedPositions {
+        assert!(keys.len() < usize::from(NO_LEAF), "the index of a leaf has 16 bits");
+        let pager = &self.view.pager;
+        let misses = Misses::default();
+        let view = BucketView { context: context(pager, &misses), ..self.bucket(bucket) };
+        let root = match view.root_page() {
+            Ok(Some(root)) if !root.is_leaf() => root,
+            _ => return CachedPositions::default(),
+        };
+
+        let mut cached = CachedPositions {
+            pool: Some(Arc::clone(&pager.slot_pool)),
+            bucket: bucket.0,
+            epoch: self.view.epoch,
+            fingerprints: keys.iter().map(|key| fingerprint(key)).collect(),
+            positions: vec![CachedPosition::UNKNOWN; keys.len()],
+            leaves: Vec::with_capacity(keys.len()),
+            next: AtomicUsize::new(0),
+        };
+        if !cached.find_leaves(view, root, keys) {
+            return CachedPositions::default();
+        }
+        cached.borrow_slots(pager, copies);
+        cached.visit_leaves(view, keys);
+        cached
+    }
+}
+
+/// While pages are missing from the page cache, their keys get no positions. Other threads load these pages in
+/// parallel.
+fn context<'m>(pager: &Pager, misses: &'m Misses) -> ReadContext<'m> {
+    let on_miss = if pager.is_cold_for_keys() { OnMiss::Fail } else { OnMiss::Fault };
+    ReadContext { mode: ReadMode { on_miss, is_scan: false }, misses }
+}
+
+impl CachedPositions {
+    /// Searches the branches, and lists the leaves. Returns false if the first keys are in too few leaves.
+    fn find_leaves<'t>(&mut self, view: BucketView<'t>, root: Page<'t>, keys: &[&[u8]]) -> bool {
+        let mut table = LeafTable::new(keys.len());
+        for (keys, positions) in keys.chunks(GROUP_KEYS).zip(self.positions.chunks_mut(GROUP_KEYS)) {
+            let leaves = descend_together(view, root, keys, positions);
+            for (position, leaf) in positions.iter_mut().zip(leaves) {
+                if let Some(leaf) = leaf {
+                    position.leaf = table.index_of(leaf, &mut self.leaves);
+                }
+            }
+            if keys.len() == GROUP_KEYS && self.leaves.len() < MIN_LEAVES {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Gives a slot to each leaf that the writer would have to copy as a whole.
+    fn borrow_slots(&mut self, pager: &Pager, copies: Copies) {
+        let leaves: Vec<_> = self.leaves.iter_mut().filter(|leaf| leaf.needs_copy(pager, copies)).collect();
+        if leaves.is_empty() {
+            return;
+        }
+        // The last slots are the most likely to be in the CPU cache, so they are used first.
+        let slots = pager.slot_pool.take(leaves.len());
+        for (leaf, slot) in leaves.into_iter().zip(slots.into_iter().rev()) {
+            leaf.copy = Some(slot);
+        }
+    }
+
+    /// Fills the borrowed slots and searches each leaf, while the next ones are prefetched.
+    fn visit_leaves(&mut self, view: BucketView<'_>, keys: &[&[u8]]) {
+        let pager = view.pager;
+        for leaf in self.leaves.iter().take(LEAVES_AHEAD) {
+            leaf.prefetch(pager);
+        }
+
+        let mut visited = 0;
+        for (key, position) in keys.iter().zip(&mut self.positions) {
+            let is_first_key_of_leaf = usize::from(position.leaf) == visited;
+            if is_first_key_of_leaf {
+                if let Some(later) = self.leaves.get(visited + LEAVES_AHEAD) {
+                    later.prefetch(pager);
+                }
+                self.leaves[visited].fill_copy(view);
+                visited += 1;
+            }
+
+            let Some(leaf) = self.leaves.get(usize::from(position.leaf)) else { continue };
+            let Some(page) = leaf.in_arena(pager) else { continue };
+            let bound = page.guess_bound(key);
+            position.set_bound(0, bound);
+            position.leaf_lines = lines_around(page, bound);
+            if leaf.copy.is_none() {
+                position.extension_lines = lines_of_extension(page);
+            }
+        }
+        assert_eq!(visited, self.leaves.len(), "each borrowed slot has its copy");
+    }
+}
+
+/// Searches the branches for a group of keys, one level for all of them at a time. Returns their leaves.
+#[inline]
+fn descend_together<'t>(
+    view: BucketView<'t>,
+    root: Page<'t>,
+    keys: &[&[u8]],
+    positions: &mut [CachedPosition],
+) -> Group<ExpectedPage> {
+    let mut children: Group<ExpectedPage> = [None; GROUP_KEYS];
+    for level in (1..=root.level()).rev() {
+        let mut branches: Group<Page<'t>> = [None; GROUP_KEYS];
+        for ((branch, child), position) in branches.iter_mut().zip(&mut children).zip(&mut *positions) {
+            if level == root.level() {
+                *branch = Some(root);
+            } else if let Some(expected) = child.take()
+                && let Ok(page) = view.pager.page(expected, view.trust, view.context)
+            {
+                prefetch(page.header_and_pointers());
+                position.parent = expected.page.slot();
+                *branch = Some(page);
+            }
+        }
+
+        let mut searches: Group<ChildSearch<'t, '_>> = [None; GROUP_KEYS];
+        for ((search, branch), key) in searches.iter_mut().zip(branches).zip(keys) {
+            *search = branch.map(|branch| ChildSearch::new(branch, key));
+        }
+        finish_in_turns(&mut searches);
+
+        for ((search, child), position) in searches.iter().zip(&mut children).zip(&mut *positions) {
+            let Some(search) = search else { continue };
+            let index = search.child();
+            *child = Some(view.expected_child(search.branch, index));
+            position.set_bound(level, index + 1);
+            if level == 1 {
+                position.parent_lines = lines_around(search.branch, index + 1);
+            }
+        }
+        prefetch_together(children.map(|child| view.pager.header_address(child?.page)));
+    }
+    children
+}
+
+/// Runs one step of each search in turn, so that each one's prefetch completes while the others work.
+#[inline(always)]
+fn finish_in_turns(searches: &mut Group<ChildSearch<'_, '_>>) {
+    let mut is_searching = true;
+    while is_searching {
+        is_searching = false;
+        for search in searches.iter_mut().flatten() {
+            is_searching |= search.step();
+        }
+    }
+}
+
+/// A hash table of indexes in [`CachedPositions::leaves`]. A collision replaces the older index, which only costs a
+/// second copy of its leaf.
+struct LeafTable {
+    indexes: Vec<u16>,
+}
+
+impl LeafTable {
+    /// The table is this many times as long as the list of keys, so that collisions are rare.
+    const ENTRIES_PER_KEY: usize = 8;
+    /// 2^32 divided by the golden ratio.
+    const MULTIPLIER: u32 = 0x9e37_79b9;
+    /// The hash is the upper 20 bits of the product, which is enough for the longest table.
+    const HASH_SHIFT: u32 = 12;
+
+    fn new(keys: usize) -> LeafTable {
+        LeafTable { indexes: vec![NO_LEAF; (LeafTable::ENTRIES_PER_KEY * keys).next_power_of_two()] }
+    }
+
+    /// The index of `source` in `leaves`, to which it is added if it is not found.
+    #[inline]
+    fn index_of(&mut self, source: ExpectedPage, leaves: &mut Vec<Leaf>) -> u16 {
+        let hash = source.page.stored_number().wrapping_mul(LeafTable::MULTIPLIER) >> LeafTable::HASH_SHIFT;
+        let mask = self.indexes.len() - 1;
+        let index = &mut self.indexes[hash as usize & mask];
+        let is_listed = leaves.get(usize::from(*index)).is_some_and(|leaf| leaf.source.page == source.page);
+        if !is_listed {
+            *index = leaves.len() as u16;
+            leaves.push(Leaf { source, copy: None });
+        }
+        *index
+    }
+}
+
+impl Leaf {
+    /// Whether the writer would have to copy the whole leaf.
+    #[inline]
+    fn needs_copy(&self, pager: &Pager, copies: Copies) -> bool {
+        match self.source.page {
+            PageRef::File { .. } => true,
+            PageRef::Arena { .. } if copies == Copies::FileLeaves => false,
+            // The new cell is not known yet, so room for two usual ones counts as enough to extend the leaf.
+            PageRef::Arena { slot, header } => {
+                next_header(pager.arena_page(slot, header), 2 * CELL_BYTES).is_none()
+            }
+        }
+    }
+
+    #[inline]
+    fn prefetch(&self, pager: &Pager) {
+        if let Some(copy) = &self.copy {
+            pager.cpu_prefetch(self.source.page, PAGE_BYTES);
+            pager.arena().prefetch(copy.slot(), Lines::ALL.offsets());
+        } else if let PageRef::Arena { slot, header } = self.source.page {
+            prefetch(pager.arena_page(slot, header).header_and_pointers());
+        }
+    }
+
+    /// Copies the leaf if it has a slot for that. If the leaf cannot be read, the slot returns to the pool.
+    fn fill_copy(&mut self, view: BucketView<'_>) {
+        let Some(slot) = &mut self.copy else { return };
+        let pager = view.pager;
+        let context = context(pager, view.context.misses);
+        if pager.copy_page(self.source, pager.arena().lent_page_mut(slot), context).is_err() {
+            pager.slot_pool.slots().extend(self.copy.take());
+        }
+    }
+
+    /// The copy, or else the leaf itself if that is in the arena.
+    #[inline]
+    fn in_arena<'p>(&self, pager: &'p Pager) -> Option<Page<'p>> {
+        match (&self.copy, self.source.page) {
+            (Some(copy), _) => Some(pager.arena_page(copy.slot(), HeaderOffset::START)),
+            (None, PageRef::Arena { slot, header }) => Some(pager.arena_page(slot, header)),
+            (None, PageRef::File { .. }) => None,
+        }
+    }
+}
+
+/// The lines with the header, and with the pointers and cells on both sides of `bound`.
+#[inline]
+fn lines_around(page: Page<'_>, bound: usize) -> Lines {
+    // A mapped page may have become corrupt, so each range is cut off at the end of the page.
+    let within_page = |at: usize, bytes: usize| at.min(PAGE_BYTES - 1)..(at + bytes).min(PAGE_BYTES);
+    let header = page.header().get();
+    let before = bound.saturating_sub(1);
+
+    let mut lines = Lines::of(within_page(header, page.pointers_start() - header));
+    lines = lines.with(within_page(page.pointer_offset(before), 2 * POINTER_BYTES));
+    for index in before..page.len().min(bound + 1) {
+        lines = lines.with(within_page(page.cell_offset(index), CELL_BYTES));
+    }
+    lines
+}
+
+/// The lines of the header of a leaf in the arena, and those that an extension writes.
+#[inline]
+fn lines_of_extension(leaf: Page<'_>) -> Lines {
+    let Some(next) = next_header(leaf, CELL_BYTES) else { return Lines::NONE };
+    let old_header = leaf.header().get()..leaf.pointers_end();
+    let new_header = next.get()..next.get() + old_header.len();
+    let new_cell = leaf.cells_start() - CELL_BYTES..leaf.cells_start();
+    Lines::of(old_header).with(new_header).with(new_cell)
+}

@@ -1,0 +1,221 @@
+//! The phase *move* of a defragmentation: the walk that finds pages beyond the target, and marks them dirty.
+
+use super::holes::Hole;
+use super::{Defragment, Job, Phase};
+use crate::btree::Tree;
+use crate::btree::page::{Page, RunRef, edit};
+use crate::btree::search::read::BucketView;
+use crate::error::Error;
+use crate::mmap::{ArenaSlot, FilePage, PageRange};
+
+/// Pages moved between two checkpoints (256 MiB). The checkpoint frees their old locations. They do not all stay in
+/// memory, because runs are written early.
+const MAX_MOVED_PAGES: usize = 65536;
+/// Checkpoints to wait for views that pin pages which would become holes.
+const MAX_PINNED_WAITS: u32 = 16;
+
+enum WalkResult {
+    /// A page or run at this key lies beyond the target, and a hole fits it.
+    Movable(Vec<u8>),
+    /// The budget or the read-ahead ran out. The walk resumes at this key.
+    Stopped(Vec<u8>),
+    End,
+}
+
+impl Tree {
+    pub(super) fn move_slice(&mut self, job: &mut Job, max_pages: usize) -> Result<Defragment, Error> {
+        let mut budget = max_pages;
+        job.holes.begin_slice(max_pages);
+        while budget > 0 && job.holes.has_budget() {
+            if let Some(next) = self.wait_for_new_holes(job) {
+                return Ok(next);
+            }
+
+            // A checkpoint frees the old places of the moved pages, and other retired pages too.
+            let awaits_retired_pages = job.holes.is_exhausted()
+                && self.pages.file.has_retired_from(FilePage(0))
+                && job.pinned_waits < MAX_PINNED_WAITS;
+            if awaits_retired_pages {
+                job.pinned_waits += 1;
+            }
+            if awaits_retired_pages || job.moved_pages >= MAX_MOVED_PAGES {
+                job.refresh_holes_at = Some(self.generation() + 1);
+                continue;
+            }
+
+            if job.position.is_at_end() || job.holes.is_exhausted() {
+                job.phase = Phase::Drain;
+                break;
+            }
+            if job.awaits_read_ahead(job.position.key()) {
+                break;
+            }
+            match self.find_movable(job, &mut budget)? {
+                WalkResult::Movable(key) => self.move_at(job, &key, &mut budget)?,
+                WalkResult::Stopped(key) => job.position.resume_at(Some(key)),
+                WalkResult::End => job.position.resume_at(None),
+            }
+        }
+        Ok(Defragment::More)
+    }
+
+    /// Refreshes the holes if that is due. While it is not yet possible, returns what the caller must do.
+    fn wait_for_new_holes(&mut self, job: &mut Job) -> Option<Defragment> {
+        let generation = job.refresh_holes_at?;
+        if self.generation() < generation || !self.moves_are_durable(job) {
+            return Some(Defragment::NeedsCheckpoint);
+        }
+        if self.pages.sweep() {
+            return Some(Defragment::More);
+        }
+        let Some(freelist) = self.pages.file.freelist() else { return Some(self.wait_for_freelist(job)) };
+        job.refresh_holes(freelist);
+        None
+    }
+
+    /// Finds the next page or run to move in the bucket of the job's position.
+    fn find_movable(&self, job: &mut Job, budget: &mut usize) -> Result<WalkResult, Error> {
+        let view = self.bucket(job.position.bucket());
+        let Some(root) = view.root.page else { return Ok(WalkResult::End) };
+        let from = job.position.key().to_vec();
+        match job.holes.hole_for_page(root, job.target) {
+            Hole::At(_) => Ok(WalkResult::Movable(from)),
+            Hole::OutOfBudget => Ok(WalkResult::Stopped(from)),
+            Hole::None => {
+                find_below(job, &view, view.page(root, view.root.level)?, &from, Some(&from), budget)
+            }
+        }
+    }
+
+    /// Marks the path to `key` dirty, copies the leaf's runs that lie beyond the target, and advances the walk.
+    fn move_at(&mut self, job: &mut Job, key: &[u8], budget: &mut usize) -> Result<(), Error> {
+        let bucket = job.position.bucket();
+        // Each page of the path may need a hole. Those that are dirty already do not.
+        let path_len = usize::from(self.working.root(bucket).level) + 1;
+        let Some(reserved) = job.holes.reserve_pages(path_len, job.target) else { return Ok(()) };
+        let dirty_before = self.pages.dirty();
+        let leaf = self.descend(bucket, key)?;
+        let copied_from_file = (self.pages.dirty() - dirty_before) as usize;
+        job.holes.unreserve(&reserved[copied_from_file..]);
+
+        if job.read_ahead.is_none() {
+            self.start_reading_runs(leaf, job.target, *budget);
+        }
+        let next_leaf = self.key_after_path();
+        let stopped_at = self.move_runs(job, leaf, *budget)?;
+
+        let moved = (self.pages.dirty() - dirty_before) as usize;
+        job.moved_pages += moved;
+        job.last_move_epoch = self.pages.epoch();
+        *budget = budget.saturating_sub(moved.max(1));
+        job.position.resume_at(stopped_at.or(next_leaf));
+        Ok(())
+    }
+
+    /// Starts reading about `max_pages` pages of the leaf's runs beyond the target, which are about to be copied.
+    fn start_reading_runs(&self, leaf: ArenaSlot, target: u64, max_pages: usize) {
+        let page = self.arena_page(leaf);
+        let mut started = 0;
+        for index in 0..page.len() {
+            if started > max_pages {
+                break;
+            }
+            if let Some(run) = page.file_run(index)
+                && run.range().end() > target
+            {
+                self.pager.start_read(run.range());
+                started += run.range().pages as usize;
+            }
+        }
+    }
+
+    /// Copies the runs of a private leaf to the arena, if they should move. Returns the key at which it has stopped.
+    fn move_runs(&mut self, job: &mut Job, leaf: ArenaSlot, budget: usize) -> Result<Option<Vec<u8>>, Error> {
+        let mut copied = 0;
+        for index in 0..self.arena_page(leaf).len() {
+            let Some(run) = self.arena_page(leaf).file_run(index) else { continue };
+            let range = run.range();
+            let hole = job.holes.hole_for(range, job.target);
+            if let Hole::None = hole {
+                continue;
+            }
+            let key = self.arena_page(leaf).entry(index).key();
+            let Hole::At(hole) = hole else { return Ok(Some(key)) };
+            // The first run is copied whatever its length, so that the walk advances.
+            let has_copied_enough =
+                copied > 0 && (copied >= budget || job.moved_pages + copied >= MAX_MOVED_PAGES);
+            if has_copied_enough || job.awaits_read_ahead(&key) {
+                return Ok(Some(key));
+            }
+
+            job.holes.reserve(PageRange::new(hole, range.pages));
+            let copy = self.copy_run(run)?;
+            self.retire_run(RunRef::File(run))?;
+            edit::set_run(self.pages.page_mut(leaf), index, RunRef::Arena(copy));
+            self.early.queue(job.position.bucket(), key, copy);
+            copied += range.pages as usize;
+        }
+        Ok(None)
+    }
+}
+
+/// Finds the next page or run to move in the subtree of `page`. `start` is the key at which the walk enters the
+/// subtree, and `from` is that key again if the walk resumes within the subtree. The recursion is as deep as the tree.
+fn find_below<'t>(
+    job: &mut Job,
+    view: &BucketView<'t>,
+    page: Page<'t>,
+    start: &[u8],
+    from: Option<&[u8]>,
+    budget: &mut usize,
+) -> Result<WalkResult, Error> {
+    *budget = budget.saturating_sub(1);
+    let first = page.resume_index(from);
+    if page.is_leaf() {
+        return Ok(find_run(job, page, first));
+    }
+
+    for index in first..page.len() {
+        // The first child that is visited starts where the walk enters the page.
+        let child_start = if index == first { start.to_vec() } else { page.entry(index).key() };
+        let child_from = if index == first { from } else { None };
+        if job.awaits_read_ahead(&child_start) {
+            return Ok(WalkResult::Stopped(child_start));
+        }
+        match job.holes.hole_for_page(page.child_page(index), job.target) {
+            Hole::At(_) => return Ok(WalkResult::Movable(child_start)),
+            Hole::OutOfBudget => return Ok(WalkResult::Stopped(child_start)),
+            Hole::None => {}
+        }
+        match find_below(job, view, view.child(page, index)?, &child_start, child_from, budget)? {
+            WalkResult::End => {}
+            result => return Ok(result),
+        }
+        if *budget == 0
+            && let Some(key) = page.key_after(index)
+        {
+            return Ok(WalkResult::Stopped(key));
+        }
+    }
+    Ok(WalkResult::End)
+}
+
+/// Finds the next run to move in a leaf, from the index `first` on.
+fn find_run(job: &mut Job, leaf: Page<'_>, first: usize) -> WalkResult {
+    for index in first..leaf.len() {
+        let Some(run) = leaf.file_run(index) else { continue };
+        match job.holes.hole_for(run.range(), job.target) {
+            Hole::None => {}
+            Hole::OutOfBudget => return WalkResult::Stopped(leaf.entry(index).key()),
+            Hole::At(_) => {
+                let key = leaf.entry(index).key();
+                return if job.awaits_read_ahead(&key) {
+                    WalkResult::Stopped(key)
+                } else {
+                    WalkResult::Movable(key)
+                };
+            }
+        }
+    }
+    WalkResult::End
+}

@@ -1,0 +1,147 @@
+//! The working state, and publishing it as a view for readers.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use mutants::fault;
+
+use super::checkpoint::meta::Meta;
+use super::page::{Root, Roots};
+use super::pager::Pager;
+use super::search::read::{ReadTxn, View};
+use super::search::run_table::RunTables;
+use super::tail::OpenValue;
+use super::{Tree, UserMeta};
+use crate::schema::{BUCKETS, Bucket};
+
+/// The state that the writer changes, apart from its pages and its open value.
+pub(super) struct WorkingState {
+    roots: Roots,
+    meta: UserMeta,
+    /// By bucket: the number of puts and deletes.
+    changes: [u64; BUCKETS],
+    /// A run in the file was retired since the last publish, so the next view must not use the existing run tables.
+    has_retired_file_run: bool,
+}
+
+impl WorkingState {
+    pub(super) fn new(durable: &Meta) -> WorkingState {
+        WorkingState {
+            roots: durable.roots,
+            meta: durable.user,
+            changes: [0; BUCKETS],
+            has_retired_file_run: false,
+        }
+    }
+
+    /// The view of the state that was opened, which has epoch 0.
+    pub(super) fn first_view(&self, pager: &Arc<Pager>) -> Arc<View> {
+        Arc::new(View {
+            pager: Arc::clone(pager),
+            epoch: 0,
+            roots: self.roots,
+            meta: self.meta,
+            open: None,
+            run_tables: RunTables::default(),
+            is_expired: AtomicBool::new(false),
+        })
+    }
+
+    #[inline]
+    pub(super) fn root(&self, bucket: Bucket) -> Root {
+        self.roots[usize::from(bucket.0)]
+    }
+
+    #[inline]
+    pub(super) fn root_mut(&mut self, bucket: Bucket) -> &mut Root {
+        &mut self.roots[usize::from(bucket.0)]
+    }
+
+    /// Call it for every change that may move an entry of the bucket to another index or page. It invalidates the paths
+    /// that lookups have recorded (`search::descent`).
+    #[inline]
+    pub(super) fn count_change(&mut self, bucket: Bucket) {
+        self.changes[usize::from(bucket.0)] += 1;
+    }
+
+    pub(super) fn on_file_run_retired(&mut self) {
+        self.has_retired_file_run = true;
+    }
+}
+
+impl Tree {
+    /// Makes all changes visible to new readers and returns that state.
+    pub(crate) fn publish(&mut self) -> ReadTxn {
+        self.observe_map_growth();
+        if self.is_newest_view_outdated() || !self.is_published() {
+            let view = self.next_view();
+            self.pages.publish(Arc::new(view));
+        } else {
+            self.pages.sweep();
+        }
+
+        // Both calls above drop the views without readers, which may have left memory and old mappings unused.
+        self.pages.slots.release_surplus();
+        self.unmap_outgrown();
+        ReadTxn { view: Arc::clone(self.pages.views.newest()) }
+    }
+
+    /// The view of the epoch being built.
+    #[inline]
+    fn next_view(&mut self) -> View {
+        let open = self.open.as_ref().map(OpenValue::view);
+        fault!(EngineFault::TailGrowsInView, let open = open.map(|mut open| {
+            open.front_end += 40;
+            open.back_start -= 8;
+            open
+        }));
+        let run_tables = if std::mem::take(&mut self.working.has_retired_file_run) {
+            RunTables::default()
+        } else {
+            self.pages.views.newest().run_tables.successor()
+        };
+        View {
+            pager: Arc::clone(&self.pager),
+            epoch: self.pages.epoch(),
+            roots: self.working.roots,
+            meta: self.working.meta,
+            open,
+            run_tables,
+            is_expired: AtomicBool::new(false),
+        }
+    }
+
+    /// The epoch of the next view. Changes from now on are in no view of an earlier one.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.pages.epoch()
+    }
+
+    /// Whether the working state has no unpublished changes.
+    pub(crate) fn is_published(&self) -> bool {
+        let newest = self.pages.views.newest();
+        let open = self.open.as_ref().map(OpenValue::view);
+        // The first change of a bucket after a publish copies its root, so the roots show all changes.
+        newest.roots == self.working.roots && newest.meta == self.working.meta && newest.open == open
+    }
+
+    /// Sets the user's bytes, which are published and checkpointed together with the data.
+    pub(crate) fn set_meta(&mut self, meta: UserMeta) {
+        self.working.meta = meta;
+    }
+
+    /// The user's bytes in the working state.
+    pub(crate) fn meta(&self) -> &UserMeta {
+        &self.working.meta
+    }
+
+    /// The number of puts and deletes in a bucket since the tree was opened.
+    #[inline]
+    pub(crate) fn changes_of(&self, bucket: Bucket) -> u64 {
+        self.working.changes[usize::from(bucket.0)]
+    }
+
+    /// The epoch and the user's bytes of each older view that a reader still holds, oldest first.
+    pub(crate) fn held_views(&self) -> impl Iterator<Item = (u64, &UserMeta)> {
+        self.pages.views.held().map(|view| (view.epoch, &view.meta))
+    }
+}

@@ -1,0 +1,493 @@
+//! A database file of the operating system.
+//!
+//! # Direct writes and the memory map
+//!
+//! Checkpoints use O_DIRECT on local file systems. A buffered checkpoint makes the device write tens of
+//! megabytes at its sync, and every WAL sync waits for that (18 ms, while small direct writes have no visible cost).
+//! Readers access the same file through a shared map. On those file systems the two are coherent, because
+//!
+//! - a direct write first writes back and invalidates its range in the page cache. If that fails, the kernel falls back
+//!   to a buffered write, which uses the same memory as the map;
+//! - during the write, a page fault or read-ahead may load the old bytes again, but no reader uses them. The pages
+//!   being written are free, and references to them are published only after the read-back. When the write completes,
+//!   the kernel invalidates and unmaps the range again;
+//! - if *that* fails, the kernel records an I/O error for the file, so the sync before the meta page fails and the tree
+//!   is poisoned. This needs a dirty page in the range, and the engine never writes through the map.
+//!
+//! NFS, SMB, CephFS, FUSE and others manage the page cache in their own ways, and can keep a mapped page after a direct
+//! write. So writes are buffered on every file system that is not known to be coherent. Reads that must see the device
+//! are direct there too.
+//!
+//! If a page were stale anyway, its checksum would differ from the one in its parent, which is compared on every visit
+//! (`btree::pager`). The result is a fatal error, never a wrong response.
+
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rustix::io::Errno;
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+use super::linux as system;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+use super::unix as system;
+use super::{Alignment, File};
+use crate::limits::{HUGE_PAGE_BYTES, PAGE_BYTES};
+use crate::mmap::{Map, PageBuffer};
+
+/// A file of the operating system. The caller must lock it against other processes.
+#[derive(Debug)]
+pub struct OsFile {
+    file: std::fs::File,
+    /// `file` is direct, and buffered I/O opens the file again: see [`OsFile::with_one_descriptor`].
+    is_file_direct: bool,
+    /// `None` if the file does not support direct I/O.
+    direct: Option<Direct>,
+    /// Whether the map shows direct writes.
+    is_coherent: bool,
+    name: String,
+    /// Whether the map is locked in memory (mlock).
+    is_locked: bool,
+    /// Whether mapping the file installs the SIGBUS handler.
+    handles_signal: bool,
+    /// See [`OsFile::with_cache_checks`].
+    memory_bytes: Option<u64>,
+    uses_huge_pages: bool,
+    reserves_at_once: bool,
+}
+
+/// The descriptor for direct I/O.
+#[derive(Debug)]
+struct Direct {
+    /// `None` after [`OsFile::with_one_descriptor`].
+    file: Option<std::fs::File>,
+    /// Set once the device has rejected page-aligned direct I/O.
+    is_rejected: AtomicBool,
+}
+
+impl OsFile {
+    /// Uses an open file (read and write). Writes go through the page cache.
+    pub fn new(file: std::fs::File) -> Self {
+        let name = "the database".into();
+        OsFile {
+            file,
+            is_file_direct: false,
+            direct: None,
+            is_coherent: false,
+            name,
+            is_locked: false,
+            handles_signal: true,
+            memory_bytes: None,
+            uses_huge_pages: false,
+            reserves_at_once: false,
+        }
+    }
+
+    /// Opens the file at `path`, creating it when it does not exist.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        let mut options = std::fs::File::options();
+        let file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        if file.metadata()?.len() == 0 {
+            // If this fails, a checkpoint may run out of space when it overwrites pages: see `btree::checkpoint`.
+            let _ = system::disable_copy_on_write(&file);
+        }
+        let direct = Direct::open(path, options.create(false), system::alignment(&file));
+        Ok(OsFile { direct, is_coherent: system::is_coherent(&file), ..OsFile::new(file).named(path) })
+    }
+
+    /// Sets the path that errors show, for a file that will be renamed.
+    pub fn named(self, path: &Path) -> Self {
+        OsFile { name: path.display().to_string(), ..self }
+    }
+
+    /// Opens the file at `path` read-only.
+    pub fn open_read_only(path: &Path) -> io::Result<Self> {
+        let file = std::fs::File::open(path)?;
+        let direct = Direct::open(path, std::fs::File::options().read(true), system::alignment(&file));
+        Ok(OsFile { direct, is_coherent: system::is_coherent(&file), ..OsFile::new(file).named(path) })
+    }
+
+    /// Locks the file's pages in memory once they are loaded. Mapping the file fails if the OS rejects the lock.
+    pub fn locked(self) -> Self {
+        OsFile { is_locked: true, ..self.reserving_at_once() }
+    }
+
+    /// Has a store reserve the address space for its maximum size, so that no request waits for the page faults of a
+    /// new map. This suits a process that has one store.
+    #[doc(hidden)]
+    pub fn reserving_at_once(self) -> Self {
+        OsFile { reserves_at_once: true, ..self }
+    }
+
+    /// Keeps only the descriptor that checkpoints write to, if the system can open the other one from it. The rare call
+    /// that needs the other one does so.
+    #[doc(hidden)]
+    pub fn with_one_descriptor(mut self) -> Self {
+        let is_direct = self.is_direct();
+        let Some(direct) = &mut self.direct else { return self };
+        if system::reopen_with_other_caching(&self.file).is_err() {
+            return self;
+        }
+        // If writes are buffered, the direct descriptor is the one that is closed.
+        let direct_file = direct.file.take();
+        if is_direct && let Some(file) = direct_file {
+            self.file = file;
+            self.is_file_direct = true;
+        }
+        self
+    }
+
+    /// Leaves the process's signal handlers alone. By default, mapping the file installs a SIGBUS handler, which names
+    /// the unreadable page on stderr before the process dies.
+    pub fn without_signal_handler(self) -> Self {
+        OsFile { handles_signal: false, ..self }
+    }
+
+    /// Lets reads find out which pages are not in the page cache, with the system call `mincore`. The process and its
+    /// page cache have `memory_bytes`.
+    #[doc(hidden)]
+    pub fn with_cache_checks(self, memory_bytes: u64) -> Self {
+        OsFile { memory_bytes: Some(memory_bytes), ..self }
+    }
+
+    /// Caches long writes in huge pages, which avoids most TLB misses in random reads, while the file is smaller than
+    /// half of the memory. A short write into such a page evicts all of it, until the read-back loads it in small
+    /// pages. So this does not suit a process whose readers must never wait for the device.
+    #[doc(hidden)]
+    pub fn with_huge_pages(self) -> Self {
+        OsFile { uses_huge_pages: true, ..self }
+    }
+
+    /// Whether reads and writes bypass the page cache. For a new file on an old kernel, this is certain only after the
+    /// first write.
+    pub fn is_direct(&self) -> bool {
+        self.is_coherent && self.usable_direct().is_some()
+    }
+
+    fn usable_direct(&self) -> Option<&Direct> {
+        self.direct.as_ref().filter(|direct| !direct.is_rejected.load(Ordering::Relaxed))
+    }
+
+    /// The direct descriptor, if it is usable and the address, length and offset are aligned.
+    fn direct_for(&self, bytes: &[u8], offset: u64) -> Option<&Direct> {
+        let is_aligned = bytes.as_ptr().addr().is_multiple_of(PAGE_BYTES)
+            && bytes.len().is_multiple_of(PAGE_BYTES)
+            && offset.is_multiple_of(PAGE_BYTES as u64);
+        if is_aligned { self.usable_direct() } else { None }
+    }
+
+    /// Runs `io` directly if `direct` is given and the device accepts that, and else through the page cache.
+    fn transfer(
+        &self,
+        direct: Option<&Direct>,
+        mut io: impl FnMut(&std::fs::File) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if let Some(direct) = direct
+            && let Some(result) = self.transfer_directly(direct, &mut io)
+        {
+            return result;
+        }
+        if self.is_file_direct {
+            let buffered = system::reopen_with_other_caching(&self.file)?;
+            return io(&buffered);
+        }
+        io(&self.file)
+    }
+
+    /// `None` if the device rejects direct I/O, or if the process cannot open a descriptor for it.
+    fn transfer_directly(
+        &self,
+        direct: &Direct,
+        io: &mut impl FnMut(&std::fs::File) -> io::Result<()>,
+    ) -> Option<io::Result<()>> {
+        let result = match &direct.file {
+            Some(file) => io(file),
+            None if self.is_file_direct => io(&self.file),
+            None => io(&system::reopen_with_other_caching(&self.file).ok()?),
+        };
+        direct.accepts(result)
+    }
+}
+
+impl Direct {
+    /// Opens a descriptor for page-aligned direct I/O, if the file supports it. Without a reported alignment, a trial
+    /// read decides.
+    fn open(path: &Path, options: &mut std::fs::OpenOptions, reported: Option<Alignment>) -> Option<Direct> {
+        let fits = |align: u32| align > 0 && PAGE_BYTES.is_multiple_of(align as usize);
+        if reported.is_some_and(|reported| !fits(reported.memory) || !fits(reported.offset)) {
+            return None;
+        }
+        let flags = i32::try_from(system::DIRECT?.bits()).ok()?;
+        let file = options.custom_flags(flags).open(path).ok()?;
+        if reported.is_none() {
+            let mut page = PageBuffer::new(PAGE_BYTES).ok()?;
+            file.read_at(page.fill(PAGE_BYTES), 0).ok()?;
+        }
+        Some(Direct { file: Some(file), is_rejected: AtomicBool::new(false) })
+    }
+
+    /// Passes on the result of direct I/O. Returns `None` after EINVAL, which the device reports before it does
+    /// anything.
+    fn accepts(&self, result: io::Result<()>) -> Option<io::Result<()>> {
+        if let Err(error) = &result
+            && Errno::from_io_error(error) == Some(Errno::INVAL)
+        {
+            self.is_rejected.store(true, Ordering::Relaxed);
+            return None;
+        }
+        Some(result)
+    }
+}
+
+impl File for OsFile {
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let direct = if self.is_coherent { self.direct_for(bytes, offset) } else { None };
+        self.transfer(direct, |file| file.write_all_at(bytes, offset))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        // On macOS this is `F_FULLFSYNC`.
+        self.file.sync_data()
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        let len = self.len()?;
+        if bytes <= len {
+            return self.file.set_len(bytes);
+        }
+        if let Err(error) = system::grow(&self.file, len, bytes) {
+            // The file may have grown in part.
+            self.file.set_len(len)?;
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    fn available_bytes(&self) -> Option<u64> {
+        let disk = rustix::fs::fstatvfs(&self.file).ok()?;
+        // Some FUSE file systems report no sizes.
+        if disk.f_blocks == 0 {
+            return None;
+        }
+        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
+    fn map(&self, reserve: u64) -> io::Result<Map> {
+        let mut map = Map::of_file(&self.file, reserve)?;
+        if self.handles_signal {
+            map = map.watched(&self.name);
+        }
+        if !self.is_locked {
+            if let Some(memory_bytes) = self.memory_bytes {
+                map.enable_cache_checks(memory_bytes);
+            }
+            return Ok(map);
+        }
+        map.locked(self.len()?).map_err(|error| {
+            let needed = "its pages stay in memory only with CAP_IPC_LOCK or an unlimited `ulimit -l`";
+            io::Error::new(error.kind(), format!("{needed}: {error}"))
+        })
+    }
+
+    fn reserves_at_once(&self) -> bool {
+        self.reserves_at_once
+    }
+
+    fn read_device_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.transfer(self.direct_for(bytes, offset), |file| file.read_exact_at(bytes, offset))
+    }
+
+    fn writes_directly(&self) -> bool {
+        self.is_direct()
+    }
+
+    fn load_written(&self, offset: u64, is_long_write: bool) {
+        if !self.uses_huge_pages || !self.is_direct() {
+            return;
+        }
+        let Ok(len) = self.len() else { return };
+        let is_within_file = offset + HUGE_PAGE_BYTES <= len;
+        if is_within_file && len < crate::memory::last_process_memory() / 2 {
+            // After a failure, page faults load what is needed.
+            let _ = system::load(&self.file, offset, is_long_write);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn evict(&self, offset: u64, bytes: u64) {
+        // A length of zero would evict the rest of the file. After a failure, the pages only stay longer.
+        if let Some(bytes) = std::num::NonZeroU64::new(bytes) {
+            let _ = rustix::fs::fadvise(&self.file, offset, Some(bytes), rustix::fs::Advice::DontNeed);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn cache_unit_bytes(&self) -> u64 {
+        // A file system that reports more than this means the preferred size of a request.
+        const MAX_BLOCK_BYTES: u64 = 64 << 10;
+        let block = rustix::fs::fstatvfs(&self.file).map_or(0, |disk| disk.f_bsize);
+        let block = if block.is_power_of_two() && block <= MAX_BLOCK_BYTES { block } else { 0 };
+        block.max(rustix::param::page_size() as u64)
+    }
+
+    fn describe(&self) -> String {
+        self.name.clone()
+    }
+}
+
+#[cfg(test)]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod tests {
+    use std::io::IoSliceMut;
+
+    use rustix::io::ReadWriteFlags;
+
+    use super::*;
+    use crate::file::linux::is_coherent_on as is_coherent;
+    use crate::mmap::FilePage;
+
+    fn page(byte: u8) -> PageBuffer {
+        let mut page = PageBuffer::new(PAGE_BYTES).unwrap();
+        page.fill(PAGE_BYTES).fill(byte);
+        page
+    }
+
+    /// Whether the first page is in the page cache, tested with a nonblocking read. That read starts to fetch a missing
+    /// page and succeeds if the device is quick, so the thread must also have read nothing from the device.
+    fn is_cached(file: &std::fs::File) -> bool {
+        let read_from_device = || {
+            let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+            counters.lines().find(|line| line.starts_with("read_bytes:")).map(str::to_owned)
+        };
+        let before = read_from_device();
+        let mut byte = [0];
+        let mut into = [IoSliceMut::new(&mut byte)];
+        rustix::io::preadv2(file, &mut into, 0, ReadWriteFlags::NOWAIT).is_ok()
+            && read_from_device() == before
+    }
+
+    #[test]
+    fn aligned_writes_bypass_the_page_cache() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap();
+        let byte = vec![1];
+        file.write_at(0, &byte).unwrap();
+        file.sync().unwrap();
+        assert!(is_cached(&file.file), "a buffered write is cached");
+        file.write_at(0, page(7).filled()).unwrap();
+        // tmpfs stores files in the page cache.
+        let in_memory = rustix::fs::fstatfs(&file.file).unwrap().f_type as u64 == 0x0102_1994;
+        if file.is_direct() && !in_memory {
+            assert!(!is_cached(&file.file));
+        } else {
+            test_size::skip("the temporary directory is in memory, or has no O_DIRECT");
+        }
+        let mut found = page(0);
+        file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
+        assert_eq!(found.filled(), page(7).filled());
+    }
+
+    #[test]
+    fn writes_are_buffered_where_the_map_could_miss_direct_ones() {
+        let nfs = 0x6969;
+        let smb = 0xfe53_4d42;
+        let ceph = 0x00c3_6400;
+        let fuse = 0x6573_5546;
+        let ext4 = 0xef53;
+        assert!(is_coherent(Some(ext4)));
+        for file_system in [Some(nfs), Some(smb), Some(ceph), Some(fuse), None] {
+            let dir = tempfile::tempdir().unwrap();
+            let opened = OsFile::open(&dir.path().join("db")).unwrap();
+            // A write to this direct descriptor would fail.
+            let read_only = std::fs::File::open(dir.path().join("db")).unwrap();
+            let direct = Some(Direct { file: Some(read_only), is_rejected: AtomicBool::new(false) });
+            let file = OsFile { direct, is_coherent: is_coherent(file_system), ..opened };
+            file.write_at(0, page(7).filled()).unwrap();
+            assert_eq!(file.map(1 << 20).unwrap().page(FilePage(0)), page(7).filled());
+            assert!(!file.writes_directly(), "{file_system:x?}");
+        }
+    }
+
+    #[test]
+    fn one_descriptor_serves_direct_and_buffered_io() {
+        for is_coherent in [true, false] {
+            let dir = tempfile::tempdir().unwrap();
+            let opened = OsFile::open(&dir.path().join("db")).unwrap();
+            let file =
+                OsFile { is_coherent: is_coherent && opened.is_coherent, ..opened }.with_one_descriptor();
+            assert!(file.direct.as_ref().is_none_or(|direct| direct.file.is_none()));
+            assert_eq!(file.is_file_direct, file.is_direct());
+            file.write_at(0, page(7).filled()).unwrap();
+            file.write_at(1, &[8]).unwrap();
+            let mut found = page(0);
+            let mut bytes = [0; 3];
+            file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
+            file.read_device_at(0, &mut bytes).unwrap();
+            let map = file.map(1 << 20).unwrap();
+            assert_eq!([&found.filled()[..3], &bytes, &map.page(FilePage(0))[..3]], [[7, 8, 7]; 3]);
+        }
+    }
+
+    /// Simulates a kernel that reports no alignment, and a device that rejects direct I/O.
+    #[test]
+    fn probes_direct_io_and_falls_back_to_buffered() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        let mut file = OsFile::open(&path).unwrap();
+        file.write_at(0, page(3).filled()).unwrap();
+        let known = file.is_direct();
+        let mut options = std::fs::File::options();
+        file.direct = Direct::open(&path, options.read(true).write(true), None);
+        assert_eq!(file.is_direct(), known);
+        let large = Alignment { memory: 512, offset: 65536 };
+        assert!(Direct::open(&path, &mut options, Some(large)).is_none());
+        assert!(Direct::open(&path, &mut options, Some(Alignment { memory: 0, offset: 0 })).is_none());
+        if let Some(direct) = &file.direct {
+            let rejected = direct.accepts(Err(Errno::INVAL.into()));
+            assert!(rejected.is_none() && !file.is_direct());
+        } else {
+            test_size::skip("the temporary directory has no O_DIRECT");
+        }
+        file.write_at(0, page(4).filled()).unwrap();
+        let mut found = page(0);
+        file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
+        assert_eq!(found.filled(), page(4).filled());
+    }
+
+    #[test]
+    fn a_huge_page_is_loaded_whole_and_shows_later_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap().with_huge_pages();
+        file.set_len(5 << 20).unwrap();
+        file.write_at(0, page(3).filled()).unwrap();
+        file.load_written(0, true);
+        let has_huge_pages = Path::new("/sys/kernel/mm/transparent_hugepage").exists();
+        if has_huge_pages && file.is_direct() {
+            assert!(is_cached(&file.file));
+        } else {
+            test_size::skip("no transparent huge pages, or no O_DIRECT");
+        }
+        let map = file.map(8 << 20).unwrap();
+        assert_eq!(map.page(FilePage(1)), page(0).filled());
+        file.write_at(PAGE_BYTES as u64, page(4).filled()).unwrap();
+        assert_eq!([map.page(FilePage(0)), map.page(FilePage(1))], [page(3).filled(), page(4).filled()]);
+    }
+
+    #[test]
+    fn a_read_only_file_rejects_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        OsFile::open(&path).unwrap().write_at(0, page(3).filled()).unwrap();
+        let file = OsFile::open_read_only(&path).unwrap();
+        file.write_at(0, page(4).filled()).unwrap_err();
+        file.write_at(0, &[4]).unwrap_err();
+        let mut found = page(0);
+        file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
+        assert_eq!(found.filled(), page(3).filled());
+    }
+}
