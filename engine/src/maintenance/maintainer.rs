@@ -234,7 +234,7 @@ impl Maintainer {
         self.slices.observe_applied(store.applied().index, now);
         self.schedule.observe_applied(store.applied().index, now);
         output.defragmenting = self.defragmenter.poll(store, now);
-        store.tree.prefers_short_file = self.is_defragmenting();
+        store.tree.set_prefers_short_file(self.is_defragmenting());
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
         output.memory = self.update_pressure(store, now);
         self.update_rate(store, dirty_bytes, now);

@@ -1,8 +1,9 @@
-//! Cached positions for writes: the lookups of a batch of keys, made before the writer needs them ([`TreeHints`]).
+//! Cached positions for writes: the lookups of a batch of keys, made before the writer needs them
+//! ([`CachedPositions`]).
 
 use super::layout::long_keys::is_long;
 use super::{Reader, Store};
-use crate::btree::{Copies, TreeHints};
+use crate::btree::{CachedPositions, Copies};
 use crate::schema;
 
 /// Fewer keys are not worth the allocations.
@@ -16,7 +17,7 @@ const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 1
 /// write, only its cost. They pin no view.
 #[doc(hidden)]
 #[derive(Debug, Default)]
-pub struct WriteHints(TreeHints);
+pub struct WriteHints(CachedPositions);
 
 impl Reader {
     /// Finds and copies the leaves of the first 1,024 keys that a batch will put or delete, in the order of their use.
@@ -30,7 +31,7 @@ impl Reader {
         let view = self.view();
         let is_small = view.txn().bucket(schema::KEYS).root.count < MIN_STORED_KEYS;
         let copies = if is_small { Copies::FileLeaves } else { Copies::AllLeaves };
-        WriteHints(view.txn().prepare(schema::KEYS, &keys, copies))
+        WriteHints(view.txn().find_positions(schema::KEYS, &keys, copies))
     }
 }
 
@@ -38,7 +39,7 @@ impl Store {
     /// Replaces the cached positions that the writer's puts, deletes and lookups use until the next [`Store::publish`].
     #[doc(hidden)]
     pub fn offer_hints(&mut self, positions: WriteHints) {
-        self.tree.offer_hints(positions.0);
+        self.tree.offer_positions(positions.0);
     }
 
     /// Finds and offers cached positions on the writer's own thread. A small store skips this, because its searches

@@ -413,8 +413,8 @@ fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
     maintainer.memory_read_ahead(store).unwrap().read(&store.reader().view(), READ_AHEAD_BYTES).unwrap();
     assert!(maintainer.memory_read_ahead(store).is_none(), "one at a time");
     let ranges: Vec<_> = std::iter::from_fn(|| store.tree.slots_to_populate()).take(100).collect();
-    assert!(ranges.is_sorted_by(|one, next| one.end <= next.start), "{ranges:?}");
-    assert!((1024..3072).contains(&ranges.iter().map(|range| range.len()).sum::<usize>()), "{ranges:?}");
+    assert!(ranges.is_sorted_by(|one, next| one.first + one.pages <= next.first), "{ranges:?}");
+    assert!((1024..3072).contains(&ranges.iter().map(|range| range.pages).sum::<u32>()), "{ranges:?}");
     let view = store.reader().view();
     let value = |key: u64| view.get(&key.to_be_bytes(), 0).unwrap().unwrap().copy_value().unwrap();
     assert!((0..KEYS).all(|key| value(key)[..] == [b'v'; 4 << 10]));

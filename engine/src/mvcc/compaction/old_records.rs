@@ -163,7 +163,7 @@ impl OldRecords {
 }
 
 fn max_records(view: &View) -> u64 {
-    let records = match view.txn().view.shared.max_scan_bytes() {
+    let records = match view.txn().view.pager.max_scan_bytes() {
         Some(scan_bytes) => scan_bytes / SCAN_BYTES_PER_RECORD,
         None => crate::memory::last_process_memory() / MEMORY_BYTES_PER_RECORD,
     };

@@ -15,8 +15,6 @@
 //! verifies the checksums of what it reads, in memory. For compaction the read-ahead also lists the obsolete records
 //! (`old_records.rs`), and prepares the changes (`prepared.rs`). The other reads are in `background_reads.rs`.
 
-use std::ops::Range;
-
 use super::DEAD_PERCENT;
 use super::background_reads::MAX_LISTED;
 use super::old_records::OldRecords;
@@ -25,6 +23,7 @@ use super::sparse_extents::SparseExtents;
 use super::summaries::SharedSummaries;
 use crate::btree::DefragmentReadAhead;
 use crate::error::Error;
+use crate::mmap::SlotRange;
 use crate::mvcc::{Revision, Store, View};
 
 /// Limits the repacked extents of one read-ahead, which stay in memory.
@@ -59,7 +58,7 @@ enum Target {
     /// Reads the pages that a defragmentation moves.
     Move(DefragmentReadAhead),
     /// Takes the page faults of free slots in the arena.
-    Memory { free_slots: Range<u32> },
+    Memory { free_slots: SlotRange },
 }
 
 /// The read-ahead progress for each kind of slice that proceeds by revision, and the results that slices have yet to use.
@@ -313,12 +312,12 @@ impl ReadAhead {
     }
 
     fn advance(&mut self, view: &View, max_bytes: usize) -> Result<(), Error> {
-        let shared = &view.txn().view.shared;
+        let pager = &view.txn().view.pager;
         if matches!(self.target, Target::Repack { .. } | Target::Move(_)) {
-            shared.expect_moves();
+            pager.expect_moves();
         }
         // Two ranges, and the copies of two more, must stay cached.
-        let max_bytes = match shared.max_scan_bytes() {
+        let max_bytes = match pager.max_scan_bytes() {
             Some(limit) => max_bytes.min(limit as usize / 4),
             None => max_bytes,
         };
@@ -341,7 +340,7 @@ impl ReadAhead {
                 *next = view.read_ahead_repack(*next, *percent, max_bytes)?
             }
             Target::Move(ahead) => view.txn().read_ahead_moves(ahead, max_bytes)?,
-            Target::Memory { free_slots } => shared.arena().populate(free_slots.clone()),
+            Target::Memory { free_slots } => pager.arena().populate(*free_slots),
         }
         Ok(())
     }

@@ -8,6 +8,7 @@
 use mutants::fault;
 
 use super::Slice;
+use crate::btree::RunRef;
 use crate::error::Error;
 use crate::limits::{EXTENT_MIN_BYTES, PAGE_BYTES};
 use crate::mvcc::compression::{MAX_BATCH_BYTES, Usage};
@@ -212,8 +213,8 @@ impl Store {
         let mut freed = 0;
         for (first, _) in &group.old {
             match self.tree.bucket(schema::REVISIONS).run(&first.to_key())? {
-                Some(run) if run.page.slot().is_some() => added = added.saturating_sub(run.pages().into()),
-                Some(run) => freed += u64::from(run.pages()),
+                Some(RunRef::Arena(run)) => added = added.saturating_sub(run.slots().pages.into()),
+                Some(RunRef::File(run)) => freed += u64::from(run.range().pages),
                 None => {}
             }
         }

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mutants::fault;
 
-use crate::btree::{Floor, Value};
+use crate::btree::{FileRun, Floor, RunRef, Value};
 use crate::error::Error;
 use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::extent::{AS_APPENDED, DIR_ENTRY_BYTES, Extent};
@@ -34,18 +34,13 @@ const HAS_DETAILS: u64 = 1;
 
 /// Identifies the contents of an extent in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct RunId {
-    page: u32,
-    len: u32,
-    checksum: u32,
-}
+pub(super) struct RunId(FileRun);
 
 impl RunId {
     /// `None` if the extent is in its leaf or in memory.
     pub(super) fn of(found: Floor<'_>) -> Option<RunId> {
-        let Value::Run(run) = found.value() else { return None };
-        let is_in_file = run.page.slot().is_none();
-        is_in_file.then_some(RunId { page: run.page.0, len: run.len, checksum: run.checksum })
+        let Value::Run(RunRef::File(run)) = found.value() else { return None };
+        Some(RunId(run))
     }
 }
 

@@ -126,9 +126,8 @@ fn maintenance_and_exports_yield_to_requests() {
         view.export_records().unwrap().try_next().unwrap();
     });
     let expected = [
-        ("btree/shared.rs", 1),
         ("cache/read_ahead.rs", 1),
-        ("checkpoint/mod.rs", 1),
+        ("checkpoint/page_writer.rs", 1),
         ("compaction/background_reads.rs", 1),
         ("compaction/old_records.rs", 2),
         ("compaction/prepared.rs", 1),
@@ -136,6 +135,7 @@ fn maintenance_and_exports_yield_to_requests() {
         ("compression/job.rs", 1),
         ("export/copied_records.rs", 1),
         ("export/etcd_records.rs", 1),
+        ("pager/verify.rs", 1),
         ("search/copying_cursor.rs", 1),
     ];
     assert_eq!(expected.map(|(file, _)| (file, calls.sites_in(file))), expected);

@@ -149,7 +149,7 @@ impl<'v> Contents<'v> {
     /// The contents of a [`Store`](crate::mvcc::Store) or a [`Write`](crate::mvcc::Write) already do that. Those of a
     /// [`View`] accept any verification since [`Store::expire_verifications`](crate::mvcc::Store::expire_verifications).
     pub fn verifying(self) -> Self {
-        Contents { trust: self.bucket(schema::KEYS).shared.fresh_trust(), ..self }
+        Contents { trust: self.bucket(schema::KEYS).pager.fresh_trust(), ..self }
     }
 
     /// The value of a key in a system bucket. It is always verified, as by [`Contents::verifying`].
@@ -222,7 +222,7 @@ impl<'v> Contents<'v> {
 
     pub(crate) fn lookup(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
         match self.source {
-            Source::Writer(tree, _) if tree.has_hints() => {
+            Source::Writer(tree, _) if tree.has_cached_positions() => {
                 let (value, _descent) = tree.find_in(self.bucket(bucket), key)?;
                 Ok(value)
             }

@@ -228,7 +228,7 @@ impl<'v> Prefetch<'v> {
         self.next += 1;
         // The record must contain this key.
         if let Some(event) = record.and_then(|bytes| Record::event_of(bytes, head.modified))
-            && event.key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
+            && event.key.strip_prefix(leaf.common_prefix()) == Some(leaf.suffix(*index))
         {
             let stored = Stored::of(event.bytes, event.is_compressed);
             return Ok(Some(Item::new(event.key, *head, contents, stored)));
@@ -251,7 +251,7 @@ impl<'v> Prefetch<'v> {
         if let Some(BatchKey { leaf, index, head, record: Some(record), .. }) = self.keys.get(self.next)
             && let Some(event) = Record::event_of(record, head.modified)
             && !event.is_compressed
-            && event.key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
+            && event.key.strip_prefix(leaf.common_prefix()) == Some(leaf.suffix(*index))
         {
             self.next += 1;
             return Ok(Some(KeyValueRef { key: event.key, value: event.value, head: *head }));
@@ -315,7 +315,7 @@ impl<'v> Prefetch<'v> {
                     self.extents.push(DirectorySearch { batch_key: at, wanted, extent });
                 }
                 Ok(Located::Extent(first, value)) => {
-                    self.to_prefetch.push(finder.shared().first_bytes(value));
+                    self.to_prefetch.push(finder.pager().first_bytes(value));
                     self.searches.push(Search { batch_key: at, wanted, first, value });
                 }
                 // The caller's own read of this record reports the error.
@@ -357,7 +357,7 @@ impl<'v> Prefetch<'v> {
                 self.interleaved.push((at, search));
             }
         }
-        self.interleaved.retain_mut(|(_, search)| search.enter(finder.shared()));
+        self.interleaved.retain_mut(|(_, search)| search.enter(finder.pager()));
         self.interleaved.retain_mut(|(_, search)| search.search());
         for (at, search) in self.interleaved.drain(..) {
             let batch_key = &mut self.keys[at];

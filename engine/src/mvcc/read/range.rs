@@ -185,14 +185,14 @@ impl<'v> Range<'v> {
             };
         }
 
-        let shared = self.lookups.bucket(schema::KEYS).shared;
-        let (_, read_before) = shared.device_reads();
+        let pager = self.lookups.bucket(schema::KEYS).pager;
+        let (_, read_before) = pager.device_reads();
         self.ahead.find_records(&self.lookups, old);
-        let (_, read_after) = shared.device_reads();
+        let (_, read_after) = pager.device_reads();
 
         // The records of a batch must not be evicted before they are returned, also beside other scans.
         let bytes_per_key = (read_after - read_before) / batch.max(1) as u64 + 1;
-        let fitting_keys = match shared.max_scan_bytes() {
+        let fitting_keys = match pager.max_scan_bytes() {
             Some(max_bytes) => (max_bytes / 4 / bytes_per_key) as usize,
             None => usize::MAX,
         };

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use super::contents::{Contents, parse_record};
 use crate::btree::{
-    BucketView, Cursor, Floor, InterleavedSearch, Page, ReadTxn, RunTable, Shared, Value, Weight,
+    BucketView, Cursor, Floor, InterleavedSearch, Page, Pager, ReadTxn, RunRef, RunTable, Value, Weight,
 };
 use crate::error::Error;
 use crate::mvcc::Revision;
@@ -126,14 +126,15 @@ impl<'v> RecordFinder<'v> {
     #[inline(always)]
     pub(crate) fn listed(&self, revision: Revision, location: Location) -> Option<Located<'v>> {
         let found = self.table?.floor(revision.to_number())?;
+        let run = RunRef::File(found.run);
         if found.weight != AS_APPENDED {
-            return Some(Located::Extent(Revision::from_number(found.key)?, Value::Run(found.run)));
+            return Some(Located::Extent(Revision::from_number(found.key)?, Value::Run(run)));
         }
         let range = location.in_extent();
-        let bytes = match self.bucket.shared.verified_part(found.run, range.clone(), self.bucket.trust) {
+        let bytes = match self.bucket.pager.verified_part(run, range.clone(), self.bucket.trust) {
             Some(bytes) => bytes,
             // Reading the whole extent verifies it.
-            None => self.value(Value::Run(found.run)).ok()?.get(range)?,
+            None => self.value(Value::Run(run)).ok()?.get(range)?,
         };
         Some(Located::Record(bytes))
     }
@@ -141,13 +142,13 @@ impl<'v> RecordFinder<'v> {
     /// Counts a search for an extent in the file, which a table could have listed.
     #[inline]
     fn count_search(&self, found: Value<'_>) {
-        if matches!(found, Value::Run(run) if run.page.slot().is_none()) {
+        if matches!(found, Value::Run(RunRef::File(_))) {
             self.misses.set(self.misses.get() + 1);
         }
     }
 
-    pub(crate) fn shared(&self) -> &'v Shared {
-        self.bucket.shared
+    pub(crate) fn pager(&self) -> &'v Pager {
+        self.bucket.pager
     }
 
     #[inline]
@@ -169,7 +170,7 @@ impl<'v> RecordFinder<'v> {
     pub(crate) fn appended(&self, found: Floor<'v>, location: Location) -> Option<&'v [u8]> {
         match found.value() {
             Value::Run(run) if found.weight() == AS_APPENDED => {
-                let bytes = self.bucket.shared.verified_part(run, location.in_extent(), self.bucket.trust)?;
+                let bytes = self.bucket.pager.verified_part(run, location.in_extent(), self.bucket.trust)?;
                 self.count_search(Value::Run(run));
                 Some(bytes)
             }
@@ -202,8 +203,8 @@ impl<'v> RecordFinder<'v> {
         let found = found.ok_or_else(|| missing(revision))?;
         self.count_search(found.value());
         if found.weight() == AS_APPENDED {
-            let BucketView { shared, trust, context, .. } = self.bucket;
-            let bytes = shared.part(found.value(), location.in_extent(), trust, context)?;
+            let BucketView { pager, trust, context, .. } = self.bucket;
+            let bytes = pager.part(found.value(), location.in_extent(), trust, context)?;
             return bytes.map(Located::Record).ok_or_else(outside);
         }
         Ok(Located::Extent(first_of(found)?, found.value()))

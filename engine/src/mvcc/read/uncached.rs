@@ -27,11 +27,11 @@ impl<'v> Contents<'v> {
         self.in_parallel(|contents| items.retain(|item| read(contents, item).is_err()));
     }
 
-    /// See [`Shared::in_parallel`](crate::btree::Shared::in_parallel).
+    /// See [`Pager::in_parallel`](crate::btree::Pager::in_parallel).
     #[inline]
     pub(crate) fn in_parallel(mut self, mut lookups: impl FnMut(Contents<'v>)) {
-        let BucketView { shared, context, .. } = self.bucket(schema::KEYS);
-        shared.in_parallel(context, &mut |mode| {
+        let BucketView { pager, context, .. } = self.bucket(schema::KEYS);
+        pager.in_parallel(context, &mut |mode| {
             self.mode = mode;
             lookups(self);
         });
@@ -65,13 +65,13 @@ impl<'v> Contents<'v> {
     /// Whether the file is too large for the page cache.
     #[doc(hidden)]
     pub fn exceeds_memory(&self) -> bool {
-        self.bucket(schema::KEYS).shared.exceeds_memory()
+        self.bucket(schema::KEYS).pager.exceeds_memory()
     }
 
     /// Whether a page was missing from the page cache in the last few seconds.
     #[doc(hidden)]
     pub fn is_cold(&self) -> bool {
-        self.bucket(schema::KEYS).shared.is_cold()
+        self.bucket(schema::KEYS).pager.is_cold()
     }
 }
 
@@ -79,7 +79,7 @@ impl View {
     /// The number and the bytes of the reads that went to the device since the store was opened.
     #[doc(hidden)]
     pub fn device_reads(&self) -> (u64, u64) {
-        self.txn().view.shared.device_reads()
+        self.txn().view.pager.device_reads()
     }
 
     /// Lists up to `max_bytes` of the indexes, beginning with that of the keys. This blocks on I/O.
@@ -97,6 +97,6 @@ impl View {
     /// Loads a few of the pages, which may be from an older view. Returns false if none is left.
     #[doc(hidden)]
     pub fn warm_up(&self, pages: &mut WarmUp) -> bool {
-        pages.step(&self.txn().view.shared)
+        pages.step(&self.txn().view.pager)
     }
 }

@@ -101,7 +101,7 @@ impl View {
     /// `bytes`. `None` also if that is unknown. It asks the file system only if the file alone is too small.
     #[doc(hidden)]
     pub fn room_below(&self, bytes: u64) -> Option<u64> {
-        self.published.txn.view.shared.room_below(bytes)
+        self.published.txn.view.pager.room_below(bytes)
     }
 
     /// An upper bound for the total length of any `keys` different keys.
@@ -255,13 +255,13 @@ impl Reader {
     #[doc(hidden)]
     #[inline]
     pub fn is_cold(&self) -> bool {
-        self.newest.get().txn.view.shared.is_cold_for_keys()
+        self.newest.get().txn.view.pager.is_cold_for_keys()
     }
 
     /// The count of [`View::device_reads`], without the cost of a view.
     #[doc(hidden)]
     pub fn device_read_count(&self) -> u64 {
-        let (count, _bytes) = self.newest.get().txn.view.shared.device_reads();
+        let (count, _bytes) = self.newest.get().txn.view.pager.device_reads();
         count
     }
 
