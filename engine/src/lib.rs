@@ -93,6 +93,7 @@
 //!
 //! | subject | see |
 //! |---|---|
+//! | pages, views, the file format and crash safety | [`design::btree`] |
 //! | revisions, heads, records and compaction | [`design::mvcc`] |
 //! | when checkpoints, compaction and defragmentation run | [`design::maintenance`], [`Maintainer`] |
 //! | gets, ranges, counts and the history | [`View`], [`Contents`] |

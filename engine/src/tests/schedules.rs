@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use engine::{File, Options, Store};
-use mutants::{EngineFault, HintFault};
+use mutants::{EngineFault, ShortcutFault};
 use shuttle::thread;
 
 use super::campaign::{memory_file, plant, scaled};
@@ -187,6 +187,6 @@ fn hints_are_valid_under_every_schedule() {
 
 #[test]
 fn an_outdated_copy_of_a_leaf_is_found_by_a_schedule() {
-    HintFault::IgnoresReuse.plant();
+    ShortcutFault::IgnoresReuse.plant();
     assert!(std::panic::catch_unwind(|| explore(SEED, HINT_SCHEDULES, one_schedule_with_hints)).is_err());
 }

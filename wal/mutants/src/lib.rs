@@ -16,13 +16,13 @@ mod driver;
 mod engine;
 mod erasure;
 mod failover;
-mod hint;
 mod historical;
 mod loops;
 mod operator;
 mod registry;
 mod replay;
 mod replica;
+mod shortcut;
 mod takeover;
 mod transaction;
 mod wal;
@@ -43,8 +43,6 @@ pub use engine::EngineFault;
 #[doc(hidden)]
 pub use erasure::ErasureFault;
 pub use failover::FailoverFault;
-#[doc(hidden)]
-pub use hint::HintFault;
 pub use historical::{MUTANTS, Mutant};
 #[doc(hidden)]
 pub use loops::LoopFault;
@@ -55,6 +53,8 @@ pub use registry::Fault;
 pub use replay::ReplayFault;
 #[doc(hidden)]
 pub use replica::ReplicaFault;
+#[doc(hidden)]
+pub use shortcut::ShortcutFault;
 #[doc(hidden)]
 pub use takeover::TakeoverFault;
 pub use transaction::TransactionFault;

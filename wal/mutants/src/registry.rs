@@ -90,7 +90,7 @@ registry! {
         Batch(BatchFault),
         Compaction(CompactionFault),
         Erasure(ErasureFault),
-        Hint(HintFault),
+        Shortcut(ShortcutFault),
         Loop(LoopFault),
         Replica(ReplicaFault),
         Takeover(TakeoverFault),

@@ -96,7 +96,7 @@ impl Page<'_> {
             };
             let is_not_too_high = guess == from || !is_above(guess - 1);
             let is_bound = is_not_too_high && (guess == self.len() || is_above(guess));
-            fault!(HintFault::TrustsIndex, let is_bound = true);
+            fault!(ShortcutFault::TrustsIndex, let is_bound = true);
             if is_bound {
                 return guess;
             }

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use mutants::HintFault;
+use mutants::ShortcutFault;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
@@ -236,7 +236,7 @@ fn agrees_with_a_map() {
 #[test]
 fn a_wrong_index_from_a_cached_position_is_found() {
     let runs = std::thread::spawn(|| {
-        HintFault::TrustsIndex.plant();
+        ShortcutFault::TrustsIndex.plant();
         (0..20).for_each(|seed| run(seed, 4000, 200));
     });
     assert!(runs.join().is_err());

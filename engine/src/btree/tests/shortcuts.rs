@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mutants::HintFault;
+use mutants::ShortcutFault;
 
 use super::{checkpoint, dump, memory_file, open};
 use crate::btree::{Copies, Tree, Weight};
@@ -70,10 +70,10 @@ fn the_copy_of_another_leaf_is_not_used() {
 
 #[test]
 fn each_case_passes_and_finds_its_planted_fault() {
-    let cases: [(HintFault, fn()); 3] = [
-        (HintFault::OverwritesUsedHeader, an_old_view_keeps_its_header),
-        (HintFault::ExtendsDuringCheckpoint, a_put_during_a_checkpoint_stays),
-        (HintFault::IgnoresSource, the_copy_of_another_leaf_is_not_used),
+    let cases: [(ShortcutFault, fn()); 3] = [
+        (ShortcutFault::OverwritesUsedHeader, an_old_view_keeps_its_header),
+        (ShortcutFault::ExtendsDuringCheckpoint, a_put_during_a_checkpoint_stays),
+        (ShortcutFault::IgnoresSource, the_copy_of_another_leaf_is_not_used),
     ];
     for (fault, case) in cases {
         case();

@@ -80,21 +80,38 @@ fn every_check_has_etcds_code_and_text() {
         ("range without key", check_range(&range(|r| r.key = Bytes::new())), empty),
         (
             "range without key, bad sort",
-            check_range(&range(|r| (r.key, r.sort_order) = (Bytes::new(), 9))),
+            check_range(&range(|r| {
+                r.key = Bytes::new();
+                r.sort_order = 9;
+            })),
             empty,
         ),
         ("sort order 3", check_range(&range(|r| r.sort_order = 3)), sort),
         ("sort order -1", check_range(&range(|r| r.sort_order = -1)), sort),
         ("sort target 5", check_range(&range(|r| r.sort_target = 5)), sort),
         ("sort target max", check_range(&range(|r| r.sort_target = i32::MAX)), sort),
-        ("negative limit and revision", check_range(&range(|r| (r.limit, r.revision) = (-1, -1))), None),
+        (
+            "negative limit and revision",
+            check_range(&range(|r| {
+                r.limit = -1;
+                r.revision = -1;
+            })),
+            None,
+        ),
         ("stream", check_range_stream(&range(|_| {})), None),
         ("stream by key", check_range_stream(&range(|r| r.sort_order = 1)), None),
         ("stream, target without order", check_range_stream(&range(|r| r.sort_target = 3)), None),
         ("stream without key", check_range_stream(&range(|r| r.key = Bytes::new())), empty),
         ("stream, bad sort", check_range_stream(&range(|r| r.sort_order = 7)), sort),
         ("stream, descending", check_range_stream(&range(|r| r.sort_order = 2)), order),
-        ("stream by value", check_range_stream(&range(|r| (r.sort_order, r.sort_target) = (1, 4))), order),
+        (
+            "stream by value",
+            check_range_stream(&range(|r| {
+                r.sort_order = 1;
+                r.sort_target = 4;
+            })),
+            order,
+        ),
         ("stream, filter 1", check_range_stream(&range(|r| r.min_mod_revision = 1)), filters),
         ("stream, filter 2", check_range_stream(&range(|r| r.max_mod_revision = 1)), filters),
         ("stream, filter 3", check_range_stream(&range(|r| r.min_create_revision = -1)), filters),
@@ -102,9 +119,30 @@ fn every_check_has_etcds_code_and_text() {
         ("put", check_put(&put(|_| {})), None),
         ("put without key", check_put(&put(|r| r.key = Bytes::new())), empty),
         ("put of a long key", check_put(&put(|r| r.key = vec![1; 1 << 20].into())), None),
-        ("ignore value", check_put(&put(|r| (r.ignore_value, r.lease) = (true, 1))), None),
-        ("ignore value with one", check_put(&put(|r| (r.ignore_value, r.value) = (true, "v".into()))), value),
-        ("ignore lease with one", check_put(&put(|r| (r.ignore_lease, r.lease) = (true, 1))), lease),
+        (
+            "ignore value",
+            check_put(&put(|r| {
+                r.ignore_value = true;
+                r.lease = 1;
+            })),
+            None,
+        ),
+        (
+            "ignore value with one",
+            check_put(&put(|r| {
+                r.ignore_value = true;
+                r.value = "v".into();
+            })),
+            value,
+        ),
+        (
+            "ignore lease with one",
+            check_put(&put(|r| {
+                r.ignore_lease = true;
+                r.lease = 1;
+            })),
+            lease,
+        ),
         ("delete", check_delete(&DeleteRangeRequest { key: "k".into(), ..Default::default() }), None),
         ("delete without key", check_delete(&DeleteRangeRequest::default()), empty),
         ("empty txn", check_message(&TxnRequest::default(), 128), None),

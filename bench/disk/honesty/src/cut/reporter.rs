@@ -134,7 +134,13 @@ impl Drop for Reporter {
 }
 
 /// Sends acks and reconnects as needed, until the run ends or the witness is unreachable for `timeout`.
-fn run_connections(shared: &Arc<ReporterState>, address: &str, run: &Run, first: TcpStream, timeout: Duration) {
+fn run_connections(
+    shared: &Arc<ReporterState>,
+    address: &str,
+    run: &Run,
+    first: TcpStream,
+    timeout: Duration,
+) {
     let mut connection = Some((first, None));
     let mut away: Option<Instant> = None;
     loop {
@@ -171,7 +177,12 @@ fn run_connections(shared: &Arc<ReporterState>, address: &str, run: &Run, first:
 }
 
 /// Serves one connection. Returns true if the run is finished.
-fn run_connection(shared: &Arc<ReporterState>, run: &Run, stream: &TcpStream, last: Option<Vec<u64>>) -> bool {
+fn run_connection(
+    shared: &Arc<ReporterState>,
+    run: &Run,
+    stream: &TcpStream,
+    last: Option<Vec<u64>>,
+) -> bool {
     {
         let mut state = shared.lock();
         (state.sent, state.lost) = (0, None);

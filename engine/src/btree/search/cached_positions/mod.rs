@@ -199,12 +199,12 @@ impl Tree {
         let Leaf { source, copy } = self.positions.leaf_of(position)?;
         let copy = copy.as_ref()?;
         let is_same_page = *source == leaf;
-        fault!(HintFault::IgnoresSource, let is_same_page = leaf.shape.level == 0);
+        fault!(ShortcutFault::IgnoresSource, let is_same_page = leaf.shape.level == 0);
         if !is_same_page {
             return None;
         }
         let is_unchanged = self.pages.is_unchanged_since(leaf.page, self.positions.epoch);
-        fault!(HintFault::IgnoresReuse, let is_unchanged = true);
+        fault!(ShortcutFault::IgnoresReuse, let is_unchanged = true);
         is_unchanged.then_some(copy.slot())
     }
 

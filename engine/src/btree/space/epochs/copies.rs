@@ -159,10 +159,10 @@ impl Epochs {
         let birth = self.slots.arena.birth(slot);
         let changed = self.changed_epoch(slot);
         let is_older_header_used = self.views.oldest_epoch_from(birth).is_none_or(|oldest| oldest < changed);
-        fault!(HintFault::OverwritesUsedHeader, let is_older_header_used = false);
+        fault!(ShortcutFault::OverwritesUsedHeader, let is_older_header_used = false);
         // The swap would replace the leaf by its copy in the file, which lacks the new cell.
         let is_in_checkpoint = self.views.checkpoint_epoch().is_some_and(|epoch| birth <= epoch);
-        fault!(HintFault::ExtendsDuringCheckpoint, let is_in_checkpoint = false);
+        fault!(ShortcutFault::ExtendsDuringCheckpoint, let is_in_checkpoint = false);
         if is_older_header_used || is_in_checkpoint {
             return None;
         }

@@ -3,7 +3,7 @@
 /// A validation that is left out.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HintFault {
+pub enum ShortcutFault {
     /// The index in a page is used without a comparison of keys.
     TrustsIndex,
     /// The copy of a leaf is used although the tree has another leaf there.
