@@ -10,10 +10,15 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use graven::{Batch, Condition, LeaseId, Store};
+use graven::{Batch, Condition, LeaseId, Store, TableDefinition};
+
+/// The tasks, by priority and number. The lowest key runs first.
+const JOBS: TableDefinition<(i32, u64), String> = TableDefinition::new("jobs");
+/// The jobs that workers have claimed. Each claim has a lease.
+const CLAIMS: TableDefinition<(i32, u64), ()> = TableDefinition::new("claims");
 
 struct Job {
-    key: Vec<u8>,
+    key: (i32, u64),
     task: String,
     lease: LeaseId,
 }
@@ -25,11 +30,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 pub(crate) fn run(dir: &Path, out: &mut impl Write) -> Result<(), Box<dyn Error>> {
     let store = Store::open(dir)?;
-    let mut jobs = Batch::new();
-    for (number, task) in ["resize", "encode", "upload", "notify"].iter().enumerate() {
-        jobs.put(format!("jobs/{number:08}"), task);
+    for (key, task) in [((0, 1), "encode"), ((0, 2), "upload"), ((-1, 3), "resize"), ((9, 4), "notify")] {
+        store.table(JOBS)?.put(key, task)?;
     }
-    store.write(&jobs)?;
 
     // This worker neither finishes its job nor keeps its lease alive.
     if let Some(job) = claim(&store, Duration::from_secs(2))? {
@@ -47,59 +50,44 @@ pub(crate) fn run(dir: &Path, out: &mut impl Write) -> Result<(), Box<dyn Error>
 
 /// Finishes jobs until the queue is empty, and returns their tasks.
 fn work(store: &Store) -> graven::Result<Vec<String>> {
+    let jobs = store.table(JOBS)?;
+    let claims = store.table(CLAIMS)?;
+    let mut changes = claims.watch(..)?;
     let mut done = Vec::new();
-    while let Some(job) = claim(store, Duration::from_secs(60))? {
+    while jobs.count(..)? > 0 {
+        let Some(job) = claim(store, Duration::from_secs(60))? else {
+            changes.recv()?; // Other workers have claimed all jobs.
+            continue;
+        };
         // The work goes here. A long job calls `store.keep_alive(job.lease)` now and then.
-        let is_still_mine = Condition::lease(claim_key(&job.key), job.lease);
-        if store.write_if([is_still_mine], Batch::new().delete(&job.key))?.is_some() {
+        let is_still_mine = Condition::lease(claims.key(job.key), job.lease);
+        let mut finish = Batch::new();
+        finish.delete(jobs.key(job.key)).delete(claims.key(job.key));
+        if store.write_if([is_still_mine], &finish)?.is_some() {
             done.push(job.task);
         }
-        release(store, job.lease)?;
     }
     Ok(done)
 }
 
-/// Claims the first free job, and waits while all jobs are claimed. Returns `None` if the queue is empty.
+/// Claims the first free job, if there is one. A lease that is no longer needed expires by itself.
 fn claim(store: &Store, ttl: Duration) -> graven::Result<Option<Job>> {
-    loop {
-        let view = store.view()?;
-        if view.prefix("jobs/").next().is_none() {
-            return Ok(None);
-        }
-        for job in view.prefix("jobs/") {
-            let job = job?;
-            let claim = claim_key(job.key);
-            if view.get(&claim)?.is_some() {
-                continue;
-            }
-            let lease = store.grant_lease(ttl)?;
-            let is_free = [Condition::exists(job.key), Condition::absent(&claim)];
-            match store.write_if(is_free, Batch::new().put_with_lease(&claim, "", lease)) {
-                Ok(Some(_)) => {
-                    let task = String::from_utf8_lossy(job.value).into_owned();
-                    return Ok(Some(Job { key: job.key.to_vec(), task, lease }));
-                }
-                Ok(None) => release(store, lease)?,
-                // This thread was so slow that the lease has expired. Start again.
-                Err(graven::Error::LeaseNotFound) => return self::claim(store, ttl),
-                Err(error) => return Err(error),
+    let jobs = store.table(JOBS)?;
+    let claims = store.table(CLAIMS)?;
+    let lease = store.grant_lease(ttl)?;
+    let claimed = store.transaction(|txn| {
+        for job in txn.table(&jobs).range(..) {
+            let (key, task) = job?;
+            if txn.table(&claims).get(key)?.is_none() {
+                txn.table(&claims).put_with_lease(key, (), lease)?;
+                return Ok(Some(Job { key, task, lease }));
             }
         }
-        // Wait for the next change, without holding the view.
-        let mut watcher = store.watch_after(.., view.revision())?;
-        drop(view);
-        watcher.recv()?;
+        Ok(None)
+    });
+    match claimed {
+        // This thread was so slow that the lease has expired.
+        Err(graven::Error::LeaseNotFound) => claim(store, ttl),
+        claimed => claimed,
     }
-}
-
-/// Revoking the lease also deletes its claim.
-fn release(store: &Store, lease: LeaseId) -> graven::Result<()> {
-    match store.revoke_lease(lease) {
-        Ok(_) | Err(graven::Error::LeaseNotFound) => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
-fn claim_key(job: &[u8]) -> Vec<u8> {
-    [b"claims/", job].concat()
 }

@@ -104,6 +104,15 @@ pub enum Error {
         /// Which one, and its valid range.
         reason: String,
     },
+    /// A stored key or value does not have the type of its [`Table`](crate::Table). The store stays usable.
+    #[non_exhaustive]
+    Decode {
+        /// The store's key, with the table's name. [`Store::get`](crate::Store::get) and
+        /// [`Store::delete`](crate::Store::delete) take it.
+        key: Vec<u8>,
+        /// Whether the key or its value does not decode, and why.
+        reason: String,
+    },
     /// Another write has changed what a [`Transaction`](crate::Transaction) has read. Run it again from its beginning.
     Conflict,
     /// The lease has expired, was revoked, or never existed.
@@ -179,6 +188,9 @@ impl fmt::Display for Error {
                 write!(f, "the write has {operations} operations or conditions, and the limit is {limit}")
             }
             Self::InvalidArgument { reason } => write!(f, "{reason}"),
+            Self::Decode { key, reason } => {
+                write!(f, "cannot decode the entry \"{}\": {reason}", key.escape_ascii())
+            }
             Self::Conflict => f.write_str("the transaction conflicts with another write"),
             Self::LeaseNotFound => f.write_str("the lease does not exist"),
             Self::Compacted { oldest } => {
@@ -216,7 +228,7 @@ impl From<Error> for io::Error {
             Error::Locked { .. } | Error::Conflict => Kind::ResourceBusy,
             Error::NotFound { .. } | Error::LeaseNotFound | Error::Compacted { .. } => Kind::NotFound,
             Error::ReadOnly { .. } | Error::InCluster { .. } => Kind::PermissionDenied,
-            Error::Unusable { .. } | Error::Corrupt { .. } => Kind::InvalidData,
+            Error::Unusable { .. } | Error::Corrupt { .. } | Error::Decode { .. } => Kind::InvalidData,
             Error::NoSpace { .. } => Kind::StorageFull,
             Error::EmptyKey
             | Error::TooLarge { .. }

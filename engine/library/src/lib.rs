@@ -9,6 +9,7 @@
 //! | scan, count, read without copying, or read the past | [`View`] |
 //! | read and write in one serializable step | [`Store::transaction`], [`Store::begin`] |
 //! | keep several tables in one store | [`Keyspace`] |
+//! | give the keys and values of a table types | [`Table`] |
 //! | change several keys at once, or compare and swap | [`Batch`], [`Condition`] |
 //! | follow changes, from a thread or an async task | [`Watcher`] |
 //! | let keys expire | [`Store::grant_lease`] |
@@ -53,6 +54,10 @@ pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
 pub use options::Options;
 pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
+pub use store::table::{
+    AsKey, AsValue, Key, KeyPrefix, Table, TableDefinition, TableEvent, TableIter, TableRange, TableWatcher,
+    TransactionTable, Value, ValueError, ViewTable,
+};
 pub use store::{
     BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionIter, TransactionKeyspace, ViewKeyspace,
 };

@@ -5,6 +5,7 @@ mod leases;
 mod loader;
 mod maintenance;
 mod restore;
+pub(crate) mod table;
 mod temporary;
 mod transaction;
 

@@ -24,6 +24,7 @@ mod retention;
 mod setup;
 mod snapshots;
 mod syncs;
+mod tables;
 mod threads;
 mod transactions;
 mod views;

@@ -1,0 +1,233 @@
+//! Tables: keyspaces with types for their keys and values.
+//!
+//! A table only encodes its arguments, calls its keyspace, and decodes the result. So it promises what the keyspace
+//! promises, also after a crash. The types are not stored. The key `("mail", 7)` of the table `jobs` is this ordinary key:
+//!
+//! ```text
+//!   j o b s /   02 m a i l 00   15 07
+//!   keyspace    a string        an integer of one byte
+//! ```
+//!
+//! `tuple.rs` has that encoding, and `key.rs` maps Rust's types to it. Any writer can put other bytes into the keyspace.
+//! They are no corruption of the store, so they fail only the call that reads them.
+
+mod codec;
+mod iter;
+mod key;
+mod range;
+mod transaction;
+mod tuple;
+mod value;
+mod view;
+mod watch;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use super::{Keyspace, Store};
+use crate::{Error, KeyRange, LeaseId, OwnedIter, Result, Revision};
+use codec::Codec;
+pub use iter::TableIter;
+pub use key::{AsKey, Key, KeyPrefix};
+pub use range::TableRange;
+use range::encode_range;
+pub use transaction::TransactionTable;
+pub use value::{AsValue, Value, ValueError};
+pub use view::ViewTable;
+pub use watch::{TableEvent, TableWatcher};
+
+/// The name and the types of a [`Table`], for a `const`.
+pub struct TableDefinition<K, V> {
+    name: &'static str,
+    types: PhantomData<fn() -> (K, V)>,
+}
+
+impl<K: Key, V: Value> TableDefinition<K, V> {
+    /// The name is that of the table's [`Keyspace`]. For a name that is known only at run time, use [`Table::new`].
+    pub const fn new(name: &'static str) -> TableDefinition<K, V> {
+        TableDefinition { name, types: PhantomData }
+    }
+}
+
+impl<K, V> Clone for TableDefinition<K, V> {
+    fn clone(&self) -> TableDefinition<K, V> {
+        *self
+    }
+}
+
+impl<K, V> Copy for TableDefinition<K, V> {}
+
+impl<K, V> fmt::Debug for TableDefinition<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("TableDefinition").field(&self.name).finish()
+    }
+}
+
+/// A [`Keyspace`] whose keys have the type [`K`](Key), and whose values have the type [`V`](Value). Views and transactions
+/// have `table` too.
+///
+/// The types are not stored. A read that finds bytes of other types fails with [`Error::Decode`], and the store stays
+/// usable. The other errors are those of the store's methods.
+///
+/// ```
+/// use graven::TableDefinition;
+///
+/// /// The tasks, by queue and priority.
+/// const JOBS: TableDefinition<(String, i32), String> = TableDefinition::new("jobs");
+/// # let store = graven::Store::temporary()?;
+///
+/// let jobs = store.table(JOBS)?;
+/// jobs.put(("mail", 10), "send the newsletter")?;
+/// jobs.put(("mail", -1), "reset a password")?;
+/// jobs.put(("print", 0), "print the invoice")?;
+///
+/// assert_eq!(jobs.get(("print", 0))?.unwrap(), "print the invoice");
+/// let ((_queue, priority), task) = jobs.prefix(("mail",))?.next().unwrap()?;
+/// assert_eq!(priority, -1);
+/// assert_eq!(task, "reset a password");
+/// # Ok::<(), graven::Error>(())
+/// ```
+pub struct Table<K, V> {
+    keyspace: Keyspace,
+    codec: Codec<K, V>,
+}
+
+/// # Tables
+impl Store {
+    /// The table with this definition. It needs no creation, and like a clone it keeps the store open. Fails with
+    /// [`Error::InvalidArgument`] if the name is empty or contains `/`.
+    pub fn table<K: Key, V: Value>(&self, definition: TableDefinition<K, V>) -> Result<Table<K, V>> {
+        self.keyspace(definition.name).map(Table::new)
+    }
+}
+
+/// # Reads
+impl<K: Key, V: Value> Table<K, V> {
+    /// See [`Store::get`].
+    pub fn get(&self, key: impl AsKey<K>) -> Result<Option<V>> {
+        let key = self.codec.encode_key(key);
+        let Some(value) = self.keyspace.get(&key)? else { return Ok(None) };
+        self.codec.decode_value(&key, &value).map(Some)
+    }
+
+    /// The lease of a key. `None` if it has none, or does not exist.
+    pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
+        let mut entries = self.keyspace.range(KeyRange::key(self.codec.encode_key(key)))?;
+        Ok(entries.next().transpose()?.and_then(|entry| entry.lease))
+    }
+
+    /// The keys and values of a range. See [`Store::range`].
+    pub fn range(&self, range: impl Into<TableRange<K>>) -> Result<TableIter<OwnedIter, K, V>> {
+        let entries = self.keyspace.range(encode_range(range))?;
+        Ok(TableIter::new(entries, &self.codec, |codec, entry| {
+            let entry = entry?;
+            codec.decode_pair(&entry.key, &entry.value)
+        }))
+    }
+
+    /// The keys and values of [`TableRange::prefix`].
+    pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> Result<TableIter<OwnedIter, K, V>> {
+        self.range(TableRange::prefix(prefix))
+    }
+
+    /// See [`Keyspace::count`]. It decodes nothing.
+    pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
+        self.keyspace.count(encode_range(range))
+    }
+}
+
+/// # Writes
+impl<K: Key, V: Value> Table<K, V> {
+    /// See [`Store::put`].
+    pub fn put(&self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<Revision> {
+        let key = self.codec.encode_key(key);
+        let value = self.codec.encode_value(&key, &value)?;
+        self.keyspace.put(key, value)
+    }
+
+    /// See [`Store::put_with_lease`].
+    pub fn put_with_lease(&self, key: impl AsKey<K>, value: impl AsValue<V>, lease: LeaseId) -> Result<Revision> {
+        let key = self.codec.encode_key(key);
+        let value = self.codec.encode_value(&key, &value)?;
+        self.keyspace.put_with_lease(key, value, lease)
+    }
+
+    /// See [`Store::put_with_ttl`].
+    pub fn put_with_ttl(&self, key: impl AsKey<K>, value: impl AsValue<V>, ttl: Duration) -> Result<Revision> {
+        let key = self.codec.encode_key(key);
+        let value = self.codec.encode_value(&key, &value)?;
+        self.keyspace.put_with_ttl(key, value, ttl)
+    }
+
+    /// See [`Store::put_keeping_lease`].
+    pub fn put_keeping_lease(&self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<Revision> {
+        let key = self.codec.encode_key(key);
+        let value = self.codec.encode_value(&key, &value)?;
+        self.keyspace.put_keeping_lease(key, value)
+    }
+
+    /// See [`Store::delete`].
+    pub fn delete(&self, key: impl AsKey<K>) -> Result<bool> {
+        self.keyspace.delete(self.codec.encode_key(key))
+    }
+
+    /// See [`Store::delete_range`].
+    pub fn delete_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
+        self.keyspace.delete_range(encode_range(range))
+    }
+}
+
+/// # Calls without types
+impl<K: Key, V: Value> Table<K, V> {
+    /// Gives a keyspace types.
+    ///
+    /// ```
+    /// # let store = graven::Store::temporary()?;
+    /// # let year = 2026;
+    /// let totals: graven::Table<String, u64> = graven::Table::new(store.keyspace(&format!("totals-{year}"))?);
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn new(keyspace: Keyspace) -> Table<K, V> {
+        Table { codec: Codec::new(&keyspace), keyspace }
+    }
+
+    /// The keyspace, which has the encoded keys and values.
+    pub fn keyspace(&self) -> &Keyspace {
+        &self.keyspace
+    }
+
+    /// The store's key for a key of this table, for a [`Batch`](crate::Batch), a [`Condition`](crate::Condition) or a
+    /// [`Loader`](crate::Loader). [`Value::encode`] gives the value for it.
+    pub fn key(&self, key: impl AsKey<K>) -> Vec<u8> {
+        self.keyspace.key(self.codec.encode_key(key))
+    }
+
+    /// Like [`Table::key`], for a range.
+    pub fn key_range(&self, range: impl Into<TableRange<K>>) -> KeyRange {
+        self.keyspace.key_range(encode_range(range))
+    }
+
+    /// The reverse of [`Table::key`], for example for [`Store::lease_keys`]. Fails with [`Error::Decode`] if the store's key
+    /// is not a key of this table.
+    pub fn decode_key(&self, store_key: impl AsRef<[u8]>) -> Result<K> {
+        let store_key = store_key.as_ref();
+        let Some(key) = self.keyspace.strip(store_key) else {
+            let reason = format!("the key is not in the table {:?}", self.keyspace.name());
+            return Err(Error::Decode { key: store_key.to_vec(), reason });
+        };
+        self.codec.decode_key(key)
+    }
+}
+
+impl<K, V> Clone for Table<K, V> {
+    fn clone(&self) -> Table<K, V> {
+        Table { keyspace: self.keyspace.clone(), codec: self.codec.clone() }
+    }
+}
+
+impl<K, V> fmt::Debug for Table<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Table").field("name", &self.keyspace.name()).field("types", &self.codec).finish()
+    }
+}

@@ -1,0 +1,112 @@
+//! Ranges of typed keys, and their bounds as bytes.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::{self, Bound, RangeBounds};
+
+use super::key::{KeyPrefix, encode};
+use super::tuple::{above_elements, without_terminator};
+use crate::KeyRange;
+
+/// A range of a [`Table`](crate::Table)'s keys.
+///
+/// Methods take `impl Into<TableRange<K>>`, so they accept Rust's ranges of keys in any [form](crate::AsKey). The bounds
+/// may also be the first elements of a tuple, and then only those elements are compared. A range whose end is below its
+/// start is empty.
+///
+/// ```
+/// use graven::{TableDefinition, TableRange};
+///
+/// const VISITS: TableDefinition<(String, u32), ()> = TableDefinition::new("visits");
+/// # let store = graven::Store::temporary()?;
+/// let visits = store.table(VISITS)?;
+/// for key in [("ada", 2025), ("ada", 2026), ("adam", 2026), ("bob", 2024)] {
+///     visits.put(key, ())?;
+/// }
+/// assert_eq!(visits.count(..)?, 4);
+/// assert_eq!(visits.count(("ada", 2026)..("bob", 2000))?, 2);
+/// assert_eq!(visits.count(("adam",)..=("bob",))?, 2);
+/// assert_eq!(visits.count(TableRange::prefix(("ada",)))?, 2);
+/// # Ok::<(), graven::Error>(())
+/// ```
+pub struct TableRange<K> {
+    encoded: KeyRange,
+    key: PhantomData<fn() -> K>,
+}
+
+impl<K> TableRange<K> {
+    /// The keys that begin with `prefix`.
+    ///
+    /// A tuple matches whole elements: `("a",)` matches `("a", 1)`, but not `("ab", 1)`. If the table's keys are strings
+    /// or bytes and no tuples, `"a"` matches `"a"` and `"ab"`.
+    pub fn prefix<P: KeyPrefix<K>>(prefix: P) -> TableRange<K> {
+        let start = encode(&prefix);
+        if !P::IS_TUPLE
+            && let Some(beginning) = without_terminator(&start)
+        {
+            return TableRange::from_encoded(KeyRange::prefix(beginning));
+        }
+        let end = above_elements(start.clone());
+        TableRange::from_encoded(KeyRange::from(start..end))
+    }
+
+    fn from_bounds<P: KeyPrefix<K>>(bounds: impl RangeBounds<P>) -> TableRange<K> {
+        let start = match bounds.start_bound() {
+            Bound::Included(prefix) => Bound::Included(encode(prefix)),
+            Bound::Excluded(prefix) => Bound::Included(above_elements(encode(prefix))),
+            Bound::Unbounded => Bound::Unbounded,
+        };
+        let end = match bounds.end_bound() {
+            Bound::Included(prefix) => Bound::Excluded(above_elements(encode(prefix))),
+            Bound::Excluded(prefix) => Bound::Excluded(encode(prefix)),
+            Bound::Unbounded => Bound::Unbounded,
+        };
+        TableRange::from_encoded(KeyRange::from((start, end)))
+    }
+
+    fn from_encoded(encoded: KeyRange) -> TableRange<K> {
+        TableRange { encoded, key: PhantomData }
+    }
+}
+
+/// The range within the table's keyspace.
+pub(super) fn encode_range<K>(range: impl Into<TableRange<K>>) -> KeyRange {
+    range.into().encoded
+}
+
+impl<K> From<ops::RangeFull> for TableRange<K> {
+    fn from(all: ops::RangeFull) -> TableRange<K> {
+        TableRange::from_encoded(all.into())
+    }
+}
+
+macro_rules! from_bounds {
+    ($($bounds:ty),*) => {$(
+        impl<K, P: KeyPrefix<K>> From<$bounds> for TableRange<K> {
+            fn from(bounds: $bounds) -> TableRange<K> {
+                TableRange::from_bounds::<P>(bounds)
+            }
+        }
+    )*};
+}
+
+from_bounds!(
+    ops::Range<P>,
+    ops::RangeFrom<P>,
+    ops::RangeInclusive<P>,
+    ops::RangeTo<P>,
+    ops::RangeToInclusive<P>,
+    (Bound<P>, Bound<P>)
+);
+
+impl<K> Clone for TableRange<K> {
+    fn clone(&self) -> TableRange<K> {
+        TableRange::from_encoded(self.encoded.clone())
+    }
+}
+
+impl<K> fmt::Debug for TableRange<K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("TableRange").field(&self.encoded).finish()
+    }
+}

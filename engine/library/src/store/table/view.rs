@@ -1,0 +1,62 @@
+//! A table within a view.
+
+use super::codec::Codec;
+use super::{AsKey, Key, KeyPrefix, Table, TableIter, TableRange, Value, encode_range};
+use crate::{Iter, LeaseId, Result, View, ViewKeyspace};
+
+/// A [`Table`] within a [`View`]. Its methods are those of the table, at the view's revision.
+#[derive(Debug)]
+pub struct ViewTable<'v, K, V> {
+    keyspace: ViewKeyspace<'v>,
+    codec: &'v Codec<K, V>,
+}
+
+impl View {
+    /// Reads a table at this view's revision. With a table of another store, every call fails with
+    /// [`Error::WrongStore`](crate::Error::WrongStore).
+    pub fn table<'v, K: Key, V: Value>(&'v self, table: &'v Table<K, V>) -> ViewTable<'v, K, V> {
+        ViewTable { keyspace: self.keyspace(&table.keyspace), codec: &table.codec }
+    }
+}
+
+impl<'v, K: Key, V: Value> ViewTable<'v, K, V> {
+    /// See [`View::get`].
+    pub fn get(&self, key: impl AsKey<K>) -> Result<Option<V>> {
+        let key = self.codec.encode_key(key);
+        let Some(value) = self.keyspace.get(&key)? else { return Ok(None) };
+        self.codec.decode_value(&key, value).map(Some)
+    }
+
+    /// See [`Table::lease`].
+    pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
+        let entry = self.keyspace.entry(self.codec.encode_key(key))?;
+        Ok(entry.and_then(|entry| entry.lease))
+    }
+
+    /// The keys and values of a range. See [`View::range`].
+    pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<Iter<'v>, K, V> {
+        let entries = self.keyspace.range(encode_range(range));
+        TableIter::new(entries, self.codec, |codec, entry| {
+            let entry = entry?;
+            codec.decode_pair(entry.key, entry.value)
+        })
+    }
+
+    /// The keys and values of [`TableRange::prefix`].
+    pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> TableIter<Iter<'v>, K, V> {
+        self.range(TableRange::prefix(prefix))
+    }
+
+    /// See [`View::count`]. It decodes nothing.
+    pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
+        self.keyspace.count(encode_range(range))
+    }
+}
+
+impl<K, V> Clone for ViewTable<'_, K, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<K, V> Copy for ViewTable<'_, K, V> {}
