@@ -49,6 +49,11 @@ impl Condition {
         Condition::equal(key, TargetUnion::Lease(lease.get()))
     }
 
+    /// Like [`Condition::lease`]. With `None` the key has no lease, or does not exist.
+    pub(crate) fn lease_or_none(key: &[u8], lease: Option<LeaseId>) -> Condition {
+        Condition::equal(key, TargetUnion::Lease(lease.map_or(0, LeaseId::get)))
+    }
+
     /// The range has no keys.
     pub fn empty(range: impl Into<KeyRange>) -> Condition {
         Condition::new(range.into(), CompareResult::Equal, TargetUnion::Version(0))

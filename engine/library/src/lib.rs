@@ -54,7 +54,8 @@ pub use options::Options;
 pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
 pub use store::{
-    BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionIter, TransactionKeyspace, ViewKeyspace,
+    BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionEntry, TransactionIter,
+    TransactionKeyspace, ViewKeyspace,
 };
 pub use view::View;
 pub use watch::{Event, Watcher};

@@ -70,7 +70,7 @@ impl Options {
         self
     }
 
-    /// Whether a write of keys waits until it is durable, which is the default.
+    /// Whether a write of keys, or a grant, renewal or revocation of a lease, waits until it is durable, which is the default.
     ///
     /// Otherwise it returns once it is visible and the kernel has it. It survives any end of the program, but a crash
     /// of the machine may lose it. The store then has all writes up to some revision, and none after that. Writes become
@@ -95,6 +95,29 @@ impl Options {
     /// default.
     pub fn buffer_writes(mut self, buffers: bool) -> Options {
         self.member.buffers_writes = buffers;
+        self
+    }
+
+    /// Whether leases also age while the store is closed, by the system's wall clock. It is off by default.
+    ///
+    /// Opening then deletes the keys whose time is up before it returns, so they are never visible. That takes time for
+    /// each such lease. A [read-only](Options::read_only) store deletes them only in memory.
+    ///
+    /// - A crash changes nothing, because each grant and each [`Store::keep_alive`](crate::Store::keep_alive) stores its
+    ///   deadline. So a keep-alive costs as much as a put.
+    /// - An open store follows the monotonic clock, and ignores jumps of the wall clock.
+    /// - If the wall clock jumps forward while the store is closed, leases expire that much earlier, and their keys do not
+    ///   return. If it jumps back, they live that much longer, but never longer than without this option.
+    /// - After a server or Graven 0.4.0 has written to the directory, leases age only from the next opening on.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// let cache = graven::Options::new().age_leases_while_closed(true).open(&dir)?;
+    /// cache.put_with_ttl("token", "secret", std::time::Duration::from_secs(3600))?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn age_leases_while_closed(mut self, ages: bool) -> Options {
+        self.member.ages_leases_while_closed = ages;
         self
     }
 
@@ -216,6 +239,7 @@ impl fmt::Debug for Options {
             .field("read_only", &self.is_read_only)
             .field("sync_writes", &self.member.syncs_writes)
             .field("buffer_writes", &self.member.buffers_writes)
+            .field("age_leases_while_closed", &self.member.ages_leases_while_closed)
             .field("file_mode", &self.member.file_mode.map(|mode| format!("{mode:#o}")))
             .field("memory_bytes", &self.memory_bytes)
             .field("cores", &self.cores)

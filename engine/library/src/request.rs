@@ -100,6 +100,10 @@ impl<'b> ValidRequest<'b> {
         member.submit(request, check).map_err(Error::from_member)
     }
 
+    pub(crate) fn encoded(&self) -> &[u8] {
+        &self.encoded
+    }
+
     pub(crate) fn size_bytes(&self) -> usize {
         self.encoded.len()
     }

@@ -28,7 +28,7 @@ use crate::{
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
 use transaction::{Phase, Sequencer};
-pub use transaction::{Transaction, TransactionIter};
+pub use transaction::{Transaction, TransactionEntry, TransactionIter};
 
 /// An open store. Clones share it, and any thread may use it.
 ///

@@ -6,6 +6,7 @@ mod cores;
 mod disk_faults;
 mod errors;
 mod examples;
+mod expiry;
 mod files;
 mod fork;
 mod held_log;

@@ -2,14 +2,16 @@
 
 use api::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantResponse};
 use api::leasepb;
+use bytes::Bytes;
 use engine::{Store, SystemBucket};
 use prost::Message;
 
 use super::Host;
+use super::errors::decode;
 use super::put::lease_exists;
 use super::response_writer::{ApplyResult, ResponseWriter};
 use crate::kv::Failure;
-use crate::lease::{Grant, Lessor, MAX_TTL_SECONDS};
+use crate::lease::{CLOCK_KEY, ClockReading, ExactTimes, Grant, Lessor, MAX_TTL_SECONDS};
 use crate::metrics::Operations;
 
 /// Stores a lease and starts its TTL, which is at least this member's minimum.
@@ -67,19 +69,36 @@ pub(super) fn revoke(
     Ok(())
 }
 
-/// Stores the remaining TTLs of leases. Skips leases that no longer exist.
-pub(super) fn checkpoint(
-    store: &mut Store,
-    lessor: &Lessor,
-    request: &LeaseCheckpointRequest,
-) -> Result<(), engine::Error> {
-    for checkpoint in &request.checkpoints {
+/// Stores the remaining TTLs of leases, and the library's exact times. Skips leases that no longer exist.
+pub(super) fn checkpoint(store: &mut Store, lessor: &Lessor, body: Bytes) -> Result<(), Failure> {
+    let request = decode::<LeaseCheckpointRequest>(body.clone())?;
+    // Earlier releases skip these fields, so they must not decide whether the request is accepted.
+    let exact = ExactTimes::decode(body).unwrap_or_default();
+
+    for (index, checkpoint) in request.checkpoints.iter().enumerate() {
         let key = checkpoint.id.to_be_bytes();
         let Some(stored) = store.system_get(SystemBucket::Lease, &key)? else { continue };
         let Ok(lease) = leasepb::Lease::decode(stored) else { continue };
-        let record = leasepb::Lease { remaining_ttl: checkpoint.remaining_ttl, ..lease };
-        store.system_put(SystemBucket::Lease, &key, &record.encode_to_vec())?;
+        let mut record = leasepb::Lease { remaining_ttl: checkpoint.remaining_ttl, ..lease }.encode_to_vec();
+        if let Some(deadline) = exact.deadline(index) {
+            deadline.encode_raw(&mut record);
+        }
+        store.system_put(SystemBucket::Lease, &key, &record)?;
         lessor.checkpointed(checkpoint.id, checkpoint.remaining_ttl);
+    }
+
+    if let Some(reading) = exact.reading {
+        let reading = ClockReading { term: store.applied().term, ..reading };
+        store.system_put(SystemBucket::Meta, CLOCK_KEY, &reading.encode_to_vec())?;
+    }
+    Ok(())
+}
+
+/// Removes the library's lease clock once a server runs. A snapshot in etcd's format lacks it, so the members' hashes
+/// could differ.
+pub(super) fn remove_clock(store: &mut Store) -> Result<(), engine::Error> {
+    if store.system_get(SystemBucket::Meta, CLOCK_KEY)?.is_some() {
+        store.system_delete(SystemBucket::Meta, CLOCK_KEY)?;
     }
     Ok(())
 }

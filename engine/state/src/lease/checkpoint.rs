@@ -22,6 +22,11 @@ pub fn checkpoint_interval(leases: usize) -> Duration {
     Duration::from_secs(seconds.clamp(1, MAX_DRIFT_SECONDS.unsigned_abs()))
 }
 
+/// By how much the stored time of a lease with this TTL may be off.
+pub(super) fn max_drift_seconds(ttl: i64) -> i64 {
+    (ttl / DRIFT_DIVISOR).clamp(MIN_DRIFT_SECONDS, MAX_DRIFT_SECONDS)
+}
+
 /// Whether remaining TTLs are written to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckpointMode {
@@ -68,8 +73,7 @@ impl Checkpoint {
         }
 
         let drift = (self.remaining_ttl(ttl) - left).abs();
-        let max_drift = (ttl / DRIFT_DIVISOR).clamp(MIN_DRIFT_SECONDS, MAX_DRIFT_SECONDS);
-        (drift >= max_drift).then_some(left)
+        (drift >= max_drift_seconds(ttl)).then_some(left)
     }
 }
 

@@ -3,7 +3,9 @@
 //! Only the primary lessor, on the leader, tracks expiry. A new leader gives every lease the remaining TTL of its
 //! checkpoint, or else its full TTL, plus an election timeout. A leader that steps down forgets all deadlines.
 
-use std::collections::{BTreeSet, HashMap};
+mod library;
+
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -12,7 +14,9 @@ use api::leasepb;
 use mutants::fault;
 
 use super::checkpoint::{Checkpoint, CheckpointMode};
-use super::seconds_rounded_up;
+use super::map::LeaseMap;
+use super::schedule::CheckpointSchedule;
+pub(crate) use library::ExactCheckpoint;
 
 /// The delay before the revocation of an expired lease is proposed again.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
@@ -21,17 +25,15 @@ const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// until shortly before its revocation.
 const MAX_EXPIRIES_PER_SECOND: usize = 20_000;
 
-/// After a revocation, the map keeps room for this many times its leases, and at least for [`MIN_CAPACITY`].
-const CAPACITY_FACTOR: usize = 4;
-const MIN_CAPACITY: usize = 256;
-
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    leases: HashMap<i64, Lease>,
+    leases: LeaseMap<Lease>,
     /// (check time, lease id). The time is no later than the deadline, or is the next retry for an expired lease.
     queue: BTreeSet<(Instant, i64)>,
     /// The term in which this member is primary.
     term: Option<u64>,
+    /// Only in the library.
+    schedule: Option<CheckpointSchedule>,
 }
 
 #[derive(Debug)]
@@ -91,6 +93,7 @@ impl Deadlines {
         if self.term.is_some() {
             self.set(id, now + seconds(ttl));
         }
+        self.schedule_checkpoint(id);
     }
 
     pub(super) fn replace(&mut self, leases: Vec<leasepb::Lease>, now: Instant) {
@@ -103,8 +106,10 @@ impl Deadlines {
 
     /// Returns whether the lease existed.
     pub(super) fn revoked(&mut self, id: i64) -> bool {
-        let Some(lease) = self.leases.remove(&id) else { return false };
-        self.leases.shrink_to((CAPACITY_FACTOR * self.leases.len()).max(MIN_CAPACITY));
+        let Some(lease) = self.leases.remove(id) else { return false };
+        if let Some(schedule) = &mut self.schedule {
+            schedule.remove(id, lease.ttl);
+        }
         if let Some(at) = lease.check_at {
             self.queue.remove(&(at, id));
         }
@@ -120,7 +125,7 @@ impl Deadlines {
         self.term = Some(term);
 
         let mut deadlines = Vec::with_capacity(self.leases.len());
-        for (&id, lease) in &self.leases {
+        for (&id, lease) in self.leases.iter() {
             let left = seconds(lease.checkpoint.remaining_ttl(lease.ttl));
             deadlines.push((now + left + extend, id));
         }
@@ -137,7 +142,7 @@ impl Deadlines {
     /// Postpones the deadlines that are after `after`.
     pub(super) fn postpone(&mut self, after: Instant, by: Duration) {
         let mut later = Vec::new();
-        for (&id, lease) in &self.leases {
+        for (&id, lease) in self.leases.iter() {
             if let Some(at) = *lease.expiry()
                 && at > after
             {
@@ -162,7 +167,11 @@ impl Deadlines {
 
     /// The usual renewal, which changes only its own lease. With `None`, call `renew`.
     pub(super) fn renew_in_place(&self, id: i64, now: Instant) -> Option<Renewal> {
-        let lease = self.leases.get(&id)?;
+        // The library keeps its queues exact. Otherwise one tick could have to update them for all leases.
+        if self.schedule.is_some() {
+            return None;
+        }
+        let lease = self.leases.get(id)?;
         // The first renewal sets `renewed`, and a checkpoint must be cleared. Only `renew` handles those cases.
         if !lease.checkpoint.renewed || lease.checkpoint.may_exist() {
             return None;
@@ -181,7 +190,7 @@ impl Deadlines {
 
     pub(super) fn renew(&mut self, id: i64, now: Instant) -> Renewal {
         let Some(term) = self.term else { return Renewal::NotPrimary };
-        let Some(lease) = self.leases.get_mut(&id) else { return Renewal::Unknown };
+        let Some(lease) = self.leases.get_mut(id) else { return Renewal::Unknown };
         let is_expired = lease.expiry().is_some_and(|at| at <= now);
         fault!(Mutant::RevokedLeaseRenewed, let is_expired = false);
         if is_expired {
@@ -192,6 +201,9 @@ impl Deadlines {
         let ttl = lease.ttl;
         let may_exist = lease.checkpoint.may_exist();
         self.set(id, now + seconds(ttl));
+        if self.schedule.as_ref().is_some_and(|schedule| schedule.is_waiting(id)) {
+            self.schedule_checkpoint(id);
+        }
         if may_exist { Renewal::Checkpointed { term } } else { Renewal::Renewed(ttl) }
     }
 
@@ -200,9 +212,23 @@ impl Deadlines {
     }
 
     pub(super) fn checkpointed(&mut self, id: i64, seconds: i64) {
-        if let Some(lease) = self.leases.get_mut(&id) {
-            lease.checkpoint.seconds = seconds;
+        let Some(lease) = self.leases.get_mut(id) else { return };
+        lease.checkpoint.seconds = seconds;
+
+        let Some(schedule) = &mut self.schedule else { return };
+        schedule.remove(id, lease.ttl);
+        if seconds > 0 {
+            schedule.add_stored(lease.ttl);
+        } else {
+            self.schedule_checkpoint(id);
         }
+    }
+
+    /// In the library, sets the time for the checkpoint of a lease that has no exact deadline.
+    fn schedule_checkpoint(&mut self, id: i64) {
+        let Some(schedule) = &mut self.schedule else { return };
+        let at = self.leases.get(id).and_then(Lease::checkpoint_time);
+        schedule.wait_until(id, at.expect("each lease of the library has a deadline"));
     }
 
     /// Leases whose checkpoints are out of date.
@@ -221,33 +247,19 @@ impl Deadlines {
         mode: CheckpointMode,
         now: Instant,
     ) -> Option<LeaseCheckpoint> {
-        let lease = self.leases.get_mut(&id)?;
+        let lease = self.leases.get_mut(id)?;
         let remaining_ttl = lease.due(mode, now)?;
         lease.checkpoint.proposed = true;
         Some(LeaseCheckpoint { id, remaining_ttl })
     }
 
-    /// The checkpoints that make every stored TTL the remaining one, rounded up. Renewals assume that they exist.
-    pub(super) fn begin_last_checkpoints(&mut self, now: Instant) -> Vec<LeaseCheckpoint> {
-        let mut checkpoints = Vec::new();
-        for (&id, lease) in &mut self.leases {
-            let Some(expiry) = *lease.expiry() else { continue };
-            // An expired lease gets one second, because 0 would mean the full TTL.
-            let left = seconds_rounded_up(expiry.saturating_duration_since(now)).clamp(1, lease.ttl.max(1));
-            if left == lease.checkpoint.remaining_ttl(lease.ttl) {
-                continue;
-            }
-            lease.checkpoint.proposed = true;
-            let remaining_ttl = if left < lease.ttl { left } else { 0 };
-            checkpoints.push(LeaseCheckpoint { id, remaining_ttl });
-        }
-        checkpoints
-    }
-
     /// Moves the first check to its lease's deadline, if `renew_in_place` has changed that. Returns whether it has.
     pub(super) fn update_first_check(&mut self) -> bool {
         let Some(&(check_at, id)) = self.queue.first() else { return false };
-        let Some(expiry) = *self.leases[&id].expiry() else { return false };
+        let Some(expiry) = *self.leases.get(id).expect("the queue holds only leases that exist").expiry()
+        else {
+            return false;
+        };
         if expiry <= check_at {
             return false;
         }
@@ -261,14 +273,14 @@ impl Deadlines {
     }
 
     pub(super) fn end_checkpoint(&mut self, id: i64) {
-        if let Some(lease) = self.leases.get_mut(&id) {
+        if let Some(lease) = self.leases.get_mut(id) {
             lease.checkpoint.proposed = false;
         }
     }
 
     /// `None`: no such lease.
     pub(super) fn remaining(&self, id: i64, now: Instant) -> Option<Remaining> {
-        let lease = self.leases.get(&id)?;
+        let lease = self.leases.get(id)?;
         let seconds = match *lease.expiry() {
             Some(at) if at >= now => (at - now).as_secs().cast_signed(),
             Some(at) => -(now - at).as_secs().cast_signed(),
@@ -292,7 +304,7 @@ impl Deadlines {
             }
             self.queue.remove(&(check_at, id));
 
-            let lease = self.leases.get_mut(&id).expect("the schedule holds only leases that exist");
+            let lease = self.leases.get_mut(id).expect("the schedule holds only leases that exist");
             let expiry = *lease.expiry();
             let next_check = match expiry {
                 // `renew_in_place` has moved the deadline, but not the check.
@@ -310,7 +322,7 @@ impl Deadlines {
 
     /// Sets a lease's deadline, and moves its check to the same time.
     fn set(&mut self, id: i64, at: Instant) {
-        let Some(lease) = self.leases.get_mut(&id) else { return };
+        let Some(lease) = self.leases.get_mut(id) else { return };
         if let Some(old) = lease.check_at.replace(at) {
             self.queue.remove(&(old, id));
         }

@@ -1,5 +1,7 @@
 //! The lessor shares lease deadlines between apply, the threads that handle keep-alives, and the expiry task.
 
+mod library;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
@@ -118,12 +120,6 @@ impl Lessor {
         self.deadlines_mut().promote(term, self.election_timeout, now);
     }
 
-    /// Like [`Lessor::promote`], but adds no time: without peers, no renewal has waited for an election.
-    pub(crate) fn resume(&self, term: u64) {
-        let now = (self.clock)();
-        self.deadlines_mut().promote(term, Duration::ZERO, now);
-    }
-
     /// The time until a lease expires, or its revocation is retried.
     #[doc(hidden)]
     pub fn time_to_next_expiry(&self) -> Option<Duration> {
@@ -131,12 +127,6 @@ impl Lessor {
         while self.deadlines_mut().update_first_check() {}
         let next = self.deadlines().next_check()?;
         Some(next.saturating_duration_since((self.clock)()))
-    }
-
-    /// The checkpoints for a member that stops.
-    pub(crate) fn begin_last_checkpoints(&self) -> Vec<LeaseCheckpoint> {
-        let now = (self.clock)();
-        self.deadlines_mut().begin_last_checkpoints(now)
     }
 
     /// In a cluster, renewals wait for the apply stage. So the leases age for at most one election timeout of a batch.

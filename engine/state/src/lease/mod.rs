@@ -6,7 +6,7 @@
 //!
 //! A crash or a change of leader loses the deadlines. The next leader starts each lease again with its full TTL, or
 //! with the remaining TTL of its last lease checkpoint (`checkpoint.rs`). So a lease may live longer than its TTL, but
-//! the loss never shortens it.
+//! the loss never shortens it. The library also stores exact deadlines (`exact.rs`), on a schedule (`schedule.rs`).
 //!
 //! This module has only the rules, and proposes nothing. The library handles keep-alives and revocations in
 //! `local/leases.rs`. The server handles them in `server/src/member/cluster/lease_renewal.rs` and
@@ -14,14 +14,19 @@
 
 mod checkpoint;
 mod deadlines;
+mod exact;
 mod grant;
 mod lessor;
+mod map;
 mod pacer;
+mod schedule;
 
 use std::time::Duration;
 
 pub use checkpoint::{CheckpointMode, checkpoint_interval};
+pub(crate) use deadlines::ExactCheckpoint;
 pub use deadlines::Renewal;
+pub(crate) use exact::{CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes};
 pub use grant::{Grant, min_ttl_seconds};
 pub use lessor::{Clock, ExpiredLease, Lessor};
 pub use pacer::RevocationPacer;

@@ -211,16 +211,15 @@ impl Committer {
         Ok(())
     }
 
-    /// If the log has entries that the database lacks, this commits them with an empty entry, as a new leader does.
     pub(super) fn new(
         machine: Machine,
         log: Log,
         shared: Arc<MemberState>,
         data_dir: Arc<DataDir>,
         options: &Options,
-    ) -> Result<Box<Committer>, Error> {
+    ) -> Box<Committer> {
         let now = Instant::now();
-        let mut committer = Box::new(Committer {
+        let committer = Box::new(Committer {
             opened_at: machine.checkpointed_index(),
             machine,
             log,
@@ -235,16 +234,21 @@ impl Committer {
             last_stats: now,
             is_log_corrupt: false,
         });
-
-        let has_replayed = committer.log.durable_index() > committer.opened_at;
-        if has_replayed && committer.log_has_space(0, SpaceEffect::Frees)? {
-            let at = committer.log.push(Bytes::new(), now);
-            committer.log.append_and_sync(&committer.shared, None)?;
-            committer.machine.state_mut().advance(at);
-            committer.machine.publish()?;
-        }
         committer.shared.set_log_stats(committer.log.stats());
-        Ok(committer)
+        committer
+    }
+
+    /// If the log has entries that the database lacks, this commits them with an empty entry, as a new leader does.
+    pub(super) fn commit_replayed(&mut self) -> Result<(), Error> {
+        let has_replayed = self.log.durable_index() > self.opened_at;
+        if has_replayed && self.log_has_space(0, SpaceEffect::Frees)? {
+            let at = self.log.push(Bytes::new(), Instant::now());
+            self.log.append_and_sync(&self.shared, None)?;
+            self.machine.state_mut().advance(at);
+            self.machine.publish()?;
+            self.shared.set_log_stats(self.log.stats());
+        }
+        Ok(())
     }
 
     /// Calls the log, and converts its error.

@@ -1,23 +1,45 @@
-//! Grants, renews and expires leases, and checkpoints their remaining TTLs as a leader does.
+//! Grants, renews and expires leases.
+//!
+//! `leases/checkpoints.rs` stores their deadlines, on the clock of `leases/clock.rs`. `leases/key_leases.rs` has the put
+//! with a TTL. Only opening, closing and listing visit all leases.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+mod checkpoints;
+mod clock;
+mod ids;
+mod key_leases;
 
-use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::LeaseRevokeRequest;
 use entries::SpaceEffect;
 use prost::Message;
 
+use super::machine::Machine;
+use super::member_state::MemberState;
 use super::propose::Proposals;
 use super::request::{EncodedRequest, Origin};
-use super::{Error, Response};
-use crate::kv::Operation;
-use crate::lease::{CheckpointMode, Grant, Lessor, Renewal, RevocationPacer};
+use super::{Error, Options, Pending, Response};
+use crate::apply::Caller;
+use crate::kv::{Failure, Operation};
+use crate::lease::{ExactCheckpoint, Grant, Lessor, Renewal, RevocationPacer};
 use crate::status;
+use clock::LeaseClock;
+pub(super) use clock::{Resumed, resume};
+use ids::LeaseIds;
 
 /// The maximum number of checkpoints in one entry, as in etcd.
 const MAX_CHECKPOINTS: usize = 1000;
-/// An upper bound of one checkpoint's encoded size.
+/// An upper bound of one checkpoint's encoded size, with its exact deadline.
 const CHECKPOINT_BYTES: usize = 32;
+/// An upper bound of the rest of their entry: its header, and the reading of the clock.
+const CHECKPOINT_HEADER_BYTES: usize = 128;
+
+/// Opening queues this many revocations before it waits for them.
+const REVOCATIONS_PER_SYNC: usize = 1000;
+
+/// A lease needs neither a revocation nor a checkpoint this soon after its grant or renewal.
+const MAX_WAKE_DELAY: Duration = Duration::from_secs(1);
 
 /// The TTL of a lease, in whole seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,26 +54,111 @@ pub(super) struct Leases {
     pub(super) lessor: Arc<Lessor>,
     proposals: Arc<Proposals>,
     checkpoints_per_entry: usize,
-    /// Held while checkpoints are written, so that the entry that clears one comes after the entry that sets it.
+    /// Held while checkpoints are queued, so that the entry of a renewal comes after those with an older deadline.
     checkpointing: Mutex<()>,
+    clock: LeaseClock,
+    ages_while_closed: bool,
+    ids: LeaseIds,
+    /// The key lease that a put has examined last.
+    last_examined: Mutex<i64>,
+    /// The leases whose time was up at the opening, until they are revoked.
+    expired_while_closed: Mutex<Vec<i64>>,
+}
+
+/// The entries of a grant in the queue.
+struct PendingGrant<'a> {
+    grant: Pending<'a>,
+    checkpoint: Option<Pending<'a>>,
 }
 
 impl Leases {
-    pub(super) fn new(lessor: Arc<Lessor>, proposals: Arc<Proposals>, max_request_bytes: usize) -> Leases {
-        // One checkpoint less leaves space for the entry's header.
-        let checkpoints_per_entry = (max_request_bytes / CHECKPOINT_BYTES - 1).min(MAX_CHECKPOINTS);
-        Leases { lessor, proposals, checkpoints_per_entry, checkpointing: Mutex::default() }
+    pub(super) fn new(
+        lessor: Arc<Lessor>,
+        proposals: Arc<Proposals>,
+        resumed: Resumed,
+        member_id: u64,
+        options: &Options,
+    ) -> Leases {
+        let checkpoints_that_fit = (options.max_request_bytes - CHECKPOINT_HEADER_BYTES) / CHECKPOINT_BYTES;
+        Leases {
+            ids: LeaseIds::new(member_id, (options.wall_clock)(), &lessor),
+            lessor,
+            proposals,
+            checkpoints_per_entry: checkpoints_that_fit.min(MAX_CHECKPOINTS),
+            checkpointing: Mutex::default(),
+            clock: resumed.clock,
+            ages_while_closed: options.ages_leases_while_closed,
+            last_examined: Mutex::default(),
+            expired_while_closed: Mutex::new(resumed.expired),
+        }
+    }
+
+    /// The last step of opening for writing. It may wait for maintenance, so it must not run on `graven-store`.
+    pub(super) fn finish_opening(&self) -> Result<(), Error> {
+        let expired = std::mem::take(&mut *threads::lock(&self.expired_while_closed));
+        match expired.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids)) {
+            // Only leases that age promise that no expired key is visible. The others expire when there is space.
+            Err(Error::NoSpace { .. }) if !self.ages_while_closed => Ok(()),
+            Err(error) => Err(error),
+            Ok(()) => self.checkpoint_for_aging(),
+        }
+    }
+
+    fn revoke_together(&self, ids: &[i64]) -> Result<(), Error> {
+        let mut revocations = Vec::new();
+        for &id in ids {
+            let body = LeaseRevokeRequest { id }.encode_to_vec();
+            let request = EncodedRequest::new(Operation::LeaseRevoke, &body);
+            revocations.push(self.proposals.submit(request, Caller::None, None)?);
+        }
+        for revocation in revocations {
+            match revocation.wait() {
+                // The store's thread may have been first.
+                Ok(_) | Err(Error::LeaseNotFound) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Returns the id and the TTL of the new lease.
     pub(super) fn grant(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
-        let id = self.proposals.ids.next_lease();
+        let id = self.ids.next();
+        let grant = self.submit_grant(id, ttl_seconds)?;
+        self.wait_for_grant(grant)?;
+        Ok((id, ttl_seconds.max(self.lessor.min_ttl())))
+    }
+
+    fn submit_grant(&self, id: i64, ttl_seconds: i64) -> Result<PendingGrant<'_>, Error> {
         let ttl = ttl_seconds.max(self.lessor.min_ttl());
-        let request = Grant { ttl, id, is_final: true }.encode_to_vec();
-        self.proposals.propose(EncodedRequest::new(Operation::LeaseGrant, &request))?;
-        // The thread of the tasks may be asleep without a deadline.
-        self.proposals.shared.timer.set_now();
-        Ok((id, ttl))
+        let body = Grant { ttl, id, is_final: true }.encode_to_vec();
+        let request = EncodedRequest::new(Operation::LeaseGrant, &body);
+        let grant = self.proposals.submit(request, Caller::None, None)?;
+
+        let mut checkpoint = None;
+        // Apply rejects a TTL that is too large for an `Instant`.
+        if self.ages_while_closed
+            && let Some(deadline) = self.lessor.now().checked_add(Duration::from_secs(ttl.unsigned_abs()))
+        {
+            let exact = ExactCheckpoint { id, remaining_ttl: ttl, deadline };
+            checkpoint = self.submit_exact(&[exact], SpaceEffect::Needs, Origin::Task).ok();
+        }
+        Ok(PendingGrant { grant, checkpoint })
+    }
+
+    fn wait_for_grant(&self, PendingGrant { grant, checkpoint }: PendingGrant<'_>) -> Result<(), Error> {
+        let granted = grant.wait();
+        // A lease whose checkpoint is rejected exists, and gets another when that is due.
+        if let Some(checkpoint) = checkpoint {
+            let _ = checkpoint.wait();
+        }
+        self.wake_tasks();
+        granted.map(drop)
+    }
+
+    /// The thread of the tasks may be asleep for longer than a lease can wait.
+    fn wake_tasks(&self) {
+        self.proposals.shared.timer.set_within(MAX_WAKE_DELAY);
     }
 
     pub(super) fn revoke(&self, id: i64) -> Result<i64, Error> {
@@ -66,11 +173,15 @@ impl Leases {
         loop {
             self.proposals.shared.check()?;
             match self.lessor.renew(id) {
+                Renewal::Renewed(_) | Renewal::Checkpointed { .. } if self.ages_while_closed => {
+                    self.store_renewal(id)?;
+                    return Ok(self.time(id)?.granted_seconds);
+                }
                 Renewal::Renewed(ttl) => return Ok(ttl),
                 // The stored remaining TTL is cleared first, or a reopened member would continue from it.
                 Renewal::Checkpointed { .. } => {
-                    let _checkpointing = self.checkpointing();
-                    self.propose_checkpoints(vec![LeaseCheckpoint { id, remaining_ttl: 0 }], Origin::Task)?;
+                    self.clear_checkpoint(id)?;
+                    self.wake_tasks();
                 }
                 // The lessor forgets a lease before the deletion of its keys is published. A further revocation waits
                 // for that, or fails if the disk is too full.
@@ -143,43 +254,20 @@ impl Leases {
         let request = EncodedRequest::new(Operation::LeaseRevoke, &body).with_origin(Origin::Task);
         self.proposals.propose_then(request, done)
     }
+}
 
-    /// Stores the remaining TTLs that are out of date, so that a reopened member continues from them.
-    pub(super) fn checkpoint(&self) -> Result<(), Error> {
-        let mut outdated = self.lessor.outdated(CheckpointMode::Kept);
-        outdated.sort_unstable();
-        for ids in outdated.chunks(self.checkpoints_per_entry) {
-            let _checkpointing = self.checkpointing();
-            let checkpoints = self.lessor.begin_checkpoints(ids, CheckpointMode::Kept);
-            let proposed = self.propose_checkpoints(checkpoints, Origin::Task);
-            self.lessor.end_checkpoints(ids);
-            proposed?;
+/// For a read-only member: deletes expired leases and their keys, but only in memory.
+pub(super) fn remove_in_memory(
+    ids: &[i64],
+    machine: &mut Machine,
+    shared: &MemberState,
+) -> Result<(), Error> {
+    for &id in ids {
+        if let Err(Failure::Storage(error)) = machine.state_mut().remove_lease(id) {
+            return Err(shared.paths.of_engine(error));
         }
-        Ok(())
     }
-
-    /// Stores all remaining TTLs of a member that is closing. A lease whose time is up gets the least, one second.
-    pub(super) fn checkpoint_before_close(&self) -> Result<(), Error> {
-        let _checkpointing = self.checkpointing();
-        let checkpoints = self.lessor.begin_last_checkpoints();
-        for chunk in checkpoints.chunks(self.checkpoints_per_entry) {
-            self.propose_checkpoints(chunk.to_vec(), Origin::Close)?;
-        }
-        Ok(())
-    }
-
-    fn checkpointing(&self) -> MutexGuard<'_, ()> {
-        self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn propose_checkpoints(&self, checkpoints: Vec<LeaseCheckpoint>, origin: Origin) -> Result<(), Error> {
-        // Only clearing may use the reserve of a full disk.
-        let clears = checkpoints.iter().all(|checkpoint| checkpoint.remaining_ttl == 0);
-        let space_effect = if clears { SpaceEffect::Frees } else { SpaceEffect::Needs };
-        let body = &LeaseCheckpointRequest { checkpoints }.encode_to_vec();
-        let request = EncodedRequest { operation: Operation::LeaseCheckpoint, body, space_effect, origin };
-        self.proposals.propose(request).map(drop)
-    }
+    machine.publish()
 }
 
 /// A lease that a caller has revoked meanwhile is no failure.

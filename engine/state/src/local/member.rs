@@ -144,7 +144,7 @@ impl LocalMember {
         self.leases.revoke(lease)
     }
 
-    /// The granted and the remaining TTL of a lease. Leases do not age while the member is closed.
+    /// The granted and the remaining TTL of a lease. By default, leases do not age while the member is closed.
     pub fn lease_time(&self, lease: i64) -> Result<LeaseTime, Error> {
         self.check_process()?;
         self.leases.time(lease)

@@ -12,7 +12,7 @@ use text::since_epoch;
 
 use super::commit::Committer;
 use super::failures::{Paths, io_error};
-use super::leases::Leases;
+use super::leases::{self, Leases};
 use super::log::Log;
 use super::machine::Machine;
 use super::member_state::MemberState;
@@ -75,6 +75,7 @@ pub(super) fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> R
     match receiver.recv() {
         Ok(Ok(mut member)) if member.proposals.queue.is_some() => {
             member.tasks = Mutex::new(Some(thread));
+            member.leases.finish_opening()?;
             Ok(member)
         }
         // The opening has failed or the member is read-only, so the thread has no tasks.
@@ -121,10 +122,19 @@ fn open_here(
     let (mut machine, worker) =
         Machine::new(store, identity, Arc::clone(&lessor), Arc::clone(&shared), &data_dir, options)?;
 
+    let resume_leases = |term| {
+        let resumed = leases::resume(&lessor, &shared.reader.view(), term, options);
+        resumed.map_err(|error| shared.read_failed(error))
+    };
+    let resumed;
+
     // Apply the entries that the checkpoint lacks.
     let (queue, entries) = if is_read_only {
-        let entries = read_only::replay(opener, machine, &shared, &data_dir)?;
-        lessor.resume(0);
+        let entries = read_only::replay(opener, &mut machine, &shared, &data_dir)?;
+        resumed = resume_leases(0)?;
+        if options.ages_leases_while_closed {
+            leases::remove_in_memory(&resumed.expired, &mut machine, &shared)?;
+        }
         (None, entries)
     } else {
         let log = replay(&config, opener, &mut machine, &shared, &data_dir, &options.compression)?;
@@ -133,8 +143,12 @@ fn open_here(
         // Only for the term in responses. A leader's first entry would add an election timeout to every lease.
         let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
         machine.state_mut().leadership_changed(leadership);
-        let committer = Committer::new(machine, log, Arc::clone(&shared), Arc::clone(&data_dir), options)?;
-        lessor.resume(leadership.term);
+        resumed = resume_leases(leadership.term)?;
+        let mut committer = Committer::new(machine, log, Arc::clone(&shared), Arc::clone(&data_dir), options);
+        // Otherwise a reading of the lease clock takes the place of the empty entry.
+        if !resumed.has_exact_deadlines {
+            committer.commit_replayed()?;
+        }
         (Some(Queue::new(Arc::clone(&shared), committer)), entries)
     };
 
@@ -148,9 +162,13 @@ fn open_here(
     });
     alarms::reject_corrupt(&shared)?;
     data_dir.check().map_err(io_error(dir))?;
-    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), options.max_request_bytes));
+    let has_exact_deadlines = resumed.has_exact_deadlines;
+    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, identity.member_id, options));
     let mut tasks = None;
     if !is_read_only {
+        if has_exact_deadlines {
+            leases.continue_clock()?;
+        }
         alarms::disarm_no_space(&proposals)?;
         tasks = Some(Tasks::new(&proposals, &leases, worker, options));
     }

@@ -25,6 +25,9 @@ const MIN_TICK: Duration = Duration::from_millis(1);
 /// Receives each step of maintenance, on the thread that ran it. It must not block.
 pub type Observer = Arc<dyn Fn(&MaintenanceStep<'_>) + Send + Sync>;
 
+/// Returns the time since the Unix epoch.
+pub(super) type WallClock = Arc<dyn Fn() -> Duration + Send + Sync>;
+
 /// One step of maintenance, which runs between two batches.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -92,7 +95,7 @@ pub struct Options {
     /// Whether an idle member reads [`Options::clock`] at every tick. A clock that jumps needs this.
     #[doc(hidden)]
     pub polls: bool,
-    /// Whether a put, a delete or a transaction is durable when it returns.
+    /// Whether a write of keys or leases is durable when it returns.
     #[doc(hidden)]
     pub syncs_writes: bool,
     /// Whether a write that is not synced returns before the kernel has it.
@@ -116,6 +119,12 @@ pub struct Options {
     pub observer: Option<Observer>,
     /// The time for leases, auto-compaction and maintenance.
     pub clock: Clock,
+    /// Whether leases age while the member is closed, by [`Options::wall_clock`].
+    #[doc(hidden)]
+    pub ages_leases_while_closed: bool,
+    /// Returns the time since the Unix epoch.
+    #[doc(hidden)]
+    pub wall_clock: WallClock,
     /// Writes the marker and syncs directories. The directory and its lock are always real.
     pub disk: Arc<dyn files::Disk>,
     /// The log's files.
@@ -153,6 +162,8 @@ impl Default for Options {
             log_monitor: None,
             observer: None,
             clock: Arc::new(Instant::now),
+            ages_leases_while_closed: false,
+            wall_clock: Arc::new(text::since_epoch),
             disk: Arc::new(files::OsDisk),
             wal_io: Arc::new(wal_method::os_io()),
             database: None,

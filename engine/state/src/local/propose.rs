@@ -132,7 +132,8 @@ impl Proposals {
         let mut data = Vec::with_capacity(bytes);
         data.put(encoded);
         let writes_only_keys = matches!(operation, Operation::Put | Operation::DeleteRange | Operation::Txn);
-        Ok(NewEntry { data: data.into(), space_effect, writes_only_keys, caller, check })
+        let durability = request.durability();
+        Ok(NewEntry { data: data.into(), space_effect, writes_only_keys, durability, caller, check })
     }
 
     /// Rejects a deletion that is too large for the disk. On a full disk, a transaction with puts is rejected anyway.

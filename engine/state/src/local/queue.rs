@@ -16,7 +16,7 @@ use entries::SpaceEffect;
 
 use super::commit::Committer;
 use super::member_state::MemberState;
-use super::request::Origin;
+use super::request::{Durability, Origin};
 use super::stack::with_enough_stack;
 use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{Check, Error};
@@ -51,8 +51,8 @@ pub(super) struct Queued {
 pub(super) struct NewEntry {
     pub(super) data: Bytes,
     pub(super) space_effect: SpaceEffect,
-    /// It changes nothing but the store, so it may be applied before it is durable.
     pub(super) writes_only_keys: bool,
+    pub(super) durability: Durability,
     pub(super) caller: Caller,
     pub(super) check: Option<Check>,
 }

@@ -80,17 +80,17 @@ pub(super) fn database(paths: &Paths, data_dir: &DataDir, options: &Options) -> 
 /// Returns the number of requests and membership changes. The member's reader keeps the state.
 pub(super) fn replay(
     opener: LogOpener,
-    mut machine: Machine,
+    machine: &mut Machine,
     shared: &MemberState,
     data_dir: &DataDir,
 ) -> Result<u64, Error> {
     let paths = &shared.paths;
     let id = opener.identity().member_id;
-    let replayed = opener.apply_without_writing(&mut machine);
+    let replayed = opener.apply_without_writing(machine);
     // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
     shared.check()?;
     let from_log = replayed.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;
-    let from_unsynced_file = apply_unsynced(&mut machine, paths, data_dir)?;
+    let from_unsynced_file = apply_unsynced(machine, paths, data_dir)?;
 
     let store = machine.state().store();
     // A crash right after the log was created has left no entry, and no member.

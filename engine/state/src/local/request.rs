@@ -33,6 +33,17 @@ pub(super) enum Origin {
     Close,
 }
 
+/// When an entry must be durable.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Durability {
+    /// Before it is published, if the member syncs its writes. No caller can see its effects until then.
+    BeforePublishing,
+    /// Before it is applied, if the member syncs its writes.
+    BeforeApply,
+    /// Before it is applied, in every member.
+    Always,
+}
+
 /// Any request that the member proposes.
 #[derive(Clone, Copy)]
 pub(super) struct EncodedRequest<'a> {
@@ -45,6 +56,17 @@ pub(super) struct EncodedRequest<'a> {
 impl<'a> EncodedRequest<'a> {
     pub(super) fn new(operation: Operation, body: &'a [u8]) -> EncodedRequest<'a> {
         EncodedRequest { operation, body, space_effect: operation.space_effect(), origin: Origin::Caller }
+    }
+
+    pub(super) fn durability(&self) -> Durability {
+        match (self.operation, self.space_effect) {
+            // Once the lessor has no checkpoint, another renewal of that lease returns without an entry.
+            (Operation::LeaseCheckpoint, SpaceEffect::Frees) => Durability::BeforeApply,
+            // No caller knows the id of a new lease yet, and `Leases` reports the end of one only once it is published.
+            (Operation::LeaseGrant | Operation::LeaseRevoke | Operation::LeaseCheckpoint, _)
+            | (Operation::Put | Operation::DeleteRange | Operation::Txn, _) => Durability::BeforePublishing,
+            _ => Durability::Always,
+        }
     }
 
     pub(super) fn with_origin(self, origin: Origin) -> EncodedRequest<'a> {

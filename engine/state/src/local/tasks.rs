@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::CompactionRequest;
+use entries::SpaceEffect;
 use prost::Message;
 
 use super::leases::Leases;
@@ -14,11 +15,14 @@ use super::request::{EncodedRequest, Origin};
 use super::{Error, Options};
 use crate::compaction::Compactor;
 use crate::kv::Operation;
-use crate::lease::{RevocationPacer, checkpoint_interval};
+use crate::lease::RevocationPacer;
 use crate::maintenance::{Worked, Worker};
 
 /// The interval between two groups of revocations while more leases wait.
 const PACE_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The least time between two entries of lease checkpoints, which leaves most of the time to other writes.
+const LEASE_CHECKPOINT_PAUSE: Duration = Duration::from_millis(20);
 
 /// The first step starts scrubbing, which a program that closes the member at once would only wait for.
 const FIRST_STEP_DELAY: Duration = Duration::from_millis(100);
@@ -29,6 +33,7 @@ pub(super) struct Tasks {
     worker: Worker,
     pacer: RevocationPacer,
     last_lease_checkpoint: Instant,
+    lease_checkpoint_pause_end: Instant,
     compactor: Option<Compactor>,
     /// Set if the member polls.
     tick: Option<Duration>,
@@ -50,6 +55,7 @@ impl Tasks {
             worker,
             pacer: RevocationPacer::default(),
             last_lease_checkpoint: now,
+            lease_checkpoint_pause_end: Instant::now(),
             compactor: Compactor::new(options.auto_compaction, now, revision),
             tick: options.polls.then_some(options.tick),
         }
@@ -121,27 +127,33 @@ impl Tasks {
         let min_delay = if has_more_revocations { PACE_INTERVAL } else { Duration::ZERO };
         let expiry = lessor.time_to_next_expiry().map(|left| left.max(min_delay));
 
-        // Without a lease that can expire, there is nothing to checkpoint.
-        let time_to_checkpoint = self.next_lease_checkpoint().saturating_duration_since(now);
-        let checkpoint = expiry.is_some().then_some(time_to_checkpoint);
+        let time_to_checkpoint = self.next_lease_checkpoint().map(|at| at.saturating_duration_since(now));
+        // A checkpoint that is due waits for the pause, or for memory.
+        let checkpoint = time_to_checkpoint.map(|left| left.max(LEASE_CHECKPOINT_PAUSE));
 
         let compaction = self.compactor.as_ref().and_then(|compactor| compactor.time_to_next_check(now));
         let scrub = self.worker.time_to_next_scrub();
         [expiry, checkpoint, compaction, scrub, self.tick].into_iter().flatten().min()
     }
 
-    fn next_lease_checkpoint(&self) -> Instant {
-        self.last_lease_checkpoint + checkpoint_interval(self.leases.lessor.count())
+    fn next_lease_checkpoint(&self) -> Option<Instant> {
+        self.leases.lessor.next_checkpoint(self.last_lease_checkpoint)
     }
 
     fn checkpoint_leases(&mut self, now: Instant) {
-        if now < self.next_lease_checkpoint() {
+        let is_due = self.next_lease_checkpoint().is_some_and(|at| at <= now);
+        // The pause is in real time, whatever the lessor's clock says.
+        if !is_due || Instant::now() < self.lease_checkpoint_pause_end {
+            return;
+        }
+        if !self.proposals.shared.has_memory(SpaceEffect::Needs) {
             return;
         }
         self.last_lease_checkpoint = now;
         if let Err(error) = self.leases.checkpoint() {
             tracing::debug!(%error, "failed to checkpoint leases");
         }
+        self.lease_checkpoint_pause_end = Instant::now() + LEASE_CHECKPOINT_PAUSE;
     }
 
     /// Returns the time until the next call is needed. A compaction that fails is repeated after later deletions.

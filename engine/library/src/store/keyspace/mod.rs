@@ -1,6 +1,7 @@
 //! Named keyspaces: the keys below a prefix, without that prefix.
 
 mod batch;
+mod leases;
 mod transaction;
 mod view;
 

@@ -1,7 +1,7 @@
 //! A keyspace within a transaction.
 
 use super::Keyspace;
-use crate::{KeyRange, LeaseId, Result, Transaction, TransactionIter};
+use crate::{KeyRange, LeaseId, Result, Transaction, TransactionEntry, TransactionIter};
 
 /// A [`Keyspace`] within a [`Transaction`]. Its methods are those of the transaction, with the keyspace's keys.
 #[derive(Debug)]
@@ -70,6 +70,18 @@ impl TransactionKeyspace<'_> {
         lease: LeaseId,
     ) -> Result<()> {
         self.write_key(key.as_ref(), Some(value.as_ref()), Some(lease))
+    }
+
+    /// See [`Transaction::entry`].
+    pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<TransactionEntry>> {
+        self.prefix_bytes()?;
+        self.txn.entry(self.keyspace.key(key))
+    }
+
+    /// See [`Transaction::put_keeping_lease`].
+    pub fn put_keeping_lease(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
+        self.txn.fail_on_error(self.prefix_bytes())?;
+        self.txn.write_keeping_lease(&self.keyspace.key(key), value.as_ref())
     }
 
     /// See [`Transaction::delete`].

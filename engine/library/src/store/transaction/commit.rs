@@ -216,7 +216,8 @@ fn try_submit<'s>(
     });
     let on_leases: Vec<_> = reads.lease_conditions().collect();
     fault!(TransactionFault::IgnoresEndOfLease, let on_leases = Vec::new());
-    let conditions: Vec<_> = on_values.chain(on_leases).collect();
+    let on_pending_leases = reads.pending_lease_conditions(&pending.values);
+    let conditions: Vec<_> = on_values.chain(on_leases).chain(on_pending_leases).collect();
     let request = match ValidRequest::txn(&conditions, &batch) {
         // The next run needs no conditions on pending values.
         Err(Error::TooLarge { .. } | Error::TooManyOperations { .. }) if has_read_values => return Ok(None),

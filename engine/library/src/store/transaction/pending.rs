@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::writes::Writes;
-use crate::{Result, Revision};
+use crate::{LeaseId, Result, Revision};
 
 /// The result of a submitted batch, as that of [`Store::write_if`](crate::Store::write_if). It is set after a
 /// successful batch has become visible.
@@ -19,7 +19,7 @@ pub(super) type PendingValues = BTreeMap<Bytes, PendingValue>;
 pub(super) struct PendingValue {
     /// `None` for a deletion.
     pub(super) value: Option<Bytes>,
-    has_lease: bool,
+    pub(super) lease: Option<LeaseId>,
     writer: Outcome,
 }
 
@@ -36,9 +36,9 @@ impl Pending {
         let values = Arc::make_mut(&mut self.values);
         let mut keys = Vec::new();
         for (key, write) in writes.into_keys() {
-            let has_lease = write.lease.is_some();
+            let lease = write.lease;
             keys.push(key.clone());
-            values.insert(key, PendingValue { value: write.value, has_lease, writer: Arc::clone(outcome) });
+            values.insert(key, PendingValue { value: write.value, lease, writer: Arc::clone(outcome) });
         }
         self.batches.push_back((Arc::clone(outcome), keys));
     }
@@ -67,7 +67,7 @@ impl Pending {
     }
 
     pub(super) fn has_lease(&self) -> bool {
-        self.values.values().any(|value| value.has_lease)
+        self.values.values().any(|value| value.lease.is_some())
     }
 
     pub(super) fn outcomes(&self) -> Vec<Outcome> {

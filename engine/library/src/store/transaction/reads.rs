@@ -20,6 +20,8 @@ pub(super) struct Reads {
     pub(super) counts: HashMap<KeyRange, u64>,
     /// One key for each lease. The end of a lease deletes all its keys at once.
     leases: BTreeMap<LeaseId, Bytes>,
+    /// The keys whose leases the caller has seen or kept.
+    leases_of_keys: BTreeMap<Bytes, Option<LeaseId>>,
 }
 
 impl Reads {
@@ -44,6 +46,10 @@ impl Reads {
         if let Some(lease) = lease {
             self.leases.entry(lease).or_insert_with(|| Bytes::copy_from_slice(key));
         }
+    }
+
+    pub(super) fn add_lease_of_key(&mut self, key: &[u8], lease: Option<LeaseId>) {
+        self.leases_of_keys.insert(Bytes::copy_from_slice(key), lease);
     }
 
     /// Whether `new` has the same keys and values as `old` in all that was read.
@@ -116,6 +122,15 @@ impl Reads {
         }
         // The leases of counted keys are unknown.
         Ok(self.counts.is_empty())
+    }
+
+    /// A pending write can change the lease of a key and not its value. These are true if the leases are as they were read.
+    pub(super) fn pending_lease_conditions(
+        &self,
+        pending: &PendingValues,
+    ) -> impl Iterator<Item = Condition> {
+        let written = self.leases_of_keys.iter().filter(|(key, _)| pending.contains_key(*key));
+        written.map(|(key, lease)| Condition::lease_or_none(key, *lease))
     }
 
     /// These are true unless a lease of a key that was read has ended.

@@ -43,6 +43,14 @@ impl Writes {
         self.deleted.contains(key).then_some(None)
     }
 
+    /// Like [`Writes::get`], for the key's lease.
+    pub(super) fn lease(&self, key: &[u8]) -> Option<Option<LeaseId>> {
+        if let Some(write) = self.of_key(key) {
+            return Some(write.lease);
+        }
+        self.deleted.contains(key).then_some(None)
+    }
+
     /// The writes of single keys in a range, in no order.
     pub(super) fn in_range(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, &Write)> {
         self.puts.range::<[u8], _>(bounds(range)).chain(self.deletions.range::<[u8], _>(bounds(range)))

@@ -1,6 +1,7 @@
 //! Random calls of the whole API, compared with a naive model. `features.rs` varies the state of the store.
 
 mod closures;
+mod expiry;
 mod features;
 mod inputs;
 mod keyspaces;
@@ -53,6 +54,7 @@ fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
         views: Vec::new(),
         watches: Vec::new(),
         transactions: Vec::new(),
+        key_leases: BTreeSet::new(),
         outcomes,
     };
     let mut path = dir.path().to_owned();
@@ -71,6 +73,8 @@ struct Test<'o> {
     views: Vec<View>,
     watches: Vec<Watch>,
     transactions: Vec<transactions::Open>,
+    /// The leases that puts with a TTL have granted.
+    key_leases: BTreeSet<LeaseId>,
     outcomes: &'o mut BTreeSet<&'static str>,
 }
 
@@ -129,6 +133,7 @@ impl Test<'_> {
             93..95 => self.compact(store),
             95 if self.inputs.0.random_ratio(1, 4) => self.environment.defragment(store),
             96 => store.member().checkpoint().unwrap(),
+            97..100 => self.use_expiring_key(store),
             100..130 => self.use_transaction(store),
             130..132 => self.use_closure(store),
             132..138 => self.use_keyspace(store),

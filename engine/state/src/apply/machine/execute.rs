@@ -41,7 +41,7 @@ impl StateMachine {
             Operation::LeaseRevoke => self.revoke_lease(raw_entry, body, caller),
             Operation::LeaseExpire => self.expire_lease(at, body),
             Operation::LeaseCheckpoint => {
-                lease::checkpoint(&mut self.store, &self.lessor, &decode(body)?)?;
+                lease::checkpoint(&mut self.store, &self.lessor, body)?;
                 Ok(ApplyResult::Done(None))
             }
             Operation::Alarm => {
@@ -64,6 +64,9 @@ impl StateMachine {
             }
             _ => {
                 self.membership.execute(&mut self.store, operation, body)?;
+                if operation == Operation::ClusterMemberAttrSet {
+                    lease::remove_clock(&mut self.store)?;
+                }
                 Ok(ApplyResult::Done(None))
             }
         }
@@ -181,7 +184,7 @@ impl StateMachine {
     }
 
     /// Removes a lease with its keys, and reports that to the metrics.
-    fn remove_lease(&mut self, id: i64) -> Result<(), Failure> {
+    pub(crate) fn remove_lease(&mut self, id: i64) -> Result<(), Failure> {
         let mut counted = Operations::default();
         lease::revoke(&mut self.store, &self.lessor, id, &mut counted)?;
         self.executed.add(counted);

@@ -7,6 +7,7 @@ use entries::Position;
 use crate::local::Error;
 use crate::local::machine::Machine;
 use crate::local::queue::NewEntry;
+use crate::local::request::Durability;
 use crate::local::ticket::{Outcome, Ticket};
 
 /// The keys of this many entries are looked up together. Their leaves stay in the CPU's cache until they are applied.
@@ -49,9 +50,10 @@ impl Group {
     /// Adds a request whose entry has the position `at` in the log.
     pub(super) fn add_entry(&mut self, at: Position, entry: NewEntry, ticket: Ticket) {
         self.entry_bytes += entry.data.len() as u64;
-        // The effects of other entries, such as a new lease in the lessor, can be seen before they are published.
-        if !entry.writes_only_keys {
+        if entry.durability != Durability::BeforePublishing {
             self.forbids_early_apply = true;
+        }
+        if entry.durability == Durability::Always {
             self.must_sync = true;
         }
         self.unapplied.push_back(Unapplied { at, entry, ticket });

@@ -51,8 +51,7 @@ fn a_reopened_member_continues_from_the_checkpoint_unless_it_was_renewed() {
     member.keep_alive(renewed).unwrap();
     kill(member);
     let (member, _) = open_with_clock(dir.path());
-    // A checkpoint rounds up.
-    assert_eq!([renewed, aging].map(|id| member.lease_time(id).unwrap().remaining_seconds), [100, 31]);
+    assert_eq!([renewed, aging].map(|id| member.lease_time(id).unwrap().remaining_seconds), [100, 30]);
 }
 
 #[test]
@@ -73,4 +72,123 @@ fn closing_stores_the_time_of_leases() {
     advance(2);
     wait_until("the lease expires", || get(&member, "key").is_none());
     assert_eq!(member.leases(), [renewed]);
+}
+
+fn seconds_left(member: &LocalMember, id: i64) -> i64 {
+    member.lease_time(id).unwrap().remaining_seconds
+}
+
+fn put_with_ttl(member: &LocalMember, key: &str, ttl_seconds: i64) -> i64 {
+    let lease = member.next_key_lease();
+    let put = put_request(key, b"", lease).encode_to_vec();
+    member.put_with_ttl(key.as_bytes(), &put, lease, ttl_seconds).unwrap();
+    lease
+}
+
+/// Returns when the store's thread has run all its tasks at least once.
+fn wait_for_tasks(member: &LocalMember) {
+    let steps = member.maintenance().steps;
+    wait_until("the tasks run", || member.maintenance().steps > steps + 3);
+}
+
+#[test]
+fn a_reading_of_the_clock_ages_the_stored_leases_across_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, advance) = open_with_clock(dir.path());
+    let lease = member.grant_lease(100).unwrap().0;
+    advance(10);
+    wait_until("the deadline is stored", || stored_remaining_ttl(&member, lease) == 90);
+    let index = member.reader().view().applied().index;
+    advance(50);
+    wait_until("the clock is stored", || member.reader().view().applied().index > index);
+    assert_eq!(stored_remaining_ttl(&member, lease), 90, "the lease is not written again");
+    kill(member);
+    assert_eq!(seconds_left(&open_with_clock(dir.path()).0, lease), 40);
+}
+
+#[test]
+fn exact_deadlines_are_not_trusted_after_another_program_has_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let open_at = |wall_seconds| {
+        let mut options = Options { ages_leases_while_closed: true, ..options() };
+        options.wall_clock = Arc::new(move || Duration::from_secs(wall_seconds));
+        let _advance = manual_clock(&mut options);
+        try_open(dir.path(), options).unwrap()
+    };
+    let lease = open_at(1000).grant_lease(100).unwrap().0;
+    let member = open_at(1030);
+    assert_eq!(seconds_left(&member, lease), 70);
+    let term = member.reader().view().applied().term + 1;
+    let vote = member.identity().member_id;
+    drop(member);
+
+    // A server that starts writes an empty entry in a new term.
+    let log_options = wal::Options { segment_bytes: wal::SMALL_SEGMENT_BYTES, ..options().wal };
+    let (mut log, _, _) =
+        wal::Wal::open_without_entries(&files::wal(dir.path()), options().wal_io, log_options).unwrap();
+    let index = log.last_index() + 1;
+    let entry =
+        wal::Entry { index, term, kind: entries::EntryKind::Proposal as u8, data: bytes::Bytes::new() };
+    let hard_state = Some(wal::HardState { term, vote, commit: index });
+    log.append(&wal::Batch { entries: &[entry], hard_state }).unwrap();
+    log.close().unwrap();
+
+    let member = open_at(5000);
+    assert_eq!(seconds_left(&member, lease), 70);
+    kill(member);
+    assert_eq!(seconds_left(&open_at(5020), lease), 50, "the lease ages again");
+}
+
+#[test]
+fn no_put_tick_or_checkpoint_visits_all_leases() {
+    const LEASES: u64 = 3000;
+    const FEW: u64 = 60;
+    let dir = test_support::memory_dir();
+    let mut options = Options { syncs_writes: false, ..options() };
+    let advance = manual_clock(&mut options);
+    let member = try_open(dir.path(), options).unwrap();
+    let lessor = &member.leases.lessor;
+    let steps_of = |work: &dyn Fn()| {
+        let before = lessor.steps();
+        work();
+        wait_for_tasks(&member);
+        lessor.steps() - before
+    };
+
+    // The store's thread visits a lease whenever it wakes, so the bounds allow for slow runs.
+    let add_leases = || {
+        for number in 0..LEASES {
+            put_with_ttl(&member, &number.to_string(), 100_000);
+        }
+    };
+    assert!(steps_of(&add_leases) < FEW * LEASES);
+    let renew_all = || {
+        for lease in member.leases() {
+            member.keep_alive(lease).unwrap();
+        }
+    };
+    assert!(steps_of(&renew_all) < FEW * LEASES);
+    advance(1);
+    renew_all();
+    assert!(steps_of(&|| advance(1000)) < LEASES / 4, "leases that are kept alive");
+
+    let store_all = || {
+        advance(60_000);
+        wait_until("all deadlines are stored", || lessor.without_exact_deadline().is_empty());
+    };
+    assert!(steps_of(&store_all) < 6 * LEASES, "each lease is stored once");
+
+    let store_clock = || {
+        let index = member.reader().view().applied().index;
+        advance(1000);
+        wait_until("the clock is stored", || member.reader().view().applied().index > index);
+    };
+    assert!(steps_of(&store_clock) < LEASES / 4, "a checkpoint");
+    let expire_one = || {
+        put_with_ttl(&member, "0", 2);
+        advance(2);
+        wait_until("the key expires", || get(&member, "0").is_none());
+    };
+    assert!(steps_of(&expire_one) < LEASES / 4, "a put and its expiry");
+    assert!(steps_of(&|| drop(member.leases())) >= LEASES - 1, "a scan is counted");
 }

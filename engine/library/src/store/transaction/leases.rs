@@ -1,0 +1,73 @@
+//! Reads and keeps the lease of a key within a transaction.
+//!
+//! The lease is a part of what was read. If it ends before the commit, the key is gone, and that is a conflict.
+
+use super::{State, Transaction};
+use crate::{Error, LeaseId, Result};
+
+/// A key's value and lease, as a [`Transaction`] sees them. It has no revisions, because the transaction's own writes
+/// get theirs only at the commit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TransactionEntry {
+    /// The value.
+    pub value: Vec<u8>,
+    /// The lease whose end deletes the key.
+    pub lease: Option<LeaseId>,
+}
+
+impl Transaction {
+    /// Like [`Transaction::get`], with the key's lease.
+    pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<TransactionEntry>> {
+        let key = key.as_ref();
+        let Some(value) = self.get(key)? else { return Ok(None) };
+        let lease = self.read_lease(&mut *self.checked_state()?, key)?;
+        Ok(Some(TransactionEntry { value, lease }))
+    }
+
+    /// Sets a key, which stays attached to its lease and so expires when it would have. A key that does not exist is
+    /// created without a lease.
+    ///
+    /// This reads the key. So if its lease ends first, [`Transaction::commit`] fails with [`Error::Conflict`], and the
+    /// closure of [`Store::transaction`](crate::Store::transaction) runs again.
+    ///
+    /// ```
+    /// # let store = graven::Store::temporary()?;
+    /// store.put_with_ttl("requests", [1], std::time::Duration::from_secs(60))?;
+    /// store.transaction(|txn| match txn.get("requests")? {
+    ///     Some(count) => txn.put_keeping_lease("requests", [count[0] + 1]),
+    ///     None => Ok(()),
+    /// })?;
+    /// assert!(store.view()?.entry("requests")?.unwrap().lease.is_some());
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn put_keeping_lease(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
+        self.write_keeping_lease(key.as_ref(), value.as_ref())
+    }
+
+    pub(in crate::store) fn write_keeping_lease(&self, key: &[u8], value: &[u8]) -> Result<()> {
+        let lease = self.write(|state| self.read_lease(state, key))?;
+        self.write_key(key, Some(value), lease)
+    }
+
+    /// The lease of a key, without its value. `None` also if the key does not exist.
+    fn read_lease(&self, state: &mut State, key: &[u8]) -> Result<Option<LeaseId>> {
+        if let Some(own) = state.writes.lease(key) {
+            return Ok(own);
+        }
+
+        let lease = match self.pending.as_ref().and_then(|pending| pending.get(key)) {
+            Some(pending) => pending.lease,
+            None => {
+                let found = self.view.stored().get(key, 0);
+                let item = found.map_err(|error| Error::from_read(&self.store.shared.member, error))?;
+                let lease = item.and_then(|item| LeaseId::new(item.head.lease));
+                state.reads.add_lease(key, lease);
+                lease
+            }
+        };
+        state.reads.add_key(key);
+        state.reads.add_lease_of_key(key, lease);
+        Ok(lease)
+    }
+}

@@ -1,0 +1,158 @@
+//! The time of leases across a close or a crash.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use fake_disk::{Disk, Image};
+use graven::{Options, Store};
+use test_support::memory_dir;
+
+use super::lease_of;
+use crate::setup::{contents, small};
+use crate::workload;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A monotonic clock and a wall clock that stand still, in milliseconds.
+struct Clocks {
+    monotonic: Arc<AtomicU64>,
+    wall: Arc<AtomicU64>,
+}
+
+impl Clocks {
+    fn new() -> Clocks {
+        Clocks { monotonic: Arc::default(), wall: Arc::new(AtomicU64::new(1_800_000_000_000)) }
+    }
+
+    fn add_to(&self, options: Options) -> Options {
+        let start = Instant::now();
+        let monotonic = Arc::clone(&self.monotonic);
+        let wall = Arc::clone(&self.wall);
+        options.member_options(|options| {
+            options.clock = Arc::new(move || start + Duration::from_millis(monotonic.load(Ordering::SeqCst)));
+            options.wall_clock = Arc::new(move || Duration::from_millis(wall.load(Ordering::SeqCst)));
+        })
+    }
+
+    fn aging(&self) -> Options {
+        self.add_to(small()).age_leases_while_closed(true)
+    }
+
+    fn advance(&self, time: Duration) {
+        self.monotonic.fetch_add(time.as_millis() as u64, Ordering::SeqCst);
+        self.wall.fetch_add(time.as_millis() as u64, Ordering::SeqCst);
+    }
+
+    fn jump(&self, seconds: i64) {
+        self.wall.fetch_add((seconds * 1000).cast_unsigned(), Ordering::SeqCst);
+    }
+}
+
+fn seconds_left(store: &Store, key: &str) -> u64 {
+    store.time_to_live(lease_of(store, key).unwrap()).unwrap().as_secs()
+}
+
+#[test]
+fn runs_below_a_second_add_up() {
+    let clocks = Clocks::new();
+    let options = clocks.add_to(small());
+    let dir = memory_dir();
+    options.open(&dir).unwrap().put_with_ttl("token", "", 3 * SECOND).unwrap();
+    for run in 0..10 {
+        let store = options.open(&dir).unwrap();
+        assert!(store.get("token").unwrap().is_some(), "run {run}");
+        clocks.advance(Duration::from_millis(300));
+        store.close().unwrap();
+        clocks.advance(100 * SECOND);
+    }
+    assert_eq!(options.open(&dir).unwrap().get("token"), Ok(None));
+}
+
+#[test]
+fn a_key_that_has_expired_while_closed_is_never_visible() {
+    let clocks = Clocks::new();
+    let dir = memory_dir();
+    // The option of the opening decides, whatever the earlier one was.
+    let store = clocks.add_to(small()).open(&dir).unwrap();
+    for number in 0..1200_u16 {
+        store.put_with_ttl(number.to_be_bytes(), "", 60 * SECOND).unwrap();
+    }
+    store.put_with_ttl("long", "", 600 * SECOND).unwrap();
+    store.close().unwrap();
+
+    clocks.advance(60 * SECOND);
+    assert_eq!(
+        clocks.add_to(small()).read_only(true).open(&dir).unwrap().view().unwrap().count(..),
+        Ok(1201)
+    );
+    for is_read_only in [true, false] {
+        let store = clocks.aging().read_only(is_read_only).open(&dir).unwrap();
+        assert_eq!(contents(&store), [("long".into(), String::new())]);
+        assert_eq!(store.leases().unwrap().len(), 1);
+        assert_eq!(seconds_left(&store, "long"), 540);
+    }
+}
+
+#[test]
+fn only_a_closed_store_follows_the_wall_clock_and_never_backward() {
+    let clocks = Clocks::new();
+    let dir = memory_dir();
+    let store = clocks.aging().open(&dir).unwrap();
+    store.put_with_ttl("key", "", 600 * SECOND).unwrap();
+    clocks.advance(100 * SECOND);
+    clocks.jump(10_000);
+    store.close().unwrap();
+
+    for (jump, left) in [(0, 500), (-50_000, 500), (200, 300)] {
+        clocks.jump(jump);
+        let store = clocks.aging().open(&dir).unwrap();
+        assert_eq!(seconds_left(&store, "key"), left);
+        // The wall clock gives this lease its id.
+        store.put_with_ttl(jump.to_string(), "", 9000 * SECOND).unwrap();
+    }
+}
+
+#[test]
+fn leases_age_across_power_cuts_and_keep_their_renewals() {
+    let clocks = Clocks::new();
+    let open = |disk: &Disk| {
+        let dir = memory_dir();
+        let store =
+            clocks.add_to(workload::options_on(disk)).age_leases_while_closed(true).open(&dir).unwrap();
+        (store, dir)
+    };
+    let mut disk = Disk::new(Image::default());
+    let (store, _dir) = open(&disk);
+    store.put_with_ttl("aging", "", 1000 * SECOND).unwrap();
+    store.put_with_ttl("renewed", "", 1000 * SECOND).unwrap();
+    clocks.advance(10 * SECOND);
+    store.keep_alive(lease_of(&store, "renewed").unwrap()).unwrap();
+    disk = disk.power_cut(0);
+    drop(store);
+
+    for left in [660, 330] {
+        clocks.advance(330 * SECOND);
+        let (store, _dir) = open(&disk);
+        assert_eq!([seconds_left(&store, "aging"), seconds_left(&store, "renewed")], [left, left + 10]);
+        disk = disk.power_cut(0);
+        drop(store);
+    }
+    clocks.advance(330 * SECOND);
+    let (store, _dir) = open(&disk);
+    assert_eq!(contents(&store), [("renewed".into(), String::new())]);
+    drop(store);
+}
+
+#[test]
+fn a_restored_lease_has_its_full_ttl() {
+    let clocks = Clocks::new();
+    let dir = memory_dir();
+    let snapshot = dir.path().join("snapshot");
+    let store = clocks.aging().open(dir.path().join("original")).unwrap();
+    store.put_with_ttl("key", "", 600 * SECOND).unwrap();
+    store.snapshot(&snapshot).unwrap();
+    clocks.advance(1000 * SECOND);
+    let restored = clocks.aging().restore(&snapshot, dir.path().join("restored")).unwrap();
+    assert_eq!(seconds_left(&restored, "key"), 600);
+}

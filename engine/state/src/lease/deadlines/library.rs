@@ -1,0 +1,130 @@
+//! The deadlines in the library, which stores them exactly and follows a [`CheckpointSchedule`].
+
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use super::{Deadlines, Lease, seconds};
+use crate::lease::checkpoint::max_drift_seconds;
+use crate::lease::schedule::CheckpointSchedule;
+use crate::lease::seconds_rounded_up;
+
+/// The delay before a checkpoint that was not applied is due again.
+const CHECKPOINT_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What the library stores for a lease.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ExactCheckpoint {
+    pub(crate) id: i64,
+    /// For a server or an earlier release. It is never 0.
+    pub(crate) remaining_ttl: i64,
+    pub(crate) deadline: Instant,
+}
+
+impl Lease {
+    /// When a lease without a checkpoint gets one. These are the rules of `Checkpoint::due`.
+    pub(super) fn checkpoint_time(&self) -> Option<Instant> {
+        let expiry = (*self.expiry())?;
+        let mut delay = max_drift_seconds(self.ttl);
+        if self.checkpoint.renewed {
+            let overdue_after = self.ttl - self.ttl / 5 * 2;
+            delay = delay.max(overdue_after);
+        }
+        (expiry + seconds(delay)).checked_sub(seconds(self.ttl))
+    }
+
+    /// An expired lease gets one second, because 0 would mean the full TTL.
+    fn remaining_ttl(&self, now: Instant) -> i64 {
+        let left = self.expiry().map_or(Duration::ZERO, |expiry| expiry.saturating_duration_since(now));
+        seconds_rounded_up(left).clamp(1, self.ttl.max(1))
+    }
+}
+
+impl Deadlines {
+    /// Makes this member primary, without adding time to any lease. `exact` has the remaining times of the leases with
+    /// an exact deadline, in the order of their ids.
+    pub(in crate::lease) fn resume(&mut self, term: u64, exact: &[(i64, Duration)], now: Instant) {
+        self.term = Some(term);
+        let mut schedule = CheckpointSchedule::new(now);
+
+        let ids: Vec<i64> = self.leases.ids(i64::MIN..=i64::MAX).collect();
+        for id in ids {
+            let lease = self.leases.get(id).expect("the lease was just listed");
+            let ttl = lease.ttl;
+            let rounded_up = seconds(lease.checkpoint.remaining_ttl(ttl));
+            if let Ok(index) = exact.binary_search_by_key(&id, |(id, _)| *id) {
+                let (_, left) = exact[index];
+                self.set(id, now + left.min(rounded_up));
+                schedule.add_stored(ttl);
+            } else {
+                self.set(id, now + rounded_up);
+                schedule.wait_until(id, now + seconds(max_drift_seconds(ttl)));
+            }
+        }
+        self.schedule = Some(schedule);
+    }
+
+    /// Returns at most `limit` leases whose checkpoints are due, and schedules their retries.
+    pub(in crate::lease) fn due_checkpoints(&mut self, limit: usize, now: Instant) -> Vec<i64> {
+        let mut ids = Vec::new();
+        let Some(schedule) = &mut self.schedule else { return ids };
+        while ids.len() < limit
+            && let Some((at, id)) = schedule.first()
+            && at <= now
+        {
+            schedule.wait_until(id, now + CHECKPOINT_RETRY_INTERVAL);
+            ids.push(id);
+        }
+        ids
+    }
+
+    /// When `due_checkpoints` next returns a lease, or the lease clock is to be stored after its reading at `last`.
+    pub(in crate::lease) fn next_checkpoint(&self, last: Instant) -> Option<Instant> {
+        let schedule = self.schedule.as_ref()?;
+        let of_lease = schedule.first().map(|(at, _)| at);
+        let of_clock = schedule.reading_interval().map(|interval| last + interval);
+        [of_lease, of_clock].into_iter().flatten().min()
+    }
+
+    pub(in crate::lease) fn without_exact_deadline(&self) -> Vec<i64> {
+        self.schedule.as_ref().map_or_else(Vec::new, CheckpointSchedule::waiting)
+    }
+
+    /// The leases without an exact deadline, and those whose stored remaining TTL is off by a second or more.
+    pub(in crate::lease) fn outdated_at_close(&self, now: Instant) -> Vec<i64> {
+        let Some(schedule) = &self.schedule else { return Vec::new() };
+        let mut ids = Vec::new();
+        for (&id, lease) in self.leases.iter() {
+            if lease.checkpoint.seconds != lease.remaining_ttl(now) || schedule.is_waiting(id) {
+                ids.push(id);
+            }
+        }
+        ids
+    }
+
+    /// Returns the checkpoint to propose for a lease. Until `end_checkpoint`, renewals assume that it exists.
+    pub(in crate::lease) fn begin_exact_checkpoint(
+        &mut self,
+        id: i64,
+        now: Instant,
+    ) -> Option<ExactCheckpoint> {
+        let lease = self.leases.get_mut(id)?;
+        let deadline = (*lease.expiry())?;
+        lease.checkpoint.proposed = true;
+        Some(ExactCheckpoint { id, remaining_ttl: lease.remaining_ttl(now), deadline })
+    }
+
+    /// The first lease in a range of ids, which must not be empty.
+    pub(in crate::lease) fn first_id(&self, range: RangeInclusive<i64>) -> Option<i64> {
+        self.leases.ids(range).next()
+    }
+
+    /// The last lease in a range of ids, which must not be empty.
+    pub(in crate::lease) fn last_id(&self, range: RangeInclusive<i64>) -> Option<i64> {
+        self.leases.ids(range).next_back()
+    }
+
+    #[cfg(test)]
+    pub(in crate::lease) fn steps(&self) -> u64 {
+        self.leases.steps()
+    }
+}
