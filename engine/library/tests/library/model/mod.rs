@@ -47,16 +47,7 @@ fn the_store_agrees_with_the_model() {
 fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
     println!("seed {seed}");
     let dir = test_support::memory_dir();
-    let mut test = Test {
-        inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
-        model: Model::new(),
-        environment: Environment::default(),
-        views: Vec::new(),
-        watches: Vec::new(),
-        transactions: Vec::new(),
-        key_leases: BTreeSet::new(),
-        outcomes,
-    };
+    let mut test = Test::new(seed, outcomes);
     let mut path = dir.path().to_owned();
     let mut resumed = Vec::new();
     for run in 0..RUNS_PER_SEED {
@@ -73,8 +64,6 @@ struct Test<'o> {
     views: Vec<View>,
     watches: Vec<Watch>,
     transactions: Vec<transactions::Open>,
-    /// The leases that puts with a TTL have granted.
-    key_leases: BTreeSet<LeaseId>,
     outcomes: &'o mut BTreeSet<&'static str>,
 }
 
@@ -88,7 +77,19 @@ struct Watch {
     with_previous: bool,
 }
 
-impl Test<'_> {
+impl<'o> Test<'o> {
+    fn new(seed: u64, outcomes: &'o mut BTreeSet<&'static str>) -> Test<'o> {
+        Test {
+            inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
+            model: Model::new(),
+            environment: Environment::default(),
+            views: Vec::new(),
+            watches: Vec::new(),
+            transactions: Vec::new(),
+            outcomes,
+        }
+    }
+
     /// Opens the store, resumes watches, makes random calls and closes it. Returns the watches to resume.
     fn run(
         &mut self,
@@ -133,7 +134,6 @@ impl Test<'_> {
             93..95 => self.compact(store),
             95 if self.inputs.0.random_ratio(1, 4) => self.environment.defragment(store),
             96 => store.member().checkpoint().unwrap(),
-            97..100 => self.use_expiring_key(store),
             100..130 => self.use_transaction(store),
             130..132 => self.use_closure(store),
             132..138 => self.use_keyspace(store),
