@@ -59,7 +59,8 @@ pub use store::table::{
     TransactionTable, Value, ValueError, ViewTable,
 };
 pub use store::{
-    BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionIter, TransactionKeyspace, ViewKeyspace,
+    BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionEntry, TransactionIter,
+    TransactionKeyspace, ViewKeyspace,
 };
 pub use view::View;
 pub use watch::{Event, Watcher};
