@@ -43,7 +43,9 @@ fn run(out: &mut impl Write) -> Result<(), Box<dyn Error>> {
     for user in users.range(..)? {
         match user {
             Ok((id, user)) => writeln!(out, "{id}: {} speaks {}", user.name, user.languages.join(" and "))?,
-            Err(graven::Error::Decode { key, .. }) => writeln!(out, "{}: unreadable", users.decode_key(key)?)?,
+            Err(graven::Error::Decode { key, .. }) => {
+                writeln!(out, "{}: unreadable", users.decode_key(key)?)?
+            }
             Err(error) => return Err(error.into()),
         }
     }

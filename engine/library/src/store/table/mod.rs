@@ -147,14 +147,24 @@ impl<K: Key, V: Value> Table<K, V> {
     }
 
     /// See [`Store::put_with_lease`].
-    pub fn put_with_lease(&self, key: impl AsKey<K>, value: impl AsValue<V>, lease: LeaseId) -> Result<Revision> {
+    pub fn put_with_lease(
+        &self,
+        key: impl AsKey<K>,
+        value: impl AsValue<V>,
+        lease: LeaseId,
+    ) -> Result<Revision> {
         let key = self.codec.encode_key(key);
         let value = self.codec.encode_value(&key, &value)?;
         self.keyspace.put_with_lease(key, value, lease)
     }
 
     /// See [`Store::put_with_ttl`].
-    pub fn put_with_ttl(&self, key: impl AsKey<K>, value: impl AsValue<V>, ttl: Duration) -> Result<Revision> {
+    pub fn put_with_ttl(
+        &self,
+        key: impl AsKey<K>,
+        value: impl AsValue<V>,
+        ttl: Duration,
+    ) -> Result<Revision> {
         let key = self.codec.encode_key(key);
         let value = self.codec.encode_value(&key, &value)?;
         self.keyspace.put_with_ttl(key, value, ttl)

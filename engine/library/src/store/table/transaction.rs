@@ -87,7 +87,12 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
     }
 
     /// See [`Transaction::put_with_lease`].
-    pub fn put_with_lease(&mut self, key: impl AsKey<K>, value: impl AsValue<V>, lease: LeaseId) -> Result<()> {
+    pub fn put_with_lease(
+        &mut self,
+        key: impl AsKey<K>,
+        value: impl AsValue<V>,
+        lease: LeaseId,
+    ) -> Result<()> {
         let key = self.codec.encode_key(key);
         let value = self.encode_value(&key, &value)?;
         self.keyspace.put_with_lease(key, value, lease)

@@ -32,6 +32,7 @@ const ESCAPE: u8 = 0xff;
 /// FoundationDB writes the long one.
 const MIN_LONG_MAGNITUDE: u128 = u64::MAX as u128;
 
+const MAX_SHORT_BYTES: u8 = 8;
 const MAX_MAGNITUDE_BYTES: usize = size_of::<u128>();
 
 /// An integer of any of Rust's types. Zero is not negative.
@@ -131,7 +132,7 @@ impl<'a> Decoder<'a> {
         let length = match code {
             LONG_NEGATIVE => !self.byte()?,
             LONG_POSITIVE => self.byte()?,
-            LONG_NEGATIVE..=LONG_POSITIVE => code.abs_diff(ZERO),
+            _ if code.abs_diff(ZERO) <= MAX_SHORT_BYTES => code.abs_diff(ZERO),
             _ => return Err(Malformed::WrongType { expected: "an integer", code }),
         };
         if usize::from(length) > MAX_MAGNITUDE_BYTES {
@@ -224,7 +225,9 @@ impl fmt::Display for Malformed {
             Self::OutOfRange => f.write_str("an integer is out of range"),
             Self::NotCanonical => f.write_str("an integer is not in its canonical form"),
             Self::NotUtf8 => f.write_str("a string is not UTF-8"),
-            Self::WrongLength { expected, found } => write!(f, "expected {expected} bytes, but found {found}"),
+            Self::WrongLength { expected, found } => {
+                write!(f, "expected {expected} bytes, but found {found}")
+            }
         }
     }
 }

@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use super::keys_of;
+use super::{from_hex, keys_of};
 use crate::setup::{new_store, small};
 
 type Triple = (String, i64, Vec<u8>);
@@ -65,8 +65,8 @@ fn a_prefix_of_a_string_or_of_bytes_matches_their_beginning() {
 fn random_key(rng: &mut ChaCha8Rng) -> Triple {
     let name = ["", "\0", "a", "a\0", "a\0b", "a\x01", "ab", "\u{10ffff}"].choose(rng).unwrap();
     let number = [i64::MIN, -256, -255, -1, 0, 255, 256, i64::MAX].choose(rng).unwrap();
-    let bytes = [&b""[..], b"\0", b"\0\xff", b"\xff", b"\xff\xff"].choose(rng).unwrap();
-    (name.to_string(), *number, bytes.to_vec())
+    let bytes = ["", "00", "00ff", "ff", "ffff"].choose(rng).unwrap();
+    (name.to_string(), *number, from_hex(bytes))
 }
 
 fn random_bound(rng: &mut ChaCha8Rng) -> Bound<Triple> {
