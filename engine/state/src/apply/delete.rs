@@ -2,7 +2,7 @@
 
 use api::etcdserverpb::{DeleteRangeRequest, ResponseHeader};
 use bytes::BytesMut;
-use engine::{KeyRange, Write};
+use engine::{Item, KeyRange, Write};
 
 use crate::kv::{Failure, append_record, max_message_bytes};
 use crate::metrics::Operations;
@@ -12,6 +12,18 @@ use crate::wire;
 const HEADER: u32 = 1;
 const DELETED: u32 = 2;
 const PREV_KVS: u32 = 3;
+
+/// A range is deleted in pieces. A piece ends with the key that reaches one of these limits.
+const MAX_PIECE_KEYS: usize = 1024;
+const MAX_PIECE_BYTES: usize = 256 << 10;
+
+/// The field `prev_kvs` of the response.
+#[derive(Default)]
+struct Previous {
+    records: BytesMut,
+    /// For a value that is stored compressed.
+    buffer: Vec<u8>,
+}
 
 /// Deletes, and appends the `DeleteRangeResponse`.
 pub(super) fn execute(
@@ -26,40 +38,101 @@ pub(super) fn execute(
         counted.ranges += 1;
     }
 
-    // The keys are collected first, because the search borrows the store that the deletions change. Their records wait
-    // in `previous`, because the response has them after the revision and the count.
+    // The records wait in `previous`, because the response has them after the revision and the count.
     let wants_previous = request.prev_kv && out.is_some();
-    let mut keys = Vec::new();
-    let mut previous = BytesMut::new();
-    let mut buffer = Vec::new();
-    if request.range_end.is_empty() {
-        if let Some(item) = write.view_current().get(&request.key, 0)? {
-            keys.push(request.key.clone());
-            if wants_previous {
-                append_record(&mut previous, PREV_KVS, item.read_record(&mut buffer)?);
-            }
-        }
+    let mut previous = wants_previous.then(Previous::default);
+    let deleted = if request.range_end.is_empty() {
+        delete_key(write, &request.key, previous.as_mut())?
     } else {
         let range = KeyRange::from_etcd(request.key.clone(), request.range_end.clone());
-        let mut found = write.view_current().range(&range, 0);
-        while let Some(item) = found.try_next()? {
-            keys.push(item.key.to_vec().into());
-            // A response over the limit cannot be sent, so stop collecting values.
-            if wants_previous && previous.len() <= max_message_bytes() {
-                append_record(&mut previous, PREV_KVS, item.read_record(&mut buffer)?);
-            }
-        }
-    }
-
-    for key in &keys {
-        write.delete(key)?;
-    }
+        delete_range(write, range, previous.as_mut())?
+    };
 
     if let Some(out) = out {
         let header = ResponseHeader { revision: write.current_revision(), ..header };
         wire::message(out, HEADER, &header);
-        wire::int64(out, DELETED, keys.len() as i64);
-        out.extend_from_slice(&previous);
+        wire::int64(out, DELETED, deleted);
+        if let Some(previous) = previous {
+            out.extend_from_slice(&previous.records);
+        }
     }
     Ok(())
+}
+
+/// Returns the number of deleted keys.
+fn delete_key(
+    write: &mut Write<'_>,
+    key: &[u8],
+    previous: Option<&mut Previous>,
+) -> Result<i64, engine::Error> {
+    if let Some(previous) = previous
+        && let Some(item) = write.view_current().get(key, 0)?
+    {
+        previous.add(&item)?;
+    }
+    let existed = write.delete(key)?;
+    Ok(i64::from(existed))
+}
+
+/// Deletes the keys in ascending order, and returns their number.
+fn delete_range(
+    write: &mut Write<'_>,
+    mut rest: KeyRange,
+    mut previous: Option<&mut Previous>,
+) -> Result<i64, engine::Error> {
+    let mut deleted = 0;
+    loop {
+        // The keys are copied first, because the search borrows the store that the deletions change.
+        let piece = first_piece(write, &rest, previous.as_deref_mut())?;
+        for key in &piece.keys {
+            write.delete(key)?;
+            deleted += 1;
+        }
+        match piece.keys.last() {
+            Some(last_key) if piece.is_full() => rest.start = [last_key, &b"\0"[..]].concat().into(),
+            _ => return Ok(deleted),
+        }
+    }
+}
+
+/// Copies of consecutive keys.
+#[derive(Default)]
+struct Piece {
+    keys: Vec<Vec<u8>>,
+    bytes: usize,
+}
+
+fn first_piece(
+    write: &Write<'_>,
+    range: &KeyRange,
+    mut previous: Option<&mut Previous>,
+) -> Result<Piece, engine::Error> {
+    let mut piece = Piece::default();
+    let mut found = write.view_current().range(range, 0);
+    while !piece.is_full()
+        && let Some(item) = found.try_next()?
+    {
+        piece.keys.push(item.key.to_vec());
+        piece.bytes += item.key.len();
+        if let Some(previous) = &mut previous {
+            previous.add(&item)?;
+        }
+    }
+    Ok(piece)
+}
+
+impl Piece {
+    fn is_full(&self) -> bool {
+        self.keys.len() >= MAX_PIECE_KEYS || self.bytes >= MAX_PIECE_BYTES
+    }
+}
+
+impl Previous {
+    fn add(&mut self, item: &Item<'_, '_>) -> Result<(), engine::Error> {
+        // A response over the limit cannot be sent, so it needs no further values.
+        if self.records.len() <= max_message_bytes() {
+            append_record(&mut self.records, PREV_KVS, item.read_record(&mut self.buffer)?);
+        }
+        Ok(())
+    }
 }
