@@ -46,7 +46,8 @@ fn write(member: &LocalMember, file: File) -> Result<Revision, snapshot::Error> 
     if let Some(mode) = member.file_mode() {
         file.set_permissions(fs::Permissions::from_mode(mode))?;
     }
-    let writer = SnapshotWriter::for_client(member.reader().view(), || true)?;
+    // Waiting for the compaction is no alternative: it cannot run in a read-only store, and may pause on a full disk.
+    let writer = SnapshotWriter::without_compacted(member.reader().view())?;
     let (mut out, hash) = writer.write_hashed(BufWriter::with_capacity(WRITE_BYTES, file))?;
     out.write_all(&hash)?;
     out.flush()?;

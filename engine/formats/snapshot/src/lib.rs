@@ -14,6 +14,7 @@
 //! also derives ids and encodes members as JSON, because a restore creates a new cluster from them.
 
 mod auth;
+mod compacted;
 mod deprecated;
 mod error;
 mod identity;

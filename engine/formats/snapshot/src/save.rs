@@ -10,6 +10,7 @@ use engine::{Applied, Revision, SystemBucket, View};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
+use crate::compacted::{Obsolete, is_obsolete};
 use crate::leases::{LeaseTimes, renewed};
 use crate::{DOWNGRADE_KEY, Error, SnapshotMeta, VERSION_KEY, encode_member};
 
@@ -23,6 +24,7 @@ pub struct SnapshotWriter {
     pub(crate) layout: Layout,
     history: Range<u64>,
     pub(crate) meta: SnapshotMeta,
+    pub(crate) obsolete: Obsolete,
 }
 
 impl SnapshotWriter {
@@ -36,18 +38,30 @@ impl SnapshotWriter {
     /// once `is_wanted` returns false.
     pub fn for_client(view: View, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
         let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
-        Self::measure(view, meta, is_wanted)
+        Self::measure(view, meta, Obsolete::Saved, is_wanted)
+    }
+
+    /// Like [`SnapshotWriter::for_client`], but omits the records that a running compaction has yet to drop.
+    #[doc(hidden)]
+    pub fn without_compacted(view: View) -> Result<Self, Error> {
+        let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
+        Self::measure(view, meta, Obsolete::Omitted, || true)
     }
 
     /// Like [`SnapshotWriter::begin`], with other metadata than the view's.
     pub fn with_meta(view: View, meta: SnapshotMeta) -> Result<Self, Error> {
-        Self::measure(view, meta, || true)
+        Self::measure(view, meta, Obsolete::Saved, || true)
     }
 
-    fn measure(view: View, meta: SnapshotMeta, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
+    fn measure(
+        view: View,
+        meta: SnapshotMeta,
+        obsolete: Obsolete,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Self, Error> {
         let mut pass = Measuring { sizes: Sizes::new(), history: 0..0, is_wanted };
-        emit_buckets(&view, &meta, &mut pass)?;
-        Ok(Self { layout: pass.sizes.finish()?, history: pass.history, view, meta })
+        emit_buckets(&view, &meta, obsolete, &mut pass)?;
+        Ok(Self { layout: pass.sizes.finish()?, history: pass.history, view, meta, obsolete })
     }
 
     /// The snapshot's length, without a trailing checksum.
@@ -73,7 +87,7 @@ impl SnapshotWriter {
     /// Makes the second pass, which writes the snapshot.
     pub fn write<W: Write>(&self, sink: W) -> Result<W, Error> {
         let mut writer = Writer::begin(sink, self.layout)?;
-        emit_buckets(&self.view, &self.meta, &mut writer)?;
+        emit_buckets(&self.view, &self.meta, self.obsolete, &mut writer)?;
         Ok(writer.finish()?)
     }
 
@@ -141,7 +155,12 @@ impl<W: Write> Pass for Writer<W> {
 }
 
 /// Passes all buckets to `pass`, ordered by name.
-pub(crate) fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
+pub(crate) fn emit_buckets(
+    view: &View,
+    meta: &SnapshotMeta,
+    obsolete: Obsolete,
+    pass: &mut impl Pass,
+) -> Result<(), Error> {
     pass.bucket("alarm")?;
     emit_as_stored(view, SystemBucket::Alarm, pass)?;
     emit_bucket("auth", &crate::auth::records(view)?, pass)?;
@@ -155,7 +174,7 @@ pub(crate) fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pas
         pass.record(DOWNGRADE_KEY, downgrade)?;
     }
     pass.bucket(HISTORY)?;
-    emit_history(view, pass)?;
+    emit_history(view, obsolete, pass)?;
     pass.bucket(AFTER_HISTORY)?;
     view.system_entries::<Error>(SystemBucket::Lease, |id, stored| {
         let renewed = match meta.leases {
@@ -167,12 +186,15 @@ pub(crate) fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pas
     emit_bucket("members", &members(meta), pass)?;
     emit_bucket("members_removed", &removed(view)?, pass)?;
     pass.bucket("meta")?;
-    emit_meta(view, meta, pass)
+    emit_meta(view, meta, obsolete, pass)
 }
 
-fn emit_history(view: &View, pass: &mut impl Pass) -> Result<(), Error> {
+fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> Result<(), Error> {
     let mut records = view.export_records()?;
     while let Some(record) = records.try_next()? {
+        if obsolete == Obsolete::Omitted && is_obsolete(view, &record)? {
+            continue;
+        }
         let (key, length) = record.revision.to_etcd_key(record.tombstone);
         pass.record(&key[..length], record.stored)?;
     }
@@ -237,14 +259,19 @@ fn removed(view: &View) -> Result<Records, Error> {
     Ok(records)
 }
 
-fn emit_meta(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
+fn emit_meta(
+    view: &View,
+    meta: &SnapshotMeta,
+    obsolete: Obsolete,
+    pass: &mut impl Pass,
+) -> Result<(), Error> {
     let Applied { index, term } = meta.applied;
     pass.record(b"confState", &meta.conf_state())?;
     pass.record(b"consistent_index", &index.to_be_bytes())?;
     if view.compact_revision() >= 0 {
         let (revision, length) = Revision::new(view.compact_revision(), 0).to_etcd_key(false);
         // Without this key, a member that starts on the snapshot resumes the compaction.
-        if view.is_compacted() {
+        if view.is_compacted() || obsolete == Obsolete::Omitted {
             pass.record(b"finishedCompactRev", &revision[..length])?;
         }
         pass.record(b"scheduledCompactRev", &revision[..length])?;

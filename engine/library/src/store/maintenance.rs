@@ -55,6 +55,9 @@ impl Store {
     /// Saves the keys, their history and the leases to a file, and returns the file's revision. Reads and writes
     /// continue meanwhile.
     ///
+    /// The file has nothing that is compacted, even if the store has not yet freed that space. A deletion at the
+    /// [oldest revision](Store::oldest_revision) itself is still history: the file has its key, but no value.
+    ///
     /// The file has etcd's snapshot format, and [`Store::restore`] makes a store from it. It is written
     /// under a name that ends in `.part`, synced, and renamed. So `path` has either its old contents or the whole
     /// snapshot.

@@ -118,3 +118,65 @@ fn a_restore_rejects_a_corrupt_snapshot_and_creates_nothing() {
         assert!(!dir.exists());
     }
 }
+
+const SECRET: &[u8] = b"the address of a user who has left";
+
+fn has_secret(bytes: &[u8]) -> bool {
+    bytes.windows(SECRET.len()).any(|window| window == SECRET)
+}
+
+#[test]
+fn a_snapshot_right_after_a_compaction_has_no_deleted_value() {
+    let (dir, store) = new_store(&small());
+    let mut batch = graven::Batch::new();
+    for key in 0..1000_u16 {
+        batch.put(key.to_be_bytes(), "");
+    }
+    for _ in 0..5 {
+        store.write(&batch).unwrap();
+    }
+    store.put("users/ada", SECRET).unwrap();
+    store.delete("users/ada").unwrap();
+    store.compact(store.revision().unwrap()).unwrap();
+
+    let target = test_support::memory_dir();
+    let [live, read_only] = ["live", "read-only"].map(|name| target.path().join(name));
+    store.snapshot(&live).unwrap();
+    store.close().unwrap();
+    small().read_only(true).open(&dir).unwrap().snapshot(&read_only).unwrap();
+    for path in [live, read_only] {
+        assert!(!has_secret(&fs::read(&path).unwrap()), "{path:?}");
+        let restored = small().restore(&path, path.with_extension("restored")).unwrap();
+        assert_eq!(restored.view().unwrap().count(..), Ok(1000));
+    }
+}
+
+/// The engine alone has no background work, so each state of its compaction can be saved.
+#[test]
+fn a_snapshot_is_the_same_at_every_point_of_a_compaction() {
+    let file = Arc::new(engine::OsFile::new(fake_disk::memory_file()).without_signal_handler());
+    let mut store = engine::Store::open(file, engine::Options::default()).unwrap();
+    let save = |store: &mut engine::Store| {
+        store.publish();
+        let writer = snapshot::SnapshotWriter::without_compacted(store.reader().view()).unwrap();
+        writer.write(Vec::new()).unwrap()
+    };
+    for round in 0..3 {
+        // Every revision has a put and a deletion, and some keys are too long for the index.
+        for number in 0..20_u8 {
+            let key = |number: u8| vec![number % 7; if number % 7 == 3 { 3000 } else { 1 }];
+            let mut write = store.begin();
+            write.put(&key(number), if number < 7 { SECRET } else { b"public" }, 0).unwrap();
+            write.delete(&key(number + 5)).unwrap();
+            write.finish().unwrap();
+        }
+        store.compact(store.revision() - round).unwrap();
+        let first = save(&mut store);
+        let as_stored = snapshot::SnapshotWriter::for_client(store.reader().view(), || true).unwrap();
+        assert!(has_secret(&as_stored.write(Vec::new()).unwrap()) && !has_secret(&first));
+        while store.compaction_pending() {
+            store.compact_slice(8).unwrap();
+            assert!(save(&mut store) == first, "round {round}");
+        }
+    }
+}
