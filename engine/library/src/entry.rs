@@ -38,6 +38,17 @@ impl<'a> Entry<'a> {
         }
     }
 
+    pub(crate) fn without_value(key: &'a [u8], head: engine::Head) -> Entry<'a> {
+        Entry {
+            key,
+            value: &[],
+            create_revision: head.create,
+            mod_revision: head.modified,
+            version: head.version,
+            lease: LeaseId::new(head.lease),
+        }
+    }
+
     pub(crate) fn from_record(record: &'a KeyValue) -> Entry<'a> {
         Entry {
             key: &record.key,

@@ -5,13 +5,13 @@ use std::ops::{self, Bound, RangeBounds};
 use bytes::Bytes;
 use engine::End;
 
-/// The lowest key, because keys are not empty. As the end of a range in etcd's requests, it means "no end".
+/// The lowest key of a store, whose keys are not empty. As the end of a range in etcd's requests, it means "no end".
 const LOWEST_KEY: Bytes = Bytes::from_static(b"\0");
 
 /// A range of keys, in the order of their bytes.
 ///
 /// Methods take `impl Into<KeyRange>`, so they accept Rust's ranges of anything that is `AsRef<[u8]>`. A range whose
-/// end is below its start is empty.
+/// end is below its start is empty. A range may contain the empty key, which only a [`Keyspace`](crate::Keyspace) has.
 ///
 /// ```
 /// use graven::KeyRange;
@@ -30,7 +30,7 @@ impl KeyRange {
         let start = match bounds.start_bound() {
             Bound::Included(key) => Bytes::copy_from_slice(key.as_ref()),
             Bound::Excluded(key) => successor(key.as_ref()),
-            Bound::Unbounded => LOWEST_KEY,
+            Bound::Unbounded => Bytes::new(),
         };
         let end = match bounds.end_bound() {
             Bound::Included(key) => End::Before(successor(key.as_ref())),
@@ -55,11 +55,9 @@ impl KeyRange {
         self.0.contains(key.as_ref())
     }
 
-    /// Replaces the bounds that have a special meaning in etcd's requests: an empty start, and the ends "" and "\0".
+    /// Gives all empty ranges the same bounds. Their ends could be "" and "\0", which have another meaning in etcd's
+    /// requests.
     fn normalized(mut range: engine::KeyRange) -> KeyRange {
-        if range.start.is_empty() {
-            range.start = LOWEST_KEY;
-        }
         if range.is_empty() {
             let any_key = Bytes::from_static(b"\x01");
             range = engine::KeyRange { start: any_key.clone(), end: End::Before(any_key) };
@@ -69,13 +67,22 @@ impl KeyRange {
 
     /// The fields `key` and `range_end` of a request.
     pub(crate) fn into_etcd(self) -> (Bytes, Bytes) {
-        let end = match self.0.end {
+        let KeyRange(range) = KeyRange::normalized(without_empty_key(self.0));
+        let end = match range.end {
             End::Single => Bytes::new(),
             End::Before(end) => end,
             End::Unbounded => LOWEST_KEY,
         };
-        (self.0.start, end)
+        (range.start, end)
     }
+}
+
+/// The same keys of a store, with a start that etcd's requests accept. The empty key alone stays, so a write rejects it.
+pub(crate) fn without_empty_key(range: engine::KeyRange) -> engine::KeyRange {
+    if range.start.is_empty() && range.end != End::Single {
+        return engine::KeyRange { start: LOWEST_KEY, ..range };
+    }
+    range
 }
 
 /// The lowest key above `key`.
@@ -95,7 +102,7 @@ pub(crate) fn bounds(range: &engine::KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
 
 impl From<ops::RangeFull> for KeyRange {
     fn from(_: ops::RangeFull) -> KeyRange {
-        KeyRange(engine::KeyRange { start: LOWEST_KEY, end: End::Unbounded })
+        KeyRange(engine::KeyRange::all())
     }
 }
 

@@ -13,6 +13,8 @@
 //! | follow changes, from a thread or an async task | [`Watcher`] |
 //! | let keys expire | [`Store::grant_lease`] |
 //! | choose how much history is kept | [`Retention`], [`Store::compact`] |
+//! | list keys without their values | [`Store::keys`], [`Store::contains`] |
+//! | delete many keys while other writes continue | [`Store::clear_range`] |
 //! | load much data | [`Loader`] |
 //! | test with a store that leaves nothing behind | [`Store::temporary`] |
 //! | make a backup, and restore it | [`Store::snapshot`], [`Store::restore`] |
@@ -25,6 +27,7 @@ mod error;
 mod file_modes;
 mod iter;
 mod key_range;
+mod keys;
 mod last_write;
 mod lease;
 mod limits;
@@ -48,11 +51,13 @@ pub use entry::Entry;
 pub use error::{Error, Result};
 pub use iter::Iter;
 pub use key_range::KeyRange;
+pub use keys::Keys;
 pub use lease::LeaseId;
 pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
 pub use options::Options;
 pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
+pub use store::TransactionKeys;
 pub use store::{
     BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionIter, TransactionKeyspace, ViewKeyspace,
 };

@@ -65,6 +65,24 @@ pub struct OwnedIter {
     group_entries: usize,
     /// The length of a keyspace's prefix, which the returned keys do not have.
     hidden_bytes: usize,
+    copied: Copied,
+}
+
+/// What an iterator copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Copied {
+    Entries,
+    /// The values are not read, and their copies are empty.
+    OnlyKeys,
+}
+
+impl Copied {
+    pub(crate) fn value(self, value: &[u8]) -> Vec<u8> {
+        match self {
+            Copied::Entries => value.to_vec(),
+            Copied::OnlyKeys => Vec::new(),
+        }
+    }
 }
 
 /// An end of an iterator.
@@ -91,7 +109,26 @@ impl OwnedIter {
         revision: Revision,
     ) -> OwnedIter {
         let copies = Default::default();
-        OwnedIter { view, member, revision, unread: Some(range), copies, group_entries: 1, hidden_bytes: 0 }
+        OwnedIter {
+            view,
+            member,
+            revision,
+            unread: Some(range),
+            copies,
+            group_entries: 1,
+            hidden_bytes: 0,
+            copied: Copied::Entries,
+        }
+    }
+
+    /// Call it before the first step.
+    pub(crate) fn copying(self, copied: Copied) -> OwnedIter {
+        OwnedIter { copied, ..self }
+    }
+
+    /// An iterator without entries. Call it before the first step.
+    pub(crate) fn finished(self) -> OwnedIter {
+        OwnedIter { unread: None, ..self }
     }
 
     pub(crate) fn without_prefix(self, hidden_bytes: usize) -> OwnedIter {
@@ -144,12 +181,16 @@ impl OwnedIter {
         side: Side,
     ) -> Result<Option<engine::KeyRange>, engine::Error> {
         let keys = self.view.range(&range, self.revision);
+        let keys = if self.copied == Copied::OnlyKeys { keys.heads_only() } else { keys };
         let mut keys = if side == Side::Back { keys.descending() } else { keys };
         let copies = &mut self.copies[side as usize];
         let mut buffer = Vec::new();
         let mut bytes = 0;
         while let Some(item) = keys.try_next()? {
-            let entry = Entry::from_stored(item.read_key_value(&mut buffer)?);
+            let entry = match self.copied {
+                Copied::Entries => Entry::from_stored(item.read_key_value(&mut buffer)?),
+                Copied::OnlyKeys => Entry::without_value(item.key, item.head),
+            };
             bytes += entry.key.len() + entry.value.len();
             copies.push_back(entry.into());
             if copies.len() >= self.group_entries || bytes >= MAX_GROUP_BYTES {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use state::local::LocalMember;
 
-use crate::{Entry, Error, Iter, KeyRange, OwnedIter, Result, Revision};
+use crate::{Entry, Error, Iter, KeyRange, Keys, OwnedIter, Result, Revision};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
 ///
@@ -15,7 +15,8 @@ use crate::{Entry, Error, Iter, KeyRange, OwnedIter, Result, Revision};
 /// and pages, and its directory stays locked.
 ///
 /// A value that is stored compressed is decompressed once, and the view keeps that copy until it is dropped. A clone
-/// starts without these copies. [`View::scan`] keeps none, so it reads any amount with bounded memory.
+/// starts without these copies. [`View::scan`] and [`View::keys`] keep none, so they read any amount with bounded
+/// memory.
 ///
 /// ```
 /// # let dir = tempfile::tempdir()?;
@@ -71,6 +72,28 @@ impl View {
             Ok(stored) => Ok(stored.map(Entry::from_stored)),
             Err(error) => Err(Error::from_read(&self.member, error)),
         }
+    }
+
+    /// Whether a key exists. Like [`View::keys`], this reads no value.
+    #[inline]
+    pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        Ok(self.head(key.as_ref())?.is_some())
+    }
+
+    /// The revisions and the lease of a key, without its value.
+    #[inline]
+    pub(crate) fn head(&self, key: &[u8]) -> Result<Option<engine::Head>> {
+        self.member.check_process().map_err(Error::from_member)?;
+        self.member.expire_verifications();
+        match self.view.get(key, self.revision) {
+            Ok(item) => Ok(item.map(|item| item.head)),
+            Err(error) => Err(Error::from_read(&self.member, error)),
+        }
+    }
+
+    /// Copies of the keys of a range. This reads no value, and the view keeps nothing.
+    pub fn keys(&self, range: impl Into<KeyRange>) -> Keys {
+        Keys::new(self.clone().into_range(range))
     }
 
     /// The entries of a range, such as `..` or `"a".."c"`.

@@ -1,5 +1,7 @@
 //! The handle of an open store: opening and closing, reads, writes and watches.
 
+mod clear;
+mod deletion_memory;
 mod keyspace;
 mod leases;
 mod loader;
@@ -23,12 +25,12 @@ use crate::retention::Compactor;
 use crate::view::{check_revision, oldest_revision};
 use crate::watch::Hub;
 use crate::{
-    Batch, Condition, Error, KeyRange, Options, OwnedIter, Result, Revision, View, Watcher, directories,
+    Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher, directories,
 };
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
 use transaction::{Phase, Sequencer};
-pub use transaction::{Transaction, TransactionIter};
+pub use transaction::{Transaction, TransactionIter, TransactionKeys};
 
 /// An open store. Clones share it, and any thread may use it.
 ///
@@ -50,7 +52,7 @@ struct StoreState {
     /// Absolute, because the working directory may change.
     dir: PathBuf,
     sequencer: Sequencer,
-    /// The memory that one batch of a loader may take.
+    /// The memory that one write may take, such as a batch of a loader. It is a quarter of the limit.
     load_bytes: usize,
     /// Removes the directory after the store is closed.
     temporary: OnceLock<files::TemporaryDir>,
@@ -149,6 +151,28 @@ impl Store {
         let mut buffer = Vec::new();
         let stored = item.read_key_value(&mut buffer).map_err(failed)?;
         Ok(Some(stored.value.to_vec()))
+    }
+
+    /// Whether a key exists. This reads no value. Fails only if the store is closed or poisoned, or after a `fork`.
+    #[inline]
+    pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        let view = self.newest()?;
+        let item = view.get(key.as_ref(), 0).map_err(|error| Error::from_read(&self.shared.member, error))?;
+        Ok(item.is_some())
+    }
+
+    /// Copies of the keys of a range at the current revision. This reads no value. It fails like [`Store::contains`].
+    ///
+    /// ```
+    /// # let store = graven::Store::temporary()?;
+    /// store.put("videos/intro", vec![0; 1 << 20])?;
+    /// store.put("videos/outro", vec![0; 1 << 20])?;
+    /// let names: Vec<_> = store.keys(graven::KeyRange::prefix("videos/"))?.collect::<Result<_, _>>()?;
+    /// assert_eq!(names, [b"videos/intro", b"videos/outro"]);
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn keys(&self, range: impl Into<KeyRange>) -> Result<Keys> {
+        Ok(Keys::new(self.range(range)?))
     }
 
     /// Copies of the entries of a range at the current revision. [`View::range`] borrows them instead.

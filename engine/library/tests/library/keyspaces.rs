@@ -12,7 +12,7 @@ fn keys(keyspace: &Keyspace, range: impl Into<KeyRange>) -> Vec<String> {
 fn a_keyspace_has_the_ordinary_keys_below_its_name_and_no_others() {
     let (_dir, store) = new_store(&small());
     let users = store.keyspace("users").unwrap();
-    let neighbors = ["user/a", "users", "users.x/a", "users/", "users0", "users0/a"];
+    let neighbors = ["user/a", "users", "users.x/a", "users0", "users0/a"];
     neighbors.iter().for_each(|key| _ = store.put(key, "").unwrap());
     [&b"\0"[..], b"a", b"a/b", b"\xff"].iter().for_each(|key| _ = users.put(key, "v").unwrap());
 
@@ -25,14 +25,48 @@ fn a_keyspace_has_the_ordinary_keys_below_its_name_and_no_others() {
     assert_eq!(users.prefix("a").unwrap().next_back().unwrap().unwrap().key, b"a/b");
     assert_eq!(
         [&b"users/a"[..], b"users/", b"user/a"].map(|key| users.strip(key)),
-        [Some(&b"a"[..]), None, None]
+        [Some(&b"a"[..]), Some(b""), None]
     );
-    assert_eq!((users.get(""), users.put("", "v")), (Ok(None), Err(Error::EmptyKey)));
     assert_eq!((users.count(..), users.delete("a"), users.delete_range(..)), (Ok(4), Ok(true), Ok(3)));
     assert!(contents(&store).iter().map(|(key, _)| key).eq(neighbors));
     for name in ["", "a/b", "a/"] {
         assert!(matches!(store.keyspace(name), Err(Error::InvalidArgument { .. })), "{name}");
     }
+}
+
+#[test]
+fn the_empty_key_of_a_keyspace_is_its_name_with_the_separator() {
+    let (_dir, store) = new_store(&small());
+    let nodes = store.keyspace("nodes").unwrap();
+    let ranges =
+        [KeyRange::from(..), KeyRange::key(""), KeyRange::prefix(""), (..="").into(), ("".."a").into()];
+    let watchers = ranges.clone().map(|range| nodes.watch(range).unwrap().with_previous());
+    let mut above = nodes.watch([0]..).unwrap();
+    nodes.put("", "root").unwrap();
+    assert_eq!((nodes.get(""), store.get("nodes/")), (Ok(Some("root".into())), Ok(Some("root".into()))));
+    assert_eq!((nodes.contains(""), nodes.count([0]..), nodes.count(.."")), (Ok(true), Ok(0), Ok(0)));
+    assert_eq!(store.write_if([Condition::absent(nodes.key(""))], Batch::new().put("k", "")), Ok(None));
+
+    for range in &ranges {
+        assert_eq!(keys(&nodes, range), [""], "{range:?}");
+        assert_eq!(store.view().unwrap().keyspace(&nodes).range(range).last().unwrap().unwrap().key, b"");
+        assert_eq!(store.begin().unwrap().keyspace(&nodes).keys(range).last(), Some(Ok(Vec::new())));
+        assert_eq!(nodes.delete_range(range), Ok(1), "{range:?}");
+        store.transaction(|txn| txn.keyspace(&nodes).put("", "root")).unwrap();
+    }
+    assert_eq!(nodes.clear(), Ok(1));
+
+    for mut watcher in watchers {
+        let events = Vec::from_iter(std::iter::from_fn(|| watcher.try_recv().unwrap()).flatten());
+        assert_eq!(events.len(), 2 + 2 * ranges.len());
+        assert!(events.iter().all(|event| event.key().is_empty()));
+        assert_eq!(
+            events[1].previous().map(|entry| (entry.key, entry.value)),
+            Some((&b""[..], &b"root"[..]))
+        );
+    }
+    assert_eq!(above.try_recv(), Ok(None));
+    assert_eq!(store.put("", "v"), Err(Error::EmptyKey));
 }
 
 #[test]
@@ -95,7 +129,7 @@ fn the_keyspaces_that_have_keys_are_listed() {
     let in_keyspaces = [&b"a/"[..], b"a/1", b"a/2/3", b"a.b/1", b"a0/1", b"deleted/1"];
     others.iter().chain(&in_keyspaces).for_each(|key| _ = store.put(key, "").unwrap());
     store.delete("deleted/1").unwrap();
-    assert_eq!(store.keyspaces().unwrap(), ["a", "a.b", "a0"]);
+    assert_eq!(store.keyspaces().unwrap(), ["a", "a.b", "a0", "empty"]);
 }
 
 #[test]
@@ -115,6 +149,11 @@ fn a_keyspace_of_another_store_is_rejected() {
         view.keyspace(&foreign).get("a").err(),
         view.keyspace(&foreign).count(..).err(),
         view.keyspace(&foreign).range(..).find_map(Result::err),
+        view.keyspace(&foreign).contains("a").err(),
+        view.keyspace(&foreign).keys(..).next().unwrap().err(),
+        view.keyspace(&foreign).keys(..).next_back().unwrap().err(),
+        txn.keyspace(&foreign).contains("a").err(),
+        txn.keyspace(&foreign).keys(..).find_map(Result::err),
         txn.keyspace(&foreign).get("a").err(),
         txn.keyspace(&foreign).count(..).err(),
         txn.keyspace(&foreign).range(..).find_map(Result::err),

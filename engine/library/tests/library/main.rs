@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod batches;
+mod clearing;
 mod cores;
 mod disk_faults;
 mod errors;
@@ -10,6 +11,7 @@ mod files;
 mod fork;
 mod held_log;
 mod host_process;
+mod keys;
 mod keyspaces;
 mod kills;
 mod leases;

@@ -27,6 +27,9 @@ pub struct MaintenanceStatus {
     pub compacted_revision: i64,
     /// Whether a defragmentation is running.
     pub is_defragmenting: bool,
+    /// The memory of the changes that wait for a checkpoint.
+    #[doc(hidden)]
+    pub changed_bytes: usize,
     /// The last checkpoint found no space.
     pub(super) is_out_of_space: bool,
     /// The requests for a checkpoint that are served.
@@ -87,6 +90,7 @@ impl MemberState {
             checkpoints: 0,
             compacted_revision: 0,
             is_defragmenting: false,
+            changed_bytes: 0,
             is_out_of_space: false,
             served_checkpoints: 0,
             served_defragmentations: 0,

@@ -38,6 +38,9 @@ pub struct MaintenanceStep<'a> {
     /// The most threads on which a write that it has begun compresses.
     #[doc(hidden)]
     pub compression_threads: usize,
+    /// The memory of the changes that wait for a checkpoint after it.
+    #[doc(hidden)]
+    pub changed_bytes: usize,
 }
 
 /// What opening may do to the directory.

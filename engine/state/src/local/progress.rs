@@ -103,6 +103,7 @@ impl Progress {
                 slices: &step.slices,
                 removed_records: step.removed_records,
                 compression_threads: state.store().compression_threads(),
+                changed_bytes: self.status.changed_bytes,
             });
         }
 
@@ -117,6 +118,7 @@ impl Progress {
         let status = &mut self.status;
         status.steps += 1;
         status.sizes = state.store().sizes();
+        status.changed_bytes = state.store().checkpoint_backlog().dirty_bytes;
         status.is_out_of_space = maintainer.is_out_of_space();
         status.is_defragmenting = maintainer.is_defragmenting();
         if !status.is_defragmenting {

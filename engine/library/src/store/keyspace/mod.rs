@@ -12,7 +12,7 @@ use engine::End;
 use state::local::LocalMember;
 
 use super::Store;
-use crate::{Error, KeyRange, LeaseId, OwnedIter, Result, Revision, Watcher};
+use crate::{Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, Watcher};
 pub use batch::BatchKeyspace;
 pub use transaction::TransactionKeyspace;
 pub use view::ViewKeyspace;
@@ -22,7 +22,8 @@ const SEPARATOR: char = '/';
 /// A named part of a store with keys of its own, like a table.
 ///
 /// The key `ada` of the keyspace `users` is the ordinary key `users/ada`, for the store and for the clients of a server
-/// on its directory. So a keyspace needs no creation and takes no space, and one write can change several.
+/// on its directory. So a keyspace needs no creation and takes no space, and one write can change several. Its key
+/// may be empty: that is the key `users/`.
 ///
 /// ```
 /// # let store = graven::Store::temporary()?;
@@ -72,10 +73,6 @@ fn names(view: &engine::View) -> Result<Vec<String>, engine::Error> {
     while let Some(item) = keys.try_next()? {
         let separator = item.key.iter().position(|byte| char::from(*byte) == SEPARATOR);
         let Some(length) = separator else { continue };
-        // The prefix alone is not a key of the keyspace.
-        if length + 1 == item.key.len() {
-            continue;
-        }
         if let Ok(name) = str::from_utf8(&item.key[..length])
             && !name.is_empty()
         {
@@ -98,12 +95,9 @@ impl Keyspace {
     }
 
     /// The store's key for a key of this keyspace, for a [`Condition`](crate::Condition) or a
-    /// [`Loader`](crate::Loader). An empty key stays empty, so a write rejects it.
+    /// [`Loader`](crate::Loader).
     pub fn key(&self, key: impl AsRef<[u8]>) -> Vec<u8> {
-        match key.as_ref() {
-            [] => Vec::new(),
-            key => [self.prefix.as_bytes(), key].concat(),
-        }
+        [self.prefix.as_bytes(), key.as_ref()].concat()
     }
 
     /// Like [`Keyspace::key`], for a range.
@@ -119,12 +113,22 @@ impl Keyspace {
 
     /// The reverse of [`Keyspace::key`]. `None` if the store's key is not in this keyspace.
     pub fn strip<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
-        key.strip_prefix(self.prefix.as_bytes()).filter(|key| !key.is_empty())
+        key.strip_prefix(self.prefix.as_bytes())
     }
 
     /// See [`Store::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         self.store.get(self.key(key))
+    }
+
+    /// See [`Store::contains`].
+    pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.store.contains(self.key(key))
+    }
+
+    /// See [`Store::keys`].
+    pub fn keys(&self, range: impl Into<KeyRange>) -> Result<Keys> {
+        Ok(Keys::new(self.range(range)?))
     }
 
     /// See [`Store::range`].
@@ -162,9 +166,20 @@ impl Keyspace {
         self.store.delete(self.key(key))
     }
 
-    /// See [`Store::delete_range`]. With `..` it empties the keyspace.
+    /// See [`Store::delete_range`]. With `..` it empties the keyspace atomically.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
         self.store.delete_range(self.key_range(range))
+    }
+
+    /// See [`Store::clear_range`].
+    pub fn clear_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
+        self.store.clear_range(self.key_range(range))
+    }
+
+    /// Deletes all keys of the keyspace, and returns their number. This is not atomic, and other writes continue
+    /// meanwhile: see [`Store::clear_range`].
+    pub fn clear(&self) -> Result<u64> {
+        self.clear_range(..)
     }
 
     /// See [`Store::watch`]. The events have the keyspace's keys.

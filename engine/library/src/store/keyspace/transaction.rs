@@ -1,7 +1,7 @@
 //! A keyspace within a transaction.
 
 use super::Keyspace;
-use crate::{KeyRange, LeaseId, Result, Transaction, TransactionIter};
+use crate::{KeyRange, LeaseId, Result, Transaction, TransactionIter, TransactionKeys};
 
 /// A [`Keyspace`] within a [`Transaction`]. Its methods are those of the transaction, with the keyspace's keys.
 #[derive(Debug)]
@@ -44,6 +44,17 @@ impl TransactionKeyspace<'_> {
     /// See [`Transaction::range`].
     pub fn range(&self, range: impl Into<KeyRange>) -> TransactionIter<'_> {
         self.txn.range(self.keyspace.key_range(range)).without_prefix(self.prefix_bytes())
+    }
+
+    /// See [`Transaction::contains`].
+    pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.prefix_bytes()?;
+        self.txn.contains(self.keyspace.key(key))
+    }
+
+    /// See [`Transaction::keys`].
+    pub fn keys(&self, range: impl Into<KeyRange>) -> TransactionKeys<'_> {
+        TransactionKeys::new(self.range(range))
     }
 
     /// See [`Transaction::prefix`].

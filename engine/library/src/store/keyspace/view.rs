@@ -1,7 +1,7 @@
 //! A keyspace within a view.
 
 use super::Keyspace;
-use crate::{Entry, Iter, KeyRange, Result, View};
+use crate::{Entry, Iter, KeyRange, Keys, Result, View};
 
 /// A [`Keyspace`] within a [`View`]. Its methods are those of the view, with the keyspace's keys.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +30,17 @@ impl<'v> ViewKeyspace<'v> {
         let hidden_bytes = self.prefix_bytes()?;
         let entry = self.view.entry(self.keyspace.key(key))?;
         Ok(entry.map(|entry| Entry { key: &entry.key[hidden_bytes..], ..entry }))
+    }
+
+    /// See [`View::contains`].
+    pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.prefix_bytes()?;
+        self.view.contains(self.keyspace.key(key))
+    }
+
+    /// See [`View::keys`].
+    pub fn keys(&self, range: impl Into<KeyRange>) -> Keys {
+        self.view.keys(self.keyspace.key_range(range)).without_prefix(self.prefix_bytes())
     }
 
     /// See [`View::range`].

@@ -12,7 +12,7 @@ use engine::{End, KeyRange};
 use super::range_set::half_open;
 use super::{State, Transaction, count_step};
 use crate::key_range::{bounds, successor};
-use crate::owned_iter::{Side, beyond};
+use crate::owned_iter::{Copied, Side, beyond};
 use crate::{LeaseId, OwnedIter, Result};
 
 pub(super) struct Cursor {
@@ -21,12 +21,13 @@ pub(super) struct Cursor {
     rest: Option<KeyRange>,
     /// The view's entries in `rest`. It is created when it is needed.
     stored: Option<OwnedIter>,
+    pub(super) copied: Copied,
 }
 
 impl Cursor {
     /// The range must be half-open.
     pub(super) fn new(range: Option<KeyRange>, side: Side) -> Cursor {
-        Cursor { side, rest: range, stored: None }
+        Cursor { side, rest: range, stored: None, copied: Copied::Entries }
     }
 
     /// The next key that exists and that the transaction has not written.
@@ -65,7 +66,7 @@ impl Cursor {
         }
         self.pass(key);
         Ok(match txn.pending_value(key) {
-            Some(value) => value.map(|value| (value.to_vec(), None)),
+            Some(value) => value.map(|value| (self.copied.value(value), None)),
             None => entry.map(|entry| (entry.value, entry.lease)),
         })
     }
@@ -100,7 +101,7 @@ impl Cursor {
     /// The next key of the view or of a pending write.
     fn next_key(&mut self, txn: &Transaction) -> Result<Option<Vec<u8>>> {
         let Some(rest) = &self.rest else { return Ok(None) };
-        let open = || txn.view.clone().into_range(crate::KeyRange(rest.clone()));
+        let open = || txn.view.clone().into_range(crate::KeyRange(rest.clone())).copying(self.copied);
         let stored = self.stored.get_or_insert_with(open).peek(self.side)?;
         let stored_key = stored.map(|entry| &entry.key[..]);
         let pending = txn.pending.as_ref().and_then(|pending| first_in(pending, rest, self.side));

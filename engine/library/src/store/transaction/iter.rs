@@ -11,7 +11,7 @@ use super::cursor::{Cursor, first_in};
 use super::range_set::half_open;
 use super::{State, Transaction};
 use crate::key_range::successor;
-use crate::owned_iter::{Side, beyond};
+use crate::owned_iter::{Copied, Side, beyond};
 use crate::{Error, KeyRange, Result};
 
 /// Copies of the keys and values of a range in a [`Transaction`], in ascending order, or in descending order after
@@ -51,6 +51,14 @@ impl<'t> TransactionIter<'t> {
         }
     }
 
+    /// Returns empty values instead of reading them. Call it before the first step.
+    pub(super) fn without_values(mut self) -> TransactionIter<'t> {
+        for cursor in &mut self.cursors {
+            cursor.copied = Copied::OnlyKeys;
+        }
+        self
+    }
+
     fn step(&mut self, side: Side) -> Result<Option<Pair>> {
         // The rest is put back only after a success, so the iterator ends after an error.
         let Some(rest) = self.rest.take() else {
@@ -84,7 +92,7 @@ impl<'t> TransactionIter<'t> {
         };
         let Some(key) = unwritten.filter(is_nearer) else {
             let Some((key, put)) = own else { return Ok(None) };
-            return Ok(put.value.as_ref().map(|value| (key.to_vec(), value.to_vec())));
+            return Ok(put.value.as_ref().map(|value| (key.to_vec(), cursor.copied.value(value))));
         };
 
         let (value, lease) = cursor.pop(self.txn, &key)?.expect("the cursor has just found the key");

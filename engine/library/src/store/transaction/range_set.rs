@@ -98,6 +98,7 @@ impl RangeSet {
 
 /// The same keys without [`End::Single`], unless there are none.
 pub(super) fn half_open(range: KeyRange) -> Option<KeyRange> {
+    let range = crate::key_range::without_empty_key(range);
     match range.end {
         End::Single => Some(KeyRange { end: End::Before(successor(&range.start)), ..range }),
         _ => (!range.is_empty()).then_some(range),

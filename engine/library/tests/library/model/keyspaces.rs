@@ -17,7 +17,7 @@ pub(super) fn prefixed(key: &[u8]) -> Key {
 }
 
 impl Range {
-    /// The store's range for a range of the keyspace, which has no empty key.
+    /// The store's range for a range of the keyspace.
     pub(super) fn prefixed(&self) -> Range {
         let (start, end) = match self {
             Range::Key(key) => return Range::Key(prefixed(key)),
@@ -26,9 +26,9 @@ impl Range {
             Range::Bounds(start, end) => (start.clone(), end.clone()),
         };
         let start = match start {
-            Bound::Included(key) if !key.is_empty() => Bound::Included(prefixed(&key)),
+            Bound::Included(key) => Bound::Included(prefixed(&key)),
             Bound::Excluded(key) => Bound::Excluded(prefixed(&key)),
-            _ => Bound::Excluded(PREFIX.into()),
+            Bound::Unbounded => Bound::Included(PREFIX.into()),
         };
         let end = if end == Bound::Unbounded {
             Bound::Excluded(b"k0".into())
@@ -57,7 +57,13 @@ impl Test<'_> {
 
     pub(super) fn use_keyspace(&mut self, store: &Store) {
         let Some(keyspace) = self.keyspace(store) else { return };
-        let writes = [(); 3].map(|()| self.inputs.write(&self.model));
+        let mut writes = [(); 3].map(|()| self.inputs.write(&self.model));
+        // The inputs have no empty key, because the store rejects it.
+        if let Write::Put(key, ..) | Write::Delete(Range::Key(key)) = &mut writes[0]
+            && key.len() == 1
+        {
+            key.clear();
+        }
         let mut batch = Batch::new();
         for write in &writes {
             let mut batch = batch.keyspace(&keyspace);
@@ -80,6 +86,7 @@ impl Test<'_> {
             entries.iter().map(|entry| (prefixed(entry.key), Record::of(*entry))).eq(expected),
             "{range:?}"
         );
+        assert!(within.keys(range.real()).map(Result::unwrap).eq(entries.iter().map(|entry| entry.key)));
         entries.iter().for_each(|entry| assert_eq!(within.entry(entry.key), Ok(Some(*entry))));
 
         let has_keys = self.model.now().keys().any(|key| key.starts_with(PREFIX));

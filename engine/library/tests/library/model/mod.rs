@@ -237,6 +237,7 @@ impl Test<'_> {
         let expected = self.model.at(view.revision()).get(&key);
         assert_eq!(view.entry(&key).unwrap().map(Record::of).as_ref(), expected);
         assert_eq!(view.get(&key).unwrap(), expected.map(|record| &*record.value));
+        assert_eq!(view.contains(&key), Ok(expected.is_some()));
 
         let range = self.inputs.range();
         let mut expected = VecDeque::from(self.model.range(&range, view.revision()));
@@ -245,6 +246,7 @@ impl Test<'_> {
             Range::Prefix(prefix) => view.prefix(prefix),
             _ => view.range(range.real()),
         };
+        assert!(view.keys(range.real()).map(Result::unwrap).eq(expected.iter().map(|(key, _)| &key[..])));
         let mut copies = view.clone().into_range(range.real());
         let backward = [0.0, 0.5, 1.0][self.inputs.0.random_range(0..3)];
         for _ in 0..expected.len() + 2 {

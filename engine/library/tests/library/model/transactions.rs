@@ -144,7 +144,8 @@ impl Test<'_> {
             Write::Put(key, value, _) => _ = txn.contents.insert(key.clone(), value.clone()),
             Write::Delete(range) => txn.contents.retain(|key, _| !range.contains(key)),
         }
-        txn.has_writes |= !matches!(&write, Write::Delete(range) if range.real() == ("b".."a").into());
+        let without_keys = [("b".."a").into(), (..="").into()];
+        txn.has_writes |= !matches!(&write, Write::Delete(range) if without_keys.contains(&range.real()));
         txn.writes.push(write);
         for range in &txn.counted {
             assert_eq!(txn.real.count(range.real()), Ok(txn.count(range)), "{range:?}");

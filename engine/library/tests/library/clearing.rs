@@ -1,0 +1,177 @@
+//! Deletions of more keys than fit into the memory limit.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread;
+
+use graven::{Error, KeyRange, Options, Retention, Store, Watcher};
+use tempfile::TempDir;
+
+use crate::setup::{new_store, small};
+
+const MEMORY_BYTES: usize = 4 << 20;
+/// With their tombstones, these keys take more than the limit.
+const KEYS: usize = 8000;
+
+/// The keys share no long prefix, which the index would store once.
+fn name(number: usize) -> String {
+    format!("{number:05}{:400}", "")
+}
+
+/// A closed store with the keyspace `events` and its two neighbors.
+fn filled_directory() -> TempDir {
+    let (dir, store) = new_store(&small().compression(false));
+    let mut loader = store.loader();
+    for number in 0..KEYS {
+        loader.put(format!("events/{}", name(number)), "seen").unwrap();
+    }
+    loader.put("events", "").unwrap();
+    loader.put("events0", "").unwrap();
+    loader.finish().unwrap();
+    store.close().unwrap();
+    dir
+}
+
+/// A store under the memory limit, and the most memory that its changes have taken at any step of maintenance.
+struct Measured {
+    store: Store,
+    peak_bytes: Arc<AtomicUsize>,
+}
+
+impl Measured {
+    fn open(options: Options, dir: &TempDir) -> Measured {
+        let peak_bytes = Arc::<AtomicUsize>::default();
+        let peak = Arc::clone(&peak_bytes);
+        let observe = move |step: &state::local::MaintenanceStep<'_>| {
+            peak.fetch_max(step.changed_bytes, Ordering::Relaxed);
+        };
+        let options = options.compression(false).memory_bytes(MEMORY_BYTES);
+        let store = options.member_options(|member| member.observer = Some(Arc::new(observe))).open(dir);
+        Measured { store: store.unwrap(), peak_bytes }
+    }
+
+    fn peak_bytes(&self) -> usize {
+        self.peak_bytes.load(Ordering::Relaxed)
+    }
+}
+
+/// The deleted keys of each revision so far.
+fn deletions(watcher: &mut Watcher) -> Vec<Vec<String>> {
+    let mut revisions = Vec::new();
+    while let Some(events) = watcher.try_recv().unwrap() {
+        let deleted = events.iter().filter(|event| event.value().is_none());
+        revisions.push(deleted.map(|event| String::from_utf8(event.key().to_vec()).unwrap()).collect());
+    }
+    revisions
+}
+
+#[test]
+fn clearing_leaves_memory_for_puts_and_a_watcher_sees_each_deletion_once() {
+    let dir = filled_directory();
+    let measured = Measured::open(small(), &dir);
+    let events = measured.store.keyspace("events").unwrap();
+    let mut watcher = events.watch(..).unwrap();
+    assert_eq!(events.clear(), Ok(KEYS as u64));
+
+    // Puts would wait at half of the limit.
+    assert!((1..MEMORY_BYTES / 2).contains(&measured.peak_bytes()), "{}", measured.peak_bytes());
+    let pieces = deletions(&mut watcher);
+    assert!(pieces.iter().all(|piece| piece.len() <= 1000));
+    assert!(pieces.concat().into_iter().eq((0..KEYS).map(name)));
+    let left: Vec<_> = measured.store.keys(..).unwrap().map(Result::unwrap).collect();
+    assert_eq!(left, [&b"events"[..], b"events0"]);
+}
+
+/// The file needs room for the changes of one checkpoint. With the history, it also needs a tombstone for each key.
+#[test]
+fn clearing_reuses_the_space_that_the_retention_frees() {
+    let growth = |retention| {
+        let dir = filled_directory();
+        let store = Measured::open(small().retention(retention), &dir).store;
+        store.put("the first write restores the reserve", "").unwrap();
+        let before = store.database_bytes().unwrap();
+        assert_eq!(store.clear_range(KeyRange::prefix("events/")), Ok(KEYS as u64));
+        store.member().checkpoint().unwrap();
+        store.database_bytes().unwrap().saturating_sub(before)
+    };
+    let without_history = growth(Retention::None);
+    let with_history = growth(Retention::All);
+    assert!(
+        without_history < with_history.min(MEMORY_BYTES as u64),
+        "{without_history} and {with_history} bytes"
+    );
+}
+
+/// The first piece's step of maintenance waits until the other put is queued, so the order does not depend on time.
+#[test]
+fn another_write_waits_for_one_piece_and_a_key_beyond_the_last_remains() {
+    let opened = Arc::new(OnceLock::<Store>::new());
+    let seen = Arc::downgrade(&opened);
+    let hold_first_piece = move |_: &state::local::MaintenanceStep<'_>| {
+        if let Some(store) = seen.upgrade().and_then(|opened| opened.get().cloned())
+            && store.revision() == Ok(3)
+        {
+            test_support::wait_until("the put is queued", || store.member().queued_requests() > 0);
+        }
+    };
+    let options = small().member_options(|member| member.observer = Some(Arc::new(hold_first_piece)));
+    let (_dir, store) = new_store(&options);
+    let mut batch = graven::Batch::new();
+    for key in 0..2500_u16 {
+        batch.put(key.to_be_bytes(), "");
+    }
+    assert_eq!(store.write(&batch), Ok(2));
+    opened.set(store.clone()).unwrap();
+
+    let mut watcher = store.watch(..).unwrap();
+    thread::scope(|scope| {
+        let clearing = scope.spawn(|| store.clear_range(..));
+        assert_eq!(watcher.recv().unwrap().len(), 1000);
+        assert_eq!(store.put("later", ""), Ok(4));
+        assert_eq!(clearing.join().unwrap(), Ok(2500));
+    });
+    assert_eq!(store.view().unwrap().count(..), Ok(1));
+    store.close().unwrap();
+}
+
+#[test]
+fn clearing_takes_any_range() {
+    let (dir, store) = new_store(&small().memory_bytes(MEMORY_BYTES));
+    // Each of these keys is a piece of its own.
+    let long = |last: u8| [vec![b'k'; 100_000], vec![last]].concat();
+    for key in [vec![0], long(0), long(1), long(2), vec![0xff]] {
+        store.put(key, "").unwrap();
+    }
+    assert_eq!(store.clear_range(KeyRange::key("")), Err(Error::EmptyKey));
+    for (range, deleted) in [
+        (KeyRange::from("z".."a"), 0),
+        (KeyRange::from(..=""), 0),
+        (KeyRange::key(long(1)), 1),
+        (KeyRange::from(..long(2)), 2),
+        (KeyRange::from(..), 2),
+    ] {
+        assert_eq!(store.clear_range(range), Ok(deleted));
+    }
+    let in_closure = store.transaction(|_| store.clear_range(..));
+    assert!(matches!(in_closure, Err(Error::InvalidArgument { .. })), "{in_closure:?}");
+    drop(store);
+    let read_only = small().read_only(true).open(&dir).unwrap().clear_range(..);
+    assert!(matches!(read_only, Err(Error::ReadOnly { .. })), "{read_only:?}");
+}
+
+/// The state machine applies one entry in pieces of 1,024 keys or 256 KiB.
+#[test]
+fn one_entry_deletes_each_key_once_whatever_its_pieces_are() {
+    let (_dir, store) = new_store(&small());
+    for (keys, padding) in [(1024, 0), (2049, 0), (200, 3000)] {
+        let name = |number: usize| format!("{:padding$}{number:04}", "");
+        let mut batch = graven::Batch::new();
+        for number in 0..keys {
+            batch.put(name(number), "");
+        }
+        store.write(&batch).unwrap();
+        let mut watcher = store.watch(..).unwrap();
+        assert_eq!(store.delete_range(..), Ok(keys as u64));
+        assert!(deletions(&mut watcher) == [Vec::from_iter((0..keys).map(name))]);
+    }
+}
