@@ -3,8 +3,8 @@
 use std::fmt;
 use std::num::NonZeroI64;
 
-/// The id of a lease, from [`Store::grant_lease`](crate::Store::grant_lease) or an [`Entry`](crate::Entry). It stays valid
-/// when the store is opened again. It is displayed in hexadecimal, as `etcdctl` shows it.
+/// The id of a lease, from [`Store::grant_lease`](crate::Store::grant_lease) or an [`Entry`](crate::Entry). It stays
+/// valid when the store is opened again. It is displayed in hexadecimal, as `etcdctl` shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(NonZeroI64);
 

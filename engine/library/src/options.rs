@@ -70,7 +70,8 @@ impl Options {
         self
     }
 
-    /// Whether a write of keys, or a grant, renewal or revocation of a lease, waits until it is durable, which is the default.
+    /// Whether a write of keys, or a grant, renewal or revocation of a lease, waits until it is durable, which is the
+    /// default.
     ///
     /// Otherwise it returns once it is visible and the kernel has it. It survives any end of the program, but a crash
     /// of the machine may lose it. The store then has all writes up to some revision, and none after that. Writes become
@@ -103,11 +104,11 @@ impl Options {
     /// Opening then deletes the keys whose time is up before it returns, so they are never visible. That takes time for
     /// each such lease. A [read-only](Options::read_only) store deletes them only in memory.
     ///
-    /// - A crash changes nothing, because each grant and each [`Store::keep_alive`](crate::Store::keep_alive) stores its
-    ///   deadline. So a keep-alive costs as much as a put.
+    /// - A crash changes nothing, because each grant and each [`Store::keep_alive`](crate::Store::keep_alive) stores
+    ///   its deadline. So a keep-alive costs as much as a put.
     /// - An open store follows the monotonic clock, and ignores jumps of the wall clock.
-    /// - If the wall clock jumps forward while the store is closed, leases expire that much earlier, and their keys do not
-    ///   return. If it jumps back, they live that much longer, but never longer than without this option.
+    /// - If the wall clock jumps forward while the store is closed, leases expire that much earlier, and their keys do
+    ///   not return. If it jumps back, they live that much longer, but never longer than without this option.
     /// - After a server or Graven 0.4.0 has written to the directory, leases age only from the next opening on.
     ///
     /// ```

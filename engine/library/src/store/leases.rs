@@ -14,11 +14,11 @@ const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 /// # Leases
 impl Store {
-    /// Sets a key that expires after `ttl`, with one sync. Returns the new revision. The TTL is rounded and limited as by
-    /// [`Store::grant_lease`], and the other errors are those of [`Store::put`].
+    /// Sets a key that expires after `ttl`, with one sync. Returns the new revision. The TTL is rounded and limited as
+    /// by [`Store::grant_lease`], and the other errors are those of [`Store::put`].
     ///
-    /// The key gets a new lease, which is its [`Entry::lease`](crate::Entry::lease) and works like any other. But once that
-    /// lease has no key, a later call of this method revokes it.
+    /// The key gets a new lease, which is its [`Entry::lease`](crate::Entry::lease) and works like any other. But once
+    /// that lease has no key, a later call of this method revokes it.
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
@@ -54,8 +54,8 @@ impl Store {
         }
     }
 
-    /// Like [`Store::put`], but the key stays attached to its lease, and so expires when it would have. A key that does not
-    /// exist is created without a lease.
+    /// Like [`Store::put`], but the key stays attached to its lease, and so expires when it would have. A key that does
+    /// not exist is created without a lease.
     pub fn put_keeping_lease(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision> {
         let key = key.as_ref();
         loop {
@@ -71,9 +71,9 @@ impl Store {
     /// Creates a lease. Unless it is kept alive, it expires after `ttl`, and its keys are deleted at one revision.
     ///
     /// The TTL is rounded up to whole seconds, and to at least 2. It must not exceed 9 billion seconds. Leases are
-    /// as durable as puts, and by default do not [age while the store is closed](crate::Options::age_leases_while_closed).
-    /// Closing stores their exact remaining time. After a crash a lease may get back a fiftieth of its TTL, between 5 and
-    /// 300 seconds, or the time since its last renewal.
+    /// as durable as puts, and by default do not [age while the store is
+    /// closed](crate::Options::age_leases_while_closed). Closing stores their exact remaining time. After a crash a
+    /// lease may get back a fiftieth of its TTL, between 5 and 300 seconds, or the time since its last renewal.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;

@@ -1,7 +1,7 @@
 //! Grants, renews and expires leases.
 //!
-//! `leases/checkpoints.rs` stores their deadlines, on the clock of `leases/clock.rs`. `leases/key_leases.rs` has the put
-//! with a TTL. Only opening, closing and listing visit all leases.
+//! `leases/checkpoints.rs` stores their deadlines, on the clock of `leases/clock.rs`. `leases/key_leases.rs` has the
+//! put with a TTL. Only opening, closing and listing visit all leases.
 
 mod checkpoints;
 mod clock;

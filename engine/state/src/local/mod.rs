@@ -14,9 +14,9 @@
 //!
 //! - Requests are applied in the order of the queue. A write is acknowledged only when its entry is durable, applied
 //!   and published.
-//! - Without `Options::syncs_writes`, a write of keys or leases is acknowledged before it is durable. Its entry is appended
-//!   to the log later, in order, and before any checkpoint that contains it. Until then the kernel has it in another file
-//!   (`storage/unsynced.rs`), unless `Options::buffers_writes` is set.
+//! - Without `Options::syncs_writes`, a write of keys or leases is acknowledged before it is durable. Its entry is
+//!   appended to the log later, in order, and before any checkpoint that contains it. Until then the kernel has it in
+//!   another file (`storage/unsynced.rs`), unless `Options::buffers_writes` is set.
 //! - The first storage error *poisons* the member (`member_state.rs`): every waiting and later call returns it, and no
 //!   last checkpoint is written. The next opening recovers as after a crash.
 //! - The entries are those that the server writes, so each can open what the other has left.

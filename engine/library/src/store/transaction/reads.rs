@@ -124,7 +124,8 @@ impl Reads {
         Ok(self.counts.is_empty())
     }
 
-    /// A pending write can change the lease of a key and not its value. These are true if the leases are as they were read.
+    /// A pending write can change the lease of a key and not its value. These are true if the leases are as they were
+    /// read.
     pub(super) fn pending_lease_conditions(
         &self,
         pending: &PendingValues,

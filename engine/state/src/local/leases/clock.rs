@@ -1,7 +1,7 @@
 //! The lease clock, which continues from one opening of a store to the next. `lease/exact.rs` has its format.
 //!
-//! Each opening, by any release or by a server, writes its entries in a new term. While leases have exact deadlines, the
-//! library's first entry is a reading of the clock. So if the last reading is not of the last entry's term, another
+//! Each opening, by any release or by a server, writes its entries in a new term. While leases have exact deadlines,
+//! the library's first entry is a reading of the clock. So if the last reading is not of the last entry's term, another
 //! program has written to the store, for an unknown time. A new clock then starts, and each lease continues from its
 //! remaining TTL in whole seconds.
 
