@@ -59,7 +59,8 @@ pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
 pub use store::TransactionKeys;
 pub use store::{
-    BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionIter, TransactionKeyspace, ViewKeyspace,
+    BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionEntry, TransactionIter,
+    TransactionKeyspace, ViewKeyspace,
 };
 pub use view::View;
 pub use watch::{Event, Watcher};
