@@ -78,7 +78,7 @@ fn claim(store: &Store, ttl: Duration) -> graven::Result<Option<Job>> {
     let claimed = store.transaction(|txn| {
         for job in txn.table(&jobs).range(..) {
             let (key, task) = job?;
-            if txn.table(&claims).get(key)?.is_none() {
+            if !txn.table(&claims).contains(key)? {
                 txn.table(&claims).put_with_lease(key, (), lease)?;
                 return Ok(Some(Job { key, task, lease }));
             }

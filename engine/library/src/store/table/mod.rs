@@ -26,7 +26,7 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use super::{Keyspace, Store};
-use crate::{Error, KeyRange, LeaseId, OwnedIter, Result, Revision};
+use crate::{Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision};
 use codec::Codec;
 pub use iter::TableIter;
 pub use key::{AsKey, Key, KeyPrefix};
@@ -111,6 +111,11 @@ impl<K: Key, V: Value> Table<K, V> {
         self.codec.decode_value(&key, &value).map(Some)
     }
 
+    /// See [`Store::contains`].
+    pub fn contains(&self, key: impl AsKey<K>) -> Result<bool> {
+        self.keyspace.contains(self.codec.encode_key(key))
+    }
+
     /// The lease of a key. `None` if it has none, or does not exist.
     pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
         let mut entries = self.keyspace.range(KeyRange::key(self.codec.encode_key(key)))?;
@@ -129,6 +134,12 @@ impl<K: Key, V: Value> Table<K, V> {
     /// The keys and values of [`TableRange::prefix`].
     pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> Result<TableIter<OwnedIter, K, V>> {
         self.range(TableRange::prefix(prefix))
+    }
+
+    /// See [`Store::keys`].
+    pub fn keys(&self, range: impl Into<TableRange<K>>) -> Result<TableIter<Keys, K, V, K>> {
+        let keys = self.keyspace.keys(encode_range(range))?;
+        Ok(TableIter::new(keys, &self.codec, |codec, key| codec.decode_key(&key?)))
     }
 
     /// See [`Keyspace::count`]. It decodes nothing.
@@ -185,6 +196,16 @@ impl<K: Key, V: Value> Table<K, V> {
     /// See [`Store::delete_range`].
     pub fn delete_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
         self.keyspace.delete_range(encode_range(range))
+    }
+
+    /// See [`Store::clear_range`]. It is not atomic.
+    pub fn clear_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
+        self.keyspace.clear_range(encode_range(range))
+    }
+
+    /// See [`Keyspace::clear`]. It is not atomic, and also deletes keys that do not decode.
+    pub fn clear(&self) -> Result<u64> {
+        self.keyspace.clear()
     }
 }
 

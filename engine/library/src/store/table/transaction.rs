@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::codec::Codec;
 use super::{AsKey, AsValue, Key, KeyPrefix, Table, TableIter, TableRange, Value, encode_range};
-use crate::{LeaseId, Result, Transaction, TransactionIter, TransactionKeyspace};
+use crate::{LeaseId, Result, Transaction, TransactionIter, TransactionKeys, TransactionKeyspace};
 
 /// A [`Table`] within a [`Transaction`]. Its methods are those of the transaction, with the table's types.
 ///
@@ -54,6 +54,11 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
         self.codec.decode_value(&key, &value).map(Some)
     }
 
+    /// See [`Transaction::contains`].
+    pub fn contains(&self, key: impl AsKey<K>) -> Result<bool> {
+        self.keyspace.contains(self.codec.encode_key(key))
+    }
+
     /// See [`Table::lease`].
     pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
         let entry = self.keyspace.entry(self.codec.encode_key(key))?;
@@ -72,6 +77,12 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
     /// The keys and values of [`TableRange::prefix`].
     pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> TableIter<TransactionIter<'_>, K, V> {
         self.range(TableRange::prefix(prefix))
+    }
+
+    /// See [`Transaction::keys`].
+    pub fn keys(&self, range: impl Into<TableRange<K>>) -> TableIter<TransactionKeys<'_>, K, V, K> {
+        let keys = self.keyspace.keys(encode_range(range));
+        TableIter::new(keys, self.codec, |codec, key| codec.decode_key(&key?))
     }
 
     /// See [`Transaction::count`]. It decodes nothing.

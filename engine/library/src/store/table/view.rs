@@ -2,7 +2,7 @@
 
 use super::codec::Codec;
 use super::{AsKey, Key, KeyPrefix, Table, TableIter, TableRange, Value, encode_range};
-use crate::{Iter, LeaseId, Result, View, ViewKeyspace};
+use crate::{Iter, Keys, LeaseId, Result, View, ViewKeyspace};
 
 /// A [`Table`] within a [`View`]. Its methods are those of the table, at the view's revision.
 #[derive(Debug)]
@@ -27,6 +27,11 @@ impl<'v, K: Key, V: Value> ViewTable<'v, K, V> {
         self.codec.decode_value(&key, value).map(Some)
     }
 
+    /// See [`View::contains`].
+    pub fn contains(&self, key: impl AsKey<K>) -> Result<bool> {
+        self.keyspace.contains(self.codec.encode_key(key))
+    }
+
     /// See [`Table::lease`].
     pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
         let entry = self.keyspace.entry(self.codec.encode_key(key))?;
@@ -45,6 +50,12 @@ impl<'v, K: Key, V: Value> ViewTable<'v, K, V> {
     /// The keys and values of [`TableRange::prefix`].
     pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> TableIter<Iter<'v>, K, V> {
         self.range(TableRange::prefix(prefix))
+    }
+
+    /// See [`View::keys`].
+    pub fn keys(&self, range: impl Into<TableRange<K>>) -> TableIter<Keys, K, V, K> {
+        let keys = self.keyspace.keys(encode_range(range));
+        TableIter::new(keys, self.codec, |codec, key| codec.decode_key(&key?))
     }
 
     /// See [`View::count`]. It decodes nothing.

@@ -146,6 +146,32 @@ fn keys_expire_with_their_leases() {
 }
 
 #[test]
+fn keys_are_found_listed_and_cleared_without_decoding_their_values() {
+    let (_dir, store) = new_store(&small());
+    let jobs = store.table(JOBS).unwrap();
+    for key in [("a", 1), ("a", 2), ("ab", 1)] {
+        store.put(jobs.key(key), b"\xff is not UTF-8").unwrap();
+    }
+    let view = store.view().unwrap();
+    let txn = store.begin().unwrap();
+    for (key, exists) in [(("a", 2), true), (("a", 3), false)] {
+        assert_eq!(jobs.contains(key), Ok(exists));
+        assert_eq!(view.table(&jobs).contains(key), Ok(exists));
+        assert_eq!(txn.table(&jobs).contains(key), Ok(exists));
+    }
+    let expected = [Ok(("a".to_owned(), 2)), Ok(("ab".to_owned(), 1))];
+    assert_eq!(Vec::from_iter(jobs.keys(("a", 2)..).unwrap()), expected);
+    assert_eq!(Vec::from_iter(view.table(&jobs).keys(("a", 2)..)), expected);
+    assert_eq!(Vec::from_iter(txn.table(&jobs).keys(("a", 2)..)), expected);
+
+    jobs.keyspace().put("", "").unwrap();
+    assert!(matches!(jobs.keys(..).unwrap().next(), Some(Err(Error::Decode { .. }))));
+    assert_eq!(jobs.clear_range(TableRange::prefix(("a",))), Ok(2));
+    assert_eq!(jobs.clear(), Ok(2));
+    assert_eq!(store.view().unwrap().count(..), Ok(0));
+}
+
+#[test]
 fn a_bad_name_and_a_table_of_another_store_are_errors() {
     let (_dir, store) = new_store(&small());
     for name in ["", "a/b"] {
