@@ -103,7 +103,7 @@ fn whole_pages(bytes: u64) -> u64 {
     bytes / PAGE_BYTES as u64 * PAGE_BYTES as u64
 }
 
-/// The growth of the map, as the tree's thread has seen it.
+/// The growth of the map, as the writer has seen it.
 pub(super) struct MapGrowth {
     /// The length of the newest mapping.
     bytes: u64,

@@ -1,8 +1,8 @@
 //! Exclusive use of the file, for one write, sync or change of its length.
 //!
-//! Two threads can grow the file (see `disk_state`). The lock also tells the tree's thread that the other one is
+//! Two threads can grow the file (see `disk_state`). The lock also tells the writer that the other one is
 //! waiting for the disk. A failed write, sync or change of length poisons the tree before the lock is released, unless
-//! it is a lack of space. So the tree's thread does not grow the file after such a failure.
+//! it is a lack of space. So the writer does not grow the file after such a failure.
 
 use std::sync::{MutexGuard, PoisonError};
 

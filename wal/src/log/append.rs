@@ -1,4 +1,8 @@
 //! Appends one batch at a time. [`Wal::append_frame`] has every step from the batch to the sync.
+//!
+//! A *batch* has the entries of one append, and may have a new *hard state*: raft's term, vote and commit index. It is
+//! stored as one *frame*, with a checksum. The log's files are its *segments*, and to *rotate* is to continue in the
+//! next one. `README.md` in this folder explains the steps.
 
 use super::Wal;
 use super::in_flight::is_out_of_space;

@@ -1,5 +1,8 @@
 //! Checkpoints: writing a published state to the file while the writer continues.
 //!
+//! The *writer* is the thread that changes the tree. A *dirty* page is a changed one, which is only in memory, in the
+//! *arena*. The checkpoints are numbered by *generation*. `btree/README.md` has an example.
+//!
 //! | stage | thread | code |
 //! |---|---|---|
 //! | hold the newest view, and borrow the freelist, which has the free pages of the file | the writer | `state` |
@@ -146,15 +149,16 @@ impl Checkpoint {
         writer.write_meta(&meta)?;
 
         // Step 5: this sync makes the new state durable. The read-back comes from the device, because the WAL will
-        // release the records that this page covers.
+        // release the entries that this state contains.
         writer.sync_meta(&meta)?;
         writer.read_back_meta(&meta)?;
         pager.meta_generations.record(generation);
 
         // No crash can bring back the previous state now, and no view uses a free map, so the old one is free at once.
-        // The other superseded pages may still be in a view, so the tree's thread frees them later (`space::epochs`).
+        // The other superseded pages may still be in a view, so the writer frees them later (`space::epochs`).
         free_old_free_map(writer.freelist_mut(), &self.superseded)?;
-        // The file stays long enough for both meta pages, so that the older one can be opened if the newer is corrupt.
+        // A defragmentation truncates the file here. The file still covers the previous state, because opening falls
+        // back to that if the new meta page becomes corrupt.
         if let Some(previous_pages) = self.truncate_to_previous {
             writer.truncate(previous_pages.max(meta.pages))?;
         }

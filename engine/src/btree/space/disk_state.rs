@@ -6,12 +6,12 @@
 //! |---|---|---|---|
 //! | an early write, which may have no values ([`NeededPages::provide`]) | any | `Available` | `Low` or `Full` |
 //! | between the chunks of any write ([`Growth::grow_as_requested`]) | `Available` | no change | `Low` |
-//! | the tree's own thread ([`Tree::secure_reserve`]) | `Available`, `Low` | no change | `Low` or `Full` |
+//! | the writer ([`Tree::secure_reserve`]) | `Available`, `Low` | no change | `Low` or `Full` |
 //! | a page that is being written ([`Growth::allocation_failed`]) | any | no change | `Full` |
 //!
 //! The thread of the background writes makes most attempts. But it also compresses, and has a low priority. Until it
 //! tries, nobody knows that the disk is full, and changes are accepted. So once they have used a quarter of the
-//! reserve, the tree's own thread grows the file.
+//! reserve, the writer grows the file itself.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};

@@ -2,7 +2,8 @@
 //!
 //! One call of that function is a *round*, and the requests that it takes are a *group*. `queue.rs` decides which
 //! thread runs the round. The details of the steps are in `commit/`: `admission.rs` checks a request, `group.rs`
-//! applies and answers the requests, and `maintenance.rs` has the work between two groups.
+//! applies and answers the requests, and `maintenance.rs` has the work between two groups. `log.rs` passes a group to
+//! the write-ahead log as one batch. A *tick* is [`Options::tick`], 100 ms by default.
 
 mod admission;
 mod group;

@@ -1,5 +1,5 @@
-//! Opens or creates a member, and applies its whole log. Nothing is stored before the whole log is verified and the
-//! member is known to be alone.
+//! Opens or creates a member, and applies the log's entries that the last checkpoint lacks. No checkpoint is written
+//! before the whole log is verified and the member is known to have no peers.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
@@ -305,7 +305,7 @@ pub(super) fn log_config(
     config
 }
 
-/// Applies the whole log.
+/// Applies the log's entries that the database lacks.
 fn replay(
     config: &entries::Config,
     mut opener: LogOpener,

@@ -1,8 +1,9 @@
 //! When a page is reused.
 //!
-//! The writer builds *epoch* T while readers use the views of earlier epochs. A page is *born* in the first epoch whose
-//! view contains it, and *retired* in the epoch in which the writer removes it from the working state. So exactly the
-//! views from its birth to the epoch before its retirement contain it.
+//! An *epoch* is the time between two publishes, and the view that ends it has its number. The writer builds one epoch
+//! while readers use the views of earlier ones. A page is *born* in the first epoch whose view contains it, and
+//! *retired* in the epoch in which the writer removes it from the working state. So exactly the views from its birth to
+//! the epoch before its retirement contain it. A *run* is the consecutive pages of one large value.
 //!
 //! # Guarantee
 //!
@@ -96,7 +97,7 @@ enum Location {
     File(FilePage),
     Arena {
         slot: ArenaSlot,
-        /// The slot that replaces it, if it may be kept as the previous copy of that.
+        /// The slot that replaces it, if it may be kept as the previous copy of that (`space::previous_copies`).
         copy: Option<ArenaSlot>,
     },
 }
@@ -288,7 +289,7 @@ impl Epochs {
 /// The stages of a checkpoint.
 impl Epochs {
     /// Lends the freelist to a checkpoint of the newest view. `None` if it is already lent, or if a leaf was extended
-    /// since that view, because the swap would undo that extension.
+    /// since that view (`btree::extend`), because the swap would undo that extension (`checkpoint::swap`).
     pub(crate) fn begin_checkpoint(&mut self) -> Option<Freelist> {
         let epoch = self.views.newest().epoch;
         if self.copies.has_extended_since(epoch) {

@@ -1,7 +1,8 @@
 //! The committer's work between two groups and after the last one: checkpoints, and the upkeep of the log.
 //!
-//! The database and the log wait for each other. A checkpoint is written only when the log has all its entries, and
-//! the log releases entries only when a checkpoint has them. So after any crash the log continues the database.
+//! The database and the log wait for each other. A checkpoint is written only when all entries that it contains are
+//! durable in the log, and the log releases entries only when a checkpoint has them. So after any crash the log
+//! continues the database.
 
 use std::time::{Duration, Instant};
 
