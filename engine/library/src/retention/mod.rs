@@ -128,8 +128,9 @@ impl Compactor {
         }
 
         let revision = member.reader().view().revision();
+        let has_changed = revision > self.opened_at || member.has_expired_at_opening();
         match self.rule {
-            Rule::NoHistory { .. } if revision > self.opened_at => compact(member, Some(revision)),
+            Rule::NoHistory { .. } if has_changed => compact(member, Some(revision)),
             _ if deletions.has_freed.load(Ordering::Relaxed) => compact(member, deletions.take_all()),
             _ => return,
         }

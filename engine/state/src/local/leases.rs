@@ -63,6 +63,8 @@ pub(super) struct Leases {
     last_examined: Mutex<i64>,
     /// The leases whose time was up at the opening, until they are revoked.
     expired_while_closed: Mutex<Vec<i64>>,
+    /// Whether there were any such leases.
+    pub(super) has_expired_at_opening: bool,
 }
 
 /// The entries of a grant in the queue.
@@ -89,6 +91,7 @@ impl Leases {
             clock: resumed.clock,
             ages_while_closed: options.ages_leases_while_closed,
             last_examined: Mutex::default(),
+            has_expired_at_opening: !resumed.expired.is_empty(),
             expired_while_closed: Mutex::new(resumed.expired),
         }
     }

@@ -155,6 +155,12 @@ impl LocalMember {
         self.leases.lessor.list()
     }
 
+    /// Whether the opening has found leases whose time was up. No [`DeletionPolicy`] learns of their keys.
+    #[doc(hidden)]
+    pub fn has_expired_at_opening(&self) -> bool {
+        self.leases.has_expired_at_opening
+    }
+
     /// Durably makes `revision` the oldest readable one. The older records are removed in the background.
     pub fn compact(&self, revision: i64) -> Result<(), Error> {
         self.check_process()?;

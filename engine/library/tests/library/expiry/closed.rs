@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use fake_disk::{Disk, Image};
-use graven::{Options, Store};
+use graven::{Options, Retention, Store};
 use test_support::memory_dir;
 
 use super::lease_of;
@@ -92,6 +92,20 @@ fn a_key_that_has_expired_while_closed_is_never_visible() {
         assert_eq!(store.leases().unwrap().len(), 1);
         assert_eq!(seconds_left(&store, "long"), 540);
     }
+}
+
+#[test]
+fn a_store_without_history_discards_the_keys_that_its_opening_has_deleted() {
+    let clocks = Clocks::new();
+    let dir = memory_dir();
+    let options = clocks.aging().retention(Retention::None);
+    let written_at = options.open(&dir).unwrap().put_with_ttl("token", "secret", 60 * SECOND).unwrap();
+
+    clocks.advance(60 * SECOND);
+    options.open(&dir).unwrap().close().unwrap();
+
+    let store = options.read_only(true).open(&dir).unwrap();
+    assert_eq!(store.oldest_revision(), Ok(written_at + 1));
 }
 
 #[test]
