@@ -101,10 +101,15 @@ impl Tree {
         bytes(self.pages.views.held_pages())
     }
 
+    /// The pages of the file that are neither free nor in the working state.
+    pub(crate) fn retired_pages(&self) -> u64 {
+        self.pages.file.allocated() - self.pages.file.in_use()
+    }
+
     /// Expires the oldest views until the others pin at most `max_bytes` of memory, and no more of the file than its
     /// disk can spare.
     pub(crate) fn expire_views(&self, max_bytes: u64) {
-        let retired_pages = self.pages.file.allocated() - self.pages.file.in_use();
+        let retired_pages = self.retired_pages();
         let max_slots = max_bytes / PAGE_BYTES as u64;
         let max_file_pages = self.max_pinned_pages(retired_pages);
         if self.pages.slots_in_use() > max_slots || retired_pages > max_file_pages {

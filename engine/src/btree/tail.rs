@@ -36,6 +36,10 @@ pub(crate) struct OpenValue {
 }
 
 impl OpenValue {
+    pub(super) fn slots(&self) -> SlotRange {
+        self.run.slots()
+    }
+
     pub(crate) fn view(&self) -> OpenView {
         let slots = self.run.slots();
         let gap = self.run.gap();

@@ -57,6 +57,18 @@ impl WorkingState {
         &mut self.roots[usize::from(bucket.0)]
     }
 
+    pub(super) fn roots(&self) -> Roots {
+        self.roots
+    }
+
+    /// Replaces the roots of all buckets, and invalidates the recorded paths.
+    pub(super) fn replace_roots(&mut self, roots: Roots) {
+        self.roots = roots;
+        for count in &mut self.changes {
+            *count += 1;
+        }
+    }
+
     /// Call it for every change that may move an entry of the bucket to another index or page. It invalidates the paths
     /// that lookups have recorded (`search::descent`).
     #[inline]

@@ -8,6 +8,7 @@ mod checkpoint;
 mod compaction;
 mod compression;
 mod deferred_changes;
+mod exclusive;
 mod export;
 mod inconsistencies;
 mod layout;

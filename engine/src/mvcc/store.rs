@@ -9,6 +9,7 @@ use super::append::Tail;
 use super::compaction::read_ahead::ReadAheadWindows;
 use super::compression::{Compressor, Retained};
 use super::deferred_changes::ChangeSummary;
+use super::exclusive::ExclusiveWrite;
 use super::inconsistencies::{inconsistent, malformed_extent};
 use super::layout::state::State;
 use super::read::contents::Contents;
@@ -96,6 +97,8 @@ pub struct Store {
     pub(crate) scratch: Vec<u8>,
     /// A write was dropped unfinished after a change, so the tree holds a partial request.
     pub(crate) abandoned: bool,
+    /// The write that lasts for several calls, if one is open.
+    pub(super) exclusive: Option<ExclusiveWrite>,
     pub(super) observer: Option<Observer>,
     pub(super) compressor: Compressor,
     pub(super) cores: CoreCount,
@@ -147,6 +150,7 @@ impl Store {
             deferred: None,
             scratch: Vec::new(),
             abandoned: false,
+            exclusive: None,
             observer: None,
             compressor: Compressor::default(),
             cores: CoreCount::detected(),
@@ -206,6 +210,7 @@ impl Store {
     /// Makes all finished writes visible to readers. Call it once per batch. It does not make them durable.
     pub fn publish(&mut self) {
         self.assert_no_partial_write();
+        assert!(self.exclusive.is_none(), "an exclusive write is published only after its commit");
         self.retained.clear();
 
         // The counters enter the tree's view, so that a checkpoint of this view stores them with the matching data.

@@ -218,6 +218,17 @@ impl<'s> Write<'s> {
         self.store.state.revision = revision;
     }
 
+    /// Continues a write that [`Write::suspend`] has ended after this many changes.
+    pub(super) fn resume_after(mut self, change_count: i64) -> Write<'s> {
+        self.change_count = change_count;
+        self
+    }
+
+    /// Ends the write without advancing the revision. Returns its number of changes.
+    pub(super) fn suspend(mut self) -> i64 {
+        std::mem::take(&mut self.change_count)
+    }
+
     /// Marks the start of a change of several tree entries. Fails without marking if the tree is poisoned.
     pub(super) fn begin_change(&mut self) -> Result<(), Error> {
         self.store.tree.check_usable()?;

@@ -5,6 +5,7 @@ pub(crate) mod campaign;
 mod costs;
 #[path = "../../tests/store/crash_loop.rs"]
 pub(crate) mod crash_loop;
+mod exclusive;
 mod prepared_compaction;
 mod read_ahead;
 mod run_tables;

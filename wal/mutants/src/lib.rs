@@ -15,6 +15,7 @@ mod compaction;
 mod driver;
 mod engine;
 mod erasure;
+mod exclusive;
 mod failover;
 mod historical;
 mod loops;
@@ -42,6 +43,8 @@ pub use driver::DriverFault;
 pub use engine::EngineFault;
 #[doc(hidden)]
 pub use erasure::ErasureFault;
+#[doc(hidden)]
+pub use exclusive::ExclusiveFault;
 pub use failover::FailoverFault;
 pub use historical::{MUTANTS, Mutant};
 #[doc(hidden)]

@@ -90,6 +90,7 @@ registry! {
         Batch(BatchFault),
         Compaction(CompactionFault),
         Erasure(ErasureFault),
+        Exclusive(ExclusiveFault),
         Shortcut(ShortcutFault),
         Loop(LoopFault),
         Replica(ReplicaFault),

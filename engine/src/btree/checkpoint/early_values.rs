@@ -282,7 +282,7 @@ impl Tree {
     }
 
     /// The free pages that the file must have before `runs` are written.
-    fn pages_needed_before(&self, runs: &[ArenaRun]) -> NeededPages {
+    pub(super) fn pages_needed_before(&self, runs: &[ArenaRun]) -> NeededPages {
         // A disk that has failed to grow counts as available again only when values can be written early again. So an
         // attempt without values then needs the same pages as one with values.
         let only_grows = runs.is_empty() && self.disk_state().can_grow();

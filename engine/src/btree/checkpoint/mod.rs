@@ -7,7 +7,7 @@
 //! | return the freelist, and point the working state at the written pages | the writer, in slices | `swap` |
 //!
 //! Checkpoints and early writes (`early_values`) are the *background writes*. Each one borrows the freelist, so only
-//! one runs at a time.
+//! one runs at a time. A spill of an exclusive write (`spill`) borrows it too.
 //!
 //! # Guarantee
 //!
@@ -49,6 +49,7 @@ pub(super) mod early_values;
 pub(super) mod meta;
 pub(super) mod page_writer;
 mod read_back;
+mod spill;
 pub(super) mod state;
 pub(super) mod swap;
 mod zeros;
@@ -168,14 +169,10 @@ impl Checkpoint {
 /// Steps 1 and 2 of a checkpoint of the state with these roots.
 fn write_state(
     writer: &mut PageWriter<'_>,
-    mut roots: Roots,
+    roots: Roots,
     superseded: &Superseded,
 ) -> Result<WrittenState, Error> {
-    for root in &mut roots {
-        if let Some(page) = root.page {
-            root.page = Some(writer.write_subtree(page)?);
-        }
-    }
+    let roots = writer.write_trees(roots)?;
 
     // The free map must list every allocation, so its own pages are the last to be allocated. Each of those may grow
     // the file, which can make the map longer.

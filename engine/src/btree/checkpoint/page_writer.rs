@@ -14,7 +14,7 @@ use super::state::BorrowedFreelist;
 use crate::btree::Tree;
 use crate::btree::locked_file::LockedFile;
 use crate::btree::page::run::{self, RUN_HEADER_BYTES};
-use crate::btree::page::{ArenaRun, Checksum, FileRun, PageRef, RunRef, edit, header};
+use crate::btree::page::{ArenaRun, Checksum, FileRun, PageRef, Roots, RunRef, edit, header};
 use crate::btree::pager::{Pager, new_buffer};
 use crate::btree::space::allocator::{Allocator, LONG_RUN_PAGES, Preference};
 use crate::btree::space::freelist::Freelist;
@@ -146,9 +146,19 @@ impl PageWriter<'_> {
         std::mem::take(&mut self.written)
     }
 
+    /// Writes the dirty pages of all buckets, and returns their roots in the file.
+    pub(super) fn write_trees(&mut self, mut roots: Roots) -> Result<Roots, Error> {
+        for root in &mut roots {
+            if let Some(page) = root.page {
+                root.page = Some(self.write_subtree(page)?);
+            }
+        }
+        Ok(roots)
+    }
+
     /// Writes the dirty pages of a subtree, and returns the reference to it in the file. The recursion is as deep as
     /// the tree.
-    pub(super) fn write_subtree(&mut self, subtree: PageRef) -> Result<PageRef, Error> {
+    fn write_subtree(&mut self, subtree: PageRef) -> Result<PageRef, Error> {
         // A page in the file refers only to the file.
         let PageRef::Arena { slot, header } = subtree else { return Ok(subtree) };
         let source = self.pager.arena_page(slot, header);

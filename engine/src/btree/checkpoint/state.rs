@@ -48,6 +48,11 @@ impl Checkpoints {
         }
     }
 
+    /// The state of the last completed checkpoint, or else the one that was opened.
+    pub(super) fn durable(&self) -> &Meta {
+        &self.durable
+    }
+
     /// Whether the last completed checkpoint contains the changes of `epoch`.
     pub(in crate::btree) fn contains_epoch(&self, epoch: u64) -> bool {
         epoch <= self.durable_epoch

@@ -264,6 +264,22 @@ impl Store {
         }
     }
 
+    /// Call it when new history has reached the file without waiting for compression.
+    pub(in crate::mvcc) fn compress_stored_history(&mut self) {
+        if self.compressor.settings.is_none() {
+            return;
+        }
+        // A long backlog must not delay the next history, which will be in memory. So a rewrite takes it.
+        let next = self.compressor.next;
+        if self.compressor.suspended.is_none() && self.has_whole_batch(next) {
+            let start = self.compressor.rewrite.as_ref().map_or(next, |range| range.start);
+            let end = self.end_of_closed_extents();
+            self.compressor.rewrite = Some(start..end);
+            self.compressor.next = end;
+        }
+        self.compressor.is_behind = self.has_enough_new_extents();
+    }
+
     /// Call it when a checkpoint has freed its pages.
     pub(crate) fn resume_compression(&mut self) {
         self.compressor.awaits_checkpoint = false;

@@ -125,7 +125,7 @@ impl Epochs {
     pub(crate) fn is_unchanged_since(&self, page: PageRef, epoch: u64) -> bool {
         match page {
             PageRef::Arena { slot, .. } => self.changed_epoch(slot) <= epoch,
-            // A leaf gets into the file only through a checkpoint.
+            // A leaf gets into the file only through a checkpoint or a spill.
             PageRef::File { .. } => self.file.newest_generation_epoch() <= epoch,
         }
     }

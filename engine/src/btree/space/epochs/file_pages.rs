@@ -38,7 +38,7 @@ pub(in crate::btree) struct FilePages {
 
     /// The generations that are newer than some view, oldest first.
     generations: Vec<Generation>,
-    /// The first epoch of the newest generation.
+    /// The first epoch of the newest generation, or of a later spill.
     newest_generation_epoch: u64,
     /// The first page that was freed twice, which means that the file is corrupt.
     corrupt_page: Option<FilePage>,
@@ -84,7 +84,7 @@ impl FilePages {
         self.corrupt_page
     }
 
-    /// The last epoch in which a checkpoint completed.
+    /// The last epoch in which a checkpoint or a spill completed.
     #[inline]
     pub(super) fn newest_generation_epoch(&self) -> u64 {
         self.newest_generation_epoch
@@ -140,6 +140,22 @@ impl FilePages {
         self.await_checkpoint(Garbage { first, pages: range.pages, birth: next, retired: next });
     }
 
+    /// Retires pages that the checkpoint in progress does not contain. `garbage` describes the same pages.
+    pub(super) fn supersede(&mut self, range: PageRange, garbage: Garbage) {
+        self.add_pending_free(range);
+        self.superseded.push(garbage);
+    }
+
+    /// Records that a spill has put new pages of the file into the working state of `epoch`.
+    pub(super) fn on_spill(&mut self, epoch: u64) {
+        self.newest_generation_epoch = epoch;
+    }
+
+    /// Records a page that was retired twice.
+    pub(super) fn record_corrupt(&mut self, page: FilePage) {
+        self.corrupt_page.get_or_insert(page);
+    }
+
     fn await_checkpoint(&mut self, garbage: Garbage) {
         self.awaiting_pages += u64::from(garbage.pages);
         self.awaiting.push(garbage);
@@ -153,7 +169,7 @@ impl FilePages {
 
     /// A corrupt free map or reference can retire a page twice. The first such page is recorded, which stops all
     /// changes.
-    fn add_pending_free(&mut self, range: PageRange) {
+    pub(super) fn add_pending_free(&mut self, range: PageRange) {
         self.pending_free.extend(range.end());
         if let Err(page) = self.pending_free.try_free(range) {
             self.corrupt_page.get_or_insert(page);

@@ -50,11 +50,13 @@
 //! | this one | retiring, parking and freeing |
 //! | `views` | the published views, and the pages that are parked with each |
 //! | `file_pages` | the freelist of the file, and the pages that await a checkpoint |
+//! | `exclusive` | the file pages of an exclusive write, which may be aborted |
 //! | `slots` | the free slots of the arena, and their memory |
 //! | `copies` | how a published arena page gets its next version |
 //! | `lending` | the slots that other threads copy leaves into |
 
 mod copies;
+mod exclusive;
 mod file_pages;
 mod lending;
 mod slots;
@@ -69,6 +71,7 @@ use crate::btree::search::read::View;
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, ArenaWriter, FilePage, PageRange, SlotRange};
 use copies::CopyHistory;
+use exclusive::ExclusivePages;
 use file_pages::FilePages;
 use lending::Lender;
 use slots::{SlotState, Slots};
@@ -114,6 +117,8 @@ pub(crate) struct Epochs {
     to_reclaim: Vec<Vec<Garbage>>,
     /// The number of pages that were retired since the last sweep.
     newly_retired: usize,
+    /// Set while an exclusive write is open.
+    exclusive: Option<Box<ExclusivePages>>,
 }
 
 /// Allocating and retiring.
@@ -129,6 +134,7 @@ impl Epochs {
             dirty: 0,
             to_reclaim: Vec::new(),
             newly_retired: 0,
+            exclusive: None,
         }
     }
 
@@ -197,12 +203,12 @@ impl Epochs {
 
     /// Retires file pages that were written in `generation`.
     pub(crate) fn retire_file_pages(&mut self, range: PageRange, generation: u64) {
-        let garbage = Garbage {
-            first: Location::File(range.first),
-            pages: range.pages,
-            birth: self.file.birth_of(generation),
-            retired: self.epoch(),
-        };
+        let birth = self.file.birth_of(generation);
+        if self.exclusive.is_some() {
+            return self.retire_in_exclusive(range, birth);
+        }
+        let garbage =
+            Garbage { first: Location::File(range.first), pages: range.pages, birth, retired: self.epoch() };
         fault!(EngineFault::ReuseBeforeDurable, return self.park(garbage));
         self.newly_retired += range.pages as usize;
         // The last checkpoint may contain the pages, so they are parked only after the next one.

@@ -58,6 +58,11 @@ impl Views {
         self.pins[0].epoch
     }
 
+    /// The epoch of the newest view that a reader or a checkpoint holds.
+    pub(super) fn newest_held_epoch(&self) -> Option<u64> {
+        self.pins.iter().rfind(|pin| pin.is_held()).map(|pin| pin.epoch)
+    }
+
     /// The epoch of the oldest view that is not older than `epoch`.
     #[inline]
     pub(super) fn oldest_epoch_from(&self, epoch: u64) -> Option<u64> {

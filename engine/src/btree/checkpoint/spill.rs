@@ -1,0 +1,186 @@
+//! Exclusive writes: changes of any size that become durable together, or are undone.
+//!
+//! An exclusive write begins when the last checkpoint contains every change. Whenever its dirty pages are too many, it
+//! *spills* them: it writes them to free pages as a checkpoint does, but without a free map and a meta page. The
+//! working state then refers only to the file. The commit is an ordinary checkpoint. An abort returns to the roots of
+//! the last checkpoint, none of whose pages was reused meanwhile (`space::epochs::exclusive`).
+//!
+//! All of this runs on the writer's thread, and no background write may start in between.
+//!
+//! # Crash safety
+//!
+//! The first durable reference to a spilled page is the meta page of the commit, which follows a sync. Until then the
+//! free map on disk lists the page as free, and a crash opens the state from before the write.
+
+use super::meta::Meta;
+use super::page_writer::{PageWriter, Placement, WriteContext};
+use super::{CheckpointDone, used_and_free};
+use crate::btree::Tree;
+use crate::btree::page::{PageRef, Roots, RunRef};
+use crate::btree::space::disk_state::NeededPages;
+use crate::btree::space::freelist::Freelist;
+use crate::error::Error;
+use crate::mmap::ArenaSlot;
+
+/// The result of a spill.
+struct Spilled {
+    roots: Roots,
+    placements: Vec<Placement>,
+    freelist: Freelist,
+}
+
+impl Tree {
+    pub(crate) fn begin_exclusive(&mut self) {
+        assert!(self.is_checkpointed(), "an exclusive write begins at a checkpoint");
+        self.pages.begin_exclusive();
+    }
+
+    /// Writes all dirty pages to the file, and frees their memory. No value may be open. If the file cannot hold them
+    /// besides its reserve, this fails without an effect. Any other error poisons the tree.
+    pub(crate) fn spill(&mut self) -> Result<(), Error> {
+        assert!(self.open.is_none(), "the open value is closed before a spill");
+        self.check_usable()?;
+        // The pages that earlier spills have replaced are reused.
+        self.publish_and_reclaim();
+
+        let needed = NeededPages { future: 0, ..self.pages_needed_before(&[]) };
+        let freelist = self.pages.file.lend_for_early_write().expect("no background write is in progress");
+        let freelist = self.checkpoints.begin_write(freelist);
+        // The last checkpoint's generation suffices, because no older view refers to these pages.
+        let context = WriteContext::new(self, freelist, self.generation());
+        let spilled = self.pager.run_write(|| self.write_dirty_pages(context, needed));
+        let Spilled { roots, placements, freelist } = spilled.inspect_err(|_| self.take_back_borrowed())?;
+        self.pages.take_back_freelist(freelist);
+        self.checkpoints.end_write();
+
+        // Nothing has changed during the write, so the new roots replace every reference to the arena.
+        self.working.replace_roots(roots);
+        self.early.clear_queue();
+        self.pages.add_spilled(placements.iter().map(Placement::range));
+        for placement in placements {
+            self.pages.retire_slots(placement.slots);
+        }
+        self.publish_and_reclaim();
+        Ok(())
+    }
+
+    fn write_dirty_pages(&self, mut context: WriteContext, needed: NeededPages) -> Result<Spilled, Error> {
+        let mut without_pauses = |_| ();
+        let mut writer = context.page_writer(&self.pager, &mut without_pauses)?;
+        needed.provide(&mut writer, &self.pager.growth)?;
+        let roots =
+            write_roots(&mut writer, self.working.roots()).inspect_err(|_| writer.free_allocated())?;
+
+        // A buffered write can still fail after it has returned, and only a sync reports that.
+        if !self.file.writes_directly() {
+            writer.locked_file().sync(0)?;
+        }
+        let placements = writer.take_written().placements;
+        writer.read_back(placements.clone())?;
+        Ok(Spilled { roots, placements, freelist: context.into_freelist() })
+    }
+
+    fn publish_and_reclaim(&mut self) {
+        drop(self.publish());
+        while self.pages.sweep() {}
+    }
+
+    /// Makes the working state durable. After a lack of space the write is still open. Any other error poisons the
+    /// tree.
+    pub(crate) fn commit_exclusive(&mut self) -> Result<(), Error> {
+        let mut replaced = Freelist::new(self.pager.file_pages());
+        for range in self.pages.replaced_by_exclusive() {
+            replaced.try_free(range).map_err(used_and_free)?;
+        }
+        // The replaced pages are retired only afterward, because an abort needs them if the checkpoint finds no space.
+        let done = self.write_checkpoint_freeing(&replaced)?;
+        self.pages.commit_exclusive();
+        self.end_checkpoint(done)
+    }
+
+    /// Writes the state of the last checkpoint again, so that both meta pages have it.
+    pub(crate) fn repeat_checkpoint(&mut self) -> Result<(), Error> {
+        let done = self.write_checkpoint_freeing(&Freelist::new(0))?;
+        self.end_checkpoint(done)
+    }
+
+    /// Writes a checkpoint of the working state, whose free map also lists the pages that are free in `replaced`.
+    fn write_checkpoint_freeing(&mut self, replaced: &Freelist) -> Result<CheckpointDone, Error> {
+        self.publish_and_reclaim();
+        self.checkpoints.request();
+        let Some(mut checkpoint) = self.begin_checkpoint() else {
+            self.check_usable()?;
+            unreachable!("the state is published, and no background write is in progress");
+        };
+
+        let pending_free = &mut checkpoint.superseded.pending_free;
+        for range in replaced.runs() {
+            pending_free.extend(range.end());
+            pending_free.try_free(range).map_err(used_and_free)?;
+        }
+        checkpoint.run(&mut |_| ()).inspect_err(|_| self.take_back_borrowed())
+    }
+
+    /// Returns to the state of the last checkpoint. Views with the changes stay valid until they are dropped.
+    pub(crate) fn abort_exclusive(&mut self) -> Result<(), Error> {
+        // After a failure the working state may be half changed.
+        self.check_usable()?;
+        if let Some(open) = self.open.take() {
+            self.pages.retire_slots(open.slots());
+        }
+        for root in self.working.roots() {
+            if let Some(PageRef::Arena { slot, .. }) = root.page {
+                self.retire_dirty_subtree(slot);
+            }
+        }
+        self.early.clear_queue();
+        self.pages.abort_exclusive();
+
+        let &Meta { roots, user, .. } = self.checkpoints.durable();
+        self.working.replace_roots(roots);
+        self.set_meta(user);
+        // The run tables may list spilled runs.
+        self.working.on_file_run_retired();
+        // This forces a new view, even if the newest one has the same roots.
+        self.checkpoints.record_swap(self.pages.epoch());
+        self.publish_and_reclaim();
+        self.retry_growth()
+    }
+
+    /// Retires the pages and runs of a subtree that are in the arena. The recursion is as deep as the tree.
+    fn retire_dirty_subtree(&mut self, slot: ArenaSlot) {
+        for index in 0..self.arena_page(slot).len() {
+            let page = self.arena_page(slot);
+            if page.is_leaf() {
+                if let Some(RunRef::Arena(run)) = page.run(index) {
+                    self.pages.retire_slots(run.slots());
+                }
+            } else if let PageRef::Arena { slot: child, .. } = page.child_page(index) {
+                self.retire_dirty_subtree(child);
+            }
+        }
+        self.pages.retire_slot(slot);
+    }
+
+    /// A spill that found no space has marked the disk as full. Ordinary writes need less, and have its pages now.
+    fn retry_growth(&mut self) -> Result<(), Error> {
+        if self.disk_state().can_grow() {
+            return Ok(());
+        }
+        let Some(growth) = self.begin_growth() else { return self.check_usable() };
+        match growth.run(&mut |_| ()) {
+            Ok(done) => self.end_early(done),
+            Err(error) => {
+                self.take_back_borrowed();
+                if error.is_lack_of_space() { Ok(()) } else { Err(error) }
+            }
+        }
+    }
+}
+
+/// Writes the dirty pages below `roots`, and returns the roots in the file.
+fn write_roots(writer: &mut PageWriter<'_>, roots: Roots) -> Result<Roots, Error> {
+    let roots = writer.write_trees(roots)?;
+    writer.flush()?;
+    Ok(roots)
+}

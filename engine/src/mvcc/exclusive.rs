@@ -1,0 +1,126 @@
+//! An exclusive write: any number of changes at one revision, which become durable without a log or are undone.
+//!
+//! It lasts from [`Store::begin_exclusive`] to its commit or abort. In between, the owner of the store must not
+//! publish, run maintenance or begin other writes. Readers keep the view from before it. `btree::checkpoint::spill`
+//! explains how its memory stays bounded, and why a crash leaves all of it or nothing.
+//!
+//! Its changes are reported neither by [`Store::take_changes`] nor in any other way. They are in the history.
+
+use super::layout::state::State;
+use super::{Applied, Store, View, Write};
+use crate::error::Error;
+
+/// The exclusive write in progress. The counters from before it are those of the published view.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ExclusiveWrite {
+    change_count: i64,
+}
+
+impl Store {
+    /// Panics unless [`Store::is_checkpointed`] is true.
+    #[doc(hidden)]
+    pub fn begin_exclusive(&mut self) {
+        self.assert_no_partial_write();
+        assert!(self.is_checkpointed(), "an exclusive write begins at a checkpoint");
+        assert!(self.observer.is_none(), "an observer cannot undo changes");
+        self.tree.begin_exclusive();
+        self.exclusive = Some(ExclusiveWrite::default());
+    }
+
+    /// The number of changes of the exclusive write, if one is open.
+    #[doc(hidden)]
+    #[inline]
+    pub fn exclusive_changes(&self) -> Option<i64> {
+        self.exclusive.map(|write| write.change_count)
+    }
+
+    fn open_exclusive(&self) -> ExclusiveWrite {
+        self.exclusive.expect("an exclusive write is open")
+    }
+
+    /// Continues the exclusive write. An error is a storage failure, after which the store must not be used.
+    #[doc(hidden)]
+    pub fn write_exclusive<T>(
+        &mut self,
+        change: impl FnOnce(&mut Write<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let ExclusiveWrite { change_count } = self.open_exclusive();
+        let mut write = self.begin().resume_after(change_count);
+        let result = change(&mut write)?;
+        let change_count = write.suspend();
+
+        self.exclusive = Some(ExclusiveWrite { change_count });
+        if let Some(deferred) = &mut self.deferred {
+            deferred.clear();
+        }
+        Ok(result)
+    }
+
+    /// The counters with the changes so far.
+    fn exclusive_state(&self) -> State {
+        let has_changes = self.open_exclusive().change_count > 0;
+        let revision = if has_changes { self.state.revision + 1 } else { self.state.revision };
+        State { revision, ..self.state }
+    }
+
+    /// A view with the changes so far, which no [`Reader`](super::Reader) gets. It stays valid after an abort.
+    #[doc(hidden)]
+    pub fn exclusive_view(&mut self) -> View {
+        self.assert_no_partial_write();
+        View::new(self.tree.publish(), self.exclusive_state())
+    }
+
+    /// Moves the changes of the exclusive write from memory to the file. Errors are as in
+    /// [`Checkpoint::run`](super::Checkpoint::run), and the reserve of the file counts as used.
+    #[doc(hidden)]
+    pub fn spill(&mut self) -> Result<(), Error> {
+        self.assert_no_partial_write();
+        self.close_tail_or_poison()?;
+        self.tree.spill()
+    }
+
+    fn close_tail_or_poison(&mut self) -> Result<(), Error> {
+        // The extent's records may be missing from the tree after an error.
+        self.close_tail().inspect_err(|_| self.tree.poison())
+    }
+
+    /// Makes the exclusive write durable with a checkpoint at the index `applied`, and returns its revision. Readers
+    /// see it after [`Store::publish`]. After a lack of space it is still open.
+    #[doc(hidden)]
+    pub fn commit_exclusive(&mut self, applied: Applied) -> Result<i64, Error> {
+        self.assert_no_partial_write();
+        self.close_tail_or_poison()?;
+        let state = State { applied, ..self.exclusive_state() };
+        self.tree.set_meta(state.encode());
+        self.tree.commit_exclusive()?;
+
+        self.exclusive = None;
+        self.state = state;
+        self.durable = applied;
+        self.durable_appended = self.appended;
+        self.compress_stored_history();
+        while self.release_memory() {}
+        Ok(state.revision)
+    }
+
+    /// Call it right after [`Store::commit_exclusive`], so that the write survives the corruption of either meta page.
+    /// Errors are as in [`Checkpoint::run`](super::Checkpoint::run).
+    #[doc(hidden)]
+    pub fn repeat_checkpoint(&mut self) -> Result<(), Error> {
+        self.tree.repeat_checkpoint()
+    }
+
+    /// Undoes the exclusive write, and publishes. An error is a storage failure.
+    #[doc(hidden)]
+    pub fn abort_exclusive(&mut self) -> Result<(), Error> {
+        self.assert_no_partial_write();
+        self.tree.abort_exclusive()?;
+        self.exclusive = None;
+        self.tail = None;
+        self.state = self.published;
+        self.appended = self.durable_appended;
+        self.publish();
+        while self.release_memory() {}
+        Ok(())
+    }
+}

@@ -1,0 +1,258 @@
+//! Exclusive writes against a model, beside views that outlive their commits and aborts.
+
+use std::collections::BTreeMap;
+use std::panic::catch_unwind;
+use std::sync::Arc;
+
+use fake_disk::{Disk, Image};
+use mutants::ExclusiveFault;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use test_size::sized;
+
+use super::memory_file;
+use crate::{Applied, Compression, Error, KeyRange, Options, Store, View, Write};
+
+/// The value and the lease of each key.
+type Model = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
+
+fn assert_equal(view: &View, model: &Model) {
+    let mut found = Model::new();
+    let mut items = view.range(&KeyRange::all(), view.revision());
+    while let Some(item) = items.try_next().unwrap() {
+        found.insert(item.key.to_vec(), (item.copy_value().unwrap(), item.head.lease));
+    }
+    assert!(
+        found == *model,
+        "revision {} has {} keys, the model {}",
+        view.revision(),
+        found.len(),
+        model.len()
+    );
+    assert_eq!(view.audit().unwrap(), [""; 0]);
+}
+
+struct Script {
+    rng: ChaCha8Rng,
+    disk: Disk,
+    store: Store,
+    model: Model,
+    held: Vec<(View, Model)>,
+}
+
+/// Puts or deletes a random key. Some keys are long, and some values need an extent of their own.
+fn change(rng: &mut ChaCha8Rng, write: &mut Write<'_>, model: &mut Model) -> Result<(), Error> {
+    let number = rng.random_range(0..600);
+    let padding = if number % 97 == 0 { 2000 } else { 90 };
+    let key = format!("{}{number}", "k".repeat(padding)).into_bytes();
+    if rng.random_bool(0.3) {
+        assert_eq!(write.delete(&key)?, model.remove(&key).is_some());
+        return Ok(());
+    }
+    let bytes = if rng.random_bool(0.01) { 80_000 } else { rng.random_range(0..700) };
+    let value = vec![rng.random(); bytes];
+    let lease = rng.random_range(0..3);
+    write.put(&key, &value, lease)?;
+    model.insert(key, (value, lease));
+    Ok(())
+}
+
+impl Script {
+    fn new(seed: u64) -> Script {
+        println!("seed {seed}");
+        let disk = Disk::new(Image::default());
+        let options = Options { grow_bytes: 64 << 10, ..Options::default() };
+        let mut store = Store::open(Arc::new(disk.database()), options).unwrap();
+        let compression = Compression { min_batch_bytes: 20_000, ..Compression::except([""; 0]) };
+        store.set_compression(seed.is_multiple_of(2).then_some(compression));
+        store.defer_changes();
+        Script { rng: ChaCha8Rng::seed_from_u64(seed), disk, store, model: Model::new(), held: Vec::new() }
+    }
+
+    /// Holds a view, and checks and drops a random one if there are many.
+    fn hold(&mut self, view: View, model: &Model) {
+        self.held.push((view, model.clone()));
+        if self.held.len() > 10 {
+            let (view, model) = self.held.swap_remove(self.rng.random_range(0..self.held.len()));
+            assert_equal(&view, &model);
+        }
+    }
+
+    /// Ordinary writes, and a part of a compaction and of compression.
+    fn write_ordinarily(&mut self) {
+        for _ in 0..self.rng.random_range(0..60) {
+            let mut write = self.store.begin();
+            change(&mut self.rng, &mut write, &mut self.model).unwrap();
+            write.finish().unwrap();
+        }
+        self.store.publish();
+        drop(self.store.take_changes());
+        self.hold(self.store.reader().view(), &self.model.clone());
+
+        if self.rng.random_bool(0.3) && self.store.compact(self.store.revision()).is_ok() {
+            self.store.compact_slice(100).unwrap();
+            self.store.publish();
+        }
+        if let Some(extents) = self.store.begin_extents(1 << 20) {
+            self.store.end_extents(extents.run(&mut |_| ()).unwrap()).unwrap();
+        }
+    }
+
+    fn write_exclusively(&mut self) {
+        self.store.checkpoint_now().unwrap();
+        let before = self.store.revision();
+        let mut model = self.model.clone();
+        self.store.begin_exclusive();
+        let mut has_space = true;
+        for _ in 0..self.rng.random_range(1..400) {
+            self.store.write_exclusive(|write| change(&mut self.rng, write, &mut model)).unwrap();
+            match self.rng.random_range(0..100) {
+                0..4 => has_space = unless_full(self.store.spill()),
+                4..12 => drop(self.store.exclusive_view()),
+                12 => {
+                    let view = self.store.exclusive_view();
+                    self.hold(view, &model);
+                }
+                _ => {}
+            }
+            if !has_space {
+                break;
+            }
+        }
+        assert_eq!(self.store.reader().view().revision(), before);
+
+        let applied = Applied { index: self.store.applied().index + 1, term: 1 };
+        if has_space
+            && self.rng.random_bool(0.5)
+            && unless_full(self.store.commit_exclusive(applied).map(drop))
+        {
+            self.store.publish();
+            self.model = model;
+        } else {
+            self.store.abort_exclusive().unwrap();
+            assert_eq!(self.store.revision(), before);
+        }
+        assert!(self.store.take_changes().is_none());
+        assert_eq!(self.store.checkpoint_backlog().dirty_bytes, 0);
+        assert_equal(&self.store.reader().view(), &self.model);
+        self.check_file();
+    }
+
+    /// What a power cut leaves has the model's keys, and lists each page either as used or as free.
+    fn check_file(&self) {
+        let disk = Disk::new(self.disk.durable_image());
+        assert_eq!(crate::check(&disk.database()).unwrap().findings, []);
+        let store = Store::open(Arc::new(disk.database()), Options::default()).unwrap();
+        assert_equal(&store.reader().view(), &self.model);
+    }
+
+    /// Without views, no page stays in memory or waits to be freed.
+    fn finish(mut self) {
+        for (view, model) in std::mem::take(&mut self.held) {
+            assert_equal(&view, &model);
+        }
+        self.store.set_applied(Applied { index: u64::MAX, term: 1 });
+        self.store.checkpoint_now().unwrap();
+        assert_eq!(self.store.memory_bytes(), 0);
+        assert_eq!(self.store.tree.retired_pages(), 0);
+        self.check_file();
+    }
+}
+
+fn unless_full(result: Result<(), Error>) -> bool {
+    match result {
+        Ok(()) => true,
+        Err(Error::NoSpace { .. }) => false,
+        Err(error) => panic!("{error}"),
+    }
+}
+
+fn run_script(seed: u64) {
+    let mut script = Script::new(seed);
+    for _ in 0..8 {
+        script.write_ordinarily();
+        // On some disks the file cannot grow during the write, and some cannot even be overwritten.
+        script.store.checkpoint_now().unwrap();
+        let is_full = script.rng.random_bool(0.25);
+        script.disk.configure(|disk| {
+            disk.full = is_full;
+            disk.copy_on_write = seed.is_multiple_of(3);
+        });
+        script.write_exclusively();
+        script.disk.configure(|disk| disk.full = false);
+    }
+    script.finish();
+}
+
+#[test]
+fn commits_and_aborts_match_the_model_and_leak_no_page() {
+    for seed in test_size::seeds(0..sized(6, 60)) {
+        run_script(seed);
+    }
+}
+
+#[test]
+fn planted_faults_of_exclusive_writes_are_found() {
+    for fault in [ExclusiveFault::LeaksSpilledPages, ExclusiveFault::ReusesCheckpointedPages] {
+        fault.plant();
+        assert!((0..6).any(|seed| catch_unwind(|| run_script(seed)).is_err()), "{fault:?} was not found");
+    }
+}
+
+/// Puts 2,000 keys in a scattered order, and spills.
+fn rewrite_keys(store: &mut Store) {
+    for key in 0..2000_u32 {
+        let key = format!("{:0100}", key * 7919 % 2000);
+        store.write_exclusive(|write| write.put(key.as_bytes(), b"", 0)).unwrap();
+    }
+    store.spill().unwrap();
+}
+
+#[test]
+fn replaced_spilled_pages_are_reused_also_beside_an_old_view_of_the_write() {
+    let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+    store.checkpoint_now().unwrap();
+    store.begin_exclusive();
+    rewrite_keys(&mut store);
+    let old = store.exclusive_view();
+    rewrite_keys(&mut store);
+    let pinned = store.tree.retired_pages();
+    assert!(pinned > 50, "{pinned}");
+
+    for _ in 0..5 {
+        drop(store.exclusive_view());
+        rewrite_keys(&mut store);
+        assert_eq!(store.memory_bytes(), 0);
+        assert_eq!(store.tree.retired_pages(), pinned);
+    }
+    assert_eq!(old.count(&KeyRange::all(), 0).unwrap(), 2000);
+    drop(old);
+    rewrite_keys(&mut store);
+    assert_eq!(store.tree.retired_pages(), 0);
+}
+
+#[test]
+fn the_changes_have_one_revision_and_rising_sub_revisions() {
+    // The directory of an extent has 16 bits for a sub revision.
+    const KEYS: i64 = 70_000;
+    let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+    store.checkpoint_now().unwrap();
+    store.begin_exclusive();
+    for key in 0..KEYS {
+        store.write_exclusive(|write| write.put(&key.to_be_bytes(), b"", 0)).unwrap();
+        if key % 30_000 == 0 {
+            store.spill().unwrap();
+        }
+    }
+    assert_eq!(store.commit_exclusive(Applied { index: 1, term: 1 }).unwrap(), 2);
+    store.publish();
+
+    let view = store.reader().view();
+    let mut changes = view.changes(2);
+    for sub in 0..KEYS {
+        let change = changes.try_next().unwrap().unwrap();
+        assert_eq!((change.revision.main, change.revision.sub), (2, sub));
+    }
+    assert!(changes.try_next().unwrap().is_none());
+    assert_eq!(view.get(&(KEYS - 1).to_be_bytes(), 0).unwrap().unwrap().head.sub, KEYS - 1);
+}
