@@ -392,6 +392,16 @@ impl StateMachine {
         &mut self.store
     }
 
+    /// For an exclusive write, which has no entry.
+    pub(crate) fn store_for_exclusive(&mut self) -> &mut Store {
+        &mut self.store
+    }
+
+    /// Rejects a write without an entry if an active alarm forbids its operation.
+    pub(crate) fn check_alarms(&self, operation: Operation) -> Result<(), Status> {
+        self.alarms.admit(&Proposal { operation, body: Bytes::new() })
+    }
+
     /// Gives free pages back to the file system after the last checkpoint.
     pub(crate) fn shrink_database(&mut self) -> Result<(), engine::Error> {
         self.store.shrink_file()

@@ -3,8 +3,10 @@
 //! One call of that function is a *round*, and the requests that it takes are a *group*. `queue.rs` decides which
 //! thread runs the round. The details of the steps are in `commit/`: `admission.rs` checks a request, `group.rs`
 //! applies and answers the requests, and `maintenance.rs` has the work between two groups.
+//! `exclusive.rs` has the writes that bypass the log.
 
 mod admission;
+mod exclusive;
 mod group;
 mod maintenance;
 
@@ -106,6 +108,7 @@ impl Committer {
         let now = Instant::now();
         let round = match self.shared.failure() {
             Some(error) => Err(error.clone()),
+            None if self.has_exclusive_write() => self.commit_beside_exclusive(requests, now),
             None => self.commit(requests, now),
         };
         match round {
@@ -116,6 +119,20 @@ impl Committer {
                 None
             }
         }
+    }
+
+    /// A round does nothing while an exclusive write is open, but closing discards that write.
+    #[cold]
+    fn commit_beside_exclusive(
+        &mut self,
+        requests: &mut VecDeque<Queued>,
+        now: Instant,
+    ) -> Result<Option<Duration>, Error> {
+        if !self.shared.is_closing() {
+            return Ok(None);
+        }
+        self.abort_exclusive()?;
+        self.commit(requests, now)
     }
 
     /// Fails the requests of the group. Poison the member first, because their callers get its error.
@@ -245,6 +262,16 @@ impl Committer {
         }
         committer.shared.set_log_stats(committer.log.stats());
         Ok(committer)
+    }
+
+    #[cfg(test)]
+    pub(super) fn store(&self) -> &engine::Store {
+        self.machine.state().store()
+    }
+
+    #[cfg(test)]
+    pub(super) fn durable_index(&self) -> u64 {
+        self.log.durable_index()
     }
 
     /// Calls the log, and converts its error.

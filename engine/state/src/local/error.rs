@@ -144,6 +144,11 @@ impl fmt::Display for AccessError {
 impl std::error::Error for AccessError {}
 
 impl Error {
+    /// Whether it must poison the member. The other errors only reject a request.
+    pub(super) fn is_storage_failure(&self) -> bool {
+        matches!(self, Error::Io { .. } | Error::Corrupt { .. } | Error::Unusable { .. })
+    }
+
     /// For the log lines of the member's own proposals.
     pub(super) fn to_status(&self) -> Status {
         Status::new(Code::Unavailable, self.to_string())

@@ -13,11 +13,12 @@ use grpc::framing::PREFIX_BYTES;
 use super::failures::io_error;
 use super::member_state::MemberState;
 use super::progress::{LastStep, Progress};
+use super::request::rejection;
 use super::{Error, OpenMode, Options, Response, directory};
 use crate::apply::{self, ApplyResult, Caller, StateMachine};
 use crate::cluster;
 use crate::data_dir::DataDir;
-use crate::kv::{Failure, Proposal, StoreSizes};
+use crate::kv::{Failure, Operation, Proposal, StoreSizes};
 use crate::lease::Lessor;
 use crate::maintenance::{self, LONG_VIEW_THRESHOLD, Maintainer, ScrubParts, Worker};
 use crate::memory::MemoryFollower;
@@ -160,19 +161,29 @@ impl Machine {
         self.state.maintainer().holds_checkpoint()
     }
 
-    /// Fails if the database has no room for entries of this size that add data.
-    pub(super) fn check_room(&self, bytes: u64) -> Result<(), Error> {
-        let store = self.state.store();
-        let database = &self.shared.paths.database;
+    /// Fails if an active alarm forbids this operation.
+    pub(super) fn check_alarms(&self, operation: Operation) -> Result<(), Error> {
+        self.state.check_alarms(operation).map_err(|status| rejection(&self.shared.paths, &status))
+    }
+
+    /// Fails if old views leave no address space for changes.
+    #[inline]
+    pub(super) fn check_address_space(&self) -> Result<(), Error> {
         // The program's views cannot be ended, and a writer may hold them itself.
-        if store.views_fill_address_space() {
+        if self.state.store().views_fill_address_space() {
             return Err(Error::Rejected(format!(
                 "old views of {} hold the address space for changes: drop them, or raise the limit (ulimit -v)",
-                database.display()
+                self.shared.paths.database.display()
             )));
         }
-        match self.state.maintainer().memory_left_on_full_disk(store) {
-            Some(left) if left < bytes => Err(Error::NoSpace { path: database.clone() }),
+        Ok(())
+    }
+
+    /// Fails if the database has no room for entries of this size that add data.
+    pub(super) fn check_room(&self, bytes: u64) -> Result<(), Error> {
+        self.check_address_space()?;
+        match self.state.maintainer().memory_left_on_full_disk(self.state.store()) {
+            Some(left) if left < bytes => Err(Error::NoSpace { path: self.shared.paths.database.clone() }),
             _ => Ok(()),
         }
     }

@@ -32,7 +32,7 @@ pub struct LocalMember {
     pub(super) tasks: Mutex<Option<JoinHandle<Option<Box<Tasks>>>>>,
     /// It stays locked after `close`, because a view that is still read maps the database.
     pub(super) data_dir: Arc<DataDir>,
-    pub(super) fork: ForkDetector,
+    pub(super) fork: Arc<ForkDetector>,
     pub(super) file_mode: Option<u32>,
 }
 
@@ -246,6 +246,9 @@ impl LocalMember {
         self.check_process()?;
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         self.shared.begin_closing();
+        if let Some(queue) = &self.proposals.queue {
+            queue.stop_waiting_for_exclusive();
+        }
         if let Some(thread) = tasks.take() {
             match thread.join() {
                 // The thread has closed the member.

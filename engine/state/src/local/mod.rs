@@ -17,6 +17,7 @@
 //! - Without `Options::syncs_writes`, a write of keys is acknowledged before it is durable. Its entry is appended to
 //!   the log later, in order, and before any checkpoint that contains it. Until then the kernel has it in another file
 //!   (`storage/unsynced.rs`), unless `Options::buffers_writes` is set.
+//! - An exclusive transaction (`exclusive.rs`) has no entry with its writes. It is durable with a checkpoint of its own.
 //! - The first storage error *poisons* the member (`member_state.rs`): every waiting and later call returns it, and no
 //!   last checkpoint is written. The next opening recovers as after a crash.
 //! - The entries are those that the server writes, so each can open what the other has left.
@@ -45,6 +46,7 @@ mod alarms;
 mod commit;
 mod directory;
 mod error;
+mod exclusive;
 mod expiry;
 mod failures;
 mod leases;
@@ -72,6 +74,8 @@ mod timer;
 
 pub use crate::compaction::AutoCompaction;
 pub use error::{AccessError, Cause, Error};
+#[doc(hidden)]
+pub use exclusive::Exclusive;
 pub use leases::LeaseTime;
 pub use member::LocalMember;
 pub use member_state::MaintenanceStatus;
@@ -100,6 +104,11 @@ pub trait ChangeSink: Send + Sync {
     fn skip(&self, _revision: i64) -> bool {
         false
     }
+
+    /// Called in place of [`ChangeSink::publish`] for a revision whose changes are too many. Readers see them, and
+    /// watchers must read them from the history.
+    #[doc(hidden)]
+    fn published_in_history(&self, _revision: i64) {}
 
     /// Called once, when the member is poisoned or closed ([`Error::Closed`]). Only after a failed read may a batch that
     /// was in flight still follow.

@@ -163,7 +163,7 @@ fn open_here(
         recovery: Recovery { database, entries },
         tasks: Mutex::default(),
         data_dir,
-        fork: ForkDetector::default(),
+        fork: Arc::new(ForkDetector::default()),
         file_mode: options.file_mode,
     };
     Ok((member, tasks))

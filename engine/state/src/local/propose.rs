@@ -9,14 +9,13 @@ use prost::Message;
 
 use super::member_state::MemberState;
 use super::queue::{NewEntry, Queue, Queued};
-use super::request::{EncodedRequest, Origin};
+use super::request::{EncodedRequest, Origin, rejection};
 use super::stack::with_enough_stack;
 use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{AccessError, Check, Error, Response};
 use crate::apply::Caller;
 use crate::kv::{Failure, Header, Operation, Proposal, RequestIds, Txn};
 use crate::space::Deletions;
-use crate::status;
 
 /// Proposes for the callers and for the member's own tasks.
 pub(super) struct Proposals {
@@ -64,7 +63,7 @@ impl Proposals {
         let queue = self.queue()?;
         let entry = Some(self.new_entry(request, caller, check)?);
         let (ticket, result) = Ticket::with_result_cell();
-        queue.push(Queued { entry, ticket, is_detached: false }, request.origin)?;
+        queue.push(Queued::new(entry, ticket), request.origin)?;
         Ok(Pending { queue, shared: &self.shared, result })
     }
 
@@ -81,10 +80,24 @@ impl Proposals {
             let response = to_response(&shared, outcome);
             done(response.map(Option::unwrap_or_default));
         });
-        queue.push(Queued { entry, ticket, is_detached: true }, request.origin)?;
+        queue.push(Queued { is_detached: true, ..Queued::new(entry, ticket) }, request.origin)?;
         // No caller waits, so `graven-store` must run the round.
         self.shared.timer.set_now();
         Ok(())
+    }
+
+    /// Ends the exclusive transaction by queuing this request before all others. After an error it is still open.
+    pub(super) fn end_exclusive_with(&self, request: EncodedRequest<'_>) -> Result<Pending<'_>, Error> {
+        let queue = self.queue()?;
+        // A caller's request would also wait for a full queue, which waits for this transaction.
+        let has_memory = || self.shared.has_memory_for_changes(request.space_effect);
+        if !has_memory() {
+            self.shared.wait_until(|_| has_memory())?;
+        }
+        let entry = Some(self.new_entry(request.with_origin(Origin::Task), Caller::Request, None)?);
+        let (ticket, result) = Ticket::with_result_cell();
+        queue.end_exclusive_with(Queued::new(entry, ticket))?;
+        Ok(Pending { queue, shared: &self.shared, result })
     }
 
     /// Returns when all earlier requests are durable.
@@ -164,13 +177,7 @@ impl Proposals {
 fn to_response(shared: &MemberState, outcome: Outcome) -> Result<Option<Response>, Error> {
     match outcome {
         Outcome::Applied(Ok(response)) => Ok(Some(response)),
-        Outcome::Applied(Err(status)) if status == status::LEASE_NOT_FOUND => Err(Error::LeaseNotFound),
-        Outcome::Applied(Err(status)) if status == status::COMPACTED => Err(Error::Compacted),
-        Outcome::Applied(Err(status)) if status == status::FUTURE_REV => Err(Error::FutureRevision),
-        Outcome::Applied(Err(status)) if status == status::NO_SPACE => {
-            Err(Error::NoSpace { path: shared.paths.dir.clone() })
-        }
-        Outcome::Applied(Err(status)) => Err(Error::Rejected(status.message.to_string())),
+        Outcome::Applied(Err(status)) => Err(rejection(&shared.paths, &status)),
         Outcome::Skipped => Ok(None),
         Outcome::Rejected(error) => Err(error),
         Outcome::Stopped => Err(shared.failure().cloned().unwrap_or(Error::Closed)),

@@ -4,11 +4,15 @@
 //! queued requests. Otherwise it parks. After a round, the thread wakes the first caller that still waits, or else
 //! `graven-store` if that has work. So no timer forms a group: it consists of the requests that have arrived during the
 //! previous round.
+//!
+//! `queue/exclusive.rs` holds the requests back while an exclusive transaction is open.
+
+mod exclusive;
 
 use std::collections::VecDeque;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +32,8 @@ const MIN_DELAY_AFTER_CALLER: Duration = Duration::from_millis(1);
 pub(super) struct Queue {
     shared: Arc<MemberState>,
     state: Mutex<QueueState>,
+    /// Notified only for the owner of an exclusive transaction.
+    round_ended: Condvar,
 }
 
 struct QueueState {
@@ -36,6 +42,10 @@ struct QueueState {
     committer: Option<Box<Committer>>,
     /// `graven-store` has found a round running, whose step may have been too early for it.
     wants_step: bool,
+    /// An exclusive transaction is open.
+    is_exclusive: bool,
+    /// Its owner waits for the committer.
+    is_owner_waiting: bool,
 }
 
 /// A request in the queue.
@@ -45,6 +55,8 @@ pub(super) struct Queued {
     pub(super) ticket: Ticket,
     /// No thread will wait for it, so `graven-store` may have to commit it.
     pub(super) is_detached: bool,
+    /// It has no entry, and is answered when its exclusive transaction begins.
+    pub(super) begins_exclusive: bool,
 }
 
 /// An entry that has no place in the log yet.
@@ -58,11 +70,15 @@ pub(super) struct NewEntry {
 }
 
 impl Queued {
+    /// A request for which a thread will wait.
+    pub(super) fn new(entry: Option<NewEntry>, ticket: Ticket) -> Queued {
+        Queued { entry, ticket, is_detached: false, begins_exclusive: false }
+    }
+
     /// A request that only waits for a sync.
     pub(super) fn sync() -> (Queued, Arc<ResultCell>) {
         let (ticket, result) = Ticket::with_result_cell();
-        let request = Queued { entry: None, ticket, is_detached: false };
-        (request, result)
+        (Queued::new(None, ticket), result)
     }
 
     pub(super) fn size_bytes(&self) -> usize {
@@ -76,8 +92,14 @@ impl Queued {
 
 impl Queue {
     pub(super) fn new(shared: Arc<MemberState>, committer: Box<Committer>) -> Queue {
-        let state = QueueState { requests: VecDeque::new(), committer: Some(committer), wants_step: false };
-        Queue { shared, state: Mutex::new(state) }
+        let state = QueueState {
+            requests: VecDeque::new(),
+            committer: Some(committer),
+            wants_step: false,
+            is_exclusive: false,
+            is_owner_waiting: false,
+        };
+        Queue { shared, state: Mutex::new(state), round_ended: Condvar::new() }
     }
 
     /// Fails without completing the ticket if the member is poisoned or closed.
@@ -104,7 +126,11 @@ impl Queue {
                 return outcome;
             }
             let mut state = self.state();
-            match state.committer.take() {
+            if state.committer.is_some() {
+                self.begin_first_if_exclusive(&mut state);
+            }
+            let may_run_round = !self.holds_back_requests(&state);
+            match state.committer.take_if(|_| may_run_round) {
                 Some(committer) => self.run_round(state, committer, MIN_DELAY_AFTER_CALLER),
                 None => {
                     // The thread of the round unparks this one, with its outcome or to run the next round.
@@ -118,7 +144,9 @@ impl Queue {
     /// For `graven-store`: runs a round, or makes sure that one follows the current one.
     pub(super) fn step(&self) {
         let mut state = self.state();
-        match state.committer.take() {
+        // Steps may follow each other without a pause, and the owner of a transaction would then wait for all of them.
+        let may_run_round = !state.is_owner_waiting || !self.holds_back_requests(&state);
+        match state.committer.take_if(|_| may_run_round) {
             Some(committer) => self.run_round(state, committer, Duration::ZERO),
             None => state.wants_step = true,
         }
@@ -151,7 +179,7 @@ impl Queue {
         // The round runs without the lock, so that the requests of the next group can be queued meanwhile.
         state.wants_step = false;
         let empty_queue = mem::take(&mut committer.spare_queue);
-        let mut requests = mem::replace(&mut state.requests, empty_queue);
+        let mut requests = self.take_requests(&mut state, empty_queue);
         drop(state);
 
         // After a panic the committer must still return to the queue, or all other callers would wait forever.
@@ -181,12 +209,32 @@ impl Queue {
         }
         committer.spare_queue = rest;
         state.committer = Some(committer);
+        if state.is_owner_waiting {
+            self.round_ended.notify_one();
+        }
+        self.wake_next(state);
+    }
 
+    /// Wakes the thread that should run the next round, if there is work for one.
+    #[inline]
+    fn wake_next(&self, mut state: MutexGuard<'_, QueueState>) {
+        if state.committer.is_none() {
+            // The thread that has the committer calls this when it returns it.
+            return;
+        }
         if self.shared.failure().is_some() {
             let failed = mem::take(&mut state.requests);
             drop(state);
             // A dropped ticket may run a callback, so the lock is released first.
             drop(failed);
+            return;
+        }
+
+        self.begin_first_if_exclusive(&mut state);
+        if self.holds_back_requests(&state) {
+            if state.wants_step {
+                self.shared.timer.set_now();
+            }
             return;
         }
 

@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use entries::SpaceEffect;
 
+use super::Error;
+use super::failures::Paths;
 use crate::kv::Operation;
+use crate::status::{self, Status};
 
 /// An encoded request of etcd's API. The caller has validated it.
 #[derive(Clone, Copy, Debug)]
@@ -72,6 +75,17 @@ pub struct Response {
     pub(super) encoded: Bytes,
     /// The store's revision after the request.
     pub(super) revision: i64,
+}
+
+/// The error for a request that the state machine has rejected.
+pub(super) fn rejection(paths: &Paths, status: &Status) -> Error {
+    match status {
+        _ if *status == status::LEASE_NOT_FOUND => Error::LeaseNotFound,
+        _ if *status == status::COMPACTED => Error::Compacted,
+        _ if *status == status::FUTURE_REV => Error::FutureRevision,
+        _ if *status == status::NO_SPACE => Error::NoSpace { path: paths.dir.clone() },
+        _ => Error::Rejected(status.message.to_string()),
+    }
 }
 
 const SUCCEEDED_FIELD: u32 = 2;

@@ -129,6 +129,7 @@ impl Committer {
         if self.shared.failure().is_some() {
             return Ok(());
         }
+        self.abort_exclusive()?;
         self.checkpoint_now()?;
 
         let checkpointed = self.machine.checkpointed_index();

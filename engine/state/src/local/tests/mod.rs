@@ -2,6 +2,7 @@
 
 mod directories;
 mod erasure;
+mod exclusive;
 mod faults;
 mod full_disk;
 mod leases;

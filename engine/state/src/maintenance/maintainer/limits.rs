@@ -31,6 +31,11 @@ impl Maintainer {
         self.full_bytes.min(store.max_dirty_bytes())
     }
 
+    /// The dirty bytes at which an exclusive write spills. Its caller may buffer as much again.
+    pub(crate) fn spill_bytes(&self, store: &Store) -> usize {
+        self.max_dirty_bytes(store) / 2
+    }
+
     /// Whether the member accepts no entries that add data, because too much dirty data is in memory or the history is
     /// at its hard limit. A leader that stays full transfers its leadership.
     pub fn is_full(&self, store: &Store) -> bool {

@@ -1,0 +1,278 @@
+//! The writes and the commit of an exclusive transaction, which go to the database without an entry in the log.
+//!
+//! The first write waits for a checkpoint of all earlier entries. From then on no maintenance runs. The changes spill
+//! to free pages of the database whenever they take too much memory, and [`Committer::commit_exclusive`] makes them
+//! durable.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use engine::{Applied, End, KeyRange, MAX_PUT_BYTES, Store, SystemBucket, View, Write};
+use entries::{Position, SpaceEffect};
+use mutants::fault;
+
+use super::Committer;
+use crate::kv::Operation;
+use crate::local::Error;
+use crate::local::log::Log;
+
+/// A range is deleted in parts of at most this many keys, and about this many bytes of keys. Each key may change a page
+/// of its own, so the changes of a part exceed the limit for memory by at most a few MiB.
+const PART_KEYS: usize = 256;
+const PART_BYTES: usize = 1 << 20;
+
+impl Committer {
+    /// Opens an exclusive write in the store.
+    pub(in crate::local) fn begin_exclusive(&mut self) -> Result<(), Error> {
+        if self.is_log_corrupt {
+            return Err(self.no_space_in_log());
+        }
+        self.machine.check_alarms(Operation::DeleteRange)?;
+        self.with_store(Store::restore_reserve)?;
+
+        // The commit releases the log, which needs a checkpoint of this process. That needs a new entry.
+        if self.machine.state().last_applied().index == self.opened_at {
+            let at = self.append_empty_entry()?;
+            self.apply_empty_entry(at)?;
+        }
+
+        // This also completes the background write in progress.
+        self.checkpoint_now()?;
+        let store = self.machine.state_mut().store_for_exclusive();
+        if !store.is_checkpointed() {
+            return Err(self.no_space_in_database());
+        }
+        store.begin_exclusive();
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn has_exclusive_write(&self) -> bool {
+        self.machine.state().store().exclusive_changes().is_some()
+    }
+
+    fn has_exclusive_changes(&self) -> bool {
+        self.machine.state().store().exclusive_changes().is_some_and(|count| count > 0)
+    }
+
+    pub(in crate::local) fn put_exclusive(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        lease: i64,
+    ) -> Result<(), Error> {
+        let bytes = key.len() + value.len();
+        if bytes > MAX_PUT_BYTES {
+            return Err(Error::TooLarge { bytes, limit: MAX_PUT_BYTES });
+        }
+        if key.is_empty() {
+            return Err(Error::Rejected(grpc::EMPTY_KEY.message.to_string()));
+        }
+        self.machine.check_alarms(Operation::Put)?;
+        if lease != 0 && !self.has_lease(lease)? {
+            return Err(Error::LeaseNotFound);
+        }
+        // The keys of a lease are stored only in the tree, so an abort has nothing to undo in the lessor.
+        self.write_exclusive(|write| write.put(key, value, lease).map(drop))
+    }
+
+    fn has_lease(&mut self, id: i64) -> Result<bool, Error> {
+        self.with_store(|store| Ok(store.system_get(SystemBucket::Lease, &id.to_be_bytes())?.is_some()))
+    }
+
+    pub(in crate::local) fn delete_exclusive(&mut self, key: &[u8]) -> Result<(), Error> {
+        self.write_exclusive(|write| write.delete(key).map(drop))
+    }
+
+    pub(in crate::local) fn delete_range_exclusive(
+        &mut self,
+        range: &KeyRange,
+        spill_bytes: usize,
+    ) -> Result<u64, Error> {
+        let mut rest = range.clone();
+        let mut deleted = 0;
+        loop {
+            // Closing waits for this call.
+            self.shared.check()?;
+            let keys = self.write_exclusive(|write| delete_first_keys(write, &rest))?;
+            deleted += keys.len() as u64;
+            self.spill_above(spill_bytes)?;
+            match keys.last() {
+                Some(last) if rest.end != End::Single => rest.start = [last, &[0][..]].concat().into(),
+                _ => return Ok(deleted),
+            }
+        }
+    }
+
+    pub(in crate::local) fn exclusive_view(&mut self) -> Result<View, Error> {
+        Ok(self.machine.state_mut().store_for_exclusive().exclusive_view())
+    }
+
+    fn write_exclusive<T>(
+        &mut self,
+        change: impl FnOnce(&mut Write<'_>) -> Result<T, engine::Error>,
+    ) -> Result<T, Error> {
+        self.machine.check_address_space()?;
+        self.with_store(|store| store.write_exclusive(change))
+    }
+
+    /// Spills if the changes in memory have `max_bytes`, or exceed the member's own limit.
+    pub(in crate::local) fn spill_above(&mut self, max_bytes: usize) -> Result<(), Error> {
+        let state = self.machine.state();
+        let limit = state.maintainer().spill_bytes(state.store()).min(max_bytes);
+        if state.store().checkpoint_backlog().dirty_bytes < limit {
+            return Ok(());
+        }
+        self.write_database(Store::spill)
+    }
+
+    /// Makes the exclusive write durable and visible, and returns its revision. After [`Error::NoSpace`] it may still
+    /// be open.
+    ///
+    /// | a crash after step | the next opening finds |
+    /// |---|---|
+    /// | 1 or 2 | the state from before the write |
+    /// | 3 | the same, and an empty entry, which changes nothing |
+    /// | 4 | the whole write |
+    pub(in crate::local) fn commit_exclusive(&mut self) -> Result<i64, Error> {
+        if !self.has_exclusive_changes() {
+            self.abort_exclusive()?;
+            return Ok(self.machine.state().store().revision());
+        }
+
+        // 1. Spill the rest. Unlike a checkpoint, that leaves the reserve of the database.
+        self.write_database(Store::spill)?;
+        self.check_directory(Instant::now())?;
+
+        // 2. Release all entries, which the database has. A server would send a log that begins with the first entry
+        //    to a new member, which would then lack this write. Now it must send a snapshot.
+        if !self.release_earlier_entries()? {
+            return Err(self.no_space_in_log());
+        }
+
+        // 3. Give the write an index of its own, so that a database without it is known to be older.
+        let at = self.append_empty_entry()?;
+
+        // 4. Write a checkpoint at that index. The write is DURABLE when this call returns.
+        let applied = Applied { index: at.index, term: at.term };
+        let revision = match self.write_database(|store| store.commit_exclusive(applied)) {
+            Err(error @ Error::NoSpace { .. }) => {
+                self.abort_exclusive()?;
+                self.apply_empty_entry(at)?;
+                return Err(error);
+            }
+            committed => committed?,
+        };
+
+        // 5. Release the empty entry. If the new meta page became corrupt, opening would otherwise apply that entry to
+        //    the previous checkpoint, and silently lose the write.
+        self.release_empty_entry()?;
+
+        // 6. Publish it to the readers, and then to the watchers.
+        self.machine.publish()?;
+        self.shared.sink.published_in_history(revision);
+        self.last_request = Instant::now();
+        Ok(revision)
+    }
+
+    /// Returns false on a full disk.
+    fn release_earlier_entries(&mut self) -> Result<bool, Error> {
+        fault!(ExclusiveFault::KeepsEarlierEntries, return Ok(true));
+        self.with_log(Log::restart)
+    }
+
+    fn release_empty_entry(&mut self) -> Result<(), Error> {
+        fault!(ExclusiveFault::KeepsEmptyEntry, return Ok(()));
+        if self.with_log(Log::restart)? {
+            return Ok(());
+        }
+        // The log has no space for a new segment. The entry is harmless if both meta pages have the write.
+        match self.write_database(Store::repeat_checkpoint) {
+            Err(error @ Error::NoSpace { .. }) => {
+                tracing::warn!(%error, "until the next checkpoint, only one meta page has a large transaction");
+                Ok(())
+            }
+            repeated => repeated,
+        }
+    }
+
+    fn append_empty_entry(&mut self) -> Result<Position, Error> {
+        if !self.log_has_space(0, SpaceEffect::Frees)? {
+            return Err(self.no_space_in_log());
+        }
+        let at = self.log.push(Bytes::new(), Instant::now());
+        self.log.append_and_sync(&self.shared, None)?;
+        Ok(at)
+    }
+
+    fn apply_empty_entry(&mut self, at: Position) -> Result<(), Error> {
+        self.machine.state_mut().advance(at);
+        self.machine.publish()
+    }
+
+    /// Discards the exclusive write, if one is open.
+    pub(in crate::local) fn abort_exclusive(&mut self) -> Result<(), Error> {
+        if !self.has_exclusive_write() {
+            return Ok(());
+        }
+        self.with_store(Store::abort_exclusive)
+    }
+
+    /// Like [`Committer::abort_exclusive`], but fails if that would discard a change.
+    pub(in crate::local) fn abort_unchanged_exclusive(&mut self) -> Result<(), Error> {
+        if self.has_exclusive_changes() {
+            return Err(Error::Rejected(
+                "a transaction with unlogged writes cannot commit through the log".into(),
+            ));
+        }
+        self.abort_exclusive()
+    }
+
+    /// Calls the store, and converts its error.
+    fn with_store<T>(
+        &mut self,
+        call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
+    ) -> Result<T, Error> {
+        call(self.machine.state_mut().store_for_exclusive())
+            .map_err(|error| self.shared.paths.of_engine(error))
+    }
+
+    /// Like [`Committer::with_store`], for a call that has no effect if the file cannot grow, whatever limits it.
+    fn write_database<T>(
+        &mut self,
+        call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
+    ) -> Result<T, Error> {
+        match call(self.machine.state_mut().store_for_exclusive()) {
+            Err(engine::Error::Limit { .. }) => Err(self.no_space_in_database()),
+            result => result.map_err(|error| self.shared.paths.of_engine(error)),
+        }
+    }
+
+    fn no_space_in_database(&self) -> Error {
+        Error::NoSpace { path: self.shared.paths.database.clone() }
+    }
+
+    fn no_space_in_log(&self) -> Error {
+        Error::NoSpace { path: self.shared.paths.log.clone() }
+    }
+}
+
+/// Deletes one part of a range, and returns its keys.
+fn delete_first_keys(write: &mut Write<'_>, range: &KeyRange) -> Result<Vec<Vec<u8>>, engine::Error> {
+    // The keys are collected first, because the search borrows the store that the deletions change.
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let mut found = write.view_current().range(range, 0).heads_only();
+    while keys.len() < PART_KEYS
+        && bytes < PART_BYTES
+        && let Some(item) = found.try_next()?
+    {
+        bytes += item.key.len();
+        keys.push(item.key.to_vec());
+    }
+
+    for key in &keys {
+        write.delete(key)?;
+    }
+    Ok(keys)
+}

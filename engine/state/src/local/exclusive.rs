@@ -1,0 +1,174 @@
+//! An exclusive transaction: writes of any size at one revision, while all other writes wait.
+//!
+//! `queue/exclusive.rs` makes the other requests wait. `commit/exclusive.rs` has the writes and the commit, which bypass
+//! the log. This file has the caller's handle.
+
+use std::sync::Arc;
+use std::{fmt, mem, thread};
+
+use engine::{ForkDetector, KeyRange, View};
+
+use super::commit::Committer;
+use super::propose::Proposals;
+use super::queue::Queue;
+use super::{AccessError, Error, LocalMember, Request, Response};
+
+/// The only writer of a member, until it is committed or dropped. Dropping it, also in a panic, discards its writes.
+/// After an error, all its calls return that error. Closing the member discards it too, and it then returns
+/// [`Error::Closed`].
+#[doc(hidden)]
+#[must_use]
+pub struct Exclusive {
+    proposals: Arc<Proposals>,
+    fork: Arc<ForkDetector>,
+    /// The store may have an exclusive write of this transaction.
+    has_written: bool,
+    /// The other requests no longer wait for it.
+    has_ended: bool,
+    /// Replaces the member's limit for changes in memory, if it is lower.
+    spill_bytes: usize,
+    error: Option<Error>,
+}
+
+impl LocalMember {
+    /// Waits for the writes that are queued, and for earlier exclusive transactions. Until the result ends, all other
+    /// writes and the expiry of leases wait. Reads go on. It does no I/O.
+    #[doc(hidden)]
+    pub fn begin_exclusive(&self) -> Result<Exclusive, Error> {
+        self.check_process()?;
+        self.proposals.queue()?.begin_exclusive()?;
+        Ok(Exclusive {
+            proposals: Arc::clone(&self.proposals),
+            fork: Arc::clone(&self.fork),
+            has_written: false,
+            has_ended: false,
+            spill_bytes: usize::MAX,
+            error: None,
+        })
+    }
+}
+
+impl Exclusive {
+    /// Sets a key, and attaches it to `lease`, or to none if that is 0. The first write waits for a checkpoint.
+    pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<(), Error> {
+        let spill_bytes = self.spill_bytes;
+        self.write(|committer| {
+            committer.put_exclusive(key, value, lease)?;
+            committer.spill_above(spill_bytes)
+        })
+    }
+
+    /// Deletes a key, if it exists.
+    pub fn delete(&mut self, key: &[u8]) -> Result<(), Error> {
+        let spill_bytes = self.spill_bytes;
+        self.write(|committer| {
+            committer.delete_exclusive(key)?;
+            committer.spill_above(spill_bytes)
+        })
+    }
+
+    /// Deletes the keys of a range, and returns their number.
+    pub fn delete_range(&mut self, range: &KeyRange) -> Result<u64, Error> {
+        let spill_bytes = self.spill_bytes;
+        self.write(|committer| committer.delete_range_exclusive(range, spill_bytes))
+    }
+
+    /// A view with the writes so far, which no other reader gets. Read it at [`View::revision`]. While it is held, the
+    /// pages that later writes replace stay in memory or in the file.
+    pub fn view(&mut self) -> Result<View, Error> {
+        if !self.has_written {
+            self.check()?;
+            return Ok(self.proposals.shared.reader.view());
+        }
+        self.write(Committer::exclusive_view)
+    }
+
+    /// Spills whenever this many bytes of changes are in memory, or sooner if the member's limit requires it. For tests.
+    pub fn set_spill_bytes(&mut self, bytes: usize) {
+        self.spill_bytes = bytes;
+    }
+
+    /// Makes all writes durable and visible at one revision, and returns that. Without a change it returns the current
+    /// revision. After [`Error::Io`] or [`Error::Corrupt`], the next opening finds all writes or none. After any other
+    /// error, they are discarded.
+    pub fn commit(mut self) -> Result<i64, Error> {
+        if !self.has_written {
+            return Ok(self.view()?.revision());
+        }
+        self.write(Committer::commit_exclusive)
+    }
+
+    /// Ends a transaction that has changed nothing with an ordinary request, before any that waits.
+    pub fn commit_logged(mut self, request: Request<'_>) -> Result<Response, Error> {
+        self.check()?;
+        if self.has_written {
+            self.write(Committer::abort_unchanged_exclusive)?;
+            self.has_written = false;
+        }
+        let pending = self.proposals.end_exclusive_with(request.into())?;
+        self.has_ended = true;
+        let response = pending.wait()?;
+        Ok(response.expect("a request without a check is never skipped"))
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        let shared = &self.proposals.shared;
+        if self.fork.is_child() {
+            return Err(AccessError::Forked.into_error(&shared.paths.dir));
+        }
+        match &self.error {
+            Some(error) => Err(error.clone()),
+            None => shared.check(),
+        }
+    }
+
+    /// Calls the committer, which has an exclusive write open.
+    fn write<T: Send>(
+        &mut self,
+        mut call: impl FnMut(&mut Committer) -> Result<T, Error> + Send,
+    ) -> Result<T, Error> {
+        self.check()?;
+        let is_first = !mem::replace(&mut self.has_written, true);
+        let result = self.queue().with_committer(|committer| {
+            if is_first {
+                committer.begin_exclusive()?;
+            }
+            call(committer)
+        });
+        result.inspect_err(|error| self.error = Some(error.clone()))
+    }
+
+    fn queue(&self) -> &Queue {
+        self.proposals.queue.as_ref().expect("a read-only member has no transactions")
+    }
+}
+
+impl Drop for Exclusive {
+    fn drop(&mut self) {
+        if self.fork.is_child() {
+            // As in the member's own destructor, nothing of the parent may be used or released.
+            mem::forget(Arc::clone(&self.proposals));
+            return;
+        }
+        if self.has_ended {
+            return;
+        }
+
+        if self.has_written {
+            // This fails only if the member is poisoned, or if it is closing and aborts the write itself.
+            let is_usable = self.queue().with_committer(Committer::abort_exclusive).is_ok();
+            // Callers that wait for a checkpoint learn from a step that it is written, if no write comes before that.
+            if is_usable && !thread::panicking() {
+                self.queue().step();
+            }
+            self.proposals.shared.timer.set_now();
+        }
+        self.queue().end_exclusive();
+    }
+}
+
+impl fmt::Debug for Exclusive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Exclusive").field("has_written", &self.has_written).finish_non_exhaustive()
+    }
+}
