@@ -8,6 +8,10 @@ use state::local::{self, AccessError};
 
 use crate::Revision;
 
+/// What to do about a write that exceeds a limit.
+const ANY_SIZE: &str =
+    "Store::transaction and Store::begin_exclusive take any number of smaller writes atomically";
+
 /// The result of a call to the store.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -64,7 +68,8 @@ pub enum Error {
         /// Where the corruption is, and what was found.
         reason: String,
     },
-    /// A system call failed. The store is poisoned, unless the file is the target of a snapshot.
+    /// A system call failed. The store is poisoned, unless the file is the target of a snapshot, or a temporary file of
+    /// a transaction.
     #[non_exhaustive]
     Io {
         /// The file, or the log's directory.
@@ -106,6 +111,9 @@ pub enum Error {
     },
     /// Another write has changed what a [`Transaction`](crate::Transaction) has read. Run it again from its beginning.
     Conflict,
+    /// The call would wait for an [exclusive transaction](crate::Store::begin_exclusive) that this thread owns. Commit
+    /// or drop that first.
+    WouldDeadlock,
     /// The lease has expired, was revoked, or never existed.
     LeaseNotFound,
     /// The history that the call needs has been compacted.
@@ -173,13 +181,16 @@ impl fmt::Display for Error {
             Self::NoSpace { path } => write!(f, "no space left for {path}", path = path.display()),
             Self::EmptyKey => f.write_str("the key is empty"),
             Self::TooLarge { bytes, limit } => {
-                write!(f, "the write has {bytes} bytes, and the limit is {limit}")
+                write!(f, "the write has {bytes} bytes, and the limit is {limit}; {ANY_SIZE}")
             }
             Self::TooManyOperations { operations, limit } => {
-                write!(f, "the write has {operations} operations or conditions, and the limit is {limit}")
+                write!(f, "the write has {operations} operations or conditions, and the limit is {limit}; {ANY_SIZE}")
             }
             Self::InvalidArgument { reason } => write!(f, "{reason}"),
             Self::Conflict => f.write_str("the transaction conflicts with another write"),
+            Self::WouldDeadlock => f.write_str(
+                "the call would wait for an exclusive transaction of this thread; commit or drop that transaction first",
+            ),
             Self::LeaseNotFound => f.write_str("the lease does not exist"),
             Self::Compacted { oldest } => {
                 write!(f, "the required revision has been compacted; the oldest revision is {oldest}")
@@ -217,6 +228,7 @@ impl From<Error> for io::Error {
             Error::NotFound { .. } | Error::LeaseNotFound | Error::Compacted { .. } => Kind::NotFound,
             Error::ReadOnly { .. } | Error::InCluster { .. } => Kind::PermissionDenied,
             Error::Unusable { .. } | Error::Corrupt { .. } => Kind::InvalidData,
+            Error::WouldDeadlock => Kind::Deadlock,
             Error::NoSpace { .. } => Kind::StorageFull,
             Error::EmptyKey
             | Error::TooLarge { .. }

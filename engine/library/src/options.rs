@@ -27,6 +27,7 @@ pub struct Options {
     is_read_only: bool,
     creates: bool,
     memory_bytes: Option<usize>,
+    pub(crate) spill_bytes: Option<usize>,
     cores: Option<usize>,
     member: local::Options,
 }
@@ -42,6 +43,7 @@ impl Options {
             is_read_only: false,
             creates: true,
             memory_bytes: None,
+            spill_bytes: None,
             cores: None,
             member,
         }
@@ -151,6 +153,14 @@ impl Options {
     #[doc(hidden)]
     pub fn member_options(mut self, change: impl FnOnce(&mut local::Options)) -> Options {
         change(&mut self.member);
+        self
+    }
+
+    /// For Graven's own tests: a transaction spills when its writes need more memory than this. This is not part of the
+    /// stable API.
+    #[doc(hidden)]
+    pub fn spill_bytes(mut self, bytes: usize) -> Options {
+        self.spill_bytes = Some(bytes);
         self
     }
 

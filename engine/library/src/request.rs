@@ -8,12 +8,12 @@ use bytes::Bytes;
 use engine::Contents;
 use prost::encoding::message;
 use state::kv::{self, Txn};
-use state::local::{Check, LocalMember, Pending, Request};
+use state::local::{Check, Exclusive, LocalMember, Pending, Request};
 use state::status::{self, Status};
 
 use crate::last_write::keep_last_writes;
 use crate::operation::{COMPARE, Operation};
-use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result};
+use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Revision};
 
 const VALID_ENCODING: &str = "the request was just encoded";
 
@@ -34,6 +34,17 @@ enum Kind {
     DeleteRange,
     Txn,
     TxnWithoutPuts,
+}
+
+impl Kind {
+    fn request(self, encoded: &[u8]) -> Request<'_> {
+        match self {
+            Kind::Put => Request::Put(encoded),
+            Kind::DeleteRange => Request::DeleteRange(encoded),
+            Kind::Txn => Request::Txn(encoded),
+            Kind::TxnWithoutPuts => Request::TxnWithoutPuts(encoded),
+        }
+    }
 }
 
 impl<'b> ValidRequest<'b> {
@@ -91,13 +102,13 @@ impl<'b> ValidRequest<'b> {
         } else {
             Some(Box::new(move |contents| are_true(contents, &conditions, &counts)))
         };
-        let request = match kind {
-            Kind::Put => Request::Put(&encoded),
-            Kind::DeleteRange => Request::DeleteRange(&encoded),
-            Kind::Txn => Request::Txn(&encoded),
-            Kind::TxnWithoutPuts => Request::TxnWithoutPuts(&encoded),
-        };
-        member.submit(request, check).map_err(Error::from_member)
+        member.submit(kind.request(&encoded), check).map_err(Error::from_member)
+    }
+
+    /// Ends an exclusive transaction with this request, which must have no conditions.
+    pub(crate) fn commit_logged(self, writer: Exclusive) -> Result<Revision> {
+        let response = writer.commit_logged(self.kind.request(&self.encoded)).map_err(Error::from_member)?;
+        Ok(response.revision())
     }
 
     pub(crate) fn size_bytes(&self) -> usize {

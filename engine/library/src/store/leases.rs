@@ -36,6 +36,7 @@ impl Store {
             let reason = format!("the TTL is {ttl:?}, and the limit is {MAX_TTL_SECONDS}s");
             return Err(Error::InvalidArgument { reason });
         }
+        self.check_may_wait()?;
         let (id, _) = self.shared.member.grant_lease(seconds).map_err(Error::from_member)?;
         Ok(LeaseId::new(id).expect("the state machine grants no lease with the id 0"))
     }
@@ -53,11 +54,14 @@ impl Store {
 
     /// Starts the time of a lease again, and returns its TTL. Fails with [`Error::LeaseNotFound`] if it is too late.
     pub fn keep_alive(&self, lease: LeaseId) -> Result<Duration> {
+        // A renewal may have to write to the log.
+        self.check_may_wait()?;
         self.shared.member.keep_alive(lease.get()).map(from_seconds).map_err(Error::from_member)
     }
 
     /// Ends a lease now, and deletes its keys. Returns the revision after that.
     pub fn revoke_lease(&self, lease: LeaseId) -> Result<Revision> {
+        self.check_may_wait()?;
         let revision = self.shared.member.revoke_lease(lease.get()).map_err(Error::from_member)?;
         self.shared.compactor.after_deletion(&self.shared.member, revision);
         self.after_write(revision, 0);

@@ -15,6 +15,7 @@ impl Store {
     ///
     /// [`Retention`](crate::Retention) does this without a call.
     pub fn compact(&self, revision: Revision) -> Result<()> {
+        self.check_may_wait()?;
         let view = self.newest()?;
         let oldest = oldest_revision(&view);
         let current = view.revision();
@@ -41,6 +42,7 @@ impl Store {
     ///
     /// The store returns space by itself when much of the file is free, but does not erase.
     pub fn defragment(&self) -> Result<()> {
+        self.check_may_wait()?;
         let member = &self.shared.member;
         member.wait_for_compaction().map_err(Error::from_member)?;
         member.defragment().map_err(Error::from_member)

@@ -78,6 +78,7 @@ impl Options {
         options.wal_dir = options.wal_dir.as_deref().map(directories::absolute).transpose()?;
         directories::check_new(&dir, options.wal_dir.as_deref())?;
         let load_bytes = loader::batch_memory_bytes(&options);
+        let buffer_bytes = self.spill_bytes.unwrap_or_else(|| transaction::buffer_bytes(&options));
         let wal_dir = options.wal_dir.clone();
         let may_write = options.mode != OpenMode::ReadOnly;
         if let Some(wal_dir) = &wal_dir {
@@ -97,13 +98,13 @@ impl Options {
         modes.apply()?;
 
         let compactor = Compactor::new(self.retention, &member, &hub);
-        hub.opened_at(member.reader().view().revision());
+        hub.opened(member.reader());
         let shared = StoreState {
             member: Arc::new(member),
             hub,
             compactor,
             dir,
-            sequencer: Sequencer::default(),
+            sequencer: Sequencer::new(buffer_bytes),
             load_bytes,
             temporary: OnceLock::new(),
         };
@@ -128,6 +129,7 @@ impl Store {
     /// Dropping the last clone does the same, but cannot return the error of a poisoned store. Neither is needed for
     /// durability, unless [`Options::sync_writes`] is off.
     pub fn close(self) -> Result<()> {
+        self.check_may_wait()?;
         self.shared.close()
     }
 
@@ -256,6 +258,7 @@ impl Store {
 
     /// Returns when all writes that have returned are durable. Only [`Options::sync_writes`] can make that take time.
     pub fn sync(&self) -> Result<()> {
+        self.check_may_wait()?;
         self.shared.member.sync().map_err(Error::from_member)
     }
 

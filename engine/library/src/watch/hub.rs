@@ -9,7 +9,7 @@ use engine::{Change, ChangeKind, KeyRange};
 use state::local::{self, ChangeSink};
 use state::watch_index::{Index, Registration};
 
-use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES};
+use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
 use crate::{Error, Revision};
 
 /// A waker runs the program's code, so none is woken or dropped under this lock.
@@ -25,6 +25,10 @@ struct HubState {
     vacant: Vec<WatchId>,
     /// All changes up to this revision have been published.
     revision: Revision,
+    /// The last revision whose changes are only in the history. While it is above `revision`, its watchers are sought.
+    in_history: Revision,
+    /// Reads the keys of such a revision.
+    reader: Option<engine::Reader>,
     /// Why no more changes follow.
     end: Option<Error>,
 }
@@ -36,7 +40,7 @@ pub(super) struct WatchId(usize);
 #[derive(Default)]
 struct WatcherState {
     registration: Registration,
-    /// The watcher does not want changes up to this revision.
+    /// The watcher does not want changes up to this revision, or has them in `unread`.
     after: Revision,
     /// Whole revisions, in order.
     queue: VecDeque<QueuedChange>,
@@ -69,9 +73,11 @@ pub(super) enum Next {
 }
 
 impl Hub {
-    pub(crate) fn opened_at(&self, revision: Revision) {
+    pub(crate) fn opened(&self, reader: &engine::Reader) {
+        let revision = reader.view().revision();
         let mut state = self.lock();
         state.revision = state.revision.max(revision);
+        state.reader = Some(reader.clone());
     }
 
     pub(crate) fn has_watchers(&self) -> bool {
@@ -92,7 +98,10 @@ impl Hub {
             state.watchers.push(WatcherState::default());
             WatchId(state.watchers.len() - 1)
         });
-        let unread = (after < state.revision).then(|| Unread { first: after + 1, last: state.revision });
+        // The search for the watchers of a revision in the history may have passed this range already.
+        let published = state.revision.max(state.in_history);
+        let unread = (after < published).then(|| Unread { first: after + 1, last: published });
+        let after = after.max(published);
         let registration = state.index.register(range, id);
         state.watchers[id.0] = WatcherState { registration, after, unread, ..WatcherState::default() };
         (id, unread)
@@ -156,6 +165,32 @@ impl Hub {
         }
     }
 
+    /// Sends the watchers of a revision's keys to the history. The others must stay up to date, or a compaction could end
+    /// their watches. The lock is released after each slice, because the revision may have millions of keys.
+    fn find_watchers(&self, view: &engine::View, revision: Revision) -> Result<(), engine::Error> {
+        let mut changes = view.changes(revision);
+        loop {
+            let mut keys = Vec::with_capacity(SLICE_RECORDS);
+            while keys.len() < SLICE_RECORDS
+                && let Some(change) = changes.try_next()?
+                && change.revision.main == revision
+            {
+                keys.push(change.key);
+            }
+
+            let mut state = self.lock();
+            let HubState { index, watchers, vacant, .. } = &mut *state;
+            for key in &keys {
+                index.stab(key, |id| watchers[id.0].add_unread(revision));
+            }
+            // A vacant state has the revision 0.
+            let others = watchers.iter().filter(|watcher| watcher.after < revision).count();
+            if keys.len() < SLICE_RECORDS || others == vacant.len() {
+                return Ok(());
+            }
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, HubState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -194,6 +229,34 @@ impl ChangeSink for Hub {
         has_no_watchers
     }
 
+    fn published_in_history(&self, revision: i64) {
+        if self.skip(revision) {
+            return;
+        }
+        let mut state = self.lock();
+        state.in_history = revision;
+        let view = state.reader.as_ref().map(engine::Reader::view);
+        drop(state);
+        let has_found_all = view.is_some_and(|view| self.find_watchers(&view, revision).is_ok());
+
+        let mut state = self.lock();
+        state.revision = revision;
+        let mut wakers = Vec::new();
+        for watcher in &mut state.watchers {
+            // Each watcher then meets the error itself, and reports it. A vacant state has the revision 0.
+            if !has_found_all && watcher.after > 0 {
+                watcher.add_unread(revision);
+            }
+            if watcher.unread.is_some() {
+                wakers.extend(watcher.waker.take());
+            }
+        }
+        drop(state);
+        for waker in wakers {
+            waker.wake();
+        }
+    }
+
     fn ended(&self, error: &local::Error) {
         let mut state = self.lock();
         state.end = Some(Error::from_member(error.clone()));
@@ -206,6 +269,15 @@ impl ChangeSink for Hub {
 }
 
 impl WatcherState {
+    /// Only the first call for a revision counts, because the watcher may have read it by the second.
+    fn add_unread(&mut self, revision: Revision) {
+        if revision > self.after {
+            self.after = revision;
+            let first = self.unread.map_or(revision, |unread| unread.first);
+            self.unread = Some(Unread { first, last: revision });
+        }
+    }
+
     /// All watchers of the change share `copy`. The original record would keep a much larger buffer alive.
     fn push(&mut self, change: &Change, copy: &mut Option<Bytes>) {
         let revision = change.revision.main;

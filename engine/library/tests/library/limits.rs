@@ -20,7 +20,11 @@ fn the_largest_write_is_stored_and_one_more_byte_is_rejected() {
     assert_eq!(store.write(&batch), Ok(2));
 
     let error = store.write(Batch::new().put("k", &value[overhead - 1..])).unwrap_err();
-    assert_eq!(error.to_string(), "the write has 20971521 bytes, and the limit is 20971520");
+    assert!(
+        error
+            .to_string()
+            .starts_with("the write has 20971521 bytes, and the limit is 20971520; Store::transaction")
+    );
     assert!(matches!(store.write_if([Condition::exists("k")], &batch), Err(Error::TooLarge { .. })));
     drop(store);
     assert!(Store::open(&dir).unwrap().get("k").unwrap().unwrap() == value[overhead..]);
@@ -64,7 +68,8 @@ fn too_many_operations_are_rejected() {
         batch.delete("k");
     }
     let error = store.write(&batch).unwrap_err();
-    assert_eq!(error.to_string(), "the write has 1000001 operations or conditions, and the limit is 1000000");
+    let text = "the write has 1000001 operations or conditions, and the limit is 1000000; Store::transaction";
+    assert!(error.to_string().starts_with(text), "{error}");
     batch.clear();
     assert_eq!(store.write(batch.put("k", "v")), Ok(2));
 }

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use mutants::fault;
 use state::local;
 
+use super::owner::OwningThread;
 use super::pending::{Outcome, Pending};
 use super::phases::{InFlight, Phase, Phases};
+use super::reads::Reads;
 use super::turns::{Turn, Turns};
-use super::{State, Transaction};
+use super::{Mode, State, Transaction, exclusive};
 use crate::request::ValidRequest;
 use crate::store::Store;
 use crate::{Batch, Condition, Error, Result, Revision};
@@ -26,10 +28,12 @@ thread_local! {
 }
 
 /// Orders the writes of a store.
-#[derive(Default)]
 pub(in crate::store) struct Sequencer {
-    phases: Phases,
+    pub(super) phases: Phases,
     turns: Turns<Pending>,
+    pub(super) owner: OwningThread,
+    /// A transaction whose writes need more memory becomes exclusive, and spills.
+    pub(super) buffer_bytes: usize,
 }
 
 /// An entry of [`IN_CLOSURE`].
@@ -43,26 +47,53 @@ struct Submitted<'s> {
     batch: Batch,
 }
 
+impl Sequencer {
+    pub(in crate::store) fn new(buffer_bytes: usize) -> Sequencer {
+        Sequencer {
+            phases: Phases::default(),
+            turns: Turns::default(),
+            owner: OwningThread::default(),
+            buffer_bytes,
+        }
+    }
+
+    /// Whether this thread is running a closure of [`Store::transaction`].
+    fn is_in_closure(&self) -> bool {
+        IN_CLOSURE.with(|running| running.borrow().contains(&std::ptr::from_ref(self)))
+    }
+}
+
 impl Store {
     /// Waits for the write's phase. Every write of keys holds the returned guard until it is visible, except for the
     /// end of a lease.
     pub(in crate::store) fn begin_write(&self, phase: Phase) -> Result<InFlight<'_>> {
+        self.check_may_write()?;
+        Ok(self.shared.sequencer.phases.enter(phase))
+    }
+
+    pub(super) fn check_may_write(&self) -> Result<()> {
         // In the child of a `fork`, the locks may be held forever.
         self.shared.member.check().map_err(Error::from_member)?;
-        let sequencer = &self.shared.sequencer;
         // In a second run this write would wait for itself. It fails in the first too, so that a test finds it.
-        let is_in_closure =
-            IN_CLOSURE.with(|running| running.borrow().contains(&std::ptr::from_ref(sequencer)));
-        if is_in_closure {
+        if self.shared.sequencer.is_in_closure() {
             let reason =
                 "the closure of a transaction must write through its argument, not through the store";
             return Err(Error::InvalidArgument { reason: reason.into() });
         }
-        Ok(sequencer.phases.enter(phase))
+        self.check_may_wait()
+    }
+
+    fn begin_for_closure(&self) -> Result<Transaction> {
+        let sequencer = &self.shared.sequencer;
+        if sequencer.is_in_closure() {
+            // It cannot commit, and must not wait for the outer closure to become exclusive.
+            return self.begin();
+        }
+        self.begin_in(Mode::Growing, Reads::up_to(sequencer.buffer_bytes))
     }
 }
 
-/// Commits a transaction of [`Store::begin`], without a retry.
+/// Commits a transaction without a retry.
 pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     drop(txn.checked_state()?);
     if txn.pending.is_some() {
@@ -70,7 +101,10 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
         return Err(Error::Conflict);
     }
     if !txn.has_writes() {
-        return Ok(txn.view.revision());
+        return Ok(txn.view().revision());
+    }
+    if txn.needs_exclusive_commit()? {
+        return exclusive::commit(txn);
     }
 
     let store = txn.store.clone();
@@ -90,11 +124,36 @@ pub(super) fn run<T, E: From<Error>>(
     store: &Store,
     body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
 ) -> Result<T, E> {
-    // The first run blocks no other write. Without writes it has read one view, and needs no commit.
-    let mut txn = store.begin()?;
-    let value = call(&mut txn, body)?;
-    if !txn.has_writes() {
+    if let Some(value) = run_optimistically(store, body)? {
         return Ok(value);
+    }
+    let mut txn = store.begin_exclusive()?;
+    let value = call(&mut txn, body)?;
+    commit(txn)?;
+    Ok(value)
+}
+
+/// Returns `None` if the closure is large and must run again, exclusively. Nothing is written then.
+fn run_optimistically<T, E: From<Error>>(
+    store: &Store,
+    body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
+) -> Result<Option<T>, E> {
+    // The first run blocks no other write while it is small. Without writes it has read one view, and needs no commit.
+    let mut txn = store.begin_for_closure()?;
+    let result = call(&mut txn, body);
+    if txn.has_conflict() {
+        return Ok(None);
+    }
+    let value = result?;
+    if !txn.has_writes() {
+        return Ok(Some(value));
+    }
+    if txn.needs_exclusive_commit()? {
+        return match exclusive::commit(txn) {
+            Ok(_) => Ok(Some(value)),
+            Err(Error::Conflict) => Ok(None),
+            Err(error) => Err(error.into()),
+        };
     }
 
     let mut first_run = Some((txn, value));
@@ -105,7 +164,10 @@ pub(super) fn run<T, E: From<Error>>(
 
         let mut attempt = None;
         if let Some((txn, value)) = first_run.take() {
-            attempt = try_submit(store, txn, &mut turn)?.map(|submitted| (submitted, value));
+            match try_submit(store, txn, &mut turn) {
+                Err(error) if exceeds_log_entry(&error) => return Ok(None),
+                submitted => attempt = submitted?.map(|submitted| (submitted, value)),
+            }
         }
 
         // After a conflict the closure runs again within the turn, where no write can come between it and its commit.
@@ -115,15 +177,21 @@ pub(super) fn run<T, E: From<Error>>(
                 turn.wait_for_all();
             }
             turn.remove_finished();
-            let mut txn = Transaction { pending: Some(Arc::clone(&turn.values)), ..store.begin()? };
-            match call(&mut txn, body) {
-                Ok(value) if txn.has_writes() => {
-                    attempt = try_submit(store, txn, &mut turn)?.map(|submitted| (submitted, value));
-                }
+            let mut txn =
+                Transaction { pending: Some(Arc::clone(&turn.values)), ..store.begin_for_closure()? };
+            let result = call(&mut txn, body);
+            if txn.has_conflict() || txn.needs_exclusive_commit()? {
+                return Ok(None);
+            }
+            match result {
+                Ok(value) if txn.has_writes() => match try_submit(store, txn, &mut turn) {
+                    Err(error) if exceeds_log_entry(&error) => return Ok(None),
+                    submitted => attempt = submitted?.map(|submitted| (submitted, value)),
+                },
                 // The closure has failed or written nothing, so no commit checks what it has read.
                 result => {
                     if has_read_one_revision(store, txn, turn)? {
-                        return result;
+                        return result.map(Some);
                     }
                     is_repeated = true;
                     continue;
@@ -136,10 +204,15 @@ pub(super) fn run<T, E: From<Error>>(
         if let Some((submitted, value)) = attempt
             && submitted.wait(store, in_flight)?.is_some()
         {
-            return Ok(value);
+            return Ok(Some(value));
         }
         is_repeated = true;
     }
+}
+
+/// The writes alone fit into an entry, but may not with their conditions. An exclusive transaction needs none.
+fn exceeds_log_entry(error: &Error) -> bool {
+    matches!(error, Error::TooLarge { .. } | Error::TooManyOperations { .. })
 }
 
 /// For a run within a turn that commits nothing. Ends the turn, and waits for the writes that were pending in it.
@@ -250,12 +323,12 @@ fn is_current(txn: &Transaction, pending: &Pending) -> Result<bool> {
     let newest = txn.store.newest()?;
     // A batch is visible shortly before it is finished, so the transaction may have read it from its view.
     for (key, value) in reads.among(&pending.values) {
-        if txn.view.get(key)? != value {
+        if txn.view().get(key)? != value {
             return Ok(false);
         }
     }
-    let unchanged = reads.are_unchanged(txn.view.stored(), &newest);
-    unchanged.map_err(|error| Error::from_read(&txn.store.shared.member, error))
+    let unchanged = reads.are_unchanged(txn.view().stored(), &newest);
+    unchanged.map_err(|error| txn.read_failed(error))
 }
 
 /// Other transactions wait for the outcome, also if this thread has panicked while it committed the group.

@@ -3,10 +3,12 @@
 use engine::KeyRange;
 
 use super::range_set::{half_open, intersection};
+use super::spill::Spilled;
 use super::writes::Writes;
 use super::{State, Transaction, count_step};
+use crate::Result;
 use crate::key_range::bounds;
-use crate::{Error, Result};
+use crate::owned_iter::Side;
 
 /// Writes keep this many counts up to date, so that repeating a count does not visit all earlier writes again.
 const MAX_CACHED_COUNTS: usize = 8;
@@ -24,9 +26,9 @@ impl Transaction {
             return Ok(*count);
         }
 
-        let count_before_writes = self.count_before_writes(&range)?;
+        let count_before_writes = self.count_before_writes(&state.spilled, &range)?;
         state.reads.add_count(range.clone(), count_before_writes);
-        let count = self.count_after_writes(&state.writes, &range)?;
+        let count = self.count_after_writes(&state.spilled, &state.writes, &range)?;
         state.counts.truncate(MAX_CACHED_COUNTS - 1);
         state.counts.insert(0, (range, count));
         Ok(count)
@@ -36,39 +38,47 @@ impl Transaction {
     pub(super) fn update_counts(&self, state: &mut State, written: &KeyRange, keys: u64) -> Result<()> {
         for (range, count) in &mut state.counts {
             if let Some(part) = intersection(range, written) {
-                let replaced_keys = self.count_after_writes(&state.writes, &part)?;
+                let replaced_keys = self.count_after_writes(&state.spilled, &state.writes, &part)?;
                 *count = *count + keys - replaced_keys;
             }
         }
         Ok(())
     }
 
-    fn count_after_writes(&self, writes: &Writes, range: &KeyRange) -> Result<u64> {
-        let mut count = self.count_before_writes(range)?;
+    fn count_after_writes(&self, spilled: &Spilled, writes: &Writes, range: &KeyRange) -> Result<u64> {
+        let mut count = self.count_before_writes(spilled, range)?;
         for deleted in writes.deleted.within(range) {
-            count -= self.count_before_writes(&deleted)?;
+            count -= self.count_before_writes(spilled, &deleted)?;
         }
         for (key, write) in writes.in_range(range) {
-            let existed = !writes.deleted.contains(key) && self.exists_before_writes(key)?;
+            let existed = !writes.deleted.contains(key) && self.exists_before_writes(spilled, key)?;
             count = count_after_write(count, existed, write.value.is_some());
         }
         Ok(count)
     }
 
-    /// The count in the view with the pending writes.
-    fn count_before_writes(&self, range: &KeyRange) -> Result<u64> {
+    /// The count in the view with the pending and the spilled writes.
+    fn count_before_writes(&self, spilled: &Spilled, range: &KeyRange) -> Result<u64> {
         count_step();
-        let mut count = self.view.count(crate::KeyRange(range.clone()))?;
+        let mut count = self.view().count(crate::KeyRange(range.clone()))?;
         if let Some(pending) = &self.pending {
             for (key, write) in pending.range::<[u8], _>(bounds(range)) {
                 let existed = self.is_stored(key)?;
                 count = count_after_write(count, existed, write.value.is_some());
             }
         }
+        let mut written = spilled.range(range, Side::Front)?;
+        while let Some(key) = written.key() {
+            count = count_after_write(count, self.is_stored(key)?, !written.is_deletion());
+            written.advance()?;
+        }
         Ok(count)
     }
 
-    fn exists_before_writes(&self, key: &[u8]) -> Result<bool> {
+    fn exists_before_writes(&self, spilled: &Spilled, key: &[u8]) -> Result<bool> {
+        if let Some(write) = spilled.get(key)? {
+            return Ok(write.value.is_some());
+        }
         match self.pending_value(key) {
             Some(value) => Ok(value.is_some()),
             None => self.is_stored(key),
@@ -77,8 +87,8 @@ impl Transaction {
 
     fn is_stored(&self, key: &[u8]) -> Result<bool> {
         count_step();
-        let found = self.view.stored().get(key, 0).map(|item| item.is_some());
-        found.map_err(|error| Error::from_read(&self.store.shared.member, error))
+        let found = self.view().stored().get(key, 0).map(|item| item.is_some());
+        found.map_err(|error| self.read_failed(error))
     }
 }
 

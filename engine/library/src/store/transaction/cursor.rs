@@ -1,19 +1,23 @@
-//! Steps through the view and the pending writes, over the keys that the transaction has not written.
+//! Steps through the view and the pending or spilled writes, over the keys that the transaction's buffer does not have.
 //!
-//! A key that the transaction has deleted or overwritten never becomes visible again. So a cursor records the ranges
-//! that it has skipped, and later cursors seek past them. Each key is then skipped once, however many iterators begin
-//! before it, as when a transaction takes the keys of a queue one by one.
+//! A key that the buffer deletes or overwrites does not become visible again before the next spill. So a cursor records
+//! the ranges that it has skipped, and later cursors seek past them. Each key is then skipped once, however many
+//! iterators begin before it, as when a transaction takes the keys of a queue one by one.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
 
-use super::range_set::half_open;
+use super::range_set::{RangeSet, half_open};
+use super::spill::Merge;
 use super::{State, Transaction, count_step};
 use crate::key_range::{bounds, successor};
 use crate::owned_iter::{Side, beyond};
 use crate::{LeaseId, OwnedIter, Result};
+
+/// The skipped ranges may take this much memory, however small the buffer is.
+const MIN_SKIPPED_BYTES: usize = 64 << 10;
 
 pub(super) struct Cursor {
     side: Side,
@@ -21,24 +25,27 @@ pub(super) struct Cursor {
     rest: Option<KeyRange>,
     /// The view's entries in `rest`. It is created when it is needed.
     stored: Option<OwnedIter>,
+    /// Likewise the spilled writes, if there are any. Boxed, because few transactions have them.
+    spilled: Option<Box<Merge>>,
 }
 
 impl Cursor {
     /// The range must be half-open.
     pub(super) fn new(range: Option<KeyRange>, side: Side) -> Cursor {
-        Cursor { side, rest: range, stored: None }
+        Cursor { side, rest: range, stored: None, spilled: None }
     }
 
-    /// The next key that exists and that the transaction has not written.
+    /// The next key that exists and that the buffer does not have.
     pub(super) fn peek(&mut self, txn: &Transaction, state: &mut State) -> Result<Option<Vec<u8>>> {
         let Some(from) = self.rest.clone() else { return Ok(None) };
         let mut has_skipped = false;
         let found = loop {
             count_step();
             if !self.seek_past_skipped(state) {
-                let Some(key) = self.next_key(txn)? else { break None };
+                let Some(key) = self.next_key(txn, state)? else { break None };
                 let has_pending_deletion = matches!(txn.pending_value(&key), Some(None));
-                if !has_pending_deletion && state.writes.get(&key).is_none() {
+                let has_spilled_deletion = self.spilled_at(&key).is_some_and(|spilled| spilled.is_deletion());
+                if !has_pending_deletion && !has_spilled_deletion && state.writes.get(&key).is_none() {
                     break Some(key);
                 }
                 self.pop(txn, &key)?;
@@ -46,12 +53,16 @@ impl Cursor {
             has_skipped = true;
         };
         if has_skipped && let Some(skipped) = half_open(self.before(from, found.as_deref())) {
+            // The set only saves time, so it may be forgotten.
+            if state.skipped.memory_bytes() > txn.buffer_bytes().max(MIN_SKIPPED_BYTES) {
+                state.skipped = RangeSet::default();
+            }
             state.skipped.insert(skipped);
         }
         Ok(found)
     }
 
-    /// Passes the next key. Returns its value unless a pending write deletes it, and its lease if it is from the view.
+    /// Passes the next key. Returns its value unless it is deleted, and its lease if it is from the view.
     pub(super) fn pop(
         &mut self,
         txn: &Transaction,
@@ -64,10 +75,20 @@ impl Cursor {
             entry = stored.pop(self.side);
         }
         self.pass(key);
+        if let Some(spilled) = self.spilled_at(key) {
+            let write = spilled.write()?;
+            spilled.advance()?;
+            return Ok(write.value.map(|value| (value.into(), None)));
+        }
         Ok(match txn.pending_value(key) {
             Some(value) => value.map(|value| (value.to_vec(), None)),
             None => entry.map(|entry| (entry.value, entry.lease)),
         })
+    }
+
+    /// The spilled writes, if their next one is that of `key`.
+    fn spilled_at(&mut self, key: &[u8]) -> Option<&mut Merge> {
+        self.spilled.as_deref_mut().filter(|spilled| spilled.key() == Some(key))
     }
 
     /// Returns whether it has moved.
@@ -76,6 +97,7 @@ impl Cursor {
             return false;
         }
         self.stored = None;
+        self.spilled = None;
         // The skipped range ends at the key that a cursor has found. That may be written by now, and need not be read.
         let edge = self.rest.as_ref().and_then(|rest| match (self.side, &rest.end) {
             (Side::Front, _) => Some(rest.start.clone()),
@@ -97,16 +119,20 @@ impl Cursor {
         }
     }
 
-    /// The next key of the view or of a pending write.
-    fn next_key(&mut self, txn: &Transaction) -> Result<Option<Vec<u8>>> {
+    /// The next key of the view, or of a pending or spilled write.
+    fn next_key(&mut self, txn: &Transaction, state: &State) -> Result<Option<Vec<u8>>> {
         let Some(rest) = &self.rest else { return Ok(None) };
-        let open = || txn.view.clone().into_range(crate::KeyRange(rest.clone()));
+        let open = || txn.view().clone().into_range(crate::KeyRange(rest.clone()));
         let stored = self.stored.get_or_insert_with(open).peek(self.side)?;
         let stored_key = stored.map(|entry| &entry.key[..]);
         let pending = txn.pending.as_ref().and_then(|pending| first_in(pending, rest, self.side));
         let pending_key = pending.map(|(key, _)| &key[..]);
+        if self.spilled.is_none() && !state.spilled.is_empty() {
+            self.spilled = Some(Box::new(state.spilled.range(rest, self.side)?));
+        }
+        let spilled_key = self.spilled.as_ref().and_then(|spilled| spilled.key());
 
-        let keys = [stored_key, pending_key].into_iter().flatten();
+        let keys = [stored_key, pending_key, spilled_key].into_iter().flatten();
         let nearest = match self.side {
             Side::Front => keys.min(),
             Side::Back => keys.max(),

@@ -27,6 +27,8 @@ pub struct TransactionIter<'t> {
     rest: Option<engine::KeyRange>,
     /// One for each [`Side`].
     cursors: [Cursor; 2],
+    /// The transaction's generation when the cursors were made.
+    generation: u64,
     /// An error to return first.
     failure: Option<Error>,
     /// The length of a keyspace's prefix, which the returned keys do not have.
@@ -40,7 +42,7 @@ impl<'t> TransactionIter<'t> {
         let rest = half_open(range.0.clone());
         let whole = rest.clone().unwrap_or(range.0);
         let cursors = [Side::Front, Side::Back].map(|side| Cursor::new(rest.clone(), side));
-        TransactionIter { txn, whole, rest, cursors, failure: None, hidden_bytes: 0 }
+        TransactionIter { txn, whole, rest, cursors, generation: 0, failure: None, hidden_bytes: 0 }
     }
 
     /// For a keyspace: removes its prefix from the keys, or returns only its error.
@@ -60,6 +62,11 @@ impl<'t> TransactionIter<'t> {
             };
         };
         let mut state = self.txn.checked_state()?;
+        if self.generation != state.generation {
+            // The cursors have passed keys that were in the buffer then, and may have an older view.
+            self.generation = state.generation;
+            self.cursors = [Side::Front, Side::Back].map(|side| Cursor::new(Some(rest.clone()), side));
+        }
         let Some((mut key, value)) = self.next_pair(&mut state, &rest, side)? else {
             // The transaction has learned that the range has no further key, so all of it counts as read.
             fault!(TransactionFault::ForgetsEndOfRange, return Ok(None));

@@ -22,22 +22,29 @@
 //! A result without a commit, also an error, has no such conditions. It is returned only if the pending writes have
 //! succeeded and the leases that it has read still exist then, because it then equals a read at the revision of the last
 //! pending write. Otherwise, and if a pending write has a lease, the closure runs again without them.
+//!
+//! A transaction that outgrows its memory or a log entry takes none of these steps. It becomes *exclusive*
+//! (`exclusive.rs`): all other writes wait, and its full buffers go to temporary files (`spill/`).
 
 mod commit;
 mod count;
 mod cursor;
+mod exclusive;
 mod iter;
+mod owner;
 mod pending;
 mod phases;
 mod range_set;
 mod reads;
+mod spill;
 #[cfg(test)]
 mod tests;
 mod turns;
 mod writes;
 
+use std::borrow::Cow;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use engine::End;
@@ -45,24 +52,34 @@ use engine::End;
 use super::Store;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View};
 pub(super) use commit::Sequencer;
+pub(super) use exclusive::buffer_bytes;
 pub use iter::TransactionIter;
+use owner::Ownership;
 use pending::PendingValues;
 pub(super) use phases::Phase;
 use range_set::{RangeSet, half_open};
 use reads::Reads;
-use writes::Writes;
+use spill::Spilled;
+use writes::{Write, Writes};
+
+/// About the memory of an entry of a map beyond its bytes: its handles, its share of a node, and its allocations.
+const ENTRY_OVERHEAD_BYTES: usize = 160;
 
 /// Reads and writes that take effect as if no other write ran at the same time.
 ///
-/// [`Store::transaction`] passes one to a closure, and [`Store::begin`] returns one. It reads one state of the store
-/// with its own writes on top. Other readers see nothing of it until it commits, and dropping it discards its writes.
+/// [`Store::transaction`] passes one to a closure, and [`Store::begin`] and [`Store::begin_exclusive`] return one. It
+/// reads one state of the store with its own writes on top. Other readers see nothing of it until it commits, and
+/// dropping it discards its writes.
 ///
-/// The writes have the limits of a [`Batch`](crate::Batch). After a write has failed, all calls and the commit return
-/// its error, so no part of the transaction is written.
+/// A transaction of [`Store::begin`] has the limits of a [`Batch`](crate::Batch), and the others may have any size. After
+/// a write has failed, all calls and the commit return its error, so no part of the transaction is written.
 #[must_use = "a transaction writes nothing until it is committed"]
 pub struct Transaction {
     store: Store,
-    view: View,
+    /// The view at the beginning. Reads use [`Transaction::view`].
+    first_view: View,
+    /// The newest view, if the transaction has become exclusive after its beginning.
+    exclusive_view: OnceLock<Box<View>>,
     /// Between the view and the own writes. Only in a run within a turn.
     pending: Option<Arc<PendingValues>>,
     /// A lock rather than a cell, because a `TransactionKeyspace` writes through a shared reference, and is `Send`.
@@ -72,13 +89,31 @@ pub struct Transaction {
 
 #[derive(Default)]
 struct State {
+    mode: Mode,
+    /// The buffer: the writes since the last spill.
     writes: Writes,
+    /// Between the view and the buffer. Only in an exclusive transaction.
+    spilled: Spilled,
+    /// It changes with the view and with each spill. Iterators then need new cursors.
+    generation: u64,
     reads: Reads,
-    /// Ranges in which an iterator can find only own puts. See `cursor.rs`.
+    /// Ranges in which an iterator can find only the buffer's puts. See `cursor.rs`.
     skipped: RangeSet,
     /// The last counted ranges, with their counts after the own writes.
     counts: Vec<(engine::KeyRange, u64)>,
     failure: Option<Error>,
+}
+
+/// What a transaction does when its writes outgrow its memory or a log entry.
+#[derive(Default)]
+enum Mode {
+    /// It fails at the limits of a batch.
+    #[default]
+    Limited,
+    /// It becomes exclusive.
+    Growing,
+    /// It spills.
+    Exclusive(Box<Ownership>),
 }
 
 /// # Transactions
@@ -89,6 +124,12 @@ impl Store {
     /// If another write changes what the closure has read, it runs again, so it should have no other effects. Other
     /// writes wait during that second run. A further run is rare: a lease or a count is involved, or an earlier write
     /// was rejected. The result that is returned, also an error, is from a run that has read one revision.
+    ///
+    /// The transaction may have any size. Once its writes outgrow a log entry or an eighth of
+    /// [`Options::memory_bytes`](crate::Options::memory_bytes), it becomes [exclusive](Store::begin_exclusive). If what
+    /// it has read is no longer current then, its calls fail with [`Error::Conflict`]. The closure should return that
+    /// error, and then runs again, exclusively from the start. After reads beyond that size, any other write counts as a
+    /// change.
     ///
     /// The closure must not wait for a write of another thread, which may be waiting for the closure. A put, delete or
     /// batch on this store from within the closure, other than through its argument, fails with
@@ -115,7 +156,8 @@ impl Store {
     }
 
     /// Begins a transaction, which ends with [`Transaction::commit`] or when it is dropped. It never blocks another
-    /// write. Unlike [`Store::transaction`] it leaves retries to the caller, and may have a conflict each time.
+    /// write. Unlike [`Store::transaction`] it leaves retries to the caller, and may have a conflict each time. Its
+    /// writes have the limits of a [`Batch`](crate::Batch).
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
@@ -128,7 +170,17 @@ impl Store {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn begin(&self) -> Result<Transaction> {
-        Ok(Transaction { store: self.clone(), view: self.view()?, pending: None, state: Box::default() })
+        self.begin_in(Mode::Limited, Reads::default())
+    }
+
+    fn begin_in(&self, mode: Mode, reads: Reads) -> Result<Transaction> {
+        Ok(Transaction {
+            store: self.clone(),
+            first_view: self.view()?,
+            exclusive_view: OnceLock::new(),
+            pending: None,
+            state: Box::new(Mutex::new(State { mode, reads, ..State::default() })),
+        })
     }
 }
 
@@ -138,15 +190,15 @@ impl Transaction {
         let key = key.as_ref();
         let mut state = self.checked_state()?;
         // An own write hides the key, so no other write can conflict with this read.
-        if let Some(own) = state.writes.get(key) {
-            return Ok(own.map(<[u8]>::to_vec));
+        if let Some(own) = state.own_write(key)? {
+            return Ok(own.value.as_deref().map(<[u8]>::to_vec));
         }
         state.reads.add_key(key);
         if let Some(pending) = self.pending_value(key) {
             return Ok(pending.map(<[u8]>::to_vec));
         }
         // A clone keeps no decompressed value afterward.
-        let view = self.view.clone();
+        let view = self.view().clone();
         let entry = view.entry(key)?;
         state.reads.add_lease(key, entry.and_then(|entry| entry.lease));
         Ok(entry.map(|entry| entry.value.to_vec()))
@@ -192,6 +244,7 @@ impl Transaction {
     ///
     /// Fails with [`Error::Conflict`] if a key that it has read, or any key in a range that it has read, is not as
     /// it was at the beginning. A transaction without writes has no conflict, and returns the revision that it has read.
+    /// An exclusive transaction has no conflict either.
     pub fn commit(self) -> Result<Revision> {
         commit::commit(self)
     }
@@ -209,7 +262,8 @@ impl Transaction {
                 let keys_afterward = if value.is_some() { 1 } else { 0 };
                 self.update_counts(state, &written, keys_afterward)?;
             }
-            state.writes.set(key, value, lease)
+            state.writes.set(key, value, lease)?;
+            self.make_room(state)
         })
     }
 
@@ -221,7 +275,8 @@ impl Transaction {
             let Some(range) = half_open(range) else { return Ok(()) };
             self.update_counts(state, &range, 0)?;
             state.skipped.insert(range.clone());
-            state.writes.delete_range(range)
+            state.writes.delete_range(range)?;
+            self.make_room(state)
         })
     }
 
@@ -239,6 +294,18 @@ impl Transaction {
         result
     }
 
+    /// The view below the pending and the own writes. It changes only when the transaction becomes exclusive.
+    fn view(&self) -> &View {
+        match self.exclusive_view.get() {
+            Some(view) => view,
+            None => &self.first_view,
+        }
+    }
+
+    fn read_failed(&self, error: engine::Error) -> Error {
+        Error::from_read(&self.store.shared.member, error)
+    }
+
     /// The value of a key after the pending writes. The outer `None` means that they do not change the key.
     fn pending_value(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         let pending = self.pending.as_ref()?.get(key)?;
@@ -248,7 +315,11 @@ impl Transaction {
     /// Fails if the store is unusable, or if a write has failed.
     fn checked_state(&self) -> Result<MutexGuard<'_, State>> {
         self.store.shared.member.check().map_err(Error::from_member)?;
-        let state = self.state();
+        let mut state = self.state();
+        if let Mode::Exclusive(ownership) = &mut state.mode {
+            ownership.guard.move_to_this_thread();
+            state.spilled.merge_for_reads(&self.store);
+        }
         if let Some(error) = &state.failure {
             return Err(error.clone());
         }
@@ -264,7 +335,23 @@ impl Transaction {
     }
 
     fn has_writes(&self) -> bool {
-        !self.state().writes.is_empty()
+        let state = self.state();
+        !state.writes.is_empty() || !state.spilled.is_empty()
+    }
+
+    /// Whether it has failed to become exclusive.
+    fn has_conflict(&self) -> bool {
+        matches!(self.state().failure, Some(Error::Conflict))
+    }
+}
+
+impl State {
+    /// The transaction's last write of a key, in the buffer or spilled. Only without one does the view count.
+    fn own_write(&self, key: &[u8]) -> Result<Option<Cow<'_, Write>>> {
+        if let Some(write) = self.writes.get(key) {
+            return Ok(Some(Cow::Borrowed(write)));
+        }
+        Ok(self.spilled.get(key)?.map(Cow::Owned))
     }
 }
 

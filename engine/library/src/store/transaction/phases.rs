@@ -8,7 +8,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 /// The kind of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::store) enum Phase {
-    /// Puts, deletes and batches.
+    /// Puts, deletes, batches and exclusive transactions.
     #[default]
     Direct,
     Transactions,
@@ -56,14 +56,9 @@ impl Phases {
         InFlight(self)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for InFlight<'_> {
-    fn drop(&mut self) {
-        let mut state = self.0.lock();
+    /// Ends a write. [`InFlight`] calls it, unless that is forgotten.
+    pub(super) fn leave(&self) {
+        let mut state = self.lock();
         state.running -= 1;
         let next = state.current.other();
         if state.running == 0 && state.waiting[next as usize] > 0 {
@@ -71,8 +66,18 @@ impl Drop for InFlight<'_> {
             state.running = std::mem::take(&mut state.waiting[next as usize]);
             state.beginnings[next as usize] += 1;
             drop(state);
-            self.0.began[next as usize].notify_all();
+            self.began[next as usize].notify_all();
         }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.0.leave();
     }
 }
 

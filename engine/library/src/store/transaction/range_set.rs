@@ -6,6 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use engine::{End, KeyRange};
 
+use super::ENTRY_OVERHEAD_BYTES;
 use crate::key_range::{bounds, successor};
 use crate::owned_iter::Side;
 
@@ -14,6 +15,7 @@ use crate::owned_iter::Side;
 pub(super) struct RangeSet {
     /// The end of each range by its start. No two ranges overlap or adjoin.
     ends: BTreeMap<Bytes, End>,
+    memory_bytes: usize,
 }
 
 impl RangeSet {
@@ -23,6 +25,10 @@ impl RangeSet {
 
     pub(super) fn is_empty(&self) -> bool {
         self.ends.is_empty()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = KeyRange> {
@@ -46,8 +52,26 @@ impl RangeSet {
             }
             replaced(other);
         }
+        self.memory_bytes += range_memory_bytes(&range);
         self.ends.insert(range.start.clone(), range.end.clone());
         range
+    }
+
+    /// Removes the keys of a map. Of each range, only the parts before its first and after its last such key remain.
+    pub(super) fn exclude<V>(&mut self, keys: &BTreeMap<Bytes, V>) {
+        for range in std::mem::take(self).iter() {
+            let mut inside = keys.range::<[u8], _>(bounds(&range)).map(|(key, _)| key);
+            let Some(first) = inside.next() else {
+                self.insert(range.clone());
+                continue;
+            };
+            let last = inside.next_back().unwrap_or(first);
+            let before = KeyRange { start: range.start.clone(), end: End::Before(first.clone()) };
+            let after = KeyRange { start: successor(last), end: range.end.clone() };
+            for part in [before, after].into_iter().filter_map(half_open) {
+                self.insert(part);
+            }
+        }
     }
 
     /// The parts of `range` that are in the set, in descending order.
@@ -92,8 +116,17 @@ impl RangeSet {
             return None;
         }
         let start = start.clone();
-        self.ends.remove_entry(&start).map(|(start, end)| KeyRange { start, end })
+        let (start, end) = self.ends.remove_entry(&start)?;
+        let removed = KeyRange { start, end };
+        self.memory_bytes -= range_memory_bytes(&removed);
+        Some(removed)
     }
+}
+
+/// About the memory of a range as an entry of a map.
+pub(super) fn range_memory_bytes(range: &KeyRange) -> usize {
+    let end_bytes = if let End::Before(end) = &range.end { end.len() } else { 0 };
+    range.start.len() + end_bytes + ENTRY_OVERHEAD_BYTES
 }
 
 /// The same keys without [`End::Single`], unless there are none.

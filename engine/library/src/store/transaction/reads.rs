@@ -6,9 +6,9 @@ use bytes::Bytes;
 use engine::KeyRange;
 use mutants::fault;
 
-use super::count_step;
 use super::pending::PendingValues;
-use super::range_set::RangeSet;
+use super::range_set::{RangeSet, range_memory_bytes};
+use super::{ENTRY_OVERHEAD_BYTES, count_step};
 use crate::key_range::bounds;
 use crate::{Condition, LeaseId, Revision};
 
@@ -20,29 +20,67 @@ pub(super) struct Reads {
     pub(super) counts: HashMap<KeyRange, u64>,
     /// One key for each lease. The end of a lease deletes all its keys at once.
     leases: BTreeMap<LeaseId, Bytes>,
+    /// The memory of all but `ranges`.
+    memory_bytes: usize,
+    max_memory_bytes: Option<usize>,
+    /// Nothing is recorded, so any write may have changed what was read.
+    is_incomplete: bool,
 }
 
 impl Reads {
+    /// Forgets all reads once they need more memory than this.
+    pub(super) fn up_to(max_memory_bytes: usize) -> Reads {
+        Reads { max_memory_bytes: Some(max_memory_bytes), ..Reads::default() }
+    }
+
+    pub(super) fn unrecorded() -> Reads {
+        Reads { is_incomplete: true, ..Reads::default() }
+    }
+
+    /// If so, only [`Reads::are_unchanged`] has a valid result.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.is_incomplete
+    }
+
     pub(super) fn add_key(&mut self, key: &[u8]) {
-        if !key.is_empty() && !self.keys.contains(key) {
+        if !self.is_incomplete && !key.is_empty() && !self.keys.contains(key) {
             self.keys.insert(Bytes::copy_from_slice(key));
+            self.count_memory(key.len() + ENTRY_OVERHEAD_BYTES);
         }
     }
 
     /// The range must be half-open.
     pub(super) fn add_range(&mut self, range: KeyRange) {
-        self.ranges.insert(range);
+        if !self.is_incomplete {
+            self.ranges.insert(range);
+            self.count_memory(0);
+        }
     }
 
     pub(super) fn add_count(&mut self, range: KeyRange, count: u64) {
         self.add_range(range.clone());
-        self.counts.insert(range, count);
+        let bytes = range_memory_bytes(&range);
+        if !self.is_incomplete && self.counts.insert(range, count).is_none() {
+            self.count_memory(bytes);
+        }
     }
 
     /// Call it for each key that is read from the view.
     pub(super) fn add_lease(&mut self, key: &[u8], lease: Option<LeaseId>) {
-        if let Some(lease) = lease {
-            self.leases.entry(lease).or_insert_with(|| Bytes::copy_from_slice(key));
+        if let Some(lease) = lease
+            && !self.is_incomplete
+            && !self.leases.contains_key(&lease)
+        {
+            self.leases.insert(lease, Bytes::copy_from_slice(key));
+            self.count_memory(key.len() + ENTRY_OVERHEAD_BYTES);
+        }
+    }
+
+    fn count_memory(&mut self, added_bytes: usize) {
+        self.memory_bytes += added_bytes;
+        let total_bytes = self.memory_bytes + self.ranges.memory_bytes();
+        if self.max_memory_bytes.is_some_and(|max_bytes| total_bytes > max_bytes) {
+            *self = Reads::unrecorded();
         }
     }
 
@@ -54,6 +92,9 @@ impl Reads {
     ) -> Result<bool, engine::Error> {
         if new.revision() == old.revision() {
             return Ok(true);
+        }
+        if self.is_incomplete {
+            return Ok(false);
         }
         Ok(self.are_keys_unchanged(old, new)? && self.are_ranges_unchanged(old, new)?)
     }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use engine::{End, KeyRange};
 use mutants::fault;
 
+use super::ENTRY_OVERHEAD_BYTES;
 use super::range_set::RangeSet;
 use crate::key_range::bounds;
 use crate::operation::{NO_END, Operation};
@@ -23,24 +24,36 @@ pub(super) struct Writes {
     pub(super) bytes: usize,
 }
 
+#[derive(Clone)]
 pub(super) struct Write {
     /// `None` for a deletion.
     pub(super) value: Option<Bytes>,
     pub(super) lease: Option<LeaseId>,
 }
 
+static DELETION: Write = Write::DELETION;
+
 impl Writes {
     pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The value of a key after the writes. The outer `None` means that they do not change the key.
-    pub(super) fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes + self.len() * ENTRY_OVERHEAD_BYTES
+    }
+
+    /// Fails unless the writes fit into a batch.
+    pub(super) fn check_size(&self) -> Result<()> {
+        check_size(self.bytes, self.len())
+    }
+
+    /// The last write of a key, also by a deleted range.
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Write> {
         if let Some(write) = self.of_key(key) {
-            return Some(write.value.as_deref());
+            return Some(write);
         }
         fault!(TransactionFault::ReadsOwnDeletedRange, return None);
-        self.deleted.contains(key).then_some(None)
+        self.deleted.contains(key).then_some(&DELETION)
     }
 
     /// The writes of single keys in a range, in no order.
@@ -48,12 +61,28 @@ impl Writes {
         self.puts.range::<[u8], _>(bounds(range)).chain(self.deletions.range::<[u8], _>(bounds(range)))
     }
 
+    /// The keys that are put in a range, in order.
+    pub(super) fn put_keys(&self, range: &KeyRange) -> impl Iterator<Item = &Bytes> {
+        self.puts.range::<[u8], _>(bounds(range)).map(|(key, _)| key)
+    }
+
+    /// The writes of single keys.
+    pub(super) fn in_key_order(&self) -> impl Iterator<Item = (&Bytes, &Write)> {
+        let mut puts = self.puts.iter().peekable();
+        let mut deletions = self.deletions.iter().peekable();
+        std::iter::from_fn(move || match (puts.peek(), deletions.peek()) {
+            (Some((put, _)), Some((deleted, _))) if deleted < put => deletions.next(),
+            (Some(_), _) => puts.next(),
+            (None, _) => deletions.next(),
+        })
+    }
+
     /// The writes of single keys, in no order.
     pub(super) fn into_keys(self) -> impl Iterator<Item = (Bytes, Write)> {
         self.puts.into_iter().chain(self.deletions)
     }
 
-    /// Puts a key, or deletes it if there is no value, unless that exceeds a limit.
+    /// Puts a key, or deletes it if there is no value, unless that alone exceeds a limit.
     pub(super) fn set(&mut self, key: &[u8], value: Option<&[u8]>, lease: Option<LeaseId>) -> Result<()> {
         if key.is_empty() {
             return Err(Error::EmptyKey);
@@ -61,13 +90,11 @@ impl Writes {
 
         let replaced_bytes = self.of_key(key).map(|write| write.operation(key).txn_len());
         let added_bytes = key_operation(key, value, lease).txn_len();
-        let bytes = (self.bytes - replaced_bytes.unwrap_or(0)).saturating_add(added_bytes);
-        let is_replacement = replaced_bytes.is_some();
-        let operations = if is_replacement { self.len() } else { self.len() + 1 };
-        check_size(bytes, operations)?;
+        check_size(added_bytes, 1)?;
 
-        self.bytes = bytes;
-        if is_replacement {
+        self.bytes += added_bytes;
+        if let Some(replaced_bytes) = replaced_bytes {
+            self.bytes -= replaced_bytes;
             let other_kind = if value.is_some() { &mut self.deletions } else { &mut self.puts };
             other_kind.remove(key);
         }
@@ -77,8 +104,10 @@ impl Writes {
         Ok(())
     }
 
-    /// The range must be half-open. After an error the writes must not be used.
+    /// The range must be half-open.
     pub(super) fn delete_range(&mut self, range: KeyRange) -> Result<()> {
+        check_size(range_operation(&range).txn_len(), 1)?;
+
         // The writes of single keys take effect after the ranges, so the earlier ones in this range must go.
         for writes in [&mut self.puts, &mut self.deletions] {
             let covered: Vec<_> =
@@ -90,7 +119,7 @@ impl Writes {
 
         let merged = self.deleted.merge(range, |replaced| self.bytes -= range_operation(&replaced).txn_len());
         self.bytes += range_operation(&merged).txn_len();
-        check_size(self.bytes, self.len())
+        Ok(())
     }
 
     pub(super) fn to_batch(&self) -> Batch {
@@ -98,9 +127,7 @@ impl Writes {
         for range in self.deleted.iter() {
             batch.push(range_operation(&range));
         }
-        let mut writes: Vec<_> = self.puts.iter().chain(&self.deletions).collect();
-        writes.sort_by_key(|(key, _)| *key);
-        for (key, write) in writes {
+        for (key, write) in self.in_key_order() {
             batch.push(write.operation(key));
         }
         debug_assert_eq!(batch.size_bytes(), self.bytes);
@@ -117,7 +144,9 @@ impl Writes {
 }
 
 impl Write {
-    fn operation<'a>(&'a self, key: &'a [u8]) -> Operation<'a> {
+    pub(super) const DELETION: Write = Write { value: None, lease: None };
+
+    pub(super) fn operation<'a>(&'a self, key: &'a [u8]) -> Operation<'a> {
         key_operation(key, self.value.as_deref(), self.lease)
     }
 }

@@ -1,0 +1,270 @@
+//! Exclusive transactions: how a transaction becomes one, spills its buffer, and commits.
+//!
+//! No other write happens during an exclusive transaction (`owner.rs`), so its view stays current and it need not record
+//! its reads. Its writes stay in the buffer and in temporary files (`spill/`). The store sees them only at the commit, so
+//! there is nothing to undo before that.
+
+use engine::{End, KeyRange};
+use mutants::fault;
+use state::local;
+
+use super::owner::Ownership;
+use super::range_set::{RangeSet, half_open};
+use super::reads::Reads;
+use super::spill::Spilled;
+use super::writes::{Write, Writes};
+use super::{Mode, State, Transaction};
+use crate::key_range::successor;
+use crate::owned_iter::Side;
+use crate::request::ValidRequest;
+use crate::store::Store;
+use crate::{Error, Result, Revision};
+
+/// About the memory that the state machine needs for each key that a log entry deletes.
+const DELETED_KEY_BYTES: u64 = 256;
+
+/// What a commit has passed to the tree, for the retention.
+#[derive(Default)]
+struct Applied {
+    bytes: usize,
+    has_deletion: bool,
+}
+
+/// # Exclusive transactions
+impl Store {
+    /// Begins a transaction of any size that never has a conflict. It waits for the writes in progress. All later writes
+    /// and the expiry of leases wait until it is committed or dropped, while reads and watchers continue.
+    ///
+    /// Its memory is bounded: beyond an eighth of [`Options::memory_bytes`](crate::Options::memory_bytes), its writes
+    /// go to temporary files in the store's directory. Such a transaction needs disk space for its writes twice, and its
+    /// commit always syncs. A smaller one commits through the log, like any other write.
+    ///
+    /// The thread that has used the transaction last *owns* it. That thread's calls that could wait for the transaction
+    /// fail with [`Error::WouldDeadlock`]: writes, other commits, granting, renewing or revoking a lease, `compact`,
+    /// `defragment`, `sync` and `close`. The owner must not wait for such a call of another thread either.
+    ///
+    /// Fails with [`Error::ReadOnly`] in a read-only store. A write or the commit fails with [`Error::NoSpace`] on a
+    /// full disk, and the transaction has then changed nothing.
+    ///
+    /// ```
+    /// # let store = graven::Store::temporary()?;
+    /// let mut txn = store.begin_exclusive()?;
+    /// txn.delete_range(graven::KeyRange::prefix("prices/"))?;
+    /// for number in 0..10_000 {
+    ///     txn.put(format!("prices/{number}"), "0")?;
+    /// }
+    /// assert_eq!(store.put("other", ""), Err(graven::Error::WouldDeadlock));
+    /// txn.commit()?;
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn begin_exclusive(&self) -> Result<Transaction> {
+        self.check_may_write()?;
+        let ownership = Box::new(Ownership::acquire(self)?);
+        self.begin_in(Mode::Exclusive(ownership), Reads::unrecorded())
+    }
+}
+
+/// The memory for the writes of a transaction, and again for its reads: an eighth of the store's limit.
+pub(in crate::store) fn buffer_bytes(options: &local::Options) -> usize {
+    // Writes wait at half of the limit.
+    let writes_wait_at = options.checkpoints.full().min(options.max_changed_bytes.unwrap_or(usize::MAX));
+    writes_wait_at / 4
+}
+
+impl Transaction {
+    /// Call it after each write. It spills a full buffer, unless the transaction has the limits of a batch.
+    pub(super) fn make_room(&self, state: &mut State) -> Result<()> {
+        if matches!(state.mode, Mode::Limited) {
+            return state.writes.check_size();
+        }
+        let has_room =
+            state.writes.memory_bytes() <= self.buffer_bytes() && state.writes.check_size().is_ok();
+        if has_room {
+            return Ok(());
+        }
+        self.become_exclusive(state)?;
+        self.spill(state)
+    }
+
+    /// Whether only [`commit`] can commit the transaction within the memory limit.
+    pub(super) fn needs_exclusive_commit(&self) -> Result<bool> {
+        let state = self.state();
+        match state.mode {
+            Mode::Limited => Ok(false),
+            Mode::Growing => Ok(state.reads.is_incomplete() || self.deletes_many_keys(&state.writes)?),
+            Mode::Exclusive(_) => Ok(true),
+        }
+    }
+
+    pub(super) fn buffer_bytes(&self) -> usize {
+        self.store.shared.sequencer.buffer_bytes
+    }
+
+    /// Fails with [`Error::Conflict`] if what the transaction has read is no longer current.
+    fn become_exclusive(&self, state: &mut State) -> Result<()> {
+        if matches!(state.mode, Mode::Exclusive(_)) {
+            return Ok(());
+        }
+        if self.pending.is_some() {
+            // A run within a turn would wait for itself.
+            return Err(Error::Conflict);
+        }
+
+        let ownership = Box::new(Ownership::acquire(&self.store)?);
+        let newest = self.store.view()?;
+        let is_current = state.reads.are_unchanged(self.first_view.stored(), newest.stored());
+        let is_current = is_current.map_err(|error| self.read_failed(error))?;
+        fault!(TransactionFault::BecomesExclusiveUnchecked, let is_current = true);
+        if !is_current {
+            return Err(Error::Conflict);
+        }
+
+        self.exclusive_view.get_or_init(|| Box::new(newest));
+        state.mode = Mode::Exclusive(ownership);
+        state.reads = Reads::unrecorded();
+        state.skipped = RangeSet::default();
+        state.generation += 1;
+        Ok(())
+    }
+
+    /// Moves the buffer to new runs. What the transaction reads stays the same.
+    fn spill(&self, state: &mut State) -> Result<()> {
+        let writes = std::mem::take(&mut state.writes);
+        state.generation += 1;
+        // The puts are now below the buffer, where cursors must find them.
+        state.skipped.exclude(&writes.puts);
+
+        self.spill_deleted_ranges(&mut state.spilled, &writes.deleted)?;
+        let mut run = state.spilled.begin_run(&self.store);
+        for (key, write) in writes.in_key_order() {
+            run.push(key, write)?;
+        }
+        run.finish()
+    }
+
+    /// Runs have no ranges, so each key in one gets a deletion. No other write can add a key any more.
+    fn spill_deleted_ranges(&self, spilled: &mut Spilled, ranges: &RangeSet) -> Result<()> {
+        let older = spilled.runs();
+        let mut run = spilled.begin_run(&self.store);
+        for range in ranges.iter() {
+            fault!(TransactionFault::KeepsSpilledKeyInRange, continue);
+            let mut written = older.range(&range, Side::Front)?;
+            while let Some(key) = written.key() {
+                if !written.is_deletion() {
+                    run.push(key, &Write::DELETION)?;
+                }
+                written.advance()?;
+            }
+        }
+        run.finish()?;
+        drop(older);
+
+        let mut run = spilled.begin_run(&self.store);
+        for range in ranges.iter() {
+            let mut stored = self.view().stored().range(&range, 0).heads_only();
+            while let Some(item) = stored.try_next().map_err(|error| self.read_failed(error))? {
+                run.push(item.key, &Write::DELETION)?;
+            }
+        }
+        run.finish()
+    }
+
+    fn deletes_many_keys(&self, writes: &Writes) -> Result<bool> {
+        let mut keys = 0;
+        for range in writes.deleted.iter() {
+            keys += self.view().count(crate::KeyRange(range))?;
+        }
+        Ok(keys * DELETED_KEY_BYTES > self.buffer_bytes() as u64)
+    }
+}
+
+/// Makes a transaction with writes exclusive if it is not, and commits it.
+pub(super) fn commit(txn: Transaction) -> Result<Revision> {
+    let is_small = {
+        let mut state = txn.state();
+        txn.become_exclusive(&mut state)?;
+        state.spilled.is_empty() && !txn.deletes_many_keys(&state.writes)?
+    };
+    let store = txn.store.clone();
+    // This drops the views, which would keep the pages that the commit replaces.
+    let State { mode, writes, spilled, .. } = txn.into_state();
+    let Mode::Exclusive(ownership) = mode else { unreachable!("the transaction has just become exclusive") };
+
+    if is_small {
+        let batch = writes.to_batch();
+        // A deleted range with puts grows in a log entry. If that is too large, the tree takes the writes directly.
+        if let Ok(request) = ValidRequest::txn(&[], &batch) {
+            let revision = ownership.end(|writer| request.commit_logged(writer))?;
+            store.after_batch(revision, &batch);
+            return Ok(revision);
+        }
+    }
+
+    let mut applied = Applied::default();
+    let revision = ownership.end(|mut writer| {
+        applied.delete_ranges(&mut writer, &writes)?;
+        applied.write_keys(&mut writer, writes, spilled)?;
+        writer.commit().map_err(Error::from_member)
+    })?;
+    // These may compact, which would wait for the transaction.
+    if applied.has_deletion {
+        store.shared.compactor.after_deletion(&store.shared.member, revision);
+    }
+    store.after_write(revision, applied.bytes);
+    Ok(revision)
+}
+
+impl Applied {
+    /// Deletes the buffer's ranges, except for the keys that it puts afterward. A revision changes a key at most once.
+    fn delete_ranges(&mut self, writer: &mut local::Exclusive, writes: &Writes) -> Result<()> {
+        for range in writes.deleted.iter() {
+            let mut start = range.start.clone();
+            for key in writes.put_keys(&range) {
+                self.delete_range(writer, KeyRange { start, end: End::Before(key.clone()) })?;
+                start = successor(key);
+            }
+            self.delete_range(writer, KeyRange { start, end: range.end.clone() })?;
+        }
+        Ok(())
+    }
+
+    fn delete_range(&mut self, writer: &mut local::Exclusive, range: KeyRange) -> Result<()> {
+        let Some(range) = half_open(range) else { return Ok(()) };
+        let keys = writer.delete_range(&range).map_err(Error::from_member)?;
+        self.has_deletion |= keys > 0;
+        Ok(())
+    }
+
+    /// Applies the last write of each key, in key order.
+    fn write_keys(&mut self, writer: &mut local::Exclusive, writes: Writes, spilled: Spilled) -> Result<()> {
+        let mut buffered = writes.in_key_order().peekable();
+        let mut spilled = spilled.into_merge()?;
+        while let Some(key) = spilled.key() {
+            let mut is_hidden = writes.deleted.contains(key);
+            while let Some((newer_key, write)) = buffered.next_if(|(newer_key, _)| &newer_key[..] <= key) {
+                is_hidden |= newer_key == key;
+                self.write_key(writer, newer_key, write)?;
+            }
+            if !is_hidden {
+                self.write_key(writer, key, &spilled.write()?)?;
+            }
+            spilled.advance()?;
+        }
+        for (key, write) in buffered {
+            self.write_key(writer, key, write)?;
+        }
+        Ok(())
+    }
+
+    fn write_key(&mut self, writer: &mut local::Exclusive, key: &[u8], write: &Write) -> Result<()> {
+        self.bytes += write.operation(key).txn_len();
+        let written = match &write.value {
+            Some(value) => writer.put(key, value, write.lease.map_or(0, crate::LeaseId::get)),
+            None => {
+                self.has_deletion = true;
+                writer.delete(key)
+            }
+        };
+        written.map_err(Error::from_member)
+    }
+}

@@ -1,0 +1,47 @@
+//! A Bloom filter of a fixed size. It lets most reads of keys that a transaction has not written skip its runs.
+
+use std::hash::{DefaultHasher, Hasher as _};
+
+/// All bits of a key are in one word, so a lookup costs one cache miss.
+const BITS_PER_KEY: u32 = 4;
+
+#[derive(Default)]
+pub(super) struct KeyFilter {
+    /// Empty until the first spill.
+    words: Vec<u64>,
+}
+
+impl KeyFilter {
+    /// Only the first call counts.
+    pub(super) fn allocate(&mut self, bytes: usize) {
+        if self.words.is_empty() {
+            self.words = vec![0; (bytes / size_of::<u64>()).max(1)];
+        }
+    }
+
+    pub(super) fn insert(&mut self, key: &[u8]) {
+        let (index, bits) = self.position(key);
+        self.words[index] |= bits;
+    }
+
+    pub(super) fn may_contain(&self, key: &[u8]) -> bool {
+        if self.words.is_empty() {
+            return false;
+        }
+        let (index, bits) = self.position(key);
+        self.words[index] & bits == bits
+    }
+
+    /// The index of a key's word, and its bits there.
+    fn position(&self, key: &[u8]) -> (usize, u64) {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(key);
+        let mut hash = hasher.finish();
+        let mut bits = 0;
+        for _ in 0..BITS_PER_KEY {
+            bits |= 1 << (hash % 64);
+            hash /= 64;
+        }
+        (hash as usize % self.words.len(), bits)
+    }
+}

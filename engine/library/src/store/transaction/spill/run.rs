@@ -1,0 +1,278 @@
+//! A run: writes in key order in a temporary file, as a B+tree that is written once, from its leaves up.
+//!
+//! A block is a list of cells. Each has the lengths of its key and its payload, and then both. In a branch, the key is
+//! the last one of a child, and the payload is the child's [`Location`]. In a leaf, the payload is a write:
+//!
+//! ```text
+//!   deletion:   nothing
+//!   put:        lease (8 bytes), INLINE, value      or      lease (8 bytes), SEPARATE, the value's location
+//! ```
+//!
+//! Only the root stays in memory.
+
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use engine::{End, KeyRange};
+
+use super::file::{Location, SpillFile};
+use crate::owned_iter::Side;
+use crate::store::transaction::writes::Write;
+use crate::{LeaseId, Result};
+
+/// A search reads and verifies one block for each level.
+const BLOCK_BYTES: usize = 4096;
+/// A longer value is stored outside of its leaf, so that a merge holds only one such value at a time.
+const MAX_INLINE_BYTES: usize = 1024;
+const INLINE: u8 = 0;
+const SEPARATE: u8 = 1;
+
+/// It has at least one write.
+pub(super) struct Run {
+    pub(super) file: SpillFile,
+    root: Arc<Block>,
+    /// The number of blocks from the root to a leaf.
+    height: usize,
+    first_key: Vec<u8>,
+    /// 0 for a buffer, and one more for each merge of a full level.
+    pub(super) level: u32,
+}
+
+pub(super) struct RunWriter {
+    file: SpillFile,
+    /// The unfinished block of each level, from the leaf up.
+    open_blocks: Vec<Block>,
+    first_key: Vec<u8>,
+    /// Kept for its memory.
+    payload: Vec<u8>,
+}
+
+/// A position in a run.
+pub(super) struct RunCursor {
+    run: Arc<Run>,
+    /// Each block from the root to the leaf, with the index of a cell. It is empty beyond the ends of the run.
+    path: Vec<(Arc<Block>, usize)>,
+}
+
+#[derive(Default)]
+struct Block {
+    bytes: Vec<u8>,
+    /// Where each cell begins.
+    offsets: Vec<usize>,
+}
+
+impl Run {
+    pub(super) fn blocks(&self) -> u64 {
+        self.file.len() / BLOCK_BYTES as u64 + 1
+    }
+
+    pub(super) fn may_contain(&self, key: &[u8]) -> bool {
+        &self.first_key[..] <= key && key <= self.root.last_key()
+    }
+
+    /// The range must be half-open.
+    pub(super) fn overlaps(&self, range: &KeyRange) -> bool {
+        let is_after_range = matches!(&range.end, End::Before(end) if end[..] <= self.first_key[..]);
+        !is_after_range && &range.start[..] <= self.root.last_key()
+    }
+}
+
+impl RunWriter {
+    pub(super) fn new(file: SpillFile) -> RunWriter {
+        RunWriter { file, open_blocks: Vec::new(), first_key: Vec::new(), payload: Vec::new() }
+    }
+
+    /// The keys must ascend.
+    pub(super) fn push(&mut self, key: &[u8], write: &Write) -> Result<()> {
+        if self.open_blocks.is_empty() {
+            self.first_key = key.to_vec();
+        }
+        let mut payload = std::mem::take(&mut self.payload);
+        payload.clear();
+        if let Some(value) = &write.value {
+            payload.put_i64_le(write.lease.map_or(0, LeaseId::get));
+            if value.len() <= MAX_INLINE_BYTES {
+                payload.put_u8(INLINE);
+                payload.put_slice(value);
+            } else {
+                payload.put_u8(SEPARATE);
+                payload.put_slice(&self.file.append(value)?.encode());
+            }
+        }
+        self.push_cell(0, key, &payload)?;
+        self.payload = payload;
+        Ok(())
+    }
+
+    /// Call it after at least one write.
+    pub(super) fn finish(mut self, level: u32) -> Result<Run> {
+        // Writing a block adds a cell to its parent, which may add a level.
+        let mut height = 1;
+        while height < self.open_blocks.len() {
+            self.write_block(height - 1)?;
+            height += 1;
+        }
+        let root = Arc::new(self.open_blocks.pop().expect("the run has a write"));
+        Ok(Run { file: self.file, root, height, first_key: self.first_key, level })
+    }
+
+    fn push_cell(&mut self, depth: usize, key: &[u8], payload: &[u8]) -> Result<()> {
+        if depth == self.open_blocks.len() {
+            self.open_blocks.push(Block::default());
+        }
+        // With two cells in each block, each level has fewer blocks than the one below, however long the keys are.
+        let block = &self.open_blocks[depth];
+        if block.bytes.len() >= BLOCK_BYTES && block.len() >= 2 {
+            self.write_block(depth)?;
+        }
+        self.open_blocks[depth].push(key, payload);
+        Ok(())
+    }
+
+    fn write_block(&mut self, depth: usize) -> Result<()> {
+        let mut block = std::mem::take(&mut self.open_blocks[depth]);
+        let location = self.file.append(&block.bytes)?;
+        self.push_cell(depth + 1, block.last_key(), &location.encode())?;
+        block.bytes.clear();
+        block.offsets.clear();
+        self.open_blocks[depth] = block;
+        Ok(())
+    }
+}
+
+impl RunCursor {
+    /// At the first key that is not below `key`.
+    pub(super) fn at_or_after(run: &Arc<Run>, key: &[u8]) -> Result<RunCursor> {
+        let mut cursor = RunCursor { run: Arc::clone(run), path: Vec::with_capacity(run.height) };
+        if key <= run.root.last_key() {
+            cursor.descend(|block| block.first_not_below(key))?;
+        }
+        Ok(cursor)
+    }
+
+    /// At the last key before the end of a half-open range.
+    pub(super) fn before(run: &Arc<Run>, end: &End) -> Result<RunCursor> {
+        if let End::Before(end) = end
+            && &end[..] <= run.root.last_key()
+        {
+            let mut cursor = RunCursor::at_or_after(run, end)?;
+            cursor.advance(Side::Back)?;
+            return Ok(cursor);
+        }
+        RunCursor::at_or_after(run, run.root.last_key())
+    }
+
+    /// `None` beyond the ends of the run.
+    pub(super) fn key(&self) -> Option<&[u8]> {
+        let (leaf, index) = self.path.last()?;
+        Some(leaf.key(*index))
+    }
+
+    pub(super) fn is_deletion(&self) -> bool {
+        self.payload().is_empty()
+    }
+
+    pub(super) fn write(&self) -> Result<Write> {
+        let mut payload = self.payload();
+        if payload.is_empty() {
+            return Ok(Write::DELETION);
+        }
+        let lease = LeaseId::new(payload.get_i64_le());
+        let value = match payload.get_u8() {
+            INLINE => Bytes::copy_from_slice(payload),
+            _ => self.run.file.read(Location::decode(payload))?.into(),
+        };
+        Ok(Write { value: Some(value), lease })
+    }
+
+    /// Moves to the next key, as seen from one side.
+    pub(super) fn advance(&mut self, side: Side) -> Result<()> {
+        while let Some((block, index)) = self.path.last_mut() {
+            match side {
+                Side::Front if *index + 1 < block.len() => *index += 1,
+                Side::Back if *index > 0 => *index -= 1,
+                _ => {
+                    self.path.pop();
+                    continue;
+                }
+            }
+            return self.descend(|block| if side == Side::Front { 0 } else { block.len() - 1 });
+        }
+        Ok(())
+    }
+
+    /// Extends the path to a leaf. `choose` returns the index in each new block.
+    fn descend(&mut self, choose: impl Fn(&Block) -> usize) -> Result<()> {
+        while self.path.len() < self.run.height {
+            let block = if self.path.is_empty() {
+                Arc::clone(&self.run.root)
+            } else {
+                let bytes = self.run.file.read(Location::decode(self.payload()))?;
+                Arc::new(Block::decode(bytes))
+            };
+            let index = choose(&block);
+            self.path.push((block, index));
+        }
+        Ok(())
+    }
+
+    fn payload(&self) -> &[u8] {
+        let (block, index) = self.path.last().expect("the cursor is at a cell");
+        Cell::at(&block.bytes, block.offsets[*index]).payload
+    }
+}
+
+impl Block {
+    /// The bytes must have passed their checksum.
+    fn decode(bytes: Vec<u8>) -> Block {
+        let mut offsets = Vec::with_capacity(BLOCK_BYTES / 32);
+        let mut offset = 0;
+        while offset < bytes.len() {
+            offsets.push(offset);
+            let cell = Cell::at(&bytes, offset);
+            offset += Cell::HEADER_BYTES + cell.key.len() + cell.payload.len();
+        }
+        Block { bytes, offsets }
+    }
+
+    fn push(&mut self, key: &[u8], payload: &[u8]) {
+        self.offsets.push(self.bytes.len());
+        self.bytes.put_u32_le(key.len() as u32);
+        self.bytes.put_u32_le(payload.len() as u32);
+        self.bytes.put_slice(key);
+        self.bytes.put_slice(payload);
+    }
+
+    fn len(&self) -> usize {
+        self.offsets.len()
+    }
+
+    fn key(&self, index: usize) -> &[u8] {
+        Cell::at(&self.bytes, self.offsets[index]).key
+    }
+
+    fn last_key(&self) -> &[u8] {
+        self.key(self.len() - 1)
+    }
+
+    fn first_not_below(&self, key: &[u8]) -> usize {
+        self.offsets.partition_point(|offset| Cell::at(&self.bytes, *offset).key < key)
+    }
+}
+
+struct Cell<'b> {
+    key: &'b [u8],
+    payload: &'b [u8],
+}
+
+impl Cell<'_> {
+    const HEADER_BYTES: usize = 2 * size_of::<u32>();
+
+    fn at(block: &[u8], offset: usize) -> Cell<'_> {
+        let mut rest = &block[offset..];
+        let key_len = rest.get_u32_le() as usize;
+        let payload_len = rest.get_u32_le() as usize;
+        let (key, rest) = rest.split_at(key_len);
+        Cell { key, payload: &rest[..payload_len] }
+    }
+}

@@ -1,0 +1,108 @@
+//! Runs agree with a map, stay few, and report the faults of their files.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+
+use bytes::Bytes;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+
+use super::*;
+use crate::Error;
+
+fn put(value: impl Into<Bytes>) -> Write {
+    Write { value: Some(value.into()), lease: None }
+}
+
+fn add_run(spilled: &mut Spilled, store: &Store, writes: &BTreeMap<Vec<u8>, Write>) {
+    let mut run = spilled.begin_run(store);
+    writes.iter().for_each(|(key, write)| run.push(key, write).unwrap());
+    run.finish().unwrap();
+}
+
+/// Some keys fill a block, so that runs have several levels.
+fn random_key(rng: &mut ChaCha8Rng) -> Vec<u8> {
+    let number = rng.random_range(0..2000_u16);
+    let padding = if number.is_multiple_of(9) { 5000 } else { 0 };
+    [&number.to_be_bytes()[..], &vec![b'k'; padding]].concat()
+}
+
+#[test]
+fn runs_agree_with_a_map_and_their_number_is_logarithmic() {
+    let dir = test_support::memory_dir();
+    let store = Store::open(&dir).unwrap();
+    for seed in test_size::seeds(0..2) {
+        println!("seed {seed}");
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let mut spilled = Spilled::default();
+        let mut expected = BTreeMap::new();
+        for number in 1..300_usize {
+            let mut writes = BTreeMap::new();
+            for _ in 0..rng.random_range(1..20) {
+                let value = vec![number as u8; [0, 10, 2000][rng.random_range(0..3)]];
+                writes.insert(
+                    random_key(rng),
+                    if rng.random_ratio(1, 4) { Write::DELETION } else { put(value) },
+                );
+            }
+            add_run(&mut spilled, &store, &writes);
+            expected.extend(writes.into_iter().map(|(key, write)| (key, write.value)));
+            assert_eq!(spilled.runs.len(), number % 16 + number / 16 % 16 + number / 256);
+
+            let key = random_key(rng);
+            assert_eq!(spilled.get(&key).unwrap().map(|write| write.value).as_ref(), expected.get(&key));
+            let end = [&key[..], b"\0"].concat().max(random_key(rng));
+            let side = if rng.random() { Side::Front } else { Side::Back };
+            let mut merge = spilled.range(&crate::KeyRange::from(&key..&end).0, side).unwrap();
+            let mut wanted = expected.range(key..end);
+            for _ in 0..50 {
+                let next = if side == Side::Front { wanted.next() } else { wanted.next_back() };
+                assert_eq!(merge.key(), next.map(|(key, _)| &key[..]));
+                let Some((_, value)) = next else { break };
+                assert_eq!(&merge.write().unwrap().value, value);
+                merge.advance().unwrap();
+            }
+        }
+    }
+}
+
+#[test]
+fn only_many_searches_in_several_runs_merge_them() {
+    let dir = test_support::memory_dir();
+    let store = Store::open(&dir).unwrap();
+    let mut spilled = Spilled::default();
+    for number in 1..=5 {
+        add_run(&mut spilled, &store, &[b'a', b'z'].map(|first| (vec![first, number], put("v"))).into());
+    }
+    let mut read = |key: &[u8]| {
+        for _ in 0..100 {
+            spilled.get(key).unwrap();
+            spilled.merge_for_reads(&store);
+        }
+        spilled.runs.len()
+    };
+    assert_eq!(read(b"not written"), 5);
+    assert_eq!(read(b"z\x01"), 1);
+}
+
+#[test]
+fn a_changed_byte_is_found() {
+    let dir = test_support::memory_dir();
+    let store = Store::open(&dir).unwrap();
+    for value_bytes in [1000, 10_000] {
+        let mut spilled = Spilled::default();
+        add_run(&mut spilled, &store, &(1..20).map(|key| (vec![key], put(vec![0; value_bytes]))).collect());
+        spilled.runs[0].file.file.write_all_at(b"x", 100).unwrap();
+        assert!(matches!(spilled.get(&[1]), Err(Error::Io { kind: io::ErrorKind::InvalidData, .. })));
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_full_disk_is_no_space() {
+    let dir = test_support::memory_dir();
+    let mut file = SpillFile::create(&Store::open(&dir).unwrap()).unwrap();
+    file.file = std::fs::File::options().write(true).open("/dev/full").unwrap();
+    assert!(matches!(file.append(b"block"), Err(Error::NoSpace { .. })));
+}
