@@ -178,6 +178,39 @@ mod long {
         Ok(())
     }
 
+    /// The log never has the transaction's writes, so new members must get them in a snapshot.
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_store_that_a_spilled_transaction_has_filled_grows_into_a_cluster() -> Result<()> {
+        let mut cluster = Plan::of(1).flags(&["--strict-reconfig-check=false"]).prepare()?;
+        let store = graven::Options::new().spill_bytes(10_000).open(cluster[0].data_dir())?;
+        fill(&store, "before")?;
+        let lease = store.grant_lease(DAY)?;
+        store.transaction(|txn| {
+            txn.delete_range(KeyRange::prefix("before/a"))?;
+            for number in 0..2000_u32 {
+                txn.put(format!("spilled/{}", number * 7 % 1500), number.to_string())?;
+            }
+            txn.put_with_lease("spilled/leased", "", lease)
+        })?;
+        let revision = store.put("after", "")?;
+        let written = Contents::of_store(&store)?;
+        ensure!(written.history[&revision].len() == 1503, "{written:?}");
+        store.close()?;
+
+        cluster.start().await?;
+        publish_peer_url(&cluster[0]).await?;
+        for _ in 1..3 {
+            let new = cluster.join(server_binary(), Role::Learner).await?;
+            cluster.promote(new).await?;
+            assert_eq!(Contents::of_server(&cluster[new].endpoint()).await?, written);
+        }
+        // This compares the members' hashes.
+        assert_eq!(cluster.converged().await?, revision);
+        cluster.close();
+        Ok(())
+    }
+
     #[tokio::test]
     #[ignore = "long: run by .ci/run full"]
     async fn a_server_replays_the_largest_write_and_sends_it_to_a_new_peer() -> Result<()> {

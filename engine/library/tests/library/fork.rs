@@ -24,6 +24,7 @@ fn use_in_child(store: Store, view: View, mut watcher: Watcher) -> i32 {
         store.grant_lease(Duration::from_secs(60)).err(),
         store.defragment().err(),
         store.transaction(|txn| txn.put("child", "value")).err(),
+        store.begin_exclusive().err(),
         view.clone().into_range(..).next().and_then(Result::err),
         store.watch(..).err(),
         view.get("key").err(),

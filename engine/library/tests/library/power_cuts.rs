@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
-use graven::Error;
+use graven::{Error, Options};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;
@@ -11,9 +11,9 @@ use test_size::sized;
 use crate::workload::{self, Record};
 
 /// Opens the store, writes, and closes it. The journal has a note for each new record.
-fn record_life(dir: &std::path::Path, image: &Image, records: &Mutex<Vec<Record>>) -> Vec<Op> {
+fn record_life(dir: &std::path::Path, image: &Image, records: &Mutex<Vec<Record>>, adjust: fn(Options) -> Options) -> Vec<Op> {
     let disk = Disk::recording(image.clone());
-    let store = workload::options_on(&disk).open(dir).unwrap();
+    let store = adjust(workload::options_on(&disk)).open(dir).unwrap();
     let errors = workload::run(&store, 36, &|record| {
         let mut records = records.lock().unwrap();
         records.push(record);
@@ -26,6 +26,16 @@ fn record_life(dir: &std::path::Path, image: &Image, records: &Mutex<Vec<Record>
 
 #[test]
 fn nothing_acknowledged_is_lost() {
+    cut_power(|options| options);
+}
+
+/// Each transaction of the load spills at least once.
+#[test]
+fn nothing_acknowledged_is_lost_if_transactions_spill() {
+    cut_power(|options| options.spill_bytes(400));
+}
+
+fn cut_power(adjust: fn(Options) -> Options) {
     let images_per_life = sized(8, 60);
     for seed in test_size::seeds(0..workload::scale()) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -36,7 +46,7 @@ fn nothing_acknowledged_is_lost() {
         for life in 0..3 {
             let inherited = records.len();
             let recorded = Mutex::new(records);
-            let journal = record_life(dir.path(), &image, &recorded);
+            let journal = record_life(dir.path(), &image, &recorded, adjust);
             records = recorded.into_inner().unwrap();
             let has = |wanted: fn(&Op) -> bool| journal.iter().any(wanted);
             assert!(has(|op| matches!(op, Op::Sync { file: fake_disk::DATABASE })), "no checkpoint");

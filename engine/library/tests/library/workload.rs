@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use fake_disk::Disk;
-use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Revision, Store, View};
+use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Revision, Store, Transaction, View};
 use test_size::variable;
 
 const WRITERS: u64 = 4;
@@ -95,6 +95,11 @@ fn write(store: &Store, writer: u64, steps: u64, record: &dyn Fn(Record)) -> Res
             };
         }
         let revision = match step % 4 {
+            0 if step.is_multiple_of(8) => {
+                let mut txn = store.begin_exclusive()?;
+                write_step(&mut txn, writer, step)?;
+                txn.commit()?
+            }
             0 => store.write(&batch)?,
             2 => write_in_transaction(store, writer, step)?,
             _ => {
@@ -119,12 +124,16 @@ fn write(store: &Store, writer: u64, steps: u64, record: &dyn Fn(Record)) -> Res
 fn write_in_transaction(store: &Store, writer: u64, step: u64) -> Result<Revision, Error> {
     store.transaction(|txn| {
         (0..WRITERS).try_for_each(|other| txn.get(format!("{other}/slot/0")).map(drop))?;
-        changes(writer, step).into_iter().try_for_each(|(key, value)| match value {
-            Some(value) => txn.put(key, value),
-            None => txn.delete(key),
-        })
+        write_step(txn, writer, step)
     })?;
     Ok(store.view()?.entry(step_key(writer, step))?.expect("it is committed").mod_revision)
+}
+
+fn write_step(txn: &mut Transaction, writer: u64, step: u64) -> Result<(), Error> {
+    changes(writer, step).into_iter().try_for_each(|(key, value)| match value {
+        Some(value) => txn.put(key, value),
+        None => txn.delete(key),
+    })
 }
 
 fn use_lease(store: &Store, revokes: bool, record: &dyn Fn(Record)) -> Result<(), Error> {

@@ -82,7 +82,8 @@ impl Test<'_> {
     /// What a closure has read in its last run must be one revision, with or without a commit.
     pub(super) fn use_closure(&mut self, store: &Store) {
         // The order of the queue is known only while nothing else joins it, and no write waits for memory.
-        if self.environment.has_advanced_clock {
+        // A closure that becomes exclusive would wait for the blocked queue.
+        if self.environment.has_advanced_clock || self.environment.features.spill_bytes.is_some() {
             return;
         }
         let lease = store.grant_lease(TTL).unwrap();

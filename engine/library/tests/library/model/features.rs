@@ -31,6 +31,8 @@ pub(super) struct Features {
     expires_leases: bool,
     defragments_meanwhile: bool,
     pub(super) uses_keyspace: bool,
+    /// So low that most exclusive transactions and closures spill.
+    pub(super) spill_bytes: Option<usize>,
 }
 
 /// What the steps of a run control besides the store.
@@ -55,6 +57,7 @@ impl Features {
             expires_leases: rng.random(),
             defragments_meanwhile: rng.random(),
             uses_keyspace: rng.random(),
+            spill_bytes: [None, None, Some(0), Some(1000)][rng.random_range(0..4)],
         }
     }
 
@@ -68,6 +71,9 @@ impl Features {
         }
         if self.has_little_memory {
             options = options.memory_bytes(4 << 20);
+        }
+        if let Some(bytes) = self.spill_bytes {
+            options = options.spill_bytes(bytes);
         }
         if self.is_restored {
             *dir = restore(&options, dir);
@@ -149,7 +155,7 @@ impl Test<'_> {
 
     /// Returns whether there was space.
     fn try_commit(&mut self, store: &Store, writes: &[Write]) -> bool {
-        let mut txn = store.begin().unwrap();
+        let mut txn = if self.inputs.0.random() { store.begin() } else { store.begin_exclusive() }.unwrap();
         writes.iter().for_each(|write| write_to(&mut txn, write));
         let result = txn.commit();
         if matches!(result, Err(Error::NoSpace { .. } | Error::Rejected { .. })) {

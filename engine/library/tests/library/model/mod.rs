@@ -129,6 +129,7 @@ impl Test<'_> {
             93..95 => self.compact(store),
             95 if self.inputs.0.random_ratio(1, 4) => self.environment.defragment(store),
             96 => store.member().checkpoint().unwrap(),
+            97..100 => self.use_exclusive(store),
             100..130 => self.use_transaction(store),
             130..132 => self.use_closure(store),
             132..138 => self.use_keyspace(store),

@@ -11,7 +11,7 @@ use rand::seq::IteratorRandom as _;
 
 use super::Test;
 use super::keyspaces::prefixed;
-use super::naive::{Key, Range, Write};
+use super::naive::{Key, Model, Range, Write};
 
 pub(super) struct Open {
     real: Transaction,
@@ -30,6 +30,12 @@ pub(super) struct Open {
 const ALL: Range = Range::Bounds(Bound::Unbounded, Bound::Unbounded);
 
 impl Open {
+    fn new(real: Transaction, model: &Model) -> Open {
+        let contents = model.now().iter().map(|(key, record)| (key.clone(), record.value.clone())).collect();
+        let (writes, reads, counted) = Default::default();
+        Open { real, began: model.revision(), contents, writes, reads, has_writes: false, counted }
+    }
+
     fn count(&self, range: &Range) -> u64 {
         self.contents.keys().filter(|key| range.contains(key)).count() as u64
     }
@@ -48,27 +54,72 @@ pub(super) fn write_to(txn: &mut Transaction, write: &Write) {
 impl Test<'_> {
     pub(super) fn use_transaction(&mut self, store: &Store) {
         if self.transactions.len() < 2 {
-            let contents =
-                self.model.now().iter().map(|(key, record)| (key.clone(), record.value.clone())).collect();
-            let real = store.begin().unwrap();
-            let began = self.model.revision();
-            let (writes, reads, counted) = Default::default();
-            self.transactions.push(Open { real, began, contents, writes, reads, has_writes: false, counted });
+            self.transactions.push(Open::new(store.begin().unwrap(), &self.model));
         }
         let mut txn = self.transactions.swap_remove(self.inputs.0.random_range(0..self.transactions.len()));
         for _ in 0..self.inputs.0.random_range(1..5) {
-            let keyspace = self.keyspace(store);
-            match self.inputs.0.random_range(0..13) {
-                0..3 => self.get_in(&mut txn),
-                3..6 => self.scan_in(&mut txn, keyspace.as_ref()),
-                6 => self.count_in(&mut txn, keyspace.as_ref()),
-                _ => self.write_in(&mut txn, keyspace.as_ref()),
-            }
+            self.step_in(store, &mut txn);
         }
         match self.inputs.0.random_range(0..20) {
             0 => drop(txn),
             1..10 => self.commit(txn),
             _ => self.transactions.push(txn),
+        }
+    }
+
+    /// Runs a whole transaction that is exclusive, or a closure that may become so.
+    pub(super) fn use_exclusive(&mut self, store: &Store) {
+        let commits = self.inputs.0.random_ratio(5, 6);
+        if self.inputs.0.random() {
+            let txn = self.fill_exclusive(store, store.begin_exclusive().unwrap());
+            if commits {
+                self.commit(txn);
+            }
+            return;
+        }
+        let mut writes = Vec::new();
+        let result = store.transaction(|real| {
+            // The model's steps need to own the transaction.
+            let txn = self.fill_exclusive(store, std::mem::replace(real, store.begin()?));
+            *real = txn.real;
+            writes = txn.writes;
+            if commits { Ok(()) } else { Err(Error::Closed) }
+        });
+        assert_eq!(result, if commits { self.apply(&writes).map(drop) } else { Err(Error::Closed) });
+    }
+
+    /// Readers and watchers must see nothing of it meanwhile.
+    fn fill_exclusive(&mut self, store: &Store, real: Transaction) -> Open {
+        let mut txn = Open::new(real, &self.model);
+        for _ in 0..self.inputs.0.random_range(1..60) {
+            match self.inputs.0.random_range(0..30) {
+                0 => self.check_state(store),
+                1 => self.open_view(store),
+                2 if !self.watches.is_empty() => self.receive(),
+                _ => self.step_in(store, &mut txn),
+            }
+        }
+        // An unknown lease would make most long transactions fail.
+        for write in txn.writes.clone() {
+            if let Write::Put(key, _, Some(lease)) = write
+                && !self.model.leases.contains(&lease)
+                && self.inputs.0.random_ratio(9, 10)
+            {
+                let deletion = Write::Delete(Range::Key(key));
+                write_to(&mut txn.real, &deletion);
+                txn.writes.push(deletion);
+            }
+        }
+        txn
+    }
+
+    fn step_in(&mut self, store: &Store, txn: &mut Open) {
+        let keyspace = self.keyspace(store);
+        match self.inputs.0.random_range(0..13) {
+            0..3 => self.get_in(txn),
+            3..6 => self.scan_in(txn, keyspace.as_ref()),
+            6 => self.count_in(txn, keyspace.as_ref()),
+            _ => self.write_in(txn, keyspace.as_ref()),
         }
     }
 
@@ -184,6 +235,8 @@ fn the_model_finds_planted_faults() {
         TransactionFault::ForgetsBackwardRange,
         TransactionFault::ReturnsPendingRead,
         TransactionFault::IgnoresEndOfLease,
+        TransactionFault::PrefersOlderRun,
+        TransactionFault::KeepsSpilledKeyInRange,
     ] {
         mutants::plant_fault(Some(fault.into()));
         let is_found =

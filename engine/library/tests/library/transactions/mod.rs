@@ -1,6 +1,7 @@
 //! Transactions: their results and limits. `model/transactions.rs` checks their reads and conflicts.
 
 mod contention;
+mod exclusive;
 mod pending;
 
 use std::thread;
@@ -78,12 +79,13 @@ mod long {
 
     #[test]
     #[ignore = "long: run by .ci/run full"]
-    fn a_transaction_with_too_many_operations_changes_nothing() {
+    fn too_many_operations_are_rejected_only_after_begin() {
         let (_dir, store) = new_store(&small());
         let many = |txn: &mut Transaction| {
             (0..=MAX_BATCH_OPERATIONS as u32).try_for_each(|key| txn.delete(key.to_be_bytes()))
         };
-        assert!(matches!(store.transaction(many), Err(Error::TooManyOperations { .. })));
+        assert!(matches!(many(&mut store.begin().unwrap()), Err(Error::TooManyOperations { .. })));
+        assert_eq!(store.transaction(many), Ok(()));
         assert_eq!((store.revision(), contents(&store)), (Ok(1), vec![]));
     }
 
@@ -109,11 +111,15 @@ mod long {
             let error = write(&mut txn).unwrap_err();
             assert!(is_expected(&error), "{error:?}");
             assert_eq!((txn.get("first"), txn.commit()), (Err(error.clone()), Err(error.clone())));
-            assert_eq!(store.transaction(|txn| txn.put("first", "v").map(|()| _ = write(txn))), Err(error));
+            // A closure has no limit on its size.
+            if error == Error::EmptyKey {
+                assert_eq!(store.transaction(|txn| txn.put("first", "v").map(|()| _ = write(txn))), Err(error));
+            }
         }
         assert_eq!((store.revision(), contents(&store)), (Ok(1), vec![]));
 
         // Only the last write of a key counts.
-        store.transaction(|txn| (0..3).try_for_each(|_| txn.put("a", &half))).unwrap();
+        let mut txn = store.begin().unwrap();
+        (0..3).try_for_each(|_| txn.put("a", &half)).and(txn.commit()).unwrap();
     }
 }
