@@ -11,7 +11,12 @@ use test_size::sized;
 use crate::workload::{self, Record};
 
 /// Opens the store, writes, and closes it. The journal has a note for each new record.
-fn record_life(dir: &std::path::Path, image: &Image, records: &Mutex<Vec<Record>>, adjust: fn(Options) -> Options) -> Vec<Op> {
+fn record_life(
+    dir: &std::path::Path,
+    image: &Image,
+    records: &Mutex<Vec<Record>>,
+    adjust: fn(Options) -> Options,
+) -> Vec<Op> {
     let disk = Disk::recording(image.clone());
     let store = adjust(workload::options_on(&disk)).open(dir).unwrap();
     let errors = workload::run(&store, 36, &|record| {

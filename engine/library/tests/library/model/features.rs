@@ -47,13 +47,15 @@ pub(super) struct Environment {
 }
 
 impl Features {
-    pub(super) fn random(rng: &mut ChaCha8Rng, store_exists: bool) -> Features {
+    pub(super) fn random(rng: &mut ChaCha8Rng, run: usize) -> Features {
+        let store_exists = run > 0;
         Features {
             compresses: rng.random_ratio(3, 4),
             has_uncompressed_prefix: rng.random(),
             is_restored: store_exists && rng.random_ratio(1, 3),
             has_little_memory: rng.random_ratio(1, 3),
-            fills_disk: store_exists && rng.random_ratio(1, 4),
+            // Even the few seeds of a small test must reach a full disk.
+            fills_disk: run == 2 || (store_exists && rng.random_ratio(1, 8)),
             expires_leases: rng.random(),
             defragments_meanwhile: rng.random(),
             uses_keyspace: rng.random(),

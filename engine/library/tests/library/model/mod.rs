@@ -58,7 +58,7 @@ fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
     let mut path = dir.path().to_owned();
     let mut resumed = Vec::new();
     for run in 0..RUNS_PER_SEED {
-        let features = Features::random(&mut test.inputs.0, run > 0);
+        let features = Features::random(&mut test.inputs.0, run);
         println!("{features:?}");
         resumed = test.run(features, &mut path, resumed);
     }

@@ -145,19 +145,20 @@ fn concurrent_transactions_of_all_kinds_lose_no_increment() {
 
 #[test]
 fn only_a_large_one_bypasses_the_log() {
-    let (_dir, store) = new_store(&spilling().member_options(|member| member.tick = TTL));
-    let is_checkpointed = || {
-        let applied = store.member().reader().view().applied().index;
-        store.member().maintenance().checkpointed_index >= applied
+    let (dir, store) = new_store(&spilling().compression(false));
+    let is_logged = |text: &str| {
+        let segments = files::log_files(&files::wal(dir.path()));
+        let mut segments = segments.iter().filter_map(|path| std::fs::read(path).ok());
+        segments.any(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes()))
     };
     let mut txn = store.begin_exclusive().unwrap();
     txn.put("small", "").unwrap();
-    assert_eq!((txn.commit(), is_checkpointed()), (Ok(2), false));
-    store.transaction(|txn| fill(txn, "")).unwrap();
-    assert!(is_checkpointed());
+    assert_eq!((txn.commit(), is_logged("small")), (Ok(2), true));
+    store.transaction(|txn| fill(txn, "large")).unwrap();
+    assert!(!is_logged("large"));
     // The keys of a deleted range count too.
-    store.transaction(|txn| txn.delete_range(..)).unwrap();
-    assert_eq!((is_checkpointed(), contents(&store)), (true, vec![]));
+    store.transaction(|txn| txn.delete_range("a range"..)).unwrap();
+    assert_eq!((is_logged("a range"), contents(&store)), (false, vec![]));
     assert_eq!(store.begin_exclusive().unwrap().commit(), Ok(4));
 }
 
@@ -293,10 +294,12 @@ fn watchers_get_the_revision_whole_and_once_and_others_stay_up_to_date() {
     const MANY: u32 = 10_000;
     let (_dir, store) = new_store(&small().spill_bytes(200_000).retention(Retention::All));
     let [mut all, mut last, mut quiet] =
-        [KeyRange::from(..), KeyRange::key(key(MANY - 1)), KeyRange::key("quiet")].map(|range| store.watch(range).unwrap());
+        [KeyRange::from(..), KeyRange::key(key(MANY - 1)), KeyRange::key("quiet")]
+            .map(|range| store.watch(range).unwrap());
     store.put(key(0), "before").unwrap();
     let twice = |txn: &mut Transaction| {
-        (0..2 * MANY).try_for_each(|number| increment(txn, format!("keys/{:08}", number % MANY + 1)).map(drop))
+        (0..2 * MANY)
+            .try_for_each(|number| increment(txn, format!("keys/{:08}", number % MANY + 1)).map(drop))
     };
     thread::scope(|scope| {
         let blocked = scope.spawn(|| last.recv().unwrap());
@@ -378,11 +381,16 @@ mod long {
         const KEYS: u64 = 500_000;
         if child_argument().is_none() {
             let name = "transactions::exclusive::long::a_load_and_its_migration_stay_within_the_memory_limit";
-            let test = Process::spawn(child_command(name, "").arg("--include-ignored")).unwrap();
-            return assert!(test.wait().unwrap().success() && test.log().contains("1 passed"), "{}", test.log());
+            let test = Process::spawn(&mut child_command(name, "")).unwrap();
+            return assert!(
+                test.wait().unwrap().success() && test.log().contains("1 passed"),
+                "{}",
+                test.log()
+            );
         }
         let (_dir, store) = new_store(&small().memory_bytes(MEMORY_BYTES));
-        let load = |txn: &mut Transaction| (0..KEYS).try_for_each(|number| txn.put(random_key(number), [1; 150]));
+        let load =
+            |txn: &mut Transaction| (0..KEYS).try_for_each(|number| txn.put(random_key(number), [1; 150]));
         let migrate = |txn: &mut Transaction| {
             (0..KEYS).try_for_each(|number| {
                 let old = random_key(number);

@@ -113,7 +113,10 @@ mod long {
             assert_eq!((txn.get("first"), txn.commit()), (Err(error.clone()), Err(error.clone())));
             // A closure has no limit on its size.
             if error == Error::EmptyKey {
-                assert_eq!(store.transaction(|txn| txn.put("first", "v").map(|()| _ = write(txn))), Err(error));
+                assert_eq!(
+                    store.transaction(|txn| txn.put("first", "v").map(|()| _ = write(txn))),
+                    Err(error)
+                );
             }
         }
         assert_eq!((store.revision(), contents(&store)), (Ok(1), vec![]));
