@@ -111,6 +111,10 @@ impl<'b> ValidRequest<'b> {
         Ok(response.revision())
     }
 
+    pub(crate) fn encoded(&self) -> &[u8] {
+        &self.encoded
+    }
+
     pub(crate) fn size_bytes(&self) -> usize {
         self.encoded.len()
     }

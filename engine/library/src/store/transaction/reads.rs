@@ -20,6 +20,8 @@ pub(super) struct Reads {
     pub(super) counts: HashMap<KeyRange, u64>,
     /// One key for each lease. The end of a lease deletes all its keys at once.
     leases: BTreeMap<LeaseId, Bytes>,
+    /// The keys whose leases the caller has seen or kept.
+    leases_of_keys: BTreeMap<Bytes, Option<LeaseId>>,
     /// The memory of all but `ranges`.
     memory_bytes: usize,
     max_memory_bytes: Option<usize>,
@@ -81,6 +83,12 @@ impl Reads {
         let total_bytes = self.memory_bytes + self.ranges.memory_bytes();
         if self.max_memory_bytes.is_some_and(|max_bytes| total_bytes > max_bytes) {
             *self = Reads::unrecorded();
+        }
+    }
+
+    pub(super) fn add_lease_of_key(&mut self, key: &[u8], lease: Option<LeaseId>) {
+        if !self.is_incomplete && self.leases_of_keys.insert(Bytes::copy_from_slice(key), lease).is_none() {
+            self.count_memory(key.len() + ENTRY_OVERHEAD_BYTES);
         }
     }
 
@@ -157,6 +165,16 @@ impl Reads {
         }
         // The leases of counted keys are unknown.
         Ok(self.counts.is_empty())
+    }
+
+    /// A pending write can change the lease of a key and not its value. These are true if the leases are as they were
+    /// read.
+    pub(super) fn pending_lease_conditions(
+        &self,
+        pending: &PendingValues,
+    ) -> impl Iterator<Item = Condition> {
+        let written = self.leases_of_keys.iter().filter(|(key, _)| pending.contains_key(*key));
+        written.map(|(key, lease)| Condition::lease_or_none(key, *lease))
     }
 
     /// These are true unless a lease of a key that was read has ended.
