@@ -28,7 +28,7 @@ impl Transaction {
     /// Sets a key, which stays attached to its lease and so expires when it would have. A key that does not exist is
     /// created without a lease.
     ///
-    /// This reads the key. So if its lease ends first, [`Transaction::commit`] fails with 
+    /// This reads the key. So if its lease ends first, [`Transaction::commit`] fails with
     /// [`Error::Conflict`](crate::Error::Conflict), and the closure of [`Store::transaction`](crate::Store::transaction)
     /// runs again.
     ///
