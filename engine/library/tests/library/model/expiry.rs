@@ -21,7 +21,7 @@ fn expiring_keys_agree_with_the_model() {
         let mut test = Test::new(seed, &mut outcomes);
         let mut key_leases = BTreeSet::new();
         for run in 0..3 {
-            let features = Features::random(&mut test.inputs.0, run > 0);
+            let features = Features::random(&mut test.inputs.0, run);
             println!("{features:?}");
             let (store, environment) = features.open(&mut path);
             test.environment = environment;
