@@ -3,6 +3,7 @@
 mod clear;
 mod deletion_memory;
 mod keyspace;
+mod large_deletions;
 mod leases;
 mod loader;
 mod maintenance;
@@ -232,9 +233,22 @@ impl Store {
         Ok(deleted > 0)
     }
 
-    /// Deletes the keys of a range atomically, and returns their number. Time and memory grow with that number.
+    /// Deletes the keys of a range atomically, and returns their number. Other writes wait meanwhile, for a time that
+    /// grows with that number. [`Store::clear_range`] lets them continue.
+    ///
+    /// It stays within [`Options::memory_bytes`]: a range with too many keys for that is written directly to the
+    /// database, which always syncs. The same holds for a range in a batch or a transaction. On a full disk, a range
+    /// that has no room fails with [`Error::Rejected`] or [`Error::NoSpace`], and nothing is deleted.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        let (key, range_end) = range.into().into_etcd();
+        let range = range.into();
+        if self.is_large_deletion(std::slice::from_ref(&range.0))? {
+            match self.delete_range_unlogged(&range.0) {
+                // Only the log may use the reserve.
+                Err(Error::NoSpace { .. }) => {}
+                deleted => return deleted,
+            }
+        }
+        let (key, range_end) = range.into_etcd();
         self.delete_keys(&key, &range_end)
     }
 
@@ -273,9 +287,9 @@ impl Store {
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
         batch.check_store(&self.shared.dir)?;
         let request = ValidRequest::txn(conditions.as_ref(), batch)?;
-        let Some(response) = self.commit(request)? else { return Ok(None) };
-        self.after_batch(response.revision(), batch);
-        Ok(Some(response.revision()))
+        let Some(revision) = self.commit_batch(request, batch)? else { return Ok(None) };
+        self.after_batch(revision, batch);
+        Ok(Some(revision))
     }
 
     /// Returns when all writes that have returned are durable. Only [`Options::sync_writes`] can make that take time.

@@ -4,10 +4,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 
-use graven::{Error, KeyRange, Options, Retention, Store, Watcher};
+use fake_disk::{Disk, Image};
+use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Retention, Store, Transaction, Watcher};
 use tempfile::TempDir;
 
 use crate::setup::{new_store, small};
+use crate::workload;
 
 const MEMORY_BYTES: usize = 4 << 20;
 /// With their tombstones, these keys take more than the limit.
@@ -21,6 +23,12 @@ fn name(number: usize) -> String {
 /// A closed store with the keyspace `events` and its two neighbors.
 fn filled_directory() -> TempDir {
     let (dir, store) = new_store(&small().compression(false));
+    fill(&store);
+    store.close().unwrap();
+    dir
+}
+
+fn fill(store: &Store) {
     let mut loader = store.loader();
     for number in 0..KEYS {
         loader.put(format!("events/{}", name(number)), "seen").unwrap();
@@ -28,8 +36,6 @@ fn filled_directory() -> TempDir {
     loader.put("events", "").unwrap();
     loader.put("events0", "").unwrap();
     loader.finish().unwrap();
-    store.close().unwrap();
-    dir
 }
 
 /// A store under the memory limit, and the most memory that its changes have taken at any step of maintenance.
@@ -116,7 +122,7 @@ fn another_write_waits_for_one_piece_and_a_key_beyond_the_last_remains() {
     };
     let options = small().member_options(|member| member.observer = Some(Arc::new(hold_first_piece)));
     let (_dir, store) = new_store(&options);
-    let mut batch = graven::Batch::new();
+    let mut batch = Batch::new();
     for key in 0..2500_u16 {
         batch.put(key.to_be_bytes(), "");
     }
@@ -165,7 +171,7 @@ fn one_entry_deletes_each_key_once_whatever_its_pieces_are() {
     let (_dir, store) = new_store(&small());
     for (keys, padding) in [(1024, 0), (2049, 0), (200, 3000)] {
         let name = |number: usize| format!("{:padding$}{number:04}", "");
-        let mut batch = graven::Batch::new();
+        let mut batch = Batch::new();
         for number in 0..keys {
             batch.put(name(number), "");
         }
@@ -173,5 +179,128 @@ fn one_entry_deletes_each_key_once_whatever_its_pieces_are() {
         let mut watcher = store.watch(..).unwrap();
         assert_eq!(store.delete_range(..), Ok(keys as u64));
         assert!(deletions(&mut watcher) == [Vec::from_iter((0..keys).map(name))]);
+    }
+}
+
+/// The batch and the transactions also put a key of the range again, and one outside of it.
+#[test]
+fn an_atomic_deletion_of_any_size_stays_within_the_memory_limit() {
+    fn replace(txn: &mut Transaction) -> graven::Result<()> {
+        txn.delete_range(KeyRange::prefix("events/"))?;
+        txn.put(format!("events/{}", name(7)), "kept")?;
+        txn.put("other", "")
+    }
+    fn commit(mut txn: Transaction) -> graven::Result<()> {
+        replace(&mut txn)?;
+        txn.commit().map(drop)
+    }
+    type Deletion = fn(&Store) -> graven::Result<()>;
+    let deletions_of_all: [(&str, Deletion); 5] = [
+        ("delete_range", |store| {
+            assert_eq!(store.delete_range(KeyRange::prefix("events/"))?, KEYS as u64);
+            Ok(())
+        }),
+        ("batch", |store| {
+            let mut batch = Batch::new();
+            batch.delete_range(KeyRange::prefix("events/")).put(format!("events/{}", name(7)), "kept");
+            assert!(store.write_if([Condition::exists("events")], batch.put("other", ""))?.is_some());
+            Ok(())
+        }),
+        ("closure", |store| store.transaction(replace)),
+        ("begin", |store| commit(store.begin()?)),
+        ("begin_exclusive", |store| commit(store.begin_exclusive()?)),
+    ];
+    for (call, delete) in deletions_of_all {
+        let dir = filled_directory();
+        let measured = Measured::open(small(), &dir);
+        let store = &measured.store;
+        let before = store.revision().unwrap();
+        let mut watcher = store.keyspace("events").unwrap().watch(..).unwrap();
+        delete(store).unwrap();
+        assert_eq!(store.put("later", ""), Ok(before + 2), "{call}");
+        assert!(measured.peak_bytes() < MEMORY_BYTES / 2, "{call}: {}", measured.peak_bytes());
+
+        let has_puts = call != "delete_range";
+        let deleted = (0..KEYS).filter(|number| !has_puts || *number != 7);
+        assert!(deletions(&mut watcher) == [Vec::from_iter(deleted.map(name))], "{call}");
+        drop((watcher, measured));
+
+        let view = small().open(&dir).unwrap().view().unwrap();
+        assert_eq!(view.count(..), Ok(if has_puts { 5 } else { 3 }), "{call}");
+        let kept = view.entry(format!("events/{}", name(7))).unwrap();
+        assert_eq!(kept.map(|entry| entry.version), has_puts.then_some(2), "{call}");
+    }
+}
+
+#[test]
+fn a_large_deletion_that_fails_changes_nothing() {
+    let dir = filled_directory();
+    let store = Measured::open(small(), &dir).store;
+    let before = store.revision().unwrap();
+    let mut batch = Batch::new();
+    batch.delete_range(..);
+    assert_eq!(store.write_if([Condition::absent("events")], &batch), Ok(None));
+    batch.put_with_lease("leased", "", LeaseId::new(7).unwrap());
+    assert_eq!(store.write(&batch), Err(Error::LeaseNotFound));
+    let in_closure = store.transaction(|_| store.delete_range(..));
+    assert!(matches!(in_closure, Err(Error::InvalidArgument { .. })), "{in_closure:?}");
+
+    let mut txn = store.begin().unwrap();
+    assert_eq!(txn.contains("new"), Ok(false));
+    txn.delete_range(..).unwrap();
+    assert_eq!(store.put("new", ""), Ok(before + 1));
+    assert_eq!(txn.commit(), Err(Error::Conflict));
+    assert_eq!(store.view().unwrap().count(..), Ok(KEYS as u64 + 3));
+}
+
+/// Their number alone would allow one entry of the log.
+#[test]
+fn few_long_keys_are_a_large_deletion() {
+    for in_transaction in [false, true] {
+        let (dir, store) = new_store(&small().compression(false));
+        for number in 0..100 {
+            store.put(vec![number; 50_000], "").unwrap();
+        }
+        store.close().unwrap();
+        let measured = Measured::open(small(), &dir);
+        if in_transaction {
+            measured.store.transaction(|txn| txn.delete_range(..)).unwrap();
+        } else {
+            measured.store.delete_range(..).unwrap();
+        }
+        assert_eq!(measured.store.view().unwrap().count(..), Ok(0));
+        assert!(measured.peak_bytes() < MEMORY_BYTES / 2, "{in_transaction}: {}", measured.peak_bytes());
+    }
+}
+
+/// An exclusive transaction must leave the reserve, so it cannot take these deletions.
+#[test]
+fn large_deletions_and_clearing_continue_on_a_full_disk() {
+    type Deletion = fn(&Store, KeyRange) -> graven::Result<()>;
+    let deletions: [Deletion; 4] = [
+        |store, range| store.delete_range(range).map(drop),
+        |store, range| store.write(Batch::new().delete_range(range)).map(drop),
+        |store, range| store.transaction(|txn| txn.delete_range(&range)),
+        |store, range| store.clear_range(range).map(drop),
+    ];
+    let disk = Disk::new(Image::default());
+    let options = |disk: &Disk| workload::options_on(disk).compression(false).memory_bytes(MEMORY_BYTES);
+    let (dir, store) = new_store(&options(&disk));
+    fill(&store);
+    store.close().unwrap();
+
+    let value = test_support::incompressible(20_000);
+    for (call, delete) in deletions.into_iter().enumerate() {
+        let disk = disk.fork();
+        let store = options(&disk).open(&dir).unwrap();
+        store.put("the first write restores the reserve", "").unwrap();
+        store.member().checkpoint().unwrap();
+        disk.configure(|behavior| behavior.full = true);
+        let error = (0..u32::MAX).find_map(|key| store.put(key.to_be_bytes(), &value).err());
+        assert!(matches!(error, Some(Error::NoSpace { .. })), "{error:?}");
+
+        let events = store.keyspace("events").unwrap();
+        assert_eq!(delete(&store, events.key_range(..name(800))), Ok(()), "call {call}");
+        assert_eq!(events.count(..), Ok(KEYS as u64 - 800), "call {call}");
     }
 }

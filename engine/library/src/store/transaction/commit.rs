@@ -227,7 +227,12 @@ fn try_submit<'s>(
 
     let counts = reads.counts;
     fault!(TransactionFault::IgnoresEndOfLease, let counts = Default::default());
-    let queued = match request.if_counts(counts).submit(&store.shared.member) {
+    let request = request.if_counts(counts);
+    if let Some(committed) = store.commit_if_large(&request, &batch) {
+        pending.wait_for_all();
+        return Ok(Some(Submitted { queued: None, outcome: Arc::new(committed.into()), batch }));
+    }
+    let queued = match request.submit(&store.shared.member) {
         // The rejected writes may follow from a state that will never exist.
         Err(_) if is_of_this_turn && has_read_values => return Ok(None),
         queued => Some(queued?),
