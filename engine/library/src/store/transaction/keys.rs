@@ -20,14 +20,14 @@ impl Transaction {
         let key = key.as_ref();
         let mut state = self.checked_state()?;
         // An own write hides the key, so no other write can conflict with this read.
-        if let Some(own) = state.writes.get(key) {
-            return Ok(own.is_some());
+        if let Some(own) = state.own_write(key)? {
+            return Ok(own.value.is_some());
         }
         state.reads.add_key(key);
         if let Some(pending) = self.pending_value(key) {
             return Ok(pending.is_some());
         }
-        let Some(head) = self.view.head(key)? else { return Ok(false) };
+        let Some(head) = self.view().head(key)? else { return Ok(false) };
         state.reads.add_lease(key, LeaseId::new(head.lease));
         Ok(true)
     }

@@ -3,7 +3,7 @@
 //! The lease is a part of what was read. If it ends before the commit, the key is gone, and that is a conflict.
 
 use super::{State, Transaction};
-use crate::{Error, LeaseId, Result};
+use crate::{LeaseId, Result};
 
 /// A key's value and lease, as a [`Transaction`] sees them. It has no revisions, because the transaction's own writes
 /// get theirs only at the commit.
@@ -28,8 +28,9 @@ impl Transaction {
     /// Sets a key, which stays attached to its lease and so expires when it would have. A key that does not exist is
     /// created without a lease.
     ///
-    /// This reads the key. So if its lease ends first, [`Transaction::commit`] fails with [`Error::Conflict`], and the
-    /// closure of [`Store::transaction`](crate::Store::transaction) runs again.
+    /// This reads the key. So if its lease ends first, [`Transaction::commit`] fails with
+    /// [`Error::Conflict`](crate::Error::Conflict), and the closure of [`Store::transaction`](crate::Store::transaction)
+    /// runs again.
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
@@ -52,15 +53,15 @@ impl Transaction {
 
     /// The lease of a key, without its value. `None` also if the key does not exist.
     fn read_lease(&self, state: &mut State, key: &[u8]) -> Result<Option<LeaseId>> {
-        if let Some(own) = state.writes.lease(key) {
-            return Ok(own);
+        if let Some(own) = state.own_write(key)? {
+            return Ok(own.lease);
         }
 
         let lease = match self.pending.as_ref().and_then(|pending| pending.get(key)) {
             Some(pending) => pending.lease,
             None => {
-                let found = self.view.stored().get(key, 0);
-                let item = found.map_err(|error| Error::from_read(&self.store.shared.member, error))?;
+                let found = self.view().stored().get(key, 0);
+                let item = found.map_err(|error| self.read_failed(error))?;
                 let lease = item.and_then(|item| LeaseId::new(item.head.lease));
                 state.reads.add_lease(key, lease);
                 lease

@@ -31,6 +31,8 @@ pub(super) struct Features {
     expires_leases: bool,
     defragments_meanwhile: bool,
     pub(super) uses_keyspace: bool,
+    /// So low that most exclusive transactions and closures spill.
+    pub(super) spill_bytes: Option<usize>,
 }
 
 /// What the steps of a run control besides the store.
@@ -45,16 +47,19 @@ pub(super) struct Environment {
 }
 
 impl Features {
-    pub(super) fn random(rng: &mut ChaCha8Rng, store_exists: bool) -> Features {
+    pub(super) fn random(rng: &mut ChaCha8Rng, run: usize) -> Features {
+        let store_exists = run > 0;
         Features {
             compresses: rng.random_ratio(3, 4),
             has_uncompressed_prefix: rng.random(),
             is_restored: store_exists && rng.random_ratio(1, 3),
             has_little_memory: rng.random_ratio(1, 3),
-            fills_disk: store_exists && rng.random_ratio(1, 4),
+            // Even the few seeds of a small test must reach a full disk.
+            fills_disk: run == 2 || (store_exists && rng.random_ratio(1, 8)),
             expires_leases: rng.random(),
             defragments_meanwhile: rng.random(),
             uses_keyspace: rng.random(),
+            spill_bytes: [None, None, Some(0), Some(1000)][rng.random_range(0..4)],
         }
     }
 
@@ -68,6 +73,9 @@ impl Features {
         }
         if self.has_little_memory {
             options = options.memory_bytes(4 << 20);
+        }
+        if let Some(bytes) = self.spill_bytes {
+            options = options.spill_bytes(bytes);
         }
         if self.is_restored {
             *dir = restore(&options, dir);
@@ -149,7 +157,7 @@ impl Test<'_> {
 
     /// Returns whether there was space.
     fn try_commit(&mut self, store: &Store, writes: &[Write]) -> bool {
-        let mut txn = store.begin().unwrap();
+        let mut txn = if self.inputs.0.random() { store.begin() } else { store.begin_exclusive() }.unwrap();
         writes.iter().for_each(|write| write_to(&mut txn, write));
         let result = txn.commit();
         if matches!(result, Err(Error::NoSpace { .. } | Error::Rejected { .. })) {
