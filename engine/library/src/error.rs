@@ -109,6 +109,15 @@ pub enum Error {
         /// Which one, and its valid range.
         reason: String,
     },
+    /// A stored key or value does not have the type of its [`Table`](crate::Table). The store stays usable.
+    #[non_exhaustive]
+    Decode {
+        /// The store's key, with the table's name. [`Store::get`](crate::Store::get) and
+        /// [`Store::delete`](crate::Store::delete) take it.
+        key: Vec<u8>,
+        /// Whether the key or its value does not decode, and why.
+        reason: String,
+    },
     /// Another write has changed what a [`Transaction`](crate::Transaction) has read. Run it again from its beginning.
     Conflict,
     /// The call would wait for an [exclusive transaction](crate::Store::begin_exclusive) that this thread owns. Commit
@@ -187,6 +196,9 @@ impl fmt::Display for Error {
                 write!(f, "the write has {operations} operations or conditions, and the limit is {limit}; {ANY_SIZE}")
             }
             Self::InvalidArgument { reason } => write!(f, "{reason}"),
+            Self::Decode { key, reason } => {
+                write!(f, "cannot decode the entry \"{}\": {reason}", key.escape_ascii())
+            }
             Self::Conflict => f.write_str("the transaction conflicts with another write"),
             Self::WouldDeadlock => f.write_str(
                 "the call would wait for an exclusive transaction of this thread; commit or drop that transaction first",
@@ -227,7 +239,7 @@ impl From<Error> for io::Error {
             Error::Locked { .. } | Error::Conflict => Kind::ResourceBusy,
             Error::NotFound { .. } | Error::LeaseNotFound | Error::Compacted { .. } => Kind::NotFound,
             Error::ReadOnly { .. } | Error::InCluster { .. } => Kind::PermissionDenied,
-            Error::Unusable { .. } | Error::Corrupt { .. } => Kind::InvalidData,
+            Error::Unusable { .. } | Error::Corrupt { .. } | Error::Decode { .. } => Kind::InvalidData,
             Error::WouldDeadlock => Kind::Deadlock,
             Error::NoSpace { .. } => Kind::StorageFull,
             Error::EmptyKey
