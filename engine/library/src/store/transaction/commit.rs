@@ -103,7 +103,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     if !txn.has_writes() {
         return Ok(txn.view().revision());
     }
-    if txn.needs_exclusive_commit()? {
+    if txn.needs_exclusive_commit() {
         return exclusive::commit(txn);
     }
 
@@ -148,7 +148,7 @@ fn run_optimistically<T, E: From<Error>>(
     if !txn.has_writes() {
         return Ok(Some(value));
     }
-    if txn.needs_exclusive_commit()? {
+    if txn.needs_exclusive_commit() {
         return match exclusive::commit(txn) {
             Ok(_) => Ok(Some(value)),
             Err(Error::Conflict) => Ok(None),
@@ -180,7 +180,7 @@ fn run_optimistically<T, E: From<Error>>(
             let mut txn =
                 Transaction { pending: Some(Arc::clone(&turn.values)), ..store.begin_for_closure()? };
             let result = call(&mut txn, body);
-            if txn.has_conflict() || txn.needs_exclusive_commit()? {
+            if txn.has_conflict() || txn.needs_exclusive_commit() {
                 return Ok(None);
             }
             match result {

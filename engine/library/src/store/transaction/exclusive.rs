@@ -20,9 +20,6 @@ use crate::request::ValidRequest;
 use crate::store::Store;
 use crate::{Error, Result, Revision};
 
-/// About the memory that the state machine needs for each key that a log entry deletes.
-const DELETED_KEY_BYTES: u64 = 256;
-
 /// What a commit has passed to the tree, for the retention.
 #[derive(Default)]
 struct Applied {
@@ -86,13 +83,14 @@ impl Transaction {
         self.spill(state)
     }
 
-    /// Whether only [`commit`] can commit the transaction within the memory limit.
-    pub(super) fn needs_exclusive_commit(&self) -> Result<bool> {
+    /// Whether only [`commit`] can commit the transaction. A large deletion alone does not need that, because any batch
+    /// may have one (`large_deletions.rs`).
+    pub(super) fn needs_exclusive_commit(&self) -> bool {
         let state = self.state();
         match state.mode {
-            Mode::Limited => Ok(false),
-            Mode::Growing => Ok(state.reads.is_incomplete() || self.deletes_many_keys(&state.writes)?),
-            Mode::Exclusive(_) => Ok(true),
+            Mode::Limited => false,
+            Mode::Growing => state.reads.is_incomplete(),
+            Mode::Exclusive(_) => true,
         }
     }
 
@@ -170,11 +168,8 @@ impl Transaction {
     }
 
     fn deletes_many_keys(&self, writes: &Writes) -> Result<bool> {
-        let mut keys = 0;
-        for range in writes.deleted.iter() {
-            keys += self.view().count(crate::KeyRange(range))?;
-        }
-        Ok(keys * DELETED_KEY_BYTES > self.buffer_bytes() as u64)
+        let ranges = Vec::from_iter(writes.deleted.iter());
+        self.store.is_large_deletion(&ranges)
     }
 }
 
