@@ -239,9 +239,8 @@ impl From<Error> for io::Error {
             Error::Locked { .. } | Error::Conflict => Kind::ResourceBusy,
             Error::NotFound { .. } | Error::LeaseNotFound | Error::Compacted { .. } => Kind::NotFound,
             Error::ReadOnly { .. } | Error::InCluster { .. } => Kind::PermissionDenied,
-            Error::Unusable { .. } | Error::Corrupt { .. } => Kind::InvalidData,
-            Error::WouldDeadlock => Kind::Deadlock,
             Error::Unusable { .. } | Error::Corrupt { .. } | Error::Decode { .. } => Kind::InvalidData,
+            Error::WouldDeadlock => Kind::Deadlock,
             Error::NoSpace { .. } => Kind::StorageFull,
             Error::EmptyKey
             | Error::TooLarge { .. }
