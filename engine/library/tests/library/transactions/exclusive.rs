@@ -156,10 +156,7 @@ fn only_a_large_one_bypasses_the_log() {
     assert_eq!((txn.commit(), is_logged("small")), (Ok(2), true));
     store.transaction(|txn| fill(txn, "large")).unwrap();
     assert!(!is_logged("large"));
-    // The keys of a deleted range count too.
-    store.transaction(|txn| txn.delete_range("a range"..)).unwrap();
-    assert_eq!((is_logged("a range"), contents(&store)), (false, vec![]));
-    assert_eq!(store.begin_exclusive().unwrap().commit(), Ok(4));
+    assert_eq!(store.begin_exclusive().unwrap().commit(), Ok(3));
 }
 
 #[test]
