@@ -3,6 +3,7 @@
 mod clear;
 mod deletion_memory;
 mod keyspace;
+mod large_deletions;
 mod leases;
 mod loader;
 mod maintenance;
@@ -81,6 +82,7 @@ impl Options {
         options.wal_dir = options.wal_dir.as_deref().map(directories::absolute).transpose()?;
         directories::check_new(&dir, options.wal_dir.as_deref())?;
         let load_bytes = loader::batch_memory_bytes(&options);
+        let buffer_bytes = self.spill_bytes.unwrap_or_else(|| transaction::buffer_bytes(&options));
         let wal_dir = options.wal_dir.clone();
         let may_write = options.mode != OpenMode::ReadOnly;
         if let Some(wal_dir) = &wal_dir {
@@ -100,13 +102,13 @@ impl Options {
         modes.apply()?;
 
         let compactor = Compactor::new(self.retention, &member, &hub);
-        hub.opened_at(member.reader().view().revision());
+        hub.opened(member.reader());
         let shared = StoreState {
             member: Arc::new(member),
             hub,
             compactor,
             dir,
-            sequencer: Sequencer::default(),
+            sequencer: Sequencer::new(buffer_bytes),
             load_bytes,
             temporary: OnceLock::new(),
         };
@@ -131,6 +133,7 @@ impl Store {
     /// Dropping the last clone does the same, but cannot return the error of a poisoned store. Neither is needed for
     /// durability, unless [`Options::sync_writes`] is off.
     pub fn close(self) -> Result<()> {
+        self.check_may_wait()?;
         self.shared.close()
     }
 
@@ -233,9 +236,22 @@ impl Store {
         Ok(deleted > 0)
     }
 
-    /// Deletes the keys of a range atomically, and returns their number. Time and memory grow with that number.
+    /// Deletes the keys of a range atomically, and returns their number. Other writes wait meanwhile, for a time that
+    /// grows with that number. [`Store::clear_range`] lets them continue.
+    ///
+    /// It stays within [`Options::memory_bytes`]: a range with too many keys for that is written directly to the
+    /// database, which always syncs. The same holds for a range in a batch or a transaction. On a full disk, a range
+    /// that has no room fails with [`Error::Rejected`] or [`Error::NoSpace`], and nothing is deleted.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        let (key, range_end) = range.into().into_etcd();
+        let range = range.into();
+        if self.is_large_deletion(std::slice::from_ref(&range.0))? {
+            match self.delete_range_unlogged(&range.0) {
+                // Only the log may use the reserve.
+                Err(Error::NoSpace { .. }) => {}
+                deleted => return deleted,
+            }
+        }
+        let (key, range_end) = range.into_etcd();
         self.delete_keys(&key, &range_end)
     }
 
@@ -274,13 +290,14 @@ impl Store {
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
         batch.check_store(&self.shared.dir)?;
         let request = ValidRequest::txn(conditions.as_ref(), batch)?;
-        let Some(response) = self.commit(request)? else { return Ok(None) };
-        self.after_batch(response.revision(), batch);
-        Ok(Some(response.revision()))
+        let Some(revision) = self.commit_batch(request, batch)? else { return Ok(None) };
+        self.after_batch(revision, batch);
+        Ok(Some(revision))
     }
 
     /// Returns when all writes that have returned are durable. Only [`Options::sync_writes`] can make that take time.
     pub fn sync(&self) -> Result<()> {
+        self.check_may_wait()?;
         self.shared.member.sync().map_err(Error::from_member)
     }
 

@@ -51,7 +51,7 @@ fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
     let mut path = dir.path().to_owned();
     let mut resumed = Vec::new();
     for run in 0..RUNS_PER_SEED {
-        let features = Features::random(&mut test.inputs.0, run > 0);
+        let features = Features::random(&mut test.inputs.0, run);
         println!("{features:?}");
         resumed = test.run(features, &mut path, resumed);
     }
@@ -134,6 +134,7 @@ impl<'o> Test<'o> {
             93..95 => self.compact(store),
             95 if self.inputs.0.random_ratio(1, 4) => self.environment.defragment(store),
             96 => store.member().checkpoint().unwrap(),
+            97..100 => self.use_exclusive(store),
             100..130 => self.use_transaction(store),
             130..132 => self.use_closure(store),
             132..138 => self.use_keyspace(store),
