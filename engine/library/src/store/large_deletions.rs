@@ -10,12 +10,12 @@ use crate::request::ValidRequest;
 use crate::{Batch, Error, Result, Revision};
 
 impl Store {
-    /// Whether one entry of the log would need too much memory to delete these ranges now.
-    pub(super) fn is_large_deletion(&self, ranges: &[engine::KeyRange]) -> Result<bool> {
+    /// Whether one entry of the log would need more memory than `max_bytes` to delete these ranges now.
+    pub(super) fn is_large_deletion(&self, ranges: &[engine::KeyRange], max_bytes: usize) -> Result<bool> {
         if ranges.is_empty() {
             return Ok(false);
         }
-        let is_large = exceeds(&self.newest()?, ranges, self.shared.load_bytes);
+        let is_large = exceeds(&self.newest()?, ranges, max_bytes);
         is_large.map_err(|error| Error::from_read(&self.shared.member, error))
     }
 
@@ -40,8 +40,9 @@ impl Store {
         &self,
         request: &ValidRequest<'_>,
         batch: &Batch,
+        max_bytes: usize,
     ) -> Option<Result<Option<Revision>>> {
-        match self.is_large_deletion(&batch.deleted_ranges) {
+        match self.is_large_deletion(&batch.deleted_ranges, max_bytes) {
             Ok(true) => {}
             Ok(false) => return None,
             Err(error) => return Some(Err(error)),
@@ -55,7 +56,7 @@ impl Store {
     /// Like [`Store::commit`], for a batch, which may have a large deletion. Returns the revision after it.
     pub(super) fn commit_batch(&self, request: ValidRequest<'_>, batch: &Batch) -> Result<Option<Revision>> {
         let _in_flight = self.begin_write(Phase::Direct)?;
-        if let Some(committed) = self.commit_if_large(&request, batch) {
+        if let Some(committed) = self.commit_if_large(&request, batch, self.shared.load_bytes) {
             return committed;
         }
         let pending = request.submit(&self.shared.member)?;

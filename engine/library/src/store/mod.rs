@@ -244,7 +244,7 @@ impl Store {
     /// that has no room fails with [`Error::Rejected`] or [`Error::NoSpace`], and nothing is deleted.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
         let range = range.into();
-        if self.is_large_deletion(std::slice::from_ref(&range.0))? {
+        if self.is_large_deletion(std::slice::from_ref(&range.0), self.shared.load_bytes)? {
             match self.delete_range_unlogged(&range.0) {
                 // Only the log may use the reserve.
                 Err(Error::NoSpace { .. }) => {}

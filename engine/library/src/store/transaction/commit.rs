@@ -301,7 +301,7 @@ fn try_submit<'s>(
     let counts = reads.counts;
     fault!(TransactionFault::IgnoresEndOfLease, let counts = Default::default());
     let request = request.if_counts(counts);
-    if let Some(committed) = store.commit_if_large(&request, &batch) {
+    if let Some(committed) = store.commit_if_large(&request, &batch, store.shared.sequencer.buffer_bytes) {
         pending.wait_for_all();
         return Ok(Some(Submitted { queued: None, outcome: Arc::new(committed.into()), batch }));
     }

@@ -169,7 +169,7 @@ impl Transaction {
 
     fn deletes_many_keys(&self, writes: &Writes) -> Result<bool> {
         let ranges = Vec::from_iter(writes.deleted.iter());
-        self.store.is_large_deletion(&ranges)
+        self.store.is_large_deletion(&ranges, self.buffer_bytes())
     }
 }
 
