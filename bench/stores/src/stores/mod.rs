@@ -1,9 +1,13 @@
 //! The compared stores behind one interface. Each keeps its default settings unless its file says otherwise.
 
+#[cfg(feature = "fjall")]
 mod fjall;
 mod graven;
+#[cfg(feature = "lmdb")]
 mod lmdb;
+#[cfg(feature = "redb")]
 mod redb;
+#[cfg(feature = "rocksdb")]
 mod rocksdb;
 
 use std::path::Path;
@@ -14,6 +18,7 @@ use anyhow::Result;
 use crate::data::{self, Checksum, Key};
 
 /// The size of the cache of a store that does not read through a memory map. It holds ten million keys.
+#[cfg(any(feature = "fjall", feature = "redb", feature = "rocksdb"))]
 const CACHE_BYTES: usize = 8 << 30;
 pub const LOAD_BATCH: usize = 10_000;
 
@@ -58,9 +63,13 @@ pub trait Store: Sync {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Kind {
     Graven,
+    #[cfg(feature = "lmdb")]
     Lmdb,
+    #[cfg(feature = "redb")]
     Redb,
+    #[cfg(feature = "fjall")]
     Fjall,
+    #[cfg(feature = "rocksdb")]
     Rocksdb,
 }
 
@@ -68,9 +77,13 @@ impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Kind::Graven => "Graven",
+            #[cfg(feature = "lmdb")]
             Kind::Lmdb => "LMDB",
+            #[cfg(feature = "redb")]
             Kind::Redb => "redb",
+            #[cfg(feature = "fjall")]
             Kind::Fjall => "fjall",
+            #[cfg(feature = "rocksdb")]
             Kind::Rocksdb => "RocksDB",
         }
     }
@@ -78,15 +91,20 @@ impl Kind {
     pub fn open(self, dir: &Path) -> Result<Box<dyn Store>> {
         Ok(match self {
             Kind::Graven => Box::new(graven::Graven::open(dir)?),
+            #[cfg(feature = "lmdb")]
             Kind::Lmdb => Box::new(lmdb::Lmdb::open(dir)?),
+            #[cfg(feature = "redb")]
             Kind::Redb => Box::new(redb::Redb::open(dir)?),
+            #[cfg(feature = "fjall")]
             Kind::Fjall => Box::new(fjall::Fjall::open(dir)?),
+            #[cfg(feature = "rocksdb")]
             Kind::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir)?),
         })
     }
 
     /// Creates a store with the keys `0..keys` in an empty directory.
     pub fn create(self, dir: &Path, keys: u64) -> Result<()> {
+        #[cfg(feature = "lmdb")]
         if self == Kind::Lmdb {
             return lmdb::Lmdb::create(dir, keys);
         }
