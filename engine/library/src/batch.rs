@@ -91,7 +91,7 @@ impl Batch {
         self.operations == 0
     }
 
-    /// The size that counts toward [`MAX_WRITE_BYTES`].
+    /// The size that counts toward [`MAX_WRITE_BYTES`], before any deleted range is split around later puts.
     pub fn size_bytes(&self) -> usize {
         self.bytes
     }

@@ -18,6 +18,10 @@ use prost::encoding::message;
 use crate::key_range::successor;
 use crate::operation::{COMPARE, NO_END, Operation};
 
+/// The rewrite multiplies the size by at most this. Each put may split a deleted range, which adds an operation with
+/// the put's key twice.
+pub(crate) const MAX_GROWTH: usize = 3;
+
 /// The keys from `start` up to, and not including, `end`.
 struct Interval {
     start: Bytes,
@@ -56,7 +60,7 @@ impl Interval {
     }
 }
 
-/// Takes and returns an encoded `TxnRequest`, in O(n log n). The result may be three times as long.
+/// Takes and returns an encoded `TxnRequest`, in O(n log n). The result may be [`MAX_GROWTH`] times as long.
 pub(crate) fn keep_last_writes(txn: Bytes) -> Bytes {
     let txn = TxnRequest::decode(txn).expect("a batch has a valid encoding");
 

@@ -1,10 +1,13 @@
 //! The numeric limits of the library.
 
-/// The size limit of one write: 20 MiB. It counts keys, values and conditions, and up to 32 bytes for each operation.
-/// Keys and values have no limits of their own.
+/// The size limit of one write: 61 MiB, so a value may have 60 MiB. It counts keys, values and conditions, and up to 32
+/// bytes for each operation. Keys and values have no limits of their own.
+///
+/// If a batch puts a key into a range that it has deleted, the range is split there, and that key counts three times.
+/// A write takes several times its size in memory, beyond [`Options::memory_bytes`](crate::Options::memory_bytes).
 ///
 /// A server with default flags can replay such a write from the log, and send it to its peers.
-pub const MAX_WRITE_BYTES: usize = 20 << 20;
+pub const MAX_WRITE_BYTES: usize = 61 << 20;
 
 /// The maximum number of operations in a [`Batch`](crate::Batch), and of conditions for it.
 pub const MAX_BATCH_OPERATIONS: usize = 1_000_000;
@@ -16,6 +19,5 @@ pub(crate) const MAX_QUEUED_BYTES: usize = 256 << 10;
 /// The records that a watcher reads from the history in one step: about a millisecond.
 pub(crate) const SLICE_RECORDS: usize = 4096;
 
-// In `last_write.rs` each put may split a deleted range, which adds an operation with the put's key twice. The log
-// entry must still be one that a server could have written.
-const _: () = assert!(3 * MAX_WRITE_BYTES + (1 << 20) <= state::limits::MAX_REQUEST_BYTES);
+// With its header, the log entry must be one that a server could have written.
+const _: () = assert!(MAX_WRITE_BYTES + (1 << 20) <= state::limits::MAX_REQUEST_BYTES);

@@ -73,6 +73,8 @@ impl<'b> ValidRequest<'b> {
         }
 
         let rewritten = keep_last_writes(Bytes::copy_from_slice(&request.encoded));
+        // The operations are limited before a range is split, but the bytes must fit into an entry afterward.
+        check_size(rewritten.len(), batch.len())?;
         let request = ValidRequest { encoded: Cow::Owned(rewritten.into()), ..request };
         request.check_txn().map_err(rejection)?;
         Ok(request)

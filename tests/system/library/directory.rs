@@ -184,7 +184,7 @@ mod long {
         // Each put splits the deleted range, so the log entry has three times the size of the batch.
         let mut batch = Batch::new();
         batch.delete_range(..);
-        while batch.size_bytes() + 10_032 <= graven::MAX_WRITE_BYTES {
+        while batch.size_bytes() + 10_032 <= graven::MAX_WRITE_BYTES / 3 {
             batch.put(format!("{:<10000}", batch.len()), "");
         }
         if let Some(dir) = child_argument() {

@@ -11,22 +11,6 @@ fn applied_index(store: &Store) -> u64 {
 }
 
 #[test]
-fn the_largest_write_is_stored_and_one_more_byte_is_rejected() {
-    let (dir, store) = new_store(&Options::new());
-    let value = vec![b'v'; MAX_WRITE_BYTES];
-    let overhead = Batch::new().put("k", &value[100..]).size_bytes() - (value.len() - 100);
-    let mut batch = Batch::new();
-    assert_eq!(batch.put("k", &value[overhead..]).size_bytes(), MAX_WRITE_BYTES);
-    assert_eq!(store.write(&batch), Ok(2));
-
-    let error = store.write(Batch::new().put("k", &value[overhead - 1..])).unwrap_err();
-    assert_eq!(error.to_string(), "the write has 20971521 bytes, and the limit is 20971520");
-    assert!(matches!(store.write_if([Condition::exists("k")], &batch), Err(Error::TooLarge { .. })));
-    drop(store);
-    assert!(Store::open(&dir).unwrap().get("k").unwrap().unwrap() == value[overhead..]);
-}
-
-#[test]
 fn oversized_writes_do_not_reach_the_log() {
     let (_dir, store) = new_store(&small());
     store.put(vec![b'k'; 2 << 20], "a long key").unwrap();
@@ -90,24 +74,5 @@ fn arguments_out_of_range_are_rejected() {
         let store = small().retention(retention).open(&other).unwrap();
         store.put("k", "v").unwrap();
         assert_eq!(store.oldest_revision(), Ok(1));
-    }
-}
-
-mod long {
-    use super::*;
-
-    /// Each put splits the deleted range, so the log entry has its key three times.
-    #[test]
-    #[ignore = "long: run by .ci/run full"]
-    fn the_largest_batch_may_put_keys_into_a_range_that_it_deletes() {
-        let (_dir, store) = new_store(&small());
-        store.put("old", "").unwrap();
-        let mut batch = Batch::new();
-        batch.delete_range(..);
-        while batch.size_bytes() + 1032 <= MAX_WRITE_BYTES {
-            batch.put(format!("{:<1000}", batch.len()), "");
-        }
-        assert_eq!(store.write(&batch), Ok(3));
-        assert_eq!(store.view().unwrap().count(..), Ok(batch.len() as u64 - 1));
     }
 }

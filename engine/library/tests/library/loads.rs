@@ -8,12 +8,11 @@ use graven::{Error, MAX_WRITE_BYTES, Store};
 use crate::setup::{new_store, small};
 
 #[test]
-fn a_load_exceeds_the_limit_of_a_write_and_continues_after_invalid_puts() {
+fn a_load_is_written_in_batches_and_continues_after_invalid_puts() {
     let (dir, store) = new_store(&small());
     let mut loader = store.loader();
     let keys = 3000_u32;
     let value = |key: u32| key.to_be_bytes().repeat(2000);
-    assert!(value(0).len() * keys as usize > MAX_WRITE_BYTES);
     for key in (0..keys).rev() {
         loader.put(key.to_be_bytes(), "overwritten").unwrap();
         loader.put(key.to_be_bytes(), value(key)).unwrap();

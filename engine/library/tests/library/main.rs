@@ -12,6 +12,7 @@ mod held_log;
 mod host_process;
 mod keyspaces;
 mod kills;
+mod large_values;
 mod leases;
 mod limits;
 mod loads;
