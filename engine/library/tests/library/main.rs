@@ -24,6 +24,7 @@ mod power_cuts;
 mod retention;
 mod setup;
 mod snapshots;
+mod sorted_loads;
 mod syncs;
 mod threads;
 mod transactions;

@@ -1,0 +1,193 @@
+//! Writes any number of keys, in parts that are each atomic.
+//!
+//! A part is usually a batch, which must fit into memory with all leaves that it changes. So if small puts are scattered
+//! over a large index, checkpoints write a leaf for nearly every put. The loader then collects many more puts, sorts them,
+//! and writes them as one exclusive transaction, which spills its leaves and writes each once.
+//!
+//! Sorted puts cannot be split into several batches: a crash between two would keep later puts and lose earlier ones.
+
+mod buffer;
+
+use state::local;
+
+use super::{Phase, Store};
+use crate::request::check_size;
+use crate::{Batch, Error, MAX_BATCH_OPERATIONS, Result, Revision};
+use buffer::{Buffer, operation};
+
+/// Large enough that the sync costs little, and small enough that other writes do not wait long.
+const BATCH_BYTES: usize = 2 << 20;
+/// The buffer's offsets have 32 bits.
+const MAX_SORTED_BYTES: usize = 1 << 30;
+
+/// A put may copy a leaf of the tree into memory, however short it is.
+const LEAF_BYTES: usize = 4096;
+/// The copies of a put: in the buffer, the batch, the request, the log entry, the log's buffer, the history and the tree.
+const COPIES: usize = 7;
+/// About what the index takes for a key beyond its bytes: its head, and its share of a leaf's free space.
+const INDEX_BYTES_PER_KEY: usize = 48;
+/// Puts of this size are not sorted, because a leaf for each is only a few times their own bytes.
+const LARGE_PUT_BYTES: usize = LEAF_BYTES / 4;
+
+// An operation has more than four bytes.
+const _: () = assert!(BATCH_BYTES / 4 <= MAX_BATCH_OPERATIONS);
+
+/// Puts any amount of data, in any order, with bounded memory and few syncs. The last put of a key wins.
+///
+/// A load is not atomic: it is a series of batches, and readers and watchers see each. After a crash or an error, or if
+/// the loader is dropped, the store has the puts up to some point. To load atomically, use [`Store::begin_exclusive`].
+///
+/// If small puts are scattered over many existing keys, the loader collects up to a quarter of
+/// [`Options::memory_bytes`](crate::Options::memory_bytes), and writes that in key order as one batch. Other writes wait
+/// meanwhile. Each such batch may rewrite the whole index, so a low limit slows down a load in random order. An
+/// exclusive transaction sorts all its puts, and is faster for a load of many times the limit.
+///
+/// ```
+/// # let store = graven::Store::temporary()?;
+/// let mut loader = store.loader();
+/// for number in 0..10_000_u32 {
+///     loader.put(number.to_be_bytes(), [0; 100])?;
+/// }
+/// loader.finish()?;
+/// # Ok::<(), graven::Error>(())
+/// ```
+#[derive(Debug)]
+#[must_use = "the last puts are written only by `finish`"]
+pub struct Loader {
+    store: Store,
+    buffer: Buffer,
+    /// The buffer has outgrown a batch, and will be written in key order.
+    is_sorting: bool,
+}
+
+/// Writes wait at half of the memory limit, but a batch that has begun is applied whole. It gets a further quarter.
+pub(super) fn batch_memory_bytes(options: &local::Options) -> usize {
+    let writes_wait_at = options.checkpoints.full().min(options.max_changed_bytes.unwrap_or(usize::MAX));
+    writes_wait_at / 2
+}
+
+/// # Bulk loads
+impl Store {
+    /// Begins a load that may exceed [`MAX_WRITE_BYTES`](crate::MAX_WRITE_BYTES).
+    pub fn loader(&self) -> Loader {
+        Loader { store: self.clone(), buffer: Buffer::default(), is_sorting: false }
+    }
+}
+
+impl Loader {
+    /// Adds a put, and first writes the earlier ones if they fill a batch. After an error this put is not added and the
+    /// earlier ones are kept, so the load can continue, such as after [`Error::NoSpace`].
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
+        let key = key.as_ref();
+        let value = value.as_ref();
+        if key.is_empty() {
+            return Err(Error::EmptyKey);
+        }
+        let bytes = operation(key, value).txn_len();
+        check_size(bytes, 1)?;
+
+        if !fits_into_batch(&self.store, self.buffer.batch_bytes() + bytes, self.buffer.len() + 1) {
+            if self.has_room_to_sort(key, value) && (self.is_sorting || self.is_scattered()?) {
+                self.is_sorting = true;
+            } else {
+                self.flush()?;
+            }
+        }
+        self.buffer.push(key, value);
+        Ok(())
+    }
+
+    /// Writes the puts so far, and returns the revision after them. After an error it can be called again.
+    pub fn flush(&mut self) -> Result<Revision> {
+        let revision = if self.is_sorting {
+            match self.write_sorted() {
+                // The transaction needs space for all its leaves at once. Batches can use the space that is left.
+                Err(Error::NoSpace { .. }) => self.write_batches()?,
+                written => written?,
+            }
+        } else {
+            self.write_batches()?
+        };
+        self.is_sorting = false;
+        Ok(revision)
+    }
+
+    /// Writes the last puts, and returns the revision after them.
+    pub fn finish(mut self) -> Result<Revision> {
+        self.flush()
+    }
+
+    /// A watcher holds a whole revision in memory, so a sorted one has no more puts than a batch may have.
+    fn has_room_to_sort(&self, key: &[u8], value: &[u8]) -> bool {
+        let max_bytes = self.store.shared.load_bytes.min(MAX_SORTED_BYTES);
+        self.buffer.memory_bytes_with(key, value) <= max_bytes && self.buffer.len() < MAX_BATCH_OPERATIONS
+    }
+
+    /// Whether the puts are small, and the leaves between their lowest and highest key would fill the memory. That is
+    /// false in a small store, and for a load in ascending or descending order that adds or replaces a range.
+    fn is_scattered(&self) -> Result<bool> {
+        let Some(lowest) = self.buffer.keys().min() else { return Ok(false) };
+        let highest = self.buffer.keys().max().unwrap_or(lowest);
+        if self.buffer.batch_bytes() / self.buffer.len() >= LARGE_PUT_BYTES {
+            return Ok(false);
+        }
+
+        let key_bytes = self.buffer.keys().map(<[u8]>::len).sum::<usize>() / self.buffer.len();
+        let keys_between = self.store.view()?.count(lowest..=highest)?;
+        let index_bytes = keys_between * (key_bytes + INDEX_BYTES_PER_KEY) as u64;
+        // A checkpoint is due at half of `load_bytes`.
+        Ok(index_bytes > self.store.shared.load_bytes as u64 / 2)
+    }
+
+    /// Writes the whole buffer, or nothing.
+    fn write_sorted(&mut self) -> Result<Revision> {
+        // Other writes need not wait for the sorting.
+        let puts = self.buffer.in_key_order();
+
+        let in_flight = self.store.begin_write(Phase::Direct)?;
+        let mut writer = self.store.shared.member.begin_exclusive().map_err(Error::from_member)?;
+        for (key, value) in puts {
+            writer.put(key, value, 0).map_err(Error::from_member)?;
+        }
+        let revision = writer.commit().map_err(Error::from_member)?;
+        drop(in_flight);
+
+        self.store.after_write(revision, self.buffer.batch_bytes());
+        self.buffer.clear();
+        Ok(revision)
+    }
+
+    /// Writes the buffer from its oldest put on. After an error it has the puts that are not written.
+    fn write_batches(&mut self) -> Result<Revision> {
+        let mut written = 0;
+        let result = write_in_order(&self.store, self.buffer.in_put_order(), &mut written);
+        self.buffer.remove_oldest(written);
+        result
+    }
+}
+
+/// Adds the puts of each successful batch to `written`.
+fn write_in_order<'a>(
+    store: &Store,
+    puts: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    written: &mut usize,
+) -> Result<Revision> {
+    let mut batch = Batch::new();
+    for (key, value) in puts {
+        let put = operation(key, value);
+        if !fits_into_batch(store, batch.size_bytes() + put.txn_len(), batch.len() + 1) {
+            store.write(&batch)?;
+            *written += batch.len();
+            batch.clear();
+        }
+        batch.push(put);
+    }
+    let revision = store.write(&batch)?;
+    *written += batch.len();
+    Ok(revision)
+}
+
+fn fits_into_batch(store: &Store, bytes: usize, puts: usize) -> bool {
+    let memory_bytes = COPIES * bytes + LEAF_BYTES * puts;
+    bytes <= BATCH_BYTES && memory_bytes <= store.shared.load_bytes
+}
