@@ -43,6 +43,27 @@ pub fn small_pair(number: u64) -> (String, Vec<u8>) {
     (format!("key/{number:012}"), (0..4).flat_map(|word| mix(number * 4 + word).to_le_bytes()).collect())
 }
 
+/// A key of 24 bytes. Consecutive numbers give keys in random order.
+pub fn medium_key(number: u64) -> [u8; 24] {
+    let mut key = [0; 24];
+    fill(&mut key, number * 3);
+    key
+}
+
+/// A value of 150 bytes, which does not compress.
+pub fn medium_value(number: u64) -> [u8; 150] {
+    let mut value = [0; 150];
+    fill(&mut value, !number << 5);
+    value
+}
+
+/// Fills each eight bytes with the mix of the next input.
+fn fill(bytes: &mut [u8], first_input: u64) {
+    for (at, word) in bytes.chunks_mut(8).enumerate() {
+        word.copy_from_slice(&mix(first_input + at as u64).to_le_bytes()[..word.len()]);
+    }
+}
+
 pub fn slices(pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Vec<(&[u8], &[u8])> {
     pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect()
 }

@@ -12,6 +12,7 @@
 mod data;
 mod directory;
 mod footprint;
+mod goals;
 mod rows;
 mod stores;
 mod table;
@@ -28,6 +29,8 @@ use rows::{Load, Row};
 use stores::Kind;
 use table::{Agreement, Table};
 
+const DEFAULT_KEYS: [u64; 2] = [1_000_000, 10_000_000];
+
 /// Compares the Graven library with other embedded stores, and prints a Markdown table for each size.
 #[derive(Parser)]
 #[command(name = "run")]
@@ -35,8 +38,8 @@ struct Args {
     /// Where the stores' directories are created. Ten million keys take about 25 GB in all five
     #[arg(long)]
     dir: PathBuf,
-    /// The sizes of the stores
-    #[arg(long, value_delimiter = ',', default_value = "1000000,10000000", value_parser = value_parser!(u64).range(1..))]
+    /// The sizes of the stores [default: 1000000,10000000; with --goals, each case has its own]
+    #[arg(long, value_delimiter = ',', value_parser = value_parser!(u64).range(1..))]
     keys: Vec<u64>,
     /// The stores to compare [default: all]
     #[arg(long, value_delimiter = ',')]
@@ -60,6 +63,13 @@ struct Args {
     #[arg(long, value_delimiter = ',', num_args = 0..)]
     #[arg(conflicts_with_all = ["keys", "rows", "rounds", "keep", "prepare"])]
     footprint: Option<Vec<footprint::Case>>,
+    /// Measure Graven alone: the time, memory and written bytes of large operations [default without a value: all]
+    #[arg(long, value_delimiter = ',', num_args = 0..)]
+    #[arg(conflicts_with_all = ["stores", "rows", "rounds", "milliseconds", "keep", "prepare", "footprint"])]
+    goals: Option<Vec<goals::Case>>,
+    /// Run one case of --goals in this process, on the prepared store in --dir
+    #[arg(long, hide = true, requires = "keys")]
+    run_goal: Option<goals::Case>,
 }
 
 fn main() -> Result<()> {
@@ -68,7 +78,15 @@ fn main() -> Result<()> {
         let duration = Duration::from_millis(args.milliseconds);
         return footprint::print(&args.dir, &chosen(&args.stores), &chosen(cases), duration);
     }
-    for &keys in &args.keys {
+    if let Some(cases) = &args.goals {
+        return goals::print(&args.dir, &chosen(cases), &args.keys);
+    }
+    if let Some(case) = args.run_goal {
+        return case.run(&args.dir, args.keys[0]);
+    }
+
+    let sizes = if args.keys.is_empty() { &DEFAULT_KEYS[..] } else { &args.keys };
+    for &keys in sizes {
         let kinds = chosen(&args.stores);
         let directories: Vec<_> =
             kinds.into_iter().map(|kind| Directory::new(&args.dir, kind, keys)).collect();

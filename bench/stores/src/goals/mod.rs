@@ -1,0 +1,177 @@
+//! What Graven's large operations cost: time, memory, written bytes, and the wait of another writer.
+//!
+//! Each case runs in a new process, so that its memory has nothing from the preparation or from another case.
+
+mod usage;
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use std::{env, fs};
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use graven::{Options, Store};
+
+use crate::data;
+use usage::Usage;
+
+const KEYSPACE: &str = "events";
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Case {
+    /// One transaction puts random keys of 24 + 150 bytes, with 256 MiB [5,000,000 keys]
+    Transaction,
+    /// A loader puts random keys of 16 + 8 bytes, with 16 MiB [1,500,000 keys]
+    Loader,
+    /// A keyspace is cleared, with 16 MiB [2,000,000 keys]
+    Clear,
+    /// Each key is put with its own TTL, without a sync and with 16 MiB [1,000,000 keys]
+    Ttl,
+    /// Random gets of the writer, and then of another process [1,000,000 keys]
+    Reader,
+}
+
+/// Prints a Markdown table, with each case at each size. Without sizes, each case has its own.
+pub fn print(parent: &Path, cases: &[Case], sizes: &[u64]) -> Result<()> {
+    fs::create_dir_all(parent)?;
+    Usage::print_header();
+    for &case in cases {
+        let own_size = [case.default_keys()];
+        let sizes = if sizes.is_empty() { &own_size[..] } else { sizes };
+        for &keys in sizes {
+            let dir = tempfile::tempdir_in(parent)?;
+            let _writer = case.prepare(dir.path(), keys)?;
+            case.run_in_new_process(dir.path(), keys)?;
+        }
+    }
+    Ok(())
+}
+
+impl Case {
+    /// Measures the case in this process, and prints its row.
+    pub fn run(self, dir: &Path, keys: u64) -> Result<()> {
+        let (title, usage) = match self {
+            Case::Transaction => ("one transaction", transaction(dir, keys)?),
+            Case::Loader => ("a load in random order", load(dir, keys)?),
+            Case::Clear => ("clearing a keyspace", clear(dir, keys)?),
+            Case::Ttl => ("puts with their own TTLs", put_with_ttls(dir, keys)?),
+            Case::Reader => {
+                let reader = Options::new().shared(true).read_only(true).open(dir)?;
+                ("gets of another process", get(&reader, keys)?)
+            }
+        };
+        usage.print(title, keys);
+        Ok(())
+    }
+
+    fn default_keys(self) -> u64 {
+        match self {
+            Case::Transaction => 5_000_000,
+            Case::Loader => 1_500_000,
+            Case::Clear => 2_000_000,
+            Case::Ttl | Case::Reader => 1_000_000,
+        }
+    }
+
+    /// Fills the store if the case needs that. Returns the writer if it must stay open.
+    fn prepare(self, dir: &Path, keys: u64) -> Result<Option<Store>> {
+        match self {
+            Case::Transaction | Case::Loader | Case::Ttl => Ok(None),
+            Case::Clear => {
+                let store = Store::open(dir)?;
+                let keyspace = store.keyspace(KEYSPACE)?;
+                let mut loader = store.loader();
+                for number in 0..keys {
+                    let (key, value) = data::small_pair(number);
+                    loader.put(keyspace.key(key), value)?;
+                }
+                loader.finish()?;
+                store.close()?;
+                Ok(None)
+            }
+            Case::Reader => {
+                let writer = Options::new().shared(true).open(dir)?;
+                put_in_one_transaction(&writer, keys)?;
+                get(&writer, keys)?.print("gets of the writer", keys);
+                Ok(Some(writer))
+            }
+        }
+    }
+
+    fn run_in_new_process(self, dir: &Path, keys: u64) -> Result<()> {
+        let value = self.to_possible_value().context("each case has a name")?;
+        let name = value.get_name();
+        let mut command = Command::new(env::current_exe()?);
+        command.args(["--run-goal", name, "--keys", &keys.to_string(), "--dir"]).arg(dir);
+        let status = command.status()?;
+        ensure!(status.success(), "the case {name} ended with {status}");
+        Ok(())
+    }
+}
+
+/// Other writes wait for a large transaction by design, so none is measured.
+fn transaction(dir: &Path, keys: u64) -> Result<Usage> {
+    let store = Options::new().memory_bytes(256 << 20).open(dir)?;
+    let usage = Usage::of(|| put_in_one_transaction(&store, keys))?;
+    ensure!(store.view()?.count(..)? == keys, "keys are missing");
+    Ok(usage)
+}
+
+fn put_in_one_transaction(store: &Store, keys: u64) -> Result<()> {
+    store.transaction(|txn| {
+        for number in 0..keys {
+            txn.put(data::medium_key(number), data::medium_value(number))?;
+        }
+        Ok(())
+    })
+}
+
+fn load(dir: &Path, keys: u64) -> Result<Usage> {
+    let store = Options::new().memory_bytes(16 << 20).open(dir)?;
+    let usage = Usage::beside_a_writer(&store, || {
+        let mut loader = store.loader();
+        for number in 0..keys {
+            let hash = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            loader.put(format!("{hash:016x}"), number.to_be_bytes())?;
+        }
+        loader.finish()?;
+        Ok(())
+    })?;
+    ensure!(store.view()?.count(..)? == keys, "keys are missing");
+    Ok(usage)
+}
+
+fn clear(dir: &Path, keys: u64) -> Result<Usage> {
+    let store = Options::new().memory_bytes(16 << 20).open(dir)?;
+    Usage::beside_a_writer(&store, || {
+        let deleted = store.keyspace(KEYSPACE)?.clear()?;
+        ensure!(deleted == keys, "{deleted} keys were deleted");
+        Ok(())
+    })
+}
+
+/// The low limit leaves the memory of the leases as the main part.
+fn put_with_ttls(dir: &Path, keys: u64) -> Result<Usage> {
+    let store = Options::new().memory_bytes(16 << 20).sync_writes(false).open(dir)?;
+    Usage::beside_a_writer(&store, || {
+        for number in 0..keys {
+            let (key, value) = data::small_pair(number);
+            store.put_with_ttl(key, value, HOUR + Duration::from_secs(number % HOUR.as_secs()))?;
+        }
+        Ok(store.sync()?)
+    })
+}
+
+/// Measures as many random gets as there are keys, after as many that fill the caches.
+fn get(store: &Store, keys: u64) -> Result<Usage> {
+    let get_random_keys = |seed| {
+        for number in data::random_numbers(seed, keys).take(keys as usize) {
+            store.get(data::medium_key(number))?.context("a key is missing")?;
+        }
+        Ok(())
+    };
+    get_random_keys(0)?;
+    Usage::of(|| get_random_keys(1))
+}
