@@ -48,7 +48,8 @@ fn too_many_operations_are_rejected() {
         batch.delete("k");
     }
     let error = store.write(&batch).unwrap_err();
-    assert_eq!(error.to_string(), "the write has 1000001 operations or conditions, and the limit is 1000000");
+    let text = "the write has 1000001 operations or conditions, and the limit is 1000000; Store::transaction";
+    assert!(error.to_string().starts_with(text), "{error}");
     batch.clear();
     assert_eq!(store.write(batch.put("k", "v")), Ok(2));
 }
