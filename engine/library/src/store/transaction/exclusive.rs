@@ -86,11 +86,12 @@ impl Transaction {
         self.spill(state)
     }
 
-    /// Whether only [`commit`] can commit the transaction within the memory limit.
+    /// Whether only [`commit`] can commit the transaction within the limits of memory and of a log entry.
     pub(super) fn needs_exclusive_commit(&self) -> Result<bool> {
         let state = self.state();
         match state.mode {
             Mode::Limited => Ok(false),
+            Mode::Growing if state.writes.may_exceed_an_entry() => Ok(true),
             Mode::Growing => Ok(state.reads.is_incomplete() || self.deletes_many_keys(&state.writes)?),
             Mode::Exclusive(_) => Ok(true),
         }

@@ -9,9 +9,10 @@ use mutants::fault;
 use super::ENTRY_OVERHEAD_BYTES;
 use super::range_set::RangeSet;
 use crate::key_range::bounds;
+use crate::last_write::MAX_GROWTH;
 use crate::operation::{NO_END, Operation};
 use crate::request::check_size;
-use crate::{Batch, Error, LeaseId, Result};
+use crate::{Batch, Error, LeaseId, MAX_WRITE_BYTES, Result};
 
 #[derive(Default)]
 pub(super) struct Writes {
@@ -45,6 +46,11 @@ impl Writes {
     /// Fails unless the writes fit into a batch.
     pub(super) fn check_size(&self) -> Result<()> {
         check_size(self.bytes, self.len())
+    }
+
+    /// Whether they might not fit into a log entry once the deleted ranges are split around the puts.
+    pub(super) fn may_exceed_an_entry(&self) -> bool {
+        self.deleted.len() > 0 && MAX_GROWTH * self.bytes > MAX_WRITE_BYTES
     }
 
     /// The last write of a key, also by a deleted range.
