@@ -2,14 +2,17 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod batches;
+mod clearing;
 mod cores;
 mod disk_faults;
 mod errors;
 mod examples;
+mod expiry;
 mod files;
 mod fork;
 mod held_log;
 mod host_process;
+mod keys;
 mod keyspaces;
 mod kills;
 mod large_values;

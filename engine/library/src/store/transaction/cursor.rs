@@ -13,7 +13,7 @@ use super::range_set::{RangeSet, half_open};
 use super::spill::Merge;
 use super::{State, Transaction, count_step};
 use crate::key_range::{bounds, successor};
-use crate::owned_iter::{Side, beyond};
+use crate::owned_iter::{Copied, Side, beyond};
 use crate::{LeaseId, OwnedIter, Result};
 
 /// The skipped ranges may take this much memory, however small the buffer is.
@@ -27,12 +27,18 @@ pub(super) struct Cursor {
     stored: Option<OwnedIter>,
     /// Likewise the spilled writes, if there are any. Boxed, because few transactions have them.
     spilled: Option<Box<Merge>>,
+    pub(super) copied: Copied,
 }
 
 impl Cursor {
     /// The range must be half-open.
     pub(super) fn new(range: Option<KeyRange>, side: Side) -> Cursor {
-        Cursor { side, rest: range, stored: None, spilled: None }
+        Cursor { side, rest: range, stored: None, spilled: None, copied: Copied::Entries }
+    }
+
+    /// Begins again with this part of the range.
+    pub(super) fn restart(&mut self, rest: KeyRange) {
+        *self = Cursor { copied: self.copied, ..Cursor::new(Some(rest), self.side) };
     }
 
     /// The next key that exists and that the buffer does not have.
@@ -75,13 +81,18 @@ impl Cursor {
             entry = stored.pop(self.side);
         }
         self.pass(key);
+        let copied = self.copied;
         if let Some(spilled) = self.spilled_at(key) {
-            let write = spilled.write()?;
+            let value = match copied {
+                _ if spilled.is_deletion() => None,
+                Copied::OnlyKeys => Some(Vec::new()),
+                Copied::Entries => spilled.write()?.value.map(Vec::from),
+            };
             spilled.advance()?;
-            return Ok(write.value.map(|value| (value.into(), None)));
+            return Ok(value.map(|value| (value, None)));
         }
         Ok(match txn.pending_value(key) {
-            Some(value) => value.map(|value| (value.to_vec(), None)),
+            Some(value) => value.map(|value| (self.copied.value(value), None)),
             None => entry.map(|entry| (entry.value, entry.lease)),
         })
     }
@@ -122,7 +133,7 @@ impl Cursor {
     /// The next key of the view, or of a pending or spilled write.
     fn next_key(&mut self, txn: &Transaction, state: &State) -> Result<Option<Vec<u8>>> {
         let Some(rest) = &self.rest else { return Ok(None) };
-        let open = || txn.view().clone().into_range(crate::KeyRange(rest.clone()));
+        let open = || txn.view().clone().into_range(crate::KeyRange(rest.clone())).copying(self.copied);
         let stored = self.stored.get_or_insert_with(open).peek(self.side)?;
         let stored_key = stored.map(|entry| &entry.key[..]);
         let pending = txn.pending.as_ref().and_then(|pending| first_in(pending, rest, self.side));

@@ -1,6 +1,7 @@
 //! Random calls of the whole API, compared with a naive model. `features.rs` varies the state of the store.
 
 mod closures;
+mod expiry;
 mod features;
 mod inputs;
 mod keyspaces;
@@ -46,15 +47,7 @@ fn the_store_agrees_with_the_model() {
 fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
     println!("seed {seed}");
     let dir = test_support::memory_dir();
-    let mut test = Test {
-        inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
-        model: Model::new(),
-        environment: Environment::default(),
-        views: Vec::new(),
-        watches: Vec::new(),
-        transactions: Vec::new(),
-        outcomes,
-    };
+    let mut test = Test::new(seed, outcomes);
     let mut path = dir.path().to_owned();
     let mut resumed = Vec::new();
     for run in 0..RUNS_PER_SEED {
@@ -84,7 +77,19 @@ struct Watch {
     with_previous: bool,
 }
 
-impl Test<'_> {
+impl<'o> Test<'o> {
+    fn new(seed: u64, outcomes: &'o mut BTreeSet<&'static str>) -> Test<'o> {
+        Test {
+            inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
+            model: Model::new(),
+            environment: Environment::default(),
+            views: Vec::new(),
+            watches: Vec::new(),
+            transactions: Vec::new(),
+            outcomes,
+        }
+    }
+
     /// Opens the store, resumes watches, makes random calls and closes it. Returns the watches to resume.
     fn run(
         &mut self,
@@ -238,6 +243,7 @@ impl Test<'_> {
         let expected = self.model.at(view.revision()).get(&key);
         assert_eq!(view.entry(&key).unwrap().map(Record::of).as_ref(), expected);
         assert_eq!(view.get(&key).unwrap(), expected.map(|record| &*record.value));
+        assert_eq!(view.contains(&key), Ok(expected.is_some()));
 
         let range = self.inputs.range();
         let mut expected = VecDeque::from(self.model.range(&range, view.revision()));
@@ -246,6 +252,7 @@ impl Test<'_> {
             Range::Prefix(prefix) => view.prefix(prefix),
             _ => view.range(range.real()),
         };
+        assert!(view.keys(range.real()).map(Result::unwrap).eq(expected.iter().map(|(key, _)| &key[..])));
         let mut copies = view.clone().into_range(range.real());
         let backward = [0.0, 0.5, 1.0][self.inputs.0.random_range(0..3)];
         for _ in 0..expected.len() + 2 {

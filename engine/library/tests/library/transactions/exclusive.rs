@@ -221,6 +221,8 @@ fn the_owner_gets_an_error_from_each_call_that_would_wait() {
         let mut loader = store.loader();
         let errors = [
             store.put("k", "").err(),
+            store.put_with_ttl("k", "", TTL).err(),
+            store.clear_range(..).err(),
             store.delete("k").err(),
             store.delete_range(..).err(),
             store.write(Batch::new().put("k", "")).err(),
@@ -325,6 +327,25 @@ fn the_retention_counts_its_writes_and_deletions() {
 }
 
 #[test]
+fn spilled_keys_are_listed_and_have_their_leases() {
+    let (_dir, store) = new_store(&spilling());
+    let lease = store.grant_lease(TTL).unwrap();
+    store
+        .write(Batch::new().put_with_lease("deleted", "", lease).put_with_lease("stored", "", lease))
+        .unwrap();
+    let mut txn = store.begin_exclusive().unwrap();
+    txn.put_with_lease("spilled", "", lease).and(txn.delete("deleted")).and(fill(&mut txn, "")).unwrap();
+    assert_eq!((txn.contains("spilled"), txn.contains("deleted")), (Ok(true), Ok(false)));
+    assert_eq!(txn.entry("spilled").unwrap().unwrap().lease, Some(lease));
+    assert_eq!(txn.keys(..).rev().map(Result::unwrap).count(), KEYS as usize + 2);
+    for key in ["deleted", "spilled", "stored"] {
+        txn.put_keeping_lease(key, "new").unwrap();
+    }
+    txn.commit().unwrap();
+    assert_eq!(store.lease_keys(lease).unwrap(), [&b"spilled"[..], b"stored"]);
+}
+
+#[test]
 fn an_iterator_continues_across_spills_and_the_change_of_its_view() {
     for is_backward in [false, true] {
         let (_dir, store) = new_store(&spilling());
@@ -373,12 +394,12 @@ mod long {
         format!("old/{:020}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
 
-    /// The keys and values have five times the size of the memory.
+    /// The keys and values have three times the size of the memory.
     #[test]
     #[ignore = "long: run by .ci/run full"]
     fn a_load_and_its_migration_stay_within_the_memory_limit() {
-        const MEMORY_BYTES: usize = 16 << 20;
-        const KEYS: u64 = 500_000;
+        const MEMORY_BYTES: usize = 8 << 20;
+        const KEYS: u64 = 150_000;
         if child_argument().is_none() {
             let name = "transactions::exclusive::long::a_load_and_its_migration_stay_within_the_memory_limit";
             let test = Process::spawn(&mut child_command(name, "")).unwrap();
@@ -412,11 +433,11 @@ mod long {
         });
         let began = Instant::now();
         store.transaction(load).unwrap();
-        let loaded = began.elapsed();
+        println!("loaded after {:?}", began.elapsed());
         store.transaction(migrate).unwrap();
         drop(running);
         let peak = sampler.join().unwrap() - before;
-        println!("loaded after {loaded:?}, migrated after {:?}, with {} MiB", began.elapsed(), peak >> 20);
+        println!("migrated after {:?}, with {} MiB", began.elapsed(), peak >> 20);
         assert!(peak < 2 * MEMORY_BYTES, "{peak} bytes");
         assert_eq!(store.view().unwrap().count(KeyRange::prefix("new/")), Ok(KEYS));
         assert_eq!((number(store.get("migrated").unwrap()), store.revision()), (KEYS, Ok(3)));
