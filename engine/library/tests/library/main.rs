@@ -29,6 +29,7 @@ mod setup;
 mod snapshots;
 mod sorted_loads;
 mod syncs;
+mod tables;
 mod threads;
 mod transactions;
 mod views;
