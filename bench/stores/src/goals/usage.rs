@@ -66,7 +66,9 @@ impl Usage {
         let memory = self.anonymous_bytes >> 20;
         let written = self.written_bytes / 1_000_000;
         let other_put = self.longest_other_put.map(|time| time.as_millis().to_string()).unwrap_or_default();
-        println!("| {title} | {keys} | {seconds:.2} | {nanos_per_key} | {memory} | {written} | {other_put} |");
+        println!(
+            "| {title} | {keys} | {seconds:.2} | {nanos_per_key} | {memory} | {written} | {other_put} |"
+        );
     }
 }
 
