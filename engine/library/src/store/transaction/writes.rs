@@ -50,7 +50,7 @@ impl Writes {
 
     /// Whether they might not fit into a log entry once the deleted ranges are split around the puts.
     pub(super) fn may_exceed_an_entry(&self) -> bool {
-        self.deleted.len() > 0 && MAX_GROWTH * self.bytes > MAX_WRITE_BYTES
+        !self.deleted.is_empty() && MAX_GROWTH * self.bytes > MAX_WRITE_BYTES
     }
 
     /// The last write of a key, also by a deleted range.
