@@ -78,9 +78,7 @@ fn written_bytes(fill: impl FnOnce(&Store)) -> usize {
     let store = options_on(&disk).open(&dir).unwrap();
     fill(&store);
     store.close().unwrap();
-    let bytes = written.load(Ordering::Relaxed);
-    println!("{bytes} bytes are written");
-    bytes
+    written.load(Ordering::Relaxed)
 }
 
 #[test]
@@ -90,7 +88,7 @@ fn a_load_in_random_order_does_not_write_a_leaf_for_each_put() {
         load(store, PUTS).unwrap();
         assert_eq!(stored_puts(store), PUTS);
     });
-    assert!(bytes <= MAX_AMPLIFICATION * PUT_BYTES * PUTS as usize);
+    assert!(bytes <= MAX_AMPLIFICATION * PUT_BYTES * PUTS as usize, "{bytes} bytes are written");
 }
 
 #[test]
@@ -197,6 +195,6 @@ mod long {
                 }
             }
         });
-        assert!(bytes > 2 * MAX_AMPLIFICATION * PUT_BYTES * PUTS as usize);
+        assert!(bytes > 2 * MAX_AMPLIFICATION * PUT_BYTES * PUTS as usize, "{bytes} bytes are written");
     }
 }
