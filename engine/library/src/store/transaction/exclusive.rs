@@ -89,7 +89,7 @@ impl Transaction {
         let state = self.state();
         match state.mode {
             Mode::Limited => false,
-            Mode::Growing => state.reads.is_incomplete(),
+            Mode::Growing => state.reads.is_incomplete() || state.writes.may_exceed_an_entry(),
             Mode::Exclusive(_) => true,
         }
     }
