@@ -397,6 +397,12 @@ impl StateMachine {
         &mut self.store
     }
 
+    /// Call it when an exclusive write has removed a lease from the store.
+    pub(crate) fn forget_lease(&mut self, id: i64) {
+        self.lessor.revoked(id);
+        self.host.lease_revoked();
+    }
+
     /// Rejects a write without an entry if an active alarm forbids its operation.
     pub(crate) fn check_alarms(&self, operation: Operation) -> Result<(), Status> {
         self.alarms.admit(&Proposal { operation, body: Bytes::new() })

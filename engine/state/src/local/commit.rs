@@ -3,11 +3,12 @@
 //! One call of that function is a *round*, and the requests that it takes are a *group*. `queue.rs` decides which
 //! thread runs the round. The details of the steps are in `commit/`: `admission.rs` checks a request, `group.rs`
 //! applies and answers the requests, and `maintenance.rs` has the work between two groups.
-//! `exclusive.rs` has the writes that bypass the log.
+//! `exclusive.rs` and `large_leases.rs` have the writes that bypass the log.
 
 mod admission;
 mod exclusive;
 mod group;
+mod large_leases;
 mod maintenance;
 
 use std::collections::VecDeque;

@@ -31,12 +31,12 @@ pub struct Exclusive {
 }
 
 impl LocalMember {
-    /// Waits for the writes that are queued, and for earlier exclusive transactions. Until the result ends, all other
-    /// writes and the expiry of leases wait. Reads go on. It does no I/O.
+    /// Waits for memory as a put does, and for the writes and transactions that are queued. Until the result ends, all
+    /// other writes and the expiry of leases wait. Reads go on. It needs neither a sync nor a checkpoint.
     #[doc(hidden)]
     pub fn begin_exclusive(&self) -> Result<Exclusive, Error> {
         self.check_process()?;
-        self.proposals.queue()?.begin_exclusive()?;
+        self.proposals.begin_exclusive()?;
         Ok(Exclusive {
             proposals: Arc::clone(&self.proposals),
             fork: Arc::clone(&self.fork),

@@ -229,9 +229,8 @@ impl Leases {
                 return false;
             };
             // Apply reads the same pages, and handles an error.
-            let keys =
-                self.proposals.shared.reader.view().lease_keys(expired.id).map_or(0, |keys| keys.len());
-            pacer.proposed(now, keys);
+            let keys = self.proposals.shared.reader.view().contents().count_lease_keys(expired.id);
+            pacer.proposed(now, keys.unwrap_or(0) as usize);
             if let Err(error) = self.propose_revocation(expired.id) {
                 self.lessor.revocation_ended(revocation_outcome(Err(error)));
                 return false;

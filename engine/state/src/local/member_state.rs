@@ -259,15 +259,11 @@ impl MemberState {
 
     /// Whether a request with this effect may be queued now.
     pub(super) fn has_memory(&self, effect: SpaceEffect) -> bool {
-        self.has_memory_for_changes(effect) && self.queued_bytes.load(Ordering::Relaxed) < MAX_QUEUED_BYTES
-    }
-
-    /// Like [`MemberState::has_memory`], whatever the queue holds.
-    pub(super) fn has_memory_for_changes(&self, effect: SpaceEffect) -> bool {
         let limit = match effect {
             SpaceEffect::Needs => Memory::Full,
             SpaceEffect::Frees => Memory::Exhausted,
         };
         self.memory.load(Ordering::Relaxed) < limit as u8
+            && self.queued_bytes.load(Ordering::Relaxed) < MAX_QUEUED_BYTES
     }
 }

@@ -86,14 +86,30 @@ impl Proposals {
         Ok(())
     }
 
+    /// Returns when an exclusive transaction has begun.
+    pub(super) fn begin_exclusive(&self) -> Result<(), Error> {
+        let queue = self.queue()?;
+        // The transaction's entry cannot wait for memory later, because the thread that frees it may be queued by then.
+        match self.wait_for_memory(SpaceEffect::Needs) {
+            // On a full disk it may still delete.
+            Err(Error::NoSpace { .. }) => self.wait_for_memory(SpaceEffect::Frees)?,
+            waited => waited?,
+        }
+        queue.begin_exclusive()
+    }
+
+    #[inline]
+    fn wait_for_memory(&self, effect: SpaceEffect) -> Result<(), Error> {
+        if self.shared.has_memory(effect) {
+            return Ok(());
+        }
+        self.shared.wait_until(|_| self.shared.has_memory(effect))
+    }
+
     /// Ends the exclusive transaction by queuing this request before all others. After an error it is still open.
     pub(super) fn end_exclusive_with(&self, request: EncodedRequest<'_>) -> Result<Pending<'_>, Error> {
         let queue = self.queue()?;
-        // A caller's request would also wait for a full queue, which waits for this transaction.
-        let has_memory = || self.shared.has_memory_for_changes(request.space_effect);
-        if !has_memory() {
-            self.shared.wait_until(|_| has_memory())?;
-        }
+        // A caller's request would wait for a full queue, which waits for this transaction.
         let entry = Some(self.new_entry(request.with_origin(Origin::Task), Caller::Request, None)?);
         let (ticket, result) = Ticket::with_result_cell();
         queue.end_exclusive_with(Queued::new(entry, ticket))?;
@@ -138,8 +154,8 @@ impl Proposals {
         }
 
         // The wait comes before the copy, so that a waiting request takes no further memory.
-        if origin == Origin::Caller && !self.shared.has_memory(space_effect) {
-            self.shared.wait_until(|_| self.shared.has_memory(space_effect))?;
+        if origin == Origin::Caller {
+            self.wait_for_memory(space_effect)?;
         }
 
         let mut data = Vec::with_capacity(bytes);

@@ -44,7 +44,9 @@ struct QueueState {
     wants_step: bool,
     /// An exclusive transaction is open.
     is_exclusive: bool,
-    /// Its owner waits for the committer.
+    /// The queued requests that begin one.
+    waiting_transactions: usize,
+    /// The owner of the open one waits for the committer.
     is_owner_waiting: bool,
 }
 
@@ -97,6 +99,7 @@ impl Queue {
             committer: Some(committer),
             wants_step: false,
             is_exclusive: false,
+            waiting_transactions: 0,
             is_owner_waiting: false,
         };
         Queue { shared, state: Mutex::new(state), round_ended: Condvar::new() }
@@ -115,12 +118,16 @@ impl Queue {
             Ok(()) => {}
         }
         self.shared.add_queued(request.size_bytes());
+        if request.begins_exclusive {
+            state.waiting_transactions += 1;
+        }
         state.requests.push_back(request);
         Ok(())
     }
 
     /// Runs rounds, or waits for those of other threads, until `result` has its outcome.
     pub(super) fn wait(&self, result: &ResultCell) -> Outcome {
+        let mut is_step_due = false;
         loop {
             if let Some(outcome) = result.poll() {
                 return outcome;
@@ -129,9 +136,14 @@ impl Queue {
             if state.committer.is_some() {
                 self.begin_first_if_exclusive(&mut state);
             }
-            let may_run_round = !self.holds_back_requests(&state);
+            let may_step = mem::take(&mut is_step_due) && !state.is_owner_waiting;
+            let may_run_round = !self.holds_back_requests(&state) || may_step;
             match state.committer.take_if(|_| may_run_round) {
                 Some(committer) => self.run_round(state, committer, MIN_DELAY_AFTER_CALLER),
+                None if state.has_transactions() => {
+                    drop(state);
+                    is_step_due = exclusive::park_until_step(&result.parker);
+                }
                 None => {
                     // The thread of the round unparks this one, with its outcome or to run the next round.
                     drop(state);

@@ -24,6 +24,11 @@ impl Committer {
         {
             return Ok(Some(Outcome::Skipped));
         }
+        if !entry.writes_only_keys
+            && let Some(revision) = self.revoke_large_lease(entry)?
+        {
+            return Ok(Some(Outcome::Applied(Ok(Response { revision, ..Response::default() }))));
+        }
         if let Some(rejection) = self.find_room_in_database(entry)? {
             return Ok(Some(Outcome::Rejected(rejection)));
         }

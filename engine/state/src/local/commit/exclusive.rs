@@ -1,13 +1,13 @@
 //! The writes and the commit of an exclusive transaction, which go to the database without an entry in the log.
 //!
 //! The first write waits for a checkpoint of all earlier entries. From then on no maintenance runs. The changes spill
-//! to free pages of the database whenever they take too much memory, and [`Committer::commit_exclusive`] makes them
+//! to free pages of the database whenever they take too much memory, and [`Committer::store_exclusive`] makes them
 //! durable.
 
 use std::time::Instant;
 
 use bytes::Bytes;
-use engine::{Applied, End, KeyRange, MAX_PUT_BYTES, Store, SystemBucket, View, Write};
+use engine::{Applied, Contents, End, KeyRange, MAX_PUT_BYTES, Store, SystemBucket, View, Write};
 use entries::{Position, SpaceEffect};
 use mutants::fault;
 
@@ -16,7 +16,7 @@ use crate::kv::Operation;
 use crate::local::Error;
 use crate::local::log::Log;
 
-/// A range is deleted in parts of at most this many keys, and about this many bytes of keys. Each key may change a page
+/// Keys are deleted in parts of at most this many keys, and about this many bytes of keys. Each key may change a page
 /// of its own, so the changes of a part exceed the limit for memory by at most a few MiB.
 const PART_KEYS: usize = 256;
 const PART_BYTES: usize = 1 << 20;
@@ -94,10 +94,10 @@ impl Committer {
         loop {
             // Closing waits for this call.
             self.shared.check()?;
-            let keys = self.write_exclusive(|write| delete_first_keys(write, &rest))?;
-            deleted += keys.len() as u64;
+            let part = self.write_exclusive(|write| KeysToDelete::first_of(&rest, write.view_current()))?;
+            deleted += self.write_exclusive(|write| part.delete(write))?;
             self.spill_above(spill_bytes)?;
-            match keys.last() {
+            match part.keys.last() {
                 Some(last) if rest.end != End::Single => rest.start = [last, &[0][..]].concat().into(),
                 _ => return Ok(deleted),
             }
@@ -108,7 +108,7 @@ impl Committer {
         Ok(self.machine.state_mut().store_for_exclusive().exclusive_view())
     }
 
-    fn write_exclusive<T>(
+    pub(super) fn write_exclusive<T>(
         &mut self,
         change: impl FnOnce(&mut Write<'_>) -> Result<T, engine::Error>,
     ) -> Result<T, Error> {
@@ -119,7 +119,9 @@ impl Committer {
     /// Spills if the changes in memory have `max_bytes`, or exceed the member's own limit.
     pub(in crate::local) fn spill_above(&mut self, max_bytes: usize) -> Result<(), Error> {
         let state = self.machine.state();
-        let limit = state.maintainer().spill_bytes(state.store()).min(max_bytes);
+        // The other half of the member's limit is left to the buffers of the caller.
+        let own_limit = state.maintainer().max_dirty_bytes(state.store()) / 2;
+        let limit = own_limit.min(max_bytes);
         if state.store().checkpoint_backlog().dirty_bytes < limit {
             return Ok(());
         }
@@ -128,18 +130,24 @@ impl Committer {
 
     /// Makes the exclusive write durable and visible, and returns its revision. After [`Error::NoSpace`] it may still
     /// be open.
+    pub(in crate::local) fn commit_exclusive(&mut self) -> Result<i64, Error> {
+        if !self.has_exclusive_changes() {
+            self.abort_exclusive()?;
+            return Ok(self.machine.state().store().revision());
+        }
+        let revision = self.store_exclusive()?;
+        self.publish_exclusive(revision)?;
+        Ok(revision)
+    }
+
+    /// Makes the exclusive write durable, and returns its revision.
     ///
     /// | a crash after step | the next opening finds |
     /// |---|---|
     /// | 1 or 2 | the state from before the write |
     /// | 3 | the same, and an empty entry, which changes nothing |
     /// | 4 | the whole write |
-    pub(in crate::local) fn commit_exclusive(&mut self) -> Result<i64, Error> {
-        if !self.has_exclusive_changes() {
-            self.abort_exclusive()?;
-            return Ok(self.machine.state().store().revision());
-        }
-
+    pub(super) fn store_exclusive(&mut self) -> Result<i64, Error> {
         // 1. Spill the rest. Unlike a checkpoint, that leaves the reserve of the database.
         self.write_database(Store::spill)?;
         self.check_directory(Instant::now())?;
@@ -167,12 +175,15 @@ impl Committer {
         // 5. Release the empty entry. If the new meta page became corrupt, opening would otherwise apply that entry to
         //    the previous checkpoint, and silently lose the write.
         self.release_empty_entry()?;
+        Ok(revision)
+    }
 
-        // 6. Publish it to the readers, and then to the watchers.
+    /// Shows a durable exclusive write to the readers, and then to the watchers.
+    pub(super) fn publish_exclusive(&mut self, revision: i64) -> Result<(), Error> {
         self.machine.publish()?;
         self.shared.sink.published_in_history(revision);
         self.last_request = Instant::now();
-        Ok(revision)
+        Ok(())
     }
 
     /// Returns false on a full disk.
@@ -229,7 +240,7 @@ impl Committer {
     }
 
     /// Calls the store, and converts its error.
-    fn with_store<T>(
+    pub(super) fn with_store<T>(
         &mut self,
         call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
     ) -> Result<T, Error> {
@@ -257,22 +268,42 @@ impl Committer {
     }
 }
 
-/// Deletes one part of a range, and returns its keys.
-fn delete_first_keys(write: &mut Write<'_>, range: &KeyRange) -> Result<Vec<Vec<u8>>, engine::Error> {
-    // The keys are collected first, because the search borrows the store that the deletions change.
-    let mut keys = Vec::new();
-    let mut bytes = 0;
-    let mut found = write.view_current().range(range, 0).heads_only();
-    while keys.len() < PART_KEYS
-        && bytes < PART_BYTES
-        && let Some(item) = found.try_next()?
-    {
-        bytes += item.key.len();
-        keys.push(item.key.to_vec());
+/// One part of the keys that a write deletes. They are collected first, because the search for them borrows the store.
+#[derive(Default)]
+pub(super) struct KeysToDelete {
+    keys: Vec<Vec<u8>>,
+    bytes: usize,
+}
+
+impl KeysToDelete {
+    fn first_of(range: &KeyRange, contents: Contents<'_>) -> Result<KeysToDelete, engine::Error> {
+        let mut part = KeysToDelete::default();
+        let mut found = contents.range(range, 0).heads_only();
+        while !part.is_full()
+            && let Some(item) = found.try_next()?
+        {
+            part.push(item.key);
+        }
+        Ok(part)
     }
 
-    for key in &keys {
-        write.delete(key)?;
+    pub(super) fn push(&mut self, key: &[u8]) {
+        self.bytes += key.len();
+        self.keys.push(key.to_vec());
     }
-    Ok(keys)
+
+    pub(super) fn is_full(&self) -> bool {
+        self.keys.len() >= PART_KEYS || self.bytes >= PART_BYTES
+    }
+
+    /// Returns the number of keys that existed.
+    pub(super) fn delete(&self, write: &mut Write<'_>) -> Result<u64, engine::Error> {
+        let mut deleted = 0;
+        for key in &self.keys {
+            if write.delete(key)? {
+                deleted += 1;
+            }
+        }
+        Ok(deleted)
+    }
 }

@@ -122,6 +122,6 @@ impl Leases {
 
 /// Whether the lease exists, and has no key.
 fn is_empty(contents: Contents<'_>, id: i64) -> Result<bool, engine::Error> {
-    Ok(contents.lease_keys(id)?.is_empty()
+    Ok(contents.count_lease_keys(id)? == 0
         && contents.system_get(SystemBucket::Lease, &id.to_be_bytes())?.is_some())
 }

@@ -9,13 +9,18 @@
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::PoisonError;
+use std::time::{Duration, Instant};
 
 use super::{Queue, QueueState, Queued};
-use crate::local::Error;
 use crate::local::commit::Committer;
 use crate::local::request::Origin;
 use crate::local::stack::with_enough_stack;
 use crate::local::ticket::Outcome;
+use crate::local::{Error, Parker};
+
+/// A thread that waits for a transaction runs a round without requests this often. It may be `graven-store`, and no
+/// other thread would then sync the earlier writes of a member that does not sync each.
+const STEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the committer to the queue, also after a panic.
 struct BorrowedCommitter<'q> {
@@ -96,6 +101,21 @@ impl Drop for BorrowedCommitter<'_> {
     }
 }
 
+impl QueueState {
+    /// Whether a transaction is open or queued.
+    #[inline]
+    pub(super) fn has_transactions(&self) -> bool {
+        self.is_exclusive || self.waiting_transactions > 0
+    }
+}
+
+/// Parks a thread that may be waiting for a transaction. Returns whether it should run a step.
+pub(super) fn park_until_step(parker: &Parker) -> bool {
+    let parked_at = Instant::now();
+    parker.park(Some(STEP_INTERVAL));
+    parked_at.elapsed() >= STEP_INTERVAL
+}
+
 /// The part of the other threads.
 impl Queue {
     #[inline]
@@ -111,6 +131,7 @@ impl Queue {
             return;
         }
         state.is_exclusive = true;
+        state.waiting_transactions -= 1;
         let request = state.requests.pop_front().expect("there is a first request");
         request.ticket.complete(Outcome::Skipped);
     }
@@ -122,6 +143,9 @@ impl Queue {
         state: &mut QueueState,
         mut empty: VecDeque<Queued>,
     ) -> VecDeque<Queued> {
+        if !state.has_transactions() {
+            return mem::replace(&mut state.requests, empty);
+        }
         if self.holds_back_requests(state) {
             return empty;
         }

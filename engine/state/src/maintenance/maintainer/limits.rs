@@ -27,13 +27,8 @@ impl Maintainer {
     }
 
     /// The dirty bytes at which writes are rejected.
-    fn max_dirty_bytes(&self, store: &Store) -> usize {
+    pub(crate) fn max_dirty_bytes(&self, store: &Store) -> usize {
         self.full_bytes.min(store.max_dirty_bytes())
-    }
-
-    /// The dirty bytes at which an exclusive write spills. Its caller may buffer as much again.
-    pub(crate) fn spill_bytes(&self, store: &Store) -> usize {
-        self.max_dirty_bytes(store) / 2
     }
 
     /// Whether the member accepts no entries that add data, because too much dirty data is in memory or the history is

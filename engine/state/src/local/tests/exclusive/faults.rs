@@ -176,9 +176,9 @@ fn a_full_disk_leaves_nothing_and_keeps_the_reserve() {
 /// Flips a bit in the newest meta page, and opens the disk.
 fn open_with_corrupt_meta_page(disk: &Disk, dir: &Path) -> Result<LocalMember, Error> {
     let generation = engine::check(&disk.database()).unwrap().generation;
-    let image = disk.image();
-    let (name, _) = image.names.iter().find(|(_, file)| **file == DATABASE).unwrap();
-    disk.flip_bits(name, generation as usize % 2 * PAGE_BYTES + 100, 1);
+    let mut image = disk.image();
+    image.file_mut(DATABASE)[generation as usize % 2 * PAGE_BYTES + 100] ^= 1;
+    let disk = &Disk::new(image);
     assert_eq!(engine::check(&disk.database()).unwrap().generation, generation - 1);
     try_open(dir, options_on(disk))
 }
@@ -189,7 +189,7 @@ fn commit_and_corrupt(disk: &Disk) -> Result<u64, Error> {
     let member = with_old_keys(disk, dir.path());
     replace_old_keys(&member).unwrap();
     kill(member);
-    open_with_corrupt_meta_page(&disk.fork(), dir.path()).map(|member| count(&member))
+    open_with_corrupt_meta_page(disk, dir.path()).map(|member| count(&member))
 }
 
 #[test]
@@ -221,6 +221,6 @@ fn both_meta_pages_get_the_transaction_if_the_log_cannot_be_released() {
     });
     transaction.commit().unwrap();
     kill(member);
-    let reopened = open_with_corrupt_meta_page(&disk.fork(), dir.path()).unwrap();
+    let reopened = open_with_corrupt_meta_page(&disk, dir.path()).unwrap();
     assert_eq!(count(&reopened), OLD_KEYS + NEW_KEYS);
 }

@@ -1,6 +1,7 @@
 //! Exclusive transactions, on the fake disk and with so little memory that they spill every few writes.
 
 mod faults;
+mod large_leases;
 mod model;
 mod waiting;
 

@@ -87,17 +87,28 @@ fn the_expiry_of_a_lease_waits() {
 
 #[test]
 fn unsynced_writes_become_durable_beside_a_transaction_that_only_reads() {
-    let disk = Disk::new(Image::default());
-    let dir = memory_dir();
-    let options = Options { syncs_writes: false, buffers_writes: true, ..options_on(&disk) };
-    let member = try_open(dir.path(), options).unwrap();
-    put(&member, "key", b"").unwrap();
-    let index = member.reader().view().applied().index;
-    let _transaction = member.begin_exclusive().unwrap();
-    let queue = member.proposals.queue().unwrap();
-    wait_until("the log has the put", || {
-        queue.with_committer(|committer| Ok(committer.durable_index())).unwrap() >= index
-    });
+    for is_store_thread_queued in [false, true] {
+        let dir = memory_dir();
+        let disk = Disk::new(Image::default());
+        let mut options = Options { syncs_writes: false, buffers_writes: true, ..options_on(&disk) };
+        options.tick = Duration::from_millis(100);
+        let advance = manual_clock(&mut options);
+        let member = try_open(dir.path(), options).unwrap();
+        member.grant_lease(1_000_000).unwrap();
+        put(&member, "key", b"").unwrap();
+        let index = member.reader().view().applied().index;
+
+        let _transaction = member.begin_exclusive().unwrap();
+        if is_store_thread_queued {
+            // A checkpoint of the lease becomes due.
+            advance(10_000);
+            member.shared.timer.set_now();
+        }
+        let queue = member.proposals.queue().unwrap();
+        wait_until("the log has the put", || {
+            queue.with_committer(|committer| Ok(committer.durable_index())).unwrap() >= index
+        });
+    }
 }
 
 #[test]
