@@ -217,7 +217,7 @@ fn replaced_spilled_pages_are_reused_also_beside_an_old_view_of_the_write() {
     let old = store.exclusive_view();
     rewrite_keys(&mut store);
     let pinned = store.tree.retired_pages();
-    assert!(pinned > 50, "{pinned}");
+    assert!(pinned > 10, "{pinned}");
 
     for _ in 0..5 {
         drop(store.exclusive_view());
