@@ -36,6 +36,10 @@ impl Store {
     /// go to temporary files in the store's directory. Such a transaction needs disk space for its writes twice, and its
     /// commit always syncs. A smaller one commits through the log, like any other write.
     ///
+    /// A [`Watcher`](crate::Watcher) receives whole revisions, so it holds all of the transaction's changes in its range
+    /// in memory at once. Leases age meanwhile, and their renewals may wait. So a lease whose TTL is shorter than the
+    /// transaction can expire at its end.
+    ///
     /// The thread that has used the transaction last *owns* it. That thread's calls that could wait for the transaction
     /// fail with [`Error::WouldDeadlock`]: writes, other commits, granting, renewing or revoking a lease, `compact`,
     /// `defragment`, `sync` and `close`. The owner must not wait for such a call of another thread either.
