@@ -22,8 +22,8 @@ use crate::{Error, Result, Revision};
 /// Every method that receives returns all events of the next revision that changed the range, so a batch is never seen
 /// in part. The list is never empty. As an iterator, a watcher blocks, and ends when the store is closed.
 ///
-/// A watcher never delays writes, and its memory is bounded. If it falls behind by more than 1,024 changes or 256 KiB,
-/// it continues from the history.
+/// A watcher never delays writes. If it falls behind by more than 1,024 changes or 256 KiB, it continues from the
+/// history. Beyond that, its memory holds only its events of one revision, which a large transaction can make many.
 ///
 /// Its errors are final:
 ///
