@@ -13,7 +13,13 @@ static LAST_BYTES: AtomicU64 = AtomicU64::new(0);
 #[doc(hidden)]
 pub fn process_memory() -> u64 {
     let machine = crate::mmap::machine_memory().unwrap_or(ASSUMED_BYTES);
-    let bytes = limit(Path::new("/")).map_or(machine, |limit| limit.min(machine));
+    let last = LAST_BYTES.load(Ordering::Relaxed);
+    let bytes = match limit(Path::new("/")) {
+        Some(limit) => limit.min(machine),
+        // After `chroot`, or without a free descriptor, the earlier limit still holds.
+        None if 0 < last && last < machine && !can_read_limits() => last,
+        None => machine,
+    };
     LAST_BYTES.store(bytes, Ordering::Relaxed);
     bytes
 }
@@ -24,6 +30,10 @@ pub(crate) fn last_process_memory() -> u64 {
         0 => process_memory(),
         bytes => bytes,
     }
+}
+
+fn can_read_limits() -> bool {
+    fs::File::open("/proc/self/cgroup").is_ok() && fs::File::open("/sys/fs/cgroup").is_ok()
 }
 
 /// The lowest memory limit of this process's cgroups; `None` if there is none or it is unreadable.

@@ -200,7 +200,7 @@ pub use inspect::{
 };
 pub use io::{
     Access, AlignedBuffer, AsyncWrite, Directory, EffectiveMethod, File, Io, Method, OsIo, Overwriting,
-    await_earlier_writes,
+    Unavailable, await_earlier_writes,
 };
 #[cfg(target_os = "linux")]
 pub use io::{RingSync, RingWriter};

@@ -1,12 +1,13 @@
 //! The only synchronization primitives that the handoff uses, so that its test can replace them with a scheduler's
 //! (`tests/log/handoff.rs`).
 
-use std::io;
 use std::sync::PoisonError;
 use std::time::Duration;
 
 pub(crate) use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread::JoinHandle;
+
+pub(crate) use threads::Starter;
 
 /// Ignores poisoning: the panic was already reported, and the guarded data is never left half changed.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -25,8 +26,4 @@ pub(crate) fn wait_timeout<'a, T>(
 ) -> (MutexGuard<'a, T>, bool) {
     let (guard, timeout) = condvar.wait_timeout(guard, time).unwrap_or_else(PoisonError::into_inner);
     (guard, timeout.timed_out())
-}
-
-pub(crate) fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    threads::spawn(threads::Kind::Log, run)
 }

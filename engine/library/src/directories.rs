@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{fs, io};
 
+use state::data_dir::ID_FILE;
+use state::local::Unavailable;
+
 use crate::{Error, Result};
 
-/// In `member/` and in a separate log directory. With its dot, it does not count as a part of a member's state.
-pub(crate) const ID_FILE: &str = ".store-id";
 const ID_FILE_MODE: u32 = 0o600;
 
 /// The working directory may change while the store is open.
@@ -42,6 +43,8 @@ pub(crate) fn check_new(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
         && state::data_dir::has_wal(dir, Some(wal_dir))
         && wal_dir.is_dir()
     {
+        // `has_wal` is also true if the directory cannot be listed.
+        fs::read_dir(wal_dir).map_err(|error| Error::io(wal_dir.to_owned(), &error))?;
         return unusable(format!(
             "it holds no store, but {} holds the log of one; give each store its own log directory",
             wal_dir.display()
@@ -66,8 +69,8 @@ pub(crate) fn check_log_owner(dir: &Path, wal_dir: &Path) -> Result<()> {
 
     forget_log_owner(wal_dir);
     let log_id_file = wal_dir.join(ID_FILE);
-    let Ok(log_id) = fs::read(&log_id_file) else { return Ok(()) };
-    if has_id(&own_id_file(dir), &log_id) {
+    let Some(log_id) = read_id(&log_id_file)? else { return Ok(()) };
+    if read_id(&own_id_file(dir))? == Some(log_id) {
         return Ok(());
     }
     unusable(format!(
@@ -90,7 +93,8 @@ pub(crate) fn record_log_owner(dir: &Path, wal_dir: &Path) {
 
 /// Removes the id of an earlier store from a directory that has no log any more, before a new log is created there.
 pub(crate) fn forget_log_owner(wal_dir: &Path) {
-    if files::log_files(wal_dir).is_empty() {
+    // The list of files is also empty if the directory cannot be read.
+    if files::log_files(wal_dir).is_empty() && !state::data_dir::has_wal(wal_dir, Some(wal_dir)) {
         let _ = fs::remove_file(wal_dir.join(ID_FILE));
     }
 }
@@ -99,12 +103,21 @@ fn own_id_file(dir: &Path) -> PathBuf {
     files::member(dir).join(ID_FILE)
 }
 
+/// A lack of descriptors says nothing about the id. After any other error, the file counts as missing.
+fn read_id(file: &Path) -> Result<Option<Vec<u8>>> {
+    match fs::read(file) {
+        Ok(id) => Ok(Some(id)),
+        Err(error) if Unavailable::of(&error).is_some() => Err(Error::io(file.to_owned(), &error)),
+        Err(_) => Ok(None),
+    }
+}
+
 fn has_id(file: &Path, id: &[u8]) -> bool {
     fs::read(file).is_ok_and(|found| found == id)
 }
 
 fn read_or_create_id(file: &Path) -> io::Result<Vec<u8>> {
-    if let Ok(id) = fs::read(file) {
+    if let Some(id) = read_id(file)? {
         return Ok(id);
     }
     let random = RandomState::new().hash_one(SystemTime::now());

@@ -80,6 +80,17 @@ pub enum Error {
         /// The database, or the log's directory.
         path: PathBuf,
     },
+    /// The process cannot open a file of the store: it has no free file descriptor, or it has given up the permission
+    /// since it opened the store. Reads continue, and writes succeed again when the cause is gone.
+    #[non_exhaustive]
+    Unavailable {
+        /// The file's directory.
+        path: PathBuf,
+        /// The kind of the system's error.
+        kind: io::ErrorKind,
+        /// The system's message and the remedy.
+        reason: String,
+    },
     /// A write or a condition has an empty key.
     EmptyKey,
     /// A write exceeds [`MAX_WRITE_BYTES`](crate::MAX_WRITE_BYTES).
@@ -171,6 +182,9 @@ impl fmt::Display for Error {
                 f.write_str(&with_path(path, reason))
             }
             Self::NoSpace { path } => write!(f, "no space left for {path}", path = path.display()),
+            Self::Unavailable { path, reason, .. } => {
+                write!(f, "cannot open a file in {path}: {reason}", path = path.display())
+            }
             Self::EmptyKey => f.write_str("the key is empty"),
             Self::TooLarge { bytes, limit } => {
                 write!(f, "the write has {bytes} bytes, and the limit is {limit}")
@@ -212,7 +226,7 @@ impl From<Error> for io::Error {
         let kind = match &error {
             // Callers retry after these kinds, but the store is poisoned.
             Error::Io { kind: Kind::Interrupted | Kind::WouldBlock, .. } => Kind::Other,
-            Error::Io { kind, .. } => *kind,
+            Error::Io { kind, .. } | Error::Unavailable { kind, .. } => *kind,
             Error::Locked { .. } | Error::Conflict => Kind::ResourceBusy,
             Error::NotFound { .. } | Error::LeaseNotFound | Error::Compacted { .. } => Kind::NotFound,
             Error::ReadOnly { .. } | Error::InCluster { .. } => Kind::PermissionDenied,
@@ -244,7 +258,10 @@ impl Error {
                 Some(AccessError::NotFound) => Error::NotFound { path },
                 Some(AccessError::ReadOnly) => Error::ReadOnly { path },
                 Some(AccessError::Forked) => Error::Forked { path },
-                None => Error::io(path, &*cause),
+                None => match cause.downcast_ref::<local::Unavailable>() {
+                    Some(cause) => Error::Unavailable { path, kind: cause.kind(), reason: cause.to_string() },
+                    None => Error::io(path, &*cause),
+                },
             },
             local::Error::NoSpace { path } => Error::NoSpace { path },
             local::Error::TooLarge { bytes, limit } => Error::TooLarge { bytes, limit },

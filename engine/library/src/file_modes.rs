@@ -8,9 +8,9 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use state::data_dir::ID_FILE;
 use state::local::{self, OpenMode};
 
-use crate::directories::ID_FILE;
 use crate::{Error, Result};
 
 const PERMISSION_BITS: u32 = 0o777;

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd as _;
+use std::sync::Mutex;
 
 use memmap2::{Advice, MmapOptions};
 use rustix::fs::{AtFlags, FallocateFlags, IFlags, Mode, OFlags, StatxFlags};
@@ -64,6 +65,20 @@ pub(super) fn reopen_with_other_caching(file: &File) -> io::Result<File> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     let descriptor = retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))?;
     Ok(descriptor.into())
+}
+
+/// Runs `io` while a direct descriptor uses the page cache. So does the I/O of other threads meanwhile, which is only
+/// slower.
+pub(super) fn without_direct_io(file: &File, io: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+    /// Keeps another thread from restoring the flag too early.
+    static LOCK: Mutex<()> = Mutex::new(());
+
+    let _locked = threads::lock(&LOCK);
+    let flags = rustix::fs::fcntl_getfl(file)?;
+    rustix::fs::fcntl_setfl(file, flags - OFlags::DIRECT)?;
+    let result = io(file);
+    rustix::fs::fcntl_setfl(file, flags)?;
+    result
 }
 
 /// Lengthens the file from `len` to `bytes`, and reserves the space if the file system can.

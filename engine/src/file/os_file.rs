@@ -189,8 +189,11 @@ impl OsFile {
             return result;
         }
         if self.is_file_direct {
-            let buffered = system::reopen_with_other_caching(&self.file)?;
-            return io(&buffered);
+            return match system::reopen_with_other_caching(&self.file) {
+                Ok(buffered) => io(&buffered),
+                // The process may have no free descriptor, or may have changed its root directory or its user.
+                Err(_) => system::without_direct_io(&self.file, io),
+            };
         }
         io(&self.file)
     }

@@ -30,6 +30,10 @@ pub(super) fn reopen_with_other_caching(_: &File) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+pub(super) fn without_direct_io(file: &File, io: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+    io(file)
+}
+
 /// Writes zeros, which reserves the space unless the file system copies on write. The length changes in one step, so
 /// that it is always a whole number of pages.
 pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {

@@ -58,7 +58,7 @@ fn apply_reads_no_clock_and_never_waits() {
 }
 
 #[test]
-fn unsafe_code_is_in_four_modules() {
+fn unsafe_code_is_in_five_modules() {
     let sources: Vec<_> =
         product_members().iter().flat_map(|member| with_tests(&format!("{member}/src"))).collect();
     let files = files_with(&sources, |line| {
@@ -75,7 +75,9 @@ fn unsafe_code_is_in_four_modules() {
             "engine/src/mmap",
             "server/base/allocator/src/glibc.rs",
             "server/net/resolver/src/glibc.rs",
-            "wal/src/io/uring.rs"
+            "wal/src/io/uring.rs",
+            // The signal mask and the scheduling that a new thread inherits: rustix has no safe calls for them.
+            "wal/threads/src/system.rs"
         ]
     );
 }

@@ -1,59 +1,110 @@
-//! An open directory. Its files are reached through its descriptor, so that a process never changes another directory
-//! that has taken its path.
+//! An open directory. Its files are reached through its descriptor (`directory/files.rs`). So a process never changes
+//! another directory that has taken its path, and may change its root directory.
 
-use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt as _;
+mod files;
+
+use std::fs::{self, File};
+use std::io;
 use std::path::{self, Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
-use super::system;
+use rustix::fs::Stat;
+use rustix::io::Errno;
+
+use super::{Unavailable, system};
 
 /// An open directory, with the path at which it was opened.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Directory {
-    /// The directory's descriptor, or that of its parent if `identity` is set.
+    /// The directory's descriptor, or that of its parent if `child` is set.
     file: Arc<File>,
     /// Set for a directory that is reached through the descriptor of its parent.
-    identity: Option<Identity>,
+    child: Option<Child>,
     path: PathBuf,
     /// The working directory may change.
     absolute: PathBuf,
+    /// Where `absolute` began when the directory was opened.
+    root: Root,
     /// The descriptor's entry in `/proc`, if that is mounted.
     link: Option<PathBuf>,
+    /// Some file systems report no link counts.
+    has_link_count: bool,
     /// The writes of earlier processes have ended, and no log has been opened since.
     has_awaited_writes: AtomicBool,
     saves_descriptors: bool,
     file_mode: Option<u32>,
+    /// See [`Directory::keep_owner`].
+    keeps_owner: bool,
+    tolerates_lost_permissions: AtomicBool,
+    last_unavailable: Mutex<Option<(Instant, Unavailable)>>,
+}
+
+/// A directory as an entry of its parent.
+#[derive(Debug)]
+struct Child {
+    name: PathBuf,
+    identity: Identity,
 }
 
 /// Tells a directory from any other that exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Identity {
-    device: u64,
-    inode: u64,
+    device: i128,
+    inode: i128,
+}
+
+impl Identity {
+    /// The types of these numbers differ between systems.
+    fn of(found: &Stat) -> Identity {
+        Identity { device: found.st_dev.into(), inode: found.st_ino.into() }
+    }
+
+    fn at(path: &Path) -> Result<Identity, Errno> {
+        rustix::fs::stat(path).map(|found| Identity::of(&found))
+    }
+}
+
+/// What decides where an absolute path leads.
+#[derive(Debug, PartialEq, Eq)]
+struct Root {
+    directory: Option<Identity>,
+    /// Only Linux has it.
+    mount_namespace: Option<Identity>,
+}
+
+impl Root {
+    fn current() -> Root {
+        Root {
+            directory: Identity::at(Path::new("/")).ok(),
+            mount_namespace: Identity::at(Path::new("/proc/thread-self/ns/mnt")).ok(),
+        }
+    }
 }
 
 impl Directory {
     /// Opens an existing directory.
     pub fn open(path: &Path) -> io::Result<Directory> {
         let file = File::open(path)?;
-        let own = identity(&file.metadata()?);
-        let leads_here = |link: &PathBuf| fs::metadata(link).is_ok_and(|found| identity(&found) == own);
+        let found = rustix::fs::fstat(&file)?;
+        let leads_here = |link: &PathBuf| Identity::at(link) == Ok(Identity::of(&found));
         let link = system::path_of(&file).filter(leads_here);
-        let absolute = path::absolute(path)?;
-        let has_awaited_writes = AtomicBool::new(false);
         Ok(Directory {
             file: Arc::new(file),
-            identity: None,
+            child: None,
             path: path.to_owned(),
-            absolute,
+            absolute: path::absolute(path)?,
+            root: Root::current(),
             link,
-            has_awaited_writes,
+            has_link_count: found.st_nlink > 0,
+            has_awaited_writes: AtomicBool::new(false),
             saves_descriptors: false,
             file_mode: None,
+            keeps_owner: false,
+            tolerates_lost_permissions: AtomicBool::new(false),
+            last_unavailable: Mutex::default(),
         })
     }
 
@@ -61,14 +112,22 @@ impl Directory {
     /// its own too. It then fails as soon as it is moved out of `parent`.
     pub fn save_descriptors(&mut self, parent: &Directory) -> io::Result<()> {
         self.saves_descriptors = true;
-        if self.path.parent() == Some(&parent.path)
-            && let Some(name) = self.path.file_name()
-        {
-            self.identity = Some(self.own_identity()?);
-            self.link = parent.link.as_ref().map(|link| link.join(name));
+        let Some(name) = self.path.file_name() else { return Ok(()) };
+        let child = Child { name: name.into(), identity: self.own_identity()? };
+        // This is false for a symbolic link, which may lead elsewhere after `chroot`.
+        let is_child =
+            self.path.parent() == Some(&parent.path) && parent.is_in_parent(&child.name, child.identity)?;
+        if is_child {
+            self.link = parent.link.as_ref().map(|link| link.join(&child.name));
             self.file = Arc::clone(&parent.file);
+            self.child = Some(child);
         }
         Ok(())
+    }
+
+    /// From now on, the files that root creates get the directory's owner, and the umask takes no right from the owner.
+    pub fn keep_owner(&mut self) {
+        self.keeps_owner = true;
     }
 
     pub(super) fn saves_descriptors(&self) -> bool {
@@ -85,20 +144,25 @@ impl Directory {
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
-        let path = self.resolve(&self.path)?;
-        if self.identity.is_some() { File::open(path)?.sync_all() } else { self.file.sync_all() }
+        if self.child.is_some() { self.open_directory(&self.path)?.sync_all() } else { self.file.sync_all() }
     }
 
-    fn own_identity(&self) -> io::Result<Identity> {
-        match self.identity {
-            Some(own) => Ok(own),
-            None => Ok(identity(&self.file.metadata()?)),
+    fn own_identity(&self) -> Result<Identity, Errno> {
+        match &self.child {
+            Some(child) => Ok(child.identity),
+            None => Ok(Identity::of(&rustix::fs::fstat(&*self.file)?)),
         }
     }
 
-    fn is_at(&self, path: &Path) -> bool {
-        let Ok(found) = fs::metadata(path) else { return false };
-        self.own_identity().is_ok_and(|own| own == identity(&found))
+    /// Whether `path` leads to this directory.
+    pub fn is_at(&self, path: &Path) -> bool {
+        let Ok(found) = Identity::at(path) else { return false };
+        self.own_identity() == Ok(found)
+    }
+
+    /// False after `chroot`, and in another mount namespace.
+    fn has_same_root(&self) -> bool {
+        Root::current() == self.root
     }
 
     /// Like [`await_earlier_writes`](super::await_earlier_writes). The caller has locked the directory and keeps it
@@ -130,32 +194,53 @@ impl Directory {
 
     /// Turns a path below [`Directory::path`] into one that leads through the descriptor, and is valid while this value
     /// lives. Other paths are unchanged. Without `/proc`, it can only check that the directory is still at its path.
+    ///
+    /// The result is not valid after `chroot`. So an open store uses [`Directory::open_file`] and its relatives.
     pub fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         let Ok(rest) = path.strip_prefix(&self.path) else { return Ok(path.to_owned()) };
         // A link through the parent's descriptor ends with a name, which another directory may have taken.
         if let Some(link) = &self.link
-            && (self.identity.is_none() || self.is_at(link))
+            && (self.child.is_none() || self.is_at(link))
         {
             return Ok(link.join(rest));
         }
         self.check()?;
+        if !self.is_at(&self.absolute) && !self.has_same_root() {
+            return Err(io::Error::other(format!("{} is outside the process's root", self.path.display())));
+        }
         Ok(self.absolute.join(rest))
     }
 
-    /// Fails if the directory was deleted, or if its path leads elsewhere. An error of the disk proves neither.
+    /// Fails if the directory was deleted, or if its path leads elsewhere. An error of the disk proves neither. If the
+    /// process can no longer see the path, only a deletion counts.
     pub fn check(&self) -> io::Result<()> {
-        use ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
-        let own = self.own_identity();
-        let is_gone = match (fs::metadata(&self.absolute), &own) {
-            (Ok(found), Ok(own)) => identity(&found) != *own,
-            (Ok(_), Err(error)) => error.kind() == StaleNetworkFileHandle,
-            (Err(error), _) => matches!(error.kind(), NotFound | NotADirectory),
+        let is_elsewhere = match (Identity::at(&self.absolute), self.own_identity()) {
+            (Ok(found), Ok(own)) if found == own => return Ok(()),
+            (Ok(_), Ok(_) | Err(Errno::STALE)) | (Err(Errno::NOENT | Errno::NOTDIR), _) => true,
+            (Ok(_), Err(_)) | (Err(_), _) => false,
         };
-        if !is_gone {
-            return Ok(());
+        // The root is compared after the lookup, so that a `chroot` between the two cannot look like a deletion.
+        if (is_elsewhere && self.has_same_root()) || self.is_deleted() {
+            return Err(self.gone());
         }
+        Ok(())
+    }
+
+    /// Needs only the descriptor.
+    fn is_deleted(&self) -> bool {
+        if let Some(child) = &self.child {
+            return self.is_in_parent(&child.name, child.identity) == Ok(false);
+        }
+        match rustix::fs::fstat(&*self.file) {
+            Ok(found) => self.has_link_count && found.st_nlink == 0,
+            Err(errno) => errno == Errno::STALE,
+        }
+    }
+
+    /// The error for a directory that is no longer at its path.
+    fn gone(&self) -> io::Error {
         let path = self.path.display();
-        Err(io::Error::other(match self.current_path() {
+        io::Error::other(match self.current_path() {
             Some(to) => format!(
                 "{path} was moved to {} while it was in use; it has every acknowledged write: move it back, or use it \
                  there",
@@ -164,7 +249,7 @@ impl Directory {
             None => format!(
                 "{path} was deleted, replaced or unmounted while it was in use: put it back, or restore the data"
             ),
-        }))
+        })
     }
 
     /// Where the directory is now, if the descriptor's link shows that.
@@ -172,10 +257,6 @@ impl Directory {
         let path = fs::canonicalize(self.link.as_ref()?).ok()?;
         self.is_at(&path).then_some(path)
     }
-}
-
-fn identity(metadata: &Metadata) -> Identity {
-    Identity { device: metadata.dev(), inode: metadata.ino() }
 }
 
 #[cfg(test)]

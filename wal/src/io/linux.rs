@@ -14,6 +14,9 @@ use super::Overwriting;
 /// The flag for I/O that bypasses the page cache, if there is one.
 pub(super) const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
 
+/// The flag that creates a file without a name, if there is one.
+pub(super) const UNNAMED_FILE: Option<OFlags> = Some(OFlags::TMPFILE);
+
 const EXT4: u64 = 0xef53;
 const XFS: u64 = 0x5846_5342;
 const F2FS: u64 = 0xf2f5_2010;

@@ -9,6 +9,7 @@ mod earlier_writes;
 mod linux;
 mod os;
 mod os_file;
+mod unavailable;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod unix;
 #[cfg(target_os = "linux")]
@@ -25,6 +26,7 @@ pub use buffer::AlignedBuffer;
 pub use directory::Directory;
 pub use earlier_writes::await_earlier_writes;
 pub use os::OsIo;
+pub use unavailable::Unavailable;
 #[cfg(target_os = "linux")]
 pub use uring::{RingSync, RingWriter};
 #[cfg(all(target_os = "linux", not(feature = "portable")))]

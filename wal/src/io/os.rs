@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -14,7 +13,7 @@ use rustix::io::{Errno, retry_on_intr};
 use super::descriptor::Descriptor;
 use super::os_file::{OsFile, WriteMethod};
 use super::ring::{self, IdleRing, Ring};
-use super::{Access, Directory, File, Io, Method, system};
+use super::{Access, Directory, File, Io, Method, Unavailable, system};
 use crate::sync::lock;
 
 /// A file is truncated in steps of this size before it is removed.
@@ -80,6 +79,27 @@ impl OsIo {
         }
     }
 
+    /// Opens a file, which must not be a symbolic link.
+    fn open_file(&self, path: &Path, flags: OFlags) -> io::Result<fs::File> {
+        if let Some(root) = &self.root {
+            return root.open_file(path, flags);
+        }
+        let flags = flags | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+        Ok(retry_on_intr(|| rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR))?.into())
+    }
+
+    /// Opens a file for direct I/O. Returns `None` if the system or the file system does not have that.
+    fn open_direct(&self, path: &Path, flags: OFlags) -> io::Result<Option<fs::File>> {
+        let Some(direct) = system::DIRECT else { return Ok(None) };
+        match self.open_file(path, flags | direct) {
+            Ok(file) => Ok(Some(file)),
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::OPNOTSUPP)) => {
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// Sets up the ring at the first call. A failure is remembered and not retried.
     fn ring(&self) -> Result<Arc<Mutex<Ring>>, String> {
         let mut state = lock(&self.ring);
@@ -118,39 +138,42 @@ fn is_at(dir: &fs::File, path: &Path) -> bool {
     open.st_dev == named.st_dev && open.st_ino == named.st_ino
 }
 
-/// Opens a file for direct I/O. Returns `None` if the system or the file system does not have that.
-fn open_direct(path: &Path, access: Access) -> io::Result<Option<OwnedFd>> {
-    let Some(direct) = system::DIRECT else { return Ok(None) };
-    match open_with_flags(path, access, direct) {
-        Ok(fd) => Ok(Some(fd)),
-        Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(None),
-        Err(error) => Err(error.into()),
+/// Truncates a long file to at most one step.
+fn shrink_in_steps(file: &fs::File) -> io::Result<()> {
+    let mut length = file.metadata()?.len();
+    while length > REMOVE_STEP {
+        length -= REMOVE_STEP;
+        file.set_len(length)?;
+        thread::sleep(REMOVE_PAUSE);
     }
-}
-
-fn open_with_flags(path: &Path, access: Access, flags: OFlags) -> Result<OwnedFd, Errno> {
-    let access_flags = match access {
-        Access::Read => OFlags::RDONLY,
-        Access::Write => OFlags::RDWR,
-        Access::Create => OFlags::RDWR | OFlags::CREATE,
-    };
-    let flags = flags | access_flags | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    retry_on_intr(|| rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR))
+    Ok(())
 }
 
 impl Io for OsIo {
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        let dir = match &self.root {
+            Some(root) => root.open_directory(dir)?.into(),
+            None => {
+                rustix::fs::open(dir, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?
+            }
+        };
         let mut names = Vec::new();
-        for entry in fs::read_dir(self.resolve(dir)?)? {
-            if let Ok(name) = entry?.file_name().into_string() {
-                names.push(name);
+        for entry in rustix::fs::Dir::new(dir)? {
+            if let Ok(name) = entry?.file_name().to_str()
+                && !matches!(name, "." | "..")
+            {
+                names.push(name.to_owned());
             }
         }
         Ok(names)
     }
 
     fn open(&self, path: &Path, access: Access, requested: Method) -> io::Result<Box<dyn File>> {
-        let path = &self.resolve(path)?;
+        let flags = match access {
+            Access::Read => OFlags::RDONLY,
+            Access::Write => OFlags::RDWR,
+            Access::Create => OFlags::RDWR | OFlags::CREATE,
+        };
         let is_written = access != Access::Read;
 
         // Begins with the requested method. Each later step may replace it by one that needs less of the system.
@@ -162,15 +185,15 @@ impl Io for OsIo {
             }
         }
         let fd = match requested {
-            Method::Dsync | Method::Fdatasync => open_with_flags(path, access, OFlags::empty())?,
-            Method::Auto | Method::Ring | Method::DirectDsync => match open_direct(path, access)? {
+            Method::Dsync | Method::Fdatasync => self.open_file(path, flags)?,
+            Method::Auto | Method::Ring | Method::DirectDsync => match self.open_direct(path, flags)? {
                 Some(fd) => {
                     chosen.method = if chosen.ring.is_some() { Method::Ring } else { Method::DirectDsync };
                     fd
                 }
                 None => {
                     chosen.fall_back(Method::Dsync, || "O_DIRECT: refused by the file system".to_owned());
-                    open_with_flags(path, access, OFlags::empty())?
+                    self.open_file(path, flags)?
                 }
             },
         };
@@ -183,7 +206,7 @@ impl Io for OsIo {
             let _ = rustix::fs::fchmod(&fd, Mode::from_raw_mode(mode as _));
         }
 
-        let mut fd = Descriptor::new(fd);
+        let mut fd = Descriptor::new(fd.into());
         let relies_on_dsync = is_written && chosen.method != Method::Fdatasync;
         if relies_on_dsync && !system::has_durable_writes(&fd) {
             let refused = Some("RWF_DSYNC: not known to flush on this file system".to_owned());
@@ -199,7 +222,10 @@ impl Io for OsIo {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(self.resolve(from)?, self.resolve(to)?)
+        match &self.root {
+            Some(root) => root.rename(from, to),
+            None => fs::rename(from, to),
+        }
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
@@ -215,15 +241,17 @@ impl Io for OsIo {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let path = &self.resolve(path)?;
-        let file = fs::OpenOptions::new().write(true).open(path)?;
-        let mut length = file.metadata()?.len();
-        while length > REMOVE_STEP {
-            length -= REMOVE_STEP;
-            file.set_len(length)?;
-            thread::sleep(REMOVE_PAUSE);
+        match self.open_file(path, OFlags::WRONLY) {
+            Ok(file) => shrink_in_steps(&file)?,
+            // The removal itself needs no descriptor, and no right to the file.
+            Err(error) if Unavailable::of(&error).is_some() => {}
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::ACCESS | Errno::LOOP)) => {}
+            Err(error) => return Err(error),
         }
-        fs::remove_file(path)
+        match &self.root {
+            Some(root) => root.remove_file(path),
+            None => fs::remove_file(path),
+        }
     }
 
     fn await_earlier_writes(&self, dir: &Path) -> io::Result<()> {

@@ -18,6 +18,8 @@ use super::{AlignedBuffer, AsyncWrite, Overwriting};
 
 pub(super) const DIRECT: Option<OFlags> = None;
 
+pub(super) const UNNAMED_FILE: Option<OFlags> = None;
+
 pub(super) fn has_durable_writes(_: &File) -> bool {
     false
 }

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use super::descriptor::Descriptor;
 use super::system::write_dsync;
 use super::write_all::write_all;
-use super::{AlignedBuffer, AsyncWrite};
+use super::{AlignedBuffer, AsyncWrite, Unavailable};
 use crate::sync::lock;
 
 /// The kernel's `RWF_DSYNC`: the write is durable when it completes.
@@ -88,7 +88,16 @@ impl IdleRing {
     fn take(&self) -> Option<Box<IoUring>> {
         let mut state = lock(&self.0);
         match std::mem::replace(&mut *state, IdleRingState::Unavailable) {
-            IdleRingState::Untried => set_up_for_async_writes().ok().map(Box::new),
+            IdleRingState::Untried => match set_up_for_async_writes() {
+                Ok(ring) => Some(Box::new(ring)),
+                Err(error) => {
+                    // A later write may find a free descriptor.
+                    if Unavailable::of(&error).is_some() {
+                        *state = IdleRingState::Untried;
+                    }
+                    None
+                }
+            },
             IdleRingState::Ring(ring) => Some(ring),
             IdleRingState::Unavailable => None,
         }

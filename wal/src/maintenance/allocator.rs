@@ -417,6 +417,11 @@ impl Worker for SegmentAllocator {
         if let Err(failure) = self.remove(name) {
             self.state.count_failure();
             self.stop_if_permanent(&failure);
+            if failure.is_unavailable() {
+                // The other files would fail too. The removal is repeated after the next job.
+                self.surplus.push_front(name);
+                return false;
+            }
         }
         true
     }

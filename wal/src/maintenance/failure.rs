@@ -3,9 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::io::Errno;
-
 use crate::error::Error;
+use crate::io::Unavailable;
 use crate::stats::NextSegment;
 
 /// The name of the operation that is never retried.
@@ -22,16 +21,19 @@ impl Failure {
         Self { operation, path: path.to_path_buf(), source }
     }
 
-    /// Whether space or file descriptors ran out, so that a later retry may succeed.
+    /// Whether space ran out or the file is [`Unavailable`], so that a later retry may succeed.
     pub(crate) fn is_transient(&self) -> bool {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull, WriteZero};
         // A file system that fills up returns a short write before it returns an error.
         let lacks_space =
             matches!(self.source.kind(), StorageFull | QuotaExceeded | FileTooLarge | WriteZero);
-        // A sync never returns these errors itself, but syncing a directory may have to open it.
-        let lacks_descriptors =
-            matches!(Errno::from_io_error(&self.source), Some(Errno::MFILE | Errno::NFILE));
-        lacks_space || lacks_descriptors
+        lacks_space || self.is_unavailable()
+    }
+
+    /// Whether the process could not reach the file. A sync never fails in this way itself, but syncing a directory may
+    /// have to open it.
+    pub(super) fn is_unavailable(&self) -> bool {
+        Unavailable::of(&self.source).is_some()
     }
 
     /// Whether a retry could hide the failure: after a failed sync, the device's contents are unknown.

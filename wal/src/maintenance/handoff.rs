@@ -14,7 +14,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use crate::sync::{Arc, Condvar, JoinHandle, Mutex, MutexGuard, lock, spawn, wait, wait_timeout};
+use threads::Kind;
+
+use crate::sync::{Arc, Condvar, JoinHandle, Mutex, MutexGuard, Starter, lock, wait, wait_timeout};
 
 /// Doubles after each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -46,6 +48,7 @@ struct HandoffState<W: Worker> {
     work: Condvar,
     /// Signals a finished attempt, or that the thread is idle.
     done: Condvar,
+    starter: Starter,
 }
 
 struct LockedState<W: Worker> {
@@ -108,8 +111,12 @@ impl<W: Worker> Handoff<W> {
             closing: false,
             exited: false,
         };
-        let shared =
-            Arc::new(HandoffState { locked: Mutex::new(state), work: Condvar::new(), done: Condvar::new() });
+        let shared = Arc::new(HandoffState {
+            locked: Mutex::new(state),
+            work: Condvar::new(),
+            done: Condvar::new(),
+            starter: Starter::current(),
+        });
         Self { shared }
     }
 
@@ -292,8 +299,8 @@ enum Job {
 
 impl<W: Worker> HandoffState<W> {
     fn spawn(shared: &Arc<Self>) -> io::Result<JoinHandle<()>> {
-        let shared = Arc::clone(shared);
-        spawn(move || shared.run(Runner::Thread))
+        let for_thread = Arc::clone(shared);
+        shared.starter.spawn(Kind::Log, move || for_thread.run(Runner::Thread))
     }
 
     /// Takes the worker and runs jobs, until `next_job` has no more.

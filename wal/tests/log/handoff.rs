@@ -78,11 +78,23 @@ pub(crate) mod sync {
         if timed_out { (relock(guard), true) } else { (wait(condvar, guard), false) }
     }
 
-    pub(crate) fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-        if LACKS_THREADS.load(Ordering::Relaxed) && thread_rng().gen_bool(0.3) {
-            return Err(io::ErrorKind::WouldBlock.into());
+    pub(crate) struct Starter;
+
+    impl Starter {
+        pub(crate) fn current() -> Starter {
+            Starter
         }
-        shuttle::thread::Builder::new().name("wal-maintenance".to_owned()).spawn(run)
+
+        pub(crate) fn spawn(
+            &self,
+            _: threads::Kind,
+            run: impl FnOnce() + Send + 'static,
+        ) -> io::Result<JoinHandle<()>> {
+            if LACKS_THREADS.load(Ordering::Relaxed) && thread_rng().gen_bool(0.3) {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
+            shuttle::thread::Builder::new().name("wal-maintenance".to_owned()).spawn(run)
+        }
     }
 }
 

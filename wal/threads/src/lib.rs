@@ -5,6 +5,8 @@
 //!   it has no work. If it cannot start, the member does not start.
 //! - Any other thread only adds speed. If it cannot start, its work waits for a required thread. It ends after
 //!   [`IDLE_TIMEOUT`] without work.
+//! - The threads of a store inside a program take none of its asynchronous signals, and are scheduled like the thread
+//!   that has opened the store ([`Starter`]).
 //! - Long work calls [`pace`], which gives its core to requests.
 
 #![doc(hidden)]
@@ -19,7 +21,10 @@ mod pacing;
 mod pool;
 mod priority;
 mod start;
+mod starter;
 mod sync;
+#[expect(unsafe_code, reason = "only the C library has signal masks; each block has its safety argument")]
+mod system;
 mod wakes;
 
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
@@ -37,6 +42,7 @@ pub use priority::lower_priorities_if;
 pub use start::{
     Reserve, before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped, when_each_starts,
 };
+pub use starter::Starter;
 pub use wakes::{WakeBatch, WakeRelay};
 
 /// A thread that is not required ends after this long without work.

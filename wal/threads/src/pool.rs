@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{io, mem};
 
 use crate::Kind;
-use crate::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard};
+use crate::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard, Starter};
 
 /// After a failed start, a pool tries no further thread for this long, unless a job would have none.
 const START_BACKOFF: Duration = Duration::from_millis(10);
@@ -20,6 +20,7 @@ pub struct Pool(Arc<PoolState>);
 struct PoolState {
     kind: Kind,
     max_threads: usize,
+    starter: Starter,
     state: Mutex<LockedState>,
     /// `threads` or `starting` has fallen.
     has_changed: Condvar,
@@ -48,7 +49,13 @@ impl Pool {
     /// Starts no thread yet. With `max_threads` of 1, jobs run one after another.
     pub fn new(kind: Kind, max_threads: usize) -> Pool {
         let max_threads = max_threads.max(1);
-        Pool(Arc::new(PoolState { kind, max_threads, state: Mutex::default(), has_changed: Condvar::new() }))
+        Pool(Arc::new(PoolState {
+            kind,
+            max_threads,
+            starter: Starter::current(),
+            state: Mutex::default(),
+            has_changed: Condvar::new(),
+        }))
     }
 
     /// Makes at least `count` threads required: they start now, and stay.
@@ -130,7 +137,7 @@ impl Pool {
         drop(state);
 
         let pool = Arc::clone(&self.0);
-        let started = sync::spawn(self.0.kind, move || {
+        let started = self.0.starter.spawn(self.0.kind, move || {
             if let Some(job) = first {
                 run_job(job);
             }

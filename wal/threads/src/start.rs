@@ -11,6 +11,7 @@ use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};
 
 use crate::kind::Kind;
 use crate::priority::{self, IS_LOWERED};
+use crate::system::BlockedSignals;
 
 /// Fixed, so that a program's `RUST_MIN_STACK` cannot make it too small. Only the part that is used takes memory.
 const STACK_BYTES: usize = 2 << 20;
@@ -39,6 +40,19 @@ pub fn spawn<T: Send + 'static>(
     kind: Kind,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
+    // It runs inside another program. The threads that it starts inherit its mask.
+    if kind == Kind::Store {
+        return spawn_without_signals(kind, run);
+    }
+    spawn_named(kind, kind.name().to_owned(), run)
+}
+
+/// As [`spawn`], for a thread that takes no asynchronous signal.
+pub(crate) fn spawn_without_signals<T: Send + 'static>(
+    kind: Kind,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<JoinHandle<T>> {
+    let _blocked = BlockedSignals::new();
     spawn_named(kind, kind.name().to_owned(), run)
 }
 
@@ -63,12 +77,13 @@ fn spawn_named<T: Send + 'static>(
     Ok(handle)
 }
 
-/// As [`spawn`], for work that borrows.
+/// As [`spawn`], for work that borrows. The thread takes no asynchronous signal.
 pub fn spawn_scoped<'scope, T: Send + 'scope>(
     kind: Kind,
     scope: &'scope Scope<'scope, '_>,
     run: impl FnOnce() -> T + Send + 'scope,
 ) -> io::Result<ScopedJoinHandle<'scope, T>> {
+    let _blocked = BlockedSignals::new();
     start(kind, kind.name().to_owned(), |builder| builder.spawn_scoped(scope, body(kind, run)))
 }
 

@@ -5,7 +5,7 @@ pub(crate) use std::sync::{Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread::{JoinHandle, current};
 use std::time::Instant;
 
-pub(crate) use crate::start::spawn;
+pub(crate) use crate::starter::Starter;
 
 pub(crate) fn now() -> Instant {
     Instant::now()

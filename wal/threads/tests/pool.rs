@@ -34,12 +34,24 @@ mod sync {
         NOW.get()
     }
 
-    pub(crate) fn spawn(_: crate::Kind, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-        REFUSED.set(REFUSED.get().map(|count| count + 1));
-        if REFUSED.get().is_some() || thread_rng().gen_bool(0.4) {
-            Err(io::ErrorKind::WouldBlock.into())
-        } else {
-            Ok(shuttle::thread::spawn(run))
+    pub(crate) struct Starter;
+
+    impl Starter {
+        pub(crate) fn current() -> Starter {
+            Starter
+        }
+
+        pub(crate) fn spawn(
+            &self,
+            _: crate::Kind,
+            run: impl FnOnce() + Send + 'static,
+        ) -> io::Result<JoinHandle<()>> {
+            REFUSED.set(REFUSED.get().map(|count| count + 1));
+            if REFUSED.get().is_some() || thread_rng().gen_bool(0.4) {
+                Err(io::ErrorKind::WouldBlock.into())
+            } else {
+                Ok(shuttle::thread::spawn(run))
+            }
         }
     }
 

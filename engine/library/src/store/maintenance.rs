@@ -61,7 +61,7 @@ impl Store {
     pub fn snapshot(&self, path: impl AsRef<Path>) -> Result<Revision> {
         let path = path.as_ref();
         self.shared.member.check().map_err(Error::from_member)?;
-        if is_inside(path, &self.shared.dir.join("member")) {
+        if is_inside(path, &self.shared.member) {
             let reason = format!("a snapshot at {} could replace a file of the store", path.display());
             return Err(Error::InvalidArgument { reason });
         }
@@ -69,12 +69,11 @@ impl Store {
     }
 }
 
-/// Whether the file `path`, which need not exist, is in `dir` or below it.
-fn is_inside(path: &Path, dir: &Path) -> bool {
+/// Whether the file `path`, which need not exist, is in `member/` or below it. After `chroot`, that directory has
+/// another path than at the opening.
+fn is_inside(path: &Path, member: &local::LocalMember) -> bool {
     let Ok(path) = std::path::absolute(path) else { return false };
     let Some(parent) = path.parent() else { return false };
-    match (parent.canonicalize(), dir.canonicalize()) {
-        (Ok(parent), Ok(dir)) => parent.starts_with(dir),
-        _ => false,
-    }
+    let Ok(parent) = parent.canonicalize() else { return false };
+    parent.ancestors().any(|dir| member.is_member_directory(dir))
 }

@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 use api::etcdserverpb::DeleteRangeResponse;
 use prost::Message as _;
+use state::data_dir::Ownership;
 use state::local::{LocalMember, OpenMode, Response};
 
 use crate::file_modes::FileModes;
@@ -95,6 +96,10 @@ impl Options {
             directories::record_log_owner(&dir, wal_dir);
         }
         modes.apply()?;
+        if may_write {
+            // The member has given its directories their owner. The database and the ids may be newer than that.
+            Ownership::plan(&dir, wal_dir.as_deref()).apply();
+        }
 
         let compactor = Compactor::new(self.retention, &member, &hub);
         hub.opened_at(member.reader().view().revision());

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use state::data_dir::Ownership;
 use state::local::{check_platform, on_own_stack};
 
 use super::Store;
@@ -20,6 +21,7 @@ impl Options {
         member.wal_dir = member.wal_dir.as_deref().map(directories::absolute).transpose()?;
         let wal_dir = member.wal_dir.as_deref();
         let modes = FileModes::plan(&dir, &member);
+        let ownership = Ownership::plan(&dir, wal_dir);
         directories::check_new(&dir, wal_dir)?;
         if let Some(wal_dir) = wal_dir {
             check_platform(wal_dir, member.mode).map_err(Error::from_member)?;
@@ -33,6 +35,7 @@ impl Options {
         let restore = || snapshot::restore_sole_member(file, &dir, wal_dir);
         let restored = on_own_stack(restore).map_err(|error| Error::io(dir.clone(), &error))?;
         restored.map_err(|error| failure(error, snapshot, &dir))?;
+        ownership.apply();
 
         let store = self.open(dir)?;
         // `open` sets no modes on the outer directories that the restore has created, because they already exist then.

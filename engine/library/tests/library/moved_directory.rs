@@ -8,8 +8,8 @@ use test_support::{memory_dir, poll};
 
 use crate::setup::small;
 
-/// Whether the store reaches its files through `/proc`, and so can find its directory at another path.
-const FOLLOWS_MOVES: bool = cfg!(all(target_os = "linux", not(feature = "portable")));
+/// Whether the store can find the new path of its directory, in `/proc`.
+const FINDS_NEW_PATH: bool = cfg!(all(target_os = "linux", not(feature = "portable")));
 
 /// The store does not get to check its directory.
 fn without_ticks() -> Options {
@@ -31,11 +31,7 @@ fn a_store_leaves_another_one_at_its_path_alone() {
     let puts: Vec<_> = (0..20).map(|_| first.put("large", vec![7; 200 << 10])).collect();
     let last = &puts[19];
     let closed = first.close();
-    if FOLLOWS_MOVES {
-        assert_eq!((last, closed), (&Ok(22), Ok(())));
-    } else {
-        assert!(matches!(last, Err(Error::Io { .. })), "{last:?}");
-    }
+    assert_eq!((last, closed), (&Ok(22), Ok(())));
     assert_eq!(small().open(&path).unwrap().get("key").unwrap().unwrap(), b"second");
     let first = small().open(&moved).unwrap();
     assert_eq!(first.get("key").unwrap().unwrap(), b"first");
@@ -49,7 +45,7 @@ fn a_moved_directory_poisons_the_store() {
     fs::rename(parent.path().join("store"), parent.path().join("moved")).unwrap();
     let error = poll(|| store.put("key", "").err()).unwrap();
     assert_eq!(store.revision().as_ref(), Err(&error));
-    let expected = if FOLLOWS_MOVES { "was moved to" } else { "was deleted, replaced or unmounted" };
+    let expected = if FINDS_NEW_PATH { "was moved to" } else { "was deleted, replaced or unmounted" };
     assert!(matches!(error, Error::Io { .. }) && error.to_string().contains(expected), "{error}");
 }
 

@@ -43,6 +43,7 @@
 
 mod error;
 mod format;
+mod owner;
 #[cfg(test)]
 mod power_cut_tests;
 mod read_only;
@@ -55,14 +56,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use files::{Contents, Disk, MARKER, OsDisk};
 use tracing::warn;
-use wal::Directory;
+use wal::{Directory, Unavailable};
 
 pub use error::DataDirError;
 use error::{failed, not_locked};
 use format::check_format;
+#[doc(hidden)]
+pub use owner::{ID_FILE, Ownership};
 
 /// A wait for the writes of an earlier process is reported after a second, and then at this interval.
 const WAIT_WARNING_SECONDS: u64 = 10;
@@ -148,17 +152,31 @@ impl DataDir {
         Ok(data_dir)
     }
 
-    /// For a process with many stores: keeps fewer descriptors, and gives the log's files `file_mode`.
+    /// For a process with many stores: keeps fewer descriptors, and gives the log's files `file_mode`. New files get the
+    /// owner of their directory.
     pub(crate) fn for_library(mut self, file_mode: Option<u32>) -> Result<Self, DataDirError> {
         if self.has_witness_format()? {
             let why = "its member has a witness; remove the witness first (gravenctl witness remove). If the \
                        member was just forced, run it for a few seconds";
             return Err(failed("open", &self.path)(io::Error::new(io::ErrorKind::InvalidData, why)));
         }
+        Arc::get_mut(&mut self.member).expect("the directory was just opened").keep_owner();
         let log = Arc::get_mut(&mut self.wal).expect("the directory was just opened");
+        log.keep_owner();
         log.set_file_mode(file_mode);
         log.save_descriptors(&self.member).map_err(failed("open", log.path()))?;
         Ok(self)
+    }
+
+    /// See [`Directory::tolerate_lost_permissions`].
+    pub(crate) fn tolerate_lost_permissions(&self) {
+        self.member.tolerate_lost_permissions();
+        self.wal.tolerate_lost_permissions();
+    }
+
+    /// Why the log could not reach one of its files, if that has happened from `since` on.
+    pub(crate) fn log_unavailable_since(&self, since: Instant) -> Option<Unavailable> {
+        self.wal.unavailable_since(since)
     }
 
     /// Fails if `member/`, the log's directory or the database is no longer at its path. The error names it.
@@ -167,7 +185,7 @@ impl DataDir {
         self.member.check()?;
         self.wal.check()?;
         let database = self.engine_file();
-        match self.member.resolve(&database)?.try_exists() {
+        match self.member.has_file(&database) {
             Ok(true) => self.has_database.store(true, Ordering::Relaxed),
             Ok(false) if self.has_database.load(Ordering::Relaxed) => {
                 return Err(io::Error::other(format!(

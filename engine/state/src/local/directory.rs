@@ -7,7 +7,7 @@ use entries::MarkerFile;
 
 use super::failures::{Paths, io_error};
 use super::{AccessError, Error, OpenMode, Options, check_platform, membership};
-use crate::data_dir::{DataDir, DataDirError};
+use crate::data_dir::{DataDir, DataDirError, Ownership};
 
 /// The entries of `member/` that exist while the server moves files.
 const UNFINISHED: [(&str, &str); 2] = [
@@ -46,7 +46,9 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     let locked = match options.mode {
         OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir),
         OpenMode::Create | OpenMode::Existing => {
-            DataDir::open_on(Arc::clone(&options.disk), &paths.dir, wal_dir)
+            // The directories get their owner before the log creates a file in them.
+            let ownership = Ownership::plan(&paths.dir, wal_dir);
+            DataDir::open_on(Arc::clone(&options.disk), &paths.dir, wal_dir).inspect(|_| ownership.apply())
         }
     };
     let failed = |cause| error(paths, cause);

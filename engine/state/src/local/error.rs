@@ -44,6 +44,9 @@ pub enum Error {
         cause: Cause,
     },
     /// A system call failed. An open member is poisoned, and the write that failed may or may not be durable.
+    ///
+    /// The exception is a file that the process cannot open, for lack of a descriptor or of a permission that it has
+    /// given up. Then nothing was applied, and the member goes on.
     Io {
         /// The file, or the log's directory.
         path: PathBuf,

@@ -118,3 +118,8 @@ impl Kind {
 pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |error| Error::Io { path: path.to_owned(), cause: Arc::new(error) }
 }
+
+/// The error for a file that the process cannot open now. The caller must not poison the member with it.
+pub(super) fn unavailable(path: &Path, cause: wal::Unavailable) -> Error {
+    Error::Io { path: path.to_owned(), cause: Arc::new(cause) }
+}

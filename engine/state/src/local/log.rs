@@ -1,12 +1,13 @@
 //! The member's log: numbers the entries, admits them by its room (see `space`), and writes them.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use entries::{EntryKind, Position, SoleLog, SpaceEffect};
 
 use super::Error;
-use super::failures::io_error;
+use super::failures::{io_error, unavailable};
 use super::member_state::MemberState;
 use crate::storage::unsynced::UnsyncedFile;
 
@@ -34,6 +35,8 @@ pub(super) struct Log {
     /// Entries were appended or released since the last seal.
     needs_seal: bool,
     is_small: bool,
+    /// Why `has_space` or `restart` has last found no segment, unless the disk was full.
+    unavailable: Option<wal::Unavailable>,
 }
 
 impl Log {
@@ -49,6 +52,7 @@ impl Log {
             unsynced,
             needs_seal: false,
             is_small: true,
+            unavailable: None,
         }
     }
 
@@ -83,7 +87,24 @@ impl Log {
         };
         let append_bytes = self.unwritten_bytes + bytes as u64 + ENTRY_OVERHEAD_BYTES;
         let needed = wal::append_cost(append_bytes) + reserve;
-        unless_full(self.wal.reserve(needed))
+        let reserved = self.wal.reserve(needed);
+        self.has_found_segment(reserved)
+    }
+
+    /// The error for a request that the log in `dir` has no room for.
+    pub(super) fn rejection(&self, dir: &Path) -> Error {
+        match self.unavailable {
+            Some(cause) => unavailable(dir, cause),
+            None => Error::NoSpace { path: dir.to_owned() },
+        }
+    }
+
+    /// Like [`unless_full`], and keeps the cause for [`Log::rejection`].
+    fn has_found_segment(&mut self, result: Result<(), wal::Error>) -> Result<bool, wal::Error> {
+        if let Err(wal::Error::NoSegment { source, .. }) = &result {
+            self.unavailable = wal::Unavailable::of(source);
+        }
+        unless_full(result)
     }
 
     /// Adds an entry to the next append, in memory, and returns its position.
@@ -128,10 +149,13 @@ impl Log {
             None => self.wal.append(&batch),
         };
         let failed = |error| shared.paths.of_wal(error);
-        while !unless_full(written).map_err(failed)? {
+        while let Err(error) = written {
+            let wal::Error::NoSegment { source, .. } = error else { return Err(failed(error)) };
             free_space(&mut self.wal).map_err(failed)?;
             if shared.sleep(RETRY_INTERVAL).is_err() {
-                return Err(io_error(&shared.paths.log)(std::io::ErrorKind::StorageFull.into()));
+                let is_full = wal::Unavailable::of(&source).is_none();
+                let cause = if is_full { std::io::ErrorKind::StorageFull.into() } else { source };
+                return Err(io_error(&shared.paths.log)(cause));
             }
             written = self.wal.append(&batch);
         }
@@ -199,10 +223,12 @@ impl Log {
     /// Continues in a new segment, and reads no older one again. The database has all entries. Returns false on a full
     /// disk.
     pub(super) fn restart(&mut self) -> Result<bool, wal::Error> {
-        if !unless_full(self.wal.seal())? {
+        let sealed = self.wal.seal();
+        if !self.has_found_segment(sealed)? {
             return Ok(false);
         }
-        unless_full(self.wal.release_all())
+        let released = self.wal.release_all();
+        self.has_found_segment(released)
     }
 
     /// Removes all entries from the files. The database has them. The inner error says why some remain.
@@ -249,7 +275,7 @@ fn free_space(wal: &mut wal::Wal) -> Result<(), wal::Error> {
     Ok(())
 }
 
-/// False if the disk is full, which leaves the log usable.
+/// False if the disk is full or the next segment cannot be opened now, which leaves the log usable.
 fn unless_full(result: Result<(), wal::Error>) -> Result<bool, wal::Error> {
     match result {
         Err(wal::Error::NoSegment { .. }) => Ok(false),

@@ -4,11 +4,13 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Instant;
 use std::{fmt, mem};
 
 use engine::ForkDetector;
 use entries::Identity;
 
+use super::failures::unavailable;
 use super::leases::Leases;
 use super::member_state::MemberState;
 use super::propose::Proposals;
@@ -191,9 +193,13 @@ impl LocalMember {
     /// It also erases what is deleted and compacted from the database and the log, or fails with [`Error::NoSpace`].
     /// The pages of an open view are erased after it is dropped.
     pub fn defragment(&self) -> Result<(), Error> {
+        let began = Instant::now();
         let request = self.shared.requested_defragmentations.fetch_add(1, Ordering::AcqRel) + 1;
         self.wait_until(|status| status.served_defragmentations >= request)?;
         if self.shared.status().is_erasure_incomplete {
+            if let Some(cause) = self.data_dir.log_unavailable_since(began) {
+                return Err(unavailable(&self.shared.paths.log, cause));
+            }
             return Err(Error::NoSpace { path: self.shared.paths.dir.clone() });
         }
         Ok(())

@@ -51,6 +51,7 @@ mod leases;
 mod log;
 mod machine;
 mod member;
+mod member_files;
 mod member_state;
 mod membership;
 mod offline;
@@ -87,6 +88,8 @@ pub use propose::Pending;
 pub use request::{Check, Request, Response};
 #[doc(hidden)]
 pub use stack::on_own_stack;
+#[doc(hidden)]
+pub use wal::Unavailable;
 
 /// Receives the applied changes, on whichever thread applies. It must not block, or call the member.
 pub trait ChangeSink: Send + Sync {

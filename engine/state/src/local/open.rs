@@ -62,6 +62,8 @@ pub(super) fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> R
     let (sender, receiver) = mpsc::channel();
     let path = dir.to_owned();
     let run = move || {
+        // The log and the writer that are created below have their threads started by this one.
+        threads::Starter::make_current_thread_owner();
         let (opened, tasks) = match open_here(&path, &options, sink) {
             Ok((member, tasks)) => (Ok(member), tasks),
             Err(error) => (Err(error), None),
@@ -162,6 +164,7 @@ fn open_here(
     });
     alarms::reject_corrupt(&shared)?;
     data_dir.check().map_err(io_error(dir))?;
+    data_dir.tolerate_lost_permissions();
     let has_exact_deadlines = resumed.has_exact_deadlines;
     let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, identity.member_id, options));
     let mut tasks = None;

@@ -48,6 +48,8 @@ impl Tasks {
     ) -> Tasks {
         let now = leases.lessor.now();
         proposals.shared.timer.set_within(FIRST_STEP_DELAY.min(options.tick));
+        let timer = Arc::clone(&proposals.shared.timer);
+        threads::Starter::current().wake_with(move || timer.set_now());
         let revision = proposals.shared.reader.view().revision();
         Tasks {
             proposals: Arc::clone(proposals),
@@ -94,10 +96,12 @@ impl Tasks {
 
     fn run(&mut self, queue: &Queue) {
         let shared = Arc::clone(&self.proposals.shared);
+        let starter = threads::Starter::current();
         let mut sleep = None;
         // Closing sets the timer, which another wait may have cleared.
         while shared.check().is_ok() {
             let is_step_due = shared.timer.wait(sleep);
+            starter.serve();
             if shared.check().is_err() {
                 return;
             }

@@ -6,11 +6,12 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
-use std::path::PathBuf;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rustix::fs::OFlags;
 
 use super::StorageError;
 use crate::data_dir::DataDir;
@@ -28,11 +29,20 @@ fn failed(action: &'static str, data_dir: &DataDir) -> impl FnOnce(io::Error) ->
 
 /// `None` if there is no such file.
 pub(crate) fn read(data_dir: &DataDir) -> Result<Option<Bytes>, StorageError> {
-    match fs::read(data_dir.locked(&path(data_dir))?) {
+    let locked = data_dir.locked(&path(data_dir))?;
+    match fs::read(&locked) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        // A process of root's was killed before it gave its new file to the directory's owner.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && is_empty(&locked) => {
+            Ok(Some(Bytes::new()))
+        }
         Err(error) => Err(failed("read", data_dir)(error)),
         Ok(contents) => Ok(Some(contents.into())),
     }
+}
+
+fn is_empty(file: &Path) -> bool {
+    file.metadata().is_ok_and(|found| found.len() == 0)
 }
 
 /// Appends those entries of the file's `contents` that continue the log.
@@ -101,8 +111,8 @@ impl UnsyncedFile {
     }
 
     fn create(&self) -> io::Result<File> {
-        let path = self.data_dir.member().resolve(&path(&self.data_dir))?;
-        let file = File::options().append(true).create(true).mode(0o600).open(path)?;
+        let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE;
+        let file = self.data_dir.member().open_file(&path(&self.data_dir), flags)?;
         file.set_len(0)?;
         if let Some(mode) = self.mode {
             file.set_permissions(Permissions::from_mode(mode))?;
@@ -133,8 +143,6 @@ impl UnsyncedFile {
 
     /// Removes the file. The log must have all entries. If this fails, the next opening removes it.
     pub(crate) fn remove(self) {
-        if let Ok(resolved) = self.data_dir.member().resolve(&path(&self.data_dir)) {
-            let _ = fs::remove_file(resolved);
-        }
+        let _ = self.data_dir.member().remove_file(&path(&self.data_dir));
     }
 }

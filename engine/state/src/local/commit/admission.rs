@@ -28,7 +28,7 @@ impl Committer {
             return Ok(Some(Outcome::Rejected(rejection)));
         }
         if !self.find_room_in_log(entry)? {
-            return Ok(Some(Outcome::Rejected(Error::NoSpace { path: self.shared.paths.log.clone() })));
+            return Ok(Some(Outcome::Rejected(self.log.rejection(&self.shared.paths.log))));
         }
         Ok(None)
     }
