@@ -1,9 +1,12 @@
 //! The library leaves its process alone, also when real files fail, and assumes little about it.
 
 mod call_sites;
+mod daemon;
 mod every_call;
 mod exits;
+mod guest;
 mod resources;
+mod system;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
