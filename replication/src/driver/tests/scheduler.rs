@@ -86,6 +86,23 @@ pub(crate) fn spawn<R: Send + 'static>(
     })
 }
 
+/// Starts the threads of a [`ThreadPool`].
+pub(crate) struct Starter;
+
+impl Starter {
+    pub(crate) fn current() -> Starter {
+        Starter
+    }
+
+    pub(crate) fn spawn(
+        &self,
+        kind: threads::Kind,
+        run: impl FnOnce() + Send + 'static,
+    ) -> io::Result<JoinHandle<()>> {
+        spawn(kind, run)
+    }
+}
+
 pub(super) fn fail_next_spawns(count: usize) {
     FAILING_SPAWNS.set(count);
 }
