@@ -58,10 +58,12 @@ pub(super) fn alignment(file: &File) -> Option<Alignment> {
     known.then_some(Alignment { memory: reported.stx_dio_mem_align, offset: reported.stx_dio_offset_align })
 }
 
-/// Opens the same file with `O_DIRECT` if `file` lacks it, and else without. This needs `/proc`.
-pub(super) fn reopen_with_other_caching(file: &File) -> io::Result<File> {
-    let current = rustix::fs::fcntl_getfl(file)? & (OFlags::RWMODE | OFlags::DIRECT);
-    let flags = (current ^ OFlags::DIRECT) | OFlags::CLOEXEC;
+/// Opens the same file without `O_DIRECT` if `file` is direct, and else with it. This needs `/proc`. The flags of `file`
+/// cannot tell which it is, because another thread may be in [`without_direct_io`].
+pub(super) fn reopen_with_other_caching(file: &File, is_direct: bool) -> io::Result<File> {
+    let access = rustix::fs::fcntl_getfl(file)? & OFlags::RWMODE;
+    let caching = if is_direct { OFlags::empty() } else { OFlags::DIRECT };
+    let flags = access | caching | OFlags::CLOEXEC;
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     let descriptor = retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))?;
     Ok(descriptor.into())

@@ -126,7 +126,7 @@ impl OsFile {
     pub fn with_one_descriptor(mut self) -> Self {
         let is_direct = self.is_direct();
         let Some(direct) = &mut self.direct else { return self };
-        if system::reopen_with_other_caching(&self.file).is_err() {
+        if system::reopen_with_other_caching(&self.file, self.is_file_direct).is_err() {
             return self;
         }
         // If writes are buffered, the direct descriptor is the one that is closed.
@@ -189,7 +189,7 @@ impl OsFile {
             return result;
         }
         if self.is_file_direct {
-            return match system::reopen_with_other_caching(&self.file) {
+            return match system::reopen_with_other_caching(&self.file, self.is_file_direct) {
                 Ok(buffered) => io(&buffered),
                 // The process may have no free descriptor, or may have changed its root directory or its user.
                 Err(_) => system::without_direct_io(&self.file, io),
@@ -207,7 +207,7 @@ impl OsFile {
         let result = match &direct.file {
             Some(file) => io(file),
             None if self.is_file_direct => io(&self.file),
-            None => io(&system::reopen_with_other_caching(&self.file).ok()?),
+            None => io(&system::reopen_with_other_caching(&self.file, self.is_file_direct).ok()?),
         };
         direct.accepts(result)
     }

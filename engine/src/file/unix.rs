@@ -26,7 +26,7 @@ pub(super) fn alignment(_: &File) -> Option<Alignment> {
     None
 }
 
-pub(super) fn reopen_with_other_caching(_: &File) -> io::Result<File> {
+pub(super) fn reopen_with_other_caching(_: &File, _: bool) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
