@@ -115,6 +115,7 @@ mod mmap;
 mod mvcc;
 #[cfg(any(test, feature = "testing"))]
 mod page_counts;
+mod reader_locks;
 mod schema;
 mod short_bytes;
 #[cfg(test)]
@@ -125,7 +126,7 @@ extern crate self as engine;
 
 pub use btree::{BucketReport, Finding, Holes, Report, ScrubCursor, ScrubProgress};
 #[doc(hidden)]
-pub use btree::{NotCached, WarmUp};
+pub use btree::{NotCached, PinnedFile, WarmUp};
 pub use deprecated::*;
 pub use error::Error;
 pub use file::{File, OsFile};
@@ -152,3 +153,5 @@ pub use mvcc::{DeferredChanges, FoundKey, ImportError, StoredForm, StoredImport,
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub use page_counts::{PageCounts, count_pages};
+#[doc(hidden)]
+pub use reader_locks::ReaderLocks;

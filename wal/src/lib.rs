@@ -211,7 +211,7 @@ pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};
 pub use probe::{Probe, ProbeRow, Timing, probe};
 #[doc(hidden)]
-pub use reader::EntryReader;
+pub use reader::{EntryReader, Follower};
 pub use recovered::{Recovered, TornTail};
 pub use recovery::streaming::RecoveredBatch;
 pub use scrub::{Scrub, ScrubProgress};

@@ -3,6 +3,8 @@
 //! The reader holds one frame in memory. It returns only entries of frames with valid checksums, so a segment that is
 //! recycled during a read causes an error, never wrong entries.
 
+mod follower;
+
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -16,6 +18,8 @@ use crate::segment::frame::{self, ChainEnd, FrameHeader};
 use crate::segment::header::SegmentHeader;
 use crate::segment::payload::PayloadDecoder;
 use crate::segment::sector::{BLOCK, LANE, SECTOR, block_position, lane_bytes, offset_of};
+
+pub use follower::Follower;
 
 /// The maximum size of one read, so that appends do not wait long behind it.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -125,12 +129,16 @@ impl Cursor {
         let Some(header) = recovery.read_header(id, None)? else {
             return Err(missing(recovery.dir, wanted_index, "a segment without a header"));
         };
-        Ok(Cursor {
+        Ok(Cursor::at_start(header))
+    }
+
+    fn at_start(header: SegmentHeader) -> Cursor {
+        Cursor {
             payloads: PayloadDecoder::new(header.file_bytes),
             end: header.chain_start(),
             entries: VecDeque::new(),
             header,
-        })
+        }
     }
 
     /// Decodes the next frame into `entries`.

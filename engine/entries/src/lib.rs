@@ -51,6 +51,8 @@ pub use startup::logged_changes::LoggedChange;
 pub use startup::metadata::{decode_identity, encode_identity};
 #[doc(hidden)]
 pub use startup::sole_member::SoleLog;
+#[doc(hidden)]
+pub use startup::sole_member::apply_followed;
 pub use startup::{Log, LogOpener};
 pub use state_machine::{
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState,

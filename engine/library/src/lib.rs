@@ -53,6 +53,7 @@ pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
 pub use options::Options;
 pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
+pub use store::ReaderProcess;
 pub use store::{
     BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionIter, TransactionKeyspace, ViewKeyspace,
 };

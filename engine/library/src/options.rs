@@ -63,10 +63,39 @@ impl Options {
     /// Opens an existing store without changing any file, so its directory may be read-only. The store has no threads,
     /// its leases do not age, and writes fail with [`Error::ReadOnly`].
     ///
-    /// Several processes may read a store in this way, but none while it is open for writing. After a crash, the writes
-    /// that only the log has are applied in memory.
+    /// Several processes may read a store in this way, but none while it is open for writing, unless it is
+    /// [shared](Options::shared). After a crash, the writes that only the log has are applied in memory.
     pub fn read_only(mut self, is_read_only: bool) -> Options {
         self.is_read_only = is_read_only;
+        self
+    }
+
+    /// Lets other processes read the store while one writes it. The writer and the readers all set this, and the readers
+    /// also [`Options::read_only`]. They may start and end in any order. While one of them has the store, opening it
+    /// for writing without this option fails with [`Error::Locked`], as does a server.
+    ///
+    /// A reader sees only whole, durable revisions, and stays at one until [`Store::refresh`](crate::Store::refresh).
+    /// It never blocks a write, even if it is stopped or killed. But until it refreshes, the writer can neither reuse
+    /// nor erase the pages that it may read: see [`Store::readers`](crate::Store::readers).
+    ///
+    /// It needs Linux and a local file system. On other systems, opening fails with [`Error::InvalidArgument`].
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// let options = graven::Options::new().shared(true);
+    /// # if matches!(options.open(&dir), Err(graven::Error::InvalidArgument { .. })) { return Ok(()); }
+    /// let writer = options.open(&dir)?;
+    /// // Usually in another process:
+    /// let reader = options.read_only(true).open(&dir)?;
+    ///
+    /// writer.put("greeting", "hello")?;
+    /// assert_eq!(reader.get("greeting")?, None);
+    /// reader.refresh()?;
+    /// assert_eq!(reader.get("greeting")?.unwrap(), b"hello");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn shared(mut self, is_shared: bool) -> Options {
+        self.member.is_shared = is_shared;
         self
     }
 
@@ -214,6 +243,7 @@ impl fmt::Debug for Options {
             .field("retention", &self.retention)
             .field("create_if_missing", &self.creates)
             .field("read_only", &self.is_read_only)
+            .field("shared", &self.member.is_shared)
             .field("sync_writes", &self.member.syncs_writes)
             .field("buffer_writes", &self.member.buffers_writes)
             .field("file_mode", &self.member.file_mode.map(|mode| format!("{mode:#o}")))

@@ -10,6 +10,7 @@ mod locked_file;
 mod page;
 mod pager;
 mod path;
+mod pinned_file;
 mod scrub;
 mod search;
 mod sizes;
@@ -40,6 +41,7 @@ pub(crate) use checkpoint::meta::{
 pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
 pub(crate) use page::{FileRun, Page, RunRef, Value};
 pub(crate) use pager::Pager;
+pub use pinned_file::PinnedFile;
 pub use scrub::{ScrubCursor, ScrubProgress};
 pub(crate) use search::cached_positions::{CachedPositions, Copies};
 pub(crate) use search::copying_cursor::CopyingCursor;

@@ -165,6 +165,11 @@ impl OsFile {
         self.is_coherent && self.usable_direct().is_some()
     }
 
+    /// For locks.
+    pub(crate) fn descriptor(&self) -> &std::fs::File {
+        &self.file
+    }
+
     fn usable_direct(&self) -> Option<&Direct> {
         self.direct.as_ref().filter(|direct| !direct.is_rejected.load(Ordering::Relaxed))
     }

@@ -6,7 +6,7 @@
 //! - a map grows by mapping the whole file again. Its older mappings stay until no thread can refer to them
 //!   (`btree::address_space`). An arena grows by segments, which stay as long as the arena;
 //! - a file page is written only while it is free, and it becomes free only when no durable state and no pinned view
-//!   can reach it (`btree::space::epochs`);
+//!   can reach it (`btree::space::epochs`), also in another process (`btree::space::other_processes`);
 //! - an arena page is written only through the single [`ArenaWriter`], and only while its birth epoch is unpublished,
 //!   so no reader can reach it. [`ArenaWriter::page_mut`] asserts this. The writer's own references borrow from the
 //!   tree that owns the `ArenaWriter`;
@@ -27,6 +27,7 @@ mod map;
 mod numbers;
 mod open_run;
 mod page;
+mod range_locks;
 mod stack;
 #[cfg(test)]
 mod tests;
@@ -43,6 +44,7 @@ pub(crate) use open_run::OpenRun;
 pub(crate) use page::{
     LINE_BYTES, PageBuffer, PageBytes, SharedPage, prefetch, prefetch_line, prefetch_together,
 };
+pub(crate) use range_locks::{HAS_RANGE_LOCKS, find_range_lock, lock_range};
 pub use stack::remaining_stack_bytes;
 
 /// Caps `requested` bytes of address space at `1 / share` of the process's limit (`ulimit -v`).

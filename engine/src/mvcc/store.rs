@@ -19,6 +19,7 @@ use super::{Applied, Observer, Revision, StoreEvent, SystemBucket, Write};
 use crate::btree::{Tree, TreeOptions, Weight};
 use crate::error::Error;
 use crate::file::File;
+use crate::reader_locks::ReaderLocks;
 use crate::schema;
 
 /// Options of a store.
@@ -157,6 +158,12 @@ impl Store {
     /// The handle through which readers get the newest published view.
     pub fn reader(&self) -> Reader {
         self.reader.clone()
+    }
+
+    /// Keeps the pages of the checkpoints that readers in other processes pin. Call it before the first write.
+    #[doc(hidden)]
+    pub fn share_with_readers(&mut self, locks: Arc<ReaderLocks>) -> Result<(), Error> {
+        self.tree.share_with_readers(locks)
     }
 
     /// Replaces this store with `other`. Existing [`Reader`]s of this store switch to the views of `other`, starting

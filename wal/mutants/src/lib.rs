@@ -22,6 +22,7 @@ mod operator;
 mod registry;
 mod replay;
 mod replica;
+mod sharing;
 mod shortcut;
 mod takeover;
 mod transaction;
@@ -53,6 +54,8 @@ pub use registry::Fault;
 pub use replay::ReplayFault;
 #[doc(hidden)]
 pub use replica::ReplicaFault;
+#[doc(hidden)]
+pub use sharing::SharingFault;
 #[doc(hidden)]
 pub use shortcut::ShortcutFault;
 #[doc(hidden)]

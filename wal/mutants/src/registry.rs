@@ -93,6 +93,7 @@ registry! {
         Shortcut(ShortcutFault),
         Loop(LoopFault),
         Replica(ReplicaFault),
+        Sharing(SharingFault),
         Takeover(TakeoverFault),
         Watch(WatchFault),
         Witness(WitnessFault);

@@ -42,6 +42,20 @@ impl Log {
     }
 }
 
+/// Applies entries that a [`wal::Follower`] has read, unless the state has them. Returns the number of proposals and
+/// membership changes.
+#[doc(hidden)]
+pub fn apply_followed<S: ReplicatedState>(
+    config: &Config,
+    entries: Vec<wal::Entry>,
+    state: &mut S,
+) -> Result<u64, Error> {
+    let applied = state.last_applied();
+    let last = entries.last().map_or(0, |entry| entry.index).max(applied.index);
+    let entries = entries.into_iter().map(from_wal).collect::<Result<Vec<Entry>, Error>>()?;
+    Window::new(state, config, last, applied).apply_all(entries)
+}
+
 impl LogOpener {
     /// Like [`Log::apply_as_sole_member`], but only reads the log. Returns the number of proposals and membership changes.
     #[doc(hidden)]

@@ -5,6 +5,7 @@ mod leases;
 mod loader;
 mod maintenance;
 mod restore;
+mod sharing;
 mod temporary;
 mod transaction;
 
@@ -27,6 +28,7 @@ use crate::{
 };
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
+pub use sharing::ReaderProcess;
 use transaction::{Phase, Sequencer};
 pub use transaction::{Transaction, TransactionIter};
 

@@ -19,6 +19,7 @@ mod manual;
 mod model;
 mod moved_directory;
 mod opening;
+mod other_processes;
 mod power_cuts;
 mod retention;
 mod setup;

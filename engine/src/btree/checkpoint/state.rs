@@ -53,6 +53,11 @@ impl Checkpoints {
         epoch <= self.durable_epoch
     }
 
+    /// The last completed checkpoint, and the pages that store its free map.
+    pub(in crate::btree) fn stored(&self) -> (&Meta, &[FilePage]) {
+        (&self.durable, &self.free_map_pages)
+    }
+
     /// The number of pages that the last free map has taken.
     pub(in crate::btree) fn free_map_len(&self) -> u64 {
         self.free_map_pages.len() as u64

@@ -117,6 +117,7 @@ impl Tree {
         let CheckpointDone { txn, freelist, meta, free_map_pages, copies } = done;
         assert!(self.swap.is_none() && self.is_writing(), "one checkpoint at a time");
         self.pages.complete_checkpoint(freelist, meta.generation);
+        self.find_pin_of_replaced_checkpoint();
         self.checkpoints.record_durable(meta, txn.view.epoch, free_map_pages);
         self.swap = Some(Swap { txn, copies, bucket: 0, position: None });
     }

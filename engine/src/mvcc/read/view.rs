@@ -284,6 +284,18 @@ impl Reader {
         self.newest.is_erasing.store(is_erasing, Ordering::Relaxed);
     }
 
+    /// A handle with the same newest view, which changes only by [`Reader::show_view_of`].
+    #[doc(hidden)]
+    pub fn detached(&self) -> Reader {
+        Reader::new(self.view())
+    }
+
+    /// Gives a [detached](Reader::detached) handle the newest view of `other`, which may belong to another store.
+    #[doc(hidden)]
+    pub fn show_view_of(&self, other: &Reader) {
+        self.publish(other.view());
+    }
+
     pub(crate) fn publish(&self, view: View) {
         self.newest.set(view.published);
     }

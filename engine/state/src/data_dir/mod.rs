@@ -46,6 +46,7 @@ mod format;
 #[cfg(test)]
 mod power_cut_tests;
 mod read_only;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -63,6 +64,7 @@ use wal::Directory;
 pub use error::DataDirError;
 use error::{failed, not_locked};
 use format::check_format;
+pub(crate) use read_only::Writers;
 
 /// A wait for the writes of an earlier process is reported after a second, and then at this interval.
 const WAIT_WARNING_SECONDS: u64 = 10;
@@ -103,6 +105,15 @@ impl DataDir {
 
     /// Like [`DataDir::open`], on any disk.
     pub fn open_on(disk: Arc<dyn Disk>, path: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
+        Self::open_with(disk, path, wal_dir, lock_markers)
+    }
+
+    fn open_with(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        wal_dir: Option<&Path>,
+        lock_markers: impl FnOnce(&Path) -> Result<Vec<(PathBuf, File)>, DataDirError>,
+    ) -> Result<Self, DataDirError> {
         match fs::metadata(path) {
             Ok(meta) if !meta.is_dir() => return Err(DataDirError::NotADirectory { path: path.to_owned() }),
             Ok(meta) => warn_if_open_to_others(path, meta.mode()),

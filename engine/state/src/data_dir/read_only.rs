@@ -10,9 +10,21 @@ use wal::Directory;
 
 use super::{DataDir, DataDirError, check_contents, failed, log_path};
 
+/// Which writers a read-only process keeps out. `shared.rs` has the locks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Writers {
+    All,
+    /// Those that do not share the directory with readers.
+    NotSharing,
+}
+
 impl DataDir {
     /// The directory must have a log. The caller must not call the methods that write.
-    pub(crate) fn open_read_only(path: &Path, wal_dir: Option<&Path>) -> Result<DataDir, DataDirError> {
+    pub(crate) fn open_read_only(
+        path: &Path,
+        wal_dir: Option<&Path>,
+        excluded: Writers,
+    ) -> Result<DataDir, DataDirError> {
         let locked = |file: &Path| DataDirError::Locked { path: path.to_owned(), file: file.to_owned() };
         let lock = |file: &Path| {
             let opened = File::open(file).map_err(failed("open", file))?;
@@ -32,12 +44,14 @@ impl DataDir {
 
         let open = |dir: &Path| Directory::open(dir).map(Arc::new).map_err(failed("open", dir));
         let member = open(&files::member(path))?;
-        if let Err(TryLockError::WouldBlock) = member.file().try_lock_shared() {
+        if excluded == Writers::All
+            && let Err(TryLockError::WouldBlock) = member.file().try_lock_shared()
+        {
             return Err(locked(member.path()));
         }
 
         let wal_lock = match wal_dir.map(|dir| dir.join(files::WAL_LOCK)) {
-            Some(file) if file.exists() => Some(lock(&file)?),
+            Some(file) if excluded == Writers::All && file.exists() => Some(lock(&file)?),
             _ => None,
         };
         let wal = open(&log_path(path, wal_dir))?;

@@ -7,7 +7,7 @@ use entries::MarkerFile;
 
 use super::failures::{Paths, io_error};
 use super::{AccessError, Error, OpenMode, Options, check_platform, membership};
-use crate::data_dir::{DataDir, DataDirError};
+use crate::data_dir::{DataDir, DataDirError, Writers};
 
 /// The entries of `member/` that exist while the server moves files.
 const UNFINISHED: [(&str, &str); 2] = [
@@ -44,7 +44,11 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     }
 
     let locked = match options.mode {
-        OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir),
+        OpenMode::ReadOnly if options.is_shared => {
+            DataDir::open_read_only(&paths.dir, wal_dir, Writers::NotSharing)
+        }
+        OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir, Writers::All),
+        _ if options.is_shared => DataDir::open_shared(Arc::clone(&options.disk), &paths.dir, wal_dir),
         OpenMode::Create | OpenMode::Existing => {
             DataDir::open_on(Arc::clone(&options.disk), &paths.dir, wal_dir)
         }

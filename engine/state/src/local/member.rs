@@ -9,6 +9,7 @@ use std::{fmt, mem};
 use engine::ForkDetector;
 use entries::Identity;
 
+use super::follower::Sharing;
 use super::leases::Leases;
 use super::member_state::MemberState;
 use super::propose::Proposals;
@@ -33,6 +34,7 @@ pub struct LocalMember {
     /// It stays locked after `close`, because a view that is still read maps the database.
     pub(super) data_dir: Arc<DataDir>,
     pub(super) fork: ForkDetector,
+    pub(super) sharing: Sharing,
     pub(super) file_mode: Option<u32>,
 }
 

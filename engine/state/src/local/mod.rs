@@ -47,6 +47,7 @@ mod directory;
 mod error;
 mod expiry;
 mod failures;
+mod follower;
 mod leases;
 mod log;
 mod machine;
@@ -100,6 +101,11 @@ pub trait ChangeSink: Send + Sync {
     fn skip(&self, _revision: i64) -> bool {
         false
     }
+
+    /// Called in place of [`ChangeSink::publish`] for a revision whose changes are too many. Readers see them, and
+    /// watchers must read them from the history.
+    #[doc(hidden)]
+    fn published_in_history(&self, _revision: i64) {}
 
     /// Called once, when the member is poisoned or closed ([`Error::Closed`]). Only after a failed read may a batch that
     /// was in flight still follow.

@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use api::graven::MemberRecord;
-use engine::{ForkDetector, OsFile, Store};
+use engine::{ForkDetector, OsFile, ReaderLocks, Store};
 use entries::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
 use text::since_epoch;
 
 use super::commit::Committer;
 use super::failures::{Paths, io_error};
+use super::follower::{self, Follower, Replica, Sharing, Source};
 use super::leases::Leases;
 use super::log::Log;
 use super::machine::Machine;
@@ -106,7 +107,12 @@ fn open_here(
         ..options.clone()
     };
     let is_read_only = options.mode == OpenMode::ReadOnly;
+    if is_read_only && options.is_shared {
+        return Ok((open_follower(paths, data_dir, options, sink, started)?, None));
+    }
     let OpenedFiles { config, mut store, opener } = open_files(&paths, &data_dir, options)?;
+    // The replay may write a checkpoint, so the pins of the readers are found first.
+    let sharing = share_with_readers(&mut store, &paths, &data_dir, options)?;
     // The file stays as short as closing has left it, until the first write.
     store.defer_reserve();
     let database = started.elapsed();
@@ -149,6 +155,9 @@ fn open_here(
     alarms::reject_corrupt(&shared)?;
     data_dir.check().map_err(io_error(dir))?;
     let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), options.max_request_bytes));
+    if options.is_shared {
+        data_dir.admit_readers().map_err(|error| directory::error(&shared.paths, error))?;
+    }
     let mut tasks = None;
     if !is_read_only {
         alarms::disarm_no_space(&proposals)?;
@@ -164,9 +173,72 @@ fn open_here(
         tasks: Mutex::default(),
         data_dir,
         fork: ForkDetector::default(),
+        sharing,
         file_mode: options.file_mode,
     };
     Ok((member, tasks))
+}
+
+fn share_with_readers(
+    store: &mut Store,
+    paths: &Paths,
+    data_dir: &DataDir,
+    options: &Options,
+) -> Result<Sharing, Error> {
+    if !options.is_shared {
+        return Ok(Sharing::Off);
+    }
+    let locks = Arc::new(ReaderLocks::new(follower::open_database(paths, data_dir)?));
+    store.share_with_readers(Arc::clone(&locks)).map_err(|error| paths.of_engine(error))?;
+    Ok(Sharing::Writer(locks))
+}
+
+/// Opens a read-only member beside a writer in another process.
+fn open_follower(
+    paths: Paths,
+    data_dir: Arc<DataDir>,
+    options: &Options,
+    sink: Arc<dyn ChangeSink>,
+    started: Instant,
+) -> Result<LocalMember, Error> {
+    // No lease of a read-only member can expire, so none ages.
+    let now = (options.clock)();
+    let lessor = Arc::new(Lessor::new(Arc::new(move || now), ClusterOptions::default().election));
+    let source = Source {
+        // The replay uses only the limits of this configuration, not its identity.
+        config: log_config(&paths, &data_dir, options, default_identity()),
+        paths: paths.clone(),
+        data_dir: Arc::clone(&data_dir),
+        options: options.clone(),
+        lessor: Arc::clone(&lessor),
+    };
+    let replica = Replica::start(&source)?;
+    lessor.resume(0);
+
+    let mut shared = MemberState::new(paths, replica.store(), sink);
+    shared.reader = shared.reader.detached();
+    let shared = Arc::new(shared);
+    alarms::reject_corrupt(&shared)?;
+    let proposals = Arc::new(Proposals {
+        shared: Arc::clone(&shared),
+        ids: RequestIds::new(replica.identity.member_id, since_epoch()),
+        queue: None,
+        user: Header::default(),
+        max_request_bytes: options.max_request_bytes,
+    });
+    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), options.max_request_bytes));
+    Ok(LocalMember {
+        shared,
+        proposals,
+        leases,
+        identity: replica.identity,
+        recovery: Recovery { database: started.elapsed(), entries: replica.replayed },
+        tasks: Mutex::default(),
+        data_dir,
+        fork: ForkDetector::default(),
+        sharing: Sharing::Reader(Box::new(Mutex::new(Follower::new(source, replica)))),
+        file_mode: options.file_mode,
+    })
 }
 
 fn log_for_writing(mut log: SoleLog, identity: Identity, data_dir: &Arc<DataDir>, options: &Options) -> Log {

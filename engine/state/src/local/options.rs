@@ -107,6 +107,9 @@ pub struct Options {
     /// What opening may do.
     #[doc(hidden)]
     pub mode: OpenMode,
+    /// Whether one writer and any read-only members may have the directory at the same time, if they all set this.
+    #[doc(hidden)]
+    pub is_shared: bool,
     /// The limit for changes that wait for a checkpoint, if it is below that of [`Options::checkpoints`].
     #[doc(hidden)]
     pub max_changed_bytes: Option<usize>,
@@ -149,6 +152,7 @@ impl Default for Options {
             file_mode: None,
             read_memory: Arc::new(memory::bytes),
             mode: OpenMode::Create,
+            is_shared: false,
             max_changed_bytes: None,
             log_monitor: None,
             observer: None,
@@ -191,6 +195,12 @@ impl Options {
             return Err(Error::InvalidOption(format!(
                 "the segment size must be a multiple of {BLOCK_BYTES} from {min_segment} to {MAX_SEGMENT_BYTES}, not {segment}"
             )));
+        }
+
+        if self.is_shared && !engine::ReaderLocks::IS_SUPPORTED {
+            let reason =
+                "a store can be shared with other processes only on Linux, without the feature `portable`";
+            return Err(Error::InvalidOption(reason.to_owned()));
         }
 
         if self.tick < MIN_TICK {

@@ -3,9 +3,12 @@
 //! Only a background write allocates file pages. It borrows the freelist for that, and pages that become free in the
 //! meantime are *deferred* until the freelist is back.
 
+mod held;
+
 use super::{Garbage, Location};
 use crate::btree::space::erasure::Unerased;
 use crate::btree::space::freelist::Freelist;
+use crate::btree::space::other_processes::OtherProcesses;
 use crate::mmap::{FilePage, PageRange};
 
 /// A checkpoint that this process has completed.
@@ -43,6 +46,8 @@ pub(in crate::btree) struct FilePages {
     /// The first page that was freed twice, which means that the file is corrupt.
     corrupt_page: Option<FilePage>,
     pub(in crate::btree) unerased: Box<Unerased>,
+    /// `None` unless readers in other processes are allowed.
+    pub(in crate::btree) other_processes: Option<Box<OtherProcesses>>,
 }
 
 /// What the other parts of the tree ask.
@@ -107,6 +112,7 @@ impl FilePages {
             newest_generation_epoch: 0,
             corrupt_page: None,
             unerased: Box::default(),
+            other_processes: None,
         }
     }
 
@@ -162,6 +168,9 @@ impl FilePages {
 
     /// Frees pages that neither a view nor a durable state contains.
     pub(in crate::btree) fn free(&mut self, range: PageRange) {
+        if self.try_hold(range) {
+            return;
+        }
         let Some(freelist) = &mut self.freelist else {
             self.deferred.push(range);
             return;

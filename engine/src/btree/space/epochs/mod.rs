@@ -247,6 +247,7 @@ impl Epochs {
 
     /// Like [`Epochs::sweep_views`], and also lets runs use the recently freed slots. Returns whether work remains.
     pub(crate) fn sweep(&mut self) -> bool {
+        self.file.release_ended_pins();
         self.sweep_views();
         self.slots.free_recent();
         self.is_reclaiming()
