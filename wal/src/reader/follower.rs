@@ -77,7 +77,7 @@ impl Follower {
         successor: Option<&SegmentHeader>,
         entries: &mut Vec<Entry>,
     ) -> Result<(), Error> {
-        let mut file = SegmentFile::open(recovery, cursor.header.id)?;
+        let mut file = SegmentFile::open_stamped(recovery, cursor.header.id)?;
         let mut has_new_entries = false;
         // Frames that were in flight at a crash may follow the end that the successor records.
         while successor.is_none_or(|successor| cursor.end.position < successor.previous_end) {
@@ -114,7 +114,7 @@ impl Follower {
 
 /// A segment counts only with its first frame. If a crash has torn that, the next writer creates the file again.
 fn has_first_frame(recovery: &Recovery<'_>, header: &SegmentHeader) -> Result<bool, Error> {
-    let mut file = SegmentFile::open(recovery, header.id)?;
+    let mut file = SegmentFile::open_stamped(recovery, header.id)?;
     match Cursor::at_start(header.clone()).next_frame(&mut file) {
         Ok(()) => Ok(true),
         Err(Stop::NoFrame(_)) => Ok(false),

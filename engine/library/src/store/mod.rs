@@ -30,7 +30,7 @@ pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
 pub use sharing::ReaderProcess;
 use transaction::{Phase, Sequencer};
-pub use transaction::{Transaction, TransactionIter};
+pub use transaction::{Transaction, TransactionEntry, TransactionIter};
 
 /// An open store. Clones share it, and any thread may use it.
 ///

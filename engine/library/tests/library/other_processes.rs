@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Instant;
 
-use graven::{Batch, Error, Options, Retention, Store, View};
+use graven::{Batch, Error, Options, Retention, Store, Transaction, View};
 use mutants::SharingFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -18,7 +18,7 @@ use crate::setup::{contents, small};
 const KEYS: u64 = 100;
 
 fn writer_options() -> Options {
-    small().shared(true).retention(Retention::All).compression(false)
+    small().shared(true).retention(Retention::All).compression(false).spill_bytes(16 << 10)
 }
 
 fn reader_options() -> Options {
@@ -39,6 +39,16 @@ fn write_round(store: &Store, round: u64) -> i64 {
         batch.put(format!("key/{key:04}"), value(round, key));
     }
     store.write(&batch).unwrap()
+}
+
+/// Like [`write_round`], in a transaction that bypasses the log. It has spilled pages before it returns.
+fn begin_unlogged_round(store: &Store, round: u64) -> Transaction {
+    let mut transaction = store.begin_exclusive().unwrap();
+    for key in 0..KEYS {
+        transaction.put(format!("key/{key:04}"), value(round, key)).unwrap();
+    }
+    transaction.put("round", round.to_be_bytes()).unwrap();
+    transaction
 }
 
 /// Writes a round, and a checkpoint without the earlier ones.
@@ -129,8 +139,15 @@ fn a_reader_sees_whole_revisions_beside_all_work_of_the_writer() {
         write_round(&writer, 0);
         let mut reader = spawn_reader(TEST, dir.path());
 
-        for round in 1..=120 {
-            let revision = write_round(&writer, round);
+        for round in 1..=80 {
+            let revision = match rng.random_range(0..8) {
+                0 => begin_unlogged_round(&writer, round).commit().unwrap(),
+                1 => {
+                    drop(begin_unlogged_round(&writer, u64::from(u16::MAX)));
+                    write_round(&writer, round)
+                }
+                _ => write_round(&writer, round),
+            };
             match rng.random_range(0..16) {
                 0..=2 => writer.member().checkpoint().unwrap(),
                 3..=5 => writer.compact(revision).unwrap(),
@@ -154,16 +171,16 @@ fn a_reader_sees_whole_revisions_beside_all_work_of_the_writer() {
                 _ => {}
             }
         }
-        write_round(&writer, 121);
+        write_round(&writer, 81);
         reader.signal(Signal::CONT).unwrap();
-        await_round(&mut reader, 121);
+        await_round(&mut reader, 81);
         writer.close().unwrap();
         reader.kill().unwrap();
 
         // The check finds pages that have leaked.
         let file = engine::OsFile::open_read_only(&files::database(dir.path())).unwrap();
         engine::check(&file).unwrap();
-        assert_eq!(round_of(&small().open(&dir).unwrap().view().unwrap()), Ok(121));
+        assert_eq!(round_of(&small().open(&dir).unwrap().view().unwrap()), Ok(81));
     }
 }
 
@@ -350,4 +367,27 @@ fn a_reader_sees_no_write_before_it_is_durable() {
     assert_eq!(reader.refresh(), Ok(revision - 1));
     writer.sync().unwrap();
     assert_eq!(reader.refresh(), Ok(revision));
+}
+
+#[test]
+fn a_reader_sees_an_unlogged_transaction_only_after_its_commit() {
+    let dir = memory_dir();
+    let writer = writer_options().open(&dir).unwrap();
+    let first = write_round(&writer, 0);
+    let reader = reader_options().open(&dir).unwrap();
+    let old = reader.view().unwrap();
+    let mut watcher = reader.watch("round"..).unwrap();
+
+    let transaction = begin_unlogged_round(&writer, 1);
+    assert_eq!(reader.refresh(), Ok(first));
+    assert_eq!(round_of(&reader.view().unwrap()), Ok(0));
+    let committed = transaction.commit().unwrap();
+    // The log has this write, which must not be applied to a state without the transaction.
+    let last = writer.put("zebra", "").unwrap();
+    assert_eq!(reader.refresh(), Ok(last));
+    assert_eq!(round_of(&reader.view().unwrap()), Ok(1));
+    assert_eq!(round_of(&old), Ok(0));
+
+    let mut next_revision = || watcher.try_recv().unwrap().map(|event| event.revision());
+    assert_eq!([next_revision(), next_revision(), next_revision()], [Some(committed), Some(last), None]);
 }

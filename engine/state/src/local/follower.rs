@@ -100,8 +100,8 @@ impl Follower {
             return Err(Error::Unusable { path: source.paths.dir.clone(), reason });
         }
         member.reader.show_view_of(&replica.machine_state.reader);
-        if revision > shown {
-            member.sink.published_in_history(revision);
+        for new_revision in shown + 1..=revision {
+            member.sink.published_in_history(new_revision);
         }
         self.replica = Some(replica);
         Ok(revision)

@@ -1,6 +1,7 @@
 //! Random calls of the whole API, compared with a naive model. `features.rs` varies the state of the store.
 
 mod closures;
+mod expiry;
 mod features;
 mod inputs;
 mod keyspaces;
@@ -46,15 +47,7 @@ fn the_store_agrees_with_the_model() {
 fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
     println!("seed {seed}");
     let dir = test_support::memory_dir();
-    let mut test = Test {
-        inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
-        model: Model::new(),
-        environment: Environment::default(),
-        views: Vec::new(),
-        watches: Vec::new(),
-        transactions: Vec::new(),
-        outcomes,
-    };
+    let mut test = Test::new(seed, outcomes);
     let mut path = dir.path().to_owned();
     let mut resumed = Vec::new();
     for run in 0..RUNS_PER_SEED {
@@ -84,7 +77,19 @@ struct Watch {
     with_previous: bool,
 }
 
-impl Test<'_> {
+impl<'o> Test<'o> {
+    fn new(seed: u64, outcomes: &'o mut BTreeSet<&'static str>) -> Test<'o> {
+        Test {
+            inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
+            model: Model::new(),
+            environment: Environment::default(),
+            views: Vec::new(),
+            watches: Vec::new(),
+            transactions: Vec::new(),
+            outcomes,
+        }
+    }
+
     /// Opens the store, resumes watches, makes random calls and closes it. Returns the watches to resume.
     fn run(
         &mut self,
