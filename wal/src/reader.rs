@@ -17,7 +17,9 @@ use crate::recovery::Recovery;
 use crate::segment::frame::{self, ChainEnd, FrameHeader};
 use crate::segment::header::SegmentHeader;
 use crate::segment::payload::PayloadDecoder;
-use crate::segment::sector::{BLOCK, LANE, SECTOR, Stamp, block_position, classify_stamp, lane_bytes, offset_of};
+use crate::segment::sector::{
+    BLOCK, LANE, SECTOR, Stamp, block_position, classify_stamp, lane_bytes, offset_of,
+};
 
 pub use follower::Follower;
 
@@ -167,7 +169,15 @@ impl SegmentFile {
     fn open(recovery: &Recovery<'_>, id: u64) -> Result<SegmentFile, Error> {
         let (path, file) = recovery.open(id, Access::Read)?;
         let buffer = AlignedBuffer::new(CHUNK_BYTES);
-        Ok(SegmentFile { path, file, buffer, lanes: Vec::new(), start: 0, stamped_by: None, has_ended: false })
+        Ok(SegmentFile {
+            path,
+            file,
+            buffer,
+            lanes: Vec::new(),
+            start: 0,
+            stamped_by: None,
+            has_ended: false,
+        })
     }
 
     /// For a segment that may end in an unfinished write. Its frame may already have a valid checksum, if the missing
@@ -193,7 +203,10 @@ impl SegmentFile {
             }
             let sectors = self.buffer.as_ref()[..read / BLOCK * BLOCK].chunks_exact(SECTOR);
             for (number, sector) in (offset / SECTOR as u64..).zip(sectors) {
-                if self.stamped_by.is_some_and(|id| classify_stamp(id, number, &sector[LANE..]) != Stamp::Ours) {
+                if self
+                    .stamped_by
+                    .is_some_and(|id| classify_stamp(id, number, &sector[LANE..]) != Stamp::Ours)
+                {
                     self.has_ended = true;
                     break;
                 }

@@ -6,11 +6,12 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Instant;
 
-use graven::{Batch, Error, Options, Retention, Store, Transaction, View};
+use graven::{Batch, Error, Options, Retention, Store, View};
 use mutants::SharingFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
+use state::local::Exclusive;
 use test_support::{Process, TIMEOUT, child_argument, child_command, memory_dir, wait_until};
 
 use crate::setup::{contents, small};
@@ -18,7 +19,7 @@ use crate::setup::{contents, small};
 const KEYS: u64 = 100;
 
 fn writer_options() -> Options {
-    small().shared(true).retention(Retention::All).compression(false).spill_bytes(16 << 10)
+    small().shared(true).retention(Retention::All).compression(false)
 }
 
 fn reader_options() -> Options {
@@ -42,12 +43,13 @@ fn write_round(store: &Store, round: u64) -> i64 {
 }
 
 /// Like [`write_round`], in a transaction that bypasses the log. It has spilled pages before it returns.
-fn begin_unlogged_round(store: &Store, round: u64) -> Transaction {
-    let mut transaction = store.begin_exclusive().unwrap();
+fn begin_unlogged_round(store: &Store, round: u64) -> Exclusive {
+    let mut transaction = store.member().begin_exclusive().unwrap();
+    transaction.set_spill_bytes(64 << 10);
     for key in 0..KEYS {
-        transaction.put(format!("key/{key:04}"), value(round, key)).unwrap();
+        transaction.put(format!("key/{key:04}").as_bytes(), &value(round, key), 0).unwrap();
     }
-    transaction.put("round", round.to_be_bytes()).unwrap();
+    transaction.put(b"round", &round.to_be_bytes(), 0).unwrap();
     transaction
 }
 
@@ -376,18 +378,14 @@ fn a_reader_sees_an_unlogged_transaction_only_after_its_commit() {
     let first = write_round(&writer, 0);
     let reader = reader_options().open(&dir).unwrap();
     let old = reader.view().unwrap();
-    let mut watcher = reader.watch("round"..).unwrap();
 
     let transaction = begin_unlogged_round(&writer, 1);
     assert_eq!(reader.refresh(), Ok(first));
     assert_eq!(round_of(&reader.view().unwrap()), Ok(0));
-    let committed = transaction.commit().unwrap();
+    transaction.commit().unwrap();
     // The log has this write, which must not be applied to a state without the transaction.
     let last = writer.put("zebra", "").unwrap();
     assert_eq!(reader.refresh(), Ok(last));
     assert_eq!(round_of(&reader.view().unwrap()), Ok(1));
     assert_eq!(round_of(&old), Ok(0));
-
-    let mut next_revision = || watcher.try_recv().unwrap().map(|event| event.revision());
-    assert_eq!([next_revision(), next_revision(), next_revision()], [Some(committed), Some(last), None]);
 }

@@ -190,7 +190,7 @@ fn open_here(
         recovery: Recovery { database, entries },
         tasks: Mutex::default(),
         data_dir,
-        fork: ForkDetector::default(),
+        fork: Arc::new(ForkDetector::default()),
         sharing,
         file_mode: options.file_mode,
     };
@@ -246,7 +246,8 @@ fn open_follower(
         user: Header::default(),
         max_request_bytes: options.max_request_bytes,
     });
-    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, replica.identity.member_id, options));
+    let leases =
+        Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, replica.identity.member_id, options));
     Ok(LocalMember {
         shared,
         proposals,
@@ -255,7 +256,7 @@ fn open_follower(
         recovery: Recovery { database: started.elapsed(), entries: replica.replayed },
         tasks: Mutex::default(),
         data_dir,
-        fork: ForkDetector::default(),
+        fork: Arc::new(ForkDetector::default()),
         sharing: Sharing::Reader(Box::new(Mutex::new(Follower::new(source, replica)))),
         file_mode: options.file_mode,
     })
