@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod batches;
+mod clearing;
 mod cores;
 mod disk_faults;
 mod errors;
@@ -11,6 +12,7 @@ mod files;
 mod fork;
 mod held_log;
 mod host_process;
+mod keys;
 mod keyspaces;
 mod kills;
 mod leases;
@@ -26,6 +28,7 @@ mod retention;
 mod setup;
 mod snapshots;
 mod syncs;
+mod tables;
 mod threads;
 mod transactions;
 mod views;
