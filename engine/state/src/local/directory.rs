@@ -7,7 +7,7 @@ use entries::MarkerFile;
 
 use super::failures::{Paths, io_error};
 use super::{AccessError, Error, OpenMode, Options, check_platform, membership};
-use crate::data_dir::{DataDir, DataDirError, Writers};
+use crate::data_dir::{DataDir, DataDirError, Ownership, Writers};
 
 /// The entries of `member/` that exist while the server moves files.
 const UNFINISHED: [(&str, &str); 2] = [
@@ -48,9 +48,11 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
             DataDir::open_read_only(&paths.dir, wal_dir, Writers::NotSharing)
         }
         OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir, Writers::All),
-        _ if options.is_shared => DataDir::open_shared(Arc::clone(&options.disk), &paths.dir, wal_dir),
         OpenMode::Create | OpenMode::Existing => {
-            DataDir::open_on(Arc::clone(&options.disk), &paths.dir, wal_dir)
+            // The directories get their owner before the log creates a file in them.
+            let ownership = Ownership::plan(&paths.dir, wal_dir);
+            let open = if options.is_shared { DataDir::open_shared } else { DataDir::open_on };
+            open(Arc::clone(&options.disk), &paths.dir, wal_dir).inspect(|_| ownership.apply())
         }
     };
     let failed = |cause| error(paths, cause);

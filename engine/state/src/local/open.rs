@@ -63,6 +63,8 @@ pub(super) fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> R
     let (sender, receiver) = mpsc::channel();
     let path = dir.to_owned();
     let run = move || {
+        // The log and the writer that are created below have their threads started by this one.
+        threads::Starter::make_current_thread_owner();
         let (opened, tasks) = match open_here(&path, &options, sink) {
             Ok((member, tasks)) => (Ok(member), tasks),
             Err(error) => (Err(error), None),
@@ -171,6 +173,7 @@ fn open_here(
     if options.is_shared {
         data_dir.admit_readers().map_err(|error| directory::error(&shared.paths, error))?;
     }
+    data_dir.tolerate_lost_permissions();
     let has_exact_deadlines = resumed.has_exact_deadlines;
     let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, identity.member_id, options));
     let mut tasks = None;
@@ -246,6 +249,7 @@ fn open_follower(
         user: Header::default(),
         max_request_bytes: options.max_request_bytes,
     });
+    data_dir.tolerate_lost_permissions();
     let leases =
         Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, replica.identity.member_id, options));
     Ok(LocalMember {
