@@ -3,6 +3,8 @@
 //! The reader holds one frame in memory. It returns only entries of frames with valid checksums, so a segment that is
 //! recycled during a read causes an error, never wrong entries.
 
+mod follower;
+
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -15,7 +17,11 @@ use crate::recovery::Recovery;
 use crate::segment::frame::{self, ChainEnd, FrameHeader};
 use crate::segment::header::SegmentHeader;
 use crate::segment::payload::PayloadDecoder;
-use crate::segment::sector::{BLOCK, LANE, SECTOR, block_position, lane_bytes, offset_of};
+use crate::segment::sector::{
+    BLOCK, LANE, SECTOR, Stamp, block_position, classify_stamp, lane_bytes, offset_of,
+};
+
+pub use follower::Follower;
 
 /// The maximum size of one read, so that appends do not wait long behind it.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -61,6 +67,9 @@ struct SegmentFile {
     /// The contents from the position `start` on, without the stamps.
     lanes: Vec<u8>,
     start: u64,
+    /// If set, the file ends at the first sector that this segment has not written.
+    stamped_by: Option<u64>,
+    has_ended: bool,
 }
 
 impl EntryReader {
@@ -125,12 +134,16 @@ impl Cursor {
         let Some(header) = recovery.read_header(id, None)? else {
             return Err(missing(recovery.dir, wanted_index, "a segment without a header"));
         };
-        Ok(Cursor {
+        Ok(Cursor::at_start(header))
+    }
+
+    fn at_start(header: SegmentHeader) -> Cursor {
+        Cursor {
             payloads: PayloadDecoder::new(header.file_bytes),
             end: header.chain_start(),
             entries: VecDeque::new(),
             header,
-        })
+        }
     }
 
     /// Decodes the next frame into `entries`.
@@ -155,12 +168,27 @@ impl Cursor {
 impl SegmentFile {
     fn open(recovery: &Recovery<'_>, id: u64) -> Result<SegmentFile, Error> {
         let (path, file) = recovery.open(id, Access::Read)?;
-        Ok(SegmentFile { path, file, buffer: AlignedBuffer::new(CHUNK_BYTES), lanes: Vec::new(), start: 0 })
+        let buffer = AlignedBuffer::new(CHUNK_BYTES);
+        Ok(SegmentFile {
+            path,
+            file,
+            buffer,
+            lanes: Vec::new(),
+            start: 0,
+            stamped_by: None,
+            has_ended: false,
+        })
+    }
+
+    /// For a segment that may end in an unfinished write. Its frame may already have a valid checksum, if the missing
+    /// sectors have only zeros.
+    fn open_stamped(recovery: &Recovery<'_>, id: u64) -> Result<SegmentFile, Error> {
+        Ok(SegmentFile { stamped_by: Some(id), ..SegmentFile::open(recovery, id)? })
     }
 
     /// The bytes at a position that is not before the last one. Fewer than `len` at the end of the file.
     fn get(&mut self, position: u64, len: u64) -> Result<&[u8], Error> {
-        while self.start + (self.lanes.len() as u64) < position + len {
+        while !self.has_ended && self.start + (self.lanes.len() as u64) < position + len {
             // The blocks before the position are not needed again.
             let start = block_position(position);
             let passed_bytes = self.lanes.len().min((start - self.start) as usize);
@@ -173,7 +201,15 @@ impl SegmentFile {
             if read < BLOCK {
                 break;
             }
-            for sector in self.buffer.as_ref()[..read / BLOCK * BLOCK].chunks_exact(SECTOR) {
+            let sectors = self.buffer.as_ref()[..read / BLOCK * BLOCK].chunks_exact(SECTOR);
+            for (number, sector) in (offset / SECTOR as u64..).zip(sectors) {
+                if self
+                    .stamped_by
+                    .is_some_and(|id| classify_stamp(id, number, &sector[LANE..]) != Stamp::Ours)
+                {
+                    self.has_ended = true;
+                    break;
+                }
                 self.lanes.extend_from_slice(&sector[..LANE]);
             }
         }

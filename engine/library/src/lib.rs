@@ -58,6 +58,7 @@ pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
 pub use options::Options;
 pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
+pub use store::ReaderProcess;
 pub use store::TransactionKeys;
 pub use store::table::{
     AsKey, AsValue, Key, KeyPrefix, Table, TableDefinition, TableEvent, TableIter, TableRange, TableWatcher,

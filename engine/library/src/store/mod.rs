@@ -8,6 +8,7 @@ mod leases;
 mod loader;
 mod maintenance;
 mod restore;
+mod sharing;
 pub(crate) mod table;
 mod temporary;
 mod transaction;
@@ -32,6 +33,7 @@ use crate::{
 };
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
+pub use sharing::ReaderProcess;
 use transaction::{Phase, Sequencer};
 pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 

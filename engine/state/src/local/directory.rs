@@ -7,7 +7,7 @@ use entries::MarkerFile;
 
 use super::failures::{Paths, io_error};
 use super::{AccessError, Error, OpenMode, Options, check_platform, membership};
-use crate::data_dir::{DataDir, DataDirError, Ownership};
+use crate::data_dir::{DataDir, DataDirError, Ownership, Writers};
 
 /// The entries of `member/` that exist while the server moves files.
 const UNFINISHED: [(&str, &str); 2] = [
@@ -44,11 +44,15 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     }
 
     let locked = match options.mode {
-        OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir),
+        OpenMode::ReadOnly if options.is_shared => {
+            DataDir::open_read_only(&paths.dir, wal_dir, Writers::NotSharing)
+        }
+        OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir, Writers::All),
         OpenMode::Create | OpenMode::Existing => {
             // The directories get their owner before the log creates a file in them.
             let ownership = Ownership::plan(&paths.dir, wal_dir);
-            DataDir::open_on(Arc::clone(&options.disk), &paths.dir, wal_dir).inspect(|_| ownership.apply())
+            let open = if options.is_shared { DataDir::open_shared } else { DataDir::open_on };
+            open(Arc::clone(&options.disk), &paths.dir, wal_dir).inspect(|_| ownership.apply())
         }
     };
     let failed = |cause| error(paths, cause);

@@ -11,6 +11,7 @@ use engine::ForkDetector;
 use entries::Identity;
 
 use super::failures::unavailable;
+use super::follower::Sharing;
 use super::leases::Leases;
 use super::member_state::MemberState;
 use super::propose::Proposals;
@@ -35,6 +36,7 @@ pub struct LocalMember {
     /// It stays locked after `close`, because a view that is still read maps the database.
     pub(super) data_dir: Arc<DataDir>,
     pub(super) fork: Arc<ForkDetector>,
+    pub(super) sharing: Sharing,
     pub(super) file_mode: Option<u32>,
 }
 

@@ -49,6 +49,7 @@ mod error;
 mod exclusive;
 mod expiry;
 mod failures;
+mod follower;
 mod leases;
 mod log;
 mod machine;
