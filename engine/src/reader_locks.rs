@@ -90,8 +90,18 @@ impl ReaderLocks {
 
     /// All pins, with the number of pages of their checkpoints.
     pub(crate) fn pins(&self) -> io::Result<BTreeMap<PinId, u64>> {
-        let locks = self.find_all(PINS)?;
-        Ok(locks.into_iter().map(|lock| (PinId(lock.start / MAX_PAGES), lock.end - lock.start)).collect())
+        let mut pins = BTreeMap::new();
+        for lock in self.find_all(PINS)? {
+            let pin = PinId(lock.start / MAX_PAGES);
+            let pages = lock.end - pin.0 * MAX_PAGES;
+            // Such a lock, usually of the whole file, hides the pins that it overlaps.
+            if pages > MAX_PAGES {
+                return Err(io::Error::other("another program has locked the file"));
+            }
+            let longest = pins.entry(pin).or_insert(pages);
+            *longest = pages.max(*longest);
+        }
+        Ok(pins)
     }
 
     pub(crate) fn held_pages(&self) -> MutexGuard<'_, BTreeMap<PinId, u64>> {

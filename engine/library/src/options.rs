@@ -83,7 +83,8 @@ impl Options {
     /// Only the writer lets leases expire. A reader sees their keys until it has refreshed after that, and its
     /// [`Store::time_to_live`](crate::Store::time_to_live) does not count down.
     ///
-    /// It needs Linux and a local file system. On other systems, opening fails with [`Error::InvalidArgument`].
+    /// It needs Linux. On other systems, opening fails with [`Error::InvalidArgument`]. It fails with [`Error::Unusable`]
+    /// unless the file system is one of the usual local ones, such as ext4, XFS, btrfs, ZFS or tmpfs.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;

@@ -165,6 +165,12 @@ impl OsFile {
         self.is_coherent && self.usable_direct().is_some()
     }
 
+    /// Whether a file or directory is on one of the known local file systems, whose locks every process sees.
+    #[doc(hidden)]
+    pub fn is_local(file: &std::fs::File) -> bool {
+        system::is_coherent(file)
+    }
+
     /// For locks.
     pub(crate) fn descriptor(&self) -> &std::fs::File {
         &self.file

@@ -237,6 +237,8 @@ impl ChangeSink for Hub {
         state.in_history = revision;
         let view = state.reader.as_ref().map(engine::Reader::view);
         drop(state);
+        // In a reader beside another process, the revision may be compacted already. Its keys are then unknown.
+        let view = view.filter(|view| revision >= view.compact_revision());
         let has_found_all = view.is_some_and(|view| self.find_watchers(&view, revision).is_ok());
 
         let mut state = self.lock();

@@ -391,3 +391,30 @@ fn a_reader_sees_an_unlogged_transaction_only_after_its_commit() {
     let events = std::iter::from_fn(|| watcher.try_recv().unwrap()).flatten();
     assert_eq!(events.map(|event| event.revision()).collect::<Vec<_>>(), [committed, last]);
 }
+
+#[test]
+fn a_watcher_of_a_reader_fails_if_its_events_were_compacted() {
+    let dir = memory_dir();
+    let writer = writer_options().open(&dir).unwrap();
+    let reader = reader_options().open(&dir).unwrap();
+    let mut watcher = reader.watch("zebra"..).unwrap();
+    writer.put("zebra", "").unwrap();
+    writer.delete("zebra").unwrap();
+    replace_all_pages(&writer, 0);
+    reader.refresh().unwrap();
+    assert!(matches!(watcher.try_recv(), Err(Error::Compacted { .. })));
+}
+
+#[test]
+fn a_reader_needs_a_marker_to_lock() {
+    let dir = memory_dir();
+    let writer = writer_options().open(&dir).unwrap();
+    replace_all_pages(&writer, 0);
+    writer.close().unwrap();
+    // With this file, a directory without a marker counts as complete.
+    std::fs::write(files::member(dir.path()).join("wal-method"), "").unwrap();
+    for marker in files::markers(dir.path()) {
+        std::fs::remove_file(marker).unwrap();
+    }
+    assert!(matches!(reader_options().open(&dir), Err(Error::Unusable { .. })));
+}

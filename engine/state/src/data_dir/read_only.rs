@@ -1,6 +1,7 @@
 //! Opens a data directory without changing it. Its locks are shared, so they keep out only processes that write.
 
 use std::fs::{File, TryLockError};
+use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -40,7 +41,12 @@ impl DataDir {
             let marker = lock(&file)?;
             markers.push((file, marker));
         }
-        check_contents(path, wal_dir, &markers)?;
+        let is_marked = check_contents(path, wal_dir, &markers)?;
+        // Such a reader locks only the markers, so nothing would keep out a writer that ignores it.
+        if excluded == Writers::NotSharing && !is_marked {
+            let why = "it is missing; open the store once for writing";
+            return Err(failed("lock", &files::marker(path))(io::Error::new(io::ErrorKind::InvalidData, why)));
+        }
 
         let open = |dir: &Path| Directory::open(dir).map(Arc::new).map_err(failed("open", dir));
         let member = open(&files::member(path))?;

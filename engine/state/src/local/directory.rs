@@ -30,6 +30,9 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     }
 
     let member = files::member(&paths.dir);
+    if options.is_shared {
+        check_local(&member)?;
+    }
     for (name, reason) in UNFINISHED {
         if exists(&member.join(name)) {
             return Err(unusable(member.join(name), reason));
@@ -64,6 +67,18 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
         return Err(unusable(paths.log.join(recovering), SELF_REPAIR));
     }
     Ok(data_dir)
+}
+
+/// Only the lock on `member/` keeps out a second sharing writer. NFS and others grant the lock on a directory without
+/// asking their server, so a writer on another machine would get it too.
+fn check_local(member: &Path) -> Result<(), Error> {
+    let nearest = member.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
+    let opened = std::fs::File::open(nearest).map_err(io_error(nearest))?;
+    if engine::OsFile::is_local(&opened) {
+        return Ok(());
+    }
+    let reason = "a store can be shared only on ext4, XFS, btrfs, F2FS, bcachefs, ZFS, tmpfs or overlayfs";
+    Err(unusable(nearest.to_owned(), reason))
 }
 
 /// A member exists once it has a log. Also true for what locking rejects with a better reason, such as etcd's data.

@@ -56,6 +56,7 @@ impl DataDir {
                 Err(error) => of_markers.push(Finding::unreadable(marker, "open it", &error)),
             }
         }
+        dir._locks.extend(LockTimeout::NONE.lock_member(path)?);
         findings.extend(match contents(path, wal_dir)? {
             Contents::Member { .. } => of_markers,
             Contents::Vacant if !files::log_files(&dir.wal).is_empty() => of_markers,
@@ -139,7 +140,10 @@ fn lock_markers(dir: &Path, timeout: LockTimeout, how: FlockOperation) -> Result
         let file = open_regular(marker).map_err(|error| path_error(marker, &error))?;
         timeout.lock(dir, &file, marker, how).map(|()| file)
     };
-    let locks = files::markers(dir).iter().map(lock).collect::<Result<_, _>>()?;
+    let mut locks = files::markers(dir).iter().map(lock).collect::<Result<Vec<_>, _>>()?;
+    if how == SHARED {
+        locks.extend(timeout.lock_member(dir)?);
+    }
     timeout.await_earlier_writes(&files::wal(dir))?;
     Ok(locks)
 }

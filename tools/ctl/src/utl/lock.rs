@@ -62,6 +62,22 @@ impl LockTimeout {
         ))
     }
 
+    /// Locks `member/` against a program that shares its store with readers, which has only a shared lock on the
+    /// markers. `None` if the directory cannot be locked.
+    pub(crate) fn lock_member(self, data_dir: &Path) -> Result<Option<File>, String> {
+        let member = files::member(data_dir);
+        if !member.is_dir() {
+            return Ok(None);
+        }
+        let Ok(file) = File::open(&member) else { return Ok(None) };
+        match flock(&file, SHARED) {
+            Ok(()) => {}
+            Err(Errno::WOULDBLOCK) => self.lock(data_dir, &file, &member, SHARED)?,
+            Err(_) => return Ok(None),
+        }
+        Ok(Some(file))
+    }
+
     /// Waits for the writes that a killed member has left in flight. Call it once the directory is locked.
     pub(crate) fn await_earlier_writes(self, wal_dir: &Path) -> Result<(), String> {
         let on_wait = |file: &Path, seconds: u64| {
