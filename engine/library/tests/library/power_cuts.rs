@@ -40,6 +40,7 @@ fn nothing_acknowledged_is_lost_if_transactions_spill() {
     cut_power(|options| options.spill_bytes(400));
 }
 
+#[expect(clippy::print_stdout, reason = "a failed test shows its seed and crash point")]
 fn cut_power(adjust: fn(Options) -> Options) {
     let images_per_life = sized(8, 60);
     for seed in test_size::seeds(0..workload::scale()) {
