@@ -277,10 +277,17 @@ fn few_long_keys_are_a_large_deletion() {
 #[test]
 fn large_deletions_and_clearing_continue_on_a_full_disk() {
     type Deletion = fn(&Store, KeyRange) -> graven::Result<()>;
-    let deletions: [Deletion; 4] = [
+    let deletions: [Deletion; 5] = [
         |store, range| store.delete_range(range).map(drop),
         |store, range| store.write(Batch::new().delete_range(range)).map(drop),
         |store, range| store.transaction(|txn| txn.delete_range(&range)),
+        // The deletions of absent keys outgrow the buffer, so the closure spills.
+        |store, range| {
+            store.transaction(|txn| {
+                txn.delete_range(&range)?;
+                (0..60).try_for_each(|number| txn.delete(format!("absent/{number:010000}")))
+            })
+        },
         |store, range| store.clear_range(range).map(drop),
     ];
     let disk = Disk::new(Image::default());

@@ -45,7 +45,10 @@ impl DataDir {
         // Such a reader locks only the markers, so nothing would keep out a writer that ignores it.
         if excluded == Writers::NotSharing && !is_marked {
             let why = "it is missing; open the store once for writing";
-            return Err(failed("lock", &files::marker(path))(io::Error::new(io::ErrorKind::InvalidData, why)));
+            return Err(failed("lock", &files::marker(path))(io::Error::new(
+                io::ErrorKind::InvalidData,
+                why,
+            )));
         }
 
         let open = |dir: &Path| Directory::open(dir).map(Arc::new).map_err(failed("open", dir));

@@ -101,9 +101,10 @@ impl Log {
 
     /// Like [`unless_full`], and keeps the cause for [`Log::rejection`].
     fn has_found_segment(&mut self, result: Result<(), wal::Error>) -> Result<bool, wal::Error> {
-        if let Err(wal::Error::NoSegment { source, .. }) = &result {
-            self.unavailable = wal::Unavailable::of(source);
-        }
+        self.unavailable = match &result {
+            Err(wal::Error::NoSegment { source, .. }) => wal::Unavailable::of(source),
+            _ => None,
+        };
         unless_full(result)
     }
 

@@ -128,9 +128,57 @@ pub(super) fn run<T, E: From<Error>>(
         return Ok(value);
     }
     let mut txn = store.begin_exclusive()?;
-    let value = call(&mut txn, body)?;
-    commit(txn)?;
-    Ok(value)
+    let result = call(&mut txn, body);
+    commit_large(store, txn, result, body)?.ok_or_else(|| Error::Conflict.into())
+}
+
+/// Commits a closure's run that is exclusive or must become so. Returns `None` after a conflict.
+fn commit_large<T, E: From<Error>>(
+    store: &Store,
+    txn: Transaction,
+    result: Result<T, E>,
+    body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
+) -> Result<Option<T>, E> {
+    let only_deletes = !txn.state().has_put;
+    let failure = txn.state().failure.clone();
+    let committed = match (result, failure) {
+        (Ok(value), _) => commit(txn).map(|_| value),
+        (Err(_), Some(no_space @ Error::NoSpace { .. })) if only_deletes => {
+            drop(txn);
+            Err(no_space)
+        }
+        (Err(error), _) => return Err(error),
+    };
+    match committed {
+        Ok(value) => Ok(Some(value)),
+        Err(Error::Conflict) => Ok(None),
+        Err(no_space @ Error::NoSpace { .. }) if only_deletes => {
+            run_through_log(store, body)?.map(Some).ok_or_else(|| no_space.into())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// An exclusive commit must leave the reserve of the database, which exists for deletions. So on a full disk a closure
+/// that only deletes runs again, with the limits of a batch. Returns `None` if it exceeds them.
+fn run_through_log<T, E: From<Error>>(
+    store: &Store,
+    body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
+) -> Result<Option<T>, E> {
+    loop {
+        let mut txn = store.begin()?;
+        let result = call(&mut txn, body);
+        if txn.state().failure.as_ref().is_some_and(exceeds_log_entry) {
+            return Ok(None);
+        }
+        let value = result?;
+        match commit(txn) {
+            Ok(_) => return Ok(Some(value)),
+            Err(Error::Conflict) => {}
+            Err(error) if exceeds_log_entry(&error) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        }
+    }
 }
 
 /// Returns `None` if the closure is large and must run again, exclusively. Nothing is written then.
@@ -144,16 +192,12 @@ fn run_optimistically<T, E: From<Error>>(
     if txn.has_conflict() {
         return Ok(None);
     }
+    if txn.needs_exclusive_commit() {
+        return commit_large(store, txn, result, body);
+    }
     let value = result?;
     if !txn.has_writes() {
         return Ok(Some(value));
-    }
-    if txn.needs_exclusive_commit() {
-        return match exclusive::commit(txn) {
-            Ok(_) => Ok(Some(value)),
-            Err(Error::Conflict) => Ok(None),
-            Err(error) => Err(error.into()),
-        };
     }
 
     let mut first_run = Some((txn, value));

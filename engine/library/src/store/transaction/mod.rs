@@ -105,6 +105,7 @@ struct State {
     skipped: RangeSet,
     /// The last counted ranges, with their counts after the own writes.
     counts: Vec<(engine::KeyRange, u64)>,
+    has_put: bool,
     failure: Option<Error>,
 }
 
@@ -266,6 +267,7 @@ impl Transaction {
                 let keys_afterward = if value.is_some() { 1 } else { 0 };
                 self.update_counts(state, &written, keys_afterward)?;
             }
+            state.has_put |= value.is_some();
             state.writes.set(key, value, lease)?;
             self.make_room(state)
         })

@@ -1,19 +1,16 @@
 //! A temporary file without a name, which holds checksummed pieces.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use crate::store::Store;
 use crate::{Error, Result};
 
-/// One name is enough, because only the exclusive transaction creates files, and it unlinks each at once.
-const NAME: &str = "transaction.tmp";
-
 pub(super) struct SpillFile {
     pub(super) file: File,
-    /// The name that the file has had, for errors.
+    /// The directory of the file, for errors.
     path: PathBuf,
     len: u64,
 }
@@ -27,13 +24,9 @@ pub(super) struct Location {
 }
 
 impl SpillFile {
-    /// Call it only while the transaction is exclusive.
     pub(super) fn create(store: &Store) -> Result<SpillFile> {
-        let path = files::member(&store.shared.dir).join(NAME);
-        match create_unlinked(store) {
-            Ok(file) => Ok(SpillFile { file, path, len: 0 }),
-            Err(error) => Err(to_error(path, &error)),
-        }
+        let file = store.shared.member.create_unlinked_file().map_err(Error::from_member)?;
+        Ok(SpillFile { file, path: files::member(&store.shared.dir), len: 0 })
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -73,22 +66,6 @@ impl Location {
         let number = u128::from_le_bytes(bytes.try_into().expect("a verified block has whole locations"));
         Location { offset: (number >> 64) as u64, len: (number >> 32) as u32, checksum: number as u32 }
     }
-}
-
-/// The only function that reaches the store's directory.
-fn create_unlinked(store: &Store) -> io::Result<File> {
-    let path = files::member(&store.shared.dir).join(NAME);
-    let create = || File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
-    let file = match create() {
-        // A crash between the creation and the removal has left an empty file.
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            fs::remove_file(&path)?;
-            create()?
-        }
-        created => created?,
-    };
-    fs::remove_file(&path)?;
-    Ok(file)
 }
 
 fn to_error(path: PathBuf, error: &io::Error) -> Error {
