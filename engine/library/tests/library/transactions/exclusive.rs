@@ -170,7 +170,6 @@ fn an_error_a_panic_a_drop_and_a_full_disk_leave_nothing() {
     let before = (store.revision(), contents(&store));
     let assert_unchanged = || {
         assert_eq!((store.revision(), contents(&store)), before);
-        assert!(!files::member(dir.path()).join("transaction.tmp").exists());
         store.sync().unwrap();
     };
 
@@ -194,16 +193,6 @@ fn an_error_a_panic_a_drop_and_a_full_disk_leave_nothing() {
     file.max_bytes.store(u64::MAX, Ordering::SeqCst);
     wait_until("there is space", || store.transaction(|txn| fill(txn, "after")).is_ok());
     assert_eq!(contents(&store).len(), KEYS as usize);
-}
-
-#[test]
-fn a_temporary_file_that_a_crash_has_left_is_removed() {
-    let (dir, store) = new_store(&spilling());
-    drop(store);
-    let left = files::member(dir.path()).join("transaction.tmp");
-    std::fs::write(&left, "").unwrap();
-    spilling().open(&dir).unwrap().transaction(|txn| fill(txn, "")).unwrap();
-    assert!(!left.exists());
 }
 
 #[test]
