@@ -137,7 +137,8 @@ impl Options {
     /// Whether leases also age while the store is closed, by the system's wall clock. It is off by default.
     ///
     /// Opening then deletes the keys whose time is up before it returns, so they are never visible. That takes time for
-    /// each such lease. A [read-only](Options::read_only) store deletes them only in memory.
+    /// each such lease. A [read-only](Options::read_only) store deletes them only in memory. A reader of a
+    /// [shared](Options::shared) store cannot do that, so it rejects this option.
     ///
     /// - A crash changes nothing, because each grant and each [`Store::keep_alive`](crate::Store::keep_alive) stores
     ///   its deadline. So a keep-alive costs as much as a put.
@@ -239,6 +240,11 @@ impl Options {
         } else {
             OpenMode::Existing
         };
+        if self.is_read_only && member.is_shared && member.ages_leases_while_closed {
+            let reason =
+                "a reader of a shared store cannot age leases, because only the writer lets them expire";
+            return Err(Error::InvalidArgument { reason: reason.into() });
+        }
         if let Some(mode) = member.file_mode {
             file_modes::check(mode)?;
         }

@@ -12,4 +12,10 @@ pub enum ExclusiveFault {
     KeepsEarlierEntries,
     /// The log keeps the empty entry that stands for the write.
     KeepsEmptyEntry,
+    /// A transaction becomes exclusive although what it has read has changed.
+    BecomesExclusiveUnchecked,
+    /// Of two spilled writes of a key, the older one wins.
+    PrefersOlderRun,
+    /// A deleted range that is spilled keeps the keys of earlier runs.
+    KeepsSpilledKeyInRange,
 }

@@ -21,10 +21,4 @@ pub enum TransactionFault {
     ReturnsPendingRead,
     /// Commits although the end of a lease has deleted a key that it has read during its turn.
     IgnoresEndOfLease,
-    /// Becomes exclusive although what it has read has changed.
-    BecomesExclusiveUnchecked,
-    /// Of two spilled writes of a key, the older one wins.
-    PrefersOlderRun,
-    /// A deleted range that is spilled keeps the keys of earlier runs.
-    KeepsSpilledKeyInRange,
 }

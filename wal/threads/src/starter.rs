@@ -6,6 +6,7 @@
 //! which only makes the store slower.
 
 use std::cell::OnceCell;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -30,7 +31,8 @@ pub struct Starter(Option<Arc<Owner>>);
 struct Owner {
     thread: KernelThread,
     requests: Mutex<Vec<Arc<Request>>>,
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// Released types that contain a pool are unwind safe.
+    wake: AssertUnwindSafe<OnceLock<Box<dyn Fn() + Send + Sync>>>,
 }
 
 struct Request {
@@ -49,8 +51,11 @@ enum Stage {
 impl Starter {
     /// Makes the calling thread an owner for the rest of its life. It must call [`Starter::serve`] after each wake-up.
     pub fn make_current_thread_owner() {
-        let new_owner =
-            || Owner { thread: KernelThread::current(), requests: Mutex::default(), wake: OnceLock::new() };
+        let new_owner = || Owner {
+            thread: KernelThread::current(),
+            requests: Mutex::default(),
+            wake: Default::default(),
+        };
         OWNED.with(|owned| {
             owned.get_or_init(|| Arc::new(new_owner()));
         });

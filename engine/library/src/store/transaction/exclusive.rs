@@ -116,7 +116,7 @@ impl Transaction {
         let newest = self.store.view()?;
         let is_current = state.reads.are_unchanged(self.first_view.stored(), newest.stored());
         let is_current = is_current.map_err(|error| self.read_failed(error))?;
-        fault!(TransactionFault::BecomesExclusiveUnchecked, let is_current = true);
+        fault!(ExclusiveFault::BecomesExclusiveUnchecked, let is_current = true);
         if !is_current {
             return Err(Error::Conflict);
         }
@@ -149,7 +149,7 @@ impl Transaction {
         let older = spilled.runs();
         let mut run = spilled.begin_run(&self.store);
         for range in ranges.iter() {
-            fault!(TransactionFault::KeepsSpilledKeyInRange, continue);
+            fault!(ExclusiveFault::KeepsSpilledKeyInRange, continue);
             let mut written = older.range(&range, Side::Front)?;
             while let Some(key) = written.key() {
                 if !written.is_deletion() {

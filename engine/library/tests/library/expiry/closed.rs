@@ -170,3 +170,13 @@ fn a_restored_lease_has_its_full_ttl() {
     let restored = clocks.aging().restore(&snapshot, dir.path().join("restored")).unwrap();
     assert_eq!(seconds_left(&restored, "key"), 600);
 }
+
+/// It would show keys whose time is up.
+#[test]
+fn a_reader_of_a_shared_store_rejects_the_aging_of_leases() {
+    let dir = memory_dir();
+    small().open(&dir).unwrap().close().unwrap();
+    let opened = small().shared(true).read_only(true).age_leases_while_closed(true).open(&dir);
+    let Err(graven::Error::InvalidArgument { reason }) = opened else { panic!("{opened:?}") };
+    assert!(reason.contains("cannot age leases"), "{reason}");
+}

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use graven::{Error, Keyspace, Store, Transaction};
-use mutants::TransactionFault;
+use mutants::{AnyFault, ExclusiveFault, TransactionFault};
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
@@ -227,7 +227,7 @@ impl Test<'_> {
 /// The first two seeds find them all, and pass without a fault at both sizes.
 #[test]
 fn the_model_finds_planted_faults() {
-    for fault in [
+    let in_any_transaction = [
         TransactionFault::ReadsOwnDeletedRange,
         TransactionFault::IgnoresCreatedKey,
         TransactionFault::IgnoresPutInRange,
@@ -236,10 +236,10 @@ fn the_model_finds_planted_faults() {
         TransactionFault::ForgetsBackwardRange,
         TransactionFault::ReturnsPendingRead,
         TransactionFault::IgnoresEndOfLease,
-        TransactionFault::PrefersOlderRun,
-        TransactionFault::KeepsSpilledKeyInRange,
-    ] {
-        mutants::plant_fault(Some(fault.into()));
+    ];
+    let after_a_spill = [ExclusiveFault::PrefersOlderRun, ExclusiveFault::KeepsSpilledKeyInRange];
+    for fault in in_any_transaction.map(AnyFault::from).into_iter().chain(after_a_spill.map(AnyFault::from)) {
+        mutants::plant_fault(Some(fault));
         let is_found =
             |seed| std::panic::catch_unwind(|| super::run_seed(seed, &mut Default::default())).is_err();
         assert!(super::DEFAULT_SEEDS.into_iter().any(is_found), "{fault:?} was not found");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use fake_disk::FailingFile;
 use graven::{Batch, Error, KeyRange, Options, Result, Retention, Store, Transaction};
-use mutants::TransactionFault;
+use mutants::ExclusiveFault;
 use rand::{Rng as _, SeedableRng as _};
 use test_support::wait_until;
 
@@ -85,7 +85,7 @@ fn a_closure_runs_again_only_if_its_reads_may_be_outdated_when_it_becomes_exclus
     // It has forgotten which keys it has read.
     assert_eq!(increment_beside_a_write("other", KEYS), (1, 2));
 
-    mutants::plant_fault(Some(TransactionFault::BecomesExclusiveUnchecked.into()));
+    mutants::plant_fault(Some(ExclusiveFault::BecomesExclusiveUnchecked.into()));
     assert_eq!(increment_beside_a_write("counter", 0), (1, 1));
     mutants::plant_fault(None);
 }

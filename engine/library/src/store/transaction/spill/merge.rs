@@ -35,7 +35,7 @@ impl Merge {
                 Side::Front => RunCursor::at_or_after(run, &range.start)?,
                 Side::Back => RunCursor::before(run, &range.end)?,
             };
-            fault!(TransactionFault::PrefersOlderRun, let number = runs.len() - number);
+            fault!(ExclusiveFault::PrefersOlderRun, let number = runs.len() - number);
             merge.searched_runs += 1;
             merge.insert(Source { cursor, number });
         }
