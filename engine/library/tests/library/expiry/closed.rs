@@ -177,6 +177,6 @@ fn a_reader_of_a_shared_store_rejects_the_aging_of_leases() {
     let dir = memory_dir();
     small().open(&dir).unwrap().close().unwrap();
     let opened = small().shared(true).read_only(true).age_leases_while_closed(true).open(&dir);
-    let Err(graven::Error::InvalidArgument { reason }) = opened else { panic!("{opened:?}") };
+    let Err(graven::Error::InvalidArgument { reason, .. }) = opened else { panic!("{opened:?}") };
     assert!(reason.contains("cannot age leases"), "{reason}");
 }

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use graven::{Error, Keyspace, Store, Transaction};
-use mutants::{AnyFault, ExclusiveFault, TransactionFault};
+use mutants::{ExclusiveFault, TransactionFault};
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
@@ -237,12 +237,18 @@ fn the_model_finds_planted_faults() {
         TransactionFault::ReturnsPendingRead,
         TransactionFault::IgnoresEndOfLease,
     ];
-    let after_a_spill = [ExclusiveFault::PrefersOlderRun, ExclusiveFault::KeepsSpilledKeyInRange];
-    for fault in in_any_transaction.map(AnyFault::from).into_iter().chain(after_a_spill.map(AnyFault::from)) {
-        mutants::plant_fault(Some(fault));
-        let is_found =
+    let is_found = || {
+        let fails =
             |seed| std::panic::catch_unwind(|| super::run_seed(seed, &mut Default::default())).is_err();
-        assert!(super::DEFAULT_SEEDS.into_iter().any(is_found), "{fault:?} was not found");
+        super::DEFAULT_SEEDS.into_iter().any(fails)
+    };
+    for fault in in_any_transaction {
+        fault.plant();
+        assert!(is_found(), "{fault:?} was not found");
     }
-    mutants::plant_fault(None);
+    for fault in [ExclusiveFault::PrefersOlderRun, ExclusiveFault::KeepsSpilledKeyInRange] {
+        fault.plant();
+        assert!(is_found(), "{fault:?} was not found");
+    }
+    ExclusiveFault::clear();
 }

@@ -85,9 +85,9 @@ fn a_closure_runs_again_only_if_its_reads_may_be_outdated_when_it_becomes_exclus
     // It has forgotten which keys it has read.
     assert_eq!(increment_beside_a_write("other", KEYS), (1, 2));
 
-    mutants::plant_fault(Some(ExclusiveFault::BecomesExclusiveUnchecked.into()));
+    ExclusiveFault::BecomesExclusiveUnchecked.plant();
     assert_eq!(increment_beside_a_write("counter", 0), (1, 1));
-    mutants::plant_fault(None);
+    ExclusiveFault::clear();
 }
 
 #[test]
