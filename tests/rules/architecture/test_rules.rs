@@ -18,6 +18,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "engine/src/btree/tests/readers.rs",
             "engine/src/btree/tests/swap.rs",
             "engine/src/mvcc/compression/tests.rs",
+            "engine/src/tests/exclusive.rs",
             "engine/src/tests/schedules.rs",
             "engine/tests/store/fault_tests/readers.rs",
             "engine/tests/store/model/canaries.rs",
@@ -52,7 +53,11 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
     ("later jobs still need the thread", &["wal/threads/src/job_queue.rs", "wal/threads/src/pool.rs"]),
     (
         "the panic is the behavior under test",
-        &["server/src/apply/tests.rs", "engine/state/src/local/tests/faults.rs"],
+        &[
+            "engine/library/tests/library/transactions/exclusive.rs",
+            "engine/state/src/local/tests/faults.rs",
+            "server/src/apply/tests.rs",
+        ],
     ),
     (
         "`h2`, the reference, fails its own debug assertions on some input",

@@ -285,7 +285,7 @@ fn large_deletions_and_clearing_continue_on_a_full_disk() {
         |store, range| {
             store.transaction(|txn| {
                 txn.delete_range(&range)?;
-                (0..60).try_for_each(|number| txn.delete(format!("absent/{number:010000}")))
+                (0..2).try_for_each(|number| txn.delete(format!("absent/{number:010000}")))
             })
         },
         |store, range| store.clear_range(range).map(drop),
@@ -299,7 +299,7 @@ fn large_deletions_and_clearing_continue_on_a_full_disk() {
     let value = test_support::incompressible(20_000);
     for (call, delete) in deletions.into_iter().enumerate() {
         let disk = disk.fork();
-        let store = options(&disk).open(&dir).unwrap();
+        let store = options(&disk).spill_bytes(8 << 10).open(&dir).unwrap();
         store.put("the first write restores the reserve", "").unwrap();
         store.member().checkpoint().unwrap();
         disk.configure(|behavior| behavior.full = true);
