@@ -196,19 +196,33 @@ fn a_store_goes_on_after_chroot_and_setuid() {
     }
     in_program("a_store_goes_on_after_chroot_and_setuid", |dir| {
         system::give_to_service(dir);
-        let store = options().sync_writes(false).open(dir).unwrap();
+        // Each write of a transaction spills.
+        let store = options().sync_writes(false).spill_bytes(0).open(dir).unwrap();
+        let spill = |key: &str| {
+            let mut txn = store.begin_exclusive().unwrap();
+            txn.put(key, "spilled").unwrap();
+            assert_eq!(txn.get(key).unwrap().unwrap(), b"spilled");
+            txn.commit().unwrap();
+        };
         system::change_root(dir);
         exercise(&store);
+        spill("as root");
         let error = store.snapshot("/member/db").unwrap_err();
         assert!(matches!(error, Error::InvalidArgument { .. }), "{error}");
 
         system::become_service();
         exercise(&store);
+        spill("as service");
         let file = store.member().create_unlinked_file().unwrap();
         file.write_all_at(b"spilled", 0).unwrap();
         assert_eq!(file.metadata().unwrap().nlink(), 0);
         store.close().unwrap();
-        exercise(&options().open("/").unwrap());
+
+        let store = options().open("/").unwrap();
+        for key in ["as root", "as service"] {
+            assert_eq!(store.get(key).unwrap().unwrap(), b"spilled");
+        }
+        exercise(&store);
     });
 }
 
