@@ -65,13 +65,6 @@ impl Store {
     }
 }
 
-/// The memory for the writes of a transaction, and again for its reads: an eighth of the store's limit.
-pub(in crate::store) fn buffer_bytes(options: &local::Options) -> usize {
-    // Writes wait at half of the limit.
-    let writes_wait_at = options.checkpoints.full().min(options.max_changed_bytes.unwrap_or(usize::MAX));
-    writes_wait_at / 4
-}
-
 impl Transaction {
     /// Call it after each write. It spills a full buffer, unless the transaction has the limits of a batch.
     pub(super) fn make_room(&self, state: &mut State) -> Result<()> {

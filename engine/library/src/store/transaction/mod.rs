@@ -54,7 +54,6 @@ use engine::End;
 use super::Store;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View};
 pub(super) use commit::Sequencer;
-pub(super) use exclusive::buffer_bytes;
 pub use iter::TransactionIter;
 pub use keys::TransactionKeys;
 pub use leases::TransactionEntry;

@@ -25,9 +25,9 @@ use std::sync::Arc;
 use engine::{End, KeyRange};
 
 use super::writes::Write;
+use crate::Result;
 use crate::owned_iter::Side;
 use crate::store::Store;
-use crate::{Result, key_range};
 use file::SpillFile;
 use filter::KeyFilter;
 pub(super) use merge::Merge;
@@ -105,7 +105,7 @@ impl Spilled {
 
     /// The last write of each key, in key order.
     pub(super) fn into_merge(self) -> Result<Merge> {
-        Merge::new(&self.runs, &all_keys(), Side::Front)
+        Merge::new(&self.runs, &KeyRange::all(), Side::Front)
     }
 
     pub(super) fn begin_run<'s>(&'s mut self, store: &'s Store) -> NewRun<'s> {
@@ -142,7 +142,7 @@ impl Spilled {
     /// Replaces the run `first` and all newer ones by one run.
     fn merge_from(&mut self, store: &Store, first: usize, level: u32) -> Result<()> {
         let mut writer = RunWriter::new(SpillFile::create(store)?);
-        let mut merge = Merge::new(&self.runs[first..], &all_keys(), Side::Front)?;
+        let mut merge = Merge::new(&self.runs[first..], &KeyRange::all(), Side::Front)?;
         while let Some(key) = merge.key() {
             writer.push(key, &merge.write()?)?;
             merge.advance()?;
@@ -177,8 +177,4 @@ impl NewRun<'_> {
         self.spilled.runs.push(Arc::new(writer.finish(0)?));
         self.spilled.merge_full_levels(self.store)
     }
-}
-
-fn all_keys() -> KeyRange {
-    key_range::KeyRange::from(..).0
 }
