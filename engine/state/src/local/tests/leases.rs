@@ -1,6 +1,11 @@
 //! Leases, on a clock that the test advances.
 
+use api::membershippb::ClusterMemberAttrSetRequest;
+
 use super::*;
+use crate::kv::Operation;
+use crate::lease::CLOCK_KEY;
+use crate::local::request::EncodedRequest;
 
 fn open_with_clock(dir: &Path) -> (LocalMember, impl Fn(u64) + use<>) {
     let mut options = options();
@@ -137,6 +142,25 @@ fn exact_deadlines_are_not_trusted_after_another_program_has_written() {
     assert_eq!(seconds_left(&member, lease), 70);
     kill(member);
     assert_eq!(seconds_left(&open_at(5020), lease), 50, "the lease ages again");
+}
+
+#[test]
+fn the_attributes_that_a_server_publishes_remove_the_lease_clock() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = Options { ages_leases_while_closed: true, ..options() };
+    let _advance = manual_clock(&mut options);
+    let member = try_open(dir.path(), options).unwrap();
+    let has_clock = || {
+        let view = member.reader().view();
+        view.system_get(engine::SystemBucket::Meta, CLOCK_KEY).unwrap().is_some()
+    };
+    member.grant_lease(100).unwrap();
+    assert!(has_clock());
+
+    let member_id = member.identity().member_id;
+    let body = ClusterMemberAttrSetRequest { member_id, member_attributes: None }.encode_to_vec();
+    member.proposals.propose(EncodedRequest::new(Operation::ClusterMemberAttrSet, &body)).unwrap();
+    assert!(!has_clock());
 }
 
 #[test]
