@@ -25,8 +25,6 @@ pub struct Exclusive {
     has_written: bool,
     /// The other requests no longer wait for it.
     has_ended: bool,
-    /// Replaces the member's limit for changes in memory, if it is lower.
-    spill_bytes: usize,
     error: Option<Error>,
 }
 
@@ -42,7 +40,6 @@ impl LocalMember {
             fork: Arc::clone(&self.fork),
             has_written: false,
             has_ended: false,
-            spill_bytes: usize::MAX,
             error: None,
         })
     }
@@ -51,26 +48,23 @@ impl LocalMember {
 impl Exclusive {
     /// Sets a key, and attaches it to `lease`, or to none if that is 0. The first write waits for a checkpoint.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<(), Error> {
-        let spill_bytes = self.spill_bytes;
         self.write(|committer| {
             committer.put_exclusive(key, value, lease)?;
-            committer.spill_above(spill_bytes)
+            committer.spill_if_needed()
         })
     }
 
     /// Deletes a key, if it exists.
     pub fn delete(&mut self, key: &[u8]) -> Result<(), Error> {
-        let spill_bytes = self.spill_bytes;
         self.write(|committer| {
             committer.delete_exclusive(key)?;
-            committer.spill_above(spill_bytes)
+            committer.spill_if_needed()
         })
     }
 
     /// Deletes the keys of a range, and returns their number.
     pub fn delete_range(&mut self, range: &KeyRange) -> Result<u64, Error> {
-        let spill_bytes = self.spill_bytes;
-        self.write(|committer| committer.delete_range_exclusive(range, spill_bytes))
+        self.write(|committer| committer.delete_range_exclusive(range))
     }
 
     /// A view with the writes so far, which no other reader gets. Read it at [`View::revision`]. While it is held, the
@@ -81,11 +75,6 @@ impl Exclusive {
             return Ok(self.proposals.shared.reader.view());
         }
         self.write(Committer::exclusive_view)
-    }
-
-    /// Spills whenever this many bytes of changes are in memory, or sooner if the member's limit requires it. For tests.
-    pub fn set_spill_bytes(&mut self, bytes: usize) {
-        self.spill_bytes = bytes;
     }
 
     /// Makes all writes durable and visible at one revision, and returns that. Without a change it returns the current

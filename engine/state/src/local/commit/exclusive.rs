@@ -84,11 +84,7 @@ impl Committer {
         self.write_exclusive(|write| write.delete(key).map(drop))
     }
 
-    pub(in crate::local) fn delete_range_exclusive(
-        &mut self,
-        range: &KeyRange,
-        spill_bytes: usize,
-    ) -> Result<u64, Error> {
+    pub(in crate::local) fn delete_range_exclusive(&mut self, range: &KeyRange) -> Result<u64, Error> {
         let mut rest = range.clone();
         let mut deleted = 0;
         loop {
@@ -96,7 +92,7 @@ impl Committer {
             self.shared.check()?;
             let part = self.write_exclusive(|write| KeysToDelete::first_of(&rest, write.view_current()))?;
             deleted += self.write_exclusive(|write| part.delete(write))?;
-            self.spill_above(spill_bytes)?;
+            self.spill_if_needed()?;
             match part.keys.last() {
                 Some(last) if rest.end != End::Single => rest.start = [last, &[0][..]].concat().into(),
                 _ => return Ok(deleted),
@@ -116,12 +112,11 @@ impl Committer {
         self.with_store(|store| store.write_exclusive(change))
     }
 
-    /// Spills if the changes in memory have `max_bytes`, or exceed the member's own limit.
-    pub(in crate::local) fn spill_above(&mut self, max_bytes: usize) -> Result<(), Error> {
+    /// Spills if the changes in memory have reached half of the member's limit.
+    pub(in crate::local) fn spill_if_needed(&mut self) -> Result<(), Error> {
         let state = self.machine.state();
         // The other half of the member's limit is left to the buffers of the caller.
-        let own_limit = state.maintainer().max_dirty_bytes(state.store()) / 2;
-        let limit = own_limit.min(max_bytes);
+        let limit = state.maintainer().max_dirty_bytes(state.store()) / 2;
         if state.store().checkpoint_backlog().dirty_bytes < limit {
             return Ok(());
         }

@@ -48,7 +48,7 @@ impl Committer {
     fn revoke_exclusively(&mut self, id: i64) -> Result<i64, Error> {
         self.begin_exclusive()?;
         while self.write_exclusive(|write| delete_first_keys(write, id))? > 0 {
-            self.spill_above(usize::MAX)?;
+            self.spill_if_needed()?;
         }
         self.with_store(|store| store.system_delete(SystemBucket::Lease, &id.to_be_bytes()))?;
 
