@@ -107,6 +107,29 @@ async fn gravenutl_restores_a_snapshot_of_the_library() -> Result<()> {
     Ok(())
 }
 
+/// Such a writer has only a shared lock on the marker, so its lock on `member/` must stop the commands.
+#[cfg(target_os = "linux")]
+#[test]
+fn gravenutl_rejects_the_directory_of_a_sharing_writer() -> Result<()> {
+    let dir = memory_dir();
+    let store = graven::Options::new().shared(true).open(dir.path().join("source"))?;
+    store.put("key", "value")?;
+
+    let commands = [
+        "export --data-dir source --to target",
+        "snapshot restore source/member/db --data-dir target --skip-hash-check --timeout 1ms",
+    ];
+    for arguments in commands {
+        let mut command = Command::for_test(binary("gravenutl"));
+        let output = command.args(arguments.split(' ')).current_dir(dir.path()).output()?;
+        let stderr = String::from_utf8(output.stderr)?;
+        assert!(!output.status.success(), "{arguments}: {stderr}");
+        assert!(stderr.contains("source/member; stop the member first"), "{arguments}: {stderr}");
+        assert!(!dir.path().join("target").exists(), "{arguments}");
+    }
+    Ok(store.close()?)
+}
+
 mod long {
     use super::*;
 
