@@ -149,7 +149,12 @@ impl std::error::Error for AccessError {}
 impl Error {
     /// Whether it must poison the member. The other errors only reject a request.
     pub(super) fn is_storage_failure(&self) -> bool {
-        matches!(self, Error::Io { .. } | Error::Corrupt { .. } | Error::Unusable { .. })
+        match self {
+            // A file that could not be opened has not been changed.
+            Error::Io { cause, .. } => !cause.is::<wal::Unavailable>(),
+            Error::Corrupt { .. } | Error::Unusable { .. } => true,
+            _ => false,
+        }
     }
 
     /// For the log lines of the member's own proposals.

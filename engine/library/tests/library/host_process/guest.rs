@@ -74,6 +74,28 @@ fn a_lack_of_descriptors_is_named_and_passes() {
 }
 
 #[test]
+fn an_exclusive_write_names_a_lack_of_descriptors() {
+    in_program("an_exclusive_write_names_a_lack_of_descriptors", |dir| {
+        let store = options().open(dir).unwrap();
+        // A transaction of the library would need a descriptor for its own file first.
+        let write = |key: u8| {
+            let mut writer = store.member().begin_exclusive()?;
+            writer.put(&[key], b"value", 0)?;
+            writer.commit()
+        };
+        let limit = DescriptorLimit::lower_to(0);
+        // The log may have a segment ready for the first commit.
+        let (key, error) = (0..3).find_map(|key| Some((key, write(key).err()?))).unwrap();
+        assert!(error.to_string().contains(&too_many_files()), "{error:?}");
+        assert_eq!(store.get([key]), Ok(None));
+
+        drop(limit);
+        write(key).unwrap();
+        exercise(&store);
+    });
+}
+
+#[test]
 fn an_opening_without_enough_descriptors_names_that_cause() {
     in_program("an_opening_without_enough_descriptors_names_that_cause", |dir| {
         for (name, options) in [("plain", options()), ("apart", options().wal_dir(dir.join("log")))] {

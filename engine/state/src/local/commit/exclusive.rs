@@ -25,7 +25,7 @@ impl Committer {
     /// Opens an exclusive write in the store.
     pub(in crate::local) fn begin_exclusive(&mut self) -> Result<(), Error> {
         if self.is_log_corrupt {
-            return Err(self.no_space_in_log());
+            return Err(self.log_rejection());
         }
         self.machine.check_alarms(Operation::DeleteRange)?;
         self.with_store(Store::restore_reserve)?;
@@ -150,7 +150,7 @@ impl Committer {
         // 2. Release all entries, which the database has. A server would send a log that begins with the first entry
         //    to a new member, which would then lack this write. Now it must send a snapshot.
         if !self.release_earlier_entries()? {
-            return Err(self.no_space_in_log());
+            return Err(self.log_rejection());
         }
 
         // 3. Give the write an index of its own, so that a database without it is known to be older.
@@ -181,7 +181,7 @@ impl Committer {
         Ok(())
     }
 
-    /// Returns false on a full disk.
+    /// Returns false if the log cannot get a new segment.
     fn release_earlier_entries(&mut self) -> Result<bool, Error> {
         fault!(ExclusiveFault::KeepsEarlierEntries, return Ok(true));
         self.with_log(Log::restart)
@@ -204,7 +204,7 @@ impl Committer {
 
     fn append_empty_entry(&mut self) -> Result<Position, Error> {
         if !self.log_has_space(0, SpaceEffect::Frees)? {
-            return Err(self.no_space_in_log());
+            return Err(self.log_rejection());
         }
         let at = self.log.push(Bytes::new(), Instant::now());
         self.log.append_and_sync(&self.shared, None)?;
@@ -258,8 +258,8 @@ impl Committer {
         Error::NoSpace { path: self.shared.paths.database.clone() }
     }
 
-    fn no_space_in_log(&self) -> Error {
-        Error::NoSpace { path: self.shared.paths.log.clone() }
+    fn log_rejection(&self) -> Error {
+        self.log.rejection(&self.shared.paths.log)
     }
 }
 
