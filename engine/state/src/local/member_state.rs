@@ -30,6 +30,9 @@ pub struct MaintenanceStatus {
     /// The memory of the changes that wait for a checkpoint.
     #[doc(hidden)]
     pub changed_bytes: usize,
+    /// The last attempt to grow the database has failed. The next one follows within a second.
+    #[doc(hidden)]
+    pub is_disk_full: bool,
     /// The last checkpoint found no space.
     pub(super) is_out_of_space: bool,
     /// The requests for a checkpoint that are served.
@@ -91,6 +94,7 @@ impl MemberState {
             compacted_revision: 0,
             is_defragmenting: false,
             changed_bytes: 0,
+            is_disk_full: false,
             is_out_of_space: false,
             served_checkpoints: 0,
             served_defragmentations: 0,

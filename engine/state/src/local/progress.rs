@@ -119,6 +119,7 @@ impl Progress {
         status.steps += 1;
         status.sizes = state.store().sizes();
         status.changed_bytes = state.store().checkpoint_backlog().dirty_bytes;
+        status.is_disk_full = state.store().room_on_full_disk().is_some();
         status.is_out_of_space = maintainer.is_out_of_space();
         status.is_defragmenting = maintainer.is_defragmenting();
         if !status.is_defragmenting {

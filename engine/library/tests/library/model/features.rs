@@ -149,9 +149,11 @@ impl Test<'_> {
         }
         file.max_bytes.store(u64::MAX, Ordering::SeqCst);
         let emptied = [Write::Put(b"filler".into(), [].into(), None)];
+        // A checkpoint and a small write may fit before the store has found that its file can grow again.
         wait_until("there is space", || {
-            store.member().checkpoint().is_ok() && self.try_commit(store, &emptied)
+            store.member().checkpoint().is_ok() && !store.member().maintenance().is_disk_full
         });
+        assert!(self.try_commit(store, &emptied));
         self.outcomes.insert("full disk");
     }
 
