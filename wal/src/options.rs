@@ -23,8 +23,8 @@ pub struct Options {
     /// The minimum number of released segments kept for reuse. A log that grows longer between two releases keeps as
     /// many as it used, until [`Wal::trim_spares`](crate::Wal::trim_spares), because a recycled segment needs no zeros.
     pub spares: usize,
-    /// The clock for the times of syncs and compression, the log's only use of time. With an adaptive write depth, the
-    /// depth and the use of compression depend on them.
+    /// The clock for the times of syncs and compression, the log's only use of time. The pace of zeros depends on them.
+    /// With an adaptive write depth, so do the depth and the use of compression.
     pub clock: fn() -> Instant,
     /// Exposes the log's progress to other threads; keep a clone.
     pub watch: SyncMonitor,
@@ -45,8 +45,8 @@ pub enum Fill {
     /// Written with zeros, so that appends change no file system metadata. Skipped on copy-on-write file systems, where
     /// it is useless.
     Zeros {
-        /// The limit in bytes a second once the appends catch up with the fill, and an eighth of it before. 0 means no
-        /// limit.
+        /// The limit in bytes a second once the appends catch up with the fill, and an eighth of it before. A slow
+        /// disk gets less, and its first segment gets zeros for only a second. 0 means none of these limits.
         pace: u64,
     },
     /// Only allocated, where writing zeros is not worth the time (tests).

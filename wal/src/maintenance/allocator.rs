@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::failure::{Failure, SYNC, step};
-use super::fill::{clear_file, clear_header, fill_with_zeros};
+use super::fill::{NewFile, clear_file, clear_header};
 use super::handoff::Worker;
 use super::publish::{publish, republish};
 use super::state::AllocatorState;
@@ -59,6 +60,7 @@ pub(crate) struct SegmentAllocator {
     /// The least length of a segment.
     segment_bytes: u64,
     fill: Fill,
+    clock: fn() -> Instant,
     /// Released segments kept for reuse.
     spares: VecDeque<u64>,
     spare_limit: usize,
@@ -86,6 +88,7 @@ impl SegmentAllocator {
             method: options.method,
             segment_bytes: options.segment_bytes,
             fill: options.fill,
+            clock: options.clock,
             spare_limit: spares.len().max(options.spares),
             spares: spares.into(),
             surplus: unfinished.into_iter().map(Name::New).collect(),
@@ -243,7 +246,7 @@ impl SegmentAllocator {
         self.may_grow() && is_valid && (length > wanted_bytes || disk == Disk::Full)
     }
 
-    /// Creates a new log's first file without a rate limit, because the caller is waiting.
+    /// Creates a new log's first file. The caller is waiting, so there are no pauses, and a slow disk gets fewer zeros.
     pub(crate) fn build_first(&mut self, id: u64) -> Result<(PathBuf, Box<dyn File>), Failure> {
         self.state.set_unpaced(true);
         let built = self.build(id, self.segment_bytes);
@@ -273,7 +276,9 @@ impl SegmentAllocator {
         if let Fill::Zeros { pace } = self.fill
             && keep_space(path, &mut *file)? == Overwriting::InPlace
         {
-            fill_with_zeros(path, &mut *file, file_bytes, pace, &self.state)?;
+            let mut new_file =
+                NewFile { path, file: &mut *file, file_bytes, state: &self.state, clock: self.clock };
+            new_file.fill_with_zeros(pace)?;
         }
         step(SYNC, path, file.sync())
     }
@@ -436,7 +441,7 @@ fn keep_space(path: &Path, file: &mut dyn File) -> Result<Overwriting, Failure> 
 mod tests {
     use super::*;
     use crate::io::OsIo;
-    use crate::maintenance::fill::FILL_BYTES;
+    use crate::maintenance::fill_pacer::FILL_BYTES;
 
     #[test]
     fn stops_filling_when_an_append_waits() {

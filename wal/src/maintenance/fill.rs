@@ -8,84 +8,113 @@ use std::time::{Duration, Instant};
 use mutants::fault;
 
 use super::failure::{Failure, SYNC, step};
+use super::fill_pacer::{FILL_BYTES, FillPacer, Urgency};
 use super::state::AllocatorState;
 use crate::io::{AlignedBuffer, File};
 use crate::options::SMALL_SEGMENT_BYTES;
 use crate::segment::sector::BLOCK;
 
-/// The size of the writes that fill a new file. An append waits for at most one of them.
-pub(super) const FILL_BYTES: usize = 256 << 10;
-/// Filling is ahead of the appends if it has written more than they have, by one part in this many.
-const LEAD_DIVISOR: u64 = 4;
-/// While filling is ahead of the appends, its pauses are at least this many times as long.
-const SLOWDOWN_WHILE_AHEAD: u32 = 8;
-/// While filling is ahead of the appends, it takes at most one part in this many of a slow disk's time.
-const DISK_TIME_DIVISOR: u32 = 16;
-/// Bounds the pause for that, which an append or a close may have to wait for.
-const MAX_SLOW_DISK_PAUSE: Duration = Duration::from_millis(250);
+/// A longer pause checks this often whether it must end.
+const PAUSE_STEP: Duration = Duration::from_millis(20);
 
-const NANOS_PER_SECOND: u64 = 1_000_000_000;
-
-/// Fills a new file with zeros. While it is well ahead of the appends it goes slowly, to leave the device to the clients
-/// of a member that has just started; `pace`, in bytes a second, applies when the appends catch up.
-pub(super) fn fill_with_zeros(
-    path: &Path,
-    file: &mut dyn File,
-    file_bytes: u64,
-    pace: u64,
-    state: &AllocatorState,
-) -> Result<(), Failure> {
-    // While segments still grow there is no pause, because the appends would soon wait.
-    let is_short = file_bytes < state.max_bytes() || file_bytes <= SMALL_SEGMENT_BYTES;
-    let is_paced = pace > 0 && !is_short;
-    let zeros = AlignedBuffer::new(FILL_BYTES.min(file_bytes as usize));
-    let mut filled = 0;
-    let mut last_used = state.used_bytes();
-    while filled < file_bytes {
-        let began = Instant::now();
-        let bytes = (file_bytes - filled).min(zeros.len() as u64) as usize;
-        check_written("fill", path, file.write(filled, &zeros.as_ref()[..bytes]), bytes)?;
-        filled += bytes as u64;
-        if state.is_stopped() {
-            let source = io::Error::new(io::ErrorKind::Interrupted, "the log is being closed");
-            return Err(Failure::new("fill", path, source));
-        }
-
-        // If an append is waiting and the space is reserved, the rest stays unwritten. It reads as zeros too, and each
-        // first write there costs about 50 us more, whereas filling it would take 0.1 s. After a full disk, rejected
-        // writes wait for this segment too, and so does an erasure.
-        let is_awaited = state.is_awaited() || state.is_out_of_space() || state.is_erasing();
-        // The part that compressed frames are not expected to reach stays unwritten too.
-        let is_enough = filled + state.unused_bytes() >= file_bytes;
-        if (is_awaited || is_enough) && file.takes_space() {
-            break;
-        }
-
-        if is_paced && !is_awaited && !state.is_unpaced() {
-            // Zeros in the page cache would reach the device in one burst.
-            if !file.is_direct() {
-                step(SYNC, path, file.sync())?;
-            }
-            let used = state.used_bytes();
-            let has_appends = used != last_used;
-            last_used = used;
-            let contended = has_appends.then(|| began.elapsed());
-            thread::sleep(fill_pause(pace, filled, used, contended));
-        }
-    }
-    Ok(())
+/// A new file that is filled with zeros.
+pub(super) struct NewFile<'a> {
+    pub(super) path: &'a Path,
+    pub(super) file: &'a mut dyn File,
+    pub(super) file_bytes: u64,
+    pub(super) state: &'a AllocatorState,
+    pub(super) clock: fn() -> Instant,
 }
 
-/// The pause after a write of zeros. `used` is the bytes used of the current segment. `contended` is the time of the
-/// write, if appends are arriving.
-fn fill_pause(pace: u64, filled: u64, used: u64, contended: Option<Duration>) -> Duration {
-    let at_full_pace = Duration::from_nanos(FILL_BYTES as u64 * NANOS_PER_SECOND / pace);
-    let is_ahead = filled >= used + used / LEAD_DIVISOR;
-    if !is_ahead {
-        return at_full_pace;
+impl NewFile<'_> {
+    /// While filling is well ahead of the appends it goes slowly, to leave the device to the clients. `pace`, in bytes
+    /// a second, applies when the appends catch up. The caller must sync the last zeros.
+    pub(super) fn fill_with_zeros(&mut self, pace: u64) -> Result<(), Failure> {
+        // While segments still grow there is no pause, because the appends would soon wait.
+        let is_short = self.file_bytes < self.state.max_bytes() || self.file_bytes <= SMALL_SEGMENT_BYTES;
+        let is_paced = pace > 0 && !is_short;
+        let mut pacer = is_paced.then(|| FillPacer::new(pace, self.state.used_bytes()));
+        let zeros = AlignedBuffer::new(FILL_BYTES.min(self.file_bytes as usize));
+        let mut filled = 0;
+        while filled < self.file_bytes {
+            let max_bytes = match &pacer {
+                Some(pacer) if !self.is_awaited() => pacer.write_bytes(self.urgency(filled)),
+                Some(_) | None => FILL_BYTES as u64,
+            };
+            let bytes = max_bytes.min(self.file_bytes - filled);
+            let time = self.write(filled, &zeros.as_ref()[..bytes as usize])?;
+            filled += bytes;
+
+            // If somebody waits and the space is reserved, the rest stays unwritten. It reads as zeros too, and each
+            // first write there costs a commit of the file system's journal: about 50 us on a fast disk.
+            let is_awaited = self.is_awaited();
+            let has_timed_out = pacer.as_ref().is_some_and(FillPacer::has_timed_out);
+            // The part that compressed frames are not expected to reach stays unwritten too.
+            let is_enough = filled + self.state.unused_bytes() >= self.file_bytes;
+            if (is_awaited || has_timed_out || is_enough) && self.file.takes_space() {
+                break;
+            }
+
+            if !is_awaited && let Some(pacer) = &mut pacer {
+                pacer.record_write(bytes, time);
+                self.sync_if_due(pacer, filled)?;
+                self.pause(pacer, bytes, filled);
+            }
+        }
+        Ok(())
     }
-    let for_appends = (contended.unwrap_or_default() * (DISK_TIME_DIVISOR - 1)).min(MAX_SLOW_DISK_PAUSE);
-    for_appends.max(SLOWDOWN_WHILE_AHEAD * at_full_pace)
+
+    /// After a full disk, rejected writes wait for this segment as an append does, and so does an erasure.
+    fn is_awaited(&self) -> bool {
+        self.state.is_awaited() || self.state.is_out_of_space() || self.state.is_erasing()
+    }
+
+    fn urgency(&self, filled: u64) -> Urgency {
+        if self.state.is_unpaced() {
+            return Urgency::Unpaced;
+        }
+        Urgency::of_progress(filled, self.state.used_bytes())
+    }
+
+    /// Returns the time that the write took.
+    fn write(&mut self, offset: u64, zeros: &[u8]) -> Result<Duration, Failure> {
+        let began = (self.clock)();
+        check_written("fill", self.path, self.file.write(offset, zeros), zeros.len())?;
+        if self.state.is_stopped() {
+            let source = io::Error::new(io::ErrorKind::Interrupted, "the log is being closed");
+            return Err(Failure::new("fill", self.path, source));
+        }
+        Ok((self.clock)().saturating_duration_since(began))
+    }
+
+    fn sync_if_due(&mut self, pacer: &mut FillPacer, filled: u64) -> Result<(), Failure> {
+        let urgency = self.urgency(filled);
+        // Zeros in the page cache would reach the device in one burst.
+        let must_avoid_burst = urgency != Urgency::Unpaced && !self.file.is_direct();
+        if !pacer.is_batch_full(urgency) && !must_avoid_burst {
+            return Ok(());
+        }
+        let began = (self.clock)();
+        step(SYNC, self.path, self.file.sync())?;
+        let now = (self.clock)();
+        pacer.record_sync(urgency, now.saturating_duration_since(began));
+        pacer.record_appends(self.state.used_bytes(), now);
+        Ok(())
+    }
+
+    /// Sleeps after a write of `bytes`, until the time is over or the zeros are needed sooner.
+    fn pause(&self, pacer: &mut FillPacer, bytes: u64, filled: u64) {
+        let urgency = self.urgency(filled);
+        let mut left = pacer.pause(urgency, bytes, (self.clock)());
+        while !left.is_zero() {
+            let time = left.min(PAUSE_STEP);
+            thread::sleep(time);
+            left -= time;
+            if self.urgency(filled) != urgency || self.is_awaited() || self.state.is_stopped() {
+                return;
+            }
+        }
+    }
 }
 
 /// Durably zeroes the first block of a spare, so that it no longer has its old segment's header.
@@ -118,26 +147,4 @@ fn check_written(
     }
     let source = io::Error::new(io::ErrorKind::WriteZero, format!("{written} of {bytes} bytes were written"));
     Err(Failure::new(operation, path, source))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn filling_is_slow_while_it_is_ahead() {
-        let millis = Duration::from_millis;
-        for (filled, used, contended, pause) in [
-            (0, 0, None, 16),
-            (50, 40, Some(1), 16),
-            (50, 40, Some(10), 150),
-            (50, 40, Some(900), 250),
-            (40, 40, Some(10), 2),
-        ] {
-            assert_eq!(
-                fill_pause(500 * FILL_BYTES as u64, filled, used, contended.map(millis)),
-                millis(pause)
-            );
-        }
-    }
 }

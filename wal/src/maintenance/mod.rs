@@ -3,6 +3,7 @@
 mod allocator;
 mod failure;
 mod fill;
+mod fill_pacer;
 mod handoff;
 mod publish;
 mod state;

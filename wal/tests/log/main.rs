@@ -22,6 +22,7 @@ mod probe;
 mod reader;
 mod reading;
 mod scrub;
+mod slow_disk;
 mod space;
 mod streaming;
 mod support;

@@ -261,8 +261,7 @@ impl Takeover {
         let write = || {
             let metadata = wal::Metadata(replication::encode_identity(self.identity()));
             let start = wal::Start { index: applied.index, term: applied.term };
-            let options =
-                wal::Options { segment_bytes, fill: wal::Fill::Zeros { pace: 0 }, ..wal::Options::default() };
+            let options = wal::Options { segment_bytes, ..wal::Options::default() };
             let mut log = wal::Wal::create(dir, Arc::new(wal::OsIo::new()), metadata, start, options)?;
             let (mut batch, mut bytes) = (Vec::new(), 0);
             for entry in entries {
