@@ -1,8 +1,10 @@
 //! The memory available to this process.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use threads::{Cgroup, CgroupVersion};
 
 /// For a system that does not report its memory.
 const ASSUMED_BYTES: u64 = 1 << 30;
@@ -38,39 +40,23 @@ fn can_read_limits() -> bool {
 
 /// The lowest memory limit of this process's cgroups; `None` if there is none or it is unreadable.
 fn limit(root: &Path) -> Option<u64> {
-    let groups = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
-    let mounted = root.join("sys/fs/cgroup");
-    groups.lines().filter_map(|line| limit_of_group(&mounted, line)).min()
+    Cgroup::find(root, "memory").iter().filter_map(limit_of_group).min()
 }
 
-/// The limit of one line of `/proc/self/cgroup`, which has the form `id:controllers:path`.
-fn limit_of_group(mounted: &Path, line: &str) -> Option<u64> {
-    let (_id, group) = line.split_once(':')?;
-    let (controllers, path) = group.split_once(':')?;
-    let path = path.trim_start_matches('/');
-
-    // Only version 2 of cgroups names no controllers.
-    if controllers.is_empty() {
-        let max = min_limit(mounted, path, "memory.max");
+fn limit_of_group(group: &Cgroup) -> Option<u64> {
+    let limits = match group.version {
+        CgroupVersion::V1 => [group.min_limit("memory.limit_in_bytes"), hierarchical_limit(group)],
         // Above `memory.high` the kernel throttles the process, and the member misses its timeouts.
-        let high = min_limit(mounted, path, "memory.high");
-        return [max, high].into_iter().flatten().min();
-    }
-    if !controllers.split(',').any(|controller| controller == "memory") {
-        return None;
-    }
-    min_limit(&mounted.join("memory"), path, "memory.limit_in_bytes")
+        CgroupVersion::V2 => [group.min_limit("memory.max"), group.min_limit("memory.high")],
+    };
+    limits.into_iter().flatten().min()
 }
 
-/// The lowest value of `file` in the cgroup `path` and its ancestors. In a container the path may be the host's while
-/// only the container's cgroup is mounted. The innermost directory that exists is then the container's.
-fn min_limit(mounted: &Path, path: &str, file: &str) -> Option<u64> {
-    let group: PathBuf = mounted.join(path);
-    group
-        .ancestors()
-        .take_while(|dir| dir.starts_with(mounted))
-        .filter_map(|dir| fs::read_to_string(dir.join(file)).ok()?.trim().parse().ok())
-        .min()
+/// The lowest limit of a group of version 1 and its ancestors, also of those that a container does not have mounted.
+fn hierarchical_limit(group: &Cgroup) -> Option<u64> {
+    let stat = group.dirs.iter().find_map(|dir| fs::read_to_string(dir.join("memory.stat")).ok())?;
+    let value = stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?;
+    value.trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -122,6 +108,40 @@ mod tests {
                     ("sys/fs/cgroup/memory/a/b/memory.limit_in_bytes", "9223372036854771712\n"),
                 ],
                 Some(512 << 20),
+            ),
+            // The limit is on a parent that is not mounted.
+            (
+                &[
+                    ("proc/self/cgroup", "4:memory:/ecs/task/box\n"),
+                    (
+                        "proc/self/mountinfo",
+                        "1 0 0:1 /ecs/task/box /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n",
+                    ),
+                    ("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+                    ("sys/fs/cgroup/memory/memory.stat", "rss 0\nhierarchical_memory_limit 268435456\n"),
+                ],
+                Some(256 << 20),
+            ),
+            // A service inside a container, in both versions.
+            (
+                &[
+                    ("proc/self/cgroup", "4:memory:/docker/box/unit\n"),
+                    (
+                        "proc/self/mountinfo",
+                        "1 0 0:1 /docker/box /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n",
+                    ),
+                    ("sys/fs/cgroup/memory/memory.limit_in_bytes", "1073741824\n"),
+                    ("sys/fs/cgroup/memory/unit/memory.limit_in_bytes", "268435456\n"),
+                ],
+                Some(256 << 20),
+            ),
+            (
+                &[
+                    ("proc/self/cgroup", "0::/docker/box/unit\n"),
+                    ("proc/self/mountinfo", "1 0 0:1 /docker/box /cgroup ro - cgroup2 cgroup2 rw\n"),
+                    ("cgroup/unit/memory.max", "268435456\n"),
+                ],
+                Some(256 << 20),
             ),
             (&[("proc/self/cgroup", "nonsense"), ("sys/fs/cgroup/memory.max", "1")], None),
         ];

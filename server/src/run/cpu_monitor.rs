@@ -39,7 +39,10 @@ struct Load {
 
 impl CpuMonitor {
     pub(super) fn new(log: wal::SyncMonitor, cores: CoreCount) -> CpuMonitor {
-        let load = Load { cores: cores.get().min(CoreCount::detected().get()) as f64, bytes_per_second: 0.0 };
+        let counted = cores.get().min(CoreCount::detected().get()) as f64;
+        // The count rounds a quota up, but the member gets no more time than the quota.
+        let cores = counted.min(threads::cpu_quota().unwrap_or(counted));
+        let load = Load { cores, bytes_per_second: 0.0 };
         CpuMonitor { last: Totals::now(&log), log, machine: MachineMeter::default(), load }
     }
 

@@ -5,7 +5,7 @@
 //! - It logs the states of a witness, and takes the requests to force.
 //! - It stores the age of a replica's data.
 //! - It detects the pauses of an idle member.
-//! - It warns of threads that could not start.
+//! - It retries the starts of threads that have failed, and warns of them.
 //! - It measures whether a core is free for compression.
 //! - It returns freed memory to the system.
 //!
@@ -66,6 +66,7 @@ impl PeriodicThread {
         let watchdog = Watchdog::spawn(move |stopped| {
             let mut attached: Option<Attached> = None;
             while !stopped.load(Ordering::Acquire) {
+                threads::retry_starts();
                 if let Err(error) = data_dir.check() {
                     return fail_stop(&DirectoryGone(error));
                 }

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use anyhow::{Context as _, Result};
 use rustix::process::{Resource, getrlimit};
-use threads::{Hold, Kind, Pool, Reserve};
+use threads::{Cgroup, Hold, Kind, Pool, Reserve};
 use tracing::warn;
 
 use super::hosting::Hosting;
@@ -62,17 +62,12 @@ fn limits() -> String {
 
 /// Those of the process's cgroup and its ancestors, in version 1 or 2.
 fn cgroup_limits(root: &Path) -> Vec<String> {
-    let (groups, mut limits) = (fs::read_to_string(root.join("proc/self/cgroup")), Vec::new());
-    for line in groups.unwrap_or_default().lines() {
-        let [_, controller @ ("" | "pids"), group] = line.splitn(3, ':').collect::<Vec<_>>()[..] else {
-            continue;
-        };
-        for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            let file = Path::new("sys/fs/cgroup").join(controller).join(group).join("pids.max");
-            let max =
-                fs::read_to_string(root.join(&file)).ok().and_then(|max| max.trim().parse::<u64>().ok());
-            limits.extend(max.map(|max| format!("/{} is {max}", file.display())));
-        }
+    let mut limits = Vec::new();
+    for dir in Cgroup::find(root, "pids").into_iter().flat_map(|group| group.dirs) {
+        let file = dir.join("pids.max");
+        let max = fs::read_to_string(&file).ok().and_then(|max| max.trim().parse::<u64>().ok());
+        let shown = file.strip_prefix(root).unwrap_or(&file);
+        limits.extend(max.map(|max| format!("/{} is {max}", shown.display())));
     }
     limits
 }

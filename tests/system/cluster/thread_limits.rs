@@ -169,6 +169,42 @@ async fn a_write_at_the_quota_waits_for_no_long_job() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_waiting_job_gets_a_thread_once_threads_can_start_again() -> Result<()> {
+    let dir = memory_dir();
+    let failing = dir.path().join("failing");
+    let mut command = graven(&dir.path().join("data"));
+    command.env("GRAVEN_TEST_FAIL_THREADS", &failing);
+    let mut member = Member::start(command);
+    let address = member.address();
+    fs::write(&failing, "1")?;
+    for key in 0..4 {
+        Client::at(address).put(&format!("large/{key}"), &"v".repeat(1 << 20)).await?;
+    }
+
+    // The first download stalls on the only thread for them, so the second one waits.
+    let mut downloads = Client::with_stream_windows(address).maintenance();
+    let mut stalled = downloads.snapshot(SnapshotRequest {}).await?.into_inner();
+    stalled.message().await?;
+    let mut downloads = Client::at(address).maintenance();
+    let waiting =
+        tokio::spawn(
+            async move { downloads.snapshot(SnapshotRequest {}).await?.into_inner().message().await },
+        );
+    eventually("the member has the second request", async || {
+        let received = ["grpc_server_msg_received_total", r#"grpc_method="Snapshot""#];
+        ensure!(MetricsPage::get(address)?.sum(&received) as u64 == 2);
+        Ok(())
+    })
+    .await?;
+
+    fs::write(&failing, "")?;
+    assert!(waiting.await??.is_some());
+    // The first download was not aborted for its thread.
+    while stalled.message().await?.is_some() {}
+    Ok(())
+}
+
 mod long {
     use cluster_tests::{Cluster, Plan};
 

@@ -1,7 +1,7 @@
 //! `--cores` and `GOMAXPROCS`.
 
+use std::fs;
 use std::process::Command;
-use std::{fs, thread};
 
 use serde_json::{Value, json};
 use test_support::{Port, TestCommand, http, memory_dir, server_binary};
@@ -9,7 +9,7 @@ use test_support::{Port, TestCommand, http, memory_dir, server_binary};
 use crate::member::{Member, graven, loop_threads};
 
 fn machine_cores() -> usize {
-    thread::available_parallelism().unwrap().get()
+    threads::current_cores().get()
 }
 
 /// Starts a member and writes to it. Returns the log line in which its parts report their threads.

@@ -3,8 +3,8 @@
 //! - Each thread has a [`Kind`], which sets its name and its priority.
 //! - A *required* thread starts with its member or store, by [`spawn`] or [`Pool::keep`], and sleeps without a timer while
 //!   it has no work. If it cannot start, the member does not start.
-//! - Any other thread only adds speed. If it cannot start, its work waits for a required thread. It ends after
-//!   [`IDLE_TIMEOUT`] without work.
+//! - Any other thread only adds speed. If it cannot start, its work waits for a required thread or for
+//!   [`retry_starts`]. It ends after [`IDLE_TIMEOUT`] without work.
 //! - The threads of a store inside a program take none of its asynchronous signals, and are scheduled like the thread
 //!   that has opened the store ([`Starter`]).
 //! - Long work calls [`pace`], which gives its core to requests.
@@ -12,6 +12,7 @@
 #![doc(hidden)]
 
 mod call;
+mod cgroups;
 mod cores;
 mod job_queue;
 mod kind;
@@ -20,6 +21,7 @@ mod pace_calls;
 mod pacing;
 mod pool;
 mod priority;
+mod retry;
 mod start;
 mod starter;
 mod sync;
@@ -31,7 +33,8 @@ use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use call::Call;
-pub use cores::CoreCount;
+pub use cgroups::{Cgroup, CgroupVersion};
+pub use cores::{CoreCount, cpu_quota, current_cores};
 pub use job_queue::JobQueue;
 pub use kind::Kind;
 #[cfg(feature = "testing")]
@@ -39,6 +42,7 @@ pub use pace_calls::PaceCalls;
 pub use pacing::{pace, pace_item, record_request, set_paced, take_yield_time};
 pub use pool::{Hold, Pool};
 pub use priority::lower_priorities_if;
+pub use retry::retry_starts;
 pub use start::{
     Reserve, before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped, when_each_starts,
 };

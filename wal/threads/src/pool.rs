@@ -17,7 +17,7 @@ type Job = Box<dyn FnOnce() + Send>;
 /// Starts jobs in the order of their arrival. After it is dropped, its threads finish the queued jobs and end.
 pub struct Pool(Arc<PoolState>);
 
-struct PoolState {
+pub(crate) struct PoolState {
     kind: Kind,
     max_threads: usize,
     starter: Starter,
@@ -35,6 +35,8 @@ struct LockedState {
     starting: usize,
     /// Set if the last start has failed.
     retry_at: Option<Instant>,
+    /// Set once any start has failed. From then on, `retry_starts` knows this pool.
+    is_registered: bool,
     /// How many threads stay without work.
     required: usize,
     /// The last one is woken first, so that the others reach their timeout under a light load.
@@ -66,7 +68,7 @@ impl Pool {
             if state.starting > 0 {
                 state = wait(&self.0.has_changed, state);
             } else if state.threads < state.required && !state.is_closed {
-                self.start_thread(state, None)?;
+                self.0.start_thread(state, None)?;
                 state = self.0.state();
             } else {
                 return Ok(());
@@ -89,9 +91,9 @@ impl Pool {
         if let Some(thread) = state.sleeping.pop() {
             drop(state);
             thread.notify_one();
-        } else if state.threads == 0 || self.may_grow(&state) {
-            // After a failure, the job waits for another thread.
-            let _ = self.start_thread(state, None);
+        } else if state.threads == 0 || self.0.may_grow(&state) {
+            // After a failure, the job waits for another thread, or for `retry_starts`.
+            let _ = self.0.start_thread(state, None);
         }
     }
 
@@ -104,10 +106,10 @@ impl Pool {
             thread.notify_one();
             return true;
         }
-        if state.is_closed || !self.may_grow(&state) {
+        if state.is_closed || !self.0.may_grow(&state) {
             return false;
         }
-        self.start_thread(state, Some(Box::new(job))).is_ok()
+        self.0.start_thread(state, Some(Box::new(job))).is_ok()
     }
 
     /// Whether a job has not got its thread yet.
@@ -122,48 +124,6 @@ impl Pool {
         self.0.state().required += 1;
         self.keep(0)?;
         Ok(hold)
-    }
-
-    fn may_grow(&self, state: &LockedState) -> bool {
-        if state.threads >= self.0.max_threads {
-            return false;
-        }
-        state.retry_at.is_none_or(|retry_at| sync::now() >= retry_at)
-    }
-
-    fn start_thread(&self, mut state: MutexGuard<'_, LockedState>, first: Option<Job>) -> io::Result<()> {
-        state.threads += 1;
-        state.starting += 1;
-        drop(state);
-
-        let pool = Arc::clone(&self.0);
-        let started = self.0.starter.spawn(self.0.kind, move || {
-            if let Some(job) = first {
-                run_job(job);
-            }
-            pool.work();
-        });
-
-        let mut state = self.0.state();
-        let result = match started {
-            Ok(handle) => {
-                state.handles.push(handle);
-                state.retry_at = None;
-                Ok(())
-            }
-            Err(error) => {
-                state.retry_at = Some(sync::now() + START_BACKOFF);
-                // Queued jobs may count on the thread that has failed. If there is no other, the caller runs them.
-                while state.threads == 1 && !state.queue.is_empty() {
-                    state = self.0.run_next(state);
-                }
-                state.threads -= 1;
-                Err(error)
-            }
-        };
-        state.starting -= 1;
-        self.0.has_changed.notify_all();
-        result
     }
 
     /// Undoes [`Pool::keep`] for the threads beyond `count`. They end when they are idle.
@@ -215,6 +175,22 @@ impl Drop for Hold {
     }
 }
 
+/// Starts a thread for each job that has none, until a start fails.
+pub(crate) fn start_for_waiting_jobs(pool: &Arc<PoolState>) {
+    // A new thread takes its job only later, so the jobs are counted first.
+    let waiting = pool.state().queue.len();
+    for _ in 0..waiting {
+        let state = pool.state();
+        let needs_thread = !state.queue.is_empty() && state.sleeping.is_empty() && !state.is_closed;
+        if !needs_thread || !pool.may_grow(&state) {
+            return;
+        }
+        if pool.start_thread(state, None).is_err() {
+            return;
+        }
+    }
+}
+
 impl LockedState {
     fn notify_sleeping(&self) {
         for thread in &self.sleeping {
@@ -235,6 +211,56 @@ fn wait<'a>(condvar: &Condvar, state: MutexGuard<'a, LockedState>) -> MutexGuard
 impl PoolState {
     fn state(&self) -> MutexGuard<'_, LockedState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn may_grow(&self, state: &LockedState) -> bool {
+        if state.threads >= self.max_threads {
+            return false;
+        }
+        state.retry_at.is_none_or(|retry_at| sync::now() >= retry_at)
+    }
+
+    fn start_thread(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, LockedState>,
+        first: Option<Job>,
+    ) -> io::Result<()> {
+        state.threads += 1;
+        state.starting += 1;
+        drop(state);
+
+        let pool = Arc::clone(self);
+        let started = self.starter.spawn(self.kind, move || {
+            if let Some(job) = first {
+                run_job(job);
+            }
+            pool.work();
+        });
+
+        let mut state = self.state();
+        let result = match started {
+            Ok(handle) => {
+                state.handles.push(handle);
+                state.retry_at = None;
+                Ok(())
+            }
+            Err(error) => {
+                state.retry_at = Some(sync::now() + START_BACKOFF);
+                if !state.is_registered {
+                    state.is_registered = true;
+                    sync::register_for_retries(Arc::downgrade(self));
+                }
+                // Queued jobs may count on the thread that has failed. If there is no other, the caller runs them.
+                while state.threads == 1 && !state.queue.is_empty() {
+                    state = self.run_next(state);
+                }
+                state.threads -= 1;
+                Err(error)
+            }
+        };
+        state.starting -= 1;
+        self.has_changed.notify_all();
+        result
     }
 
     fn run_next(&self, mut state: MutexGuard<'_, LockedState>) -> MutexGuard<'_, LockedState> {

@@ -38,6 +38,27 @@ impl Drop for BlockedSignals {
     }
 }
 
+/// The number of cores on which the calling thread may run. The standard library would also apply the CPU quota.
+#[cfg(target_os = "linux")]
+pub(crate) fn affinity_cores() -> Option<usize> {
+    const CALLER: libc::c_long = 0;
+
+    // One bit for each of 8192 cores, the most that Linux supports.
+    let mut cores = [0_u64; 128];
+    let cores_bytes = size_of_val(&cores);
+    // SAFETY: the kernel writes at most the given number of bytes, which is the size of the array.
+    if unsafe { libc::syscall(libc::SYS_sched_getaffinity, CALLER, cores_bytes, cores.as_mut_ptr()) } < 0 {
+        return None;
+    }
+    let count: u32 = cores.into_iter().map(u64::count_ones).sum();
+    (count > 0).then_some(count as usize)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn affinity_cores() -> Option<usize> {
+    None
+}
+
 /// The kernel's number of a thread.
 #[derive(Clone, Copy)]
 pub(crate) struct KernelThread(#[cfg(target_os = "linux")] libc::c_long);

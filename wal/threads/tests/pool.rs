@@ -1,11 +1,11 @@
 //! The pool under seeded schedules, in which any start of a thread may fail and any idle timeout may pass.
 
-use std::cell::Cell;
-use std::sync::Arc;
+use std::cell::{Cell, RefCell};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use shuttle::scheduler::RandomScheduler;
-use shuttle::sync::{Mutex, mpsc};
+use shuttle::sync::{Barrier, Mutex, mpsc};
 use shuttle::{Config, Runner, thread};
 use threads::Kind;
 
@@ -19,6 +19,8 @@ thread_local! {
     static NOW: Cell<Instant> = Cell::new(Instant::now());
     /// While this is set, every start fails and is counted.
     static REFUSED: Cell<Option<u32>> = const { Cell::new(None) };
+    /// The pools in which a start has failed.
+    static REGISTERED: RefCell<Vec<Weak<pool::PoolState>>> = const { RefCell::new(Vec::new()) };
 }
 
 mod sync {
@@ -28,7 +30,11 @@ mod sync {
     pub(crate) use shuttle::sync::{Condvar, Mutex, MutexGuard};
     pub(crate) use shuttle::thread::{JoinHandle, current};
 
-    use super::{Instant, NOW, REFUSED};
+    use super::{Instant, NOW, REFUSED, REGISTERED, Weak, pool};
+
+    pub(crate) fn register_for_retries(pool: Weak<pool::PoolState>) {
+        REGISTERED.with_borrow_mut(|pools| pools.push(pool));
+    }
 
     pub(crate) fn now() -> Instant {
         NOW.get()
@@ -124,6 +130,39 @@ fn a_failed_start_is_retried_only_after_a_backoff_or_for_a_required_thread() {
         release.send(()).unwrap();
         pool.join();
         assert_eq!(*runs.lock().unwrap(), 6);
+    });
+}
+
+/// All jobs wait until each has started, and no further job arrives.
+#[test]
+fn retries_give_each_waiting_job_a_thread_once_threads_can_start() {
+    explore(|| {
+        REGISTERED.take();
+        let pool = pool::Pool::new(Kind::Job, 3);
+        while pool.keep(1).is_err() {}
+        REFUSED.set(Some(0));
+        let all_run = Arc::new(Barrier::new(3));
+        for _ in 0..3 {
+            let all_run = Arc::clone(&all_run);
+            pool.run(move || _ = all_run.wait());
+        }
+        let registered = REGISTERED.take();
+        assert_eq!(registered.len(), 1);
+        let retry = || {
+            NOW.set(NOW.get() + Duration::from_millis(10));
+            pool::start_for_waiting_jobs(&registered[0].upgrade().unwrap());
+        };
+        retry();
+        assert_eq!(REFUSED.take(), Some(2));
+        while pool.has_waiting_jobs() {
+            retry();
+            thread::yield_now();
+        }
+
+        REFUSED.set(Some(0));
+        retry();
+        assert_eq!(REFUSED.take(), Some(0), "no job waits");
+        pool.join();
     });
 }
 
