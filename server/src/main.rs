@@ -31,6 +31,7 @@ fn main() -> ExitCode {
     match proxy::parse(std::env::args_os().skip(1)) {
         proxy::Parsed::NoProxy => {}
         proxy::Parsed::Run(command) => {
+            configure_allocator();
             return run_proxy(&command).unwrap_or_else(|error| {
                 print_error(&format!("Error: {error:#}"));
                 ExitCode::from(1)
@@ -60,8 +61,7 @@ fn main() -> ExitCode {
         print(&server::version_text());
         return ExitCode::SUCCESS;
     }
-    allocator::configure(engine::process_memory());
-    threads::when_each_starts(allocator::register_thread);
+    configure_allocator();
     server::program::begin_record(&flags);
     // Start logging first: as in etcd, other configuration errors go to the log.
     let config =
@@ -83,6 +83,12 @@ fn main() -> ExitCode {
             ExitCode::from(1)
         }
     }
+}
+
+/// Call it before the first thread starts.
+fn configure_allocator() {
+    allocator::configure(engine::process_memory());
+    threads::when_each_starts(allocator::register_thread);
 }
 
 /// Runs until a stop signal, which it returns, or until the cluster removes the member.

@@ -1,11 +1,14 @@
 //! Freed memory goes back to the system.
 
 mod long {
-    use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
-    use test_support::{incompressible, memory_dir, poll};
-    use tests::Clients;
+    use std::process::Command;
 
-    use crate::member::{Member, graven};
+    use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
+    use test_support::{TestCommand, incompressible, memory_dir, poll, server_binary};
+    use tests::Clients;
+    use tokio::task::JoinSet;
+
+    use crate::member::{Member, address_in, graven};
 
     fn anonymous_mib(member: &Member) -> u64 {
         member.proc_status("RssAnon").trim_end_matches(" kB").parse::<u64>().unwrap() >> 10
@@ -38,5 +41,33 @@ mod long {
         kv.compact(CompactionRequest { revision, physical: true }).await.unwrap();
         let has_returned = poll(|| (anonymous_mib(&member) <= fresh + 15).then_some(())).is_some();
         assert!(has_returned, "{fresh} MiB at the start, {} now", anonymous_mib(&member));
+    }
+
+    /// The values are too small for mappings of their own, so only a trim returns their memory.
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn the_proxy_returns_memory_after_large_requests_on_many_loops() {
+        let dir = memory_dir();
+        let mut member = Member::start(graven(&dir.path().join("data")));
+        let mut command = Command::for_test(server_binary());
+        command.args(["grpc-proxy", "start", "--listen-addr=127.0.0.1:0"]);
+        command.arg(format!("--endpoints={}", member.address()));
+        command.env("GOMAXPROCS", "32").env("MALLOC_ARENA_MAX", "256");
+        let mut proxy = Member::start(command);
+        let address = address_in(&proxy.line("started gRPC proxy")).to_string();
+        let fresh = anonymous_mib(&proxy);
+        let mut puts = JoinSet::new();
+        for number in 0..32 {
+            let clients = Clients::connect(&address).await.unwrap();
+            for _ in 0..8 {
+                let key = format!("key{number}").into();
+                let request = PutRequest { key, value: vec![7; 240_000].into(), ..Default::default() };
+                let mut kv = clients.kv.clone();
+                puts.spawn(async move { kv.put(request).await.unwrap() });
+            }
+        }
+        puts.join_all().await;
+        let has_returned = poll(|| (anonymous_mib(&proxy) <= fresh + 15).then_some(())).is_some();
+        assert!(has_returned, "{fresh} MiB at the start, {} now", anonymous_mib(&proxy));
     }
 }

@@ -1,4 +1,12 @@
 //! glibc gives each thread an *arena*, up to eight for each core, and an arena keeps what was freed in it.
+//!
+//! # A reliance on glibc's implementation
+//!
+//! glibc's manual marks `mallopt` as unsafe beside other threads (`MT-Unsafe const:mallopt`), because they read its
+//! parameters without a lock. [`configure`] runs before any thread. But each trim lowers `M_TRIM_THRESHOLD` for a moment,
+//! because no other call returns the free end of another thread's arena. That parameter is one aligned word, which only
+//! decides whether `free` returns memory, so either value is valid. Unless it is set, glibc's own `free` changes it in
+//! the same way, without a lock.
 
 #![expect(unsafe_code, reason = "calls of glibc")]
 
@@ -63,8 +71,7 @@ pub(crate) fn trim() {
 }
 
 fn set(parameter: c_int, value: c_int) {
-    // SAFETY: other threads read the parameter as one word, and either value is valid. glibc changes its thresholds in the
-    // same way.
+    // SAFETY: beside other threads only `M_TRIM_THRESHOLD` is set. The module's comment says why that is harmless.
     unsafe { libc::mallopt(parameter, value) };
 }
 
@@ -127,5 +134,27 @@ mod tests {
             (0..64).map(|_| black_box((vec![1_u8; 1_000_000], vec![1_u8; 64 << 10]))).unzip();
         drop(large);
         assert!(anonymous_mib() <= before + 24, "large buffers were not returned at once");
+
+        trims_leave_the_allocations_of_running_threads_intact();
+    }
+
+    fn trims_leave_the_allocations_of_running_threads_intact() {
+        let allocate = || {
+            register_thread();
+            for round in 0..500 {
+                let expected = [round as u8; 64];
+                let buffers =
+                    black_box([3 << 10, 100 << 10, 200 << 10].map(|bytes| vec![expected[0]; bytes]));
+                assert!(
+                    buffers.iter().all(|buffer| buffer.starts_with(&expected) && buffer.ends_with(&expected))
+                );
+            }
+        };
+        thread::scope(|scope| {
+            let threads = [(); 4].map(|()| scope.spawn(allocate));
+            while !threads.iter().all(|thread| thread.is_finished()) {
+                trim();
+            }
+        });
     }
 }

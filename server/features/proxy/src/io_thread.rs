@@ -1,8 +1,8 @@
-//! The thread that runs a proxy's connections to members.
+//! The thread that runs a proxy's connections to members, and its periodic work.
 
 use tokio::runtime::{Builder, Handle};
 
-use crate::Error;
+use crate::{Error, periodic};
 
 /// Starts the thread, which runs until the process exits. Other threads may use `Handle::block_on`.
 pub(crate) fn start() -> Result<Handle, Error> {
@@ -12,7 +12,7 @@ pub(crate) fn start() -> Result<Handle, Error> {
     let pools = [hold(threads::io())?, hold(dial::lookups())?];
     let run = move || {
         let _pools = pools;
-        runtime.block_on(std::future::pending::<()>());
+        runtime.block_on(periodic::run());
     };
     threads::spawn(threads::Kind::Peers, run).map_err(Error::Thread)?;
     Ok(handle)

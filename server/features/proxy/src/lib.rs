@@ -16,6 +16,7 @@ mod error;
 mod gateway;
 mod grpc;
 mod io_thread;
+mod periodic;
 mod upstream;
 
 pub use command::{Command, Parsed, Proxy, parse};
