@@ -171,7 +171,7 @@ impl Server {
             warn!("--replica has no effect, because this member is a voter");
         }
         if let Some(users) = users {
-            users.apply(&server.assembled.member, hosting);
+            users.apply(&server.assembled.member, hosting)?;
             server.assembled.links.check()?;
         }
         server.join = join.inspect(|join| join.on_ready(&server.assembled.member)).cloned();

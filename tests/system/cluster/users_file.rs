@@ -89,6 +89,29 @@ async fn a_root_password_closes_a_new_cluster_and_later_changes_nothing() -> Res
     Ok(())
 }
 
+#[tokio::test]
+async fn an_invalid_root_password_stops_the_start_only_if_it_would_be_set() -> Result<()> {
+    let too_long = "x".repeat(88);
+    let mut cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).prepare()?;
+    cluster[0].start()?;
+    cluster[0].ready().await?;
+    cluster[0].kill()?;
+    set_root_password(&mut cluster, &too_long)?;
+    cluster[0].start()?;
+    assert_eq!(cluster[0].exited().await?.code(), Some(1));
+    cluster[0].logs("password length exceeds 72 bytes").await?;
+
+    set_root_password(&mut cluster, "root's password")?;
+    let before = auth_revision(&restart(&mut cluster).await?).await?;
+    for invalid in [too_long.as_str(), "", " two\nlines"] {
+        set_root_password(&mut cluster, invalid)?;
+        assert_eq!(auth_revision(&restart(&mut cluster).await?).await?, before);
+    }
+    cluster[0].logs("the invalid root password is ignored").await?;
+    assert!(!cluster[0].log().contains(&too_long));
+    Ok(())
+}
+
 /// A crash in the first start leaves the effect of some of these commands.
 #[tokio::test]
 async fn a_root_password_completes_an_interrupted_start() -> Result<()> {

@@ -3,7 +3,8 @@
 //! The member proposes the same requests as an operator would, and only those that change something. So several members
 //! may do this at once, and the next start completes what a crash has interrupted. Each user other than root gets the
 //! role `users-file:NAME`. That role holds the permissions, and marks the user for deletion once the file omits it.
-//! A root password declares only root, and changes nothing once authentication is enabled.
+//! A root password declares only root, and changes nothing once authentication is enabled. So an invalid one
+//! stops the start only if the member finds authentication off.
 
 mod file;
 
@@ -35,7 +36,8 @@ const MAX_ATTEMPTS: u32 = 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) struct DeclaredUsers {
-    users: Vec<DeclaredUser>,
+    /// An error is that of a root password which may not be needed.
+    users: Result<Vec<DeclaredUser>>,
     setting: &'static str,
 }
 
@@ -46,23 +48,49 @@ impl DeclaredUsers {
         if let Some(path) = &config.users_file {
             root.inspect(|root| warn!("{} is ignored, because {USERS_FILE} is set too", root.setting()));
             let users = file::read(path).with_context(|| format!("{USERS_FILE} {}", path.display()))?;
-            return Ok(Some(DeclaredUsers { users, setting: USERS_FILE }));
+            return Ok(Some(DeclaredUsers { users: Ok(users), setting: USERS_FILE }));
         }
         let Some(root) = root else { return Ok(None) };
-        let users = vec![file::read_root(root).context(root.setting())?];
+        let users = match file::read_root(root).context(root.setting()) {
+            Ok(user) => Ok(vec![user]),
+            Err(error) if starts_new_cluster(config) => return Err(error),
+            Err(error) => Err(error),
+        };
         Ok(Some(DeclaredUsers { users, setting: root.setting() }))
     }
 
-    /// Blocks at least until authentication is enabled, or the member must stop.
-    pub(super) fn apply(self, member: &Arc<Member>, hosting: &Hosting) {
+    /// Blocks at least until authentication is enabled, or the member must stop. Fails if it is off, and the root
+    /// password is invalid.
+    pub(super) fn apply(self, member: &Arc<Member>, hosting: &Hosting) -> Result<()> {
         if member.is_replica() {
             warn!("a replica ignores {}, and has the users of its cluster", self.setting);
-            return;
+            return Ok(());
         }
+        let editor = Editor(member);
+        match &self.users {
+            Ok(users) => self.repeat(member, hosting, || editor.apply(users, self.setting)),
+            Err(_) => self.repeat(member, hosting, || editor.catch_up()),
+        }
+        let Err(error) = self.users else { return Ok(()) };
+        if must_stop(member, hosting) {
+            return Ok(());
+        }
+        if !editor.policy().enabled {
+            return Err(error);
+        }
+        warn!(
+            error = format!("{error:#}"),
+            "authentication is already enabled, so the invalid root password is ignored"
+        );
+        Ok(())
+    }
+
+    /// Repeats `attempt` until it succeeds, or the member must stop or can serve without it.
+    fn repeat(&self, member: &Member, hosting: &Hosting, attempt: impl Fn() -> Result<(), Status>) {
         let mut failures = 0;
-        while let Err(status) = Editor(member).apply(&self) {
+        while let Err(status) = attempt() {
             failures += 1;
-            if member.health.availability().is_removed() || hosting.check().is_err() {
+            if must_stop(member, hosting) {
                 return;
             }
             if failures % MAX_ATTEMPTS == 0 {
@@ -76,13 +104,29 @@ impl DeclaredUsers {
     }
 }
 
+fn must_stop(member: &Member, hosting: &Hosting) -> bool {
+    member.health.availability().is_removed() || hosting.check().is_err()
+}
+
+/// Whether authentication is certain to be off, so that the start can fail before it has created anything.
+fn starts_new_cluster(config: &Config) -> bool {
+    // The directory has this name for etcd's data too.
+    let has_data = files::member(&config.storage.data_dir).try_exists().unwrap_or(true);
+    let joins_automatically = matches!(config.cluster.auto_join.validate(config), Ok(Some(_)));
+    !has_data && !config.cluster.bootstrap.joins && !joins_automatically
+}
+
 struct Editor<'m>(&'m Arc<Member>);
 
 impl Editor<'_> {
-    fn apply(&self, DeclaredUsers { users, setting }: &DeclaredUsers) -> Result<(), Status> {
+    fn catch_up(&self) -> Result<(), Status> {
         let member = Arc::clone(self.0);
-        self.wait_for(async move { member.catch_up().await })?;
-        if *setting != USERS_FILE && self.policy().enabled {
+        self.wait_for(async move { member.catch_up().await })
+    }
+
+    fn apply(&self, users: &[DeclaredUser], setting: &str) -> Result<(), Status> {
+        self.catch_up()?;
+        if setting != USERS_FILE && self.policy().enabled {
             tracing::info!("authentication is already enabled, so {setting} does not change root's password");
             return Ok(());
         }
@@ -92,7 +136,7 @@ impl Editor<'_> {
         }
         for role in self.policy().role_names() {
             let Some(name) = role.strip_prefix(ROLE_PREFIX) else { continue };
-            if *setting == USERS_FILE && users.iter().all(|user| user.name != name) {
+            if setting == USERS_FILE && users.iter().all(|user| user.name != name) {
                 if self.policy().user(name).is_some_and(|user| user.has_role(&role)) {
                     self.propose(Operation::AuthUserDelete, AuthUserDeleteRequest { name: name.to_owned() })?;
                 }
