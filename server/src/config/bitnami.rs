@@ -2,16 +2,19 @@
 
 use std::path::Path;
 
+use discovery::Location;
+
 use super::command_line::{FlagError, Flags, env_name};
 use super::environment::find;
-use super::file;
 use super::flag_table::{FLAGS, Kind};
+use super::{file, urls};
 
 const DATA_DIR: &str = "/bitnami/etcd/data";
 const CONFIG_FILE: &str = "/opt/bitnami/etcd/conf/etcd.yaml";
 /// Bitnami's manual names this file, but its scripts do not read it.
 const UNREAD_FILE: &str = "/opt/bitnami/etcd/conf/etcd.conf.yml";
 const ALLOW_NONE: &str = "ALLOW_NONE_AUTHENTICATION";
+const INITIAL_CLUSTER: &str = "ETCD_INITIAL_CLUSTER";
 const FROM_SNAPSHOT: &str = "ETCD_START_FROM_SNAPSHOT";
 
 impl Flags {
@@ -25,10 +28,14 @@ impl Flags {
         let mut variables = translate(environment, self.config_file(environment).as_deref())?;
         let mut take = |name: &str| variables.extract_if(.., |one| one.0 == name).last().map(|one| one.1);
         let (allows_none, restores) = (is_yes(take(ALLOW_NONE)), is_yes(take(FROM_SNAPSHOT)));
-        let cluster = if uses_own_file { take("ETCD_INITIAL_CLUSTER") } else { None };
+        let cluster = if uses_own_file { take(INITIAL_CLUSTER) } else { None };
         self.read_settings(&variables)?;
-        if let Some(cluster) = cluster {
-            self.set_named("initial-cluster", &cluster);
+        if let Some(cluster) = &cluster {
+            self.set_named("initial-cluster", cluster);
+        }
+        let is_from_variable = self.file.is_none() && find(&variables, INITIAL_CLUSTER).is_some();
+        if cluster.is_some() || is_from_variable {
+            self.expand_host_names();
         }
         if self.file.is_none() && Path::new(UNREAD_FILE).exists() {
             self.warnings.push(format!("{UNREAD_FILE} is read only if ETCD_CONFIG_FILE names it"));
@@ -48,6 +55,23 @@ impl Flags {
             return Err(FlagError::Refused(format!("{advice}, or {ALLOW_NONE}=yes to serve everybody")));
         }
         Ok(())
+    }
+
+    /// Bitnami's scripts accept a list of host names as the initial cluster. Each is also the name of its member, and
+    /// gets the scheme and the port of the advertised peer URL.
+    fn expand_host_names(&mut self) {
+        let list = self.text("initial-cluster");
+        if list.contains(['=', '/']) {
+            return;
+        }
+        // An invalid URL is reported with the other flags.
+        let Ok(own_urls) = urls::of_flag(self, "initial-advertise-peer-urls") else { return };
+        let Some(own_url) = own_urls.first() else { return };
+        let Location::Host { port, .. } = &own_url.location else { return };
+        let scheme = if own_url.is_secure { "https" } else { "http" };
+        let hosts = list.split([',', ';']).flat_map(str::split_whitespace);
+        let members: Vec<_> = hosts.map(|host| format!("{host}={scheme}://{host}:{port}")).collect();
+        self.set_named("initial-cluster", &members.join(","));
     }
 
     /// Bitnami's scripts overwrite `ETCD_DATA_DIR`, unless the container bypasses them. So the data may be in either
@@ -167,6 +191,25 @@ mod tests {
         ] {
             assert_eq!(parse_open(line, variables).unwrap().text(flag), expected, "{line} {variables}");
         }
+    }
+
+    #[test]
+    fn host_names_get_the_scheme_and_port_of_the_advertised_peer_url() {
+        for (list, own_url, expected) in [
+            ("a", "", "a=http://a:2380"),
+            (
+                "a,b.example;10.0.0.3,",
+                "https://a:7",
+                "a=https://a:7,b.example=https://b.example:7,10.0.0.3=https://10.0.0.3:7",
+            ),
+            ("a=http://b:1", "https://a:7", "a=http://b:1"),
+            ("a=b", "https://a:7", "a=b"),
+            ("http://a:7", "http://a:7", "http://a:7"),
+        ] {
+            let variables = format!("{INITIAL_CLUSTER}={list} ETCD_INITIAL_ADVERTISE_PEER_URLS={own_url}");
+            assert_eq!(parse_open("", &variables).unwrap().text("initial-cluster"), expected);
+        }
+        assert_eq!(parse_open("--initial-cluster=a", "").unwrap().text("initial-cluster"), "a");
     }
 
     #[test]
