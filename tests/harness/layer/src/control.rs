@@ -6,12 +6,14 @@ use crate::error::{Error, Result};
 /// In the root of the mount. Not listed, so that removing everything below the mount point works.
 pub const CONTROL: &str = ".layer";
 
-/// Executes lines like `latency 5ms`, `stall none`, `cut torn 7` or `cut-after 1000 torn 7`, up to the first invalid
-/// one.
+/// Executes lines like `latency 5ms`, `stall none`, `freeze`, `thaw`, `cut torn 7` or `cut-after 1000 torn 7`, up to the
+/// first invalid one.
 pub(crate) fn execute(disk: &Disk, text: &str) -> Result<()> {
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let words: Vec<_> = line.split_whitespace().collect();
         match words.as_slice() {
+            ["freeze"] => disk.freeze.begin(),
+            ["thaw"] => disk.freeze.end(),
             ["cut", how] => drop(disk.cut(how.parse()?, disk.faults().seed)?),
             ["cut", how, seed] => {
                 let seed = seed.parse().map_err(|_| Error::Setting(format!("{seed} is not a seed")))?;
@@ -40,6 +42,7 @@ pub(crate) fn status(disk: &Disk) -> String {
         ("syncs", counts.syncs),
         ("dropped", counts.dropped),
         ("bytes", counts.bytes),
+        ("blocked", disk.freeze.blocked()),
     ] {
         text.push_str(&format!("# {name} {count}\n"));
     }

@@ -16,6 +16,7 @@ use rustix::io::Errno;
 
 use crate::error::Error;
 use crate::faults::Faults;
+use crate::freeze::Freeze;
 use crate::handles::{Handle, Handles};
 use crate::journal::{Cut, Journal};
 use crate::names::{Names, TRASH};
@@ -86,6 +87,7 @@ struct Countdown {
 pub(crate) struct Disk {
     pub(crate) nodes: Nodes,
     pub(crate) handles: Handles,
+    pub(crate) freeze: Freeze,
     started: Instant,
     faults: Mutex<Faults>,
     throttle: Mutex<Throttle>,
@@ -112,6 +114,7 @@ impl Disk {
         Ok(Disk {
             nodes: Nodes::new(backing)?,
             handles: Handles::default(),
+            freeze: Freeze::default(),
             started: Instant::now(),
             throttle: Mutex::new(Throttle::new(faults.clone(), Duration::ZERO)),
             faults: Mutex::new(faults),
@@ -373,6 +376,7 @@ impl Disk {
     pub(crate) fn write(&self, handle: u64, offset: u64, data: &[u8], flags: OFlags) -> io::Result<()> {
         let handle = self.handles.get(handle)?;
         let Handle::File { node, file } = &*handle else { return Err(Errno::BADF.into()) };
+        self.freeze.wait();
         self.counters.writes.fetch_add(1, Ordering::Relaxed);
         self.counters.bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
         let sequence = self.powered(|| match &self.volatile {
@@ -403,6 +407,7 @@ impl Disk {
     }
 
     pub(crate) fn sync(&self, handle: u64, data_only: bool) -> io::Result<()> {
+        self.freeze.wait();
         let handle = self.handles.get(handle)?;
         let Handle::File { node, file } = &*handle else { return Err(Errno::BADF.into()) };
         let moment = self.moment()?;
@@ -420,6 +425,7 @@ impl Disk {
     }
 
     pub(crate) fn sync_directory(&self, id: u64) -> io::Result<()> {
+        self.freeze.wait();
         let node = self.nodes.get(id)?;
         let moment = self.moment()?;
         if self.drops(false) {

@@ -18,6 +18,7 @@ mod disk;
 mod error;
 mod faults;
 mod filesystem;
+mod freeze;
 mod handles;
 mod journal;
 mod mount;
