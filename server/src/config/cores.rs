@@ -12,6 +12,16 @@ pub(super) fn from_flags(flags: &Flags) -> Result<CoreCount, ConfigError> {
     Ok(flags.cores().unwrap_or_else(CoreCount::detected))
 }
 
+/// The most cores that event loops may use. A CPU quota can be raised while the member runs, so only the affinity bounds
+/// the machine's count. The loops check the quota whenever they would grow.
+pub(super) fn for_loops(flags: &Flags, cores: CoreCount) -> CoreCount {
+    if flags.cores().is_some() {
+        return cores;
+    }
+    let in_affinity = rustix::thread::sched_getaffinity(None).map_or(0, |set| set.count() as usize);
+    CoreCount::new(in_affinity.max(cores.get())).unwrap_or(cores)
+}
+
 impl Flags {
     /// The count that replaces the machine's, if any.
     pub(crate) fn cores(&self) -> Option<CoreCount> {

@@ -77,7 +77,7 @@ impl Assembly {
         membership: ClusterOptions,
         watch: WatchOptions,
     ) -> Assembly {
-        let loops = Loops::prepare(loops).on_demand();
+        let loops = Loops::prepare(loops).on_demand().replacing_blocked_threads();
         let handles = Handles::new(reader.clone(), dependencies, loops.completions(), election, membership);
         let Handles { cluster_id, member_id, .. } = handles;
         let status = Arc::new(OnceLock::<replication::Status>::new());

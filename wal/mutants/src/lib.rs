@@ -17,6 +17,7 @@ mod engine;
 mod erasure;
 mod exclusive;
 mod failover;
+mod freeze;
 mod historical;
 mod loops;
 mod operator;
@@ -47,6 +48,8 @@ pub use erasure::ErasureFault;
 #[doc(hidden)]
 pub use exclusive::ExclusiveFault;
 pub use failover::FailoverFault;
+#[doc(hidden)]
+pub use freeze::FreezeFault;
 pub use historical::{MUTANTS, Mutant};
 #[doc(hidden)]
 pub use loops::LoopFault;

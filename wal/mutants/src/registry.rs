@@ -91,6 +91,7 @@ registry! {
         Compaction(CompactionFault),
         Erasure(ErasureFault),
         Exclusive(ExclusiveFault),
+        Freeze(FreezeFault),
         Shortcut(ShortcutFault),
         Loop(LoopFault),
         Replica(ReplicaFault),
@@ -102,7 +103,8 @@ registry! {
 
 #[cfg(feature = "planting")]
 thread_local! {
-    static PLANTED: std::cell::Cell<Option<AnyFault>> = const { std::cell::Cell::new(None) };
+    static PLANTED: std::cell::Cell<Option<AnyFault>> =
+        std::cell::Cell::new(crate::FreezeFault::from_environment().map(AnyFault::Freeze));
 }
 
 #[cfg(feature = "planting")]

@@ -42,7 +42,13 @@ struct Observer {
     user: RefCell<String>,
     /// The code and the error of the sampled request that has just ended, if it has failed.
     failure: Rc<Cell<Option<(&'static str, &'static str)>>>,
-    has_moved: Cell<bool>,
+    open: Arc<OpenConnection>,
+}
+
+/// The observers that a connection has had on different threads share this. The last one closes the connection.
+struct OpenConnection {
+    statistics: Arc<Statistics>,
+    connection: Arc<Connection>,
 }
 
 /// Attributes the connection of `call` to `user`. Call it on the connection's loop.
@@ -65,16 +71,17 @@ impl Observer {
     fn new(statistics: &Arc<Statistics>, new: &NewConnection<'_>) -> Rc<Observer> {
         let user = new.common_name.unwrap_or_default();
         let connection = statistics.clients.open(ConnectionId::of(new.call), new.address, user);
-        Observer::on_this_loop(Arc::clone(statistics), connection, user.to_owned())
+        let open = Arc::new(OpenConnection { statistics: Arc::clone(statistics), connection });
+        Observer::on_this_loop(open, user.to_owned())
     }
 
-    fn on_this_loop(statistics: Arc<Statistics>, connection: Arc<Connection>, user: String) -> Rc<Observer> {
+    fn on_this_loop(open: Arc<OpenConnection>, user: String) -> Rc<Observer> {
         let observer = Rc::new(Observer {
-            statistics,
-            connection,
+            statistics: Arc::clone(&open.statistics),
+            connection: Arc::clone(&open.connection),
             user: user.into(),
             failure: Rc::default(),
-            has_moved: Cell::new(false),
+            open,
         });
         OBSERVERS.with_borrow_mut(|all| {
             let number = observer.connection.id.0 as usize;
@@ -181,18 +188,15 @@ impl ConnectionObserver for Observer {
     }
 
     fn depart(&self) -> Option<MovedObserver> {
-        self.has_moved.set(true);
-        let (statistics, connection) = (Arc::clone(&self.statistics), Arc::clone(&self.connection));
-        let user = self.user.take();
-        Some(Box::new(move || Observer::on_this_loop(statistics, connection, user)))
+        let open = Arc::clone(&self.open);
+        let user = self.user.borrow().clone();
+        Some(Box::new(move || Observer::on_this_loop(open, user)))
     }
 }
 
-impl Drop for Observer {
+impl Drop for OpenConnection {
     fn drop(&mut self) {
-        if !self.has_moved.get() {
-            self.statistics.clients.close(&self.connection);
-        }
+        self.statistics.clients.close(&self.connection);
     }
 }
 

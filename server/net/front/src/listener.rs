@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::TcpListener;
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixListener;
 
 use std::sync::Arc;
@@ -72,6 +73,15 @@ impl Acceptor {
         let socket = AsyncListener::open(socket)
             .inspect_err(|error| tracing::error!(%error, "failed to register listener"));
         Some(Acceptor { socket: socket.ok()?, serves, security })
+    }
+
+    /// The same listener with a descriptor of its own, for another runtime.
+    pub(crate) fn duplicate(&self) -> io::Result<Listener> {
+        let socket = match &self.socket {
+            AsyncListener::Tcp(socket) => BoundSocket::Tcp(socket.as_fd().try_clone_to_owned()?.into()),
+            AsyncListener::Unix(socket) => BoundSocket::Unix(socket.as_fd().try_clone_to_owned()?.into()),
+        };
+        Ok(Listener { socket, serves: self.serves, security: self.security.clone() })
     }
 
     /// Waits for the next connection. Accept errors are logged and retried.

@@ -1,13 +1,14 @@
 //! The byte stream under HTTP/1.1 and HTTP/2 (TCP, a Unix socket, or TLS over either), and a connection's properties.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use mutants::fault;
 use rustix::net::RecvFlags;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
@@ -113,6 +114,16 @@ impl NetStream {
             NetStream::Tls(stream) => stream.get_mut().0.register_with(runtime)?,
         }
         Ok(())
+    }
+
+    /// Lets this thread poll the socket, because the thread that did is blocked. After an error it closes the connection.
+    pub(crate) fn register_here(&mut self) {
+        fault!(FreezeFault::KeepsOldRegistration, return);
+        if let Err(error) = self.register_with(&tokio::runtime::Handle::current()) {
+            tracing::warn!(%error, "closing a connection that cannot leave a blocked thread");
+            // This fails if the client has closed it already.
+            let _ = SockRef::from(&*self).shutdown(Shutdown::Both);
+        }
     }
 
     /// Sets `TCP_USER_TIMEOUT`. Without it the kernel retransmits to a dead peer for about 15 minutes. It also ends a

@@ -18,6 +18,7 @@ use super::observer::ConnectionObserver;
 use super::options::Options;
 use super::service::{CallId, Services};
 use super::single_client::SingleClientDetector;
+use super::standby::Standby;
 use super::wakers::ConnectionWaker;
 use super::work::{ConnectionWork, LoopWork};
 use crate::listener::IncomingConnection;
@@ -42,6 +43,8 @@ pub(crate) struct EventLoop {
     new_connections: RefCell<Vec<IncomingConnection>>,
     pub(super) generation: Cell<u32>,
     pub(crate) single_client: SingleClientDetector,
+    /// `None` if the thread is never replaced.
+    pub(crate) standby: Option<Standby>,
     pub(super) batch: Batch,
     open: Cell<usize>,
     stop_deadline: Cell<Option<Instant>>,
@@ -89,6 +92,7 @@ impl EventLoop {
             spare: RefCell::default(),
             new_connections: RefCell::default(),
             single_client: SingleClientDetector::default(),
+            standby: None,
             batch: Batch::default(),
             open: Cell::new(0),
             stop_deadline: Cell::new(None),
@@ -165,6 +169,10 @@ impl EventLoop {
     pub(super) fn track_moved_connection(self: &Rc<EventLoop>) -> ConnectionGuard {
         self.open.set(self.open.get() + 1);
         ConnectionGuard { event_loop: self.clone(), has_moved: false }
+    }
+
+    pub(crate) fn has_new_connections(&self) -> bool {
+        !self.new_connections.borrow().is_empty()
     }
 
     pub(crate) fn take_new_connections(&self) -> Vec<IncomingConnection> {
@@ -278,7 +286,14 @@ impl Mailbox {
 /// Counts one open connection. See `EventLoop::track_connection`.
 pub(crate) struct ConnectionGuard {
     event_loop: Rc<EventLoop>,
-    pub(super) has_moved: bool,
+    has_moved: bool,
+}
+
+impl ConnectionGuard {
+    /// The connection stays open on another thread.
+    pub(crate) fn end_as_moved(mut self) {
+        self.has_moved = true;
+    }
 }
 
 impl Drop for ConnectionGuard {

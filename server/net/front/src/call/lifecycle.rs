@@ -87,6 +87,15 @@ impl ActiveCall {
         is_sampled
     }
 
+    /// For a call that departs, but will probably arrive on the same thread.
+    pub(crate) fn take_on_response(&self) -> Option<OnResponse> {
+        self.on_response.take()
+    }
+
+    pub(crate) fn set_on_response(&self, on_response: Option<OnResponse>) {
+        self.on_response.set(on_response);
+    }
+
     pub(crate) fn depart(self) -> impl FnOnce(&Mailbox) -> ActiveCall + Send {
         let ActiveCall { method, has_metrics, started_at, staleness_ms, span, on_response, record, .. } =
             self;

@@ -9,6 +9,8 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use tokio::runtime::{self, Handle};
+
 use super::event_loop::{ConnectionGuard, EventLoop, Mailbox};
 use super::inbox::{Completion, InboxItem, LoopId};
 use super::observer::MovedObserver;
@@ -19,6 +21,20 @@ use crate::net::NetStream;
 #[must_use]
 pub(crate) struct Move {
     pub(crate) to: LoopId,
+    pub(crate) registration: Registration,
+}
+
+/// The runtime with which a moving socket is registered.
+#[derive(Clone, Copy)]
+pub(crate) struct Registration(runtime::Id);
+
+impl Registration {
+    /// On the new loop, whose thread may have been replaced since the move began (`standby.rs`).
+    pub(crate) fn renew(self, stream: &mut NetStream) {
+        if self.0 != Handle::current().id() {
+            stream.register_here();
+        }
+    }
 }
 
 type Spawn = Box<dyn FnOnce(Rc<EventLoop>, Rc<Mailbox>, ConnectionGuard) + Send>;
@@ -29,6 +45,20 @@ pub(crate) struct MovedConnection {
     wakes: Vec<CallId>,
     observer: Option<MovedObserver>,
     spawn: Spawn,
+}
+
+impl MovedConnection {
+    /// `serve` runs on the new thread.
+    pub(crate) fn new<F: Future<Output = ()> + 'static>(
+        index: u32,
+        observer: Option<MovedObserver>,
+        serve: impl FnOnce(Rc<EventLoop>, Rc<Mailbox>, ConnectionGuard) -> F + Send + 'static,
+    ) -> MovedConnection {
+        let spawn: Spawn = Box::new(move |event_loop, mailbox, guard| {
+            tokio::task::spawn_local(serve(event_loop, mailbox, guard));
+        });
+        MovedConnection { index, completions: Vec::new(), wakes: Vec::new(), observer, spawn }
+    }
 }
 
 impl EventLoop {
@@ -50,35 +80,31 @@ impl EventLoop {
             return None;
         }
         let inbox = &self.inboxes[to.index()];
-        if let Err(error) = stream.register_with(&inbox.try_assign()?) {
+        let runtime = inbox.try_assign()?;
+        if let Err(error) = stream.register_with(&runtime) {
             tracing::debug!(%error, "a connection cannot move to another event loop");
             inbox.connection_ended();
             return None;
         }
         // Its writes must be queued before those that the new loop receives.
         self.end_batch();
-        Some(Move { to })
+        Some(Move { to, registration: Registration(runtime.id()) })
     }
 
     /// `serve` runs on the new loop.
     pub(crate) fn complete_move<F: Future<Output = ()> + 'static>(
         &self,
-        Move { to }: Move,
+        Move { to, .. }: Move,
         mailbox: &Mailbox,
-        mut guard: ConnectionGuard,
+        guard: ConnectionGuard,
         serve: impl FnOnce(Rc<EventLoop>, Rc<Mailbox>, ConnectionGuard) -> F + Send + 'static,
     ) {
-        guard.has_moved = true;
-        drop(guard);
+        guard.end_as_moved();
         self.mailboxes.borrow_mut()[mailbox.index as usize] = None;
         let connection = Box::new(MovedConnection {
-            index: mailbox.index,
             completions: mailbox.completions.take(),
             wakes: mailbox.wakes.take(),
-            observer: mailbox.observer.get().and_then(|observer| observer.as_ref()?.depart()),
-            spawn: Box::new(move |event_loop, mailbox, guard| {
-                tokio::task::spawn_local(serve(event_loop, mailbox, guard));
-            }),
+            ..MovedConnection::new(mailbox.index, mailbox.depart_observer(), serve)
         });
         let send = || self.inboxes[to.index()].send(InboxItem::Moved(connection));
         self.inboxes.directory.record_move(mailbox.index, to, send);
@@ -97,6 +123,10 @@ impl EventLoop {
 }
 
 impl Mailbox {
+    pub(crate) fn depart_observer(&self) -> Option<MovedObserver> {
+        self.observer.get()?.as_ref()?.depart()
+    }
+
     /// The connection moves as soon as all of its calls can.
     pub(super) fn request_move(&self, to: LoopId) {
         self.destination.set(Some((to, Instant::now())));

@@ -47,7 +47,8 @@ pub trait ConnectionObserver {
     #[doc(hidden)]
     fn refused(&self, _code: &'static str, _error: &'static str) {}
 
-    /// The connection moves to another loop. With `None` that loop observes it as a new one.
+    /// The connection may move to another thread. With `None` that thread observes it as a new one. If the connection
+    /// stays, the result is dropped and this observer goes on.
     #[doc(hidden)]
     fn depart(&self) -> Option<MovedObserver> {
         None

@@ -10,7 +10,7 @@
 //!    call has arrived, and otherwise wakes the driver.
 //!
 //! The driver decides whether work may run inline (`replication/src/queue/handoff.rs`): never while it is busy, and
-//! never if the member has peers.
+//! never if the member has peers. If a write takes long, another thread takes over the loop (`standby.rs`).
 
 use std::cell::Cell;
 
@@ -30,6 +30,10 @@ impl SingleClientDetector {
         let consecutive = is_only_call && self.connection.get() == connection;
         self.calls.set(if consecutive { self.calls.get().saturating_add(1) } else { 0 });
         self.connection.set(connection);
+    }
+
+    pub(crate) fn reset(&self) {
+        self.calls.set(0);
     }
 
     pub(crate) fn is_single_client(&self, connection: u32) -> bool {

@@ -79,10 +79,12 @@ pub(super) enum BodyFraming {
 
 impl Connection {
     fn complete_move(self, guard: ConnectionGuard) {
-        let Connection { event_loop, context, stream, buffer, moving, .. } = self;
+        let Connection { event_loop, context, mut stream, buffer, moving, .. } = self;
         let Some((begun, deadline)) = moving else { return };
         let origin = context.origin.clone();
+        let registration = begun.registration;
         event_loop.complete_move(begun, &context.mailbox, guard, move |event_loop, mailbox, guard| {
+            registration.renew(&mut stream);
             serve(HttpContext { event_loop, mailbox, origin }, guard, stream, buffer, deadline)
         });
     }

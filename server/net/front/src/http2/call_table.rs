@@ -162,6 +162,11 @@ impl CallTable {
         self.entries.get(index as usize)?.as_ref()
     }
 
+    /// `None` unless there is exactly one call.
+    pub(super) fn only(&self) -> Option<&CallEntry> {
+        if self.occupied == 1 { self.entries.iter().flatten().next() } else { None }
+    }
+
     pub(super) fn occupied(&self) -> usize {
         self.occupied
     }

@@ -60,13 +60,15 @@ pub(super) struct Connection {
     pub(super) pinned_by: u32,
 }
 
-/// How a connection ends on its loop.
+/// Why a connection takes no further turn.
 pub(super) enum End {
     /// The client gets a moment to read the rest of the output.
     Orderly,
     /// The client is gone or does not read.
     Abrupt,
     Move(Move),
+    /// It takes its next turn right after its write has run on this thread. See `inline_write.rs`.
+    InlineWrite,
 }
 
 /// What a turn has left undone.
@@ -113,9 +115,17 @@ impl Connection {
 
     pub(super) async fn run(mut self: Box<Self>, guard: ConnectionGuard) {
         let event_loop = self.event_loop.clone();
-        let is_orderly = match poll_fn(|cx| self.poll(&mut event_loop.buffers.borrow_mut(), cx)).await {
-            End::Move(begun) => return self.depart(begun, guard),
-            end => matches!(end, End::Orderly),
+        let is_orderly = loop {
+            let end = poll_fn(|cx| self.poll(&mut event_loop.buffers.borrow_mut(), cx)).await;
+            match end {
+                End::InlineWrite => match self.write_inline() {
+                    Some(connection) => self = connection,
+                    None => return guard.end_as_moved(),
+                },
+                End::Move(begun) => return self.depart(begun, guard),
+                End::Orderly => break true,
+                End::Abrupt => break false,
+            }
         };
         self.cancel_all();
         event_loop.unregister(&self.mailbox);
@@ -152,7 +162,7 @@ impl Connection {
         let was_over = self.turn.renew();
         let input = self.handle_input(buffers, cx);
         self.event_loop.end_batch_soon();
-        self.run_inline_work();
+        self.run_inline_work(input.is_ok())?;
         let input = input?;
         // Responses that became ready meanwhile share the write.
         self.event_loop.deliver();
@@ -257,13 +267,20 @@ impl Connection {
         Ok(Remaining::Work)
     }
 
-    /// Runs the work that this turn's calls queued, or wakes the driver for it.
-    fn run_inline_work(&mut self) {
-        if std::mem::take(&mut self.has_inline_work) {
-            let here = self.call_table.occupied() == 1 && self.event_loop.has_one_connection();
-            self.turn.timed_until = None;
-            self.event_loop.services.work_alone(here);
+    /// Runs the work that this turn's calls queued, or wakes the driver for it. If a standby may take over meanwhile, the
+    /// turn ends first, and the next turn writes its output.
+    fn run_inline_work(&mut self, is_open: bool) -> Result<(), End> {
+        if !std::mem::take(&mut self.has_inline_work) {
+            return Ok(());
         }
+        let here = match self.event_loop.standby {
+            Some(_) if is_open && self.can_detach() => return Err(End::InlineWrite),
+            Some(_) => false,
+            None => self.call_table.occupied() == 1 && self.event_loop.has_one_connection(),
+        };
+        self.turn.timed_until = None;
+        self.event_loop.services.work_alone(here);
+        Ok(())
     }
 
     pub(super) fn report_refusal(&self, code: &'static str, error: &'static str) {

@@ -54,14 +54,20 @@ pub(super) struct Heads {
     pub(super) remembered: [Option<TimedHead>; REMEMBERED_HEADS],
 }
 
+/// A copy of the remembered heads, for another thread.
+pub(super) struct MovedHeads([Option<(Head, Option<Duration>)>; REMEMBERED_HEADS]);
+
+impl MovedHeads {
+    pub(super) fn arrive(self) -> Heads {
+        let remembered = self.0.map(|known| known.map(|(head, timeout)| (Rc::new(head), timeout)));
+        Heads { remembered, ..Heads::default() }
+    }
+}
+
 impl Heads {
-    pub(super) fn depart(self) -> impl FnOnce() -> Heads + Send {
-        let owned =
-            self.remembered.map(|known| known.map(|(head, timeout)| (Rc::unwrap_or_clone(head), timeout)));
-        move || Heads {
-            remembered: owned.map(|known| known.map(|(head, timeout)| (Rc::new(head), timeout))),
-            ..Heads::default()
-        }
+    pub(super) fn depart(&self) -> MovedHeads {
+        let copy = |(head, timeout): &TimedHead| (Head::clone(head), *timeout);
+        MovedHeads(self.remembered.each_ref().map(|known| known.as_ref().map(copy)))
     }
 
     pub(super) fn parse(

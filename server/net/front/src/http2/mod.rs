@@ -11,6 +11,7 @@ mod exchange;
 mod gateway;
 mod gzip;
 mod heads;
+mod inline_write;
 mod moves;
 mod pieces;
 mod plain_http;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use threads::CoreCount;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout, timeout_at};
@@ -50,7 +51,8 @@ pub(super) async fn serve(event_loop: Rc<EventLoop>, mut commands: UnboundedRece
     }
 }
 
-pub(super) async fn run(shared: Arc<LoopThreads>) {
+/// `allowed_cores` is called whenever the loops would grow, because a CPU limit can be raised while the process runs.
+pub(super) async fn run(shared: Arc<LoopThreads>, allowed_cores: fn() -> CoreCount) {
     let (inboxes, started) = (&shared.inboxes, Instant::now());
     let mut scaling = Scaling::new(inboxes.len(), shared.policy.idle_timeout.unwrap_or(Duration::MAX));
     let (mut machine, mut is_busy) = (MachineMeter::default(), false);
@@ -65,7 +67,7 @@ pub(super) async fn run(shared: Arc<LoopThreads>) {
         sleep(PERIOD).await;
         let mut loads = measure(&shared).await;
         is_busy = loads.iter().any(|load| load.busy() >= NOTABLE_SHARE && load.connections > 1);
-        let wanted = scaling.decide(started.elapsed(), &loads, || machine.read());
+        let wanted = scaling.decide(started.elapsed(), &loads, || machine.read(allowed_cores().get()));
         if wanted < loads.len() {
             inboxes.in_use.store(wanted, Ordering::SeqCst);
             (wanted..loads.len()).for_each(|index| shared.send(index, Command::Retire));

@@ -61,12 +61,12 @@ struct Ticks {
 impl MachineMeter {
     /// The mean since the last call, or 0 if that was not recent. `None` if the system does not tell.
     pub fn idle_cores(&mut self) -> Option<f64> {
-        self.read().idle_cores
+        self.read(usize::MAX).idle_cores
     }
 
-    pub(super) fn read(&mut self) -> Machine {
+    pub(super) fn read(&mut self, allowed_cores: usize) -> Machine {
         let stat = read_to_string("/proc/stat").unwrap_or_default();
-        self.update(Instant::now(), &stat, threads::CoreCount::detected().get())
+        self.update(Instant::now(), &stat, allowed_cores)
     }
 
     fn update(&mut self, now: Instant, stat: &str, allowed_cores: usize) -> Machine {

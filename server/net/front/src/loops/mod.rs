@@ -4,13 +4,14 @@
 //! other loops (`running.rs`). Where loops follow the load, `scaling.rs` decides how many run, `balancer.rs` applies
 //! that, and connections move (`call/moves.rs`). Other threads reach a loop only with results of pending calls
 //! ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes ([`crate::grpc::StreamWaker`]).
+//! A thread that is blocked in an inline write is replaced (`standby.rs`).
 
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use tokio::sync::mpsc;
+use tokio::sync::Notify;
 
 use self::running::LoopThreads;
 use crate::call::{CallId, Completion, Counters, Frame, InboxItem, Inboxes, Services, Status};
@@ -21,6 +22,7 @@ mod post;
 mod running;
 mod scaling;
 mod sniff;
+mod standby;
 mod worker;
 
 #[doc(hidden)]
@@ -38,6 +40,7 @@ struct Policy {
     /// `None` if all loops run until the shutdown, as loop 0 always does.
     idle_timeout: Option<Duration>,
     follows_load: bool,
+    replaces_blocked_threads: bool,
     turns_between_moves: Option<u32>,
 }
 
@@ -78,6 +81,13 @@ impl PreparedLoops {
         PreparedLoops { policy: Policy { follows_load: self.inboxes.len() > 1, ..self.policy }, ..self }
     }
 
+    /// Gives a loop a new thread if [`Services::work_alone`] takes long. The old thread's tasks are dropped, so the
+    /// services must not spawn any on a loop.
+    #[doc(hidden)]
+    pub fn replacing_blocked_threads(self) -> PreparedLoops {
+        PreparedLoops { policy: Policy { replaces_blocked_threads: true, ..self.policy }, ..self }
+    }
+
     /// For tests: each connection moves to the next running loop after this many turns, at least 2.
     #[doc(hidden)]
     pub fn moving_connections(self, turns: u32) -> PreparedLoops {
@@ -96,12 +106,12 @@ impl PreparedLoops {
         let (options, state) = (Arc::new(options), Mutex::default());
         let rejections = text::LogRateLimiter::default();
         let PreparedLoops { inboxes, policy } = self;
+        let has_listeners = Notify::new();
         let threads =
-            Arc::new(LoopThreads { inboxes, policy, options, services, counters, rejections, state });
-        let (sender, receiver) = mpsc::unbounded_channel();
-        let loops = Loops { threads, listeners: sender };
+            LoopThreads { inboxes, policy, options, services, counters, rejections, has_listeners, state };
+        let loops = Loops { threads: Arc::new(threads) };
         loops.listen(listeners);
-        loops.threads.start(count, receiver)?;
+        loops.threads.start(count)?;
         Ok(loops)
     }
 }
@@ -109,7 +119,6 @@ impl PreparedLoops {
 /// The running loops. Dropping this stops them without a grace period.
 pub struct Loops {
     threads: Arc<LoopThreads>,
-    listeners: mpsc::UnboundedSender<Listener>,
 }
 
 impl Loops {
@@ -126,10 +135,7 @@ impl Loops {
 
     /// Starts accepting on more listeners. Until now their connections waited in the kernel's backlog.
     pub fn listen(&self, listeners: Vec<Listener>) {
-        for listener in listeners {
-            // Fails only if the accepting loop has exited.
-            let _ = self.listeners.send(listener);
-        }
+        self.threads.listen(listeners);
     }
 
     /// Shuts down: stops accepting, sends GOAWAY, and lets calls in flight finish. After `grace` the remaining calls

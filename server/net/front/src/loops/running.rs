@@ -1,19 +1,23 @@
-//! Starts and ends the loops' threads, and chooses the loop for a new connection.
+//! Starts, replaces and ends the loops' threads, and chooses the loop for a new connection.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread::JoinHandle;
 
+use mutants::fault;
 use text::LogRateLimiter;
 use threads::lock;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::Notify;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::balancer::Command;
-use super::{Policy, worker};
-use crate::call::{Counters, EventLoop, InboxItem, Inboxes, LoopId, Options, Services};
-use crate::listener::{IncomingConnection, Listener};
+use super::{Policy, standby, worker};
+use crate::call::{
+    Counters, EventLoop, InboxItem, Inboxes, LoopId, Options, Services, Standby, WriteSlot, until_replaced,
+};
+use crate::listener::{Acceptor, IncomingConnection, Listener};
 
 /// What all loops share.
 pub(super) struct LoopThreads {
@@ -24,6 +28,8 @@ pub(super) struct LoopThreads {
     pub(super) counters: Arc<Counters>,
     /// For the log line about a connection above the limit.
     pub(super) rejections: LogRateLimiter,
+    /// Tells loop 0 of `State::new_listeners`.
+    pub(super) has_listeners: Notify,
     pub(super) state: Mutex<State>,
 }
 
@@ -31,36 +37,45 @@ pub(super) struct LoopThreads {
 pub(super) struct State {
     /// The latest thread of each loop. It may have ended.
     threads: BTreeMap<usize, JoinHandle<()>>,
+    /// The earlier threads of the loops, and the standbys. They end by themselves.
+    other_threads: Vec<JoinHandle<()>>,
     commands: BTreeMap<usize, UnboundedSender<Command>>,
+    new_listeners: Vec<Listener>,
+    /// The listeners that loop 0's thread has opened.
+    acceptors: Vec<Weak<Acceptor>>,
     /// The loop after the one that got the last connection.
     next: usize,
     has_warned: bool,
     is_stopping: bool,
 }
 
+impl State {
+    fn add_other_thread(&mut self, thread: JoinHandle<()>) {
+        // A thread has already reported its panic.
+        self.other_threads.retain(|other| !other.is_finished());
+        self.other_threads.push(thread);
+    }
+}
+
 impl LoopThreads {
     /// Starts the first `count` loops. Loop 0 accepts.
-    pub(super) fn start(
-        self: &Arc<Self>,
-        count: usize,
-        listeners: UnboundedReceiver<Listener>,
-    ) -> io::Result<()> {
+    pub(super) fn start(self: &Arc<Self>, count: usize) -> io::Result<()> {
         // Loop 0 comes last, because it assigns connections to the others at once.
-        (1..count).try_for_each(|index| self.start_loop(index, None))?;
-        self.start_loop(0, Some(listeners))
+        (1..count).try_for_each(|index| self.start_loop(index))?;
+        self.start_loop(0)
     }
 
-    fn start_loop(
-        self: &Arc<Self>,
-        index: usize,
-        listeners: Option<UnboundedReceiver<Listener>>,
-    ) -> io::Result<()> {
+    fn start_loop(self: &Arc<Self>, index: usize) -> io::Result<()> {
         let (commands, receiver) = unbounded_channel();
-        lock(&self.state).commands.insert(index, commands);
-        let thread = worker::start(LoopId(index as u16), self.clone(), listeners, receiver)?;
-        let ended = lock(&self.state).threads.insert(index, thread);
-        // It only frees its memory. It has already reported a panic.
-        ended.into_iter().for_each(|ended| _ = ended.join());
+        let earlier_commands = lock(&self.state).commands.insert(index, commands);
+        let started = worker::start(LoopId(index as u16), self.clone(), receiver);
+        let mut state = lock(&self.state);
+        if let (Err(_), Some(commands)) = (&started, earlier_commands) {
+            state.commands.insert(index, commands);
+        }
+        if let Some(earlier) = state.threads.insert(index, started?) {
+            state.add_other_thread(earlier);
+        }
         Ok(())
     }
 
@@ -75,15 +90,78 @@ impl LoopThreads {
         }
         let is_first = !lock(&self.state).commands.contains_key(&index);
         if is_first {
-            tokio::task::spawn_local(self.clone().deliver_late_items(index));
+            self.spawn_late_delivery(index);
         }
         inbox.connection_assigned();
-        let Err(error) = self.start_loop(index, None) else { return true };
+        let Err(error) = self.start_loop(index) else { return true };
         inbox.connection_ended();
+        self.warn_once(&error);
+        false
+    }
+
+    fn warn_once(&self, error: &io::Error) {
         if !std::mem::replace(&mut lock(&self.state).has_warned, true) {
             tracing::warn!(%error, "cannot start another event loop");
         }
+    }
+
+    fn start_standby(self: &Arc<Self>, index: usize, slot: Arc<Mutex<WriteSlot>>) -> bool {
+        // The lock is held during the start, so that a stop finds the thread.
+        let mut state = lock(&self.state);
+        if state.is_stopping {
+            return false;
+        }
+        let shared = self.clone();
+        let started = threads::spawn(threads::Kind::Watchdog, move || standby::run(&shared, index, &slot));
+        started.map(|thread| state.add_other_thread(thread)).is_ok()
+    }
+
+    /// Gives the loop a new thread, and assigns one connection to it. The old thread must stay blocked meanwhile. If this
+    /// returns false, the old thread can go on.
+    pub(super) fn replace_thread(self: &Arc<Self>, index: usize) -> bool {
+        let inbox = &self.inboxes[index];
+        inbox.connection_assigned();
+        // A notification goes to the task that has waited longest, so those of the old thread must stop waiting.
+        inbox.parking.wake_loop();
+        let started = if index == 0 { self.replace_first_thread() } else { self.start_loop(index) };
+        let Err(error) = started else { return true };
+        inbox.connection_ended();
+        self.warn_once(&error);
         false
+    }
+
+    fn replace_first_thread(self: &Arc<Self>) -> io::Result<()> {
+        let acceptors = lock(&self.state).acceptors.clone();
+        let open = acceptors.iter().filter_map(Weak::upgrade);
+        let listeners = open.map(|acceptor| acceptor.duplicate()).collect::<io::Result<Vec<_>>>()?;
+        self.has_listeners.notify_waiters();
+        self.inboxes.busy.notify_waiters();
+        for index in self.further_loops() {
+            self.inboxes[index].parking.repeat_late_item();
+        }
+        self.start_loop(0)?;
+        lock(&self.state).acceptors.drain(..acceptors.len());
+        fault!(FreezeFault::ForgetsListeners, return Ok(()));
+        self.listen(listeners);
+        Ok(())
+    }
+
+    /// The loops that have had a thread, except loop 0.
+    pub(super) fn further_loops(&self) -> Vec<usize> {
+        lock(&self.state).commands.range(1..).map(|(index, _)| *index).collect()
+    }
+
+    pub(super) fn listen(&self, listeners: Vec<Listener>) {
+        lock(&self.state).new_listeners.extend(listeners);
+        self.has_listeners.notify_one();
+    }
+
+    /// On loop 0. The listeners close when the results are dropped.
+    pub(super) fn open_new_listeners(&self) -> Vec<Arc<Acceptor>> {
+        let listeners = std::mem::take(&mut lock(&self.state).new_listeners);
+        let acceptors: Vec<_> = listeners.into_iter().filter_map(Acceptor::open).map(Arc::new).collect();
+        lock(&self.state).acceptors.extend(acceptors.iter().map(Arc::downgrade));
+        acceptors
     }
 
     /// On loop 0. Passes a connection to the first loop in use that has none, and otherwise to each in turn.
@@ -112,12 +190,22 @@ impl LoopThreads {
         }
     }
 
-    pub(super) fn event_loop(&self, id: LoopId) -> Rc<EventLoop> {
-        let LoopThreads { inboxes, services, options, counters, .. } = self;
+    pub(super) fn event_loop(self: &Arc<Self>, id: LoopId) -> Rc<EventLoop> {
+        let LoopThreads { inboxes, services, options, counters, .. } = &**self;
         let mut event_loop =
             EventLoop::new(id, inboxes.clone(), services.clone(), options.clone(), counters.clone());
         event_loop.turns_between_moves = self.policy.turns_between_moves;
+        if self.policy.replaces_blocked_threads {
+            let shared = self.clone();
+            let start = move |slot| shared.start_standby(id.index(), slot);
+            event_loop.standby = Some(Standby::new(Box::new(start)));
+        }
         Rc::new(event_loop)
+    }
+
+    /// On loop 0, once for each further loop.
+    pub(super) fn spawn_late_delivery(self: &Arc<Self>, index: usize) {
+        tokio::task::spawn_local(until_replaced(self.clone().deliver_late_items(index)));
     }
 
     /// Handles the posts and completions of calls that have outlived their loop's thread. It runs on loop 0, so no new
@@ -138,8 +226,16 @@ impl LoopThreads {
         !std::mem::replace(&mut lock(&self.state).is_stopping, true)
     }
 
-    /// Loop 0 is the first, because it may just be starting another.
+    pub(super) fn is_stopping(&self) -> bool {
+        lock(&self.state).is_stopping
+    }
+
+    /// The standbys and loop 0 come first, because they may just be starting a loop.
     pub(super) fn next_to_join(&self) -> Option<JoinHandle<()>> {
-        Some(lock(&self.state).threads.pop_first()?.1)
+        let mut state = lock(&self.state);
+        let Some(other) = state.other_threads.pop() else { return Some(state.threads.pop_first()?.1) };
+        // A standby then notices the stop at once.
+        other.thread().unpark();
+        Some(other)
     }
 }

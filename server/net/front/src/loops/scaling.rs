@@ -255,6 +255,14 @@ mod tests {
     }
 
     #[test]
+    fn a_raised_cpu_limit_is_used_within_a_second() {
+        let mut simulation = busy_clients(2, 32.0, Some);
+        assert_eq!(simulation.run(5 * SECOND), [2; 5 * SECOND]);
+        simulation.cores = 12;
+        assert_eq!(simulation.run(SECOND).pop(), Some(12));
+    }
+
+    #[test]
     fn a_bound_that_only_a_trial_shows_is_rarely_tried() {
         for reported in [Some, |_| Some(190.0), |_| None] {
             let loops = busy_clients(192, 2.0, reported).run(600 * SECOND);

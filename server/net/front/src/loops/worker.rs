@@ -15,29 +15,32 @@ use tokio::time::timeout_at;
 use super::balancer::{self, Command};
 use super::running::LoopThreads;
 use super::{measure, sniff};
-use crate::call::{EventLoop, LoopId};
-use crate::listener::{Acceptor, Listener};
+use crate::call::{EventLoop, LoopId, is_thread_replaced, until_replaced};
+use crate::listener::Acceptor;
 
 /// Time for connections to flush after the grace period.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
-/// `listeners` is set for the loop that accepts.
 pub(super) fn start(
     id: LoopId,
     shared: Arc<LoopThreads>,
-    listeners: Option<UnboundedReceiver<Listener>>,
     commands: UnboundedReceiver<Command>,
 ) -> io::Result<JoinHandle<()>> {
     let inbox = shared.inboxes[id.index()].clone();
     let (idle, unparked) = (inbox.clone(), inbox.clone());
     let mut builder = Builder::new_current_thread();
     builder.enable_io().enable_time();
+    // Only the loop's current thread may say whether the loop is parked.
     builder.on_thread_park(move || {
         measure::before_sleep();
-        idle.parking.before_park(|| idle.has_work());
+        if !is_thread_replaced() {
+            idle.parking.before_park(|| idle.has_work());
+        }
     });
     builder.on_thread_unpark(move || {
-        unparked.after_unpark();
+        if !is_thread_replaced() {
+            unparked.after_unpark();
+        }
         measure::after_sleep();
     });
     let (started_sender, started) = std::sync::mpsc::sync_channel(1);
@@ -49,7 +52,7 @@ pub(super) fn start(
                 inbox.parking.set_started();
                 inbox.after_unpark();
                 let _ = started_sender.send(Ok(()));
-                runtime.block_on(run(id, shared, listeners, commands));
+                runtime.block_on(until_replaced(run(id, shared, commands)));
             }
             Err(error) => {
                 let _ = started_sender.send(Err(error));
@@ -63,28 +66,17 @@ pub(super) fn start(
     }
 }
 
-async fn run(
-    id: LoopId,
-    shared: Arc<LoopThreads>,
-    listeners: Option<UnboundedReceiver<Listener>>,
-    commands: UnboundedReceiver<Command>,
-) {
+async fn run(id: LoopId, shared: Arc<LoopThreads>, commands: UnboundedReceiver<Command>) {
     let LoopThreads { inboxes, options, services, counters, policy, .. } = &*shared;
     let inbox = &inboxes[id.index()];
     let event_loop = shared.event_loop(id);
     services.on_loop_start(id);
-    let accepting = listeners.map(|mut listeners| {
-        let (event_loop, shared) = (event_loop.clone(), shared.clone());
-        spawn_local(async move {
-            // Aborting this task drops the set, which aborts the accept tasks.
-            let mut tasks = JoinSet::new();
-            if shared.policy.follows_load {
-                tasks.spawn_local(balancer::run(shared.clone()));
-            }
-            while let Some(listener) = listeners.recv().await {
-                tasks.spawn_local(accept(event_loop.clone(), shared.clone(), listener));
-            }
-        })
+    let accepting = (id.index() == 0).then(|| {
+        if policy.idle_timeout.is_some() {
+            // There are some if this thread replaces another.
+            shared.further_loops().into_iter().for_each(|index| shared.spawn_late_delivery(index));
+        }
+        spawn_local(until_replaced(accept_and_balance(event_loop.clone(), shared.clone())))
     });
     spawn_local(event_loop.clone().end_batches());
     spawn_local(balancer::serve(event_loop.clone(), commands));
@@ -144,9 +136,22 @@ async fn run(
     }
 }
 
+/// The duties of loop 0. Aborting this task drops the set, which aborts its tasks.
+async fn accept_and_balance(event_loop: Rc<EventLoop>, shared: Arc<LoopThreads>) {
+    let mut tasks = JoinSet::new();
+    if shared.policy.follows_load {
+        tasks.spawn_local(until_replaced(balancer::run(shared.clone(), threads::CoreCount::detected)));
+    }
+    loop {
+        for acceptor in shared.open_new_listeners() {
+            tasks.spawn_local(until_replaced(accept(event_loop.clone(), shared.clone(), acceptor)));
+        }
+        shared.has_listeners.notified().await;
+    }
+}
+
 /// Accepts connections until shutdown, and assigns them to the loops.
-async fn accept(event_loop: Rc<EventLoop>, shared: Arc<LoopThreads>, listener: Listener) {
-    let Some(acceptor) = Acceptor::open(listener) else { return };
+async fn accept(event_loop: Rc<EventLoop>, shared: Arc<LoopThreads>, acceptor: Arc<Acceptor>) {
     while !event_loop.is_stopping() {
         shared.assign(acceptor.next().await);
     }

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -87,6 +88,8 @@ impl Server {
             flooded: Arc::default(),
             started: Mutex::default(),
             gate: Mutex::default(),
+            blocks_next_hold: Mutex::default(),
+            blocks_inline_work: Mutex::default(),
         });
         // A busy machine must not disconnect a client.
         let long = 2 * test_support::TIMEOUT;
@@ -161,6 +164,9 @@ pub(crate) struct Echo {
     pub(crate) started: Mutex<Vec<LoopId>>,
     /// A test holds this to block the loop in a slow call.
     pub(crate) gate: Mutex<()>,
+    /// The inline work of the next held call blocks until the sender is dropped.
+    pub(crate) blocks_next_hold: Mutex<Option<Receiver<()>>>,
+    blocks_inline_work: Mutex<Option<Receiver<()>>>,
 }
 
 impl Services for Echo {
@@ -190,6 +196,7 @@ impl Services for Echo {
             Method::DeleteRange => later(Duration::from_millis(30)),
             // Completed by the test.
             Method::MemberList => {
+                *self.blocks_inline_work.lock().unwrap() = self.blocks_next_hold.lock().unwrap().take();
                 let _ = self.events.send(Event::Held(call.id));
                 later(Duration::from_secs(60))
             }
@@ -250,6 +257,8 @@ impl Services for Echo {
 
     fn work_alone(&self, here: bool) -> bool {
         self.inline_calls.fetch_add(usize::from(here), Ordering::SeqCst);
+        let blocked = self.blocks_inline_work.lock().unwrap().take_if(|_| here);
+        blocked.into_iter().for_each(|blocked| _ = blocked.recv());
         false
     }
 

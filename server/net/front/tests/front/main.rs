@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
+mod blocked_threads;
 mod calls;
 mod client;
 mod client_tls;

@@ -4,6 +4,7 @@
 #[path = "../../src/call/inbox/directory.rs"]
 mod directory;
 #[path = "../../src/call/inbox/parking.rs"]
+#[expect(dead_code, reason = "no thread is replaced here")]
 mod parking;
 #[path = "../../src/call/inbox/relay.rs"]
 mod relay;

@@ -50,6 +50,12 @@ impl Parking {
         self.late_item.notified().await;
     }
 
+    /// Loop 0 gets a new thread. The old one must not get further notifications, and may have missed one.
+    pub(crate) fn repeat_late_item(&self) {
+        self.late_item.notify_waiters();
+        self.late_item.notify_one();
+    }
+
     pub(crate) fn set_started(&self) {
         self.is_deferred.store(false, Ordering::SeqCst);
     }
