@@ -72,6 +72,7 @@ pub use version::{ETCD_VERSION, version_text};
 #[doc(hidden)]
 pub mod program {
     pub use crate::descriptors::default_loops;
+    pub use crate::logging::queue::{QueuedLog, queue_log_lines};
     pub use crate::run::{
         allow_repair, begin_record, is_failed_start_fatal, log_settings, record_invalid_flags,
     };

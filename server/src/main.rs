@@ -95,6 +95,7 @@ fn run(flags: &Flags, config: &MemberConfig) -> Result<Option<i32>> {
     server::program::probe_system_calls();
     server::program::allow_repair(config);
     let server = Server::open(config)?;
+    let _queued_log = server::program::queue_log_lines();
     manager.ready();
     manager.watch(server.liveness_probe())?;
     let signal = signals.wait(&server.removal());

@@ -3,6 +3,7 @@
 pub(crate) mod events;
 mod journal;
 mod line;
+pub(crate) mod queue;
 pub(crate) mod rotated;
 mod sinks;
 pub(crate) mod timestamp;
@@ -41,7 +42,7 @@ pub(crate) fn muted<T>(work: impl FnOnce() -> T) -> T {
 
 /// Opens all outputs and installs the process's logger. The error names the outputs that cannot be opened.
 pub fn start(logging: &Logging) -> Result<(), String> {
-    let sinks = sinks::open(logging)?;
+    let sinks = queue::wrap(sinks::open(logging)?);
     let max = match logging.level.as_str() {
         "debug" => Level::DEBUG,
         "info" => Level::INFO,

@@ -1,0 +1,179 @@
+//! Keeps an output that does not accept lines, such as an unread pipe or a hung disk, from blocking the member.
+//!
+//! Another thread writes each line, and the caller waits for that. So a line normally reaches the output before the
+//! caller goes on, also if the process then exits. If the wait times out, later lines are queued without waiting, until
+//! the output has accepted them all. Lines that do not fit are dropped, and a warning then gives their number.
+
+use std::collections::VecDeque;
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+use mutants::fault;
+use threads::lock;
+
+use super::sinks::Sink;
+
+const MAX_WAIT: Duration = Duration::from_millis(400);
+const MAX_QUEUED_BYTES: usize = 1 << 20;
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Those of the process's log.
+static QUEUES: Mutex<Vec<Arc<Queue>>> = Mutex::new(Vec::new());
+
+type Output = Box<dyn FnMut(&[u8]) -> io::Result<()> + Send>;
+
+/// While this lives, the log's outputs have queues. Dropping it waits a few seconds for their lines.
+#[must_use]
+pub struct QueuedLog(());
+
+/// Call it once the member has its required threads, because the queues use one of them.
+pub fn queue_log_lines() -> QueuedLog {
+    fault!(FreezeFault::LogsOnCallersThread, return QueuedLog(()));
+    for queue in &*lock(&QUEUES) {
+        queue.is_enabled.store(true, Ordering::Relaxed);
+    }
+    QueuedLog(())
+}
+
+impl Drop for QueuedLog {
+    fn drop(&mut self) {
+        for queue in &*lock(&QUEUES) {
+            queue.is_enabled.store(false, Ordering::Relaxed);
+            queue.wait_until_written(STOP_TIMEOUT);
+        }
+    }
+}
+
+/// Puts a queue before each stream and file. It has no effect until [`queue_log_lines`].
+pub(super) fn wrap(sinks: Vec<Sink>) -> Vec<Sink> {
+    let queued = |output: Output| {
+        let queue = Queue::new(output);
+        lock(&QUEUES).push(Arc::clone(&queue));
+        Sink::Stream(Box::new(QueueWriter(queue)))
+    };
+    let wrap_one = |sink| match sink {
+        Sink::Stream(mut stream) => queued(Box::new(move |line| stream.write_all(line))),
+        Sink::Rotated(mut file) => queued(Box::new(move |line| file.write(line))),
+        journal @ Sink::Journal(_) => journal,
+    };
+    sinks.into_iter().map(wrap_one).collect()
+}
+
+/// Takes one line for each write.
+struct QueueWriter(Arc<Queue>);
+
+impl Write for QueueWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.0.push(line)?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Queue {
+    output: Mutex<Output>,
+    is_enabled: AtomicBool,
+    state: Mutex<State>,
+    is_written: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    lines: VecDeque<Vec<u8>>,
+    bytes: usize,
+    /// The dropped lines that no warning has counted yet.
+    dropped: u64,
+    /// A job writes the lines.
+    is_writing: bool,
+}
+
+impl Queue {
+    fn new(output: Output) -> Arc<Queue> {
+        Arc::new(Queue {
+            output: Mutex::new(output),
+            is_enabled: AtomicBool::new(false),
+            state: Mutex::default(),
+            is_written: Condvar::new(),
+        })
+    }
+
+    /// The log's lock admits one caller at a time. So a job that still runs is one that has timed out.
+    fn push(self: &Arc<Self>, line: &[u8]) -> io::Result<()> {
+        let mut state = lock(&self.state);
+        let is_behind = state.is_writing;
+        if !is_behind && !self.is_enabled.load(Ordering::Relaxed) {
+            drop(state);
+            return lock(&self.output)(line);
+        }
+        if state.bytes >= MAX_QUEUED_BYTES {
+            state.dropped += 1;
+            return Ok(());
+        }
+        state.bytes += line.len();
+        state.lines.push_back(line.to_vec());
+        state.is_writing = true;
+        drop(state);
+        if !is_behind {
+            let queue = Arc::clone(self);
+            threads::io().run(move || queue.write_lines());
+            self.wait_until_written(MAX_WAIT);
+        }
+        Ok(())
+    }
+
+    fn write_lines(&self) {
+        let mut state = lock(&self.state);
+        while let Some(line) = state.lines.pop_front() {
+            state.bytes -= line.len();
+            drop(state);
+            // A failure to log cannot be reported.
+            let _ = lock(&self.output)(&line);
+            state = lock(&self.state);
+        }
+        state.lines.shrink_to(1);
+        state.is_writing = false;
+        let dropped = state.dropped;
+        // Not on this thread, which may be the caller's and then holds the log's lock.
+        let warn =
+            move || tracing::warn!(dropped, "dropped log lines, because an output did not accept them");
+        if dropped > 0 && threads::io().try_run(warn) {
+            state.dropped = 0;
+        }
+        drop(state);
+        self.is_written.notify_all();
+    }
+
+    fn wait_until_written(&self, timeout: Duration) {
+        drop(self.is_written.wait_timeout_while(lock(&self.state), timeout, |state| state.is_writing));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::sync_channel;
+
+    use super::*;
+
+    #[test]
+    fn a_blocked_output_gets_the_lines_that_fit_in_their_order() {
+        // Each write blocks until its line is received.
+        let (sender, written) = sync_channel(0);
+        let queue = Queue::new(Box::new(move |line| sender.send(line[0]).map_err(io::Error::other)));
+        queue.is_enabled.store(true, Ordering::Relaxed);
+        let line = |number| vec![number; MAX_QUEUED_BYTES / 4];
+        queue.push(&line(0)).unwrap();
+        test_support::wait_until("the first line is being written", || lock(&queue.state).bytes == 0);
+        for number in 1..8 {
+            queue.push(&line(number)).unwrap();
+        }
+        assert_eq!(lock(&queue.state).dropped, 3);
+        assert_eq!(Vec::from_iter(written.iter().take(5)), [0, 1, 2, 3, 4]);
+        queue.push(&line(8)).unwrap();
+        assert_eq!(written.recv(), Ok(8));
+    }
+}
