@@ -7,6 +7,7 @@ use api::etcdserverpb::AlarmType;
 use bytes::BytesMut;
 use front::grpc::{CallId, CallTimer, Frame, Status, TIMEOUT, Timeout};
 use front::http::{HttpOutcome, HttpRequest, HttpResponse};
+use mutants::fault;
 use state::alarm::AlarmName;
 
 use crate::Member;
@@ -123,6 +124,7 @@ fn http_health(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
 
 fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     let Some(checks) = check_path(&request.path) else { return HttpResponse::not_found().into() };
+    fault!(FreezeFault::LivezNeedsQuorum, let checks = READYZ);
     let whole = !request.path[1..].contains('/');
     let excluded = if whole { request.query_values("exclude") } else { Vec::new() };
     let mut kept = checks.to_vec();

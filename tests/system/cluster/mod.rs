@@ -12,6 +12,7 @@ mod bootstrap;
 mod copies;
 mod corruption;
 mod forwarding;
+mod freezes;
 mod idle;
 mod leader_transfer;
 mod limits;

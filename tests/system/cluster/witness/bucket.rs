@@ -7,16 +7,16 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-pub(super) const URL: &str = "s3://bucket/shop-17";
+pub(crate) const URL: &str = "s3://bucket/shop-17";
 
 /// What the bucket does with `If-Match` and `If-None-Match`.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Conditions {
+pub(crate) enum Conditions {
     Honored,
     Ignored,
 }
 
-pub(super) struct Bucket {
+pub(crate) struct Bucket {
     address: SocketAddr,
     object: Arc<Mutex<Object>>,
 }
@@ -29,7 +29,7 @@ struct Object {
 }
 
 impl Bucket {
-    pub(super) fn start(conditions: Conditions) -> io::Result<Self> {
+    pub(crate) fn start(conditions: Conditions) -> io::Result<Self> {
         Self::with_delay(conditions, Duration::ZERO)
     }
 
@@ -50,8 +50,12 @@ impl Bucket {
         Ok(bucket)
     }
 
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     /// The endpoint and made-up keys, so that a member looks for no others.
-    pub(super) fn environment(&self) -> Vec<(String, String)> {
+    pub(crate) fn environment(&self) -> Vec<(String, String)> {
         let endpoint = format!("http://{}", self.address);
         let variables = [
             ("AWS_ENDPOINT", endpoint.as_str()),

@@ -1,7 +1,7 @@
 //! Two members with a witness in each kind of store. `tests/cluster/run witness` has the failures that take a timeout.
 
 mod access;
-mod bucket;
+pub(super) mod bucket;
 mod changes;
 mod procedures;
 mod releases;
