@@ -11,6 +11,7 @@ mod activity;
 mod apply;
 mod backup;
 mod batch;
+mod cancellation;
 mod compaction;
 mod driver;
 mod engine;
@@ -38,6 +39,8 @@ pub use apply::ApplyFault;
 pub use backup::BackupFault;
 #[doc(hidden)]
 pub use batch::BatchFault;
+#[doc(hidden)]
+pub use cancellation::CancellationFault;
 #[doc(hidden)]
 pub use compaction::CompactionFault;
 pub use driver::DriverFault;

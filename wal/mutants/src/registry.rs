@@ -88,6 +88,7 @@ registry! {
         Activity(ActivityFault),
         Apply(ApplyFault),
         Batch(BatchFault),
+        Cancellation(CancellationFault),
         Compaction(CompactionFault),
         Erasure(ErasureFault),
         Exclusive(ExclusiveFault),

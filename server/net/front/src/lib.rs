@@ -40,6 +40,8 @@ pub mod grpc {
     };
     #[doc(hidden)]
     pub use crate::call::{CallLog, CallRecord, MovedObserver, MovedStream, NewCall};
+    #[doc(hidden)]
+    pub use crate::call::{Cancellation, Cancellations};
     pub use crate::deprecated::grpc::*;
 }
 

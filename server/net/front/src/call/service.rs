@@ -79,7 +79,7 @@ pub trait Services: Send + Sync + 'static {
     }
 
     /// A unary call that returned `Outcome::Pending` has ended without its completion: it has timed out, or its client
-    /// has left. The service may drop work that it has not started.
+    /// has left. The service must not start a write for it from now on. See `call/cancellation.rs`.
     fn abandoned(&self, method: Method, id: CallId) {
         let _ = (method, id);
     }
