@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use front::Counters;
-use front::grpc::{self, Call, Method, Outcome, Services, Status, Stream, StreamWaker, Timeout};
+use front::grpc::{
+    self, Call, CallId, Cancellations, Method, Outcome, Services, Status, Stream, StreamWaker, Timeout,
+};
 use front::http::{HttpOutcome, HttpRequest};
 use front::loops::Completions;
 
@@ -28,6 +30,7 @@ pub(super) struct Router {
     /// `None` if the members' own list is forwarded.
     member_list: Option<MemberList>,
     completions: Completions,
+    cancellations: Cancellations,
     counters: Arc<Counters>,
     watches: Sessions<watch::Command>,
     keep_alives: Sessions<keep_alive::Waiter>,
@@ -44,6 +47,7 @@ impl Router {
             context,
             member_list,
             completions,
+            cancellations: Cancellations::default(),
             counters,
             watches: Sessions::new(),
             keep_alives: Sessions::new(),
@@ -68,12 +72,11 @@ impl Router {
         let memory = memory.map_err(|_| grpc::REQUEST_TOO_MANY_REQUESTS)?;
         let (context, completions) = (Arc::clone(&self.context), self.completions.clone());
         let member_list = self.member_list.as_ref().filter(|_| method == Method::MemberList).cloned();
-        // The task outlives a client that leaves. So the cache learns of its write, and a flood of canceled calls does
-        // not become a flood of resets on the connection that all clients share.
+        let cancellation = self.cancellations.of(id);
         tokio::spawn(async move {
             let response = match member_list {
-                Some(list) => Ok(list.response(&context).await),
-                None => unary::forward(&context, request, deadline, ticket).await,
+                Some(list) => cancellation.run(list.response(&context)).await.ok_or(grpc::CANCELED),
+                None => unary::forward(&context, request, deadline, ticket, &cancellation).await,
             };
             completions.complete(id, response.map(frame));
             drop(memory);
@@ -85,6 +88,10 @@ impl Router {
 impl Services for Router {
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {
         self.start_unary(&call, request).unwrap_or_else(Outcome::from)
+    }
+
+    fn abandoned(&self, _: Method, id: CallId) {
+        self.cancellations.cancel(id);
     }
 
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {

@@ -1,9 +1,10 @@
 //! Forwards a unary call, through the cache and the namespace.
 
+use std::pin::pin;
 use std::time::Instant;
 
 use bytes::Bytes;
-use front::grpc::{Code, Method, Status};
+use front::grpc::{CANCELED, Cancellation, Code, Method, Status};
 use tokio::time::timeout_at;
 
 use super::cache::{Lookup, Ticket};
@@ -29,17 +30,21 @@ pub(super) fn look_up(context: &Context, request: &Request, now: Instant) -> Res
     }
 }
 
+/// If the client leaves, the call to the member is reset, so that the member drops a write that it has not proposed.
 pub(super) async fn forward(
     context: &Context,
     request: Request,
     deadline: Instant,
     ticket: Option<Ticket>,
+    cancellation: &Cancellation,
 ) -> Result<Bytes, Status> {
     let (method, original) = (request.method, request.message.clone());
     let request = Request { message: context.namespace.request(method, request.message)?, ..request };
-    let response = timeout_at(deadline.into(), context.upstream.unary(&request)).await;
+    let response =
+        cancellation.run(pin!(timeout_at(deadline.into(), context.upstream.unary(&request)))).await;
     // Before the client hears of its write, and also after an error, which does not mean that nothing was written.
     context.cache.invalidate(|| Writes::of(method, original));
+    let response = response.ok_or(CANCELED)?;
     let response =
         response.map_err(|_| Status::fixed(Code::DeadlineExceeded, "context deadline exceeded"))??;
     let response = context.namespace.response(method, response)?;
