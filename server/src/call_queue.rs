@@ -1,21 +1,18 @@
-//! Jobs that wait for the device on `threads::io()`, so that event loops and apply need not.
-//!
-//! The reads in flight are bounded. Further jobs wait, and their connections take turns. A job that reads
-//! single pages uses `View::for_random_reads`.
+//! Runs the jobs of calls on a shared pool, a limited number at a time. Further jobs wait, and their connections take
+//! turns. The job of a call that ends leaves the queue at once.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
 use front::grpc::CallId;
-use threads::{JobQueue, lock};
+use threads::{JobQueue, Pool, lock};
 
-const MAX_THREADS: usize = 64;
 /// Stands for a connection in the jobs that belong to no call.
 const NO_CONNECTION: u64 = u64::MAX;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-pub(crate) struct FetchThreads {
+pub(crate) struct CallQueue {
     state: Arc<Mutex<State>>,
     /// Each turn runs the job that is next when the turn starts.
     turns: JobQueue,
@@ -24,18 +21,14 @@ pub(crate) struct FetchThreads {
 #[derive(Default)]
 struct State {
     queue: FairQueue<Job>,
-    /// The calls between [`FetchThreads::suspend`] and their end or [`FetchThreads::resume`].
-    suspended: HashSet<u128>,
     is_closed: bool,
 }
 
-impl Default for FetchThreads {
-    fn default() -> FetchThreads {
-        FetchThreads { state: Arc::default(), turns: JobQueue::new(threads::io(), MAX_THREADS) }
+impl CallQueue {
+    pub(crate) fn new(pool: &'static Pool, max_running: usize) -> CallQueue {
+        CallQueue { state: Arc::default(), turns: JobQueue::new(pool, max_running) }
     }
-}
 
-impl FetchThreads {
     /// Queues `job`. A call has at most one job in the queue.
     pub(crate) fn run(&self, call: Option<CallId>, job: impl FnOnce() + Send + 'static) {
         let (job, mut state) = (Box::new(job), lock(&self.state));
@@ -62,27 +55,31 @@ impl FetchThreads {
     /// The call has ended: drops its job, unless that has started.
     pub(crate) fn cancel(&self, call: CallId) {
         let mut state = lock(&self.state);
-        state.suspended.remove(&call.to_bits());
         let _dropped_after_unlocking = state.queue.remove(call.to_bits());
         drop(state);
     }
 
-    /// For a call that must not go on if it ends while its job runs.
-    pub(crate) fn suspend(&self, call: CallId) {
-        lock(&self.state).suspended.insert(call.to_bits());
+    /// The number of jobs that have not started.
+    pub(crate) fn waiting(&self) -> usize {
+        lock(&self.state).queue.jobs.len()
     }
 
-    /// Returns false if the call has ended since it was suspended.
-    pub(crate) fn resume(&self, call: CallId) -> bool {
-        lock(&self.state).suspended.remove(&call.to_bits())
+    #[cfg(test)]
+    pub(crate) fn contains(&self, call: CallId) -> bool {
+        lock(&self.state).queue.by_call.contains_key(&call.to_bits())
     }
 
-    /// Drops the waiting jobs, and waits for the running ones.
-    pub(crate) fn join(&self) {
+    /// Drops the waiting jobs, and all later ones.
+    pub(crate) fn close(&self) {
         let mut state = lock(&self.state);
         state.is_closed = true;
         let _dropped_after_unlocking = std::mem::take(&mut state.queue);
         drop(state);
+    }
+
+    /// Like `close`, and waits for the running jobs.
+    pub(crate) fn join(&self) {
+        self.close();
         self.turns.join();
     }
 }
@@ -145,18 +142,9 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_has_ended_is_not_resumed() {
-        let (threads, call) = (FetchThreads::default(), CallId::none());
-        threads.suspend(call);
-        assert!(threads.resume(call));
-        threads.suspend(call);
-        threads.cancel(call);
-        assert!(!threads.resume(call));
-    }
-
-    #[test]
     fn jobs_beyond_the_bound_wait() {
-        let (threads, device) = (FetchThreads::default(), Arc::new(RwLock::new(())));
+        const MAX_THREADS: usize = 4;
+        let (threads, device) = (CallQueue::new(threads::io(), MAX_THREADS), Arc::new(RwLock::new(())));
         let (stalled, (start, started)) = (device.write().unwrap(), mpsc::channel());
         for _ in 0..MAX_THREADS + 5 {
             let (device, start) = (Arc::clone(&device), start.clone());
@@ -166,7 +154,7 @@ mod tests {
             });
         }
         started.iter().take(MAX_THREADS).for_each(drop);
-        assert_eq!(lock(&threads.state).queue.jobs.len(), 5);
+        assert_eq!(threads.waiting(), 5);
         assert!(!threads.has_idle_thread());
         drop(stalled);
         started.iter().take(5).for_each(drop);

@@ -28,6 +28,7 @@ pub mod watch;
 
 mod activity;
 mod arch;
+mod call_queue;
 mod config;
 #[doc(hidden)]
 mod deprecated;

@@ -18,14 +18,13 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use front::grpc::CallId;
+use front::grpc::Cancellation;
 pub(super) use state::auth::LoginAttempt;
 use threads::lock;
 
 /// A call that waits for a password to be verified.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LoginWaiter {
-    pub(crate) call: CallId,
+    pub(crate) cancellation: Cancellation,
     pub(crate) since: Instant,
 }
 
@@ -128,6 +127,22 @@ impl State {
             && !self.is_address_over(MAX_IN_FLIGHT_PER_ADDRESS - 1, attempt, now)
     }
 
+    fn end(&mut self, attempt: &LoginAttempt, wrong_at: Option<Instant>) -> Vec<LoginWaiter> {
+        let State { users, users_at_addresses, addresses, in_flight, wrong_passwords } = self;
+        let user_at_address = attempt.user_at_address();
+        let first_wrong_at = wrong_at.filter(|now| users_at_addresses.count(&user_at_address, *now).0 == 0);
+        users.end(&attempt.user, wrong_at);
+        users_at_addresses.end(&user_at_address, wrong_at);
+        addresses.end(&attempt.source(), first_wrong_at);
+        if let Some(now) = wrong_at {
+            if wrong_passwords.len() == MAX_WRONG_PASSWORDS {
+                wrong_passwords.clear();
+            }
+            wrong_passwords.insert(attempt.fingerprint, now);
+        }
+        in_flight.remove(&attempt.fingerprint).unwrap_or_default()
+    }
+
     fn is_address_over(&self, max_in_flight: u32, attempt: &LoginAttempt, now: Instant) -> bool {
         let (failed_users, in_flight) = self.addresses.count(&attempt.source(), now);
         failed_users >= PER_ADDRESS.max && in_flight > max_in_flight
@@ -183,19 +198,18 @@ impl LoginLimiter {
 
     /// Ends an attempt, with the time of its failure if it failed. Returns all its waiters.
     pub(super) fn end(&self, attempt: &LoginAttempt, wrong_at: Option<Instant>) -> Vec<LoginWaiter> {
-        let State { users, users_at_addresses, addresses, in_flight, wrong_passwords } = &mut *lock(&self.0);
-        let user_at_address = attempt.user_at_address();
-        let first_wrong_at = wrong_at.filter(|now| users_at_addresses.count(&user_at_address, *now).0 == 0);
-        users.end(&attempt.user, wrong_at);
-        users_at_addresses.end(&user_at_address, wrong_at);
-        addresses.end(&attempt.source(), first_wrong_at);
-        if let Some(now) = wrong_at {
-            if wrong_passwords.len() == MAX_WRONG_PASSWORDS {
-                wrong_passwords.clear();
-            }
-            wrong_passwords.insert(attempt.fingerprint, now);
+        lock(&self.0).end(attempt, wrong_at)
+    }
+
+    /// Ends an attempt if all its waiters are canceled, and returns whether it has. No other login can join meanwhile.
+    pub(super) fn end_if_canceled(&self, attempt: &LoginAttempt) -> bool {
+        let mut state = lock(&self.0);
+        let mut waiters = state.in_flight.get(&attempt.fingerprint).into_iter().flatten();
+        let is_canceled = waiters.all(|waiter| waiter.cancellation.is_canceled());
+        if is_canceled {
+            state.end(attempt, None);
         }
-        in_flight.remove(&attempt.fingerprint).unwrap_or_default()
+        is_canceled
     }
 
     /// Removes expired records. Call it periodically.
@@ -222,7 +236,7 @@ mod tests {
     }
 
     fn waiting(since: Instant) -> LoginWaiter {
-        LoginWaiter { call: CallId::none(), since }
+        LoginWaiter { cancellation: Cancellation::default(), since }
     }
 
     /// Tries a wrong password, and returns whether it was compared.

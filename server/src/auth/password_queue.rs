@@ -36,14 +36,22 @@ impl PasswordQueue {
         self.max_running
     }
 
-    /// Queues `job`. Returns false immediately if the queue is full.
-    pub(super) fn run(&self, job: impl FnOnce() + Send + 'static) -> bool {
+    /// Queues `job`, and skips it if `is_abandoned` in its turn. Returns false immediately if the queue is full.
+    pub(super) fn run(
+        &self,
+        is_abandoned: impl FnOnce() -> bool + Send + 'static,
+        job: impl FnOnce() + Send + 'static,
+    ) -> bool {
         let (before, took_us) = (self.jobs.waiting(), Arc::clone(&self.took_us));
         let took = Duration::from_micros(took_us.load(Ordering::Relaxed));
         if before >= MAX_WAITING || took * (before / self.max_running) as u32 > MAX_WAIT {
             return false;
         }
         self.jobs.run(move || {
+            // A skipped job says nothing about the time that the others take.
+            if is_abandoned() {
+                return;
+            }
             let started = Instant::now();
             job();
             took_us.store(started.elapsed().as_micros() as u64, Ordering::Relaxed);
@@ -69,10 +77,10 @@ mod tests {
         let threads = PasswordQueue::new(1);
         let (open, gate) = mpsc::channel::<()>();
         let (sender, done) = mpsc::channel();
-        assert!(threads.run(move || gate.recv().unwrap()));
+        assert!(threads.run(|| false, move || gate.recv().unwrap()));
         let jobs = (0..=MAX_WAITING + 1).map(|number| {
             let sender = sender.clone();
-            threads.run(move || sender.send(number).unwrap())
+            threads.run(|| false, move || sender.send(number).unwrap())
         });
         let taken = jobs.take_while(|taken| *taken).count();
         assert!((MAX_WAITING - 1..=MAX_WAITING + 1).contains(&taken), "{taken}");

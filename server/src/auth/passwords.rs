@@ -104,9 +104,13 @@ impl Passwords {
         self.threads.max_threads()
     }
 
-    /// Runs `job` off the event loops. Returns false immediately if the queue is full.
-    pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) -> bool {
-        self.threads.run(job)
+    /// Runs `job` off the event loops, unless `is_abandoned` in its turn. Returns false immediately if the queue is full.
+    pub(crate) fn run(
+        &self,
+        is_abandoned: impl FnOnce() -> bool + Send + 'static,
+        job: impl FnOnce() + Send + 'static,
+    ) -> bool {
+        self.threads.run(is_abandoned, job)
     }
 
     /// Drops the queued jobs, and waits for the running ones.
@@ -116,8 +120,12 @@ impl Passwords {
     }
 
     /// Like `run`, in a separate queue, so that signing a token does not wait behind hashes.
-    pub(crate) fn run_signing(&self, job: impl FnOnce() + Send + 'static) -> bool {
-        self.signers.run(job)
+    pub(crate) fn run_signing(
+        &self,
+        is_abandoned: impl FnOnce() -> bool + Send + 'static,
+        job: impl FnOnce() + Send + 'static,
+    ) -> bool {
+        self.signers.run(is_abandoned, job)
     }
 
     pub(crate) fn compared(&self) -> u64 {
@@ -200,6 +208,11 @@ impl Passwords {
         self.limiter.end(&login.attempt, None)
     }
 
+    /// Ends an attempt if all its calls are canceled, and returns whether it has.
+    pub(crate) fn end_if_canceled(&self, login: &LoginRequest) -> bool {
+        self.limiter.end_if_canceled(&login.attempt)
+    }
+
     /// Removes expired failures. Call it periodically.
     pub(super) fn sweep(&self) {
         self.limiter.sweep((self.clock)());
@@ -234,7 +247,7 @@ mod tests {
 
     use api::authpb;
     use bytes::Bytes;
-    use front::grpc::CallId;
+    use front::grpc::Cancellation;
 
     use super::*;
 
@@ -263,10 +276,10 @@ mod tests {
 
     fn check(passwords: &Passwords, policy: &AuthPolicy, password: &str) -> Result<(), Status> {
         let (login, now) = (login(passwords, policy, password), Instant::now());
-        let waiting = LoginWaiter { call: CallId::none(), since: now };
+        let waiting = LoginWaiter { cancellation: Cancellation::default(), since: now };
         assert_eq!(passwords.begin(&login, waiting), LoginDecision::First);
         let (result, all) = passwords.verify(&login);
-        assert_eq!(all, [waiting]);
+        assert_eq!(all.len(), 1);
         result
     }
 
@@ -295,10 +308,10 @@ mod tests {
         let _held = hashing.lock().unwrap();
         for _ in 0..passwords.max_threads() {
             let hashing = Arc::clone(&hashing);
-            assert!(passwords.run(move || drop(hashing.lock())));
+            assert!(passwords.run(|| false, move || drop(hashing.lock())));
         }
         let (signed, received) = std::sync::mpsc::channel();
-        assert!(passwords.run_signing(move || signed.send(()).unwrap()));
+        assert!(passwords.run_signing(|| false, move || signed.send(()).unwrap()));
         received.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
     }
 

@@ -41,7 +41,8 @@ impl Continuations {
         self.queue.is_deferred(id)
     }
 
-    /// Runs `rest` on a loop. It gets the member as its argument, because the member owns the queue.
+    /// Runs `rest` on a loop. It gets the member as its argument, because the member owns the queue. The work of a
+    /// call uses [`Member::resume_on_loop`] instead.
     pub(crate) fn post(&self, to: LoopId, rest: impl FnOnce(&Arc<Member>) + Send + 'static) {
         self.queue.post(to, Continuation::Run(Box::new(rest)));
     }
@@ -62,13 +63,8 @@ impl Member {
         });
     }
 
-    /// Runs `rest` on the call's event loop.
-    pub(crate) fn resume_on_loop(&self, call: CallId, rest: impl FnOnce(&Arc<Member>) + Send + 'static) {
-        self.continuations.post(call.loop_id(), rest);
-    }
-
-    /// Runs `slow` on a password thread, then runs the closure that it returns on the call's event loop. Returns false
-    /// if the queue is full.
+    /// Runs `slow` on a password thread, then runs the closure that it returns on the call's event loop. Skips both
+    /// if the call is canceled. Returns false if the queue is full.
     pub(crate) fn run_on_password_thread<W>(
         self: &Arc<Self>,
         call: CallId,
@@ -78,8 +74,11 @@ impl Member {
         W: FnOnce(&Arc<Member>) + Send + 'static,
     {
         let member = Arc::clone(self);
-        self.authorizer().passwords.run(move || match slow(&member) {
-            Ok(rest) => member.resume_on_loop(call, rest),
+        let cancellation = self.cancellation(call);
+        let queued = cancellation.clone();
+        let is_abandoned = move || queued.is_canceled();
+        self.authorizer().passwords.run(is_abandoned, move || match slow(&member) {
+            Ok(rest) => member.resume_on_loop(cancellation, rest),
             Err(status) => member.completions().complete(call, Err(status)),
         })
     }

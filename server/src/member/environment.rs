@@ -153,13 +153,18 @@ impl Member {
         self.environment.sleep(duration).await;
     }
 
-    /// For work that is too slow for the thread of the tasks. `None` if the member stops first.
+    /// For work that is too slow for the thread of the tasks. `None` if the member stops first. Work that has not
+    /// started is dropped with its task.
     pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, result) = tokio::sync::oneshot::channel();
-        self.environment.run_blocking(Box::new(move || _ = sender.send(work())));
+        self.environment.run_blocking(Box::new(move || {
+            if !sender.is_closed() {
+                _ = sender.send(work());
+            }
+        }));
         result.await.ok()
     }
 

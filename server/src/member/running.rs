@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use api::etcdserverpb::ResponseHeader;
 use engine::Reader;
-use front::grpc::{self, MemoryBudget, Status, Timeout};
+use front::grpc::{self, Cancellations, MemoryBudget, Status, Timeout};
 use front::loops::{Completions, LoopInbox};
 use replication::{Driver, Proposer, Reads};
 use state::alarm::Alarms;
@@ -51,6 +51,7 @@ pub(crate) struct Member {
     pub(super) created: Instant,
     pub(crate) tasks: TaskQueue,
     pub(crate) continuations: Continuations,
+    pub(super) cancellations: Cancellations,
 
     /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
     handles: Handles,
@@ -87,6 +88,7 @@ impl Member {
     ) -> Member {
         let ids = RequestIds::new(handles.member_id, environment.unix_time());
         let log_disk = LogDisk::new(raft.log_writes, Arc::clone(&handles.clock));
+        let cancellations = Cancellations::default();
         Member {
             writes: WriteState::new(raft.proposer, ids, inbox.loops()),
             reads: ReadState::new(raft.reads, SnapshotSlots::default(), inbox.loops()),
@@ -98,8 +100,9 @@ impl Member {
             hub,
             created: environment.now(),
             environment,
-            tasks: TaskQueue::new(),
+            tasks: TaskQueue::new(cancellations.clone()),
             continuations: Continuations::new(inbox),
+            cancellations,
             handles,
         }
     }

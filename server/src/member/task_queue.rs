@@ -3,12 +3,12 @@
 //! A task is work that waits for several things in sequence: a membership change, a forwarded lease renewal, a hash
 //! check. All tasks run on the one thread `graven-cluster`, so they interleave only at `.await`.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use front::grpc::{self, CallId, Frame, Outcome, Status, Timeout};
+use front::grpc::{self, CallId, Cancellations, Frame, Outcome, Status, Timeout};
+use mutants::fault;
 use prost::Message;
 use threads::lock;
 use tokio::sync::{mpsc, oneshot};
@@ -22,16 +22,15 @@ pub(crate) type Task = BoxFuture<()>;
 
 /// The queue of tasks for the cluster thread.
 pub(crate) struct TaskQueue {
-    /// The calls for which a task runs. A message cancels the task.
-    calls: Arc<Mutex<HashMap<CallId, oneshot::Sender<()>>>>,
+    cancellations: Cancellations,
     sender: mpsc::UnboundedSender<Task>,
     receiver: Mutex<Option<mpsc::UnboundedReceiver<Task>>>,
 }
 
 impl TaskQueue {
-    pub(super) fn new() -> TaskQueue {
+    pub(super) fn new(cancellations: Cancellations) -> TaskQueue {
         let (sender, receiver) = mpsc::unbounded_channel();
-        TaskQueue { calls: Arc::default(), sender, receiver: Mutex::new(Some(receiver)) }
+        TaskQueue { cancellations, sender, receiver: Mutex::new(Some(receiver)) }
     }
 
     pub(crate) fn take_receiver(&self) -> mpsc::UnboundedReceiver<Task> {
@@ -45,29 +44,11 @@ impl TaskQueue {
 
     /// Starts a task that is canceled if the call is [abandoned](Member::abandon).
     pub(crate) fn spawn_for_call(&self, call: CallId, task: impl Future<Output = ()> + Send + 'static) {
-        let (sender, abandoned) = oneshot::channel();
-        lock(&self.calls).insert(call, sender);
-        let calls = Arc::clone(&self.calls);
+        let cancellation = self.cancellations.of(call);
+        fault!(CancellationFault::KeepsTask, let cancellation = grpc::Cancellation::default());
         self.spawn(async move {
-            tokio::select! {
-                biased;
-                Ok(()) = abandoned => return,
-                () = task => {}
-            }
-            // The call may already have its next task.
-            let mut calls = lock(&calls);
-            if calls.get(&call).is_some_and(oneshot::Sender::is_closed) {
-                calls.remove(&call);
-            }
+            cancellation.run(task).await;
         });
-    }
-
-    /// Cancels the task that [`TaskQueue::spawn_for_call`] has started, if any.
-    pub(super) fn cancel(&self, call: CallId) {
-        if let Some(task) = lock(&self.calls).remove(&call) {
-            // The task may just have finished.
-            let _ = task.send(());
-        }
     }
 
     /// Starts a task that is canceled when the receiver is dropped. Calls `done` when the result is ready.

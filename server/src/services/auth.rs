@@ -121,7 +121,8 @@ pub(super) fn authenticate(
     call: Call<'_>,
     admitted: Admitted<AuthenticateRequest>,
 ) -> Outcome {
-    let (waiting, from) = (LoginWaiter { call: call.id, since: call.now }, call.address);
+    let (id, from) = (call.id, call.address);
+    let waiting = LoginWaiter { cancellation: member.cancellation(id), since: call.now };
     let request = admitted.request;
     match member.reads.read_index() {
         ReadGate::Now => match log_in(member, waiting, &request, from) {
@@ -132,9 +133,9 @@ pub(super) fn authenticate(
             let owned = Arc::clone(member);
             waiter.then(move |read_index| {
                 let read_index = read_index.map_err(read_rejection);
-                owned.resume_on_loop(waiting.call, move |member| {
+                owned.resume_on_loop(waiting.cancellation.clone(), move |member| {
                     if let Err(status) = read_index.and_then(|_| log_in(member, waiting, &request, from)) {
-                        member.completions().complete(waiting.call, Err(status));
+                        member.completions().complete(id, Err(status));
                     }
                 });
             });
@@ -167,10 +168,12 @@ fn log_in(
     }
     let owned = Arc::clone(member);
     let login = Arc::new(login);
+    let (checker, checked) = (Arc::clone(member), Arc::clone(&login));
+    let is_abandoned = move || checker.authorizer().passwords.end_if_canceled(&checked);
     let queued = Arc::clone(&login);
-    if !passwords.run(move || verify_password(&owned, queued)) {
-        for LoginWaiter { call, .. } in passwords.abandon(&login) {
-            member.completions().complete(call, Err(grpc::REQUEST_TOO_MANY_REQUESTS));
+    if !passwords.run(is_abandoned, move || verify_password(&owned, queued)) {
+        for LoginWaiter { cancellation, .. } in passwords.abandon(&login) {
+            member.completions().complete(cancellation.call(), Err(grpc::REQUEST_TOO_MANY_REQUESTS));
         }
     }
     Ok(())
@@ -179,16 +182,17 @@ fn log_in(
 /// Runs in the queue for passwords.
 fn verify_password(member: &Arc<Member>, login: Arc<LoginRequest>) {
     let (result, all) = member.authorizer().passwords.verify(&login);
-    for waiting in all {
+    for waiting in all.into_iter().filter(|waiting| !waiting.cancellation.is_canceled()) {
+        let cancellation = waiting.cancellation.clone();
         let login = Arc::clone(&login);
         match &result {
             // Sign here, so that the caller does not queue for a second thread.
             Ok(()) if member.authorizer().token_prefix().is_none() => {
                 let response = signed_token(member, login.name(), login.password_id());
-                member.completions().complete(waiting.call, response);
+                member.completions().complete(cancellation.call(), response);
             }
-            Ok(()) => member.resume_on_loop(waiting.call, move |member| issue_token(member, waiting, &login)),
-            Err(status) => member.completions().complete(waiting.call, Err(status.clone())),
+            Ok(()) => member.resume_on_loop(cancellation, move |member| issue_token(member, waiting, &login)),
+            Err(status) => member.completions().complete(cancellation.call(), Err(status.clone())),
         }
     }
 }
@@ -196,12 +200,13 @@ fn verify_password(member: &Arc<Member>, login: Arc<LoginRequest>) {
 /// Issues a token for a verified password. A simple token goes through the log to reach all members; a JWT is
 /// signed locally.
 fn issue_token(member: &Arc<Member>, waiting: LoginWaiter, login: &LoginRequest) {
-    let LoginWaiter { call, since } = waiting;
+    let LoginWaiter { cancellation, since } = waiting;
+    let call = cancellation.call();
     let (name, password) = (Arc::clone(login.name()), login.password_id());
     let Some(simple_token) = member.authorizer().token_prefix() else {
         let owned = Arc::clone(member);
         let sign = move || owned.completions().complete(call, signed_token(&owned, &name, password));
-        if !member.authorizer().passwords.run_signing(sign) {
+        if !member.authorizer().passwords.run_signing(move || cancellation.is_canceled(), sign) {
             member.completions().complete(call, Err(grpc::REQUEST_TOO_MANY_REQUESTS));
         }
         return;

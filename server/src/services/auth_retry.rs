@@ -48,9 +48,10 @@ pub(super) fn retry_after<F: Future<Output = Result<(), Status>> + Send + 'stati
     let (id, retry) = (call.id, retry_of(call, request, attempt));
     let wait = wait(Arc::clone(member));
     let owned = Arc::clone(member);
+    let cancellation = member.cancellation(id);
     member.tasks.spawn_for_call(id, async move {
         match wait.await {
-            Ok(()) => owned.resume_on_loop(id, move |member| retry(member, None)),
+            Ok(()) => owned.resume_on_loop(cancellation, move |member| retry(member, None)),
             Err(status) => owned.completions().complete(id, Err(status)),
         }
     });
@@ -67,14 +68,10 @@ pub(super) fn retry_after_fetch(
     fetch: impl FnOnce(&engine::Reader) + Send + 'static,
 ) -> Outcome {
     let (owned, id, retry) = (Arc::clone(member), call.id, retry_of(call, request, attempt));
-    member.fetch().suspend(id);
+    let cancellation = member.cancellation(id);
     member.fetch().run(Some(id), move || {
         fetch(owned.reader());
-        owned.resume_on_loop(id, move |member| {
-            if member.fetch().resume(id) {
-                retry(member, None);
-            }
-        });
+        owned.resume_on_loop(cancellation, move |member| retry(member, None));
     });
     pending(member, call.method)
 }

@@ -150,7 +150,7 @@ pub(super) fn hash(member: &Arc<Member>, call: Call<'_>, _: Admitted<HashRequest
     })
 }
 
-/// Runs `work` on another thread, so that the event loop stays responsive.
+/// Runs `work` on another thread, so that the event loop stays responsive. A canceled call leaves the queue.
 fn in_background(
     member: &Arc<Member>,
     call: Call<'_>,
@@ -161,7 +161,7 @@ fn in_background(
     }
     let (jobs, member) = (member.reads.hash_jobs(), Arc::clone(member));
     let (Call { id, method, now, .. }, header) = (call, member.header(0));
-    jobs.run(move || {
+    jobs.run(Some(id), move || {
         let response = work(&member, header).map_err(|failure| member.status_of(failure));
         warn_if_slow_maintenance(method.path(), (id, now), member.completions(), member.metrics());
         member.completions().complete(id, response);

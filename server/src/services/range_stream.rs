@@ -16,7 +16,7 @@ use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::BytesMut;
 use engine::{Contents, KeyRange};
-use front::grpc::{self, Call, CallId, Frame, Reservation, Status, StreamOut, StreamWaker, Timeout};
+use front::grpc::{self, Call, CallId, Frame, Method, Reservation, Status, StreamOut, StreamWaker, Timeout};
 use limiter::{LimitedRead, Read, Turn};
 use prost::Message;
 use spans::Span;
@@ -145,7 +145,7 @@ impl RangeStream {
 
 impl Drop for RangeStream {
     fn drop(&mut self) {
-        self.member.cancel_long_read(self.id);
+        self.member.abandon(Method::RangeStream, self.id);
     }
 }
 

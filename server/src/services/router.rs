@@ -274,12 +274,7 @@ impl Services for Router {
     }
 
     fn abandoned(&self, method: Method, id: CallId) {
-        self.member.cancel_long_read(id);
-        self.member.reads.cancel_wait(id);
-        if method != Method::Range {
-            self.member.flush_batch(id.loop_id());
-            self.member.abandon(id);
-        }
+        self.member.abandon(method, id);
     }
 
     fn is_running(&self, id: CallId) -> bool {

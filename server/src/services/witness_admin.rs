@@ -19,7 +19,9 @@ use crate::member::CHECK_FAILED;
 
 pub(super) fn add(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<AddWitnessRequest>) -> Outcome {
     let owned = Arc::clone(member);
-    let result = run_to_end(member, async move { owned.add_witness(&admitted.request.url).await });
+    let cancellation = member.cancellation(call.id);
+    let url = admitted.request.url;
+    let result = run_to_end(member, async move { owned.add_witness(&url, &cancellation).await });
     // A slow store takes many request timeouts. Each step has its own.
     match member.respond_from_task(call.id, |_| result) {
         Outcome::Pending(timeout) => Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, ..timeout }),
@@ -29,7 +31,8 @@ pub(super) fn add(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<AddWi
 
 pub(super) fn remove(member: &Arc<Member>, call: Call<'_>, _: Admitted<RemoveWitnessRequest>) -> Outcome {
     let owned = Arc::clone(member);
-    let result = run_to_end(member, async move { owned.remove_witness().await });
+    let cancellation = member.cancellation(call.id);
+    let result = run_to_end(member, async move { owned.remove_witness(&cancellation).await });
     member.respond_from_task(call.id, |_| result)
 }
 
@@ -65,7 +68,7 @@ fn hide_store(response: &mut WitnessStatusResponse) {
     }
 }
 
-/// Starts a task that goes on if its client leaves, so that no record is left behind.
+/// Starts a task that is not dropped if its client leaves, so that no record is left behind.
 fn run_to_end<T: Send + 'static, F: Future<Output = Result<T, Status>> + Send + 'static>(
     member: &Member,
     task: F,

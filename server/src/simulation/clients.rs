@@ -260,7 +260,7 @@ impl World {
                     self.audit_response(member, at);
                 }
             }
-            self.finish_rpc(call, respond);
+            self.complete_rpc(call, respond);
         }
         for (read, result) in mem::take(&mut self.process(member).read_calls) {
             match result.try_recv() {

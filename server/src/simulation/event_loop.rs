@@ -35,6 +35,8 @@ pub(super) struct Rpcs {
     sent: u32,
     /// The event loops do not end their batches, as if they were still busy with other connections.
     pub(super) keeps_batches_open: bool,
+    /// The event loops do not run what other threads have posted to them.
+    pub(super) holds_posts: bool,
     open: BTreeMap<u128, OpenRpc>,
     results: BTreeMap<u128, Result<Frame, Status>>,
 }
@@ -55,6 +57,8 @@ struct OpenRpc {
     metadata: Metadata,
     sent: SentRpc,
     phase: Phase,
+    /// The result of a step of a lock or an election, until its stream runs.
+    completion: Option<Result<Frame, Status>>,
 }
 
 enum Phase {
@@ -111,6 +115,9 @@ impl OpenRpc {
             }
             Phase::Sent | Phase::Pending { .. } => None,
             Phase::Streaming(stream, client) => {
+                if let Some(result) = self.completion.take() {
+                    client.enter(now, |out| stream.answered(result, out));
+                }
                 while client.ended().is_none() && client.run(now, |out| stream.wake(out)) {}
                 let response = client.take_sent().into_iter().next();
                 response.map(Ok).or_else(|| client.ended().cloned().map(Err))
@@ -143,7 +150,10 @@ impl World {
         self.rpcs.sent += 1;
         self.trace_line(format_args!("client > {member}: {method:?}"));
         let sent = SentRpc { method, request, at: self.oracle.now, floor: self.oracle.acknowledged };
-        self.rpcs.open.insert(id.to_bits(), OpenRpc { id, member, metadata, sent, phase: Phase::Sent });
+        self.rpcs.open.insert(
+            id.to_bits(),
+            OpenRpc { id, member, metadata, sent, phase: Phase::Sent, completion: None },
+        );
         if self.running().contains(&member) {
             self.run_event_loop(member);
             self.wake(member);
@@ -163,7 +173,13 @@ impl World {
         let member = Arc::clone(&self.process(id).member);
         let router = router(&member);
         // A call that had to wait, as for its member to catch up, continues here.
-        for proposal in with_proposal_ids(&member, || router.drain_posts(LoopId(0))).1 {
+        let resume = || {
+            if !self.rpcs.holds_posts {
+                router.drain_posts(LoopId(0));
+            }
+        };
+        let ((), resumed) = with_proposal_ids(&member, resume);
+        for proposal in resumed {
             self.oracle.submit_rpc(proposal);
             self.wake(id);
         }
@@ -172,7 +188,8 @@ impl World {
             let rpc = self.rpcs.open.get_mut(&call.to_bits()).unwrap();
             let (result, proposals) = match rpc.phase {
                 Phase::Sent => with_proposal_ids(&member, || rpc.begin(&router, now)),
-                _ => (rpc.poll(&router, now), 0..0),
+                Phase::Streaming(..) => with_proposal_ids(&member, || rpc.poll(&router, now)),
+                Phase::Pending { .. } => (rpc.poll(&router, now), 0..0),
             };
             if let Some(result) = result {
                 self.end_call(id, call);
@@ -185,6 +202,18 @@ impl World {
         }
         if !self.rpcs.keeps_batches_open {
             router.end_batch(LoopId(0));
+        }
+    }
+
+    /// A completion ends a unary call. A stream handles it in the next iteration.
+    pub(super) fn complete_rpc(&mut self, call: CallId, result: Result<Frame, Status>) {
+        match self.rpcs.open.get_mut(&call.to_bits()) {
+            Some(OpenRpc { phase: Phase::Streaming(..), completion, member, .. }) => {
+                *completion = Some(result);
+                let member = *member;
+                self.wake(member);
+            }
+            _ => self.finish_rpc(call, result),
         }
     }
 
@@ -203,8 +232,8 @@ impl World {
         let rpc = self.rpcs.open.remove(&call.to_bits()).expect("the call has no result yet");
         if matches!(rpc.phase, Phase::Pending { .. }) {
             router(&self.process(rpc.member).member).abandoned(rpc.sent.method, call);
-            self.end_call(rpc.member, call);
         }
+        self.end_call(rpc.member, call);
     }
 
     pub(super) fn close_connections(&mut self, member: u64) {

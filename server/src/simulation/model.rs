@@ -43,6 +43,13 @@ impl Model {
         changes.rfind(|(changed, _)| changed == key)?.1.as_deref()
     }
 
+    /// Zero if the key does not exist.
+    pub(super) fn create_revision(&self, key: &[u8]) -> i64 {
+        let existing =
+            (2..=self.revision()).rev().take_while(|revision| self.value_at(key, *revision).is_some());
+        existing.last().unwrap_or(0)
+    }
+
     pub(super) fn changed(&self, key: Key) -> i64 {
         self.keys.get(&[key][..]).map_or(0, |(revision, _)| *revision)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use admin_api::gravenpb::RemoveWitnessResponse;
 use api::graven::MemberRecord;
 use bytes::Bytes;
-use front::grpc::Status;
+use front::grpc::{Cancellation, Status};
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use replication::{Bootstrap, MembershipChange, MembershipKind};
@@ -128,7 +128,10 @@ impl World {
     pub(super) fn add_witness(&mut self, id: u64, url: String) -> oneshot::Receiver<Result<(), Status>> {
         self.wake(id);
         let member = Arc::clone(&self.process(id).member);
-        self.process(id).member.tasks.run(async move { member.add_witness(&url).await.map(drop) }, || {})
+        self.process(id)
+            .member
+            .tasks
+            .run(async move { member.add_witness(&url, &Cancellation::default()).await.map(drop) }, || {})
     }
 
     pub(super) fn remove_witness(
@@ -137,7 +140,10 @@ impl World {
     ) -> oneshot::Receiver<Result<RemoveWitnessResponse, Status>> {
         self.wake(id);
         let member = Arc::clone(&self.process(id).member);
-        self.process(id).member.tasks.run(async move { member.remove_witness().await }, || {})
+        self.process(id)
+            .member
+            .tasks
+            .run(async move { member.remove_witness(&Cancellation::default()).await }, || {})
     }
 }
 

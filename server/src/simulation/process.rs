@@ -265,9 +265,10 @@ fn member_options(host: &Host, settings: &Settings) -> member::Options {
 fn dependencies(host: &Host, settings: &Settings, port: &Port) -> Result<Dependencies> {
     let quota = settings.quota_of_joiners.filter(|_| host.id > settings.voters);
     let sizes = Arc::<StoreSizes>::default();
+    let auth = crate::config::Auth { bcrypt_cost: 4, ..Default::default() };
     Ok(Dependencies {
         identity: Identity { cluster_id: CLUSTER, member_id: host.id },
-        authorizer: Arc::new(Authorizer::new(&crate::config::Auth::default(), 1, host.clock())?),
+        authorizer: Arc::new(Authorizer::new(&auth, 1, host.clock())?),
         quota: Quota::new(quota.unwrap_or(1 << 30), Arc::clone(&sizes)),
         sizes,
         metrics: Arc::clone(&host.metrics),

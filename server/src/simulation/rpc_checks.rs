@@ -4,7 +4,8 @@
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
-use api::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestPut};
+use api::etcdserverpb::compare::{CompareResult, TargetUnion};
+use api::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestPut, RequestRange};
 use bytes::Bytes;
 use front::grpc::Method;
 use prost::Message;
@@ -64,14 +65,33 @@ fn delete(request: pb::DeleteRangeRequest) -> Change {
     (request.key, None)
 }
 
-fn txn(request: pb::TxnRequest) -> Vec<Change> {
-    assert!(request.compare.is_empty(), "the model does not know {request:?}");
-    let change = |step: pb::RequestOp| match step.request {
-        Some(RequestPut(step)) if step.lease == 0 => put(step),
-        Some(RequestDeleteRange(step)) => delete(step),
-        step => panic!("the model does not know {step:?} in a transaction"),
+/// The model knows the transactions of locks and elections, whose puts share one lease.
+fn txn(request: pb::TxnRequest, model: &Model) -> Effect {
+    let holds = |compare: &pb::Compare| match (compare.result(), &compare.target_union) {
+        (CompareResult::Equal, Some(TargetUnion::CreateRevision(revision))) => {
+            model.create_revision(&compare.key) == *revision
+        }
+        _ => panic!("the model does not know {compare:?}"),
     };
-    request.success.into_iter().map(change).collect()
+    let steps = if request.compare.iter().all(holds) { request.success } else { request.failure };
+    let mut changes = Vec::new();
+    let mut lease = None;
+    for step in steps {
+        match step.request {
+            Some(RequestPut(step)) => {
+                assert_eq!(
+                    *lease.get_or_insert(step.lease),
+                    step.lease,
+                    "the model does not know two leases"
+                );
+                changes.push(put(step));
+            }
+            Some(RequestDeleteRange(step)) => changes.push(delete(step)),
+            Some(RequestRange(_)) => {}
+            step => panic!("the model does not know {step:?} in a transaction"),
+        }
+    }
+    Effect::Write { changes, lease: lease.unwrap_or(0) }
 }
 
 impl Oracle {
@@ -86,14 +106,16 @@ impl Oracle {
             _ if is_denied => Effect::Fails,
             Operation::AuthRoleList | Operation::AuthUserList | Operation::AuthStatus => Effect::Nothing,
             _ if self.has_corrupt_alarm() => Effect::Fails,
-            // Scenarios add only the roles that store limits.
-            Operation::AuthRoleAdd => Effect::Nothing,
+            // Scenarios give these roles and users no permission.
+            Operation::AuthRoleAdd | Operation::AuthUserAdd | Operation::AuthUserChangePassword => {
+                Effect::Nothing
+            }
             Operation::Put => {
                 let request: pb::PutRequest = decode(&body);
                 Effect::Write { lease: request.lease, changes: vec![put(request)] }
             }
             Operation::DeleteRange => Effect::Write { changes: vec![delete(decode(&body))], lease: 0 },
-            Operation::Txn => Effect::Write { changes: txn(decode(&body)), lease: 0 },
+            Operation::Txn => txn(decode(&body), &self.model),
             Operation::Compaction => {
                 Effect::Of(Request::Compact(decode::<pb::CompactionRequest>(&body).revision))
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
 use engine::Applied;
-use front::grpc::{Code, Status};
+use front::grpc::{CANCELED, Cancellation, Code, Status};
 use peers::Request;
 use replication::Position;
 use replication::witness::WitnessRecord;
@@ -60,11 +60,15 @@ impl Member {
         Ok(self.environment.witness_host().ok_or_else(unsupported)?.open(&url.parse::<Location>()?))
     }
 
-    /// Do not cancel it: it would leave a record that blocks the next attempt.
-    pub(crate) async fn add_witness(&self, url: &str) -> Result<AddWitnessResponse, Status> {
+    /// Do not drop it: it would leave a record that blocks the next attempt. It handles `cancellation` itself.
+    pub(crate) async fn add_witness(
+        &self,
+        url: &str,
+        cancellation: &Cancellation,
+    ) -> Result<AddWitnessResponse, Status> {
         let invalid = |problem: Problem| Status::new(Code::InvalidArgument, format!("etcdserver: {problem}"));
         let url = url.parse::<Location>().map_err(invalid)?.to_string();
-        let _turn = self.witness().admin.lock().await;
+        let _turn = cancellation.run(self.witness().admin.lock()).await.ok_or(CANCELED)?;
         self.catch_up().await?;
         let instance = self.environment.witness_host().map_or(0, |host| host.new_instance());
         let witness = Witness::next(&self.members().get(), instance, url);
@@ -79,6 +83,10 @@ impl Member {
         if let Err(status) = self.create_record(&*store, &witness, peer).await {
             self.discard_record(&*store, &witness).await;
             return Err(status);
+        }
+        if cancellation.is_canceled() {
+            self.discard_record(&*store, &witness).await;
+            return Err(CANCELED);
         }
         if let Err(status) = self.propose_change(witness.addition()).await {
             // After any other error the change may still commit, and then needs the record.
@@ -200,9 +208,13 @@ impl Member {
         }
     }
 
-    /// Succeeds without a change if the cluster has no witness.
-    pub(crate) async fn remove_witness(&self) -> Result<RemoveWitnessResponse, Status> {
-        let _turn = self.witness().admin.lock().await;
+    /// Succeeds without a change if the cluster has no witness. Once the removal is proposed, it ignores `cancellation`
+    /// and retires the record.
+    pub(crate) async fn remove_witness(
+        &self,
+        cancellation: &Cancellation,
+    ) -> Result<RemoveWitnessResponse, Status> {
+        let _turn = cancellation.run(self.witness().admin.lock()).await.ok_or(CANCELED)?;
         if self.status.leader() == 0 && self.members().witness().is_some() {
             return Err(refusal("this member has no leader; see `gravenctl witness status`"));
         }
@@ -210,7 +222,7 @@ impl Member {
         let Some(witness) = self.members().witness() else {
             return Ok(RemoveWitnessResponse { header: Some(self.header_now()), ..Default::default() });
         };
-        self.check_runs_without_witness().await?;
+        cancellation.run(self.check_runs_without_witness()).await.ok_or(CANCELED)??;
         self.propose_change(witness.removal()).await?;
         let retire = async {
             let identity = self.witness_identity(&witness);

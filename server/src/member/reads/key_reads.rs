@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
-use front::grpc::{Call, CallTimer, Frame, Outcome, Reservation, Status};
+use front::grpc::{Call, CallTimer, Cancellation, Frame, Outcome, Reservation, Status};
 use state::kv::{Allowance, Failure};
 
 use super::limited_reads::ReadLimits;
@@ -176,7 +176,8 @@ impl Member {
         match reason {
             Restart::NotCached => {
                 let member = Arc::clone(self);
-                self.fetch().run(Some(id), move || member.uncached_read(read));
+                let cancellation = self.cancellation(id);
+                self.fetch().run(Some(id), move || member.uncached_read(read, cancellation));
             }
             Restart::TooLarge { bytes_per_key } => {
                 self.spawn_long_read(id, Start::InOrder, move |member| async move {
@@ -187,11 +188,11 @@ impl Member {
     }
 
     /// Runs on a fetch thread.
-    fn uncached_read<Q: KeyRead>(&self, read: Read<Q>) {
+    fn uncached_read<Q: KeyRead>(&self, read: Read<Q>, cancellation: Cancellation) {
         let started = self.now();
         let response = self.read_deferred(&read, Thread::Worker, &mut BytesMut::new());
         let times = ReadTimes { received_at: read.call.received_at, started, ended: self.now() };
-        self.resume_on_loop(read.call.id, move |member| match response {
+        self.resume_on_loop(cancellation, move |member| match response {
             Ok(response) => member.complete_read(&read, response, times),
             Err(reason) => member.restart(read, reason),
         });

@@ -13,7 +13,6 @@ use std::time::Instant;
 use front::grpc::{CallId, Code, Frame, Outcome, Status, Timeout};
 use limiter::{LimitedRead, Turn};
 use threads::lock;
-use tokio::sync::oneshot;
 
 use crate::Member;
 
@@ -41,8 +40,6 @@ pub(super) struct WaitingCalls(Arc<Mutex<HashMap<CallId, Wait>>>);
 
 struct Wait {
     call: Weak<LimitedCall>,
-    /// Dropping it cancels the wait.
-    _task: oneshot::Receiver<()>,
     ended_at: Option<Instant>,
 }
 
@@ -72,7 +69,7 @@ impl WaitingCalls {
         lock(&self.0).get(&id).is_some_and(|wait| wait.ended_at.is_none_or(is_recent))
     }
 
-    pub(super) fn cancel(&self, id: CallId) {
+    pub(super) fn remove(&self, id: CallId) {
         lock(&self.0).remove(&id);
     }
 
@@ -162,9 +159,10 @@ impl Member {
         let id = call.id;
         let member = Arc::clone(self);
         let waiting = Arc::clone(call);
+        let cancellation = self.cancellation(id);
         let task = async move {
             let turn = member.wait_for_turn(|now, waker| waiting.read().poll(now, waker)).await;
-            member.resume_on_loop(id, move |member| {
+            member.resume_on_loop(cancellation, move |member| {
                 if !member.reads.waiting_calls.end_wait(id, member.now()) {
                     return;
                 }
@@ -176,8 +174,8 @@ impl Member {
         };
 
         call.has_waited.store(true, Ordering::Relaxed);
-        let wait = Wait { call: Arc::downgrade(call), _task: self.tasks.run(task, || {}), ended_at: None };
-        self.reads.waiting_calls.add(id, wait);
+        self.reads.waiting_calls.add(id, Wait { call: Arc::downgrade(call), ended_at: None });
+        self.tasks.spawn_for_call(id, task);
         Timeout { limit, ..timeout }
     }
 

@@ -14,9 +14,9 @@ use std::io;
 
 use front::grpc::CallId;
 use replication::{ReadGate, Reads};
-use threads::JobQueue;
 use usage::SpaceWorker;
 
+use crate::call_queue::CallQueue;
 use crate::limits::MAX_HASHES;
 pub(crate) use key_reads::{AdmittedRead, Consistency};
 use limited_reads::WaitingCalls;
@@ -32,7 +32,7 @@ pub(crate) struct ReadState {
     waiting_calls: WaitingCalls,
     threads: ReadThreads,
     space: SpaceWorker,
-    hash_jobs: JobQueue,
+    hash_jobs: CallQueue,
     snapshots: SnapshotSlots,
 }
 
@@ -44,7 +44,7 @@ impl ReadState {
             waiting_calls: WaitingCalls::default(),
             threads: ReadThreads::new(loops),
             space: SpaceWorker::default(),
-            hash_jobs: JobQueue::new(threads::jobs(), MAX_HASHES),
+            hash_jobs: CallQueue::new(threads::jobs(), MAX_HASHES),
             snapshots,
         }
     }
@@ -66,7 +66,7 @@ impl ReadState {
     }
 
     /// The hashes that clients have asked for.
-    pub(crate) fn hash_jobs(&self) -> &JobQueue {
+    pub(crate) fn hash_jobs(&self) -> &CallQueue {
         &self.hash_jobs
     }
 
@@ -75,9 +75,11 @@ impl ReadState {
         &self.snapshots
     }
 
-    /// The call has ended, so it gives back its turn under a limit.
-    pub(crate) fn cancel_wait(&self, id: CallId) {
-        self.waiting_calls.cancel(id);
+    /// The call was canceled, so it gives back its places in the queues.
+    pub(super) fn remove(&self, id: CallId) {
+        self.threads.finish(id);
+        self.waiting_calls.remove(id);
+        self.hash_jobs.cancel(id);
     }
 
     /// Starts the one read thread that a member requires.
@@ -87,7 +89,7 @@ impl ReadState {
 
     pub(super) fn join_threads(&self) {
         self.threads.join();
-        self.hash_jobs.clear();
+        self.hash_jobs.close();
         self.space.join();
     }
 }

@@ -8,12 +8,13 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
+use std::future::pending;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use bytes::BytesMut;
-use front::grpc::{CallId, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
+use front::grpc::{CallId, Cancellation, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
 use prost::Message;
 use threads::{Kind, Pool, lock};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -51,7 +52,7 @@ pub(super) struct ReadThreads {
 
 #[derive(Default)]
 struct LoopReads {
-    /// The calls that have no result yet. A message cancels the read.
+    /// The calls that have no result yet. A read releases its permit when its sender is dropped.
     calls: HashMap<CallId, oneshot::Sender<()>>,
     connections: HashMap<u128, Weak<Semaphore>>,
 }
@@ -73,10 +74,10 @@ impl ReadThreads {
         }
     }
 
-    /// Runs `read` on a read thread, unless [`ReadThreads::cancel`] comes first.
+    /// Runs `read` on a read thread, and drops it if its call is canceled.
     fn spawn<F: Future<Output = ()> + 'static>(
         &self,
-        id: CallId,
+        cancellation: Cancellation,
         start: Start,
         read: impl FnOnce() -> F + Send + 'static,
     ) -> Result<(), Status> {
@@ -84,10 +85,11 @@ impl ReadThreads {
         // `choose_worker` counts the reads of a thread by these clones.
         let load = worker.clone();
 
-        let (cancel, canceled) = oneshot::channel();
+        let id = cancellation.call();
+        let (running, finished) = oneshot::channel();
         let mut reads = self.reads_of_loop(id);
         let permits = reads.permits_of(id);
-        reads.calls.insert(id, cancel);
+        reads.calls.insert(id, running);
         drop(reads);
 
         let job: Job = Box::new(move || {
@@ -100,11 +102,16 @@ impl ReadThreads {
                     }
                     Box::pin(read()).await;
                 };
-                // `finish` drops the sender. The read then goes on without its permit.
-                let canceled = async { canceled.await.inspect_err(|_| permit.set(None)) };
+                // After `finish`, the read goes on without its permit.
+                let release_permit = async {
+                    let _ = finished.await;
+                    permit.set(None);
+                    pending::<()>().await;
+                };
                 tokio::select! {
                     biased;
-                    Ok(()) = canceled => {}
+                    () = cancellation.canceled() => {}
+                    () = release_permit => {}
                     () = run => {}
                 }
             })
@@ -114,17 +121,9 @@ impl ReadThreads {
         Ok(())
     }
 
-    /// The read has its result, and can no longer be canceled. False if it was canceled before.
-    fn finish(&self, id: CallId) -> bool {
+    /// The read has its result, or was canceled. False if that was recorded before.
+    pub(super) fn finish(&self, id: CallId) -> bool {
         self.reads_of_loop(id).calls.remove(&id).is_some()
-    }
-
-    fn cancel(&self, id: CallId) {
-        let cancel = self.reads_of_loop(id).calls.remove(&id);
-        if let Some(cancel) = cancel {
-            // The read may just have finished.
-            let _ = cancel.send(());
-        }
     }
 
     fn is_running(&self, id: CallId) -> bool {
@@ -205,7 +204,7 @@ impl Member {
         read: impl FnOnce(Arc<Member>) -> F + Send + 'static,
     ) {
         let member = Arc::clone(self);
-        if let Err(status) = self.reads.threads.spawn(id, start, move || read(member)) {
+        if let Err(status) = self.reads.threads.spawn(self.cancellation(id), start, move || read(member)) {
             self.completions().complete(id, Err(status));
         }
     }
@@ -238,13 +237,13 @@ impl Member {
         Outcome::Pending(self.request_timeout())
     }
 
-    /// Runs `rest` on the call's event loop, unless the call has ended. From then on the read is not canceled.
+    /// Runs `rest` on the call's event loop, unless the call has ended. Call it from the read.
     pub(in crate::member) fn finish_long_read(
         self: &Arc<Self>,
         id: CallId,
         rest: impl FnOnce(&Arc<Member>) + Send + 'static,
     ) {
-        self.resume_on_loop(id, move |member| {
+        self.resume_on_loop(self.cancellation(id), move |member| {
             if member.reads.threads.finish(id) {
                 rest(member);
             }
@@ -253,13 +252,6 @@ impl Member {
 
     pub(crate) fn complete_long_read(self: &Arc<Self>, id: CallId, result: Result<Frame, Status>) {
         self.finish_long_read(id, move |member| member.completions().complete(id, result));
-    }
-
-    /// The call has ended: stops its read, and returns the memory that was held for its write.
-    pub(crate) fn cancel_long_read(&self, id: CallId) {
-        self.reads.threads.cancel(id);
-        self.fetch().cancel(id);
-        self.budget().release(id);
     }
 
     /// Whether the call's timeout must start again: it is on a read thread, or its write was proposed only recently.

@@ -119,7 +119,7 @@ impl Member {
     }
 
     /// Queues what the loop has collected, so that a cancellation finds it.
-    pub(crate) fn flush_batch(&self, id: LoopId) {
+    pub(super) fn flush_batch(&self, id: LoopId) {
         if let Some(mut batch) = self.writes.batches.open(id) {
             self.hand_over(&mut batch);
         }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut};
 use diagnosis::Overload;
 use front::grpc::{self, Call, CallId, Metadata, Outcome, Status, Timeout};
+use mutants::fault;
 use prost::Message;
 use replication::{Proposer, RejectReason, Rejected, SpaceEffect};
 use spans::Span;
@@ -137,14 +138,22 @@ impl Member {
         Ok(wait + self.limits.request_timeout)
     }
 
-    /// The call's client has left. Cancels its task, and its proposal unless raft already has it.
-    pub(crate) fn abandon(&self, call: CallId) {
-        self.tasks.cancel(call);
+    /// Removes the call's write, unless it is in the log or was sent to the leader. The steps follow the write's own
+    /// path, so that it cannot pass between them.
+    pub(in crate::member) fn withdraw_write(&self, call: CallId) {
+        fault!(CancellationFault::PrecedesBatch, return self.withdraw_queued_write(call));
+        self.flush_batch(call.loop_id());
+        self.withdraw_queued_write(call);
+    }
+
+    fn withdraw_queued_write(&self, call: CallId) {
+        fault!(CancellationFault::KeepsWaitingWrite, return self.writes.proposer.cancel(call.to_bits()));
         if self.writes.waiting.cancel(call) {
             self.metrics().traced.take(call);
             return;
         }
-        // The only member never waits for a leader, so its queue counts as proposed.
+        fault!(CancellationFault::KeepsQueuedProposal, return);
+        // The only member never waits for a leader, and no write passes another in its queue. So that counts as proposed.
         if !self.can_read_locally() {
             self.writes.proposer.cancel(call.to_bits());
         }

@@ -31,6 +31,7 @@ use front::grpc::{
     Call, CallId, CallTimer, Code, Frame, Metadata, Method, NestedStream, Outcome, Services, Status,
     StreamOut, StreamWaker,
 };
+use mutants::fault;
 
 use super::admission::Handler;
 use super::router::Router;
@@ -181,13 +182,15 @@ impl<M> MultiStepCall<M> {
         let (id, lagging) = (self.context.id, Arc::clone(member));
         member.tasks.spawn(async move {
             lagging.wait_until_available().await;
-            lagging.resume_on_loop(id, cleanup);
+            // The cleanup is no part of the canceled call.
+            lagging.continuations.post(id.loop_id(), cleanup);
         });
     }
 }
 
 impl<M> Drop for MultiStepCall<M> {
     fn drop(&mut self) {
+        fault!(CancellationFault::KeepsStep, self.pending = None);
         // The cleanup call has another id, so this does not cancel it.
         if self.pending.is_some() {
             self.context.router.abandoned(Method::Txn, self.context.id);

@@ -2,6 +2,7 @@
 
 mod auth;
 mod bad_links;
+mod cancellation;
 mod corruption;
 mod disks;
 mod distance;

@@ -67,28 +67,21 @@ fn the_writes_of_a_batch_are_queued_together_and_in_order() -> Result {
     Ok(())
 }
 
-/// The planted fault is a cancellation that reaches raft's queue before the batch.
 #[test]
 fn a_write_that_is_abandoned_within_its_batch_is_not_proposed() -> Result {
-    for is_planted in [false, true] {
-        let cluster = &mut cluster(3);
-        let [_, follower, _] = cluster.leader_first();
-        cluster.partition(&[follower]);
-        cluster.run_until("no leader", |cluster| cluster.status(follower).leader() == 0);
-        cluster.world.rpcs.keeps_batches_open = true;
-        let abandoned = cluster.send(follower, put_request("key", ""));
-        if is_planted {
-            cluster.world.process(follower).member.abandon(abandoned.call());
-            cluster.run_for(500);
-        } else {
-            cluster.abandon(abandoned);
-        }
-        cluster.world.rpcs.keeps_batches_open = false;
-        cluster.heal();
-        cluster.run_until("a leader", |cluster| cluster.status(follower).leader() != 0);
-        cluster.call(follower, put_request("other", ""))?;
-        assert_eq!(cluster.call(follower, get_request("key"))?.count, i64::from(is_planted));
-    }
+    let cluster = &mut cluster(3);
+    let [_, follower, _] = cluster.leader_first();
+    cluster.partition(&[follower]);
+    cluster.run_until("no leader", |cluster| cluster.status(follower).leader() == 0);
+    cluster.world.rpcs.keeps_batches_open = true;
+    let abandoned = cluster.send(follower, put_request("key", ""));
+    cluster.abandon(abandoned);
+    cluster.run_for(500);
+    cluster.world.rpcs.keeps_batches_open = false;
+    cluster.heal();
+    cluster.run_until("a leader", |cluster| cluster.status(follower).leader() != 0);
+    cluster.call(follower, put_request("other", ""))?;
+    assert_eq!(cluster.call(follower, get_request("key"))?.count, 0);
     Ok(())
 }
 
