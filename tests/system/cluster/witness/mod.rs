@@ -5,6 +5,7 @@ pub(super) mod bucket;
 mod changes;
 mod procedures;
 mod releases;
+mod waiting;
 
 use std::path::Path;
 
