@@ -193,7 +193,8 @@ async fn no_work_waits_for_the_snapshot_of_a_slow_peer() -> Result<()> {
 
         let slow = cluster.add(server_binary(), Role::Learner).await?;
         cluster.network().limit_rate(10_000);
-        cluster.network().cut(0, slow);
+        // The snapshot must not begin while the learner can still start threads.
+        cluster.network().refuse(0, slow);
         long::start(&mut cluster, slow).await?;
         cluster.network().heal();
         cluster[slow].logs(SPOOLED).await?;
