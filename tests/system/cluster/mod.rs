@@ -11,6 +11,7 @@ mod backups;
 mod bad_links;
 mod bootstrap;
 mod canceled_writes;
+mod closed_peer_port;
 mod copies;
 mod corruption;
 mod forwarding;
