@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use peers::{Peers, Request, Response};
+use rustix::time::{ClockId, clock_gettime};
 use witness::{Location, Problem, Seen, Store};
 
 use crate::Member;
@@ -17,6 +18,9 @@ pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 pub(crate) trait Environment: Send + Sync {
     fn now(&self) -> Instant;
+
+    /// The time since some fixed moment. Unlike [`Environment::now`], it also advances while the machine is suspended.
+    fn boot_time(&self) -> Duration;
 
     /// The time since 1970.
     fn unix_time(&self) -> Duration;
@@ -100,6 +104,10 @@ impl ServerEnvironment {
 impl Environment for ServerEnvironment {
     fn now(&self) -> Instant {
         Instant::now()
+    }
+
+    fn boot_time(&self) -> Duration {
+        Duration::try_from(clock_gettime(ClockId::Boottime)).expect("the time since the boot is not negative")
     }
 
     fn unix_time(&self) -> Duration {

@@ -50,6 +50,10 @@ impl Environment for SimulatedEnvironment {
         (self.clock)()
     }
 
+    fn boot_time(&self) -> Duration {
+        self.now() - self.epoch
+    }
+
     fn unix_time(&self) -> Duration {
         self.now() - self.epoch
     }

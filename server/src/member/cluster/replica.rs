@@ -21,6 +21,7 @@ use prost::Message as _;
 
 use super::renewal_batches::RenewalQueue;
 use crate::Member;
+use crate::member::environment::Environment;
 
 /// The peer endpoint that returns a [`ReplicaStatusResponse`].
 pub(crate) const REPLICA_STATUS_PATH: &str = "/graven/replica";
@@ -31,7 +32,7 @@ const NEVER: i64 = i64::MIN;
 pub(super) struct Replica {
     /// Set if the member has the flag.
     renewals: OnceLock<RenewalQueue>,
-    /// The replica has every write up to this time, in milliseconds after `Member::created`.
+    /// The replica has every write up to this time, as [`clock_ms`] counts it.
     complete_at_ms: AtomicI64,
     is_diverged: AtomicBool,
 }
@@ -58,9 +59,9 @@ impl Replica {
         self.renewals.get()
     }
 
-    fn complete_at_ms(&self) -> Option<i64> {
+    fn staleness_ms(&self, environment: &dyn Environment) -> Option<u64> {
         let complete_at = self.complete_at_ms.load(Ordering::Acquire);
-        (complete_at != NEVER).then_some(complete_at)
+        (complete_at != NEVER).then(|| clock_ms(environment).abs_diff(complete_at) + 1)
     }
 
     fn mark_complete_at(&self, ms: i64) {
@@ -76,6 +77,11 @@ impl Replica {
     fn set_diverged(&self, is_diverged: bool) -> bool {
         self.is_diverged.swap(is_diverged, Ordering::Relaxed) != is_diverged
     }
+}
+
+/// The voters go on writing while this machine is suspended, so that time counts too.
+fn clock_ms(environment: &dyn Environment) -> i64 {
+    environment.boot_time().as_millis() as i64
 }
 
 impl Member {
@@ -116,19 +122,14 @@ impl Member {
         ReplicaStatusResponse::decode(response.body).is_ok_and(|peer| peer.is_diverged)
     }
 
-    fn uptime_ms(&self) -> i64 {
-        self.elapsed(self.created).as_millis() as i64
-    }
-
     /// A view taken after this call has every write that was acknowledged at least this long ago. Never 0.
     pub(crate) fn staleness_ms(&self) -> Option<u64> {
-        let complete_at = self.cluster.replica.complete_at_ms()?;
-        Some(self.uptime_ms().abs_diff(complete_at) + 1)
+        self.cluster.replica.staleness_ms(&*self.environment)
     }
 
     /// For a bound that an earlier run has stored.
     pub(crate) fn restore_staleness(&self, staleness_ms: u64) {
-        let complete_at = self.uptime_ms().saturating_sub_unsigned(staleness_ms);
+        let complete_at = clock_ms(&*self.environment).saturating_sub_unsigned(staleness_ms);
         self.cluster.replica.mark_complete_at(complete_at);
     }
 
@@ -138,7 +139,7 @@ impl Member {
         let interval = MAX_CONFIRM_INTERVAL.min(self.members().options().election / 2);
         while !self.is_voter() {
             _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
-            let started = self.uptime_ms();
+            let started = clock_ms(&*self.environment);
             let pause = self.environment.sleep(interval);
             fault!(ReplicaFault::TrustsHeartbeats, self.restore_staleness(0));
             if self.catch_up().await.is_ok() {
@@ -160,5 +161,58 @@ impl Member {
             learners: self.measure_learners(),
             is_over_quota: is_replica && !self.quota().has_capacity(1),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use peers::Response;
+
+    use super::*;
+    use crate::member::environment::BoxFuture;
+
+    /// Only its time since the boot is set. The other clocks stand still.
+    struct Machine {
+        now: Instant,
+        boot_time: Duration,
+    }
+
+    impl Environment for Machine {
+        fn now(&self) -> Instant {
+            self.now
+        }
+
+        fn boot_time(&self) -> Duration {
+            self.boot_time
+        }
+
+        fn unix_time(&self) -> Duration {
+            Duration::ZERO
+        }
+
+        fn sleep(&self, _: Duration) -> BoxFuture<()> {
+            Box::pin(std::future::pending())
+        }
+
+        fn request(&self, _: u64, _: Request, _: Duration) -> BoxFuture<Option<Response>> {
+            Box::pin(std::future::ready(None))
+        }
+
+        fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+            work();
+        }
+    }
+
+    #[test]
+    fn the_age_includes_the_time_in_which_the_machine_was_suspended() {
+        let mut machine = Machine { now: Instant::now(), boot_time: Duration::from_secs(5) };
+        let replica = Replica::default();
+        assert_eq!(replica.staleness_ms(&machine), None);
+        replica.mark_complete_at(clock_ms(&machine));
+        assert_eq!(replica.staleness_ms(&machine), Some(1));
+        machine.boot_time += Duration::from_secs(3600);
+        assert_eq!(replica.staleness_ms(&machine), Some(3_600_001));
     }
 }
