@@ -35,6 +35,7 @@ mod descriptors;
 mod fetch;
 mod limits;
 mod logging;
+mod peer_probe;
 mod run;
 #[cfg(test)]
 mod simulation;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method, NewCall, Status};
 use front::loops::LoopId;
 
-pub(crate) use self::writer::{AuditWriter, open};
+pub(crate) use self::writer::{AuditHandle, AuditWriter, open};
 use self::{debug::DebugRecord, json::Json, request::RequestFields, writer::Queue};
 use crate::auth::{Authorizer, Credentials};
 use crate::kv::request_log::{nested, number};

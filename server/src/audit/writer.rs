@@ -129,6 +129,25 @@ impl AuditWriter {
     }
 }
 
+/// Lets the thread that restarts the process write to the log, and stop it.
+pub(crate) struct AuditHandle(Arc<Queue>);
+
+impl AuditHandle {
+    pub(crate) fn of(writer: &AuditWriter) -> AuditHandle {
+        AuditHandle(Arc::clone(&writer.queue))
+    }
+
+    /// `name` has no character that JSON escapes.
+    pub(crate) fn write_event(&self, name: &'static str) {
+        self.0.push(&event(&format!("\"{name}\"")));
+    }
+
+    /// Writes and syncs the remaining lines and `stop`.
+    pub(crate) fn stop(&self) {
+        drop(AuditWriter { queue: Arc::clone(&self.0) });
+    }
+}
+
 impl Drop for AuditWriter {
     fn drop(&mut self) {
         lock(&self.queue.state).is_closed = true;

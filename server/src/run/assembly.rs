@@ -26,6 +26,7 @@ use super::witness_host::ServerWitnessHost;
 use super::{force, quota, readiness};
 use crate::Member;
 use crate::apply::{Applier, Dependencies, Handles};
+use crate::audit::{AuditHandle, AuditWriter};
 use crate::auth::Authorizer;
 use crate::config::Config;
 use crate::limits::GRPC_OVERHEAD_BYTES;
@@ -49,9 +50,29 @@ pub(super) struct Assembled {
     _peers_file: PeersFileWriter,
     _periodic_thread: PeriodicThread,
     pub(super) data_dir: Arc<DataDir>,
+    /// Shared with the thread that takes the requests to force.
+    audit: Arc<OnceLock<AuditHandle>>,
+    /// This start has made the member a cluster of its own.
+    is_forced: bool,
 }
 
 impl Assembled {
+    /// Gives the audit log the events of forcing.
+    pub(super) fn attach_audit_log(&self, writer: Option<&AuditWriter>) {
+        let Some(writer) = writer else { return };
+        let audit = self.audit.get_or_init(|| AuditHandle::of(writer));
+        if self.is_forced {
+            audit.write_event("forced");
+        }
+    }
+
+    /// Call it once the member serves clients.
+    pub(super) fn report_forcing_complete(&self, config: &Config) {
+        if self.is_forced {
+            force::report_serving(&config.storage.data_dir);
+        }
+    }
+
     pub(super) fn serve_peers(&self, listeners: Vec<Listener>, join: Option<&Arc<AutoJoin>>) {
         readiness::finish_replay(&self.member);
         let mut pages: Arc<dyn peers::HttpHandler> = Arc::new(PeerHttpHandler::for_member(&self.member));
@@ -218,6 +239,7 @@ pub(super) fn assemble(
     let cpu_monitor = CpuMonitor::new(log_watch.clone(), config.cores);
     let watchdog = start_watchdog(config, &member, log_watch, database_writes)?;
     let force_requests = ForceRequests::new(config, &data_dir, links.peers.client().clone(), hosting)?;
+    let audit = force_requests.audit();
     // A diverged replica stays so without its flag.
     let replica_file = ReplicaFile::load(replica_path, &member);
     if config.is_replica {
@@ -246,6 +268,8 @@ pub(super) fn assemble(
             _peers_file: raft.peers_file,
             _periodic_thread: periodic_thread,
             data_dir,
+            audit,
+            is_forced: forced.is_some(),
         },
         loops,
     ))

@@ -14,7 +14,7 @@ use files::Contents;
 use state::data_dir::DataDir;
 use usage::DiagnosticRecord;
 
-use super::next_start;
+use super::{force, next_start};
 use crate::Member;
 use crate::config::{Config, Flags};
 use crate::logging;
@@ -50,6 +50,11 @@ pub fn begin_record(flags: &Flags) {
             let _ = wait.recv_timeout(PANIC_TIMEOUT);
         }));
     }
+}
+
+/// Whether this process is the program `graven`.
+pub(super) fn is_program() -> bool {
+    PROCESS.get().is_some()
 }
 
 /// Records that this process exits because its flags are invalid.
@@ -104,6 +109,7 @@ impl RecordedRun {
         {
             self.record.attach(|| regular(files::lock_existing(&files::member(data_dir).join(FILE))));
         }
+        force::report_failed_start(data_dir, error);
         self.end(Some(error));
     }
 

@@ -1,28 +1,31 @@
 //! Makes a learner, or a member with a witness, continue without its peers: `gravenutl force` and `--force-new-cluster`.
 //!
-//! 1. The running member accepts the command's request, writes a marker ([`files::force`]), and re-executes itself.
+//! 1. The running member takes the command's request, probes its peers (`force_check/`), and checks that it could start
+//!    again (`force_restart.rs`). It writes a marker ([`files::force`]), and re-executes itself.
 //! 2. A start with that marker, or with the flag, asks the peers. Then a learner raises its format, and a member with a
 //!    witness retires the record, so that the peer can no longer serve alone.
 //! 3. One write to the log removes the peers and the witness. Applying it raises the revision and compacts the history.
-//! 4. The member removes the marker and responds, before it serves anybody.
+//! 4. The member removes the marker and responds, before it serves anybody. The command waits until it does serve.
 //!
 //! After a crash the next start repeats the steps from 2 on. Once the write is durable, it finds a voter without a witness.
 //!
 //! A learner removes a witness that never existed. So it needs the format of a witness, until a checkpoint has that
 //! entry: each release that opens this format raises the revision too. Later members begin with a snapshot.
 
-use std::path::PathBuf;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
+use diagnosis::PeerProbe;
 use replication::{LogOpener, MembershipChange, MembershipKind};
 use state::cluster::{Membership, Witness};
 use state::data_dir::DataDir;
 use state::storage::StorageError;
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
-use super::force_check::{check_peers, members_after};
+use super::force_check::{ForceOptions, decide, describe, members_after, probe_peers};
 use crate::config::Config;
 use crate::logging::error_chain;
 
@@ -30,6 +33,8 @@ use crate::logging::error_chain;
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const MODE: u32 = 0o600;
+/// Begins the first line of the marker, which has the options. The other lines are for the operator.
+const OPTIONS_LINE: &str = "options ";
 
 /// Whether this start makes the member a cluster of its own.
 pub(super) fn is_forced(config: &Config) -> bool {
@@ -41,6 +46,7 @@ pub(super) struct ForceFiles {
     pub(super) request: PathBuf,
     pub(super) dry_run: PathBuf,
     pub(super) marker: PathBuf,
+    pub(super) status: PathBuf,
     response: PathBuf,
 }
 
@@ -51,7 +57,22 @@ impl ForceFiles {
             request: data_dir.locked(&files::force::request(path))?,
             dry_run: data_dir.locked(&files::force::dry_run(path))?,
             marker: data_dir.locked(&files::force::marker(path))?,
+            status: data_dir.locked(&files::force::status(path))?,
             response: data_dir.locked(&files::force::response(path))?,
+        })
+    }
+
+    pub(super) fn write_marker(&self, options: &ForceOptions, loss: &str) -> io::Result<()> {
+        let options = serde_json::to_string(options)?;
+        files::write_atomic(&self.marker, MODE, format!("{OPTIONS_LINE}{options}\n{loss}").as_bytes())
+    }
+
+    /// Returns the options, and the lines for the operator. The marker of an older release has no options.
+    fn read_marker(&self) -> io::Result<(ForceOptions, String)> {
+        let text = String::from_utf8_lossy(&fs::read(&self.marker)?).into_owned();
+        Ok(match text.strip_prefix(OPTIONS_LINE).and_then(|rest| rest.split_once('\n')) {
+            Some((options, loss)) => (serde_json::from_str(options).unwrap_or_default(), loss.to_owned()),
+            None => (ForceOptions::default(), text),
         })
     }
 
@@ -89,16 +110,26 @@ pub(super) fn begin(
     let changes = opener.read_membership_changes().map_err(|error| StorageError::of_log(error, data_dir))?;
     let membership = members_after(Membership::load(store.contents())?, changes);
     let is_learner = membership.member(opener.identity().member_id).is_some_and(|own| own.is_learner);
-    if (is_learner || !config.cluster.force_new)
-        && let Err(reason) = check_peers(client, opener.identity(), &membership, PEER_TIMEOUT)
-    {
-        if config.cluster.force_new {
-            return Err(reason).context("cannot use --force-new-cluster on this learner");
-        }
+    if is_learner || !config.cluster.force_new {
         let force = ForceFiles::of(config, data_dir)?;
-        force.remove_marker().context("cannot remove member/force")?;
-        force.refuse(&reason.to_string());
-        return Ok(None);
+        let peers = probe_peers(client, opener.identity(), &membership, PEER_TIMEOUT)?;
+        // Without its options the check is only stricter about lost peers. Step 4 reports a marker that cannot be read.
+        let mut options = force.read_marker().map(|(options, _)| options).unwrap_or_default();
+        if config.cluster.force_new {
+            // The flag cannot name lost peers, and a lost site takes its names with it.
+            let unresolved = peers.iter().filter(|peer| matches!(peer.probe, PeerProbe::Unresolved(_)));
+            options.assumed_lost.extend(unresolved.map(|peer| peer.id));
+        }
+        let found = describe(&peers, &options);
+        info!(peers = found, "probed the peers before forcing");
+        if let Err(reason) = decide(&peers, &options) {
+            if config.cluster.force_new {
+                return Err(reason).context("cannot use --force-new-cluster on this learner");
+            }
+            force.remove_marker().context("cannot remove member/force")?;
+            force.refuse(&format!("{reason}\n{found}"));
+            return Ok(None);
+        }
     }
     if is_learner {
         data_dir.set_witness_format(true)?;
@@ -154,15 +185,31 @@ fn try_retire(config: &Config, cluster_id: u64, witness: &Witness) -> Result<()>
 /// Step 4. `retired` is the result of step 2, if that has found a witness.
 pub(super) fn finish(config: &Config, data_dir: &DataDir, retired: Option<&str>) -> Result<()> {
     let force = ForceFiles::of(config, data_dir)?;
-    let data = match fs::read(&force.marker) {
+    let (_, loss) = match force.read_marker() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         data => data.context("cannot read member/force")?,
     };
     // With the marker, a later start would remove the members that are added from now on.
     force.remove_marker().context("cannot remove member/force")?;
     let retired = retired.unwrap_or("Keep the other members off: they could serve their own data.\n");
-    force.respond(&format!("{}\n{}{retired}", files::force::FORCED, String::from_utf8_lossy(&data)));
+    force.respond(&format!("{}\n{loss}{retired}", files::force::FORCED));
     Ok(())
+}
+
+/// Tells a command that waits for the restart that the forced member serves.
+pub(super) fn report_serving(data_dir: &Path) {
+    // Without a command there is no file.
+    let _ = fs::remove_file(files::force::status(data_dir));
+}
+
+/// Tells a command that waits for the restart why it has failed. Creates no file.
+pub(super) fn report_failed_start(data_dir: &Path, error: &str) {
+    let path = files::force::status(data_dir);
+    if path.is_file() && !path.is_symlink() {
+        // The log has the error too.
+        let file = fs::File::options().write(true).truncate(true).open(path);
+        let _ = file.and_then(|mut file| file.write_all(error.as_bytes()));
+    }
 }
 
 #[cfg(test)]

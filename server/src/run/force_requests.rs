@@ -1,29 +1,34 @@
 //! Serves the requests of `gravenutl force` in a running member: step 1 of `force.rs`.
 
 use std::fs::{self, File, TryLockError};
-use std::io;
-use std::path::Path;
+use std::io::{self, Read as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use replication::Identity;
+use rustix::io::{FdFlags, fcntl_setfd};
 use state::data_dir::DataDir;
 use tracing::warn;
 
 use super::continuous_backup::BackupLookup;
 use super::diagnostic_record::RecordedRun;
 use super::force::{ForceFiles, MODE, PEER_TIMEOUT};
-use super::force_check::{ClusterRuns, check_peers};
+use super::force_check::{ForceOptions, Refusal, decide, describe, find_peers, probe_peers};
 use super::hosting::Hosting;
-use super::repair;
+use super::{force_restart, repair};
 use crate::Member;
-use crate::config::{Backup, Config};
+use crate::audit::AuditHandle;
+use crate::config::Config;
 use crate::logging::error_chain;
 
 /// Unless the witness has refused its vote, a voter is forced only after this many election timeouts without a leader.
 const LEADERLESS_ELECTIONS: u32 = 5;
 /// A learner forgets a lost leader within this many election timeouts.
 const SILENT_ELECTIONS: u32 = 3;
+const MAX_REQUEST_BYTES: u64 = 64 << 10;
 
 /// Both begin at the same time.
 struct Timeouts {
@@ -36,12 +41,44 @@ const BEFORE_RESTART: Timeouts =
     Timeouts { peers: Duration::from_millis(500), backup: Duration::from_secs(2) };
 const DRY_RUN: Timeouts = Timeouts { peers: PEER_TIMEOUT, backup: Duration::from_secs(10) };
 
+/// A member may be forced.
+struct Assessment {
+    options: ForceOptions,
+    /// Lines that say what forcing loses, and what was found at each peer.
+    loss: String,
+}
+
+/// Shows the command that this process still runs: see [`files::force::status`].
+struct StatusFile {
+    path: PathBuf,
+    file: File,
+}
+
+impl StatusFile {
+    fn create(path: &Path) -> io::Result<StatusFile> {
+        // An earlier forcing of this process may still hold the lock of an old file.
+        let _ = fs::remove_file(path);
+        let file = File::options().write(true).create_new(true).mode(MODE).open(path)?;
+        let status = StatusFile { path: path.to_owned(), file };
+        status.file.try_lock()?;
+        Ok(status)
+    }
+}
+
+impl Drop for StatusFile {
+    fn drop(&mut self) {
+        // The command removes it too.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
 pub(super) struct ForceRequests {
     files: ForceFiles,
     client: peers::Client,
-    backup: Option<Backup>,
+    config: Config,
+    /// Set once the audit log has started, if there is one.
+    audit: Arc<OnceLock<AuditHandle>>,
     is_embedded: bool,
-    election: Duration,
     leaderless_since: Option<Instant>,
 }
 
@@ -55,11 +92,15 @@ impl ForceRequests {
         Ok(ForceRequests {
             files: ForceFiles::of(config, data_dir)?,
             client,
-            backup: config.backup.clone(),
+            config: config.clone(),
+            audit: Arc::default(),
             is_embedded: hosting.is_embedded(),
-            election: config.cluster.election,
             leaderless_since: None,
         })
+    }
+
+    pub(super) fn audit(&self) -> Arc<OnceLock<AuditHandle>> {
+        Arc::clone(&self.audit)
     }
 
     /// Call it regularly. It blocks while it serves a request, and does not return if the member is forced.
@@ -73,16 +114,28 @@ impl ForceRequests {
         let allowed = self.check_own_state(member);
         let may_be_elected = !is_learner(member)
             && !member.status.witness().is_locked_out
-            && self.leaderless_since.is_some_and(|since| now - since < LEADERLESS_ELECTIONS * self.election);
-        // The removal fails if the command has withdrawn its request.
-        if (allowed.is_ok() && may_be_elected) || fs::remove_file(request).is_err() {
+            && self
+                .leaderless_since
+                .is_some_and(|since| now - since < LEADERLESS_ELECTIONS * self.config.cluster.election);
+        if allowed.is_ok() && may_be_elected {
             return;
         }
-        match allowed.and_then(|()| self.assess(member, if is_dry_run { &DRY_RUN } else { &BEFORE_RESTART }))
-        {
-            Ok(loss) if is_dry_run => self.files.respond(&format!("{}\n{loss}", files::force::POSSIBLE)),
-            Ok(loss) => self.files.refuse(&error_chain(self.restart(&loss).as_ref())),
-            Err(reason) => self.files.refuse(&reason.to_string()),
+        // Without the file, the command only waits longer for a member that has ended.
+        let status = StatusFile::create(&self.files.status).ok();
+        let assumed_lost = read_request(request).context("cannot read the request");
+        // The removal fails if the command has withdrawn its request.
+        if fs::remove_file(request).is_err() {
+            return;
+        }
+        let timeouts = if is_dry_run { &DRY_RUN } else { &BEFORE_RESTART };
+        match allowed.and(assumed_lost).and_then(|list| self.assess(member, &list, timeouts)) {
+            Ok(Assessment { loss, .. }) if is_dry_run => {
+                self.files.respond(&format!("{}\n{loss}", files::force::POSSIBLE));
+            }
+            Ok(assessment) => {
+                self.files.refuse(&error_chain(self.restart(&assessment, status.as_ref()).as_ref()))
+            }
+            Err(reason) => self.files.refuse(&error_chain(reason.as_ref())),
         }
     }
 
@@ -118,45 +171,63 @@ impl ForceRequests {
         Ok(())
     }
 
-    /// Asks the peers and the backup. Returns lines that say what forcing loses.
-    fn assess(&self, member: &Member, timeouts: &Timeouts) -> Result<String> {
-        let backup = BackupLookup::start(self.backup.clone(), member.cluster_id(), timeouts.backup);
+    /// Asks the peers and the backup, and checks the restart. `assumed_lost` is the list in the request.
+    fn assess(&self, member: &Member, assumed_lost: &str, timeouts: &Timeouts) -> Result<Assessment> {
+        let membership = member.members().get();
+        let assumed_lost = find_peers(assumed_lost, &membership, member.member_id())?;
+        let backup = BackupLookup::start(self.config.backup.clone(), member.cluster_id(), timeouts.backup);
         let identity = Identity { cluster_id: member.cluster_id(), member_id: member.member_id() };
-        match check_peers(&self.client, identity, &member.members().get(), timeouts.peers) {
-            Ok(()) => self.wait_until_leaderless(member)?,
-            Err(unclear @ ClusterRuns::Unclear { .. }) => {
-                // Heartbeats prove that the cluster runs, so they are the better reason.
-                self.wait_until_leaderless(member)?;
-                return Err(unclear.into());
-            }
-            Err(running) => return Err(running.into()),
+        let mut options = ForceOptions { revision: Some(member.reader().view().revision()), assumed_lost };
+        let mut peers = probe_peers(&self.client, identity, &membership, timeouts.peers)?;
+        let may_be_slow = matches!(
+            decide(&peers, &options),
+            Err(Refusal::Unclear { .. } | Refusal::UnknownRevision { .. })
+        );
+        if may_be_slow && timeouts.peers < PEER_TIMEOUT {
+            peers = probe_peers(&self.client, identity, &membership, PEER_TIMEOUT)?;
         }
+        let found = describe(&peers, &options);
+        let refuse = |reason: anyhow::Error| anyhow!("{}\n{found}", error_chain(reason.as_ref()));
+        if !matches!(decide(&peers, &options), Err(Refusal::Leader { .. } | Refusal::Voter { .. })) {
+            // Heartbeats prove that the cluster runs, so they are a better reason than any other.
+            self.wait_until_leaderless(member).map_err(refuse)?;
+        }
+
         let view = member.witness_view_for_peer();
-        let (data, backup) = (diagnosis::data_of_member(&view), backup.compare_with(view.revision)?);
-        Ok(format!("It has {data}. By forcing, later writes of the other members are lost.\n{backup}\n"))
+        options.revision = Some(view.revision);
+        decide(&peers, &options).map_err(|reason| refuse(reason.into()))?;
+        let backup = backup.compare_with(view.revision).map_err(refuse)?;
+        let restart = force_restart::check(&self.config);
+        restart.context("forcing restarts the member, and that start would fail").map_err(refuse)?;
+        let data = diagnosis::data_of_member(&view);
+        let loss = format!(
+            "It has {data}. By forcing, later writes of the other members are lost.\n{backup}\n{found}"
+        );
+        Ok(Assessment { options, loss })
     }
 
     /// A leader that is too far away to respond in time still sends heartbeats.
     fn wait_until_leaderless(&self, member: &Member) -> Result<()> {
-        let deadline = Instant::now() + SILENT_ELECTIONS * self.election;
+        let election = self.config.cluster.election;
+        let deadline = Instant::now() + SILENT_ELECTIONS * election;
         while member.status.leader() != 0 {
             ensure!(
                 Instant::now() < deadline,
                 "the member has a leader, and forcing would stop that cluster"
             );
-            std::thread::sleep(self.election / 20);
+            std::thread::sleep(election / 20);
         }
         Ok(())
     }
 
     /// Returns only after a failure.
-    fn restart(&self, loss: &str) -> anyhow::Error {
-        let failure = match files::write_atomic(&self.files.marker, MODE, loss.as_bytes()) {
+    fn restart(&self, assessment: &Assessment, status: Option<&StatusFile>) -> anyhow::Error {
+        let failure = match self.files.write_marker(&assessment.options, &assessment.loss) {
             Ok(()) => {
-                warn!(loss, "the member restarts to force a cluster of its own");
-                RecordedRun::of_process().end(None);
-                anyhow::Error::from(repair::exec())
-                    .context("cannot restart the member; use --force-new-cluster")
+                warn!(loss = assessment.loss, "the member restarts to force a cluster of its own");
+                let error = anyhow::Error::from(repair::exec_after(|| self.end_run(status)));
+                let note = if self.audit.get().is_some() { ", and its audit log has stopped" } else { "" };
+                error.context(format!("cannot restart the member{note}; use --force-new-cluster"))
             }
             Err(error) => anyhow::Error::from(error).context("cannot write member/force"),
         };
@@ -168,6 +239,27 @@ impl ForceRequests {
             _ => failure,
         }
     }
+
+    /// Ends the run in the record and in the audit log, so that the restart does not look like a crash.
+    fn end_run(&self, status: Option<&StatusFile>) {
+        RecordedRun::of_process().end(None);
+        if let Some(status) = status
+            && fcntl_setfd(&status.file, FdFlags::empty()).is_err()
+        {
+            // The restart releases the lock, and the command must not take that for the member's end.
+            let _ = fs::remove_file(&status.path);
+        }
+        if let Some(audit) = self.audit.get() {
+            audit.write_event("force-requested");
+            audit.stop();
+        }
+    }
+}
+
+fn read_request(request: &Path) -> io::Result<String> {
+    let mut text = String::new();
+    File::open(request)?.take(MAX_REQUEST_BYTES).read_to_string(&mut text)?;
+    Ok(text)
 }
 
 /// The request of a command that has ended is not locked, and does not count.

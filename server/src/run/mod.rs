@@ -11,6 +11,7 @@ mod embedded;
 mod force;
 mod force_check;
 mod force_requests;
+mod force_restart;
 mod hosting;
 mod listener_tls;
 mod memory_limit;
@@ -159,6 +160,7 @@ impl Server {
         record.attach(config, &assembled.member, &assembled.data_dir);
         let dropped = assembled.member.metrics().private.audit_dropped_lines_total.clone();
         let audit = audit.map(|file| AuditWriter::start(file, dropped)).transpose()?;
+        assembled.attach_audit_log(audit.as_ref());
         let mut server = Server::run_loops(config, assembled, loops, audit, sockets.of_clients(), record)?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
@@ -185,6 +187,7 @@ impl Server {
         events::health::serving_status_changed(None);
         server.loops.listen(sockets.take(Audience::Clients, &listener_tls));
         server.pools = pools;
+        server.assembled.report_forcing_complete(config);
         Ok(server)
     }
 

@@ -186,7 +186,7 @@ fn all_listeners(config: &Config) -> Vec<Listener> {
     [config.clients.all_listeners(), config.cluster.listeners.clone()].concat()
 }
 
-fn tcp_addresses(config: &Config) -> Vec<SocketAddr> {
+pub(super) fn tcp_addresses(config: &Config) -> Vec<SocketAddr> {
     all_listeners(config).iter().filter_map(|listener| listener.address.tcp()).collect()
 }
 

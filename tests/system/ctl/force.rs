@@ -1,10 +1,14 @@
 //! Forcing a learner.
 
 use std::fs;
+use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
+use rustix::fs::{CWD, Mode, mkfifoat};
+use serde_json::Value;
 use test_support::server_binary;
 
 use super::witness::{BILLION, ctl, expect_forced, expect_old_peer_to_stop, run};
@@ -125,6 +129,156 @@ async fn a_diverged_replica_is_forced_only_by_the_flag() -> Result<()> {
     }
     replica.kill()?;
     replica.set_flag("--force-new-cluster=true");
+    replica.start()?;
+    expect_forced(replica, kept + BILLION).await
+}
+
+/// Returns a cluster whose voter is dead, and the revision of its replica.
+async fn replica_without_voter(prepare: impl FnOnce(&mut Member) -> Result<()>) -> Result<(Cluster, i64)> {
+    let mut cluster = Plan::of(1).start().await?;
+    cluster.add(server_binary(), Role::Replica).await?;
+    prepare(&mut cluster[1])?;
+    cluster[1].start()?;
+    cluster[1].ready().await?;
+    cluster.put("key", "kept").await?;
+    let kept = cluster.converged().await?;
+    cluster[0].kill()?;
+    restart_without_leader(&mut cluster[1]).await?;
+    Ok((cluster, kept))
+}
+
+/// A running replica would remember its leader for the long election timeout of the tests.
+async fn restart_without_leader(replica: &mut Member) -> Result<()> {
+    replica.terminate().await?;
+    replica.start()?;
+    eventually("the replica responds", async || Ok(replica.client().status().await?)).await?;
+    Ok(())
+}
+
+/// Both the dry run and the command refuse with these texts, and the member still runs unchanged.
+async fn expect_refusal(member: &Member, texts: &[&str]) -> Result<()> {
+    for dry_run in ["--dry-run=true", "--dry-run=false"] {
+        let error = utl(member, &["force", dry_run]).await.unwrap_err().to_string();
+        assert!(texts.iter().all(|text| error.contains(text)), "{error}");
+    }
+    assert!(member.is_running() && !member.data_dir().join("member/force").exists());
+    assert!(!member.log().contains("restarts to force"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_replica_with_later_writes_prevents_forcing() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(&["--max-learners=2"]).start().await?;
+    for _ in 0..2 {
+        cluster.join(server_binary(), Role::Replica).await?;
+    }
+    cluster.put("key", "old").await?;
+    let old = cluster.converged().await?;
+    cluster[1].terminate().await?;
+    let kept = cluster.put("key", "kept").await?;
+    cluster.converged().await?;
+    cluster[0].kill()?;
+    cluster[1].start()?;
+    restart_without_leader(&mut cluster[2]).await?;
+    let later = format!("the learner m2 has later writes, up to revision {kept}");
+    expect_refusal(&cluster[1], &[&later, "Voter m0 at", "silent"]).await?;
+    let output = utl(&cluster[2], &["force"]).await?;
+    assert!(output.contains(&format!("{}: responds, at revision {old}.", cluster[1].peer_url())), "{output}");
+    expect_forced(&cluster[2], kept + BILLION).await
+}
+
+#[tokio::test]
+async fn another_cluster_at_the_voters_address_is_named_and_can_be_assumed_lost() -> Result<()> {
+    let (mut cluster, kept) = replica_without_voter(|_| Ok(())).await?;
+    let report = async |replica: &Member| -> Result<Value> {
+        Ok(serde_json::from_str(&ctl(replica, &["doctor", "--since=0", "-w=json"]).await?.0)?)
+    };
+    let members = &report(&cluster[1]).await?["members"];
+    assert_eq!([&members[0]["probe"], &members[1]["probe"]], ["silent", "responds"], "{members}");
+
+    cluster[0].wipe()?;
+    cluster[0].set_flag("--initial-cluster-token=restored");
+    cluster[0].start()?;
+    cluster[0].ready().await?;
+    assert_eq!(report(&cluster[1]).await?["members"][0]["probe"], "other-cluster");
+    let text = ctl(&cluster[1], &["doctor", "--since=0", "--evidence"]).await?.0;
+    for expected in ["cause:  Another cluster runs", "add it again", "Member m0: a member of another cluster"]
+    {
+        assert!(text.contains(expected), "{text}");
+    }
+    assert!(!text.contains("gravenutl force") && !text.contains("catches up"), "{text}");
+    expect_refusal(&cluster[1], &["another cluster runs at", "add this member again"]).await?;
+
+    let error = utl(&cluster[1], &["force", "--assume-lost=m7"]).await.unwrap_err().to_string();
+    assert!(error.contains("not a peer"), "{error}");
+    assert!(utl(&cluster[1], &["force", "--assume-lost=m0"]).await?.contains("It is assumed lost"));
+    expect_forced(&cluster[1], kept + BILLION).await
+}
+
+#[tokio::test]
+async fn the_audit_log_and_its_pipe_survive_the_restart() -> Result<()> {
+    let (mut cluster, kept) = replica_without_voter(|_| Ok(())).await?;
+    let replica = &mut cluster[1];
+    let pipe = replica.dir().join("audit");
+    mkfifoat(CWD, pipe.as_path(), Mode::RWXU)?;
+    // It is the pipe's reader and writer until the collector and the member have opened it.
+    let placeholder = fs::File::options().read(true).write(true).open(&pipe)?;
+    let mut reader = fs::File::open(&pipe)?;
+    replica.set_flag(&format!("--audit-log-path={}", pipe.display()));
+    restart_without_leader(replica).await?;
+    drop(placeholder);
+    let collector = std::thread::spawn(move || {
+        let mut text = String::new();
+        reader.read_to_string(&mut text).map(|_| text)
+    });
+
+    utl(replica, &["force"]).await?;
+    assert!(!replica.data_dir().join("member/force-status").exists());
+    expect_forced(replica, kept + BILLION).await?;
+    replica.terminate().await?;
+    let text = collector.join().unwrap()?;
+    let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let events: Vec<_> = lines.filter_map(|line| Some(line["event"].as_str()?.to_owned())).collect();
+    assert_eq!(events, ["start", "force-requested", "stop", "start", "forced", "stop"], "{text}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_restart_that_would_fail_is_refused_and_one_that_fails_is_reported() -> Result<()> {
+    let (mut cluster, kept) = replica_without_voter(|replica| {
+        for name in ["audit", "log"] {
+            fs::create_dir_all(replica.dir().join(format!("{name}-dir")))?;
+        }
+        let dir = replica.dir().display().to_string();
+        fs::write(format!("{dir}/backup.key"), "ab".repeat(32))?;
+        fs::set_permissions(format!("{dir}/backup.key"), fs::Permissions::from_mode(0o600))?;
+        replica.set_flag(&format!("--audit-log-path={dir}/audit-dir/audit"));
+        replica.set_flag(&format!("--log-outputs=stderr,{dir}/log-dir/log"));
+        replica.set_flag(&format!("--backup-url={dir}/backup"));
+        replica.set_flag(&format!("--backup-key-file={dir}/backup.key"));
+        Ok(())
+    })
+    .await?;
+    let of_voter = fs::read(cluster[0].data_dir().join("member/peers"))?;
+    let replica = &mut cluster[1];
+    let moved = replica.dir().join("moved");
+    for (name, flag) in
+        [("audit-dir", "--audit-log-path"), ("log-dir", "--log-outputs"), ("backup.key", "--backup-key-file")]
+    {
+        fs::rename(replica.dir().join(name), &moved)?;
+        expect_refusal(replica, &["that start would fail", flag]).await?;
+        fs::rename(&moved, replica.dir().join(name))?;
+    }
+
+    // No check reads the data directory's own files, which the running member has verified.
+    let peers = replica.data_dir().join("member/peers");
+    let known = fs::read(&peers)?;
+    fs::write(&peers, of_voter)?;
+    let error = utl(replica, &["force"]).await.unwrap_err().to_string();
+    assert!(error.contains("the member has ended") && error.contains("member/peers"), "{error}");
+    assert!(error.contains("its next start forces it"), "{error}");
+    assert!(!replica.exited().await?.success());
+    fs::write(&peers, known)?;
     replica.start()?;
     expect_forced(replica, kept + BILLION).await
 }

@@ -20,6 +20,7 @@ mod failover;
 mod historical;
 mod loops;
 mod operator;
+mod probe;
 mod registry;
 mod replay;
 mod replica;
@@ -51,6 +52,8 @@ pub use historical::{MUTANTS, Mutant};
 #[doc(hidden)]
 pub use loops::LoopFault;
 pub use operator::OperatorFault;
+#[doc(hidden)]
+pub use probe::ProbeFault;
 #[doc(hidden)]
 pub use registry::AnyFault;
 pub use registry::Fault;

@@ -93,6 +93,7 @@ registry! {
         Exclusive(ExclusiveFault),
         Shortcut(ShortcutFault),
         Loop(LoopFault),
+        Probe(ProbeFault),
         Replica(ReplicaFault),
         Sharing(SharingFault),
         Takeover(TakeoverFault),

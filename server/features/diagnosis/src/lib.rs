@@ -22,6 +22,7 @@ mod log_code;
 mod migration;
 mod observations;
 mod overload;
+mod peer_probe;
 mod rejections;
 mod remedies;
 mod replica;
@@ -43,6 +44,8 @@ pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 #[doc(hidden)]
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
+#[doc(hidden)]
+pub use peer_probe::{PeerProbe, PeerState};
 #[doc(hidden)]
 pub use replica::ReplicaState;
 pub use scrape::Scrape;

@@ -1,5 +1,7 @@
 //! The HTTP client for peer URLs, and the thread that runs all peer I/O.
 
+pub(crate) mod contact;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -53,6 +53,8 @@ mod url;
 
 use threads::lock;
 
+#[doc(hidden)]
+pub use client::contact::Contact;
 pub use client::{Client, Request, Response};
 pub use codec::{DecodeError, Decoder, Encoder, SnapshotHeader, StreamKind};
 #[doc(hidden)]

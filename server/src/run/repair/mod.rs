@@ -51,7 +51,7 @@ use history::History;
 use quarantine::Quarantine;
 use reclaim::Reclaimer;
 pub(super) use reclaim::size_of_files;
-pub(super) use restart::exec;
+pub(super) use restart::{check_executable, exec, exec_after, open_pipe, read_flags};
 
 const REPAIR_MARKER: &str = "repair";
 const TWO_COPIES_MARKER: &str = "two-copies";

@@ -6,12 +6,12 @@
 mod details;
 mod facts;
 mod field_manager;
+mod peer_facts;
 mod repeated_reads;
 mod transfers;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use admin_api::gravenpb::{
     DiagnoseRequest, DiagnoseResponse, ExamineResponse, ExplainResponse, Finding, MemberDetails, MemberFacts,
@@ -29,14 +29,11 @@ use usage::Scope;
 
 use super::admission::Admitted;
 use crate::Member;
+pub(super) use crate::peer_probe::FACTS_PATH;
 use details::{hide_rejected_clients, own_details};
 use facts::own_facts;
-use transfers::{TransferFindings, own_transfers, transfer_notes};
-
-/// The path of a member's facts on its peer URLs.
-pub(super) const FACTS_PATH: &str = "/graven/facts";
-
-const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+use peer_facts::{Failure, facts_of};
+use transfers::{own_transfers, transfer_notes};
 
 pub(super) fn diagnose(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
     let token = token_of(&call);
@@ -110,21 +107,22 @@ async fn reports(
     root_token: Option<&str>,
 ) -> (Vec<MemberReport>, Vec<MemberDetails>, Vec<(u64, Finding)>) {
     let (membership, mut requests) = (member.members().get(), JoinSet::new());
-    for id in membership.others(member.member_id()).map(|peer| peer.id) {
+    for peer in membership.others(member.member_id()).cloned() {
+        let id = peer.id;
         let member = Arc::clone(member);
         let mut request = Request::get(FACTS_PATH);
         // A connected peer receives all data anyway. Anybody may listen at the URL of another one.
         if let Some(token) = root_token.filter(|_| member.is_connected_to(id)) {
             request = request.header("Authorization", token);
         }
-        requests.spawn(async move { (id, facts_of(&member, id, request).await) });
+        requests.spawn(async move { (id, facts_of(&member, &peer, request).await) });
     }
     let mut own = own_facts(member).await;
     let mut responses: HashMap<_, _> = requests.join_all().await.into_iter().collect();
     // While a frozen leader did not respond, the others may have elected a new one.
     (own.leader, own.term) = (member.status.leader(), member.status.term());
     for peer in &mut own.peers {
-        if let Some(Err(Failure::WrongUrl(error))) = responses.get(&peer.id) {
+        if let Some(Err(Failure { url_error: Some(error), .. })) = responses.get(&peer.id) {
             peer.url_error.clone_from(error);
         }
     }
@@ -141,43 +139,11 @@ async fn reports(
                 (Some(facts), String::new())
             }
             Ok(None) => (None, String::new()),
-            Err(Failure::WrongUrl(error) | Failure::Other(error)) => (None, error),
+            Err(Failure { error, .. }) => (None, error),
         };
         MemberReport { id, name, peer_urls, client_urls, is_learner, facts, error, ..MemberReport::default() }
     });
     (reports.collect(), all_details, all_transfers)
-}
-
-/// `None` for etcd and for earlier releases of Graven.
-async fn facts_of(
-    member: &Member,
-    id: u64,
-    request: Request,
-) -> Result<Option<(MemberFacts, MemberDetails, TransferFindings)>, Failure> {
-    let response = match member.request_peer_or_error(id, request, PEER_TIMEOUT).await {
-        Ok(response) => response,
-        Err(error @ peers::Error::Dial { .. }) => return Err(Failure::WrongUrl(error.to_string())),
-        Err(error) => return Err(Failure::Other(error.to_string())),
-    };
-    match (response.status, MemberFacts::decode(&response.body[..])) {
-        (200, Ok(facts)) if facts.member_id == id => {
-            let transfers = TransferFindings::decode(&response.body[..]).unwrap_or_default();
-            Ok(Some((facts, MemberDetails::decode(response.body).unwrap_or_default(), transfers)))
-        }
-        (200, Ok(facts)) => {
-            Err(Failure::WrongUrl(format!("the member {:x} responds at that URL", facts.member_id)))
-        }
-        (404, _) if member.is_connected_to(id) => Ok(None),
-        (412, _) => Err(Failure::WrongUrl("a member of another cluster responds at that URL".to_owned())),
-        (status, _) => Err(Failure::Other(format!("its peer URL responds with HTTP status {status}"))),
-    }
-}
-
-/// Why a peer reported no facts.
-enum Failure {
-    /// The peer does not listen at its URL.
-    WrongUrl(String),
-    Other(String),
 }
 
 /// Clients and prefixes are only for the root role.

@@ -6,10 +6,11 @@
 use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, PeerFacts};
 
-use crate::WitnessState;
 use crate::cluster::{Cluster, Endpoint, Findings, Problem, recent};
+use crate::peer_probe::is_replaced;
 use crate::replica::is_replica;
 use crate::words::{display_name, millis, names};
+use crate::{PeerProbe, WitnessState};
 
 /// A rolling restart of three members causes up to three.
 const MANY_LEADER_CHANGES: u64 = 4;
@@ -127,10 +128,7 @@ fn quorum(cluster: &Cluster, findings: &mut Findings) {
     let (count, all) = (running.len(), running.len() + down.len());
     let quorum = all / 2 + 1;
     let problem = if count == 0 && cluster.examined().any(|(_, facts)| is_replica(facts)) {
-        let cause = "no voter responds: either they are down, or this site is cut off from them";
-        let remedy = "Check the voters from their own site. Only if they are lost for good, keep them off and run \
-                      `gravenutl force --data-dir DIR` on a replica's machine.";
-        Problem::new(Critical, "no-quorum", cause, remedy)
+        replica_without_voters(&down)
     } else if count < quorum {
         let cause = format!(
             "no quorum is reachable: {count} of {all} voters respond, and {quorum} are needed. Writes and \
@@ -148,6 +146,33 @@ fn quorum(cluster: &Cluster, findings: &mut Findings) {
         Problem::new(Critical, "no-leader", cause, remedy)
     };
     findings.add(&[], problem);
+}
+
+/// Only silent voters may be lost, so only then is forcing the remedy.
+fn replica_without_voters(voters: &[&MemberReport]) -> Problem {
+    let is_refusing = |voter: &&MemberReport| matches!(PeerProbe::of(voter), Some(PeerProbe::Refused(_)));
+    let replaced: Vec<_> = voters.iter().copied().filter(|voter| is_replaced(voter)).collect();
+    let (cause, remedy) = if !replaced.is_empty() {
+        let cause = format!(
+            "another cluster runs at the voters' addresses ({}), as after a restore, and the replica still serves the \
+             data of the old one",
+            names(&replaced)
+        );
+        (cause, super::replicas::ADD_AGAIN)
+    } else if let Some(voter) = voters.iter().copied().find(is_refusing) {
+        let cause = format!(
+            "no voter can be asked, but {} may still run, because its peer URL does not stay silent ({})",
+            display_name(voter),
+            voter.error
+        );
+        (cause, "Check the peer certificates of both sites, and any proxy between them.")
+    } else {
+        let cause = "no voter responds: either they are down, or this site is cut off from them";
+        let remedy = "Check the voters from their own site. Only if they are lost for good, keep them off and run \
+                      `gravenutl force --data-dir DIR` on a replica's machine.";
+        (cause.to_owned(), remedy)
+    };
+    Problem::new(Critical, "no-quorum", cause, remedy)
 }
 
 /// A running member that no other can dial, although it reaches them.
@@ -207,6 +232,10 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
              `gravenctl member remove {id:x}`."
         );
         Problem::new(Warning, "member-not-started", cause, remedy)
+    } else if is_replaced(member) {
+        let cause = format!("{error}{risk}");
+        let remedy = "Find out whether the member was restored, or its address was given to another cluster.";
+        Problem::new(Warning, "member-down", cause, remedy)
     } else {
         let cause = format!("the member is stopped, frozen, overloaded or cut off ({error}){risk}");
         let mut remedy = "Check that it runs and can be reached, and read the end of its log.".to_owned();

@@ -125,3 +125,26 @@ fn metrics_show_a_replica() {
         Some(ReplicaState { is_diverged: true, ..ReplicaState::default() })
     );
 }
+
+#[test]
+fn forcing_is_advised_only_if_the_voters_are_silent() {
+    use crate::PeerProbe;
+
+    fn probed(case: &mut Case, probe: PeerProbe) {
+        case.stop(1);
+        case.members[0].error = probe.to_string();
+        (2..=3).for_each(|id| case.facts(id).leader = 0);
+    }
+    let cases: [(&str, &str, Change); 3] = [
+        ("no voter responds", "gravenutl force", |c| probed(c, PeerProbe::Silent("timeout".into()))),
+        ("expired", "certificates", |c| probed(c, PeerProbe::Refused("expired".into()))),
+        ("another cluster", "add it again", |c| probed(c, PeerProbe::OtherCluster(8))),
+    ];
+    for (cause, remedy, change) in cases {
+        let findings = diagnose(change);
+        let (first, all) = (&findings[0], format!("{findings:?}"));
+        assert!(first.cause.to_lowercase().contains(cause) && first.remedy.contains(remedy), "{all}");
+        assert_eq!(all.contains("gravenutl force"), remedy == "gravenutl force", "{all}");
+        assert_eq!(all.contains("catches up by itself"), cause != "another cluster", "{all}");
+    }
+}

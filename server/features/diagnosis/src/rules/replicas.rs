@@ -5,10 +5,14 @@ use admin_api::gravenpb::finding::Severity::{Critical, Warning};
 use text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};
+use crate::peer_probe::is_replaced;
 use crate::replica::{ReplicaState, is_replica};
 
 /// A longer election timeout takes its place, because a replica measures its lag only twice in that time.
 const MAX_LAG_MS: u64 = 10_000;
+
+pub(super) const ADD_AGAIN: &str =
+    "If the voters were restored, stop the replica, and add it again to their new cluster without its data.";
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     findings.for_each(cluster, diverged);
@@ -37,6 +41,10 @@ fn stale(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
         cause += ". It has no leader, so it serves only serializable reads";
     } else if replica.lag_ms.unwrap_or(facts.uptime_ms) <= max_lag_ms {
         return None;
+    }
+    if facts.leader == 0 && cluster.members().iter().any(|member| !member.is_learner && is_replaced(member)) {
+        cause += ". It cannot catch up, because another cluster runs at the voters' addresses";
+        return Some(Problem::new(Warning, "replica-stale", cause, ADD_AGAIN));
     }
     let remedy = "Check its link to the voters, its disk and its CPU. The voters do not wait for it, and it catches \
                   up by itself.";

@@ -1,7 +1,7 @@
 //! The command `force`, also named `witness force`. The running member decides and acts: see [`files::force`].
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -29,14 +29,23 @@ pub(super) static FORCE: Command = Command {
     long: "Makes a running learner, or a member with a witness, continue without its lost peers.
 
 The writes that only the peers have are lost. With --dry-run, the command only says up to where the member has the data,
-and whether its backup has more.
+whether its backup has more, and what it finds at each peer.
 
 The member restarts as a cluster of one, without a witness. It raises the revision and compacts all history, so that
 watchers list again. It refuses while a peer has a leader, or any voter responds.
+It also refuses if another learner has later writes, or if the restart would fail.
+
+Only a peer that is silent counts as lost. If a peer's machine is off, but its name no longer resolves or something else
+responds at its address, name the peer in --assume-lost.
 ",
     flags: &[
         Flag::new("data-dir", Kind::Text(""), "Required. The data directory of the running member."),
         Flag::new("dry-run", Kind::Bool(false), "Say what would be lost, and change nothing."),
+        Flag::new(
+            "assume-lost",
+            Kind::Text(""),
+            "Names or IDs of peers that are off, although their addresses are not silent. Separated by commas.",
+        ),
     ],
     arguments: Arguments::Rejected,
     action: Action::Run(run),
@@ -53,8 +62,12 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let (data_dir, timeout) = (Path::new(invocation.flags.text("data-dir")), LockTimeout::of(&invocation));
     let request =
         if invocation.flags.bool("dry-run") { force::dry_run(data_dir) } else { force::request(data_dir) };
-    check_member(data_dir).and_then(|()| send_request(data_dir, &request, timeout)).map_err(Exit::error)?;
-    let response = take_response(data_dir).map_err(Exit::error)?;
+    check_member(data_dir).map_err(Exit::error)?;
+    send_request(data_dir, &request, invocation.flags.text("assume-lost"), timeout).map_err(Exit::error)?;
+    let response = wait_for_result(data_dir);
+    // The next request removes it too.
+    let _ = remove(&force::status(data_dir));
+    let response = response.map_err(Exit::error)?;
     let mut lines = response.lines().map(printable);
     let first = lines.next().unwrap_or_default();
     let text = lines.collect::<Vec<_>>().join("\n");
@@ -81,11 +94,18 @@ fn check_member(data_dir: &Path) -> Result<(), String> {
 }
 
 /// Returns once the member has taken the request.
-fn send_request(data_dir: &Path, path: &Path, timeout: LockTimeout) -> Result<(), String> {
+fn send_request(
+    data_dir: &Path,
+    path: &Path,
+    assumed_lost: &str,
+    timeout: LockTimeout,
+) -> Result<(), String> {
     let failed = |error: io::Error| path_error(path, &error);
     remove(&force::response(data_dir))?;
+    remove(&force::status(data_dir))?;
     remove(path)?;
-    let request = File::create_new(path).map_err(failed)?;
+    let mut request = File::create_new(path).map_err(failed)?;
+    request.write_all(assumed_lost.as_bytes()).map_err(failed)?;
     // The member may run as another user.
     request.set_permissions(Permissions::from_mode(0o644)).map_err(failed)?;
     timeout.lock(data_dir, &request, path, EXCLUSIVE)?;
@@ -98,21 +118,53 @@ fn send_request(data_dir: &Path, path: &Path, timeout: LockTimeout) -> Result<()
     Ok(())
 }
 
-fn take_response(data_dir: &Path) -> Result<String, String> {
-    let path = force::response(data_dir);
-    if !wait_until(RESTART_TIMEOUT, || path.exists()) {
-        return Err(format!(
-            "the member has not responded: read its log. While {} exists, its next start forces it; delete that file to cancel",
-            force::marker(data_dir).display()
-        ));
+/// Returns the member's response. A member that was forced serves again by then.
+fn wait_for_result(data_dir: &Path) -> Result<String, String> {
+    let (path, status_path) = (force::response(data_dir), force::status(data_dir));
+    let status = open_regular(&status_path).ok();
+    // The member removes the file before it releases the lock.
+    let has_ended =
+        || status.as_ref().is_some_and(|file| file.try_lock_shared().is_ok()) && status_path.exists();
+    let is_over = wait_until(RESTART_TIMEOUT, || path.exists() || has_ended());
+    if !path.exists() {
+        let problem = match is_over {
+            true => format!("the member has ended: {}", cause_of_end(&status_path)),
+            false => "the member has not responded: read its log".to_owned(),
+        };
+        let marker = force::marker(data_dir);
+        let advice = match marker.exists() {
+            true => format!(
+                "While {} exists, its next start forces it; delete that file to cancel",
+                marker.display()
+            ),
+            false => "It has not been forced".to_owned(),
+        };
+        return Err(format!("{problem}. {advice}"));
     }
-    let mut response = String::new();
-    let read =
-        open_regular(&path).and_then(|file| file.take(MAX_RESPONSE_BYTES).read_to_string(&mut response));
-    read.map_err(|error| path_error(&path, &error))?;
+    let response = read_text(&path).map_err(|error| path_error(&path, &error))?;
     // The next request removes it too.
     let _ = remove(&path);
+    if response.lines().next() == Some(force::FORCED) {
+        wait_until(RESTART_TIMEOUT, || !status_path.exists() || has_ended());
+        if has_ended() {
+            let cause = cause_of_end(&status_path);
+            return Err(format!("the member was forced, but has ended: {cause}. Start it again"));
+        }
+    }
     Ok(response)
+}
+
+fn cause_of_end(status: &Path) -> String {
+    match read_text(status) {
+        Ok(error) if !error.is_empty() => printable(&error),
+        _ => "read its log".to_owned(),
+    }
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    let mut text = String::new();
+    open_regular(path)?.take(MAX_RESPONSE_BYTES).read_to_string(&mut text)?;
+    Ok(text)
 }
 
 /// Returns whether the file existed.

@@ -6,6 +6,7 @@
 mod compare;
 pub(super) mod http;
 mod observe;
+mod peer_results;
 mod print;
 mod probe;
 mod survey;

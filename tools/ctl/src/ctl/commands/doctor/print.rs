@@ -39,6 +39,7 @@ pub(super) fn text(members: &[MemberReport], troubles: &[Trouble], with_evidence
             out += &format!("    - {}\n", printable(line));
         }
     }
+    out += &super::peer_results::text(members);
     if !with_evidence && troubles.iter().any(|trouble| !trouble.brief().evidence.is_empty()) {
         out += "\nAdd --evidence for the details and further advice.\n";
     }
@@ -101,6 +102,7 @@ pub(super) fn json(members: &[MemberReport], troubles: &[Trouble]) -> String {
             "peer_urls": member.peer_urls,
             "client_urls": member.client_urls,
             "error": Some(&member.error).filter(|error| !error.is_empty()),
+            "probe": super::peer_results::code(member),
             "facts": member.facts.as_ref().map(|facts| facts_json(facts, member.lag_entries)),
         })
     });

@@ -1,0 +1,194 @@
+//! Probes the peers before a member is forced, and decides whether it may be. Any of them that reaches a forced member
+//! exits as removed.
+//!
+//! | the probe of a peer | forcing |
+//! |---|---|
+//! | silent | is allowed |
+//! | refused, a name that does not resolve, or another cluster | is allowed only if the operator says that the peer is lost |
+//! | a voter responds, or any peer has a leader | is refused |
+//! | a learner responds | is refused if it has later writes, or does not report its revision |
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use diagnosis::PeerProbe;
+use mutants::fault;
+use peers::Client;
+use replication::witness::is_witness;
+use replication::{Identity, LoggedChange, MembershipKind};
+use serde::{Deserialize, Serialize};
+use state::cluster::{Effect, Membership, validate};
+
+use crate::peer_probe::{Depth, PendingProbe};
+
+/// Why a member is not forced. Each variant has the name of a peer. Of several reasons, the first in this order is given.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error(
+        "the member at {url} has a leader, and forcing would stop that cluster. To move it, use `gravenctl member \
+         promote`. To rehearse, restore a snapshot"
+    )]
+    Leader { name: String, url: String },
+    #[error(
+        "the voter at {url} responds, and may have later writes. Repair its cluster, or use --force-new-cluster there. \
+         To give up its writes, stop it first"
+    )]
+    Voter { name: String, url: String },
+    #[error(
+        "another cluster runs at {url}, the address of {name}. If the voters were restored, add this member again to \
+         their new cluster. If {name} is off for good, use `gravenutl force --assume-lost {name}`"
+    )]
+    OtherCluster { name: String, url: String },
+    #[error(
+        "{name} at {url} may still run ({answer}). Only silence or a closed port counts as lost. Repair the \
+         connection. If {name} is off for good, use `gravenutl force --assume-lost {name}`"
+    )]
+    Unclear { name: String, url: String, answer: String },
+    #[error(
+        "the learner {name} has later writes, up to revision {revision}. Force that one instead. To give up its writes, \
+         stop it first"
+    )]
+    LaterLearner { name: String, revision: i64 },
+    #[error(
+        "the learner {name} responds, but does not report its revision, so it may have later writes. Compare it with \
+         `gravenctl endpoint status`. To give up its writes, stop it first"
+    )]
+    UnknownRevision { name: String },
+}
+
+/// What the decision needs besides the probes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ForceOptions {
+    /// This member's revision. Without it, learners are not compared.
+    pub(super) revision: Option<i64>,
+    /// The peers that are off, according to the operator.
+    pub(super) assumed_lost: Vec<u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct ProbedPeer {
+    pub(super) id: u64,
+    /// Its ID if it has no name.
+    name: String,
+    is_learner: bool,
+    url: String,
+    pub(super) probe: PeerProbe,
+}
+
+/// Probes all peers at once, for up to `timeout`.
+pub(super) fn probe_peers(
+    client: &Client,
+    identity: Identity,
+    membership: &Membership,
+    timeout: Duration,
+) -> Result<Vec<ProbedPeer>> {
+    let peers: Vec<_> = membership.others(identity.member_id).collect();
+    let pending: Vec<_> =
+        peers.iter().map(|peer| PendingProbe::start(client, peer, Depth::State, timeout)).collect();
+    let (sender, answers) = mpsc::channel();
+    client.spawn(async move {
+        for probe in pending {
+            // The receiver may have stopped waiting.
+            let _ = sender.send(probe.answers().await);
+        }
+    });
+    let mut probed = Vec::new();
+    for peer in peers {
+        let answers = answers.recv().context("the member is stopping")?;
+        let (url, probe) = answers.result(identity.cluster_id);
+        let name = if peer.name.is_empty() { format!("{:x}", peer.id) } else { peer.name.clone() };
+        probed.push(ProbedPeer {
+            id: peer.id,
+            name,
+            is_learner: peer.is_learner,
+            url: url.to_owned(),
+            probe,
+        });
+    }
+    Ok(probed)
+}
+
+pub(super) fn decide(peers: &[ProbedPeer], options: &ForceOptions) -> Result<(), Refusal> {
+    fault!(OperatorFault::ForcesBesideLeader, return Ok(()));
+    peers.iter().filter_map(|peer| peer.refusal(options)).min().map_or(Ok(()), Err)
+}
+
+/// A line for each peer.
+pub(super) fn describe(peers: &[ProbedPeer], options: &ForceOptions) -> String {
+    let mut lines = String::new();
+    for peer in peers {
+        let ProbedPeer { name, url, probe, .. } = peer;
+        let role = if peer.is_learner { "Learner" } else { "Voter" };
+        let is_decided = matches!(probe, PeerProbe::Silent(_) | PeerProbe::State(_));
+        let note =
+            if !is_decided && options.assumed_lost.contains(&peer.id) { " It is assumed lost." } else { "" };
+        lines += &format!("{role} {name} at {url}: {probe}.{note}\n");
+    }
+    lines
+}
+
+/// The IDs of the peers in a list of names or IDs, separated by commas.
+pub(super) fn find_peers(list: &str, membership: &Membership, own_id: u64) -> Result<Vec<u64>> {
+    let find = |word: &str| {
+        let mut peers = membership.others(own_id);
+        let peer = peers.find(|peer| peer.name == word || format!("{:x}", peer.id) == word);
+        peer.map(|peer| peer.id).with_context(|| format!("--assume-lost names {word:?}, which is not a peer"))
+    };
+    list.split(',').map(str::trim).filter(|word| !word.is_empty()).map(find).collect()
+}
+
+impl ProbedPeer {
+    fn refusal(&self, options: &ForceOptions) -> Option<Refusal> {
+        let name = self.name.clone();
+        let url = self.url.clone();
+        let is_assumed_lost = options.assumed_lost.contains(&self.id);
+        fault!(ProbeFault::AssumesRunningPeerLost, (!is_assumed_lost).then_some(())?);
+        let state = match &self.probe {
+            PeerProbe::State(state) => state,
+            PeerProbe::Silent(_) => return None,
+            _ if is_assumed_lost => return None,
+            PeerProbe::OtherCluster(_) => return Some(Refusal::OtherCluster { name, url }),
+            PeerProbe::Unresolved(answer) | PeerProbe::Refused(answer) => {
+                return Some(Refusal::Unclear { name, url, answer: answer.clone() });
+            }
+        };
+        let has_leader = state.has_leader;
+        fault!(ProbeFault::IgnoresLeaderOfLearner, let has_leader = has_leader && !self.is_learner);
+        if has_leader {
+            return Some(Refusal::Leader { name, url });
+        }
+        if !self.is_learner {
+            return Some(Refusal::Voter { name, url });
+        }
+        let own_revision = options.revision?;
+        match state.revision {
+            // A diverged replica cannot be forced in this one's place.
+            Some(revision) if revision <= own_revision || state.is_diverged => None,
+            Some(revision) => Some(Refusal::LaterLearner { name, revision }),
+            None => Some(Refusal::UnknownRevision { name }),
+        }
+    }
+}
+
+/// The members after the changes in the log. Of those that are not known to be committed, only additions count.
+pub(super) fn members_after(mut membership: Membership, changes: Vec<LoggedChange>) -> Membership {
+    for LoggedChange { change, is_committed, .. } in changes {
+        let id = change.member_id;
+        let is_addition = change.kind != MembershipKind::Remove && membership.member(id).is_none();
+        if (is_committed || is_addition)
+            && !is_witness(id)
+            && let Ok(effect) = validate(&membership, &change, usize::MAX)
+        {
+            membership.members.retain(|member| member.id != id);
+            if let Effect::Upsert(member) = effect {
+                membership.members.push(member);
+                membership.members.sort_by_key(|member| member.id);
+            }
+        }
+    }
+    membership
+}
+
+#[cfg(test)]
+mod tests;
