@@ -36,6 +36,7 @@ mod descriptors;
 mod fetch;
 mod limits;
 mod logging;
+mod peer_probe;
 mod run;
 #[cfg(test)]
 mod simulation;

@@ -96,6 +96,7 @@ registry! {
         Freeze(FreezeFault),
         Shortcut(ShortcutFault),
         Loop(LoopFault),
+        Probe(ProbeFault),
         Replica(ReplicaFault),
         Sharing(SharingFault),
         Takeover(TakeoverFault),
