@@ -36,6 +36,7 @@ mod fetch;
 mod limits;
 mod logging;
 mod run;
+mod signals;
 #[cfg(test)]
 mod simulation;
 mod system_call_probe;
@@ -75,5 +76,6 @@ pub mod program {
     pub use crate::run::{
         allow_repair, begin_record, is_failed_start_fatal, log_settings, record_invalid_flags,
     };
+    pub use crate::signals::{ignore_hangup_if_audited, ignore_unused_signals};
     pub use crate::system_call_probe::{probe_system_calls, run_system_call_probe};
 }

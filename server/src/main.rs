@@ -20,6 +20,7 @@ fn main() -> ExitCode {
     if server::program::run_system_call_probe() {
         return ExitCode::SUCCESS;
     }
+    server::program::ignore_unused_signals();
     if let Some(arch) = server::unsupported_arch(std::env::var("ETCD_UNSUPPORTED_ARCH").ok().as_deref()) {
         server::start_default_log();
         error!(
@@ -56,6 +57,7 @@ fn main() -> ExitCode {
         }
         Err(error) => return reject(&error),
     };
+    server::program::ignore_hangup_if_audited(&flags);
     if flags.asks_for_version() {
         print(&server::version_text());
         return ExitCode::SUCCESS;

@@ -101,9 +101,7 @@ impl Finisher {
             let response = match response {
                 Response::Simple(response) => match response.only_header() {
                     Some(header) => Ok(Frame::header_only(header)),
-                    None => {
-                        handles.budget.hand_over(id, Ok(Frame::with_prefix(response.encode(self.arena(id)))))
-                    }
+                    None => handles.hand_over(id, Ok(Frame::with_prefix(response.encode(self.arena(id))))),
                 },
                 Response::Encoded(response) => response,
             };

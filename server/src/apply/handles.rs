@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Reader;
-use front::grpc::MemoryBudget;
+use front::grpc::{CallId, Frame, LARGE_RESPONSE_BYTES, MemoryBudget, Status};
 use front::loops::Completions;
 use replication::Identity;
 use state::alarm::Alarms;
@@ -19,6 +19,7 @@ use super::TaskNotifier;
 use crate::activity::Activity;
 use crate::auth::Authorizer;
 use crate::fetch::FetchThreads;
+use crate::kv::request_log::header_revision;
 use crate::maintenance::{DefragmentRequests, Maintainer};
 use crate::metrics::Metrics;
 use crate::witness_handle::WitnessHandle;
@@ -76,6 +77,18 @@ pub(crate) struct Handles {
 }
 
 impl Handles {
+    /// [`MemoryBudget::hand_over`] for the response to a write. If that is replaced, the audit log still gets its revision.
+    #[inline]
+    pub(super) fn hand_over(&self, id: CallId, response: Result<Frame, Status>) -> Result<Frame, Status> {
+        let large = response.as_ref().ok().filter(|frame| frame.len() >= LARGE_RESPONSE_BYTES);
+        let revision = large.map(|frame| frame.read_outline(header_revision));
+        let response = self.budget.hand_over(id, response);
+        if let Some(revision) = revision.filter(|_| response.is_err()) {
+            self.completions.mark_executed(id, revision.cast_signed());
+        }
+        response
+    }
+
     pub(crate) fn new(
         reader: Reader,
         dependencies: Dependencies,

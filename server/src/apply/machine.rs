@@ -165,7 +165,11 @@ impl Applier {
         self.stopwatch.applied(started, &request, &result, waiter);
         match (result, ticket) {
             (Err(Failure::Storage(error)), ticket) => self.fail_request(ticket, &error),
-            (Err(Failure::Rejected(status)) | Ok(ApplyResult::TooLarge(status)), Some(ticket)) => {
+            (Err(Failure::Rejected(status)), Some(ticket)) => self.response(ticket, Err(status)),
+            (Ok(ApplyResult::TooLarge(status)), Some(ticket)) => {
+                if let Some(id) = ticket.caller() {
+                    self.handles.completions.mark_executed(id, self.store().contents().revision());
+                }
                 self.response(ticket, Err(status));
             }
             (Ok(ApplyResult::AfterCompaction), Some(ticket)) => self.compacting.extend(ticket.caller()),
@@ -185,10 +189,9 @@ impl Applier {
 
     fn response(&mut self, ticket: Ticket, response: Result<Frame, Status>) {
         match ticket {
-            Ticket::Call(id) | Ticket::Login { call: id, .. } => self
-                .batch
-                .responses
-                .push((id, Response::Encoded(self.handles.budget.hand_over(id, response)))),
+            Ticket::Call(id) | Ticket::Login { call: id, .. } => {
+                self.batch.responses.push((id, Response::Encoded(self.handles.hand_over(id, response))))
+            }
             Ticket::OverQuota(id) => self.batch.responses.push((id, Response::Encoded(Err(grpc::NO_SPACE)))),
             InternalTicket(internal) => self.finish_internal(internal, response.map(drop)),
         }

@@ -35,6 +35,10 @@ impl CallRecord for DebugRecord {
         self.response = Some(frame.clone());
     }
 
+    fn unsent_response(&mut self, frame: &Frame) {
+        self.audit.iter_mut().for_each(|audit| audit.unsent_response(frame));
+    }
+
     fn end(self: Box<Self>, status: &Status) {
         let DebugRecord { audit, call: (method, path, client, started), request, response } = *self;
         audit.into_iter().for_each(|audit| audit.end(status));

@@ -2,8 +2,11 @@
 //! first response, or at the end if there is none. Each watcher of a stream has its own line.
 
 mod debug;
+mod destination;
 mod json;
+mod loss;
 mod request;
+mod stream;
 mod writer;
 
 use std::cell::RefCell;
@@ -14,11 +17,13 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method, NewCall, Status};
 use front::loops::LoopId;
+use mutants::fault;
 
+pub(crate) use self::destination::check;
 pub(crate) use self::writer::{AuditWriter, open};
 use self::{debug::DebugRecord, json::Json, request::RequestFields, writer::Queue};
-use crate::auth::{Authorizer, Credentials};
-use crate::kv::request_log::{nested, number};
+use crate::auth::{Authorizer, Credentials, without_password};
+use crate::kv::request_log::{header_revision, nested, number};
 use crate::logging::timestamp;
 
 /// A rejected request loses larger fields, so that a client without permissions cannot write huge lines.
@@ -27,8 +32,6 @@ const REJECTIONS: [Code; 3] = [Code::InvalidArgument, Code::PermissionDenied, Co
 const MAX_SPARE_RECORDS: usize = 512;
 const MAX_SPARE_BYTES: usize = 2048;
 /// Field numbers in responses.
-const HEADER: u32 = 1;
-const HEADER_REVISION: u32 = 3;
 const WATCH_CREATED: u32 = 3;
 const WATCH_CANCELED: u32 = 4;
 const WATCH_CANCEL_REASON: u32 = 6;
@@ -67,6 +70,8 @@ struct State {
     lacks_user: bool,
     has_request: bool,
     revision: u64,
+    /// A name in the request that has a colon. Unless it is a user's, the rest may be a password.
+    doubtful_name: Option<String>,
     caller: Json,
     /// The fields of the requests that wait for a response.
     requests: Json,
@@ -106,13 +111,17 @@ impl Record {
         Some(record)
     }
 
-    fn read_response(&mut self, response: &[u8]) {
-        let field = |message, tag| nested(message, tag).next().unwrap_or_default();
+    fn read_revision(&mut self, response: &[u8]) {
         let body = if self.method == Method::RangeStream { field(response, 1) } else { response };
         // Some of Graven's own responses have no header.
         if !self.state.path.starts_with("/gravenpb.") || self.state.path.starts_with("/gravenpb.Keys/") {
-            self.state.revision = number(field(body, HEADER), HEADER_REVISION);
+            self.state.revision = header_revision(body);
         }
+    }
+
+    fn read_response(&mut self, response: &[u8]) {
+        self.read_revision(response);
+        fault!(AuditFault::OmitsRevisionOfTxn, self.state.revision *= u64::from(self.method != Method::Txn));
         match self.method {
             // Only its last response has the revision.
             Method::RangeStream => {}
@@ -139,6 +148,7 @@ impl Record {
     /// Logs the oldest waiting request.
     fn write_line(&mut self, code: Code, error: &str, response: &[u8]) {
         self.identify_unknown_token();
+        let name = self.state.doubtful_name.take();
         let State { caller, requests, waiting, line, second, lacks_user, revision, .. } = &mut self.state;
         let Some((length, is_logged)) = waiting.pop_front() else { return };
         let request = requests.0.drain(..length);
@@ -153,8 +163,19 @@ impl Record {
         line.0.truncate(r#"{"ts":"2025-01-31T10:11:12."#.len());
         line.digits(now.subsec_micros().into(), 6).raw("Z\"").raw(&caller.0);
         let is_rejected = code != Code::Ok && (*lacks_user || REJECTIONS.contains(&code));
-        let is_truncated = length > MAX_REJECTED_BYTES && is_rejected;
-        line.raw(if is_truncated { &b",\"truncated\":true"[..] } else { request.as_slice() });
+        let is_too_long = length + name.as_ref().map_or(0, String::len) > MAX_REJECTED_BYTES && is_rejected;
+        let mut is_truncated = is_too_long;
+        if !is_too_long {
+            if let Some(name) = &name {
+                let is_user = code == Code::Ok || self.authorizer.policy().user(name).is_some();
+                line.text("name", if is_user { name } else { without_password(name) });
+                is_truncated = !is_user;
+            }
+            line.raw(request.as_slice());
+        }
+        if is_truncated {
+            line.raw(",\"truncated\":true");
+        }
         line.raw(",\"result\":\"").raw(code.name()).raw("\"").text("error", error);
         // Each of these results is the field after the header.
         let line = match self.method {
@@ -177,14 +198,24 @@ impl Record {
     }
 }
 
+/// Empty if the message lacks it.
+fn field(message: &[u8], tag: u32) -> &[u8] {
+    nested(message, tag).next().unwrap_or_default()
+}
+
 impl CallRecord for Record {
     fn request(&mut self, message: &Bytes) {
         if std::mem::replace(&mut self.state.has_request, true) && self.method != Method::Watch {
             return;
         }
-        let State { requests, waiting, path, .. } = &mut self.state;
+        let State { requests, waiting, path, doubtful_name, .. } = &mut self.state;
         let start = requests.0.len();
-        let fields = RequestFields { out: &mut *requests, settings: &self.queue.settings, matches: None };
+        let fields = RequestFields {
+            out: &mut *requests,
+            doubtful_name,
+            settings: &self.queue.settings,
+            matches: None,
+        };
         if let Some(is_logged) = fields.append(self.method, path, message) {
             waiting.push_back((requests.0.len() - start, is_logged));
         }
@@ -195,6 +226,10 @@ impl CallRecord for Record {
             frame.read_outline(|response| self.read_response(response));
             self.free_large_buffers();
         }
+    }
+
+    fn unsent_response(&mut self, frame: &Frame) {
+        frame.read_outline(|response| self.read_revision(response));
     }
 
     fn end(mut self: Box<Self>, status: &Status) {
@@ -235,8 +270,7 @@ mod tests {
     #[test]
     fn an_open_stream_keeps_no_large_buffer() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let (path, prefixes) = (file.path().to_owned(), vec![String::new()]);
-        let opened = open(&AuditSettings { path, logs_reads: true, prefixes, rotation: None }).unwrap();
+        let opened = open(&AuditSettings::of_path(file.path().to_owned())).unwrap();
         let writer = AuditWriter::start(opened, prometheus::IntCounter::new("a", "b").unwrap()).unwrap();
         let authorizer = Arc::new(Authorizer::new(&Auth::default(), 1, Arc::new(Instant::now)).unwrap());
         let queue = Arc::clone(&writer.queue);

@@ -7,6 +7,7 @@ use api::etcdserverpb::{watch_request::RequestUnion, *};
 use api::v3electionpb::{ProclaimRequest, ResignRequest};
 use bytes::Bytes;
 use front::grpc::Method::{self, *};
+use mutants::fault;
 use prost::Message;
 use state::kv::Op;
 
@@ -26,6 +27,8 @@ pub(super) fn only_reads(method: Method, path: &str) -> bool {
 
 pub(super) struct RequestFields<'a> {
     pub(super) out: &'a mut Json,
+    /// Gets a user's name that has a colon, in place of `out`.
+    pub(super) doubtful_name: &'a mut Option<String>,
     pub(super) settings: &'a AuditSettings,
     /// Whether a key is within the chosen prefixes. `None` before the first key.
     pub(super) matches: Option<bool>,
@@ -69,10 +72,13 @@ impl RequestFields<'_> {
                 decode(message).map(|r: MemberUpdateRequest| urls(out.id("member", r.id), &r.peer_urls))?
             }
             Authenticate | UserAdd | UserGet | UserDelete | UserChangePassword => {
-                out.text("name", first_field()?)
+                fault!(AuditFault::LogsPassword, out.text("request", message));
+                self.user(&first_field()?)
             }
-            UserGrantRole | UserRevokeRole => decode(message)
-                .map(|r: AuthUserGrantRoleRequest| out.text("name", r.user).text("role", r.role))?,
+            UserGrantRole | UserRevokeRole => {
+                let request: AuthUserGrantRoleRequest = decode(message)?;
+                self.user(request.user.as_bytes()).text("role", request.role)
+            }
             RoleAdd | RoleGet | RoleDelete => out.text("role", first_field()?),
             RoleGrantPermission => {
                 let perm = decode::<AuthRoleGrantPermissionRequest>(message)?.perm?;
@@ -136,6 +142,14 @@ impl RequestFields<'_> {
             }
         }
         !txn.operations().any(|op| matches!(op, Op::Put(_) | Op::DeleteRange(_)))
+    }
+
+    fn user(&mut self, name: &[u8]) -> &mut Json {
+        if !name.contains(&b':') {
+            return self.out.text("name", name);
+        }
+        *self.doubtful_name = Some(String::from_utf8_lossy(name).into_owned());
+        self.out
     }
 
     fn put(&mut self, put: &PutRequest) -> &mut Json {

@@ -1,16 +1,20 @@
 //! The audit log's queue, and the thread that writes it. No event loop waits for the file.
 
-use std::os::unix::fs::OpenOptionsExt;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, SystemTime};
-use std::{fs, io, mem};
+use std::{io, mem};
 
 use anyhow::Context as _;
+use mutants::fault;
 use prometheus::IntCounter;
 use threads::lock;
 
-use crate::config::{AuditSettings, Rotation};
-use crate::logging::{rotated::RotatedFile, timestamp};
+use super::destination::{Destination, LineSink};
+use super::json::Json;
+use super::loss::Loss;
+use super::stream::WriteError;
+use crate::config::AuditSettings;
+use crate::logging::timestamp;
 
 /// Further lines are dropped. The thread may hold as much again.
 const MAX_QUEUED_BYTES: usize = 8 << 20;
@@ -18,15 +22,11 @@ const MAX_QUEUED_BYTES: usize = 8 << 20;
 const BATCH_BYTES: usize = 256 << 10;
 const MAX_DELAY: Duration = Duration::from_millis(100);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-const NO_ROTATION: Rotation = Rotation { largest_bytes: u64::MAX, days: 0, backups: 0, compress: false };
 
-pub(crate) fn open(settings: &AuditSettings) -> anyhow::Result<(AuditSettings, RotatedFile)> {
-    let (path, flags) = (&settings.path, rustix::fs::OFlags::NONBLOCK.bits().cast_signed());
-    // This fails for a missing directory, and for a pipe without a reader.
-    let probe = fs::File::options().create(true).append(true).mode(0o600).custom_flags(flags).open(path);
-    let rotation = settings.rotation.filter(|_| path.is_file() && !path.is_symlink());
-    let file = probe.and_then(|_open| RotatedFile::open(path, rotation.unwrap_or(NO_ROTATION)));
-    Ok((settings.clone(), file.with_context(|| format!("cannot write to --audit-log-path {path:?}"))?))
+/// A pipe without a reader is no error: its lines are dropped until it has one.
+pub(crate) fn open(settings: &AuditSettings) -> anyhow::Result<(AuditSettings, Destination)> {
+    let context = || format!("cannot write to --audit-log-path {:?}", settings.path);
+    Ok((settings.clone(), Destination::open(settings).with_context(context)?))
 }
 
 pub(super) struct Queue {
@@ -60,11 +60,14 @@ impl Queue {
         }
     }
 
-    /// Writes until the queue is closed.
-    fn drain(&self, mut write: impl FnMut(&[u8]) -> io::Result<()>) {
-        let (mut lines, mut gap, mut is_closed) = (Vec::new(), 0, false);
+    /// Writes `start`, the lines until the queue is closed, and `stop`.
+    fn drain(&self, sink: &mut impl LineSink, start: Vec<u8>) {
+        let mut output = MarkedOutput { sink, start, dropped: 0, loss: None, counter: &self.dropped };
+        output.write(b"");
+        let (mut lines, mut is_closed) = (Vec::new(), false);
         while !is_closed {
-            let is_idle = |state: &mut State| state.lines.is_empty() && !state.is_closed && gap == 0;
+            let has_marks = output.has_marks();
+            let is_idle = |state: &mut State| state.lines.is_empty() && !state.is_closed && !has_marks;
             drop(self.changed.wait_while(lock(&self.state), is_idle));
             let can_wait = |state: &mut State| state.lines.len() < BATCH_BYTES && !state.is_closed;
             drop(self.changed.wait_timeout_while(lock(&self.state), MAX_DELAY, can_wait));
@@ -76,28 +79,78 @@ impl Queue {
             let mut rest = &lines[..];
             while !rest.is_empty() {
                 let end = (BATCH_BYTES..rest.len()).find(|end| rest[end - 1] == b'\n').unwrap_or(rest.len());
-                gap = self.write_batch(&mut write, gap, &rest[..end]);
+                output.write(&rest[..end]);
                 rest = &rest[end..];
             }
-            if dropped > 0 || (gap > 0 && lines.is_empty()) {
-                gap = self.write_batch(&mut write, gap + dropped, b"");
+            output.dropped += dropped;
+            if dropped > 0 || (has_marks && lines.is_empty()) {
+                output.write(b"");
             }
             lines.clear();
             lines.shrink_to(2 * BATCH_BYTES);
         }
-        self.write_batch(&mut write, gap, &event("\"stop\""));
+        output.write(&event("\"stop\""));
+        if output.has_marks() {
+            tracing::warn!(
+                dropped = output.dropped,
+                "the audit log ends without its last lines, and cannot say so"
+            );
+        }
+    }
+}
+
+/// Writes lines, after the events that are due before them.
+struct MarkedOutput<'a, S> {
+    sink: &'a mut S,
+    /// The event `start`, until it is written. It is never dropped, because it also marks a crash of the run before.
+    start: Vec<u8>,
+    /// The gap that is not yet marked: the lines that were never written, and the cause of a loss of written ones.
+    dropped: u64,
+    loss: Option<Loss>,
+    counter: &'a IntCounter,
+}
+
+impl<S: LineSink> MarkedOutput<'_, S> {
+    fn has_marks(&self) -> bool {
+        !self.start.is_empty() || self.dropped > 0 || self.loss.is_some()
     }
 
-    /// Writes the mark of `gap` dropped lines, and then `lines`. Returns the gap that is still unmarked.
-    fn write_batch(&self, mut write: impl FnMut(&[u8]) -> io::Result<()>, gap: u64, lines: &[u8]) -> u64 {
-        let marked = (gap > 0).then(|| [&event(&format!("\"gap\",\"dropped\":{gap}"))[..], lines].concat());
-        let Err(error) = write(marked.as_deref().unwrap_or(lines)) else { return 0 };
-        if gap == 0 {
+    /// Adds the lines that cannot be written to the gap.
+    fn write(&mut self, lines: &[u8]) {
+        if let Some(loss) = self.sink.prepare() {
+            tracing::warn!(reason = loss.name(), "another program may have discarded lines of the audit log");
+            self.loss = Some(loss);
+        }
+        let marks = [self.start.clone(), self.gap_event()].concat();
+        let marked = (!marks.is_empty()).then(|| [&marks[..], lines].concat());
+        let result = self.sink.write(marked.as_deref().unwrap_or(lines));
+        let written = result.as_ref().map_or_else(|failure| failure.written, |()| marks.len() + lines.len());
+        if written >= self.start.len() {
+            self.start.clear();
+        }
+        if written >= marks.len() {
+            self.dropped = 0;
+            self.loss = None;
+        }
+        let Err(WriteError { error, .. }) = result else { return };
+        let unwritten = &lines[written.saturating_sub(marks.len())..];
+        let count = unwritten.split_inclusive(|byte| *byte == b'\n').count() as u64;
+        if self.dropped == 0 && count > 0 {
             tracing::warn!(%error, "cannot write to --audit-log-path; dropping lines");
         }
-        let count = lines.split_inclusive(|byte| *byte == b'\n').count() as u64;
-        self.dropped.inc_by(count);
-        gap + count
+        fault!(AuditFault::ForgetsEarlierDrops, self.dropped = if count > 0 { 0 } else { self.dropped });
+        self.dropped += count;
+        self.counter.inc_by(count);
+    }
+
+    /// Empty without a gap.
+    fn gap_event(&self) -> Vec<u8> {
+        let mut fields = Json::default();
+        fields.number("dropped", self.dropped).text("reason", self.loss.map_or("", Loss::name));
+        if fields.0.is_empty() {
+            return Vec::new();
+        }
+        event(&format!("\"gap\"{}", String::from_utf8_lossy(&fields.0)))
     }
 }
 
@@ -112,16 +165,15 @@ pub(crate) struct AuditWriter {
 
 impl AuditWriter {
     pub(crate) fn start(
-        (settings, mut file): (AuditSettings, RotatedFile),
+        (settings, mut destination): (AuditSettings, Destination),
         dropped: IntCounter,
     ) -> io::Result<Self> {
         let queue = Arc::new(Queue { settings, state: Mutex::default(), changed: Condvar::new(), dropped });
-        queue.push(&event("\"start\""));
+        let start = event("\"start\"");
         let shared = Arc::clone(&queue);
         threads::spawn(threads::Kind::Job, move || {
-            shared.drain(|lines| file.reopen_if_moved().and_then(|()| file.write(lines)));
-            // A pipe cannot be synced.
-            let _ = file.file.sync_data();
+            shared.drain(&mut destination, start);
+            destination.sync();
             lock(&shared.state).is_written = true;
             shared.changed.notify_all();
         })?;
@@ -141,34 +193,52 @@ impl Drop for AuditWriter {
 mod tests {
     use super::*;
 
+    /// Keeps the lines in short. Writes are numbered from 0, which is that of `start`.
+    struct FailingSink<'a> {
+        failing_writes: &'a [usize],
+        writes: usize,
+        text: String,
+    }
+
+    impl LineSink for FailingSink<'_> {
+        fn prepare(&mut self) -> Option<Loss> {
+            None
+        }
+
+        fn write(&mut self, lines: &[u8]) -> Result<(), WriteError> {
+            self.writes += 1;
+            if self.failing_writes.contains(&(self.writes - 1)) {
+                return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+            }
+            for line in str::from_utf8(lines).unwrap().lines() {
+                let short =
+                    if line.starts_with('{') { line.rsplit(':').next() } else { line.split(' ').next() };
+                self.text += short.unwrap();
+            }
+            Ok(())
+        }
+    }
+
     /// Queues 40 numbered lines, each a batch, before the first write. Returns the file in short, and the metric.
     fn written(failing_writes: &[usize]) -> (String, u64) {
-        let settings =
-            AuditSettings { path: "".into(), logs_reads: true, prefixes: Vec::new(), rotation: None };
+        let settings = AuditSettings::of_path("".into());
         let dropped = IntCounter::new("dropped", "lines").unwrap();
         let queue = Queue { settings, state: Mutex::default(), changed: Condvar::new(), dropped };
         let padding = " ".repeat(BATCH_BYTES);
         (0..40).for_each(|number| queue.push(format!("{number}:{padding}\n").as_bytes()));
         lock(&queue.state).is_closed = true;
-        let (mut file, mut writes) = (String::new(), 0..);
-        queue.drain(|lines| {
-            if failing_writes.contains(&writes.next().unwrap()) {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            for line in str::from_utf8(lines).unwrap().lines() {
-                file += if line.starts_with('{') { line.rsplit(':').next() } else { line.split(' ').next() }
-                    .unwrap();
-            }
-            Ok(())
-        });
-        (file, queue.dropped.get())
+        let mut sink = FailingSink { failing_writes, writes: 0, text: String::new() };
+        queue.drain(&mut sink, b"start:\n".to_vec());
+        (sink.text, queue.dropped.get())
     }
 
     #[test]
     fn dropped_lines_are_counted_and_marked_where_they_are_missing() {
-        for (failing_writes, start, end, dropped) in
-            [(&[][..], "0:1:2:3:", "30:31:8}\"stop\"}", 8), (&[1, 2, 31, 32], "0:2}3:", "30:9}\"stop\"}", 11)]
-        {
+        for (failing_writes, start, end, dropped) in [
+            (&[][..], "start:0:1:2:3:", "30:31:8}\"stop\"}", 8),
+            (&[2, 3, 32, 33], "start:0:2}3:", "30:9}\"stop\"}", 11),
+            (&[0, 1], "start:1}1:2:", "31:8}\"stop\"}", 9),
+        ] {
             let (file, counted) = written(failing_writes);
             assert!(file.starts_with(start) && file.ends_with(end), "{file}");
             assert_eq!(counted, dropped);

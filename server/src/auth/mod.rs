@@ -23,4 +23,4 @@ pub use crate::deprecated::auth::*;
 pub use authorizer::{Authorizer, Caller, Credentials};
 pub use jwt::KeyError;
 pub(crate) use login_limiter::{LoginDecision, LoginWaiter};
-pub(crate) use passwords::{LoginRequest, check_password};
+pub(crate) use passwords::{LoginRequest, check_password, without_password};

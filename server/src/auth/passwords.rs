@@ -33,6 +33,12 @@ const TOO_LONG: Status = Status::fixed(Code::Unknown, "bcrypt: password length e
 /// The name of an unknown user is truncated to this length for logging.
 const MAX_UNKNOWN_NAME_CHARS: usize = 64;
 
+/// The part of an unknown user's name that may be logged. With both `--user NAME:PASSWORD` and `--password`, etcdctl
+/// sends all of the first as the name.
+pub(crate) fn without_password(name: &str) -> &str {
+    name.split_once(':').map_or(name, |(name, _)| name)
+}
+
 pub(crate) struct LoginRequest {
     user: Option<Arc<User>>,
     password: Box<[u8]>,
@@ -60,7 +66,7 @@ impl LoginRequest {
         let LoginAttempt { user, from, .. } = &self.attempt;
         let from = from.map(|from| from.to_string()).unwrap_or_default();
         tracing::warn!(
-            user = &**user,
+            user = if self.user.is_some() { &**user } else { without_password(user) },
             error = %self.failure().message,
             "remote-addr" = from,
             untold = suppressed,

@@ -95,9 +95,23 @@ pub(crate) struct AuditSettings {
     /// Without the flag, the empty prefix.
     pub(crate) prefixes: Vec<String>,
     pub(crate) rotation: Option<Rotation>,
+    /// The files of `--log-outputs`.
+    pub(crate) log_files: Vec<PathBuf>,
 }
 
 impl AuditSettings {
+    /// Logs every call.
+    #[cfg(test)]
+    pub(crate) fn of_path(path: PathBuf) -> AuditSettings {
+        AuditSettings {
+            path,
+            logs_reads: true,
+            prefixes: vec![String::new()],
+            rotation: None,
+            log_files: Vec::new(),
+        }
+    }
+
     pub(crate) fn from_flags(flags: &Flags) -> Result<Option<AuditSettings>, ConfigError> {
         let [path, calls, list] =
             ["path", "calls", "prefixes"].map(|f| flags.text(&format!("audit-log-{f}")));
@@ -111,12 +125,17 @@ impl AuditSettings {
             reject("--audit-log-calls and --audit-log-prefixes need --audit-log-path")
         } else if !list.is_empty() && prefixes.iter().any(String::is_empty) {
             reject(format!("--audit-log-prefixes has an empty prefix (set to {list:?})"))
-        } else if matches!(path, "-" | "stdout" | "stderr") {
-            reject(format!("--audit-log-path must be a path, such as /dev/stdout (set to {path:?})"))
         } else if outputs.contains(&LogOutput::File(path.into())) {
             reject("--audit-log-path must not be one of --log-outputs")
         } else {
-            Ok(Some(AuditSettings { path: path.into(), logs_reads: calls == "all", prefixes, rotation }))
+            let path = PathBuf::from(match path {
+                "-" | "stdout" => "/dev/stdout",
+                "stderr" => "/dev/stderr",
+                path => path,
+            });
+            let file = |output| if let LogOutput::File(path) = output { Some(path) } else { None };
+            let log_files = outputs.into_iter().filter_map(file).collect();
+            Ok(Some(AuditSettings { path, logs_reads: calls == "all", prefixes, rotation, log_files }))
         }
     }
 }

@@ -23,6 +23,9 @@ use usage::RequestKey;
 use crate::logging::events;
 use crate::metrics::{Metrics, Request};
 
+// Fields of a response and its header.
+const HEADER: u32 = 1;
+const HEADER_REVISION: u32 = 3;
 // Fields of RangeResponse and DeleteRangeResponse.
 const KVS: u32 = 2;
 const COUNT: u32 = 4;
@@ -56,6 +59,11 @@ macro_rules! request_stats {
             "request stats"
         )
     };
+}
+
+/// The revision in the header of an encoded response, or 0.
+pub(crate) fn header_revision(response: &[u8]) -> u64 {
+    nested(response, HEADER).next().map_or(0, |header| number(header, HEADER_REVISION))
 }
 
 /// A request that can appear in `request stats`.

@@ -6,7 +6,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -40,10 +40,13 @@ impl RotatedFile {
             fs::create_dir_all(dir)?;
         }
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
-        let (bytes, mut last) = (file.metadata()?.len(), [0]);
-        let is_read =
-            bytes > 0 && File::open(path).and_then(|f| f.read_exact_at(&mut last, bytes - 1)).is_ok();
-        let lacks_newline = is_read && last != *b"\n";
+        RotatedFile::with_file(path, file, rotation)
+    }
+
+    /// `file` is open for appending to `path`.
+    pub(crate) fn with_file(path: &Path, file: File, rotation: Rotation) -> io::Result<RotatedFile> {
+        let bytes = file.metadata()?.len();
+        let lacks_newline = lacks_newline(path, bytes);
         let cleanups = JobQueue::new(threads::jobs(), 1);
         let (path, rotated_at) = (path.to_owned(), SystemTime::UNIX_EPOCH);
         let opened = RotatedFile { path, rotation, file, bytes, lacks_newline, rotated_at, cleanups };
@@ -58,18 +61,18 @@ impl RotatedFile {
         self.cleanups.run(move || _ = clean_up(&path, rotation, SystemTime::now()));
     }
 
-    /// Follows a rename, removal or truncation by another program. Fails if lines would go into a removed file.
-    pub(crate) fn reopen_if_moved(&mut self) -> io::Result<()> {
-        let open = self.file.metadata()?;
-        let is_same = |named: fs::Metadata| (named.dev(), named.ino()) == (open.dev(), open.ino());
-        if open.is_file() && !fs::metadata(&self.path).is_ok_and(is_same) {
-            match OpenOptions::new().create(true).append(true).mode(open.mode()).open(&self.path) {
-                Ok(file) => (self.file, self.lacks_newline) = (file, false),
-                Err(error) if open.nlink() == 0 => return Err(error),
-                Err(_) => {}
-            }
-        }
+    /// Continues in `file`, which has taken the path after another program renamed or removed the old one.
+    pub(crate) fn replace(&mut self, file: File) -> io::Result<()> {
+        self.bytes = file.metadata()?.len();
+        self.lacks_newline = lacks_newline(&self.path, self.bytes);
+        self.file = file;
+        Ok(())
+    }
+
+    /// Follows a truncation or a write by another program.
+    pub(crate) fn read_length(&mut self) -> io::Result<()> {
         self.bytes = self.file.metadata()?.len();
+        self.lacks_newline &= self.bytes > 0;
         Ok(())
     }
 
@@ -115,6 +118,13 @@ impl RotatedFile {
         self.request_cleanup();
         Ok(())
     }
+}
+
+/// Whether the file, which has this length, ends within a line.
+fn lacks_newline(path: &Path, bytes: u64) -> bool {
+    let mut last = [0];
+    let is_read = bytes > 0 && File::open(path).and_then(|f| f.read_exact_at(&mut last, bytes - 1)).is_ok();
+    is_read && last != *b"\n"
 }
 
 /// The parts of a rotated file's name before and after its timestamp.
@@ -247,9 +257,9 @@ mod tests {
         let mut file = RotatedFile::open(&path, Rotation { largest_bytes: 2, ..NO_LIMIT }).unwrap();
         file.write(b"1\n").unwrap();
         fs::write(&path, "").unwrap();
-        file.reopen_if_moved().and_then(|()| file.write(b"2\n")).unwrap();
+        file.read_length().and_then(|()| file.write(b"2\n")).unwrap();
         fs::remove_file(&path).unwrap();
-        file.reopen_if_moved().and_then(|()| file.write(b"3\n")).unwrap();
+        file.replace(File::create(&path).unwrap()).and_then(|()| file.write(b"3\n")).unwrap();
         assert_eq!(names(dir.path()), ["audit"]);
     }
 

@@ -13,6 +13,7 @@ use rustix::fs::Access;
 use super::continuous_backup::BackupSetup;
 use super::listener_tls;
 use super::users::DeclaredUsers;
+use crate::audit;
 use crate::auth::Authorizer;
 use crate::config::{AuthTokens, Config, Flags, Parsed};
 use crate::logging::{self, error_chain};
@@ -41,7 +42,7 @@ pub(super) fn check(running: &Config, config_file: Option<&Path>) -> Vec<StartCh
             ("auth-token", has_keys.then(read_keys)),
             (users, DeclaredUsers::read(config).transpose().map(|read| read.map(drop))),
             ("directories", Some(check_directories(config))),
-            ("audit-log", config.audit.as_ref().map(|audit| check_audit_log(&audit.path))),
+            ("audit-log", config.audit.as_ref().map(audit::check)),
             ("backup", config.backup.as_ref().map(|backup| check_backup(config, &backup.options.location))),
         ];
         let results = results.into_iter().chain([("config-file", reread.map(|config| config.map(drop)))]);
@@ -62,13 +63,6 @@ fn check_directories(config: &Config) -> Result<()> {
     let data_dir = &config.storage.data_dir;
     check_writable(&files::member(data_dir))?;
     check_writable(&config.storage.wal_dir.clone().unwrap_or_else(|| files::wal(data_dir)))
-}
-
-/// A start creates the file, but not its directory.
-fn check_audit_log(path: &Path) -> Result<()> {
-    let needed = if path.exists() { path.to_owned() } else { path.with_file_name(".") };
-    rustix::fs::access(needed.as_path(), Access::WRITE_OK)
-        .with_context(|| format!("cannot write to --audit-log-path {path:?}"))
 }
 
 /// A bucket is only listed, so missing permission to write shows only when the member leads.

@@ -1,8 +1,9 @@
 //! `--audit-log-path`, and the requests in the debug log.
 
-use std::io::Read as _;
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::{fs, thread};
 
@@ -13,19 +14,18 @@ use prost::encoding::bytes::encode;
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Value, json};
-use test_support::{MetricsPage, Signal, http, memory_dir, wait_until};
+use test_support::{MetricsPage, Process, Signal, http, memory_dir, wait_until};
 use tls::testing::{TestCa, client_config};
 
 use super::client::{Client, PUT, RANGE, framed, tls_connect};
-use crate::member::{Member, graven, wrapped};
+use crate::member::{Member, address_in, graven};
 
 const SECRET: &str = "planted-secret";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 fn spawn(dir: &Path, flags: &str) -> Member {
-    // A limit on the size of files then fails a write, instead of ending the process.
-    let mut command = wrapped(&["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"], &graven(Path::new("data")));
+    let mut command = graven(Path::new("data"));
     command
         .current_dir(dir)
         .args(["--audit-log-path=audit", "--bcrypt-cost=4"])
@@ -305,16 +305,15 @@ fn s23_bad_flags_stop_the_start() {
     for flag in [
         "path=missing/audit",
         "path=.",
-        "path=-",
-        "path=stdout",
-        "path=pipe",
+        "path=socket",
+        "path=./a --log-outputs=stderr,a",
         "path=a --log-outputs=stderr,a",
         "calls=some",
         "prefixes=a,",
         "calls=writes --audit-log-path=",
     ] {
         let dir = memory_dir();
-        rustix::fs::mkfifoat(CWD, dir.path().join("pipe"), Mode::RWXU).unwrap();
+        let _socket = UnixListener::bind(dir.path().join("socket")).unwrap();
         let flag = format!("--audit-log-{flag}");
         let member = spawn(dir.path(), &flag);
         assert_eq!(member.exit_code(), 1);
@@ -350,7 +349,175 @@ async fn s23_a_renamed_or_removed_file_is_created_again() {
     wait_until("the line is dropped", || dropped(address) == 1);
     fs::create_dir(&logs).unwrap();
     stop(&member);
-    assert_lines(&parse(&text()), &[json!({"event": "gap", "dropped": 1}), json!({"event": "stop"})]);
+    assert_lines(
+        &parse(&text()),
+        &[json!({"event": "gap", "dropped": 1, "reason": "removed"}), json!({"event": "stop"})],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_a_truncation_is_a_gap_and_a_compression_is_none() {
+    let dir = memory_dir();
+    let (member, _, client) = start(dir.path(), "").await;
+    let (path, renamed) = (dir.path().join("audit"), dir.path().join("audit.1"));
+    let text = || fs::read_to_string(&path).unwrap_or_default();
+    wait_until("the start is logged", || text().contains("start"));
+    fs::rename(&path, &renamed).unwrap();
+    fs::remove_file(&renamed).unwrap();
+    client.put("first", "").await.unwrap();
+    wait_until("a new file has the call", || text().ends_with("}\n"));
+    assert_lines(&parse(&text()), &[json!({"revision": 2})]);
+    fs::write(&path, "").unwrap();
+    client.put("second", "").await.unwrap();
+    stop(&member);
+    let gap = json!({"event": "gap", "reason": "truncated", "dropped": null});
+    assert_lines(&parse(&text()), &[gap, json!({"revision": 3}), json!({"event": "stop"})]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_the_members_log_overwrites_no_line_of_a_shared_file() {
+    for path in ["/dev/stdout", "/dev/stderr", "/dev/fd/1", "-", "stderr", "out"] {
+        let dir = memory_dir();
+        let mut command = graven(Path::new("data"));
+        command.current_dir(dir.path()).arg(format!("--audit-log-path={path}"));
+        let out = fs::File::create_new(dir.path().join("out")).unwrap();
+        let mut process = Process::spawn_with_log(&mut command, out).unwrap();
+        let client =
+            Client::connect(address_in(&process.wait_for_line("serving client traffic").unwrap())).await;
+        client.put("k", "").await.unwrap();
+        process.wait_for_line(PUT).unwrap();
+        process.terminate().unwrap();
+        let mut lines = parse(&process.log());
+        lines.retain(|line| line["level"].is_null());
+        assert_lines(&lines, &[json!({"event": "start"}), json!({"revision": 2}), json!({"event": "stop"})]);
+    }
+}
+
+#[test]
+fn s23_standard_output_may_be_a_socket() {
+    let (dir, (reader, writer)) = (memory_dir(), UnixStream::pair().unwrap());
+    let mut command = graven(&dir.path().join("data"));
+    command.arg("--audit-log-path=/dev/stdout");
+    let _process =
+        Process::spawn_with_output(&mut command, tempfile::tempfile().unwrap(), writer.into()).unwrap();
+    drop(command);
+    assert!(BufReader::new(reader).lines().any(|line| line.unwrap().ends_with(r#""event":"start"}"#)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_a_pipe_without_a_reader_is_a_gap_and_a_new_pipe_is_followed() {
+    let dir = memory_dir();
+    let path = dir.path().join("audit");
+    rustix::fs::mkfifoat(CWD, &path, Mode::RWXU).unwrap();
+    let (mut member, address, client) = start(dir.path(), "").await;
+    client.put("no reader", "").await.unwrap();
+    wait_until("the line is dropped", || dropped(address) == 1);
+    member.line("the pipe has no reader");
+    let first_lines = |count| {
+        let mut pipe = BufReader::new(fs::File::open(&path).unwrap());
+        let lines: Vec<_> = pipe.by_ref().lines().take(count).map(Result::unwrap).collect();
+        (parse(&lines.join("\n")), pipe.into_inner())
+    };
+    let (lines, pipe) = first_lines(2);
+    assert_lines(&lines, &[json!({"event": "start"}), json!({"event": "gap", "dropped": 1, "reason": null})]);
+
+    client.put("unread", "").await.unwrap();
+    wait_until("the pipe has the line", || rustix::io::ioctl_fionread(&pipe).unwrap() > 0);
+    drop(pipe);
+    fs::remove_file(&path).unwrap();
+    client.put("no pipe", "").await.unwrap();
+    wait_until("the line is dropped", || dropped(address) == 2);
+    rustix::fs::mkfifoat(CWD, &path, Mode::RWXU).unwrap();
+    assert_lines(&first_lines(1).0, &[json!({"event": "gap", "dropped": 1, "reason": "unread"})]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_only_the_signals_that_end_etcd_end_a_member_and_not_sighup_with_an_audit_log() {
+    let unused = [Signal::USR1, Signal::USR2, Signal::ALARM, Signal::XCPU, Signal::XFSZ, Signal::VTALARM];
+    for (flags, ends_by) in [("", Signal::TERM), ("--audit-log-path=", Signal::HUP)] {
+        let dir = memory_dir();
+        let (member, _, client) = start(dir.path(), flags).await;
+        for signal in unused.into_iter().chain([Signal::PROF, Signal::IO, Signal::POWER]) {
+            member.signal(signal).unwrap();
+        }
+        client.put("k", "").await.unwrap();
+        member.signal(Signal::HUP).unwrap();
+        if ends_by == Signal::TERM {
+            client.put("k", "").await.unwrap();
+            member.signal(Signal::TERM).unwrap();
+        }
+        assert_eq!(member.exit_code(), 128 + ends_by.as_raw());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_a_name_that_is_no_users_is_cut_at_its_colon() {
+    let dir = memory_dir();
+    let (member, address, _) = start(dir.path(), "--log-level=debug").await;
+    let (mistaken, real) = (format!("root:{SECRET}"), "system:node");
+    let user = |name: &str| json!({"name": name, "password": "password"});
+    post(address, "auth/user/add", "", user(real));
+    post(address, "auth/user/changepw", "", user(&mistaken));
+    post(address, "auth/user/grant", "", json!({"user": mistaken, "role": "root"}));
+    post(address, "auth/user/add", "", user("root"));
+    post(address, "auth/user/grant", "", json!({"user": "root", "role": "root"}));
+    post(address, "auth/enable", "", json!({}));
+    post(address, "auth/authenticate", "", user(&mistaken));
+    post(address, "auth/authenticate", "", json!({"name": real, "password": "wrong"}));
+    let lines = lines(&member, dir.path());
+    let (cut, whole) = (json!({"name": "root", "truncated": true}), json!({"name": real, "truncated": null}));
+    assert_lines(&lines[..3], &[whole.clone(), cut.clone(), cut.clone()]);
+    assert_lines(&lines[6..], &[cut, whole]);
+    assert!(!member.log().contains(SECRET) && member.log().contains(real), "{}", member.log());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_a_write_whose_response_is_replaced_has_its_revision() {
+    let dir = memory_dir();
+    let (member, address, client) = start(dir.path(), "--response-memory-bytes=16777216").await;
+    let value = "v".repeat(1_400_000);
+    client.put("large", &value).await.unwrap();
+
+    // The response of this transaction outgrows its estimate, because it reads its own put.
+    let put_large =
+        Op::RequestPut(PutRequest { key: "own".into(), value: value.into(), ..Default::default() });
+    let ops = [put_large].into_iter().chain(vec![Op::RequestRange(range("own", "")); 5]);
+    let success = ops.map(|op| RequestOp { request: Some(op) }).collect();
+    client.send(TXN, &[], framed(&TxnRequest { success, ..Default::default() })).await.unwrap_err();
+
+    let replace = PutRequest {
+        key: "k".into(),
+        value: "v".repeat(100_000).into(),
+        prev_kv: true,
+        ..Default::default()
+    };
+    let as_json = json!({"key": "aw==", "value": "dnZ2".repeat(33_000), "prev_kv": true});
+    let mut expected = vec![json!({"method": TXN, "revision": 3})];
+    let mut revisions = 4..200;
+    let mut unread = Vec::new();
+    for via in ["grpc", "gateway"] {
+        loop {
+            let revision = revisions.next().expect("the memory is used up");
+            let is_replaced = match via {
+                "grpc" => client.send(PUT, &[], framed(&replace)).await.is_err(),
+                _ => post(address, "kv/put", "", as_json.clone())["code"] == 8,
+            };
+            if is_replaced {
+                expected.push(json!({"via": via, "revision": revision}));
+                break;
+            }
+            let stream = tokio::net::TcpStream::connect(address).await.unwrap();
+            let reader = Client::with_window(stream, 1 << 16).await.unwrap();
+            let (response, mut request) = reader.open(RANGE, &[]).await.unwrap();
+            request.send_data(framed(&range("large", "")), true).unwrap();
+            unread.push((reader, response));
+        }
+    }
+    drop(unread);
+
+    let mut lines = lines(&member, dir.path());
+    lines.retain(|line| line["result"] == "ResourceExhausted" && line["method"] != RANGE);
+    assert_lines(&lines, &expected);
 }
 
 async fn read_long_keys(client: &Client, count: u64) {

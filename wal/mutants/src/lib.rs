@@ -2,6 +2,7 @@
 //!
 //! Production code marks each site with [`fault!`], on a line of its own. A test switches one fault on for its thread.
 //! Only dev-dependencies enable the feature `planting`; without it every site is dead code and is compiled away.
+//! A test of whole processes names an `AuditFault` in `GRAVEN_TEST_FAULT`, which plants it in every thread.
 //!
 //! Each subject has a file, and each enum in it is a set of faults. To add a fault, add a variant at the end of a set
 //! that is `#[doc(hidden)]` or `#[non_exhaustive]`. The other sets are released and cannot grow. If the subject has only
@@ -9,6 +10,7 @@
 
 mod activity;
 mod apply;
+mod audit;
 mod backup;
 mod batch;
 mod compaction;
@@ -35,6 +37,8 @@ mod witness;
 pub use activity::ActivityFault;
 #[doc(hidden)]
 pub use apply::ApplyFault;
+#[doc(hidden)]
+pub use audit::AuditFault;
 pub use backup::BackupFault;
 #[doc(hidden)]
 pub use batch::BatchFault;

@@ -87,6 +87,7 @@ registry! {
     hidden:
         Activity(ActivityFault),
         Apply(ApplyFault),
+        Audit(AuditFault),
         Batch(BatchFault),
         Compaction(CompactionFault),
         Erasure(ErasureFault),
@@ -102,7 +103,8 @@ registry! {
 
 #[cfg(feature = "planting")]
 thread_local! {
-    static PLANTED: std::cell::Cell<Option<AnyFault>> = const { std::cell::Cell::new(None) };
+    static PLANTED: std::cell::Cell<Option<AnyFault>> =
+        std::cell::Cell::new(crate::AuditFault::from_environment().map(AnyFault::Audit));
 }
 
 #[cfg(feature = "planting")]

@@ -30,6 +30,8 @@ pub type CallLog = Arc<dyn Fn(&NewCall<'_>) -> Record + Send + Sync>;
 pub trait CallRecord: Send {
     fn request(&mut self, message: &Bytes);
     fn response(&mut self, frame: &Frame);
+    /// The request was executed, but its caller gets an error instead of this response. Only its header is certain.
+    fn unsent_response(&mut self, frame: &Frame);
     fn end(self: Box<Self>, status: &Status);
 }
 

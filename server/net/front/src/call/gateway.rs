@@ -174,6 +174,10 @@ impl<'a> GatewayCall<'a> {
     }
 
     pub(crate) fn push_input(&mut self, bytes: &[u8]) {
+        // The request may be executed already, so bytes after it must not turn its result into a rejection.
+        if self.half_closed {
+            return;
+        }
         let max = self.context.event_loop.options.max_http_body;
         self.input.extend_from_slice(bytes);
         self.last_input = Instant::now();
@@ -397,7 +401,11 @@ impl<'a> GatewayCall<'a> {
 
     fn complete_unary(&mut self, result: Result<Frame, Status>) {
         self.stage = Stage::None;
-        let status = match result.and_then(|frame| self.unsent.admit(frame)) {
+        let result = match &self.active {
+            Some(active) => active.admit_result(&self.context.event_loop, self.id, &self.unsent, result),
+            None => result,
+        };
+        let status = match result {
             Ok(frame) => {
                 self.state.outbox.push(frame);
                 Status::OK

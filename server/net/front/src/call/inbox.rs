@@ -17,6 +17,7 @@ use self::directory::Directory;
 use self::parking::Parking;
 use self::relay::Relay;
 use super::client_addresses::ClientAddresses;
+use super::executed_writes::ExecutedWrites;
 use super::frame::Frame;
 use super::moves::MovedConnection;
 use super::service::CallId;
@@ -60,6 +61,7 @@ pub(crate) struct Inboxes {
     all: Box<[Arc<Inbox>]>,
     pub(crate) directory: Directory,
     pub(crate) clients: ClientAddresses,
+    pub(crate) executed_writes: ExecutedWrites,
     /// On all loops, and between two.
     pub(crate) open_connections: AtomicUsize,
     /// The loops from this number on get no connections, and give up those that they have.
@@ -87,6 +89,7 @@ impl Inboxes {
             all: parkings.into_iter().enumerate().map(inbox).map(Arc::new).collect(),
             directory: Directory::default(),
             clients: ClientAddresses::default(),
+            executed_writes: ExecutedWrites::default(),
             open_connections: 0.into(),
             in_use: loops.into(),
             busy: Notify::new(),

@@ -20,6 +20,7 @@ use http::HeaderMap;
 use spans::{Failure, Span, Tracer, Value};
 
 use super::PREFIX_BYTES;
+use super::errors::TOO_MANY_UNSENT_BYTES;
 use super::event_loop::{EventLoop, Mailbox};
 use super::frame::Frame;
 use super::inbox::{LoopId, WakeTarget};
@@ -28,7 +29,9 @@ use super::method::Method;
 use super::observer::{ConnectionObserver, NewConnection, OnResponse};
 use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, StreamWaker, Timeout};
 use super::timer::CallTimer;
+use super::unsent::UnsentBytes;
 use crate::net::{LocalAddress, Origin};
+use grpc::header::Header;
 use grpc::{Code, Status};
 
 /// The status of a call whose client disconnected or reset it.
@@ -139,6 +142,34 @@ impl ActiveCall {
                 observer.inspect(self.method, frame);
             }
         }
+    }
+
+    /// Replaces the result of a unary call by an error if memory is too short for it. The log learns the revision of a
+    /// response that was replaced, here or before.
+    pub(crate) fn admit_result(
+        &self,
+        event_loop: &EventLoop,
+        id: CallId,
+        unsent: &UnsentBytes,
+        result: Result<Frame, Status>,
+    ) -> Result<Frame, Status> {
+        let (frame, status) = match result {
+            Ok(frame) if unsent.admits(&frame) => return Ok(frame),
+            Ok(frame) => (Some(frame), TOO_MANY_UNSENT_BYTES),
+            Err(status) if status.code == Code::ResourceExhausted => (None, status),
+            Err(status) => return Err(status),
+        };
+        if let Some(mut record) = self.record.take() {
+            let executed = || {
+                let revision = event_loop.inboxes.executed_writes.take(id)?;
+                Some(Frame::header_only(Header { revision, ..Header::default() }))
+            };
+            if let Some(frame) = frame.or_else(executed) {
+                record.unsent_response(&frame);
+            }
+            self.record.set(Some(record));
+        }
+        Err(status)
     }
 
     #[inline]

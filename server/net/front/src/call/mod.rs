@@ -21,6 +21,7 @@ mod client_addresses;
 mod counters;
 mod date;
 mod event_loop;
+mod executed_writes;
 mod frame;
 mod gateway;
 mod gateway_codec;

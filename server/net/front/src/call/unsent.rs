@@ -10,10 +10,8 @@ use std::sync::Arc;
 
 use super::LARGE_RESPONSE_BYTES;
 use super::budget::MemoryBudget;
-use super::errors::TOO_MANY_UNSENT_BYTES;
 use super::event_loop::EventLoop;
 use super::frame::Frame;
-use grpc::Status;
 
 /// A connection updates the total when its count has changed by this much. A response of this size counts as large.
 pub(crate) const REPORT_STEP: usize = LARGE_RESPONSE_BYTES;
@@ -71,10 +69,9 @@ impl UnsentBytes {
         bytes >= REPORT_STEP && self.is_full()
     }
 
-    /// Returns the response unless it must be rejected.
-    pub(crate) fn admit(&self, response: Frame) -> Result<Frame, Status> {
-        let is_rejected = self.should_reject(response.len()) && !response.is_budgeted();
-        if is_rejected { Err(TOO_MANY_UNSENT_BYTES) } else { Ok(response) }
+    /// False if the response must be replaced by an error.
+    pub(super) fn admits(&self, response: &Frame) -> bool {
+        !self.should_reject(response.len()) || response.is_budgeted()
     }
 
     /// The buffer limit of a stream: `configured`, or one byte while the total is over the limit.

@@ -112,7 +112,7 @@ impl Connection {
         head: &Head,
         result: Result<Frame, Status>,
     ) {
-        match result.and_then(|frame| self.unsent.admit(frame)) {
+        match active.admit_result(&self.event_loop, key.id, &self.unsent, result) {
             Ok(mut frame) => {
                 active.count_response(&self.event_loop, &frame);
                 let pieces = frame.take_pieces();

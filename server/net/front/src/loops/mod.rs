@@ -178,6 +178,13 @@ impl Completions {
         self.inboxes.clients.find(id.connection, arrived)
     }
 
+    /// Tells the call's log that its write was executed at `revision`, although its result will be `ResourceExhausted`.
+    /// Call it before that result is sent.
+    #[doc(hidden)]
+    pub fn mark_executed(&self, id: CallId, revision: i64) {
+        self.inboxes.executed_writes.insert(id, revision);
+    }
+
     /// Sends a single result.
     pub fn complete(&self, id: CallId, result: Result<Frame, Status>) {
         if let Some(inbox) = self.inboxes.get(id.loop_id.index()) {

@@ -1,0 +1,26 @@
+//! Faults of the audit log, which the cluster trial `audit` must find.
+
+/// Each makes the audit log lack a call without saying so, or reveal a secret.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuditFault {
+    /// A gap counts only the lines of the last failed write.
+    ForgetsEarlierDrops,
+    /// A renamed file keeps getting the lines.
+    KeepsRenamedFile,
+    /// The line of a transaction has no revision.
+    OmitsRevisionOfTxn,
+    /// The line of a login has the password.
+    LogsPassword,
+}
+
+#[cfg(feature = "planting")]
+impl AuditFault {
+    /// The fault that `GRAVEN_TEST_FAULT` names, with which a test starts a whole process.
+    pub(crate) fn from_environment() -> Option<AuditFault> {
+        use AuditFault::*;
+        let name = std::env::var("GRAVEN_TEST_FAULT").ok()?;
+        let all = [ForgetsEarlierDrops, KeepsRenamedFile, OmitsRevisionOfTxn, LogsPassword];
+        all.into_iter().find(|fault| name == format!("AuditFault::{fault:?}"))
+    }
+}
