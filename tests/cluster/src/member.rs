@@ -1,6 +1,7 @@
 //! One member: its binary, flags, ports and directory, and its process while it runs.
 
 use std::fs::{self, File};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
@@ -153,6 +154,15 @@ impl Member {
 
     /// Starts the process without waiting, because it may need other members to become [`ready`](Self::ready).
     pub fn start(&mut self) -> anyhow::Result<()> {
+        self.spawn(None)
+    }
+
+    /// Like [`start`](Self::start), with this standard output and standard error in place of its [`log`](Self::log).
+    pub fn start_with_output(&mut self, output: OwnedFd) -> anyhow::Result<()> {
+        self.spawn(Some(output))
+    }
+
+    fn spawn(&mut self, output: Option<OwnedFd>) -> anyhow::Result<()> {
         ensure!(!self.is_running(), "{} is still running", self.name());
         let log = File::options().create(true).read(true).append(true).open(self.log_path())?;
         let mut command = Command::for_test(&self.program);
@@ -161,7 +171,8 @@ impl Member {
             .envs(self.shared.plan.file_variables.iter().map(|(name, file)| (name, self.dir().join(file))));
         self.shared.plan.timers.apply(&mut command, LONG_ELECTION);
         self.shared.plan.storage.apply(&mut command);
-        let process = Process::spawn_with_log(self.shared.reaper.adopt(&mut command), log)?;
+        let output = output.map_or_else(|| log.try_clone().map(OwnedFd::from), Ok)?;
+        let process = Process::spawn_with_output(self.shared.reaper.adopt(&mut command), log, output)?;
         self.shared.network.register(self.number, process.pid());
         self.process = Some(process);
         self.paused = false;
@@ -259,7 +270,8 @@ impl Member {
         self.dir().with_extension("log")
     }
 
-    fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+    /// Sends a signal. Fails if the process has exited.
+    pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         self.process.as_ref().with_context(|| format!("{} is not running", self.name()))?.signal(signal)
     }
 }

@@ -8,11 +8,16 @@ use cluster_tests::{Cluster, Member, Role, WITNESS};
 use tests::SeededRng;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::audit;
 use crate::disks::Disks;
+use crate::history::History;
 use crate::hub::Hub;
 use crate::layers::Layers;
 use crate::program::{Members, Program, check_exits};
 use crate::traffic::Traffic;
+
+/// In each member's directory.
+const AUDIT_LOG: &str = "audit";
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -40,6 +45,9 @@ pub(crate) struct Options {
     /// or later, as voters
     #[arg(long = "replica", conflicts_with = "witness")]
     replicas: Vec<Program>,
+    /// Gives each member an audit log, which must account for the history. Needs Graven as every member
+    #[arg(long, conflicts_with_all = ["full_disks", "power_cuts"])]
+    audit_log: bool,
     /// In milliseconds; the heartbeat interval and the length of each fault are in proportion
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(100..))]
     election_timeout: u32,
@@ -109,6 +117,9 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         // The replacement of a voter begins as one more learner.
         plan = plan.flags(&[&format!("--max-learners={}", options.replicas.len() + 1)]);
     }
+    if options.audit_log {
+        plan = plan.file_variable("ETCD_AUDIT_LOG_PATH", AUDIT_LOG);
+    }
     let programs = [&members.programs[..], &options.replicas[..]].concat();
     let members = &Members { programs, peer_tls: members.peer_tls };
     let flags =
@@ -157,17 +168,28 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         println!("{} faults, {writes} writes through replicas", options.faults);
         ensure!(writes > 0, "no replica has acknowledged a write");
     }
-    run.traffic.finish_and_check(&run.cluster).await?;
+    let (history, _) = run.traffic.finish(&run.cluster).await?;
     if let Some(hub) = &run.hub {
         hub.wait_until_together(&run.cluster).await?;
         println!("{} faults, {} writes to the witness", options.faults, hub.revision().await? - 1);
     }
     check_exits(&run.cluster)?;
     run.cluster.iter_mut().try_for_each(Member::kill)?;
+    if options.audit_log {
+        check_audit_logs(&history, &run.cluster)?;
+    }
     run.hub.as_mut().map(Hub::stop_checked).transpose()?;
     drop(run.layers);
     run.hub.into_iter().for_each(Hub::close);
     run.disks.close_checked(run.cluster)
+}
+
+fn check_audit_logs(history: &History, cluster: &Cluster) -> anyhow::Result<()> {
+    let read = |member: &Member| std::fs::read_to_string(member.dir().join(AUDIT_LOG));
+    let logs = cluster.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    println!("{}", audit::check::writes(history, &logs)?);
+    let member_logs: Vec<_> = cluster.iter().map(Member::log).collect();
+    audit::check::secrets(history, &[], logs.iter().chain(&member_logs))
 }
 
 fn schedule(options: &Options, rng: &mut SeededRng) -> anyhow::Result<Vec<Kind>> {

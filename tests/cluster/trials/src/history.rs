@@ -1,6 +1,6 @@
 //! The requests and responses of one run: plain data, recorded by `traffic` and verified by `check`.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
@@ -16,11 +16,14 @@ pub(crate) const LOCK: &str = "/lock";
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
+    /// The start of the run on the system's clock.
+    pub(crate) began: Option<SystemTime>,
     /// The changes of each revision after [`EMPTY`], as one watcher received them. The checkers verify this log too.
     pub(crate) log: Vec<Vec<Change>>,
     pub(crate) calls: Vec<Call>,
     pub(crate) watches: Vec<Watch>,
     pub(crate) leases: Vec<Lease>,
+    pub(crate) lease_calls: Vec<LeaseCall>,
     /// The key and the revision of each successful Lock call.
     pub(crate) lock_grants: Vec<(Bytes, i64)>,
     /// When each compaction was requested, and its revision.
@@ -232,6 +235,17 @@ pub(crate) struct Lease {
     pub(crate) released: Option<Timestamp>,
     /// When its owner first learned that it no longer exists.
     pub(crate) missed: Option<Timestamp>,
+}
+
+/// An acknowledged call that grants or revokes a lease, or takes or releases the lock.
+#[derive(Debug)]
+pub(crate) struct LeaseCall {
+    pub(crate) member: usize,
+    pub(crate) method: &'static str,
+    pub(crate) began: Timestamp,
+    pub(crate) ended: Timestamp,
+    /// That of the response.
+    pub(crate) revision: i64,
 }
 
 /// A HashKV response.

@@ -2,6 +2,7 @@
 
 #![expect(clippy::print_stdout, reason = "a program's report")]
 
+mod audit;
 mod check;
 mod clients;
 mod disks;
@@ -41,6 +42,8 @@ struct Arguments {
 enum Trial {
     /// Overlapping faults under checked traffic
     Faults(faults::Options),
+    /// Compares the audit log with the history, under rotation, failing readers, signals and memory pressure
+    Audit(audit::Options),
     /// Random requests to a mix of Graven and etcd members, which must stay equal
     Mixed(mixed::Options),
     /// Migrates from one binary to another and back, member by member, under checked traffic
@@ -89,6 +92,7 @@ impl Trial {
     async fn run(&self, rng: &mut SeededRng) -> anyhow::Result<()> {
         match self {
             Self::Faults(options) => faults::run(options, rng).await,
+            Self::Audit(options) => audit::run(options, rng).await,
             Self::Mixed(options) => mixed::run(options, rng).await,
             Self::Migration(options) => migration::run(options, rng).await,
             Self::Takeover(options) => takeover::rolling::run(options, rng).await,

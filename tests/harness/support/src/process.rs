@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -29,6 +30,12 @@ impl Process {
 
     /// Starts `command` with the given log file, which must be open for reading and writing.
     pub fn spawn_with_log(command: &mut Command, log: File) -> anyhow::Result<Self> {
+        let output = log.try_clone()?.into();
+        Self::spawn_with_output(command, log, output)
+    }
+
+    /// Like [`Process::spawn_with_log`], but stdout and stderr go to `output`, which need not be the log.
+    pub fn spawn_with_output(command: &mut Command, log: File, output: OwnedFd) -> anyhow::Result<Self> {
         // A member would read the variables of the tests as settings.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("GRAVEN_") && command.get_envs().all(|(set, _)| set != name)
@@ -37,7 +44,7 @@ impl Process {
             }
         }
         let cursor = log.metadata()?.len();
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?);
+        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let child = command.spawn().with_context(|| format!("cannot start {:?}", command.get_program()))?;
         Ok(Self { child: Mutex::new(child), log, cursor })
     }

@@ -68,6 +68,7 @@ pub(super) async fn locks(mut session: Session) {
             session.with_timeout(client.lock().lock(LockRequest { name: LOCK.into(), lease: lease.id })).await
         {
             let held = held.into_inner();
+            session.record_lease_call("/v3lockpb.Lock/Lock", requested, held.header);
             session.history().lock_grants.push((held.key.clone(), held.header.unwrap_or_default().revision));
             let own = session.call(Op::get(KeyRange::Key(held.key.clone()))).await;
             if let Some(own) = own.and_then(|own| own.found.concat().pop()) {
@@ -75,8 +76,13 @@ pub(super) async fn locks(mut session: Session) {
                 session.call(Request { guard: Some((own.key, own.mod_revision)), ..put.into() }).await;
             }
             let client = session.next_client().await;
-            lease.released = Some(session.now());
-            _ = session.with_timeout(client.lock().unlock(UnlockRequest { key: held.key })).await;
+            let sent = session.now();
+            lease.released = Some(sent);
+            if let Ok(unlocked) =
+                session.with_timeout(client.lock().unlock(UnlockRequest { key: held.key })).await
+            {
+                session.record_lease_call("/v3lockpb.Lock/Unlock", sent, unlocked.get_ref().header);
+            }
         } else {
             // The lock service deletes the key of a failed call.
             lease.released = Some(requested);
@@ -94,6 +100,7 @@ async fn grant(session: &mut Session, ttl: i64) -> Option<Lease> {
         .await
         .ok()?
         .into_inner();
+    session.record_lease_call("/etcdserverpb.Lease/LeaseGrant", renewed, granted.header);
     Some(Lease {
         id: granted.id,
         ttl: Duration::from_secs(granted.ttl.unsigned_abs()),
@@ -114,8 +121,12 @@ async fn renew(session: &mut Session, lease: &mut Lease) {
 
 async fn revoke(session: &mut Session, lease: &mut Lease) {
     let client = session.next_client().await;
-    lease.released.get_or_insert(session.now());
-    if session.with_timeout(client.lease().lease_revoke(LeaseRevokeRequest { id: lease.id })).await.is_ok() {
+    let sent = session.now();
+    lease.released.get_or_insert(sent);
+    if let Ok(revoked) =
+        session.with_timeout(client.lease().lease_revoke(LeaseRevokeRequest { id: lease.id })).await
+    {
+        session.record_lease_call("/etcdserverpb.Lease/LeaseRevoke", sent, revoked.get_ref().header);
         lease.missed.get_or_insert(session.now());
     }
 }

@@ -10,7 +10,7 @@ mod wire;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, ensure};
 use api::etcdserverpb::LeaseLeasesRequest;
@@ -18,9 +18,10 @@ use cluster_tests::{Client, Cluster, eventually};
 use tests::SeededRng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use tonic::Status;
 
 use crate::check;
-use crate::history::{History, KeyRange, Notification, Op, Outcome};
+use crate::history::{Call, History, KeyRange, Notification, Op, Outcome, Request, Response, Timestamp};
 use crate::program::Program;
 
 pub(crate) use errors::is_outage;
@@ -46,6 +47,21 @@ struct Shared {
     last: Cell<i64>,
 }
 
+impl Shared {
+    fn record_call(
+        &self,
+        member: usize,
+        began: Timestamp,
+        request: Request,
+        result: &Result<Response, Status>,
+    ) {
+        let outcome =
+            result.as_ref().map_or_else(errors::outcome, |response| Outcome::Succeeded(response.clone()));
+        let call = Call { member, began, ended: self.began.elapsed(), request, outcome };
+        self.history.borrow_mut().calls.push(call);
+    }
+}
+
 /// Four kinds of clients at once, with watchers and compaction.
 pub(crate) struct Traffic {
     shared: Rc<Shared>,
@@ -56,21 +72,9 @@ pub(crate) struct Traffic {
 impl Traffic {
     /// Offers about `rate` calls per second to an empty cluster of these binaries.
     pub(crate) fn start(cluster: &Cluster, programs: &[Program], rng: &mut SeededRng, rate: u32) -> Self {
-        let shared = Rc::new(Shared {
-            began: Instant::now(),
-            has_etcd: !programs.iter().all(Program::is_graven),
-            members: RefCell::new(cluster.up().into_iter().map(|n| (n, cluster[n].client())).collect()),
-            history: RefCell::default(),
-            errors: RefCell::default(),
-            stopping: Cell::new(false),
-            last: Cell::new(i64::MAX),
-        });
+        let has_etcd = !programs.iter().all(Program::is_graven);
+        let Self { shared, mut writers, mut watchers } = Self::start_keys(cluster, has_etcd, rng, rate);
         let mut session = || Session::new(shared.clone(), SeededRng::new(rng.next_u64()));
-        let (mut writers, mut watchers) = (JoinSet::new(), JoinSet::new());
-        for _ in 0..rate.div_ceil(2 * CLIENT_RATE) {
-            writers.spawn_local(keys::registers(session()));
-            writers.spawn_local(keys::kubernetes(session()));
-        }
         for _ in 0..LEASE_CLIENTS {
             writers.spawn_local(leases::leases(session()));
         }
@@ -81,12 +85,44 @@ impl Traffic {
             writers.spawn_local(leases::locks(session()));
         }
         writers.spawn_local(keys::compactions(session()));
-        watchers.spawn_local(watches::log(session()));
         for _ in 0..3 {
             watchers.spawn_local(watches::long_lived(session()));
             watchers.spawn_local(watches::short_lived(session()));
         }
         Self { shared, writers, watchers }
+    }
+
+    /// Like [`Traffic::start`] for Graven, with only the key-value clients and the watcher that records the log.
+    pub(crate) fn start_with_keys_only(cluster: &Cluster, rng: &mut SeededRng, rate: u32) -> Self {
+        Self::start_keys(cluster, false, rng, rate)
+    }
+
+    fn start_keys(cluster: &Cluster, has_etcd: bool, rng: &mut SeededRng, rate: u32) -> Self {
+        let shared = Rc::new(Shared {
+            began: Instant::now(),
+            history: RefCell::new(History { began: Some(SystemTime::now()), ..History::default() }),
+            has_etcd,
+            members: RefCell::new(cluster.up().into_iter().map(|n| (n, cluster[n].client())).collect()),
+            errors: RefCell::default(),
+            stopping: Cell::new(false),
+            last: Cell::new(i64::MAX),
+        });
+        let mut session = || Session::new(shared.clone(), SeededRng::new(rng.next_u64()));
+        let (mut writers, mut watchers) = (JoinSet::new(), JoinSet::new());
+        for _ in 0..rate.div_ceil(2 * CLIENT_RATE) {
+            writers.spawn_local(keys::registers(session()));
+            writers.spawn_local(keys::kubernetes(session()));
+        }
+        watchers.spawn_local(watches::log(session()));
+        Self { shared, writers, watchers }
+    }
+
+    /// Sends one more request to this member, and records it like those of the clients.
+    pub(crate) async fn call_at(&self, member: usize, request: Request) -> Result<Response, Status> {
+        let (client, began) = (self.shared.members.borrow()[&member].clone(), self.shared.began.elapsed());
+        let result = wire::send(&client, &request).await;
+        self.shared.record_call(member, began, request, &result);
+        result
     }
 
     /// Clients use this member from now on.
@@ -128,7 +164,12 @@ impl Traffic {
     }
 
     /// Stops the traffic on a healthy cluster and checks the history. Returns the errors that the clients received.
-    pub(crate) async fn finish_and_check(mut self, cluster: &Cluster) -> anyhow::Result<errors::Errors> {
+    pub(crate) async fn finish_and_check(self, cluster: &Cluster) -> anyhow::Result<errors::Errors> {
+        Ok(self.finish(cluster).await?.1)
+    }
+
+    /// Like [`Traffic::finish_and_check`], and returns the history too.
+    pub(crate) async fn finish(mut self, cluster: &Cluster) -> anyhow::Result<(History, errors::Errors)> {
         self.wait_for_writes().await?;
         self.shared.stopping.set(true);
         let duration = self.shared.began.elapsed();
@@ -148,7 +189,7 @@ impl Traffic {
         println!("{}{errors}", summary(&history, duration));
         let violations: Vec<_> = check::violations(&history).iter().map(ToString::to_string).collect();
         ensure!(violations.is_empty(), "{}", violations.join("\n"));
-        Ok(errors)
+        Ok((history, errors))
     }
 }
 

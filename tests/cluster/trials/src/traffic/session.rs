@@ -4,14 +4,15 @@ use std::cell::RefMut;
 use std::rc::Rc;
 use std::time::Duration;
 
+use api::etcdserverpb::ResponseHeader;
 use bytes::Bytes;
 use cluster_tests::Client;
 use tests::SeededRng;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 use tonic::Status;
 
-use super::{CLIENT_RATE, Shared, errors, wire};
-use crate::history::{Call, EMPTY, History, Op, Outcome, Request, Response, Timestamp};
+use super::{CLIENT_RATE, Shared, wire};
+use crate::history::{EMPTY, History, LeaseCall, Op, Request, Response, Timestamp};
 
 pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -93,13 +94,23 @@ impl Session {
         })
     }
 
+    /// Records a call that the current member has just acknowledged.
+    pub(super) fn record_lease_call(
+        &self,
+        method: &'static str,
+        began: Timestamp,
+        header: Option<ResponseHeader>,
+    ) {
+        let revision = header.unwrap_or_default().revision;
+        let call = LeaseCall { member: self.member, method, began, ended: self.now(), revision };
+        self.history().lease_calls.push(call);
+    }
+
     pub(super) async fn call(&mut self, request: impl Into<Request>) -> Option<Response> {
         let (request, client) = (request.into(), self.next_client().await);
         let began = self.now();
         let result = self.with_timeout(wire::send(&client, &request)).await;
-        let outcome =
-            result.as_ref().map_or_else(errors::outcome, |response| Outcome::Succeeded(response.clone()));
-        self.history().calls.push(Call { member: self.member, began, ended: self.now(), request, outcome });
+        self.shared.record_call(self.member, began, request, &result);
         result.ok()
     }
 }
