@@ -181,14 +181,18 @@ fn draw_steps(options: &Options, kinds: &[Kind], rng: &mut SeededRng) -> Vec<(St
 async fn log_in(cluster: &Cluster, rng: &mut SeededRng) -> anyhow::Result<Vec<String>> {
     let password = format!("password-{:x}", rng.next_u64());
     let mistaken_name = format!("root:{password}");
-    let mut auth = cluster[cluster.leader().await?].client().auth();
+    let first = cluster[0].client();
     let user = AuthUserAddRequest { name: "root".into(), password: password.clone(), ..Default::default() };
     let role = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
-    auth.user_add(user).await?;
-    auth.user_grant_role(role).await?;
-    auth.auth_enable(AuthEnableRequest {}).await?;
+    // A step that an election interrupts may have been applied, so only the last one shows the result.
+    eventually("authentication is on", async || {
+        _ = first.auth().user_add(user.clone()).await;
+        _ = first.auth().user_grant_role(role.clone()).await;
+        _ = first.auth().auth_enable(AuthEnableRequest {}).await;
+        first.login("root", &password).await
+    })
+    .await?;
     let mut secrets = vec![password.clone()];
-    let mut last = None;
     for member in cluster.iter() {
         let root =
             eventually("root logs in", async || member.client().login("root", &password).await).await?;
@@ -198,9 +202,17 @@ async fn log_in(cluster: &Cluster, rng: &mut SeededRng) -> anyhow::Result<Vec<St
         let (name, password) = (mistaken_name.clone(), password.clone());
         let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
         ensure!(root.auth().user_change_password(change).await.is_err());
-        last = Some(root);
     }
-    last.context("there is no member")?.auth().auth_disable(AuthDisableRequest {}).await?;
+    eventually("authentication is off", async || {
+        if let Ok(root) = first.login("root", &password).await {
+            root.auth().auth_disable(AuthDisableRequest {}).await?;
+        }
+        for member in cluster.iter() {
+            member.client().get("any").await?;
+        }
+        Ok(())
+    })
+    .await?;
     Ok(secrets)
 }
 
