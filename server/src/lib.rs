@@ -38,6 +38,7 @@ mod limits;
 mod logging;
 mod peer_probe;
 mod run;
+mod signals;
 #[cfg(test)]
 mod simulation;
 mod system_call_probe;
@@ -78,5 +79,6 @@ pub mod program {
     pub use crate::run::{
         allow_repair, begin_record, is_failed_start_fatal, log_settings, record_invalid_flags,
     };
+    pub use crate::signals::{ignore_hangup_if_audited, ignore_unused_signals};
     pub use crate::system_call_probe::{probe_system_calls, run_system_call_probe};
 }

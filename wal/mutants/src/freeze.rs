@@ -16,10 +16,8 @@ pub enum FreezeFault {
 
 #[cfg(feature = "planting")]
 impl FreezeFault {
-    /// The fault that `GRAVEN_TEST_FAULT` names, with which a test starts a whole process.
-    pub(crate) fn from_environment() -> Option<FreezeFault> {
+    pub(crate) fn named(name: &str) -> Option<FreezeFault> {
         use FreezeFault::*;
-        let name = std::env::var("GRAVEN_TEST_FAULT").ok()?;
         let all = [ForgetsListeners, KeepsOldRegistration, LogsOnCallersThread, LivezNeedsQuorum];
         all.into_iter().find(|fault| name == format!("FreezeFault::{fault:?}"))
     }

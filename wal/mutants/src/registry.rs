@@ -88,6 +88,7 @@ registry! {
         Activity(ActivityFault),
         Admission(AdmissionFault),
         Apply(ApplyFault),
+        Audit(AuditFault),
         Batch(BatchFault),
         Cancellation(CancellationFault),
         Compaction(CompactionFault),
@@ -107,11 +108,18 @@ registry! {
 #[cfg(feature = "planting")]
 thread_local! {
     static PLANTED: std::cell::Cell<Option<AnyFault>> =
-        std::cell::Cell::new(crate::FreezeFault::from_environment().map(AnyFault::Freeze));
+        std::cell::Cell::new(AnyFault::from_environment());
 }
 
 #[cfg(feature = "planting")]
 impl AnyFault {
+    /// The fault that `GRAVEN_TEST_FAULT` names, with which a test starts a whole process.
+    fn from_environment() -> Option<AnyFault> {
+        let name = std::env::var("GRAVEN_TEST_FAULT").ok()?;
+        let audit = crate::AuditFault::named(&name).map(AnyFault::Audit);
+        audit.or_else(|| crate::FreezeFault::named(&name).map(AnyFault::Freeze))
+    }
+
     /// The fault planted in this thread.
     // Tests optimize this crate. Inlined into an unoptimized one, the access would be a chain of calls.
     #[inline(never)]
