@@ -69,6 +69,7 @@ impl BackupSetup {
         };
         let backup = prepared.start(backed_up, tap).context("cannot start the backup thread")?;
         member.metrics().attach_backup(&backup);
+        member.attach_backup(backup.uploader());
         Ok(Some(backup))
     }
 }

@@ -5,6 +5,7 @@
 
 mod any_moment;
 mod compression;
+mod new_leader;
 mod operations;
 mod verify;
 

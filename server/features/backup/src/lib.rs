@@ -70,6 +70,7 @@ mod tests;
 mod time_target;
 mod timeline;
 mod transport;
+mod uploader;
 mod verify;
 
 pub use archive::{Archive, Plan};
@@ -90,4 +91,6 @@ pub use replay::Restored;
 pub use risk::Risk;
 pub use service::{Backup, Prepared};
 pub use shared::{Health, Member, Options, Role};
+#[doc(hidden)]
+pub use uploader::{Upload, Uploader};
 pub use verify::Verified;

@@ -21,6 +21,7 @@ use crate::remote::Remote;
 use crate::risk::Risk;
 use crate::shared::{BackupState, Health, Member, Options, Task};
 use crate::shipper::Shipper;
+use crate::uploader::Uploader;
 
 /// How often the threads check for due work.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -154,6 +155,12 @@ impl Backup {
     pub fn risk_reader(&self) -> impl Fn() -> Option<Risk> + Send + Sync + use<> {
         let shared = Arc::clone(&self.shared);
         move || shared.state().risk
+    }
+
+    /// Returns a handle with which a leader requests uploads.
+    #[doc(hidden)]
+    pub fn uploader(&self) -> Uploader {
+        Uploader { requests: Arc::clone(&self.shared.upload_requests), shipping: self.shipping.clone() }
     }
 }
 

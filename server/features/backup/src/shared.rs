@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
@@ -19,6 +19,7 @@ use crate::remote::Remote;
 use crate::risk::Risk;
 use crate::secrets;
 use crate::timeline::Timeline;
+use crate::uploader::UploadRequests;
 
 /// A persistent failure is logged at this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -86,6 +87,7 @@ pub(crate) struct BackupState {
     pub(crate) member: Member,
     pub(crate) buffer: ChangeBuffer,
     pub(crate) is_stopping: AtomicBool,
+    pub(crate) upload_requests: Arc<UploadRequests>,
     sessions: AtomicU64,
     state: Mutex<State>,
 }
@@ -136,6 +138,7 @@ impl BackupState {
             member,
             buffer,
             is_stopping: AtomicBool::new(false),
+            upload_requests: Arc::default(),
             sessions: AtomicU64::new(0),
             state: Mutex::default(),
         }

@@ -76,8 +76,9 @@ impl Shipper {
         }
     }
 
-    /// Runs a round if one is due, the state has changed, or enough entries are buffered.
+    /// Runs a round if one is due or requested, the state has changed, or enough entries are buffered.
     pub(crate) fn poll(&mut self) {
+        let request = self.shared.upload_requests.pending();
         let health = self.shared.health();
         let (session, buffer, started) = (self.shared.session(), &self.shared.buffer, self.clock.uptime());
         let index = buffer.recent().end().index;
@@ -93,12 +94,13 @@ impl Shipper {
         let state = (self.role(), session.is_some_and(|session| session.has_checkpoint), health.checkpoints);
         let has_changed = state != self.before;
         if !(has_changed
+            || request.is_some()
             || self.schedule.is_round_due(started, index)
             || (is_full || is_head_due) && !self.has_failed)
         {
             return;
         }
-        let needs_head = has_changed || is_head_due || self.has_failed;
+        let needs_head = has_changed || request.is_some() || is_head_due || self.has_failed;
         let failure = self.round(if needs_head { IdleHead::Write } else { IdleHead::Skip }).err();
         self.shared.report(Task::Log, failure.as_ref());
         (self.before, self.has_failed) = (state, failure.is_some());
@@ -109,6 +111,9 @@ impl Shipper {
             _ => Progress::Pending,
         };
         self.schedule.round_ended(started, index, progress);
+        if let Some(number) = request {
+            self.shared.upload_requests.mark_served(number);
+        }
     }
 
     /// The last round. All members may be stopping, so a follower uploads its entries too, but no head.

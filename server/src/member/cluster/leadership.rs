@@ -49,7 +49,7 @@ impl Member {
     }
 
     /// Transfers leadership before a shutdown, which saves the cluster an election timeout. Blocks for at most two
-    /// election timeouts.
+    /// election timeouts, and one more for the backup.
     pub(crate) fn transfer_leadership_before_stop(self: &Arc<Self>) {
         let Some(to) = self.status.successor() else {
             return events::cluster::transfer_skipped(&self.status, self.members().get().voters().count());
@@ -65,6 +65,7 @@ impl Member {
     }
 
     async fn transfer(&self, to: u64, limit: Duration, is_done: impl Fn(u64) -> bool) -> Result<(), Status> {
+        self.upload_backup().await;
         let started = self.now();
         events::cluster::transfer_starting(to);
         self.writes.proposer().transfer_leader(to);

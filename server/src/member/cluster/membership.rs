@@ -84,6 +84,9 @@ impl Member {
         if self.members().options().strict_reconfig_check {
             self.check_strict_reconfig("remove", id, self.check_removal_beside_witness(id).await)?;
         }
+        if id == self.member_id() {
+            self.upload_backup().await;
+        }
         let removed = self.change(MembershipKind::Remove, id, Bytes::new()).await;
         let leads_with_witness = || self.status.is_leader() && self.members().witness().is_some();
         match removed {
@@ -152,7 +155,10 @@ impl Member {
 
     pub(crate) async fn propose_promotion(&self, id: u64) -> Result<(), Status> {
         self.check_strict_reconfig("promote", id, self.members().get().may_promote())?;
-        self.change(MembershipKind::AddVoter, id, promotion_context(id)).await
+        self.change(MembershipKind::AddVoter, id, promotion_context(id)).await?;
+        // The new voter can win any election from now on.
+        self.start_backup_upload();
+        Ok(())
     }
 
     async fn change(&self, kind: MembershipKind, member_id: u64, context: Bytes) -> Result<(), Status> {

@@ -4,6 +4,7 @@
 //! These operations are tasks (`task_queue.rs`) that send HTTP requests to peers (`peer_requests.rs`). The membership
 //! itself is not here: it changes only when an entry is applied.
 
+mod backup_uploads;
 mod leadership;
 mod learner_lag;
 mod lease_renewal;
@@ -13,6 +14,10 @@ mod renewal_batches;
 mod replica;
 mod witness_changes;
 mod witness_status;
+
+use std::sync::OnceLock;
+
+use backup::Uploader;
 
 use crate::descriptors;
 use leadership::StallTransfers;
@@ -36,6 +41,8 @@ pub(super) struct ClusterState {
     commit_times: CommitTimes,
     /// As the leader.
     stall_transfers: StallTransfers,
+    /// As the leader. Empty without `--backup-url`.
+    uploader: OnceLock<Uploader>,
 }
 
 impl ClusterState {
@@ -46,6 +53,7 @@ impl ClusterState {
             replica: Replica::default(),
             commit_times: CommitTimes::default(),
             stall_transfers: StallTransfers::default(),
+            uploader: OnceLock::new(),
         }
     }
 }

@@ -64,6 +64,33 @@ fn a_member_that_was_given_a_snapshot_takes_over_without_a_gap() {
 }
 
 #[test]
+fn a_member_that_joined_by_a_snapshot_continues_the_history_after_a_requested_upload() {
+    for (is_requested, expected) in [(false, 2), (true, 1)] {
+        let site = Site::new();
+        let mut members = [site.start_single(Data::new())];
+        run(&mut members, 3 * SECOND, SECOND);
+        let [mut first] = members;
+        first.data.work(3);
+        let snapshot = first.data.copy();
+        std::fs::remove_file(snapshot.dir.path().join("history")).unwrap();
+        let mut second = site.start(2, snapshot);
+        second.round().unwrap();
+
+        let upload = is_requested.then(|| first.shared.upload_requests.add());
+        assert!(upload.iter().all(|upload| !upload.has_ended()));
+        advance(SECOND);
+        first.shipper.poll();
+        assert!(upload.iter().all(|upload| upload.has_ended()));
+
+        second.elected(2);
+        second.work(1);
+        assert_eq!(histories(&site.remote()).unwrap().len(), expected);
+        let (restored, _) = site.restore(Some(&second.history()), Target::Newest).unwrap();
+        assert_eq!(restored.contents(), second.data.contents());
+    }
+}
+
+#[test]
 fn another_cluster_with_equal_ids_and_numbers_has_a_history_of_its_own() {
     let site = Site::new();
     let histories = [(1, b"one"), (1, b"two"), (2, b"six")].map(|(id, value)| {
