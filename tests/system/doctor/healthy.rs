@@ -71,6 +71,29 @@ async fn a_minute_under_full_load_has_no_findings() -> Result<()> {
 }
 
 #[tokio::test]
+async fn no_findings_comes_with_what_was_checked_and_what_was_not() -> Result<()> {
+    let cluster = Plan::of(1).start().await?;
+    let flags = ["--since=0", "--command-timeout=2m"];
+    let stdout = eventually("there are no findings", async || {
+        let output = doctor(&cluster, &[0], &flags).await?;
+        ensure!(output.code == 0 && output.stdout.ends_with("\nNo findings.\n"), "{output:?}");
+        Ok(output.stdout)
+    })
+    .await?;
+    let (checked, not_checked) = stdout.split_once("\nNot checked:\n").unwrap();
+    for subject in ["the present state", "the settings", "the client URLs"] {
+        assert!(checked.contains(subject) && !not_checked.contains(subject), "{stdout}");
+    }
+    for subject in ["the past", "the data", "the backup", "data-at-risk", "doctor does not know"] {
+        assert!(not_checked.contains(subject) && !checked.contains(subject), "{stdout}");
+    }
+    let (report, _) = super::report(&cluster, &[0], &flags).await?;
+    assert_eq!(report["checked"][0], "the present state");
+    assert_eq!(report["not_checked"][0], "the past (--since 0)");
+    Ok(())
+}
+
+#[tokio::test]
 async fn control_characters_are_escaped_and_bad_flags_rejected() -> Result<()> {
     const NAME: &str = "a\u{1b}[2J\u{9b}\u{7}b";
     let mut cluster = Plan::of(1).prepare()?;

@@ -15,6 +15,7 @@ mod backup_risk;
 mod brief;
 mod cluster;
 mod counters;
+mod coverage;
 mod diagnose;
 mod diagnostic_record;
 mod loads;
@@ -35,6 +36,8 @@ mod words;
 pub use backup_risk::BackupRisk;
 pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
+#[doc(hidden)]
+pub use coverage::Coverage;
 #[doc(hidden)]
 pub use diagnose::{SNAPSHOT_TRANSFER, add_transfers};
 #[doc(hidden)]

@@ -11,7 +11,7 @@ use crate::words::{duration, millis};
 
 /// The median decides, because a busy CPU also delays some writes.
 const SLOW_MEDIAN_MICROS: u64 = 10_000;
-const MIN_SYNCS: u64 = 10;
+pub(crate) const MIN_SYNCS: u64 = 10;
 /// A write that has not ended after this time hangs.
 const STALL_MS: u64 = 2000;
 const FULL_BYTES: u64 = 1 << 20;

@@ -21,6 +21,8 @@ mod witness;
 
 use crate::cluster::{Cluster, Findings};
 
+pub(crate) use disks::MIN_SYNCS;
+
 /// Causes come before their effects: a stalled disk makes a member lag, and a runaway writer fills the quota.
 pub(crate) fn apply(cluster: &Cluster, findings: &mut Findings) {
     disks::apply(cluster, findings);

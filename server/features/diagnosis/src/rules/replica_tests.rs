@@ -1,6 +1,6 @@
 //! All rules on a cluster of one voter and two replicas.
 
-use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, Setting};
+use admin_api::gravenpb::{BackupFacts, Finding, MemberDetails, MemberFacts, MemberReport, Setting};
 
 use super::tests::healthy;
 use crate::{Cluster, DataReading, Observations, ReplicaState, Scrape};
@@ -112,6 +112,33 @@ fn a_replicas_troubles_are_its_own() {
         let all = format!("{findings:?}");
         assert_eq!(found.join(", "), *codes, "{all}");
         assert!(all.contains(text) && !all.contains("promote"), "{all}");
+    }
+}
+
+#[test]
+fn only_the_leader_says_where_the_backup_ends() {
+    fn stale() -> Option<BackupFacts> {
+        let backup = BackupFacts { is_restorable: true, revision: 2, ..BackupFacts::default() };
+        Some(BackupFacts { age_ms: 13_000, max_lag_ms: 1000, ..backup })
+    }
+    const LAST_KNOWN: &str =
+        "As last known here, the backup had revision 2 and was current 13 s ago; it may have later writes.";
+    let cases: [(&str, Change); 3] = [
+        ("The backup is 13 s old, and ends at revision 2.", |c| c.facts(1).backup = stale()),
+        (LAST_KNOWN, |c| {
+            c.stop(1);
+            c.facts(2).backup = stale();
+        }),
+        (LAST_KNOWN, |c| {
+            c.stop(1);
+            (2..=3).for_each(|id| c.facts(id).leader = 0);
+            c.facts(2).backup = stale();
+        }),
+    ];
+    for (cause, change) in cases {
+        let finding = diagnose(change).into_iter().find(|one| one.code == "backup-stale").unwrap();
+        assert_eq!(finding.cause, cause);
+        assert_eq!(finding.remedy.contains("restore --list"), cause == LAST_KNOWN);
     }
 }
 

@@ -127,14 +127,20 @@ fn clock_drift(cluster: &Cluster, findings: &mut Findings) {
     }
 }
 
-/// The backup is as recent as the newest state that any member knows of.
+/// The backup is as recent as the newest state that any member knows of. Only the leader knows where it ends.
 fn stale_backup(cluster: &Cluster, findings: &mut Findings) {
     let backups = || cluster.examined().filter_map(|(_, facts)| Some((facts, facts.backup?)));
     let Some(max_lag_ms) = backups().map(|(_, backup)| backup.max_lag_ms).max() else { return };
     let limit_ms =
         if max_lag_ms == 0 { ASSUMED_BACKUP_LAG_MS } else { max_lag_ms }.saturating_mul(STALE_BACKUP_LAGS);
     let restorable = backups().map(|(_, backup)| backup).filter(|backup| backup.is_restorable);
+    let leader = cluster.examined().find(|(member, facts)| member.is_leader && facts.leader == member.id);
     let mut cause = match restorable.min_by_key(|backup| backup.age_ms) {
+        Some(newest) if newest.age_ms > limit_ms && leader.is_none() => format!(
+            "as last known here, the backup had revision {} and was current {} ago; it may have later writes",
+            newest.revision,
+            millis(newest.age_ms)
+        ),
         Some(newest) if newest.age_ms > limit_ms => {
             format!("the backup is {} old, and ends at revision {}", millis(newest.age_ms), newest.revision)
         }
@@ -143,8 +149,9 @@ fn stale_backup(cluster: &Cluster, findings: &mut Findings) {
         }
         _ => return,
     };
-    let leader = cluster.examined().find(|(member, _)| member.is_leader);
-    let remedy = if leader.is_some_and(|(_, facts)| facts.backup.is_none()) {
+    let remedy = if leader.is_none() {
+        "No leader was examined, so run `gravenutl restore --list` to see how far the backup reaches."
+    } else if leader.is_some_and(|(_, facts)| facts.backup.is_none()) {
         cause += ". Only the leader writes it, and the leader has no --backup-url";
         "Give all members the same --backup-url."
     } else {

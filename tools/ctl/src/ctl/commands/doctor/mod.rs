@@ -29,9 +29,10 @@ pub(super) static DOCTOR: Command = Command {
     long: "Prints a table of all members, then the findings with their causes and remedies, worst first.
 It also reads what the members have recorded: a trouble that has ended, or a mere change, is a note.
 It changes nothing and needs no quorum. One endpoint is enough; etcd members are examined through their metrics.
+It knows a list of causes. Without a warning, it says what it has checked and what it could not check.
 
-The exit code is 0 if the cluster is healthy, 1 after a warning, 2 after a critical finding, and 3 if the cluster could
-not be examined.
+The exit code is 0 without a warning, 1 after a warning, 2 after a critical finding, and 3 if the cluster could not be
+examined.
 ",
     examples: "  {ctl} doctor
   {ctl} doctor --since 12h --evidence
@@ -115,10 +116,11 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
         Ok::<_, Exit>((cluster, troubles))
     })?;
     let members = cluster.members();
+    let coverage = cluster.coverage(&ignored);
     let out = if is_json {
-        print::json(members, &troubles)
+        print::json(members, &troubles, &coverage)
     } else {
-        print::text(members, &troubles, with_evidence)
+        print::text(members, &troubles, &coverage, with_evidence)
     };
     write_out(out.as_bytes());
     Ok(troubles)

@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{MemberFacts, MemberReport};
-use diagnosis::{ReplicaState, Trouble, display_name, duration};
+use diagnosis::{Coverage, ReplicaState, Trouble, display_name, duration};
 use serde_json::{Value, json};
 use text::byte_size;
 
@@ -22,10 +22,20 @@ const HEAD: [&str; 10] = [
     "backup age",
 ];
 
-pub(super) fn text(members: &[MemberReport], troubles: &[Trouble], with_evidence: bool) -> String {
+pub(super) fn text(
+    members: &[MemberReport],
+    troubles: &[Trouble],
+    coverage: &Coverage,
+    with_evidence: bool,
+) -> String {
     let rows: Vec<_> = members.iter().map(row).collect();
     let mut out = if rows.is_empty() { String::new() } else { table::draw(&HEAD, &rows) };
-    match troubles.first().map(|trouble| trouble.finding.severity()) {
+    let worst = troubles.first().map(|trouble| trouble.finding.severity());
+    if matches!(worst, None | Some(Severity::Note)) {
+        out += &list("Checked for known causes", &coverage.checked);
+        out += &list("Not checked", &coverage.not_checked);
+    }
+    match worst {
         None => out += "\nNo findings.\n",
         Some(Severity::Note) => out += "\nNo warnings, but these notes:\n",
         Some(_) => {}
@@ -43,6 +53,11 @@ pub(super) fn text(members: &[MemberReport], troubles: &[Trouble], with_evidence
         out += "\nAdd --evidence for the details and further advice.\n";
     }
     out
+}
+
+fn list(title: &str, items: &[String]) -> String {
+    let lines: Vec<_> = items.iter().map(|item| format!("  - {}\n", printable(item))).collect();
+    if lines.is_empty() { String::new() } else { format!("\n{title}:\n{}", lines.concat()) }
 }
 
 fn role(member: &MemberReport) -> &'static str {
@@ -92,7 +107,7 @@ fn id(id: u64) -> String {
     format!("{id:x}")
 }
 
-pub(super) fn json(members: &[MemberReport], troubles: &[Trouble]) -> String {
+pub(super) fn json(members: &[MemberReport], troubles: &[Trouble], coverage: &Coverage) -> String {
     let members = members.iter().map(|member| {
         json!({
             "id": id(member.id),
@@ -121,7 +136,12 @@ pub(super) fn json(members: &[MemberReport], troubles: &[Trouble]) -> String {
             "related": related.collect::<Vec<_>>(),
         })
     });
-    let report = json!({ "members": members.collect::<Vec<_>>(), "findings": findings.collect::<Vec<_>>() });
+    let report = json!({
+        "members": members.collect::<Vec<_>>(),
+        "findings": findings.collect::<Vec<_>>(),
+        "checked": coverage.checked,
+        "not_checked": coverage.not_checked,
+    });
     // JSON leaves the control characters from U+007F on as they are.
     let escape = |letter: char| {
         if letter.is_control() { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() }
