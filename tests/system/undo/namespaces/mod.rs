@@ -1,6 +1,7 @@
 //! `undo --namespace` on objects in JSON, under the keys of Kubernetes. `tests/compat/kubernetes/undo.py` has real controllers.
 
 mod deletions;
+mod encrypted;
 mod losses;
 mod needs;
 mod rejections;

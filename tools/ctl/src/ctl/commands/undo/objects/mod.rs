@@ -26,7 +26,7 @@
 //!   garbage collector then ignores. A controller adopts them when it sees their owner, and the undo links the others.
 //! - If a pause was too short, the check finds the deleted objects, and they are written again.
 //!
-//! Values keep their keys and UIDs, so encrypted values need no key.
+//! Values keep their keys and UIDs, so encrypted values need no key. `encrypted` handles those that are terminating.
 //!
 //! # Why an interruption is harmless
 //!
@@ -34,6 +34,7 @@
 
 mod allocations;
 mod checks;
+mod encrypted;
 mod namespace;
 mod nearby;
 mod needs;
@@ -170,7 +171,7 @@ impl Objects {
         if !report.is_applying {
             return planned;
         }
-        let revision = restore::restore(self, key, &mut plan, report)
+        let revision = restore::restore(self, key, &earlier, &mut plan, report)
             .map_err(|exit| Exit { text: format!("{}To continue:\n  {command}\n", exit.text), ..exit })?;
         report::applied(report, self, &plan, revision)
     }

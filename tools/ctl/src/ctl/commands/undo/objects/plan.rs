@@ -13,7 +13,7 @@ use super::namespace::Phase;
 use super::object::{Object, Owner, text};
 use super::registry::{Registry, Resource};
 use super::volumes::{self, CLAIMS, Needed, VOLUMES};
-use super::{Objects, States, allocations, checks, nearby, needs, order, rejected, unchecked};
+use super::{Objects, States, allocations, checks, encrypted, nearby, needs, order, rejected, unchecked};
 use crate::cli::exit::Exit;
 use crate::cli::output::{note, printable};
 
@@ -57,6 +57,8 @@ pub(super) struct Item {
     pub(super) is_written_without_owners: bool,
     /// It is not part of the deletion, but a restored object needs it.
     pub(super) is_added: bool,
+    /// It is encrypted, and `object` is its state before the update that began its deletion.
+    pub(super) is_before_deletion: bool,
     /// The keys that it may refer to, and whether each must exist.
     pub(super) needs: Vec<(Bytes, bool)>,
     /// The other keys that come back if it does: its owners, and what was deleted with it.
@@ -137,6 +139,7 @@ impl Plan {
         plan.exclude(exclusions)?;
         plan.skip_obsolete(current)?;
         let found = plan.read(current)?;
+        encrypted::recognize_earlier_states(&mut plan, states, &found);
         plan.compare_outside(states, &found)?;
         checks::versions(&mut plan.items, current)?;
         allocations::release_devices(&mut plan.items);

@@ -15,7 +15,7 @@ use super::namespace::Phase;
 use super::object::Metadata;
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
-use super::{Objects, node_ports, order, rejected, report, unchecked, volumes};
+use super::{Objects, States, encrypted, node_ports, order, rejected, report, unchecked, volumes};
 use crate::cli::exit::Exit;
 use crate::cli::output::{note, printable};
 use crate::ctl::commands::history::Prefix;
@@ -38,6 +38,7 @@ struct Writer<'a> {
 pub(super) fn restore(
     objects: &Objects,
     key: &Prefix<'_>,
+    earlier: &Registry<'_>,
     plan: &mut Plan,
     report: &mut Report,
 ) -> Result<i64, Exit> {
@@ -52,7 +53,11 @@ pub(super) fn restore(
     if plan.phase != Phase::Restored || objects.namespace.is_none() {
         writer.allocate(&plan.node_ports)?;
         for round in 1..=MAX_ROUNDS {
-            let mut missing = missing(plan, &writer.current()?)?;
+            let current = writer.current()?;
+            if round == MAX_ROUNDS {
+                encrypted::take_earlier_states(plan, States { objects, earlier, current: &current })?;
+            }
+            let mut missing = missing(plan, &current)?;
             missing.retain(|item| item.stage < order::NAMESPACE);
             if round > 1 && missing.is_empty() {
                 break;

@@ -65,7 +65,7 @@ fn left_to_operators(all: &[Item], objects: &Objects) -> Vec<String> {
     left_out.filter(|one| !is_replaceable(one)).filter_map(sentence).collect()
 }
 
-fn unreadable(item: &Item, objects: &Objects) -> Option<String> {
+pub(super) fn unreadable(item: &Item, objects: &Objects) -> Option<String> {
     let Object { resource, metadata, kv: KeyValue { key, value, version, mod_revision, .. }, .. } =
         &item.object;
     // The fields of an unknown kind in protobuf have only numbers.
@@ -78,6 +78,7 @@ fn unreadable(item: &Item, objects: &Objects) -> Option<String> {
     }
     // Only an update adds a deletionTimestamp.
     let is_active = *version == 1
+        || item.is_before_deletion
         || (item.is_in_deleted_namespace && *mod_revision <= objects.nearby.after)
         || objects.parse_key(key)?.helm_release().is_some();
     let (label, key, before) = (item.object.label(), quote(key), mod_revision - 1);
