@@ -59,8 +59,8 @@ def eventually(what: str, attempt: Callable[[], object], error: str = "") -> Non
 class Site:
     """The network, the programs and the shared storage of one scenario, in memory."""
 
-    def __init__(self, work: Path, programs: dict[str, Path]) -> None:
-        self.work, self.machines = work, []
+    def __init__(self, work: Path, programs: dict[str, Path], has_down_replica: bool = False) -> None:
+        self.work, self.machines, self.has_down_replica = work, [], has_down_replica
         sh(f"mount -t tmpfs -o mode=755 none {work}; ip link add name lan up type bridge")
         shutil.copytree(Path(__file__).parent / "stand-ins", work / "bin")
         shutil.copytree(REPOSITORY / "tools" / "package" / "files", work / "package")
@@ -77,8 +77,12 @@ class Site:
         (work / "shell-rc").write_text(SHELL_RC)
 
     def machine(self, number: int) -> "Machine":
-        self.machines.append(Machine(self.work, number))
-        return self.machines[-1]
+        machine = Machine(self.work, number)
+        if self.has_down_replica:
+            # REPLICAS.md asks for this on every member, because the replica takes one slot.
+            machine.write("/etc/systemd/environment", SERVICE_VARIABLES + "ETCD_MAX_LEARNERS=2\n")
+        self.machines.append(machine)
+        return machine
 
     def logs(self) -> str:
         return "\n".join(machine.log_tail() for machine in self.machines)

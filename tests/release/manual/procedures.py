@@ -12,6 +12,8 @@ StateDirectory=etcd
 EnvironmentFile=-/etc/default/etcd
 ExecStart=/usr/bin/etcd
 """
+# The number of the machine whose replica is down.
+DOWN_REPLICA = 9
 
 
 def ctl(machine: Machine, arguments: str) -> str:
@@ -36,8 +38,8 @@ def is_graven(machine: Machine) -> bool:
 
 
 def voters(machine: Machine) -> dict[str, str]:
-    """Returns the members' ids by name, and checks that all are started voters."""
-    rows = [line.split(", ") for line in ctl(machine, "member list").splitlines()]
+    """Returns the members' ids by name, and checks that all but the replica that is down are started voters."""
+    rows = [line.split(", ") for line in ctl(machine, "member list").splitlines() if f", m{DOWN_REPLICA}, " not in line]
     assert all(row[1] == "started" and row[-1] == "false" for row in rows), rows
     return {row[2]: row[0] for row in rows}
 
@@ -66,6 +68,34 @@ def with_certificates(site: Site) -> tuple[Machine, list[Machine]]:
     return workstation, members
 
 
+def add_down_replica(site: Site, workstation: Machine, voter: Machine, peer_ca: str = "peer-ca") -> None:
+    """Where the scenario asks for it, a replica joins and serves. Then its machine is lost, and responds to nothing."""
+    if not site.has_down_replica:
+        return
+    replica = site.machine(DOWN_REPLICA)
+    client_url, peer_url = (f"https://{replica.ip}:{port}" for port in (2379, 2380))
+    workstation.run(f"""(
+        cd ~/graven-pki; . ./pki.sh; mkdir replica; cp ca.pem replica; cp {peer_ca}.pem replica/peer-ca.pem
+        issue ca replica/server {replica.name} serverAuth {replica.ip}
+        issue {peer_ca} replica/peer {replica.name} serverAuth,clientAuth {replica.ip}
+        tar -C replica -c . | ssh root@{replica.ip} 'tar -C /var/root -x')""")
+    added: list[str] = []
+    add_learner = f"member add {replica.name} --learner --peer-urls {peer_url}"
+    eventually("the replica is added", lambda: added.extend(ctl(voter, add_learner).splitlines()), "unhealthy cluster")
+    variables = " ".join(line for line in added if line.startswith("ETCD_INITIAL_CLUSTER"))
+    replica.run(f"""
+        env $(cat /etc/systemd/environment) {variables} graven --name {replica.name} --replica --max-learners 2 \\
+            --listen-client-urls {client_url} --advertise-client-urls {client_url} --listen-peer-urls {peer_url} \\
+            --initial-advertise-peer-urls {peer_url} --allow-outdated-etcd --cert-file server.pem --key-file server.key \\
+            --trusted-ca-file ca.pem --peer-cert-file peer.pem --peer-key-file peer.key \\
+            --peer-trusted-ca-file peer-ca.pem 2>>/var/log/journal &
+        echo $! >/run/replica.pid""")
+    health = f"(. /etc/graven/admin.sh; ETCDCTL_ENDPOINTS={client_url} gravenctl endpoint health)"
+    eventually("the replica serves", lambda: voter.run(health))
+    replica.run("ip link set eth0 down; kill -9 $(cat /run/replica.pid)")
+    assert f", {client_url}, true" in ctl(voter, "member list")
+
+
 def graven_cluster(site: Site) -> tuple[Machine, list[Machine]]:
     workstation, members = with_certificates(site)
     for member in members:
@@ -74,6 +104,7 @@ def graven_cluster(site: Site) -> tuple[Machine, list[Machine]]:
     for member in members:
         member.paste("MACHINES: Start the members", 1)
     members[0].paste("MACHINES: Start the members", 2)
+    add_down_replica(site, workstation, members[0])
     ctl(members[0], "put greeting hello")
     close_shells([workstation, *members])
     return workstation, members
@@ -96,7 +127,7 @@ def smaller_cluster(workstation: Machine, members: list[Machine], section: str, 
 
 def etcd_cluster(site: Site) -> list[Machine]:
     """Starts etcd with mutual TLS and users, and follows the manual up to the first step of a migration."""
-    _, members = with_certificates(site)
+    workstation, members = with_certificates(site)
     for member in members:
         # etcd gets the settings of MACHINES.md, at its own paths.
         configure(member)
@@ -112,6 +143,7 @@ def etcd_cluster(site: Site) -> list[Machine]:
         member.run(f"NAME={member.name} IP={member.ip}")
         member.paste("MIGRATE: Before you start", 2)
     eventually("etcd serves", lambda: ctl(members[0], "endpoint health"))
+    add_down_replica(site, workstation, members[0])
     members[0].paste("SECURITY: Add users")
     ctl(members[0], "put greeting hello")
     compare_members(members[0])
@@ -120,9 +152,13 @@ def etcd_cluster(site: Site) -> list[Machine]:
 
 
 def kubeadm_cluster(site: Site, image: str = "etcd:3.6.5-0") -> list[Machine]:
-    """Starts the image on three nodes, with the manifest and the certificates that kubeadm gives etcd."""
+    """Starts the image on three nodes, with the manifest and the certificates that kubeadm gives etcd. Then follows
+    the manual's preparation.
+    """
     workstation, nodes = with_certificates(site)
     template = (Path(__file__).parent / "kubeadm-etcd.yaml").read_text().replace("etcd:3.6.5-0", image)
+    if site.has_down_replica:
+        template = template.replace("    - --name=", "    - --max-learners=2\n    - --name=")
     cluster = ",".join(f"{node.name}=https://{node.ip}:2380" for node in nodes)
     for node in nodes:
         workstation.run(f"""
@@ -135,6 +171,11 @@ def kubeadm_cluster(site: Site, image: str = "etcd:3.6.5-0") -> list[Machine]:
         node.write("/etc/kubernetes/manifests/etcd.yaml", re.sub("(--initial-cluster=).*", rf"\g<1>{cluster}", manifest))
         # The package starts no service only if etcd listens already.
         node.run("kubelet 2>>/var/log/journal &\nuntil ss -ltn | grep :2380; do sleep 0.2; done")
+    for node in nodes:
+        node.paste("INSTALL: Install the package")
+        node.paste("KUBERNETES: Prepare")
+    eventually("the cluster serves", lambda: ctl(nodes[0], "endpoint health --cluster"))
+    add_down_replica(site, workstation, nodes[0], peer_ca="ca")
     return nodes
 
 

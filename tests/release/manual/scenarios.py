@@ -455,10 +455,6 @@ def migrate_by_import(site: Site) -> None:
 
 def kubeadm(site: Site) -> None:
     three = kubeadm_cluster(site)
-    for node in three:
-        node.paste("INSTALL: Install the package")
-        node.paste("KUBERNETES: Prepare")
-    eventually("etcd serves", lambda: ctl(three[0], "endpoint health --cluster"))
     ctl(three[0], "put greeting hello")
     save_snapshot(three[0])
     ids = voters(three[0])
@@ -478,9 +474,6 @@ def kubeadm(site: Site) -> None:
 
 def kubeadm_disasters(site: Site) -> None:
     m1, m2, m3 = three = kubeadm_cluster(site, "graven/etcd:earlier")
-    for node in three:
-        node.paste("KUBERNETES: Prepare")
-    eventually("Graven serves", lambda: ctl(m1, "endpoint health --cluster"))
     ctl(m1, "put greeting hello")
     file, before = save_snapshot(m1), voters(m1)
     m2.paste("KUBERNETES: Upgrade")
@@ -524,3 +517,8 @@ SCENARIOS = {
                      migrate_in_place, migrate_by_replacing, migrate_by_snapshot, migrate_by_import, kubeadm,
                      kubeadm_disasters, replicas)
 }
+# Each scenario runs again under this suffix, with a replica that is down.
+WITH_DOWN_REPLICA = "+down_replica"
+# Except these: the package's single member has no peer port for other machines, and a witness allows no third member.
+SCENARIOS |= {name + WITH_DOWN_REPLICA: scenario for name, scenario in SCENARIOS.items()
+              if scenario not in (single_member, witness)}

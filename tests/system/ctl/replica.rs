@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use serde_json::Value;
 use test_support::{http, server_binary};
 
-use super::witness::ctl;
+use super::witness::{ctl, run};
 use crate::docs::{families, replica_metrics};
 
 async fn voter_and_replica(plan: Plan) -> Result<Cluster> {
@@ -71,6 +72,55 @@ async fn the_lag_of_a_replica_is_shown() -> Result<()> {
     let (stdout, stderr, _) = ctl(&cluster[1], &["endpoint", "status"]).await?;
     assert!(is_noted(&stderr) && stdout.ends_with(", false\n"), "{stdout}{stderr}");
     assert!(is_noted(&ctl(&cluster[1], &["defrag"]).await?.1));
+    Ok(())
+}
+
+/// Runs the command with `--cluster`. Returns stdout, stderr and whether it succeeded.
+async fn ask_cluster(endpoint: String, command: &str) -> Result<(String, String, bool)> {
+    // `top` waits for all members, as long as the timeout allows.
+    let timeout = if command == "top" { "--command-timeout=10s" } else { "--command-timeout=1h" };
+    let words = Vec::from_iter(command.split(' ').chain(["--cluster", "--endpoints", &endpoint, timeout]));
+    run("gravenctl", &words).await
+}
+
+#[tokio::test]
+async fn a_replica_that_is_down_is_reported_and_does_not_block_commands_for_the_cluster() -> Result<()> {
+    let mut cluster = voter_and_replica(Plan::of(1)).await?;
+    let (voter, replica) = (cluster[0].client_url(), cluster[1].client_url());
+    cluster[1].pause()?;
+    let commands = ["endpoint health", "endpoint status", "endpoint hashkv", "top", "defrag"];
+    let running =
+        commands.map(|command| (command, tokio::spawn(ask_cluster(cluster[0].endpoint(), command))));
+    for (command, output) in running {
+        let (stdout, stderr, is_ok) = tokio::time::timeout(Duration::from_secs(120), output).await???;
+        assert_eq!(is_ok, command != "defrag", "{command}: {stderr}");
+        assert!(stderr.contains(&replica) && !stdout.contains(&replica), "{command}: {stdout}{stderr}");
+        assert!(stdout.contains(if command == "top" { "1 of 2" } else { &voter }), "{command}: {stdout}");
+    }
+    let named = ["endpoint", "health", "--endpoints", &replica, "--command-timeout=100ms"];
+    assert!(!run("gravenctl", &named).await?.2);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_learner_that_awaits_promotion_and_a_voter_that_is_down_fail_the_health_check() -> Result<()> {
+    let mut cluster = Plan::of(2).start().await?;
+    cluster.move_leader(0).await?;
+    let new = cluster.join(server_binary(), Role::Learner).await?;
+    cluster.converged().await?;
+    let (_, stderr, is_ok) = ctl(&cluster[0], &["endpoint", "health", "--cluster"]).await?;
+    assert!(!is_ok && stderr.contains("not supported for learner"), "{stderr}");
+
+    cluster.promote(new).await?;
+    cluster[new].kill()?;
+    let (endpoint, url) = (cluster[0].endpoint(), cluster[new].client_url());
+    let words = ["endpoint", "health", "--cluster", "--endpoints", &endpoint, "--command-timeout=1s"];
+    let is_ok = eventually("the voter is reported", async || {
+        let (_, stderr, is_ok) = run("gravenctl", &words).await?;
+        ensure!(stderr.contains(&format!("{url} is unhealthy")), "{stderr}");
+        Ok(is_ok)
+    });
+    assert!(!is_ok.await?);
     Ok(())
 }
 

@@ -1,12 +1,14 @@
 //! The `defrag` command. It handles one endpoint at a time.
 
+use super::super::client::CallError;
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
 use super::super::print::{write_err, write_out};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
-use super::endpoint::{call_endpoint, endpoints};
+use super::endpoint::call_endpoint;
 use super::learners::{allow_learner, note_staleness};
+use super::targets::targets;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use std::time::Instant;
@@ -24,19 +26,25 @@ pub(super) static DEFRAG: Command = Command {
     ..Command::EMPTY
 };
 
-/// Continues with the remaining endpoints after a failure.
+/// Continues with the remaining endpoints after a failure. A learner's failure counts too, because success says that
+/// deleted data is erased on all members.
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let mode = session.style.mode;
     let mut result = Ok(());
-    for endpoint in endpoints(&session, &invocation)? {
+    for target in targets(&session, &invocation)? {
+        let endpoint = &target.endpoint;
         let started = Instant::now();
         let defragment = async |service: &mut MaintenanceClient<Channel>, request: Request<_>| {
             let response = service.defragment(allow_learner::<pb::DefragmentRequest>(request, mode)).await;
             // A replica erases only what it knows to be compacted.
             response.inspect(|response| note_staleness(response, mode))
         };
-        let outcome = call_endpoint(&session, &endpoint, defragment, &pb::DefragmentRequest {})?;
+        let outcome = if target.is_silent_learner(&session)? {
+            Err(CallError::TimedOut)
+        } else {
+            call_endpoint(&session, endpoint, defragment, &pb::DefragmentRequest {})?
+        };
         let took = format_duration(i64::try_from(started.elapsed().as_nanos()).unwrap_or(i64::MAX));
         match outcome {
             Ok(_) => {

@@ -7,7 +7,8 @@ use super::super::print::{EndpointStatus, Format, Health, Output, write_err};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
 use super::learners::{allow_learner, is_stale};
-use super::{member, witness};
+use super::targets::targets;
+use super::witness;
 use crate::cli::output::note;
 use admin_api::gravenpb::about_client::AboutClient;
 use admin_api::gravenpb::replica_client::ReplicaClient;
@@ -66,14 +67,20 @@ static HASH_KV: Command = Command {
 fn health(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let checks = FuturesUnordered::new();
-    for endpoint in endpoints(&session, &invocation)? {
-        let client = session.client.to_endpoint(&endpoint)?;
-        checks.push(check(client, endpoint, session.deadline()));
+    for target in targets(&session, &invocation)? {
+        let client = session.client.to_endpoint(&target.endpoint)?;
+        let health = check(client, target.endpoint.clone(), target.deadline(&session));
+        checks.push(async move { (target, health.await) });
     }
     let all: Vec<_> = session.run(checks.collect());
-    let unhealthy = all.iter().any(|health| !health.error.is_empty());
-    session.print(&Output::Health(all))?;
-    if unhealthy { Err(Exit::error("unhealthy cluster")) } else { Ok(()) }
+    session.print(&Output::Health(all.iter().map(|(_, health)| health.clone()).collect()))?;
+    let mut result = Ok(());
+    for (target, health) in &all {
+        if !health.healthy && !target.tolerates(&health.error) {
+            result = Err(Exit::error("unhealthy cluster"));
+        }
+    }
+    result
 }
 
 /// An endpoint is healthy if it serves a linearizable read and reports no alarm. A permission error counts as served.
@@ -112,8 +119,9 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     // Scripts split the simple format at its commas and rely on their number.
     let is_for_script = session.style.format == Format::Simple && !std::io::stdout().is_terminal();
     let asks_version = session.style.mode == Mode::Native && !is_for_script;
-    for endpoint in endpoints(&session, &invocation)? {
-        match status_of(&session, &endpoint)? {
+    for target in targets(&session, &invocation)? {
+        let endpoint = target.endpoint.clone();
+        match target.status(&session)? {
             Ok(response) => {
                 let graven_version = if asks_version { graven_version(&session, &endpoint)? } else { None };
                 let may_be_replica = session.style.mode == Mode::Native && response.is_learner;
@@ -126,7 +134,9 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             }
             Err(failure) => {
                 write_err(&format!("Failed to get the status of endpoint {endpoint} ({failure})\n"));
-                result = Err(Exit::silent(Code::Error));
+                if !target.tolerates(&failure.to_string()) {
+                    result = Err(Exit::silent(Code::Error));
+                }
             }
         }
     }
@@ -162,15 +172,23 @@ fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let mut all = Vec::new();
     let mut result = Ok(());
-    for endpoint in endpoints(&session, &invocation)? {
+    for target in targets(&session, &invocation)? {
+        let endpoint = target.endpoint.clone();
         let hash = async |service: &mut MaintenanceClient<Channel>, request: Request<pb::HashKvRequest>| {
             service.hash_kv(allow_learner(request, session.style.mode)).await
         };
-        match call_endpoint(&session, &endpoint, hash, &pb::HashKvRequest { revision })? {
+        let outcome = if target.is_silent_learner(&session)? {
+            Err(CallError::TimedOut)
+        } else {
+            call_endpoint(&session, &endpoint, hash, &pb::HashKvRequest { revision })?
+        };
+        match outcome {
             Ok(response) => all.push((endpoint, response)),
             Err(failure) => {
                 write_err(&format!("Failed to get the hash of endpoint {endpoint} ({failure})\n"));
-                result = Err(Exit::error(failure));
+                if !target.tolerates(&failure.to_string()) {
+                    result = Err(Exit::error(failure));
+                }
             }
         }
     }
@@ -186,16 +204,4 @@ pub(super) fn call_endpoint<S: Service, M: Clone, T>(
 ) -> Result<Result<T, CallError>, Exit> {
     let client = session.client.to_endpoint(endpoint)?;
     Ok(session.run(client.unary(Retry::No, session.deadline(), method, request)))
-}
-
-/// The configured endpoints or, with `--cluster`, the client URLs of all members.
-pub(super) fn endpoints(session: &Session, invocation: &Invocation<'_>) -> Result<Vec<String>, Exit> {
-    if !invocation.flags.bool("cluster") {
-        return Ok(session.client.endpoints().to_vec());
-    }
-    let members = member::fetch_list(session, true).map_err(|failure| {
-        let message = format!("failed to fetch endpoints from etcd cluster member list: {failure}");
-        Exit::error(message)
-    })?;
-    Ok(members.members.into_iter().flat_map(|member| member.client_urls).collect())
 }

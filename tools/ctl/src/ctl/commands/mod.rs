@@ -47,6 +47,7 @@ mod role;
 mod script;
 mod snapshot;
 mod snapshot_file;
+mod targets;
 mod top;
 mod txn;
 mod undo;

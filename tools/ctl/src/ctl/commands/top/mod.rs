@@ -67,6 +67,8 @@ const LIVE_LIMIT: u32 = 50;
 /// The members to ask.
 struct Members {
     clients: Vec<Rc<Client>>,
+    /// The learners that `--cluster` has added. Their failures do not change the exit code.
+    optional_endpoints: Vec<String>,
     /// How many the cluster has, if known.
     in_cluster: Option<usize>,
 }
@@ -100,7 +102,7 @@ fn top(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             write_out(if is_json { b"" } else { b"\n" });
             report = Report::fetch(&members, &query, session.deadline()).await;
         }
-        if report.failures().next().is_some() { Err(Exit::silent(Code::Error)) } else { Ok(()) }
+        if report.has_failed() { Err(Exit::silent(Code::Error)) } else { Ok(()) }
     }))
 }
 
@@ -182,7 +184,9 @@ fn members(session: &Session, use_cluster: bool) -> Result<Members, Exit> {
         None => Vec::from_iter(client.endpoints()),
     };
     let clients = clients.into_iter().map(|endpoint| client.to_endpoint(endpoint).map(Rc::new));
+    let learners = members.iter().flatten().filter(|member| use_cluster && member.is_learner);
     Ok(Members {
+        optional_endpoints: learners.filter_map(|member| member.client_urls.first().cloned()).collect(),
         clients: clients.collect::<Result<_, _>>()?,
         in_cluster: members.map(|members| members.len()),
     })

@@ -44,6 +44,8 @@ pub(super) struct Report {
 pub(super) struct Endpoint {
     endpoint: String,
     error: Option<String>,
+    #[serde(skip)]
+    is_optional: bool,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -111,10 +113,13 @@ impl Report {
         let mut report = Report { members_in_cluster: members.in_cluster, ..Report::default() };
         let (mut prefixes, mut clients, mut asked) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
         for (number, responses) in BTreeMap::from_iter(running.join_all().await) {
-            let endpoint = printable(&members.clients[number].endpoints()[0]);
-            report
-                .endpoints
-                .push(Endpoint { endpoint: endpoint.clone(), error: responses.as_ref().err().map(explain) });
+            let address = &members.clients[number].endpoints()[0];
+            let endpoint = printable(address);
+            report.endpoints.push(Endpoint {
+                endpoint: endpoint.clone(),
+                error: responses.as_ref().err().map(explain),
+                is_optional: members.optional_endpoints.contains(address),
+            });
             let Ok((traffic, of_clients, slow, limits)) = responses else { continue };
             let header = traffic.header.unwrap_or_default();
             // Two endpoints may lead to one member.
@@ -156,6 +161,10 @@ impl Report {
 
     pub(super) fn has_data(&self) -> bool {
         self.members_asked > 0
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.endpoints.iter().any(|own| own.error.is_some() && !own.is_optional)
     }
 
     pub(super) fn failures(&self) -> impl Iterator<Item = String> {
