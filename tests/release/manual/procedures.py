@@ -84,7 +84,7 @@ def add_down_replica(site: Site, workstation: Machine, voter: Machine, peer_ca: 
     eventually("the replica is added", lambda: added.extend(ctl(voter, add_learner).splitlines()), "unhealthy cluster")
     variables = " ".join(line for line in added if line.startswith("ETCD_INITIAL_CLUSTER"))
     replica.run(f"""
-        env $(cat /etc/systemd/environment) {variables} graven --name {replica.name} --replica --max-learners 2 \\
+        env $(cat /etc/systemd/environment) {variables} graven --name {replica.name} --replica \\
             --listen-client-urls {client_url} --advertise-client-urls {client_url} --listen-peer-urls {peer_url} \\
             --initial-advertise-peer-urls {peer_url} --allow-outdated-etcd --cert-file server.pem --key-file server.key \\
             --trusted-ca-file ca.pem --peer-cert-file peer.pem --peer-key-file peer.key \\
@@ -157,8 +157,6 @@ def kubeadm_cluster(site: Site, image: str = "etcd:3.6.5-0") -> list[Machine]:
     """
     workstation, nodes = with_certificates(site)
     template = (Path(__file__).parent / "kubeadm-etcd.yaml").read_text().replace("etcd:3.6.5-0", image)
-    if site.has_down_replica:
-        template = template.replace("    - --name=", "    - --max-learners=2\n    - --name=")
     cluster = ",".join(f"{node.name}=https://{node.ip}:2380" for node in nodes)
     for node in nodes:
         workstation.run(f"""
