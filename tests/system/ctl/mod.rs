@@ -1,5 +1,6 @@
 //! `gravenctl` against a member. This file tests typed input, files in various encodings and exit codes.
 
+mod export;
 mod force;
 mod graven_version;
 mod kubernetes;

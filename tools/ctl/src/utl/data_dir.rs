@@ -21,6 +21,8 @@ pub(crate) struct DataDir {
     pub(crate) wal: PathBuf,
     /// The database may not have applied the entry that adds this member yet.
     pub(crate) is_joining: bool,
+    marker_locks: Vec<(PathBuf, File)>,
+    member_lock: Option<File>,
     _locks: Vec<File>,
 }
 
@@ -42,6 +44,8 @@ impl DataDir {
             database: files::database(path),
             wal,
             is_joining: files::first_peers(path).exists(),
+            marker_locks: Vec::new(),
+            member_lock: None,
             _locks: Vec::new(),
         };
         let markers = files::markers(path);
@@ -51,12 +55,12 @@ impl DataDir {
                 Ok(file) => {
                     LockTimeout::NONE.lock(path, &file, marker, SHARED)?;
                     of_markers.extend(read_marker(&file, marker).filter(|_| markers.last() == Some(marker)));
-                    dir._locks.push(file);
+                    dir.marker_locks.push((marker.clone(), file));
                 }
                 Err(error) => of_markers.push(Finding::unreadable(marker, "open it", &error)),
             }
         }
-        dir._locks.extend(LockTimeout::NONE.lock_member(path)?);
+        dir.member_lock = LockTimeout::NONE.lock_member(path)?;
         findings.extend(match contents(path, wal_dir)? {
             Contents::Member { .. } => of_markers,
             Contents::Vacant if !files::log_files(&dir.wal).is_empty() => of_markers,
@@ -86,6 +90,16 @@ impl DataDir {
         }
         LockTimeout::NONE.await_earlier_writes(&dir.wal)?;
         Ok(dir)
+    }
+
+    /// Releases the lock on `member/`, which a conversion takes itself. Exclusive locks on the markers keep all other
+    /// programs out in its place. `path` is as in `open`.
+    pub(crate) fn lock_for_conversion(&mut self, path: &Path) -> Result<(), String> {
+        for (marker, file) in &self.marker_locks {
+            LockTimeout::NONE.lock(path, file, marker, EXCLUSIVE)?;
+        }
+        drop(self.member_lock.take());
+        Ok(())
     }
 }
 

@@ -122,7 +122,8 @@ fn in_place(
         etcd::Directory::open(data_dir, wal_dir).map_err(|error| error.to_string())?;
         return Ok(format!("{shown} holds etcd's data already\n"));
     }
-    let _member = lock(data_dir, wal_dir)?;
+    let mut member = lock(data_dir, wal_dir)?;
+    member.lock_for_conversion(data_dir)?;
     let exported = export.in_place(release).map_err(|error| error.to_string())?;
     let (advice, Exported { revision, release, replaced, .. }) = (advice(&exported), exported);
     let etcd = release.map_or_else(|| "etcd".to_owned(), |release| format!("etcd {release}"));
