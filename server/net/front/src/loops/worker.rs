@@ -140,7 +140,7 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, commands: UnboundedReceiver<C
 async fn accept_and_balance(event_loop: Rc<EventLoop>, shared: Arc<LoopThreads>) {
     let mut tasks = JoinSet::new();
     if shared.policy.follows_load {
-        tasks.spawn_local(until_replaced(balancer::run(shared.clone(), threads::CoreCount::detected)));
+        tasks.spawn_local(until_replaced(balancer::run(shared.clone(), threads::current_cores)));
     }
     loop {
         for acceptor in shared.open_new_listeners() {
