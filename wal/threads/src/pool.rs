@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{io, mem};
 
 use crate::Kind;
-use crate::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard, Starter};
+use crate::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard, Retry, Starter};
 
 /// After a failed start, a pool tries no further thread for this long, unless a job would have none.
 const START_BACKOFF: Duration = Duration::from_millis(10);
@@ -17,7 +17,7 @@ type Job = Box<dyn FnOnce() + Send>;
 /// Starts jobs in the order of their arrival. After it is dropped, its threads finish the queued jobs and end.
 pub struct Pool(Arc<PoolState>);
 
-pub(crate) struct PoolState {
+struct PoolState {
     kind: Kind,
     max_threads: usize,
     starter: Starter,
@@ -35,8 +35,8 @@ struct LockedState {
     starting: usize,
     /// Set if the last start has failed.
     retry_at: Option<Instant>,
-    /// Set once any start has failed. From then on, `retry_starts` knows this pool.
-    is_registered: bool,
+    /// Set once any start has failed. From then on, `retry_starts` calls it.
+    retry: Option<Arc<Retry>>,
     /// How many threads stay without work.
     required: usize,
     /// The last one is woken first, so that the others reach their timeout under a light load.
@@ -175,22 +175,6 @@ impl Drop for Hold {
     }
 }
 
-/// Starts a thread for each job that has none, until a start fails.
-pub(crate) fn start_for_waiting_jobs(pool: &Arc<PoolState>) {
-    // A new thread takes its job only later, so the jobs are counted first.
-    let waiting = pool.state().queue.len();
-    for _ in 0..waiting {
-        let state = pool.state();
-        let needs_thread = !state.queue.is_empty() && state.sleeping.is_empty() && !state.is_closed;
-        if !needs_thread || !pool.may_grow(&state) {
-            return;
-        }
-        if pool.start_thread(state, None).is_err() {
-            return;
-        }
-    }
-}
-
 impl LockedState {
     fn notify_sleeping(&self) {
         for thread in &self.sleeping {
@@ -246,10 +230,7 @@ impl PoolState {
             }
             Err(error) => {
                 state.retry_at = Some(sync::now() + START_BACKOFF);
-                if !state.is_registered {
-                    state.is_registered = true;
-                    sync::register_for_retries(Arc::downgrade(self));
-                }
+                state.retry.get_or_insert_with(|| self.register_retry());
                 // Queued jobs may count on the thread that has failed. If there is no other, the caller runs them.
                 while state.threads == 1 && !state.queue.is_empty() {
                     state = self.run_next(state);
@@ -261,6 +242,33 @@ impl PoolState {
         state.starting -= 1;
         self.has_changed.notify_all();
         result
+    }
+
+    fn register_retry(self: &Arc<Self>) -> Arc<Retry> {
+        let pool = Arc::downgrade(self);
+        let retry: Arc<Retry> = Arc::new(move || {
+            if let Some(pool) = pool.upgrade() {
+                pool.start_for_waiting_jobs();
+            }
+        });
+        sync::register_retry(Arc::downgrade(&retry));
+        retry
+    }
+
+    /// Starts a thread for each job that has none, until a start fails.
+    fn start_for_waiting_jobs(self: &Arc<Self>) {
+        // A new thread takes its job only later, so the jobs are counted first.
+        let waiting = self.state().queue.len();
+        for _ in 0..waiting {
+            let state = self.state();
+            let needs_thread = !state.queue.is_empty() && state.sleeping.is_empty() && !state.is_closed;
+            if !needs_thread || !self.may_grow(&state) {
+                return;
+            }
+            if self.start_thread(state, None).is_err() {
+                return;
+            }
+        }
     }
 
     fn run_next(&self, mut state: MutexGuard<'_, LockedState>) -> MutexGuard<'_, LockedState> {

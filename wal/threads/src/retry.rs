@@ -6,22 +6,24 @@
 use std::sync::{Mutex, Weak};
 
 use crate::lock;
-use crate::pool::{self, PoolState};
 
-/// The pools in which a start has ever failed.
-static POOLS: Mutex<Vec<Weak<PoolState>>> = Mutex::new(Vec::new());
+/// Starts the threads for the waiting jobs of one pool, which owns this function.
+pub(crate) type Retry = dyn Fn() + Send + Sync;
+
+/// For each pool in which a start has ever failed.
+static RETRIES: Mutex<Vec<Weak<Retry>>> = Mutex::new(Vec::new());
 
 /// Tries again to start threads for the jobs that wait after a failed start. A program whose pools may grow calls it
 /// every few seconds, from a thread that is awake anyway.
 pub fn retry_starts() {
-    let pools = lock(&POOLS).clone();
-    for state in pools.iter().filter_map(Weak::upgrade) {
-        pool::start_for_waiting_jobs(&state);
+    let retries = lock(&RETRIES).clone();
+    for retry in retries.iter().filter_map(Weak::upgrade) {
+        retry();
     }
 }
 
-pub(crate) fn register(pool: Weak<PoolState>) {
-    let mut pools = lock(&POOLS);
-    pools.retain(|known| known.strong_count() > 0);
-    pools.push(pool);
+pub(crate) fn register(retry: Weak<Retry>) {
+    let mut retries = lock(&RETRIES);
+    retries.retain(|known| known.strong_count() > 0);
+    retries.push(retry);
 }

@@ -5,7 +5,7 @@ pub(crate) use std::sync::{Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread::{JoinHandle, current};
 use std::time::Instant;
 
-pub(crate) use crate::retry::register as register_for_retries;
+pub(crate) use crate::retry::{Retry, register as register_retry};
 pub(crate) use crate::starter::Starter;
 
 pub(crate) fn now() -> Instant {

@@ -19,8 +19,8 @@ thread_local! {
     static NOW: Cell<Instant> = Cell::new(Instant::now());
     /// While this is set, every start fails and is counted.
     static REFUSED: Cell<Option<u32>> = const { Cell::new(None) };
-    /// The pools in which a start has failed.
-    static REGISTERED: RefCell<Vec<Weak<pool::PoolState>>> = const { RefCell::new(Vec::new()) };
+    /// For each pool in which a start has failed.
+    static REGISTERED: RefCell<Vec<Weak<sync::Retry>>> = const { RefCell::new(Vec::new()) };
 }
 
 mod sync {
@@ -30,10 +30,12 @@ mod sync {
     pub(crate) use shuttle::sync::{Condvar, Mutex, MutexGuard};
     pub(crate) use shuttle::thread::{JoinHandle, current};
 
-    use super::{Instant, NOW, REFUSED, REGISTERED, Weak, pool};
+    use super::{Instant, NOW, REFUSED, REGISTERED, Weak};
 
-    pub(crate) fn register_for_retries(pool: Weak<pool::PoolState>) {
-        REGISTERED.with_borrow_mut(|pools| pools.push(pool));
+    pub(crate) type Retry = dyn Fn() + Send + Sync;
+
+    pub(crate) fn register_retry(retry: Weak<Retry>) {
+        REGISTERED.with_borrow_mut(|retries| retries.push(retry));
     }
 
     pub(crate) fn now() -> Instant {
@@ -150,7 +152,7 @@ fn retries_give_each_waiting_job_a_thread_once_threads_can_start() {
         assert_eq!(registered.len(), 1);
         let retry = || {
             NOW.set(NOW.get() + Duration::from_millis(10));
-            pool::start_for_waiting_jobs(&registered[0].upgrade().unwrap());
+            registered[0].upgrade().unwrap()();
         };
         retry();
         assert_eq!(REFUSED.take(), Some(2));
