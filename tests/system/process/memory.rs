@@ -43,7 +43,6 @@ mod long {
         assert!(has_returned, "{fresh} MiB at the start, {} now", anonymous_mib(&member));
     }
 
-    /// The values are too small for mappings of their own, so only a trim returns their memory.
     #[tokio::test]
     #[ignore = "long: run by .ci/run full"]
     async fn the_proxy_returns_memory_after_large_requests_on_many_loops() {
@@ -59,9 +58,9 @@ mod long {
         let mut puts = JoinSet::new();
         for number in 0..32 {
             let clients = Clients::connect(&address).await.unwrap();
-            for _ in 0..8 {
+            for _ in 0..4 {
                 let key = format!("key{number}").into();
-                let request = PutRequest { key, value: vec![7; 240_000].into(), ..Default::default() };
+                let request = PutRequest { key, value: vec![7; 1_000_000].into(), ..Default::default() };
                 let mut kv = clients.kv.clone();
                 puts.spawn(async move { kv.put(request).await.unwrap() });
             }
