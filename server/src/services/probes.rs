@@ -150,7 +150,7 @@ fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     }
     if !asks_leader {
         return after_read_index(member, id, move |member, read| {
-            respond(member, read.map_err(reason_of), false)
+            respond(member, read.map_err(|status| explain_read_index(member, status)), false)
         });
     }
     let (owned, awaits_return) = (Arc::clone(member), Arc::new(AtomicBool::new(false)));
@@ -163,7 +163,8 @@ fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     HttpOutcome::Pending(
         Timeout { limit: member.limits.request_timeout, late: TIMEOUT },
         Box::new(move |read| {
-            respond(&owned, read.map(drop).map_err(reason_of), awaits_return.load(Ordering::Acquire))
+            let read = read.map(drop).map_err(|status| explain_read_index(&owned, status));
+            respond(&owned, read, awaits_return.load(Ordering::Acquire))
         }),
     )
 }
@@ -282,6 +283,19 @@ fn after_read_index(
 /// No gRPC call is involved, so the reason has no status code.
 fn reason_of(status: Status) -> String {
     status.message.into_owned()
+}
+
+/// Adds the cause to etcd's text for a timeout, which does not say what the member has waited for.
+fn explain_read_index(member: &Member, status: Status) -> String {
+    if status.message != TIMEOUT.message {
+        return reason_of(status);
+    }
+    let cause = match member.status.leader() {
+        0 => "this member has no leader".to_owned(),
+        leader if leader == member.member_id() => "no quorum has confirmed this leader in time".to_owned(),
+        leader => format!("the leader {leader:x} has not confirmed this member's data in time"),
+    };
+    format!("{}: {cause}", status.message)
 }
 
 /// The checks for a path: all of one kind, or a single one.

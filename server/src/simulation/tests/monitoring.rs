@@ -40,5 +40,6 @@ fn readyz_reports_a_read_that_timed_out_without_a_grpc_code() {
     let response = respond(Err(timeout.late));
     let body = String::from_utf8_lossy(&response.body);
     assert_eq!(response.status, 503);
-    assert!(body.contains("[-]linearizable_read failed: etcdserver: request timed out\n"), "{body}");
+    assert!(body.contains("[-]linearizable_read failed: etcdserver: request timed out: "), "{body}");
+    assert!(body.contains("leader"), "{body}");
 }

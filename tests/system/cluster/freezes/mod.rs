@@ -20,7 +20,7 @@ use mutants::FreezeFault;
 use test_support::Signal;
 use tokio::time::timeout;
 
-use self::resources::{Effect, Resource, Setup};
+use self::resources::{BUCKETS_AND_OUTPUTS, Effect, LINKS, Resource, SOLE_DISKS, Setup};
 use self::writers::Writers;
 
 /// Nothing thaws meanwhile, so any response within it shows that the request does not wait for the resource.
@@ -41,12 +41,6 @@ impl Case {
         Case { resource, writers, cores, fault: None }
     }
 
-    fn all() -> impl Iterator<Item = Case> {
-        let loads = [(1, 2), (1, 16), (MANY, 2), (MANY, 16)];
-        Resource::all()
-            .flat_map(move |resource| loads.map(|(writers, cores)| Case::new(resource, writers, cores)))
-    }
-
     /// Returns the probes that have failed, or have taken longer than `limit`. `None` if this machine cannot run it.
     async fn run(self, limit: Duration) -> Result<Option<Vec<String>>> {
         println!("{self:?}");
@@ -55,7 +49,11 @@ impl Case {
         setup.cluster.converged().await?;
         let mut writers = Writers::connect(&setup.cluster[setup.writes_at], self.writers).await?;
         if self.writers == 1 && setup.cluster.len() == 1 {
-            writers.warm_up_until_inline(&setup.cluster[0]).await?;
+            // On a busy machine a thread is replaced before the freeze, and a planted fault then blocks this request.
+            if self.fault.is_none() {
+                writers.wait_for_inline_put(&setup.cluster[0]).await?;
+            }
+            writers.warm_up().await;
         }
 
         setup.freeze()?;
@@ -84,10 +82,20 @@ impl Case {
     }
 }
 
+async fn check_under_each_load(resources: &[Resource], limit: Duration) -> Result<()> {
+    for (writers, cores) in [(1, 2), (MANY, 16), (1, 16), (MANY, 2)] {
+        for resource in resources {
+            Case::new(*resource, writers, cores).check(limit).await?;
+        }
+    }
+    Ok(())
+}
+
 async fn check_writes(setup: &Setup, writers: &Writers, effect: Effect) -> Result<()> {
     match effect {
         Effect::None => writers.wait_for_progress().await,
         Effect::StopsWrites(cause) => {
+            let _filling = writers::fill_memory(setup.cluster[0].client());
             let reason =
                 eventually("/readyz fails", async || unready_reason(&setup.cluster[0]).await).await?;
             ensure!(reason.contains(cause), "/readyz gives another cause: {reason}");
@@ -95,13 +103,15 @@ async fn check_writes(setup: &Setup, writers: &Writers, effect: Effect) -> Resul
         }
         Effect::MayStopWrites => {
             for member in setup.cluster.iter() {
-                let what = format!("{} writes, or its /readyz fails", member.name());
+                let what = format!("{} writes, or its /readyz gives a cause", member.name());
                 eventually(&what, async || {
                     if let Ok(Ok(_)) = timeout(Duration::from_secs(1), member.client().put("other", "")).await
                     {
                         return Ok(());
                     }
-                    unready_reason(member).await.map(drop)
+                    let reason = unready_reason(member).await?;
+                    ensure!(["leader", "log"].iter().any(|cause| reason.contains(cause)), "{reason}");
+                    Ok(())
                 })
                 .await?;
             }
@@ -187,11 +197,32 @@ mod long {
 
     #[tokio::test]
     #[ignore = "long: run by .ci/run full"]
-    async fn no_frozen_resource_blocks_a_probe_under_any_load() -> Result<()> {
-        for case in Case::all() {
-            case.check(GENEROUS_TIMEOUT).await?;
-        }
-        Ok(())
+    async fn no_disk_of_a_sole_member_blocks_a_probe() -> Result<()> {
+        check_under_each_load(&SOLE_DISKS, GENEROUS_TIMEOUT).await
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn no_disk_of_a_leader_blocks_a_probe() -> Result<()> {
+        check_under_each_load(&[Resource::LeadersDisk], GENEROUS_TIMEOUT).await
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn no_link_blocks_a_probe() -> Result<()> {
+        check_under_each_load(&LINKS, GENEROUS_TIMEOUT).await
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn no_partition_blocks_a_probe() -> Result<()> {
+        check_under_each_load(&[Resource::AllLinks], GENEROUS_TIMEOUT).await
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn no_bucket_or_output_blocks_a_request() -> Result<()> {
+        check_under_each_load(&BUCKETS_AND_OUTPUTS, GENEROUS_TIMEOUT).await
     }
 }
 
@@ -201,9 +232,8 @@ mod timed {
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
     async fn every_probe_takes_less_than_a_second() -> Result<()> {
-        for case in Case::all() {
-            case.check(Duration::from_secs(1)).await?;
-        }
-        Ok(())
+        let others = [Resource::LeadersDisk, Resource::AllLinks];
+        let all = [&SOLE_DISKS[..], &LINKS, &BUCKETS_AND_OUTPUTS, &others].concat();
+        check_under_each_load(&all, Duration::from_secs(1)).await
     }
 }

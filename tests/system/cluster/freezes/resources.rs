@@ -36,6 +36,13 @@ pub(super) enum Resource {
     Stderr,
 }
 
+pub(super) const SOLE_DISKS: [Resource; 3] = [Resource::LogDisk, Resource::DatabaseDisk, Resource::WholeDisk];
+/// From the leader, to it, and between the followers.
+pub(super) const LINKS: [Resource; 3] =
+    [Resource::Link { from: 0, to: 1 }, Resource::Link { from: 1, to: 0 }, Resource::Link { from: 1, to: 2 }];
+pub(super) const BUCKETS_AND_OUTPUTS: [Resource; 4] =
+    [Resource::BackupBucket, Resource::WitnessBucket, Resource::AuditReader, Resource::Stderr];
+
 /// What a freeze does to writes.
 pub(super) enum Effect {
     None,
@@ -46,13 +53,6 @@ pub(super) enum Effect {
 }
 
 impl Resource {
-    pub(super) fn all() -> impl Iterator<Item = Resource> {
-        use Resource::*;
-        let links = [(0, 1), (1, 0), (1, 2)].map(|(from, to)| Link { from, to });
-        let disks = [LogDisk, DatabaseDisk, WholeDisk, LeadersDisk];
-        disks.into_iter().chain(links).chain([AllLinks, BackupBucket, WitnessBucket, AuditReader, Stderr])
-    }
-
     pub(super) fn effect(self) -> Effect {
         use Resource::*;
         match self {

@@ -13,7 +13,7 @@ use crate::cluster::metrics::counter;
 
 /// More than the calls after which a single client's writes run inline.
 const WARM_UP_PUTS: usize = 40;
-/// Small enough for an inline write, and large enough to fill the memory for changes soon.
+/// Small enough for an inline write, and large enough to start a checkpoint soon.
 const VALUE_BYTES: usize = 12_000;
 /// Limits the CPU time of a case.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -35,20 +35,21 @@ impl Writers {
         Ok(Writers { clients, counts: Vec::new(), tasks: JoinSet::new() })
     }
 
-    /// Afterward the only writer is the member's only connection, so that its next put runs inline.
-    pub(super) async fn warm_up_until_inline(&self, member: &Member) -> Result<()> {
-        let warm_up = async || {
-            for _ in 0..WARM_UP_PUTS {
-                self.clients[0].put("first", "").await?;
-            }
-            anyhow::Ok(())
-        };
+    /// Afterward the first writer's puts run inline, if it is the member's only connection.
+    pub(super) async fn warm_up(&self) {
+        for _ in 0..WARM_UP_PUTS {
+            // A planted fault may break the connection.
+            _ = self.clients[0].put("first", "").await;
+        }
+    }
+
+    /// Reads the metrics, so that the writer needs another warm-up.
+    pub(super) async fn wait_for_inline_put(&self, member: &Member) -> Result<()> {
         until("a put has run inline", async || {
-            warm_up().await?;
+            self.warm_up().await;
             Ok(counter(member, "graven_loop_turns_total")? > 0)
         })
-        .await?;
-        warm_up().await
+        .await
     }
 
     pub(super) fn start(&mut self) {
@@ -79,4 +80,17 @@ impl Writers {
         }
         Ok(())
     }
+}
+
+/// Puts large values while the result lives, so that the memory for changes is soon full.
+pub(super) fn fill_memory(client: Client) -> JoinSet<()> {
+    let mut task = JoinSet::new();
+    task.spawn(async move {
+        let value = "v".repeat(1 << 20);
+        for round in 0_u64.. {
+            _ = client.put(&format!("large/{round}"), &value).await;
+            tokio::time::sleep(PAUSE).await;
+        }
+    });
+    task
 }
