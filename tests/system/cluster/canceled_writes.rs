@@ -1,8 +1,8 @@
 //! A cancellation reaches the member's write on every route.
 //!
-//! All writes wait at a follower, which must catch up with a paused leader because their token is from its future. Their
-//! calls end in each way, the leader resumes, and their keys are written again. Clients that stay show that the writes
-//! have only waited. `server/src/simulation/tests/cancellation.rs` has the other places where a write waits.
+//! All writes wait at a follower, which must catch up with a paused leader because their token is from its future.
+//! Their calls end in each way, the leader resumes, and their keys are written again. Clients that stay show that the
+//! writes have only waited. `server/src/simulation/tests/cancellation.rs` has the other places of a wait.
 
 use std::net::SocketAddr;
 
@@ -59,9 +59,9 @@ enum Write {
 const ROUTES: [Route; 5] =
     [Route::Grpc, Route::GrpcProxy, Route::TcpGateway, Route::JsonOverHttp1, Route::JsonOverHttp2];
 const ENDINGS: [Ending; 4] = [Ending::Stays, Ending::ResetStream, Ending::ClosedConnection, Ending::Deadline];
-/// Each has the name of its method.
+/// Each has the name of its method. The metrics omit locks and campaigns, so these start and end before the others.
 const WRITES: [Write; 6] =
-    [Write::Put, Write::DeleteRange, Write::Txn, Write::LeaseRevoke, Write::Lock, Write::Campaign];
+    [Write::Lock, Write::Campaign, Write::Put, Write::DeleteRange, Write::Txn, Write::LeaseRevoke];
 
 #[derive(Clone, Copy, Debug)]
 struct Case {
@@ -100,8 +100,12 @@ impl Case {
         PutRequest { key: self.key().into(), value: value.into(), ..Default::default() }
     }
 
+    fn creates_key(self) -> bool {
+        matches!(self.write, Write::Lock | Write::Campaign)
+    }
+
     fn value_before(self) -> Option<&'static str> {
-        (!matches!(self.write, Write::Lock | Write::Campaign)).then_some("before")
+        (!self.creates_key()).then_some("before")
     }
 
     async fn prepare(self, client: &Client) -> Result<()> {
@@ -208,8 +212,10 @@ impl OpenCall {
     }
 }
 
-/// Waits until the member has this many writes that it has received and not ended.
-async fn wait_for_open_writes(member: SocketAddr, expected: usize) -> Result<()> {
+/// Waits until the member's metrics show as many open writes as the cases with these endings have.
+async fn wait_for_open_writes(member: SocketAddr, endings: &[Ending]) -> Result<()> {
+    let is_counted = |case: &Case| endings.contains(&case.ending) && !case.creates_key();
+    let expected = all_cases().into_iter().filter(is_counted).count();
     let check = async || {
         let page = MetricsPage::get(member)?;
         let open_of = |write: Write| {
@@ -258,20 +264,21 @@ async fn no_route_lets_a_canceled_write_be_applied() -> Result<()> {
     for (case, call) in &mut calls {
         call.wait_for_response().await.with_context(|| format!("{case:?}"))?;
     }
-    wait_for_open_writes(member, 0).await?;
+    wait_for_open_writes(member, &[]).await?;
 
-    let expired = calls.len();
     for case in cases.iter().filter(|case| case.ending != Ending::Deadline) {
         calls.push((*case, case.send(address_of(case.route)).await?));
     }
-    wait_for_open_writes(member, calls.len() - expired).await?;
+    wait_for_open_writes(member, &[Ending::Stays, Ending::ResetStream, Ending::ClosedConnection]).await?;
     for (case, call) in &mut calls {
         call.end(case.ending).await?;
     }
-    wait_for_open_writes(member, cases.iter().filter(|case| case.ending == Ending::Stays).count()).await?;
+    wait_for_open_writes(member, &[Ending::Stays]).await?;
 
     cluster[leader].resume()?;
-    wait_for_open_writes(member, 0).await?;
+    for (case, call) in calls.iter_mut().filter(|(case, _)| case.ending == Ending::Stays) {
+        call.wait_for_response().await.with_context(|| format!("{case:?}"))?;
+    }
     for case in &cases {
         let again = client.kv().put(PutRequest { prev_kv: true, ..case.put("later") }).await?;
         let previous = again.into_inner().prev_kv.map(|kv| kv.value);

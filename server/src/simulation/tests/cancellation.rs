@@ -505,9 +505,10 @@ fn a_canceled_hash_leaves_the_queue() {
     let jobs = member.reads.hash_jobs();
     let gate = Arc::new(RwLock::new(()));
     let _closed = gate.write().unwrap();
-    for _ in 0..MAX_HASHES {
+    // These belong to the same connection as the hashes, so they start first.
+    for number in 0..MAX_HASHES as u32 {
         let gate = Arc::clone(&gate);
-        jobs.run(None, move || drop(gate.read()));
+        jobs.run(Some(front::testing::call(number)), move || drop(gate.read()));
     }
     let calls = [Method::Hash, Method::HashKv]
         .map(|method| cluster.world.send_rpc(1, method, Metadata::default(), Bytes::new()));
