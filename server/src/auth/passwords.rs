@@ -104,7 +104,7 @@ impl Passwords {
         self.threads.max_threads()
     }
 
-    /// Runs `job` off the event loops, unless `is_abandoned` in its turn. Returns false immediately if the queue is full.
+    /// Runs `job` off the event loops, unless `is_abandoned` in its turn. Returns false if the queue is full.
     pub(crate) fn run(
         &self,
         is_abandoned: impl FnOnce() -> bool + Send + 'static,

@@ -153,7 +153,7 @@ impl Member {
             return;
         }
         fault!(CancellationFault::KeepsQueuedProposal, return);
-        // The only member never waits for a leader, and no write passes another in its queue. So that counts as proposed.
+        // The only member never waits for a leader, and its queue keeps the order. So that counts as proposed.
         if !self.can_read_locally() {
             self.writes.proposer.cancel(call.to_bits());
         }

@@ -1,8 +1,8 @@
 //! A write that is canceled while it waits is never applied.
 //!
-//! The generator holds each kind of write at each place where it can wait, ends its call, releases the place, and writes
-//! the same key again. Each case also runs with a client that stays, whose write must be applied. That shows that the
-//! write has only waited. `tests/system/cluster/canceled_writes.rs` has the routes from a socket to these places.
+//! The generator holds each kind of write at each place where it can wait, ends its call, releases the place, and
+//! writes the same key again. Each case also runs with a client that stays, whose write must be applied. That shows
+//! that the write has only waited. `tests/system/cluster/canceled_writes.rs` has the routes from a socket.
 //!
 //! The default size runs a sample for each place, and the full size runs all cases.
 
@@ -408,8 +408,8 @@ impl Trial<'_> {
     }
 }
 
-/// Runs `count` random cases of one role and place, and always those in which a client leaves a password's hash. Returns
-/// the first whose canceled write was applied.
+/// Runs `count` random cases of one role and place, and always those in which a client leaves a password's hash.
+/// Returns the first whose canceled write was applied.
 fn find_applied_write(role: Role, place: Place, count: i64) -> Option<Case> {
     let endings = [Ending::Stays, Ending::Leaves, Ending::Deadline];
     let cases =

@@ -9,8 +9,8 @@
 //!
 //! A call that needs no such work takes no [`Cancellation`], and has no cost here.
 //!
-//! A call is known only while a `Cancellation` of it exists. So take the first one in the call's handler, where the call
-//! cannot end, and hold it until the next step has taken its own. Then no step can miss the end of the call.
+//! A call is known only while a `Cancellation` of it exists. So take the first one in the call's handler, where the
+//! call cannot end, and hold it until the next step has taken its own. Then no step can miss the end of the call.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
