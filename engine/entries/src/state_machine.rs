@@ -245,6 +245,13 @@ pub trait Inspect {
         false
     }
 
+    /// Whether the proposal changes users or permissions. A member applies it only when its commit index is durable, so
+    /// that a restart without a leader applies it again.
+    #[doc(hidden)]
+    fn changes_permissions(&self, _proposal: &[u8]) -> bool {
+        false
+    }
+
     /// Whether a committed membership change is valid. Must depend only on the state, because each member decides for
     /// itself. Raft ignores an invalid change, and `apply_conf_change` receives the unchanged membership.
     fn is_valid_conf_change(&self, _change: &MembershipChange) -> bool {

@@ -12,6 +12,7 @@ use entries::{
 use mutants::fault;
 
 use super::RaftCore;
+use super::permissions::HeldChanges;
 use crate::apply_stage::{AppliedChange, ApplyBatch, ApplyStage, Entries, Notices};
 use crate::policy::MAX_SHORT_ENTRIES;
 use crate::storage::job::NewLog;
@@ -36,6 +37,7 @@ pub(super) struct ApplyQueue {
     pub(super) needs_trim: bool,
     /// No membership change is applied before this output, which has its commit index, is durable.
     pub(super) change_barrier: u64,
+    pub(super) held: HeldChanges,
     /// The stage has had work that it has not published.
     pub(super) needs_publish: bool,
     pub(super) needs_maintenance: bool,
@@ -130,7 +132,9 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     fn is_applicable(&self, entry: &Entry) -> bool {
-        !entry.is_membership_change() || self.storage.durable_output() >= self.apply.change_barrier
+        let is_held = entry.index > self.apply.held.last_applicable();
+        !is_held
+            && (!entry.is_membership_change() || self.storage.durable_output() >= self.apply.change_barrier)
     }
 
     /// The indexes of the entries that may be applied while they are being written. They must be committed as soon as
@@ -203,7 +207,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             may_hold_proposals && self.apply_demand().is_some_and(|demand| demand.is_short);
 
         // 2. A membership change can only begin a batch, because the state must have all earlier entries to validate it.
-        let last = only_up_to.unwrap_or(u64::MAX);
+        let last = only_up_to.unwrap_or(u64::MAX).min(self.apply.held.last_applicable());
         let change = self.take_change(last)?;
         let mut batch = mem::take(self.state.batch());
         batch.change = change;

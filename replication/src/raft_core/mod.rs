@@ -26,6 +26,7 @@ mod lag;
 mod leader_transfer;
 mod messages;
 mod outgoing;
+mod permissions;
 mod persist;
 mod proposals;
 mod propose;

@@ -2,9 +2,10 @@
 
 use std::mem;
 
-use entries::{Error, ReplicatedState};
+use entries::{Entry, Error, ReplicatedState};
 
 use super::RaftCore;
+use super::permissions::is_held;
 use crate::extension::Extension;
 use crate::node::ready::Output;
 use crate::node::witness::WitnessInputs;
@@ -39,6 +40,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if output.changes_membership() {
             self.apply.change_barrier = output.number;
         }
+        self.hold_permission_changes(&mut output);
         self.apply.extend(output.committed);
 
         self.state.appended(&output.persist.entries);
@@ -58,7 +60,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Committed entries are durable on a quorum, so their callers and readers need not wait for this member's disk. A
-    /// membership change does, because raft must find it in the log after a crash.
+    /// membership change does, because raft must find it in the log after a crash. So does a change of permissions.
     fn queue_committed_elsewhere(&mut self) {
         let next = self.apply.next_index();
         let count = (self.node.commit() + 1).saturating_sub(next) as usize;
@@ -66,9 +68,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         let must_be_stored =
             self.storage.is_blocked() || self.storage.is_out_of_space() || self.node.is_recovering();
         if count > 0 && self.state.is_detached() && !must_be_stored {
-            self.apply.extend(
-                self.node.read_entries(next, count).take_while(|entry| !entry.is_membership_change()),
-            );
+            let inspect = self.state.inspect();
+            let needs_disk =
+                |entry: &Entry| entry.is_membership_change() || is_held(&self.node, inspect, entry);
+            self.apply.extend(self.node.read_entries(next, count).take_while(|entry| !needs_disk(entry)));
         }
     }
 
@@ -115,6 +118,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !self.storage.has_truncation() {
             self.node.persisted(durable);
         }
+        self.apply.held.release(durable);
         let messages = self.outgoing.take_durable(durable);
         self.send(messages);
     }

@@ -31,6 +31,10 @@ impl Inspect for Inspector {
     fn can_apply_early(&self, proposal: &Bytes) -> bool {
         self.proposals.can_apply_early(proposal)
     }
+
+    fn changes_permissions(&self, proposal: &[u8]) -> bool {
+        self.proposals.changes_permissions(proposal)
+    }
 }
 
 impl Detached<Waiter> for Inspector {

@@ -378,6 +378,10 @@ impl Inspect for Applier {
         self.inspector.can_apply_early(proposal)
     }
 
+    fn changes_permissions(&self, proposal: &[u8]) -> bool {
+        self.inspector.changes_permissions(proposal)
+    }
+
     fn is_valid_conf_change(&self, change: &MembershipChange) -> bool {
         self.machine.is_valid_conf_change(change).inspect_err(|error| self.fail(error)).unwrap_or(false)
     }

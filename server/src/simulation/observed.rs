@@ -264,6 +264,10 @@ impl Inspect for Observed {
         self.machine.can_apply_early(proposal)
     }
 
+    fn changes_permissions(&self, proposal: &[u8]) -> bool {
+        self.machine.changes_permissions(proposal)
+    }
+
     fn is_valid_conf_change(&self, change: &MembershipChange) -> bool {
         self.machine.is_valid_conf_change(change)
     }

@@ -8,6 +8,7 @@
 //! such a set, declare a hidden one beside it, export it here, and list it in `registry.rs`.
 
 mod activity;
+mod admission;
 mod apply;
 mod backup;
 mod batch;
@@ -33,6 +34,8 @@ mod witness;
 
 #[doc(hidden)]
 pub use activity::ActivityFault;
+#[doc(hidden)]
+pub use admission::AdmissionFault;
 #[doc(hidden)]
 pub use apply::ApplyFault;
 pub use backup::BackupFault;

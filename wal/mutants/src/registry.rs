@@ -86,6 +86,7 @@ registry! {
         Transaction(TransactionFault);
     hidden:
         Activity(ActivityFault),
+        Admission(AdmissionFault),
         Apply(ApplyFault),
         Batch(BatchFault),
         Compaction(CompactionFault),

@@ -44,4 +44,9 @@ impl Inspect for ProposalInspector {
         };
         Txn::decode_committed(body).is_ok_and(|txn| txn.has_only_single_keys())
     }
+
+    fn changes_permissions(&self, proposal: &[u8]) -> bool {
+        !Proposal::is_put(proposal)
+            && Proposal::operation_of(proposal).is_some_and(Operation::changes_permissions)
+    }
 }

@@ -1,6 +1,7 @@
 //! The kinds of requests that a log entry can have, with their field numbers in etcd's `InternalRaftRequest`.
 
 use entries::SpaceEffect;
+use mutants::fault;
 
 use crate::metrics::Request;
 
@@ -113,5 +114,48 @@ impl Operation {
     /// Whether every etcd since 3.5 can apply it. The others are applied if a log contains them, but never enter one.
     pub(super) fn is_proposed(self) -> bool {
         !matches!(self, Operation::Range | Operation::DowngradeVersionTest | Operation::LeaseExpire)
+    }
+
+    /// Whether it changes users or permissions. A login does not: a member that forgets a token rejects it.
+    pub(crate) fn changes_permissions(self) -> bool {
+        fault!(
+            AdmissionFault::ForgetsRevocation,
+            if self == Operation::AuthRoleRevokePermission {
+                return false;
+            }
+        );
+        match self {
+            Operation::AuthEnable
+            | Operation::AuthDisable
+            | Operation::AuthUserAdd
+            | Operation::AuthUserDelete
+            | Operation::AuthUserChangePassword
+            | Operation::AuthUserGrantRole
+            | Operation::AuthUserRevokeRole
+            | Operation::AuthRoleAdd
+            | Operation::AuthRoleDelete
+            | Operation::AuthRoleGrantPermission
+            | Operation::AuthRoleRevokePermission => true,
+            Operation::Range
+            | Operation::Put
+            | Operation::DeleteRange
+            | Operation::Txn
+            | Operation::Compaction
+            | Operation::LeaseGrant
+            | Operation::LeaseRevoke
+            | Operation::Alarm
+            | Operation::LeaseCheckpoint
+            | Operation::Authenticate
+            | Operation::AuthStatus
+            | Operation::AuthUserGet
+            | Operation::AuthUserList
+            | Operation::AuthRoleList
+            | Operation::AuthRoleGet
+            | Operation::ClusterVersionSet
+            | Operation::ClusterMemberAttrSet
+            | Operation::DowngradeInfoSet
+            | Operation::DowngradeVersionTest
+            | Operation::LeaseExpire => false,
+        }
     }
 }

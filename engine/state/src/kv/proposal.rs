@@ -151,6 +151,15 @@ impl Proposal {
         self.operation.space_effect()
     }
 
+    /// The operation of an entry, without decoding its request.
+    pub(crate) fn operation_of(bytes: &[u8]) -> Option<Operation> {
+        if let Some(write) = KeyWrite::decode(bytes) {
+            return Some(write.operation);
+        }
+        let (operation, _) = EntryFields::decode(bytes).ok()?.request?;
+        Some(operation)
+    }
+
     /// The operation and the request of an entry that has exactly one, and nothing unknown.
     pub(super) fn sole_request(bytes: &[u8]) -> Option<(Operation, &[u8])> {
         if let Some(write) = KeyWrite::decode(bytes) {
