@@ -38,7 +38,7 @@ pub(crate) use environment::{BoxFuture, Environment};
 pub(crate) use environment::{ServerEnvironment, WitnessHost};
 pub use health::LogDisk;
 pub(crate) use health::{
-    HealthState, LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER, advance_counter,
+    HealthState, LEARNER_NOT_READY, NOT_PROPOSED, StartPhase, Unavailable, WAITS_FOR_PEER, advance_counter,
 };
 pub(crate) use idle::IDLE_INTERVAL;
 pub use reads::SnapshotSlots;

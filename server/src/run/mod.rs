@@ -48,6 +48,7 @@ use crate::auth::Authorizer;
 use crate::config::Config;
 use crate::limits::response_memory_limit;
 use crate::logging::{error_chain, events};
+use crate::member::StartPhase;
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::services::Router;
@@ -155,6 +156,7 @@ impl Server {
         listener_tls.export_expiries(config, &metrics);
         let (assembled, loops) =
             assembly::assemble(config, opened, client, Arc::new(authorizer), metrics, hosting)?;
+        assembled.member.health.availability().set_start_phase(StartPhase::Starting);
         listener_tls.report_failures(&assembled.member);
         record.attach(config, &assembled.member, &assembled.data_dir);
         let dropped = assembled.member.metrics().private.audit_dropped_lines_total.clone();
@@ -178,8 +180,7 @@ impl Server {
         repair::remove_old_quarantines(&server.assembled.data_dir);
         takeover::keep_version(config, &server.assembled.data_dir);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
-        server.assembled.member.health.availability().set_unready_learner(false);
-        server.assembled.member.health.availability().set_waits_for_peer(false);
+        server.assembled.member.health.availability().set_start_phase(StartPhase::Serving);
         server.assembled.member.record_serving();
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);

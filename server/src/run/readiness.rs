@@ -18,6 +18,7 @@ use super::start_log;
 use crate::Member;
 use crate::config::Config;
 use crate::config::flag_table::DEFAULT_PEER_URL;
+use crate::member::StartPhase;
 use crate::tasks::{check_initial_hashes, check_version};
 
 /// How long a single-member cluster may take, after reading its log, to apply the rest and elect itself.
@@ -48,6 +49,7 @@ pub(super) fn wait(
 ) -> Result<()> {
     let mut accept_clients = Some(accept_clients);
     let is_restarted_replica = can_serve_alone(member);
+    let committed = member.status.commit();
     let check_is_due = config.cluster.initial_corrupt_check && !check_hashes_before_raft(config, member)?;
     let (started, timeout) = (Instant::now(), config.cluster.request_timeout());
     let (mut warned, mut has_compared_urls) = (started, false);
@@ -60,7 +62,10 @@ pub(super) fn wait(
             false => Some("no answer from a majority of the initial cluster"),
         };
         let Some(not_ready_reason) = not_ready_reason else { break };
-        if is_restarted_replica && started.elapsed() >= EARLY_CLIENTS_DELAY && can_serve_alone(member) {
+        // The committed entries have every change of permissions that the member enforced before its restart.
+        let may_serve_early =
+            started.elapsed() >= EARLY_CLIENTS_DELAY && member.status.applied() >= committed;
+        if is_restarted_replica && may_serve_early && can_serve_alone(member) {
             warn!(error = not_ready_reason, "this replica serves its own data until it has caught up");
             break;
         }
@@ -71,13 +76,11 @@ pub(super) fn wait(
         if let Some(accept) =
             accept_clients.take_if(|_| receives_long_snapshot(member) && links.is_learner(member))
         {
-            member.health.availability().set_unready_learner(true);
+            member.health.availability().set_start_phase(StartPhase::ReceivesSnapshot);
             accept()?;
         }
-        if let Some(accept) =
-            accept_clients.take_if(|_| started.elapsed() >= EARLY_CLIENTS_DELAY && waits_for_peer(member))
-        {
-            member.health.availability().set_waits_for_peer(true);
+        if let Some(accept) = accept_clients.take_if(|_| may_serve_early && waits_for_peer(member)) {
+            member.health.availability().set_start_phase(waiting_phase(config, member));
             accept()?;
         }
         if warned.elapsed() > timeout {
@@ -120,6 +123,16 @@ fn receives_long_snapshot(member: &Member) -> bool {
 fn waits_for_peer(member: &Member) -> bool {
     member.status.leader() == 0
         && member.witness_view().is_some_and(|view| view.waits_for != 0 || !view.problem_text.is_empty())
+}
+
+/// Declared users need a leader, so the member cannot create them while it waits.
+fn waiting_phase(config: &Config, member: &Member) -> StartPhase {
+    let declares_users = config.users_file.is_some() || config.root_password.is_some();
+    if declares_users && !member.authorizer().is_enabled() {
+        StartPhase::WaitsToEnableAuth
+    } else {
+        StartPhase::WaitsForPeer
+    }
 }
 
 /// Warns if the cluster lists other peer URLs than the member advertises. It keeps them, because they may come from

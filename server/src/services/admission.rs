@@ -18,6 +18,7 @@ use state::kv::{QuotaCost, Txn};
 use state::space::Deletions;
 
 pub(super) use self::stream::{Handler, PermissionCheck, StreamAdmission};
+use super::access_table::listed_access;
 use super::auth_retry::{lags_behind_token, may_lag, retry_after, retry_after_catch_up, retry_after_fetch};
 use super::error_precedence::alarm_error_or;
 use crate::Member;
@@ -136,6 +137,16 @@ impl Admission<'_> {
             Ok(request) => self.admit_and_move(request, check, access, handler),
             Err(status) => status.into(),
         }
+    }
+
+    /// Like [`Admission::admit_unary`], for a method whose permission is in `access_table.rs`.
+    pub(super) fn admit_listed<M: Decode<Kind>, Kind>(
+        self,
+        check: impl FnOnce(&M) -> Result<(), Status>,
+        handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
+    ) -> Outcome {
+        let access = listed_access(self.call.method, self.call.metadata.extension());
+        self.admit_unary(check, |_| access, handler)
     }
 
     /// Like [`Admission::admit_unary`], for a request that may add data. As in etcd, the quota is checked before

@@ -12,7 +12,11 @@ use crate::gateway;
 impl Router {
     pub(crate) fn with_console(self, clients: &Clients) -> Router {
         let advertised = clients.advertise_urls.iter().map(String::as_str);
-        Router { console: Some(Arc::new(Site::new(advertised.chain(clients.http.hosts.names())))), ..self }
+        self.with_site(Site::new(advertised.chain(clients.http.hosts.names())))
+    }
+
+    pub(crate) fn with_site(self, site: Site) -> Router {
+        Router { console: Some(Arc::new(site)), ..self }
     }
 
     /// The RPC that a call of the console's page maps to, if it is allowed.

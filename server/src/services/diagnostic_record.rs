@@ -31,6 +31,8 @@ pub(super) fn read(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Reco
     let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
     member.respond_from_task(call.id, async move |member| {
         let readable = member.authorizer().readable(&admitted.caller)?;
+        let readable =
+            if member.health.availability().may_show_names() { readable } else { Some(Vec::new()) };
         let root_token = token.as_deref().filter(|_| readable.is_none());
         let members = records(&member, &admitted.request, &Scope::new(readable), root_token).await;
         member.authorizer().confirm(&admitted.caller)?;

@@ -3,6 +3,7 @@
 use front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use front::loops::Protocols;
 
+use super::access_table::{Page, Visitors};
 use super::{debug, probes};
 use crate::Member;
 use crate::config::HttpOptions;
@@ -15,26 +16,16 @@ pub(super) const METRICS_TAG: u16 = 2;
 pub(crate) const METRICS: Protocols = Protocols::HTTP.tagged(METRICS_TAG);
 
 /// Handles a request on a metrics listener, which serves only metrics and health.
-pub(super) fn for_metrics_listener(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
+pub(super) fn for_metrics_listener(member: &Arc<Member>, page: Page, request: &HttpRequest) -> HttpOutcome {
     if let Some(redirect) = request.redirect_to_clean_path() {
         return redirect.into();
     }
-    let top = request.path.split('/').nth(1).unwrap_or_default();
-    match top {
-        "metrics" | "health" | "livez" | "readyz" => serve_endpoint(member, request),
-        _ => HttpResponse::not_found().into(),
+    if page.visitors() != Visitors::OfBothPorts {
+        return HttpResponse::not_found().into();
     }
-}
-
-/// A learner that does not know yet whether authentication is on serves only metrics, probes and its version.
-pub(super) fn for_unready_learner(
-    member: &Arc<Member>,
-    options: &HttpOptions,
-    request: &HttpRequest,
-) -> HttpOutcome {
-    match request.path.split('/').nth(1) {
-        Some("metrics" | "health" | "livez" | "readyz" | "version") => for_clients(member, options, request),
-        _ => plain_error(503, &crate::member::LEARNER_NOT_READY.message).into(),
+    match page.check_state(member) {
+        Ok(()) => serve_endpoint(member, page, request),
+        Err(status) => plain_error(503, &status.message).into(),
     }
 }
 
@@ -61,7 +52,12 @@ fn is_from_foreign_page(options: &HttpOptions, request: &HttpRequest) -> bool {
 }
 
 /// Handles any other request on a client listener.
-pub(super) fn for_clients(member: &Arc<Member>, options: &HttpOptions, request: &HttpRequest) -> HttpOutcome {
+pub(super) fn for_clients(
+    member: &Arc<Member>,
+    options: &HttpOptions,
+    page: Page,
+    request: &HttpRequest,
+) -> HttpOutcome {
     if let Some(rejection) = rejection(options, request) {
         return rejection.into();
     }
@@ -74,7 +70,7 @@ pub(super) fn for_clients(member: &Arc<Member>, options: &HttpOptions, request: 
             Err(rejection) => rejection.into(),
             Ok(_) => HttpResponse::not_found().into(),
         },
-        _ => serve_endpoint(member, request),
+        _ => serve_endpoint(member, page, request),
     };
     outcome.with_headers(cors(options, request))
 }
@@ -138,17 +134,24 @@ fn cors(options: &HttpOptions, request: &HttpRequest) -> Vec<(&'static str, Stri
     ]
 }
 
-fn serve_endpoint(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
-    match (request.path.as_str(), request.method.as_str()) {
-        ("/metrics", "GET" | "HEAD") => {
+fn serve_endpoint(member: &Arc<Member>, page: Page, request: &HttpRequest) -> HttpOutcome {
+    if page.visitors() == Visitors::WithoutAuth && is_auth_enabled(member) {
+        return HttpResponse::not_found().into();
+    }
+    match (page, request.path.as_str(), request.method.as_str()) {
+        (Page::Metrics, "/metrics", "GET" | "HEAD") => {
             let mut response = HttpResponse::text(200, member.metrics().render());
             response.content_type = Metrics::CONTENT_TYPE.into();
             response.into()
         }
-        // It shows the command line, and the request is not authenticated.
-        ("/debug/vars", _) if is_auth_enabled(member) => HttpResponse::not_found().into(),
-        ("/debug/vars", "GET") => HttpResponse::json(debug::vars(member)).into(),
-        ("/metrics" | "/debug/vars", _) => HttpResponse::method_not_allowed().into(),
-        _ => probes::respond(member, request),
+        (Page::DebugVars, "/debug/vars", "GET") => HttpResponse::json(debug::vars(member)).into(),
+        (Page::Metrics, "/metrics", _) | (Page::DebugVars, "/debug/vars", _) => {
+            HttpResponse::method_not_allowed().into()
+        }
+        (Page::Probe | Page::Version, ..) => probes::respond(member, request),
+        (Page::Metrics | Page::DebugVars | Page::Console | Page::Gateway | Page::Unknown, path, _) => {
+            member.metrics().statistics.record_unknown_path(path);
+            HttpResponse::not_found().into()
+        }
     }
 }

@@ -1,7 +1,8 @@
-//! The gRPC services and HTTP endpoints. To add an RPC, start at the tables in `router.rs`. `admission` decodes,
-//! validates and authorizes each request before its handler runs.
+//! The gRPC services and HTTP endpoints. To add an RPC, give it a row in `access_table.rs` and a handler in
+//! `router.rs`. `admission` decodes, validates and authorizes each request before its handler runs.
 
 mod about;
+mod access_table;
 mod admin;
 mod admission;
 mod auth;
@@ -37,6 +38,8 @@ mod while_available;
 mod witness_admin;
 
 pub use crate::deprecated::services::*;
+#[cfg(test)]
+pub(crate) use access_table::PAGES;
 pub(crate) use conversion_probes::ConversionProbes;
 pub(crate) use http::METRICS;
 pub use peer_http::PeerHttpHandler;

@@ -1,4 +1,4 @@
-//! The tables of all RPCs: for each method its validation, its permission and its handler.
+//! Routes each RPC to its validation and its handler. `access_table.rs` says in which states and to whom it is served.
 //!
 //! A new RPC also needs its messages in `engine/base/api/proto/` and its name in `server/net/front/src/call/method.rs`.
 //! The RPCs that only Graven has are in `admin.rs`.
@@ -17,6 +17,7 @@ use front::loops::LoopId;
 use state::auth::{Access, check_role_add};
 use state::kv::{check_delete, check_put, check_range, check_range_stream, check_txn};
 
+use super::access_table::{Page, check_state, listed_access};
 use super::admission::{Admission, Attempt, Decode, Flat, StreamAdmission, no_validation};
 use super::auth::{check_password_change, check_user_add};
 use super::auth_retry::{BufferedStream, lags_behind_token};
@@ -52,32 +53,7 @@ impl Router {
     fn admit(&self, call: &Call<'_>) -> Result<(), Status> {
         let member = &self.member;
         member.activity().record();
-        let is_health = matches!(call.method, Method::HealthCheck | Method::HealthList | Method::HealthWatch);
-        let for_learners =
-            is_health || matches!(call.method, Method::Range | Method::Status | Method::Snapshot);
-        if member.health.availability().is_unready_learner() && !is_for_unready_learner(call) {
-            return Err(if for_learners {
-                crate::member::LEARNER_NOT_READY
-            } else {
-                grpc::NOT_SUPPORTED_FOR_LEARNER
-            });
-        }
-        if member.health.availability().waits_for_peer() && !is_for_waiting_member(call) {
-            let is_own_method = call.metadata.extension().is_some();
-            return Err(if is_own_method {
-                crate::member::WAITS_FOR_PEER
-            } else {
-                crate::member::NOT_PROPOSED
-            });
-        }
-        let is_maintenance = matches!(call.method, Method::Defragment | Method::Hash | Method::HashKv);
-        if member.is_plain_learner() && !(for_learners || (is_maintenance && call.metadata.accepts_learner()))
-        {
-            return Err(grpc::NOT_SUPPORTED_FOR_LEARNER);
-        }
-        if member.is_diverged() && !(is_diagnosis(call) || is_maintenance || is_health) {
-            return Err(crate::member::Unavailable::Diverged.status());
-        }
+        check_state(member, call)?;
         call.metadata.client_api_version()?;
         if call.metadata.require_leader() && !member.status.expects_leader() {
             return Err(grpc::NO_LEADER);
@@ -110,10 +86,11 @@ impl Router {
             Method::Resign => self.steps(admission, &call, waker, concurrency::resign),
             Method::Snapshot => {
                 let handler = SnapshotStream::new(Arc::clone(member), waker);
-                Ok(admission.guard(no_validation, |_| Access::Admin, handler))
+                Ok(admission.guard(no_validation, |_| listed_access(Method::Snapshot, None), handler))
             }
             Method::HealthWatch => {
-                Ok(admission.guard(no_validation, |_| Access::Open, HealthWatch::new(member, waker)))
+                let handler = HealthWatch::new(member, waker);
+                Ok(admission.guard(no_validation, |_| listed_access(Method::HealthWatch, None), handler))
             }
             method => Err(Status::unknown_method(method.service(), method.name())),
         }
@@ -136,7 +113,15 @@ impl Router {
     }
 }
 
+/// Admits a call again after a wait, during which the member's state may have changed.
 pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
+    match check_state(admission.member, &admission.call) {
+        Ok(()) => route(admission),
+        Err(status) => status.into(),
+    }
+}
+
+fn route(admission: Admission<'_>) -> Outcome {
     if let Some(path) = admission.call.metadata.extension() {
         return admin::dispatch(path, admission);
     }
@@ -148,91 +133,52 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
             admission.admit_unary::<_, Flat>(check_delete, |r| Access::DeleteRange(r), kv::delete_range)
         }
         Method::Txn => admission.admit_with_quota(|r| check_txn(r, max_ops), |r| Access::Txn(r), kv::txn),
-        Method::Compact => admission.admit_unary(no_validation, |_| Access::Admin, kv::compact),
-        Method::LeaseGrant => admission.admit_with_quota(no_validation, |_| Access::Identity, lease::grant),
+        Method::Compact => admission.admit_listed(no_validation, kv::compact),
+        Method::LeaseGrant => admission.admit_with_quota(
+            no_validation,
+            |_| listed_access(Method::LeaseGrant, None),
+            lease::grant,
+        ),
         Method::LeaseRevoke => admission.admit_unary(no_validation, |r| Access::Lease(r.id), lease::revoke),
         Method::LeaseTimeToLive => {
             admission.admit_unary(no_validation, lease::time_to_live_access, lease::time_to_live)
         }
         Method::LeaseLeases => admission.admit_unary(no_validation, |_| Access::AllLeases, lease::leases),
-        Method::MemberAdd => admission.admit_unary(check_member_add, |_| Access::Admin, cluster::member_add),
-        Method::MemberRemove => {
-            admission.admit_unary(no_validation, |_| Access::Admin, cluster::member_remove)
-        }
-        Method::MemberUpdate => {
-            admission.admit_unary(no_validation, |_| Access::Admin, cluster::member_update)
-        }
-        Method::MemberPromote => {
-            admission.admit_unary(no_validation, |_| Access::Admin, cluster::member_promote)
-        }
-        Method::MemberList => {
-            admission.admit_unary(no_validation, |_| Access::Identity, cluster::member_list)
-        }
+        Method::MemberAdd => admission.admit_listed(check_member_add, cluster::member_add),
+        Method::MemberRemove => admission.admit_listed(no_validation, cluster::member_remove),
+        Method::MemberUpdate => admission.admit_listed(no_validation, cluster::member_update),
+        Method::MemberPromote => admission.admit_listed(no_validation, cluster::member_promote),
+        Method::MemberList => admission.admit_listed(no_validation, cluster::member_list),
         Method::Alarm => admission.admit_unary(no_validation, Access::alarm, maintenance::alarm),
-        Method::Status => admission.admit_unary(no_validation, |_| Access::Identity, maintenance::status),
-        Method::Defragment => {
-            admission.admit_unary(no_validation, |_| Access::Admin, maintenance::defragment)
-        }
-        Method::Hash => admission.admit_unary(no_validation, |_| Access::Admin, maintenance::hash),
-        Method::HashKv => admission.admit_unary(no_validation, |_| Access::Admin, maintenance::hash_kv),
-        Method::MoveLeader => {
-            admission.admit_unary(no_validation, |_| Access::Admin, maintenance::move_leader)
-        }
-        Method::Downgrade => admission.admit_unary(no_validation, |_| Access::Admin, maintenance::downgrade),
-        Method::AuthEnable => admission.admit_unary(no_validation, |_| Access::Admin, auth::auth_enable),
-        Method::AuthDisable => admission.admit_unary(no_validation, |_| Access::Admin, auth::auth_disable),
-        Method::AuthStatus => admission.admit_unary(no_validation, |_| Access::Guest, auth::auth_status),
-        Method::Authenticate => admission.admit_unary(no_validation, |_| Access::Open, auth::authenticate),
-        Method::UserAdd => admission.admit_unary(check_user_add, |_| Access::Admin, auth::user_add),
+        Method::Status => admission.admit_listed(no_validation, maintenance::status),
+        Method::Defragment => admission.admit_listed(no_validation, maintenance::defragment),
+        Method::Hash => admission.admit_listed(no_validation, maintenance::hash),
+        Method::HashKv => admission.admit_listed(no_validation, maintenance::hash_kv),
+        Method::MoveLeader => admission.admit_listed(no_validation, maintenance::move_leader),
+        Method::Downgrade => admission.admit_listed(no_validation, maintenance::downgrade),
+        Method::AuthEnable => admission.admit_listed(no_validation, auth::auth_enable),
+        Method::AuthDisable => admission.admit_listed(no_validation, auth::auth_disable),
+        Method::AuthStatus => admission.admit_listed(no_validation, auth::auth_status),
+        Method::Authenticate => admission.admit_listed(no_validation, auth::authenticate),
+        Method::UserAdd => admission.admit_listed(check_user_add, auth::user_add),
         Method::UserGet => admission.admit_unary(no_validation, |r| Access::User(&r.name), auth::user_get),
-        Method::UserList => admission.admit_unary(no_validation, |_| Access::Admin, auth::user_list),
-        Method::UserDelete => admission.admit_unary(no_validation, |_| Access::Admin, auth::user_delete),
+        Method::UserList => admission.admit_listed(no_validation, auth::user_list),
+        Method::UserDelete => admission.admit_listed(no_validation, auth::user_delete),
         Method::UserChangePassword => {
-            admission.admit_unary(check_password_change, |_| Access::Admin, auth::user_change_password)
+            admission.admit_listed(check_password_change, auth::user_change_password)
         }
-        Method::UserGrantRole => {
-            admission.admit_unary(no_validation, |_| Access::Admin, auth::user_grant_role)
-        }
-        Method::UserRevokeRole => {
-            admission.admit_unary(no_validation, |_| Access::Admin, auth::user_revoke_role)
-        }
-        Method::RoleAdd => admission.admit_unary(check_role_add, |_| Access::Admin, auth::role_add),
+        Method::UserGrantRole => admission.admit_listed(no_validation, auth::user_grant_role),
+        Method::UserRevokeRole => admission.admit_listed(no_validation, auth::user_revoke_role),
+        Method::RoleAdd => admission.admit_listed(check_role_add, auth::role_add),
         Method::RoleGet => admission.admit_unary(no_validation, |r| Access::Role(&r.role), auth::role_get),
-        Method::RoleList => admission.admit_unary(no_validation, |_| Access::Admin, auth::role_list),
-        Method::RoleDelete => admission.admit_unary(no_validation, |_| Access::Admin, auth::role_delete),
-        Method::RoleGrantPermission => {
-            admission.admit_unary(no_validation, |_| Access::Admin, auth::role_grant_permission)
-        }
-        Method::RoleRevokePermission => {
-            admission.admit_unary(no_validation, |_| Access::Admin, auth::role_revoke_permission)
-        }
-        Method::HealthCheck => admission.admit_unary(no_validation, |_| Access::Open, health::check),
-        Method::HealthList => admission.admit_unary(no_validation, |_| Access::Open, health::list),
+        Method::RoleList => admission.admit_listed(no_validation, auth::role_list),
+        Method::RoleDelete => admission.admit_listed(no_validation, auth::role_delete),
+        Method::RoleGrantPermission => admission.admit_listed(no_validation, auth::role_grant_permission),
+        Method::RoleRevokePermission => admission.admit_listed(no_validation, auth::role_revoke_permission),
+        Method::HealthCheck => admission.admit_listed(no_validation, health::check),
+        Method::HealthList => admission.admit_listed(no_validation, health::list),
         method => Status::unknown_method(method.service(), method.name()).into(),
     }
-}
-
-/// Whether a learner serves the call while it receives a snapshot.
-fn is_for_unready_learner(call: &Call<'_>) -> bool {
-    match call.metadata.extension() {
-        Some(path) => admin::FOR_UNREADY_LEARNER.contains(&path),
-        None => call.method == Method::Status,
-    }
-}
-
-/// Whether a member serves the call while it waits for its peer after a start.
-fn is_for_waiting_member(call: &Call<'_>) -> bool {
-    match call.metadata.extension() {
-        Some(path) => admin::FOR_WAITING_MEMBER.contains(&path),
-        None => matches!(call.method, Method::Status | Method::MemberList),
-    }
-}
-
-/// The calls with which an operator finds out why a replica has diverged. None reads values.
-fn is_diagnosis(call: &Call<'_>) -> bool {
-    // All of Graven's own methods arrive as `Status`.
-    matches!(call.method, Method::Status | Method::MemberList)
-        && !call.metadata.extension().is_some_and(|path| path.starts_with("/gravenpb.Keys/"))
 }
 
 impl Services for Router {
@@ -270,7 +216,7 @@ impl Services for Router {
         }
         // A call without an id has no event loop on which its admission could start again.
         let attempt = if call.id == CallId::none() { Attempt::Last } else { Attempt::First };
-        dispatch(Admission { member: &self.member, call, request, attempt, resumed: None })
+        route(Admission { member: &self.member, call, request, attempt, resumed: None })
     }
 
     fn abandoned(&self, method: Method, id: CallId) {
@@ -299,13 +245,16 @@ impl Services for Router {
     }
 
     fn http(&self, request: HttpRequest) -> HttpOutcome {
-        match request.listener {
-            METRICS_TAG => http::for_metrics_listener(&self.member, &request),
-            _ if self.member.health.availability().is_unready_learner() => {
-                http::for_unready_learner(&self.member, &self.http_options, &request)
-            }
-            _ if let Some(response) = self.console_response(&request) => response.into(),
-            _ => http::for_clients(&self.member, &self.http_options, &request),
+        let page = Page::of(&request.path);
+        if request.listener == METRICS_TAG {
+            return http::for_metrics_listener(&self.member, page, &request);
+        }
+        if let Err(status) = page.check_state(&self.member) {
+            return http::plain_error(503, &status.message).into();
+        }
+        match page {
+            Page::Console if let Some(response) = self.console_response(&request) => response.into(),
+            _ => http::for_clients(&self.member, &self.http_options, page, &request),
         }
     }
 

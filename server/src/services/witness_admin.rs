@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::admission::Admitted;
 use crate::Member;
 use crate::limits::MAINTENANCE_TIMEOUT;
-use crate::member::CHECK_FAILED;
+use crate::member::{CHECK_FAILED, StartPhase};
 
 pub(super) fn add(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<AddWitnessRequest>) -> Outcome {
     let owned = Arc::clone(member);
@@ -39,8 +39,11 @@ pub(super) fn status(
     admitted: Admitted<WitnessStatusRequest>,
 ) -> Outcome {
     member.respond_from_task(call.id, async move |member| {
+        let awaits_auth = member.health.availability().start_phase() == StartPhase::WaitsToEnableAuth;
         let mut response = member.witness_status(admitted.request.local).await;
-        if member.authorizer().recheck(&admitted.caller, Access::Admin, member.reader()).is_err() {
+        if awaits_auth
+            || member.authorizer().recheck(&admitted.caller, Access::Admin, member.reader()).is_err()
+        {
             hide_store(&mut response);
         }
         Ok(response)

@@ -14,6 +14,7 @@ use state::cluster::Membership;
 use threads::lock;
 
 use super::LogDisk;
+use super::start_phase::{AtomicStartPhase, StartPhase};
 use crate::Member;
 use crate::logging::events;
 
@@ -74,10 +75,7 @@ impl Unavailable {
 pub(crate) struct Availability {
     is_removed: AtomicBool,
     is_stalled: AtomicBool,
-    /// A learner accepts clients before it is ready, and serves only its status.
-    is_unready_learner: AtomicBool,
-    /// So does a member that the witness does not elect, which also serves its diagnosis.
-    waits_for_peer: AtomicBool,
+    start_phase: AtomicStartPhase,
     /// Whether the watch streams without `require-leader` end.
     ends_plain_watches: AtomicBool,
     /// Whether those with it end.
@@ -111,20 +109,22 @@ impl Availability {
         self.wake_listeners();
     }
 
-    pub(crate) fn set_unready_learner(&self, is_unready: bool) {
-        self.is_unready_learner.store(is_unready, Ordering::Release);
+    pub(crate) fn set_start_phase(&self, phase: StartPhase) {
+        self.start_phase.set(phase);
+    }
+
+    #[inline]
+    pub(crate) fn start_phase(&self) -> StartPhase {
+        self.start_phase.get()
     }
 
     pub(crate) fn is_unready_learner(&self) -> bool {
-        self.is_unready_learner.load(Ordering::Acquire)
+        self.start_phase() == StartPhase::ReceivesSnapshot
     }
 
-    pub(crate) fn set_waits_for_peer(&self, waits: bool) {
-        self.waits_for_peer.store(waits, Ordering::Release);
-    }
-
-    pub(crate) fn waits_for_peer(&self) -> bool {
-        self.waits_for_peer.load(Ordering::Acquire)
+    /// Until its start is complete, a member may have outdated permissions. So it names prefixes and clients to nobody.
+    pub(crate) fn may_show_names(&self) -> bool {
+        self.start_phase() == StartPhase::Serving
     }
 
     pub(crate) fn is_removed(&self) -> bool {

@@ -1,8 +1,8 @@
 //! What a member knows about its own health.
 //!
-//! Only `availability.rs` changes what the member serves. The other files observe it: for the probes (`log_disk.rs`,
-//! `write_stalls.rs`), the metrics (`metrics_scrape.rs`), `gravenctl doctor` (`health_history.rs`) and the diagnostic
-//! record (`recording.rs`).
+//! Only `availability.rs` and `start_phase.rs` change what the member serves. The other files observe it: for the
+//! probes (`log_disk.rs`, `write_stalls.rs`), the metrics (`metrics_scrape.rs`), `gravenctl doctor`
+//! (`health_history.rs`) and the diagnostic record (`recording.rs`).
 
 mod availability;
 mod health_history;
@@ -10,6 +10,7 @@ mod health_settings;
 mod log_disk;
 mod metrics_scrape;
 mod recording;
+mod start_phase;
 mod write_stalls;
 
 use std::sync::{Arc, OnceLock};
@@ -22,6 +23,7 @@ use health_history::{HealthHistory, HealthSettings};
 pub use log_disk::LogDisk;
 pub(crate) use metrics_scrape::advance_counter;
 use recording::Recording;
+pub(crate) use start_phase::StartPhase;
 use write_stalls::WriteStalls;
 
 /// Whether the member can serve, and what it has observed about itself.

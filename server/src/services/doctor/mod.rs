@@ -69,7 +69,7 @@ async fn collect(
     admitted: Admitted<DiagnoseRequest>,
 ) -> (DiagnoseResponse, Vec<MemberDetails>, Vec<Trouble>) {
     let is_root = || member.authorizer().recheck(&admitted.caller, Access::Admin, member.reader()).is_ok();
-    let was_root = is_root();
+    let was_root = is_root() && member.health.availability().may_show_names();
     let (token, request) = (token.as_deref().filter(|_| was_root), diagnosis::record_request(DEFAULT_SINCE));
     let scope = if was_root { Scope::ROOT } else { Scope::new(Some(Vec::new())) };
     let ((mut members, mut details, transfers), mut records) = tokio::join!(
@@ -80,7 +80,7 @@ async fn collect(
     if was_root && !is_still_root {
         records.clear();
     }
-    if !is_still_root {
+    if !(was_root && is_still_root) {
         members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
         details.iter_mut().for_each(hide_rejected_clients);
     }

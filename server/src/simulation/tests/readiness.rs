@@ -7,7 +7,7 @@ use bytes::Bytes;
 use front::grpc::{Code, Status};
 
 use super::Result;
-use crate::member::{LEARNER_NOT_READY, WAITS_FOR_PEER};
+use crate::member::{LEARNER_NOT_READY, StartPhase, WAITS_FOR_PEER};
 use crate::run::not_ready_reason;
 use crate::simulation::plan::{ELECTION, Kind};
 use crate::simulation::scenario::{Scenario, cluster};
@@ -51,7 +51,7 @@ fn a_learner_that_is_not_ready_serves_only_what_endpoint_status_shows() -> Resul
     let learner = cluster.add_learner();
     cluster.start(learner);
     cluster.run_until_idle();
-    cluster.world.process(learner).member.health.availability().set_unready_learner(true);
+    cluster.world.process(learner).member.health.availability().set_start_phase(StartPhase::ReceivesSnapshot);
 
     let admitted = admitted_methods(&mut cluster, learner, &LEARNER_NOT_READY);
     assert_eq!(admitted, ["About/Version", "Replica/Status"]);
@@ -62,7 +62,7 @@ fn a_learner_that_is_not_ready_serves_only_what_endpoint_status_shows() -> Resul
 #[test]
 fn a_member_that_waits_for_its_peer_serves_only_its_diagnosis() -> Result {
     let mut cluster = cluster(1);
-    cluster.world.process(1).member.health.availability().set_waits_for_peer(true);
+    cluster.world.process(1).member.health.availability().set_start_phase(StartPhase::WaitsForPeer);
 
     let expected = [
         "About/Version",
@@ -78,4 +78,21 @@ fn a_member_that_waits_for_its_peer_serves_only_its_diagnosis() -> Result {
     assert_eq!(admitted_methods(&mut cluster, 1, &WAITS_FOR_PEER), expected);
     cluster.call(1, StatusRequest {})?;
     Ok(())
+}
+
+#[test]
+fn a_member_that_has_yet_to_enable_authentication_serves_only_its_status() -> Result {
+    let mut cluster = cluster(1);
+    cluster.world.process(1).member.health.availability().set_start_phase(StartPhase::WaitsToEnableAuth);
+
+    let expected = ["About/Version", "Replica/Status", "Witness/Failover", "Witness/Status"];
+    assert_eq!(admitted_methods(&mut cluster, 1, &WAITS_FOR_PEER), expected);
+    cluster.call(1, StatusRequest {})?;
+    Ok(())
+}
+
+#[test]
+fn a_method_without_a_row_is_rejected() {
+    let error = cluster(1).call_own_method(1, "/gravenpb.Keys/Unlisted", Bytes::new()).unwrap_err();
+    assert_eq!(error.code, Code::Unimplemented);
 }
