@@ -27,6 +27,14 @@ pub(crate) fn is_gateway_path(path: &str) -> bool {
     path.starts_with("/v3/") || path.starts_with(BETA_PREFIX)
 }
 
+/// The path of each route.
+#[cfg(test)]
+pub(crate) fn paths() -> impl Iterator<Item = String> {
+    let own =
+        admin_api::calls().iter().map(|call| call.path.replace("/gravenpb.", ADMIN_PREFIX).to_lowercase());
+    routes::ROUTES.iter().map(|(path, _)| (*path).to_owned()).chain(own)
+}
+
 /// Maps a request to its RPC, or to an error response.
 pub(crate) fn rpc(head: &HttpRequest) -> Result<GatewayRpc, HttpResponse> {
     let path = match head.path.strip_prefix(BETA_PREFIX) {

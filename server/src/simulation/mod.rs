@@ -29,6 +29,7 @@ mod database;
 mod disk_faults;
 mod durability;
 mod event_loop;
+mod every_call;
 mod faults;
 mod host;
 mod live_corruption;

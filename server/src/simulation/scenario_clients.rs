@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 use std::time::Instant;
 
 use api::etcdserverpb::*;
+use api::health::{HealthCheckRequest, HealthCheckResponse};
 use bytes::Bytes;
 use front::grpc::{CallId, Metadata, Method, Status};
 use prost::Message;
@@ -49,6 +50,7 @@ rpcs! {
     UserAdd AuthUserAddRequest AuthUserAddResponse;
     RoleAdd AuthRoleAddRequest AuthRoleAddResponse;
     RoleList AuthRoleListRequest AuthRoleListResponse;
+    HealthCheck HealthCheckRequest HealthCheckResponse;
 }
 
 /// The member that a client calls, and the metadata that it sends. A member's id converts to an anonymous client.
@@ -218,7 +220,7 @@ impl Scenario {
 
     /// Returns the index of the request's entry.
     #[track_caller]
-    fn commit(&mut self, member: u64, request: Request) -> u64 {
+    pub(super) fn commit(&mut self, member: u64, request: Request) -> u64 {
         let id = self.world.oracle.next_id();
         self.world.propose(member, request);
         self.run_until("a response", |cluster| cluster.world.oracle.outcomes.contains_key(&id));

@@ -4,6 +4,7 @@
 //! `server/src/simulation/tests`.
 
 mod abandoned_calls;
+mod admission;
 mod audit_log;
 mod auto_join;
 mod backups;

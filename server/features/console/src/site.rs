@@ -70,6 +70,12 @@ impl Site {
         Site { is_loopback_only: true, ..Site::new(["127.0.0.1", "[::1]"]) }
     }
 
+    /// The path of each call of the page.
+    #[doc(hidden)]
+    pub fn call_paths() -> impl Iterator<Item = String> {
+        CALLS.iter().map(|(name, _)| format!("{ROOT}/api/{name}"))
+    }
+
     /// Whether the path is the console's.
     pub fn owns(&self, path: &str) -> bool {
         path.strip_prefix(ROOT).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

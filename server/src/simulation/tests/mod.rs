@@ -1,5 +1,6 @@
 //! Scenarios, by subject. `simulation/scenario.rs` shows how to write one.
 
+mod admission;
 mod auth;
 mod bad_links;
 mod corruption;

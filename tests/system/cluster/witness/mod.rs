@@ -5,6 +5,7 @@ mod bucket;
 mod changes;
 mod procedures;
 mod releases;
+mod waiting;
 
 use std::path::Path;
 
