@@ -14,7 +14,7 @@ pub enum AdmissionFault {
     PagesIgnoreState,
     /// A member applies a change of permissions before its commit index is durable.
     ForgetsPermissions,
-    /// Only a learner waits for that commit index.
+    /// The voters of a cluster without learners do not wait for that commit index.
     VoterForgetsPermissions,
     /// The revocation of a role's permission does not wait for it.
     ForgetsRevocation,

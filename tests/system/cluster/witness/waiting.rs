@@ -9,7 +9,8 @@ use test_support::http::{self, Response};
 use super::super::retry::expect_error;
 use super::{KEY, status, wait_for_copies};
 
-const PREFIX: &str = "/planted/";
+/// The record shows the text of a warning only to root.
+const WARNING: &str = "serving client traffic insecurely";
 
 fn post(member: &Member, method: &str, body: &str) -> Result<Response> {
     Ok(http::call(member.endpoint(), "POST", &format!("/v3/graven/{method}"), &[], body)?)
@@ -27,17 +28,15 @@ async fn start_waiting(member: &mut Member) -> Result<()> {
 }
 
 #[tokio::test]
-async fn it_names_no_prefix_and_with_a_new_root_password_serves_only_its_status() -> Result<()> {
-    // Each request is recorded as slow, with its prefix.
-    let flags = ["--warning-unary-request-duration=1ns", "--bcrypt-cost=4"];
+async fn it_treats_nobody_as_root_and_with_a_new_root_password_serves_only_its_status() -> Result<()> {
+    let flags = ["--bcrypt-cost=4"];
     let (hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).flags(&flags).start().await?);
     let url = format!("{}{KEY}", hub[0].client_url());
     pair[0].ctl(&["witness", "add", &url]).await?;
     wait_for_copies(&pair[0], 2).await?;
-    eventually("the record names the prefix", async || {
-        pair[1].client().put(&format!("{PREFIX}key"), "value").await?;
+    eventually("the record has the warning", async || {
         let record = read_record(&pair[1])?.body;
-        ensure!(record.contains(PREFIX), "{record}");
+        ensure!(record.contains(WARNING), "{record}");
         Ok(())
     })
     .await?;
@@ -47,7 +46,7 @@ async fn it_names_no_prefix_and_with_a_new_root_password_serves_only_its_status(
 
     start_waiting(&mut pair[1]).await?;
     let record = read_record(&pair[1])?.body;
-    assert!(record.contains(r#""stop""#) && !record.contains(PREFIX), "{record}");
+    assert!(record.contains(r#""stop""#) && !record.contains(WARNING), "{record}");
     assert_eq!(post(&pair[1], "doctor/diagnose", "{}")?.status, 200);
     assert_eq!(status(&pair[1]).await?["url"], url);
     assert_eq!(http::get(pair[1].endpoint(), "/debug/vars")?.status, 503);
