@@ -166,7 +166,7 @@ impl Message {
     }
 
     fn decode_notice_or_rejection(&self) -> Extension {
-        if self.context.is_empty() && self.log_term == self.term {
+        if self.is_notice() {
             return Extension::Notice { durable_index: self.index };
         }
         let (ids, rest) = self.context.as_chunks();
@@ -228,6 +228,12 @@ impl Message {
     /// Whether this message can have [`Extension::Response`].
     pub(crate) fn is_positive_response(&self) -> bool {
         matches!(self.kind, HeartbeatResponse | AppendResponse | VoteResponse) && !self.reject
+    }
+
+    /// Whether this message is a notice. One with a higher `index` says all that a lower one of its term does.
+    #[doc(hidden)]
+    pub fn is_notice(&self) -> bool {
+        self.kind == HeartbeatResponse && self.reject && self.context.is_empty() && self.log_term == self.term
     }
 
     pub(crate) fn notice(from: u64, to: u64, term: u64, durable_index: u64) -> Message {

@@ -9,6 +9,7 @@ mod auto_join;
 mod backups;
 mod bad_links;
 mod bootstrap;
+mod closed_peer_port;
 mod copies;
 mod corruption;
 mod forwarding;

@@ -1,6 +1,7 @@
 //! One remote member: its URLs, its activity, and the streams and pipeline to it.
 
 pub(crate) mod log;
+mod pipeline_queue;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,11 +11,13 @@ use std::time::{Duration, Instant};
 use front::LogRateLimiter;
 use prometheus::IntCounter;
 use replication::{Message, MessageKind};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tracing::{info, warn};
 
 use self::log::StreamEnd;
+use self::pipeline_queue::PipelineQueue;
+pub(crate) use self::pipeline_queue::Post;
 use crate::codec::StreamKind;
 use crate::error::Error;
 use crate::headers::hex;
@@ -23,12 +26,6 @@ use crate::metrics::Metrics;
 use crate::stream_writer::StreamWriter;
 use crate::timeouts::{AdaptiveTimeout, MAX_SILENT_TIMEOUTS, Transfer};
 use crate::url::Url;
-
-/// The length of the pipeline's queue, as in etcd.
-const MAX_PIPELINE_MESSAGES: usize = 64;
-
-/// Further places in that queue, only for forwarded proposals, because raft does not resend those.
-const RESERVED_FOR_PROPOSALS: usize = 1024;
 
 /// The metric label for non-members. IDs invented by callers must not create series.
 pub(crate) const UNKNOWN_LABEL: &str = "0";
@@ -57,7 +54,9 @@ pub(crate) struct Peer {
     /// The limits of log lines about streams that open and end, and about dropped messages.
     pub(crate) stream_lines: LogRateLimiter,
     pub(crate) drop_lines: LogRateLimiter,
-    pipeline: mpsc::Sender<Message>,
+    pub(crate) pipeline: Mutex<PipelineQueue>,
+    /// Notified when `pipeline` gets a message.
+    pub(crate) pipeline_filled: Notify,
     /// The index in its last acknowledgment, and whether the current stream to it has had entries.
     acknowledged: AtomicU64,
     has_streamed_entries: AtomicBool,
@@ -87,17 +86,15 @@ struct State {
 }
 
 impl Peer {
-    /// Also returns the receiving end of the pipeline.
     pub(crate) fn new(
         id: u64,
         urls: Vec<Url>,
         kind: PeerKind,
         local_label: &str,
         metrics: &Metrics,
-    ) -> (Arc<Peer>, mpsc::Receiver<Message>) {
+    ) -> Arc<Peer> {
         let label = if kind == PeerKind::Member { hex(id) } else { UNKNOWN_LABEL.to_owned() };
-        let (pipeline, queued) = mpsc::channel(MAX_PIPELINE_MESSAGES + RESERVED_FOR_PROPOSALS);
-        let peer = Arc::new(Peer {
+        Arc::new(Peer {
             id,
             kind,
             sent_bytes: metrics.sent_bytes.with_label_values(&[&label]),
@@ -109,13 +106,13 @@ impl Peer {
             stream_requested: Notify::new(),
             stream_lines: LogRateLimiter::default(),
             drop_lines: LogRateLimiter::default(),
-            pipeline,
+            pipeline: Mutex::default(),
+            pipeline_filled: Notify::new(),
             acknowledged: AtomicU64::new(0),
             has_streamed_entries: AtomicBool::new(false),
             supports_witness: AtomicBool::new(false),
             state: Mutex::new(State { urls, ..State::default() }),
-        });
-        (peer, queued)
+        })
     }
 
     pub(crate) fn set_tasks(&self, tasks: Vec<AbortHandle>) {
@@ -169,9 +166,9 @@ impl Peer {
 
     /// Returns false if the pipeline's queue has no place for the message.
     fn queue_for_pipeline(&self, message: Message) -> bool {
-        let has_place =
-            message.kind == MessageKind::Propose || self.pipeline.capacity() > RESERVED_FOR_PROPOSALS;
-        has_place && self.pipeline.try_send(message).is_ok()
+        let is_queued = lock(&self.pipeline).push(message);
+        self.pipeline_filled.notify_one();
+        is_queued
     }
 
     pub(crate) fn set_acknowledged(&self, index: u64) {

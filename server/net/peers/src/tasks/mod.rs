@@ -12,8 +12,8 @@ use crate::shared::TransportState;
 use crate::url::Url;
 
 pub(crate) fn start_peer(shared: &Arc<TransportState>, id: u64, urls: Vec<Url>, kind: PeerKind) -> Arc<Peer> {
-    let (peer, queued) = Peer::new(id, urls, kind, &shared.label, &shared.metrics);
-    let mut tasks = vec![shared.spawn(pipeline::run(shared.clone(), peer.clone(), queued))];
+    let peer = Peer::new(id, urls, kind, &shared.label, &shared.metrics);
+    let mut tasks = vec![shared.spawn(pipeline::run(shared.clone(), peer.clone()))];
     if kind == PeerKind::Member {
         tasks.push(shared.spawn(probe::run(shared.clone(), peer.clone())));
         let read = |stream| shared.spawn(reader::run(shared.clone(), peer.clone(), stream));

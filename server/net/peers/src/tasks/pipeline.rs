@@ -1,52 +1,105 @@
-//! Sends one request per message, to a peer that has no open stream.
+//! Sends one request per message, to a peer that has no open stream. `peer/pipeline_queue.rs` decides which message is
+//! next, and how many are in flight.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use replication::Message;
-use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use crate::client::Request;
 use crate::codec::message;
 use crate::error::Error;
-use crate::peer::Peer;
+use crate::lock;
+use crate::peer::{Peer, Post};
 use crate::shared::TransportState;
 use crate::timeouts::{self, AdaptiveTimeout};
 use crate::url::Url;
 
-/// A larger message may take longer than the configured timeout. The messages behind it wait meanwhile.
+/// A larger message may take longer than the configured timeout.
 const MAX_SMALL_BYTES: usize = 4 << 10;
 
-pub(crate) async fn run(shared: Arc<TransportState>, peer: Arc<Peer>, mut queued: mpsc::Receiver<Message>) {
-    let (configured, mut for_large) = (shared.options.write_timeout, AdaptiveTimeout::default());
-    while let Some(message) = queued.recv().await {
-        let (mut body, began) = (BytesMut::new(), Instant::now());
-        message::encode(&message, &mut body);
-        drop(message);
-        let (bytes, is_large) = (body.len(), body.len() > MAX_SMALL_BYTES);
-        let timeout =
-            if is_large { timeouts::for_bytes(for_large.get(configured), bytes) } else { configured };
-        let posted = peer.at_url(|url| post(&shared, url, body.freeze(), timeout)).await;
-        match &posted {
-            Err(Error::Timeout) if is_large => for_large.grow(),
-            Ok(()) if is_large && began.elapsed() < configured => for_large = AdaptiveTimeout::default(),
-            _ => {}
+pub(crate) async fn run(shared: Arc<TransportState>, peer: Arc<Peer>) {
+    let mut pipeline =
+        Pipeline { shared, peer, posts: JoinSet::new(), large_timeout: AdaptiveTimeout::default() };
+    loop {
+        while let Some((message, post)) = pipeline.next_message() {
+            pipeline.start(&message, post);
         }
-        match posted {
-            Ok(()) => peer.sent_bytes.inc_by(bytes as u64),
+        let joined = tokio::select! {
+            () = pipeline.peer.pipeline_filled.notified() => continue,
+            Some(joined) = pipeline.posts.join_next() => joined,
+        };
+        // A post is canceled only when the runtime stops.
+        let Ok(ended) = joined else { return };
+        pipeline.finish(ended);
+    }
+}
+
+struct Pipeline {
+    shared: Arc<TransportState>,
+    peer: Arc<Peer>,
+    /// Dropping this aborts them.
+    posts: JoinSet<EndedPost>,
+    large_timeout: AdaptiveTimeout,
+}
+
+struct EndedPost {
+    post: Post,
+    bytes: usize,
+    took: Duration,
+    result: Result<(), Error>,
+}
+
+impl Pipeline {
+    fn next_message(&self) -> Option<(Message, Post)> {
+        lock(&self.peer.pipeline).start()
+    }
+
+    fn start(&mut self, message: &Message, post: Post) {
+        let mut body = BytesMut::new();
+        message::encode(message, &mut body);
+        let bytes = body.len();
+        let mut timeout = self.shared.options.write_timeout;
+        if bytes > MAX_SMALL_BYTES {
+            timeout = timeouts::for_bytes(self.large_timeout.get(timeout), bytes);
+        }
+        let (shared, peer) = (Arc::clone(&self.shared), Arc::clone(&self.peer));
+        self.posts.spawn(async move {
+            let began = Instant::now();
+            let result = peer.at_url(|url| send(&shared, url, body.freeze(), timeout)).await;
+            EndedPost { post, bytes, took: began.elapsed(), result }
+        });
+    }
+
+    fn finish(&mut self, EndedPost { post, bytes, took, result }: EndedPost) {
+        if bytes > MAX_SMALL_BYTES {
+            match &result {
+                Err(Error::Timeout) => self.large_timeout.grow(),
+                Ok(()) if took < self.shared.options.write_timeout => {
+                    self.large_timeout = AdaptiveTimeout::default();
+                }
+                _ => {}
+            }
+        }
+        let peer = &self.peer;
+        match result {
+            Ok(()) => {
+                lock(&peer.pipeline).finish(post);
+                peer.sent_bytes.inc_by(bytes as u64);
+            }
             Err(error) => {
                 tracing::debug!(remote_peer_id = peer.label, %error, "failed to post Raft message");
-                // The queued messages are stale, and would only delay raft's next ones.
-                let stale = std::iter::from_fn(|| queued.try_recv().ok()).count();
+                let stale = lock(&peer.pipeline).fail(post);
                 peer.sent_failures.inc_by(1 + stale as u64);
-                shared.unreachable(peer.id);
+                self.shared.unreachable(peer.id);
             }
         }
     }
 }
 
-async fn post(shared: &TransportState, url: Url, body: Bytes, timeout: Duration) -> Result<(), Error> {
+async fn send(shared: &TransportState, url: Url, body: Bytes, timeout: Duration) -> Result<(), Error> {
     let request = Request::post("/raft").header("Content-Type", "application/protobuf").body(body);
     let request =
         shared.with_stored_form(request).with_identity(&shared.options).with_process(&shared.process);

@@ -32,7 +32,49 @@ fn without_a_stream_messages_are_posted() {
     one.add_peer(2, &two.url);
     let sent = vec![append(1, 2, 3), message(MessageKind::Heartbeat, 1, 2)];
     one.peers.send(sent.clone());
-    assert_eq!(vec![two.next_message(), two.next_message()], sent);
+    let arrived = [two.next_message(), two.next_message()];
+    assert!(sent.iter().all(|message| arrived.contains(message)), "{arrived:?}");
+}
+
+#[test]
+fn posts_do_not_wait_for_each_other_and_only_the_newest_acknowledgment_is_queued() {
+    let (one, (two, url)) = (Member::start(1), listen("http"));
+    one.add_peer(2, &url);
+    let ack = |index| Message { index, ..message(MessageKind::AppendResponse, 1, 2) };
+    let expect_post = |expected: &Message| {
+        let mut requests = two.incoming().map(|socket| read_headers(socket.unwrap()));
+        let (_, mut socket) = requests.find(|(head, _)| head.starts_with("POST /raft ")).unwrap();
+        let (_, _, body) = posted(expected).into_parts();
+        let mut arrived = vec![0; body.len()];
+        socket.read_exact(&mut arrived).unwrap();
+        assert_eq!(codec::message::decode(arrived.into()).unwrap(), *expected);
+        socket.into_inner()
+    };
+    let mut unanswered = Vec::new();
+    for index in 1..=4 {
+        one.peers.send(vec![ack(index)]);
+        unanswered.push(expect_post(&ack(index)));
+    }
+    (5..=1000).for_each(|index| one.peers.send(vec![ack(index)]));
+    let proposal = Message { kind: MessageKind::Propose, ..append(0, 1, 3) };
+    one.peers.send(vec![proposal.clone()]);
+    unanswered.push(expect_post(&proposal));
+
+    unanswered[0].write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n").unwrap();
+    unanswered.push(expect_post(&ack(1000)));
+    assert_eq!(one.metrics.sent_failures.with_label_values(&["2"]).get(), 0);
+}
+
+#[test]
+fn posted_proposals_and_appends_arrive_once_and_in_order() {
+    let (one, two) = (Member::start(1), Member::start(2));
+    two.add_peer_without_url(1);
+    one.add_peer(2, &two.url);
+    for kind in [MessageKind::Propose, MessageKind::Append] {
+        (0..500).for_each(|index| one.peers.send(vec![Message { kind, ..append(index, 1, 5000) }]));
+        let entries = std::iter::repeat_with(|| two.next_message()).flat_map(|message| message.entries);
+        assert!(entries.map(|entry| entry.index).take(500).eq(1..=500), "{kind:?}");
+    }
 }
 
 #[test]
