@@ -36,6 +36,7 @@ pub use deferred_changes::DeferredChanges;
 pub(crate) use export::etcd_records::to_etcd;
 pub use export::etcd_records::{EtcdRecord, ExportedRecords};
 pub use export::hash::{HashKv, HashProgress, HashWalk};
+pub use export::steps::Steps;
 pub use export::stored_form::{ImportError, StoredForm, StoredImport};
 pub use layout::head::Head;
 pub use layout::revision::Revision;

@@ -1,5 +1,6 @@
 //! Passes raft messages between the driver and the peer connections, in both directions, and starts snapshot transfers.
 
+use std::fs::File;
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -70,18 +71,22 @@ impl RaftTransport {
         &self.0.member.wait().0
     }
 
-    fn transfer_snapshot(&self, to: u64, term: u64, snapshot: Snapshot<View>) -> SnapshotDelivery {
+    async fn transfer_snapshot(self, to: u64, term: u64, snapshot: Snapshot<View>) {
         let (index, began) = (snapshot.at.index, Instant::now());
         events::snapshot::sending(to, index);
-        match send(&self.0.peers, to, term, snapshot, &self.0.secret_prefixes, &self.0.metrics.transfers) {
-            Ok(bytes) => {
-                events::snapshot::sent(to, index, bytes, began.elapsed());
-                return SnapshotDelivery::Arrived;
+        let (secret_prefixes, metrics) = (self.0.secret_prefixes.clone(), Arc::clone(&self.0.metrics));
+        let sent = send(&self.0.peers, to, term, snapshot, secret_prefixes, metrics).await;
+        let took = began.elapsed();
+        // Stopping the member may block, which a task of the peers' thread must not.
+        threads::jobs().run(move || {
+            let delivery = if sent.is_ok() { SnapshotDelivery::Arrived } else { SnapshotDelivery::Failed };
+            match sent {
+                Ok(bytes) => events::snapshot::sent(to, index, bytes, took),
+                Err(SendError::State(snapshot::Error::Store(corruption))) => (self.0.fail_stop)(&corruption),
+                Err(error) => events::snapshot::sending_failed(to, index, error),
             }
-            Err(SendError::State(snapshot::Error::Store(corruption))) => (self.0.fail_stop)(&corruption),
-            Err(error) => events::snapshot::sending_failed(to, index, error),
-        }
-        SnapshotDelivery::Failed
+            self.driver().snapshot_ended(to, term, delivery);
+        });
     }
 
     /// Also returns the number of bytes received.
@@ -123,10 +128,7 @@ impl Transport<View> for RaftTransport {
     }
 
     fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<View>) {
-        let transport = self.clone();
-        threads::jobs().run(move || {
-            transport.driver().snapshot_ended(to, term, transport.transfer_snapshot(to, term, snapshot))
-        });
+        self.0.peers.client().spawn(self.clone().transfer_snapshot(to, term, snapshot));
     }
 
     /// The transport gets the members and their URLs from the applied membership instead.
@@ -163,5 +165,9 @@ impl peers::Raft for RaftTransport {
         events::snapshot::received(head.from, head.at.index, bytes, took);
         deliver(driver, (head.from, head.term), snapshot, own);
         Ok(())
+    }
+
+    fn create_spool(&self) -> io::Result<File> {
+        self.0.staging.unlinked_file()
     }
 }

@@ -1,15 +1,15 @@
 //! Sends a snapshot to a peer, in the stored form if the peer accepts that, and otherwise in etcd's format.
 //!
-//! The driver takes the view (`replication/src/raft_core/snapshots.rs`), and `raft_messages.rs` queues a job for the
+//! The driver takes the view (`replication/src/raft_core/snapshots.rs`), and `raft_messages.rs` starts a task for the
 //! transfer. `server/net/peers/src/snapshot/` carries the bytes. The peer stores them in `snapshot_receive.rs`, and installs
 //! them with `snapshot_staging.rs`.
 
-use std::io;
+use std::sync::Arc;
 use std::time::Instant;
 
 use api::graven::MemberRecord;
 use engine::{StoredForm, View};
-use peers::{Peers, SnapshotForm, SnapshotHeader};
+use peers::{Peers, SnapshotForm, SnapshotHeader, SnapshotSink};
 use replication::Snapshot;
 use snapshot::{SnapshotMeta, SnapshotWriter};
 use state::cluster::{Membership, Witness};
@@ -17,7 +17,7 @@ use text::Counted;
 
 use super::snapshot_stored::prepare_stored;
 use crate::logging::events;
-use crate::metrics::Transfers;
+use crate::metrics::Metrics;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SendError {
@@ -32,56 +32,80 @@ enum Database {
     Stored(StoredForm),
 }
 
-/// Blocks until the peer has stored the snapshot, and returns the database's size. The view is released once it is
-/// sent.
-pub(super) fn send(
+/// A snapshot whose length is known.
+struct Prepared {
+    head: SnapshotHeader,
+    bytes: u64,
+    database: Database,
+}
+
+/// Ends when the peer has stored the snapshot, and returns the database's size. The view is released once it is sent.
+/// All reads run on the threads for long jobs, and none of those waits for the peer.
+pub(super) async fn send(
     peers: &Peers,
     to: u64,
     term: u64,
     snapshot: Snapshot<View>,
-    secret_prefixes: &[Vec<u8>],
-    transfers: &Transfers,
+    secret_prefixes: Vec<Vec<u8>>,
+    metrics: Arc<Metrics>,
 ) -> Result<u64, SendError> {
     // Prepare before connecting, because it can take longer than the receiver's timeout.
-    let (head, bytes, database) = if peers.accepts_stored_form(to) {
-        let (head, form) = prepare_stored(snapshot)?;
-        (head, form.bytes(), Database::Stored(form))
-    } else {
-        let (head, writer) = prepare(snapshot)?;
-        (head, writer.file_bytes(), Database::Etcd(Box::new(writer)))
-    };
-    let head = SnapshotHeader { from: peers.member_id(), to, term, ..head };
-    let form = if matches!(database, Database::Stored(_)) { "stored" } else { "bbolt" };
-    tracing::info!(remote_peer_id = %format_args!("{to:x}"), form, total_bytes = bytes, "prepared database snapshot");
-    let (form, secret_prefixes) = match &database {
-        Database::Etcd(_) => (SnapshotForm::Etcd, secret_prefixes),
-        // Nothing is compressed, so the search for secrets is needless.
-        Database::Stored(stored) if stored.is_compressed() => (SnapshotForm::StoredCompressed, &[][..]),
-        Database::Stored(_) => (SnapshotForm::Stored, secret_prefixes),
-    };
-    let mut corruption = None;
-    let found = &mut corruption;
-    let transfer = transfers.begin((head.from, to), bytes, Instant::now());
-    let mut counted = Counted::new((), |done| {
-        if let Some(report) = transfer.advance(done, Instant::now()) {
-            events::snapshot::progress("sending", to, head.at.index, report);
-        }
-    });
-    let sent = peers.send_snapshot_with_secrets(&head, form, move |out| {
-        let sink = |bytes: &[u8], is_secret| out.append(bytes, is_secret).map(|()| counted.add(bytes.len()));
-        let written = match database {
-            Database::Etcd(writer) => writer.write_marking_secrets(secret_prefixes, sink),
-            Database::Stored(form) => form.write(secret_prefixes, sink),
-        };
-        written.map_err(|error| {
-            let reported = io::Error::other(error.to_string());
-            *found = matches!(error, snapshot::Error::Store(_)).then_some(error);
-            reported
-        })
-    });
-    corruption.map_or(Ok(()), Err)?;
-    sent?;
+    let sender = peers.clone();
+    let preparing = threads::jobs().call(move || Prepared::new(&sender, to, term, snapshot));
+    let prepared = preparing.await.ok_or(peers::Error::Stopped)??;
+    let (head, bytes, form) = (prepared.head.clone(), prepared.bytes, prepared.form());
+    // If nothing is compressed, the search for secrets is needless.
+    let secret_prefixes = if form == SnapshotForm::StoredCompressed { Vec::new() } else { secret_prefixes };
+    let database = move |out| prepared.write(out, secret_prefixes, metrics);
+    peers.send_snapshot_in_steps(&head, form, database).await?;
     Ok(bytes)
+}
+
+impl Prepared {
+    fn new(peers: &Peers, to: u64, term: u64, snapshot: Snapshot<View>) -> Result<Prepared, snapshot::Error> {
+        let (head, bytes, database) = if peers.accepts_stored_form(to) {
+            let (head, form) = prepare_stored(snapshot)?;
+            (head, form.bytes(), Database::Stored(form))
+        } else {
+            let (head, writer) = prepare(snapshot)?;
+            (head, writer.file_bytes(), Database::Etcd(Box::new(writer)))
+        };
+        let head = SnapshotHeader { from: peers.member_id(), to, term, ..head };
+        let form = if matches!(database, Database::Stored(_)) { "stored" } else { "bbolt" };
+        tracing::info!(remote_peer_id = %format_args!("{to:x}"), form, total_bytes = bytes, "prepared database snapshot");
+        Ok(Prepared { head, bytes, database })
+    }
+
+    fn form(&self) -> SnapshotForm {
+        match &self.database {
+            Database::Etcd(_) => SnapshotForm::Etcd,
+            Database::Stored(stored) if stored.is_compressed() => SnapshotForm::StoredCompressed,
+            Database::Stored(_) => SnapshotForm::Stored,
+        }
+    }
+
+    /// Writes the database in [`engine::Steps`].
+    async fn write(
+        self,
+        mut out: SnapshotSink,
+        secret_prefixes: Vec<Vec<u8>>,
+        metrics: Arc<Metrics>,
+    ) -> Result<SnapshotSink, SendError> {
+        let Prepared { head, bytes, database } = self;
+        let transfer = metrics.transfers.begin((head.from, head.to), bytes, Instant::now());
+        let mut counted = Counted::new((), |done| {
+            if let Some(report) = transfer.advance(done, Instant::now()) {
+                events::snapshot::progress("sending", head.to, head.at.index, report);
+            }
+        });
+        let sink =
+            |bytes: &[u8], is_secret: bool| out.append(bytes, is_secret).map(|()| counted.add(bytes.len()));
+        match &database {
+            Database::Etcd(writer) => writer.write_marking_secrets(&secret_prefixes, sink).await?,
+            Database::Stored(form) => form.write_in_steps::<snapshot::Error>(&secret_prefixes, sink).await?,
+        }
+        Ok(out)
+    }
 }
 
 /// Returns the part of the snapshot head that depends on the state, and the database writer.

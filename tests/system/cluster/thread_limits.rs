@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Result, ensure};
 use api::etcdserverpb::*;
-use cluster_tests::{Client, eventually};
-use test_support::{MetricsPage, TestCommand, binary, http, memory_dir};
+use cluster_tests::{Client, Plan, Role, eventually};
+use test_support::{MetricsPage, TestCommand, binary, http, incompressible, memory_dir, server_binary};
 
 use crate::member::{Member, graven, wrapped};
 
@@ -169,13 +169,56 @@ async fn a_write_at_the_quota_waits_for_no_long_job() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn no_work_waits_for_the_snapshot_of_a_slow_peer() -> Result<()> {
+    const SPOOLED: &str = "receiving it into a file first";
+    let flags = [
+        "--snapshot-catchup-entries=1",
+        "--snapshot-count=5",
+        "--max-learners=2",
+        "--strict-reconfig-check=false",
+    ];
+    // Without compression, the snapshot has etcd's format.
+    for compression in ["--compression=true", "--compression=false"] {
+        let mut cluster = Plan::of(1).proxied().flags(&flags).flags(&[compression]).prepare()?;
+        long::start(&mut cluster, 0).await?;
+        cluster[0].ready().await?;
+        let client = cluster[0].client();
+        // More than the buffers of the connection hold.
+        for (n, value) in incompressible(12 << 20).chunks(1 << 20).enumerate() {
+            let (key, value) = (n.to_string().into(), value.to_vec().into());
+            client.kv().put(PutRequest { key, value, ..Default::default() }).await?;
+        }
+        long::rest(&cluster).await?;
+
+        let slow = cluster.add(server_binary(), Role::Learner).await?;
+        cluster.network().limit_rate(10_000);
+        // The snapshot must not begin while the learner can still start threads.
+        cluster.network().refuse(0, slow);
+        long::start(&mut cluster, slow).await?;
+        cluster.network().heal();
+        cluster[slow].logs(SPOOLED).await?;
+        cluster[slow].pause()?;
+        cluster.network().limit_rate(u32::MAX);
+
+        client.maintenance().hash_kv(HashKvRequest::default()).await?;
+        let fast = cluster.join(server_binary(), Role::Learner).await?;
+        assert!(cluster[fast].log().contains("received and saved database snapshot"));
+        cluster[slow].resume()?;
+        cluster[slow].ready().await?;
+        cluster.converged().await?;
+        assert_eq!(cluster[slow].log().matches(SPOOLED).count(), 1, "the transfer has started over");
+    }
+    Ok(())
+}
+
 mod long {
-    use cluster_tests::{Cluster, Plan};
+    use cluster_tests::Cluster;
 
     use super::*;
 
     /// Starts a member, and then fails every start of a thread in it.
-    async fn start(cluster: &mut Cluster, n: usize) -> Result<()> {
+    pub(super) async fn start(cluster: &mut Cluster, n: usize) -> Result<()> {
         let (file, member) = (cluster.dir().join(format!("fail-threads-{n}")), &mut cluster[n]);
         let starts = |log: String| log.matches("configured threads").count();
         let before = starts(member.log());
@@ -186,7 +229,7 @@ mod long {
         Ok(fs::write(&file, "1")?)
     }
 
-    async fn rest(cluster: &Cluster) -> Result<()> {
+    pub(super) async fn rest(cluster: &Cluster) -> Result<()> {
         for member in cluster.iter() {
             member.ready().await?;
             eventually("only the required threads are left", async || {

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use api::authpb;
 use bolt::{Layout, Sizes, Writer};
-use engine::{Applied, Revision, SystemBucket, View};
+use engine::{Applied, Revision, Steps, SystemBucket, View};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
@@ -60,7 +60,7 @@ impl SnapshotWriter {
         is_wanted: impl Fn() -> bool,
     ) -> Result<Self, Error> {
         let mut pass = Measuring { sizes: Sizes::new(), history: 0..0, is_wanted };
-        emit_buckets(&view, &meta, obsolete, &mut pass)?;
+        Steps::run_all(emit_buckets(&view, &meta, obsolete, &mut pass))?;
         Ok(Self { layout: pass.sizes.finish()?, history: pass.history, view, meta, obsolete })
     }
 
@@ -87,7 +87,7 @@ impl SnapshotWriter {
     /// Makes the second pass, which writes the snapshot.
     pub fn write<W: Write>(&self, sink: W) -> Result<W, Error> {
         let mut writer = Writer::begin(sink, self.layout)?;
-        emit_buckets(&self.view, &self.meta, self.obsolete, &mut writer)?;
+        Steps::run_all(emit_buckets(&self.view, &self.meta, self.obsolete, &mut writer))?;
         Ok(writer.finish()?)
     }
 
@@ -154,8 +154,8 @@ impl<W: Write> Pass for Writer<W> {
     }
 }
 
-/// Passes all buckets to `pass`, ordered by name.
-pub(crate) fn emit_buckets(
+/// Passes all buckets to `pass`, ordered by name. The history and the leases take several [`Steps`].
+pub(crate) async fn emit_buckets(
     view: &View,
     meta: &SnapshotMeta,
     obsolete: Obsolete,
@@ -174,22 +174,17 @@ pub(crate) fn emit_buckets(
         pass.record(DOWNGRADE_KEY, downgrade)?;
     }
     pass.bucket(HISTORY)?;
-    emit_history(view, obsolete, pass)?;
+    emit_history(view, obsolete, pass).await?;
     pass.bucket(AFTER_HISTORY)?;
-    view.system_entries::<Error>(SystemBucket::Lease, |id, stored| {
-        let renewed = match meta.leases {
-            LeaseTimes::Whole => renewed(stored),
-            LeaseTimes::Remaining => None,
-        };
-        Ok(pass.record(id, renewed.as_deref().unwrap_or(stored))?)
-    })?;
+    emit_leases(view, meta, pass).await?;
     emit_bucket("members", &members(meta), pass)?;
     emit_bucket("members_removed", &removed(view)?, pass)?;
     pass.bucket("meta")?;
     emit_meta(view, meta, obsolete, pass)
 }
 
-fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> Result<(), Error> {
+async fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> Result<(), Error> {
+    let mut steps = Steps::default();
     let mut records = view.export_records()?;
     while let Some(record) = records.try_next()? {
         if obsolete == Obsolete::Omitted && is_obsolete(view, &record)? {
@@ -197,8 +192,20 @@ fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> Result
         }
         let (key, length) = record.revision.to_etcd_key(record.tombstone);
         pass.record(&key[..length], record.stored)?;
+        steps.add(length + record.stored.len()).await;
     }
     Ok(())
+}
+
+async fn emit_leases(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
+    let emit = |id: &[u8], stored: &[u8]| -> Result<(), Error> {
+        let renewed = match meta.leases {
+            LeaseTimes::Whole => renewed(stored),
+            LeaseTimes::Remaining => None,
+        };
+        Ok(pass.record(id, renewed.as_deref().unwrap_or(stored))?)
+    };
+    view.system_entries_in_steps(SystemBucket::Lease, emit).await
 }
 
 fn emit_as_stored(view: &View, bucket: SystemBucket, pass: &mut impl Pass) -> Result<(), Error> {

@@ -1,7 +1,8 @@
 //! Finds the records and the pages that hold secrets, so that they are not compressed together with other data.
 
-use std::cell::Cell;
 use std::io::{self, Write};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bolt::{Layout, Writer};
 
@@ -27,24 +28,26 @@ fn key_of(record: &[u8]) -> Option<&[u8]> {
 impl SnapshotWriter {
     /// Like [`SnapshotWriter::write`], but also tells `sink` whether the bytes may hold a secret. That is true for the
     /// pages with a key that has one of the prefixes, and for all pages outside the history, which have the passwords.
+    /// It runs in [`Steps`](engine::Steps).
     #[doc(hidden)]
-    pub fn write_marking_secrets(
+    pub async fn write_marking_secrets(
         &self,
         secret_prefixes: &[Vec<u8>],
         sink: impl FnMut(&[u8], bool) -> io::Result<()>,
     ) -> Result<(), Error> {
         let page = OpenPage::default();
         let mut pass = Marking::begin(sink, self.layout, &page, secret_prefixes)?;
-        emit_buckets(&self.view, &self.meta, self.obsolete, &mut pass)?;
+        emit_buckets(&self.view, &self.meta, self.obsolete, &mut pass).await?;
         Ok(pass.finish()?)
     }
 }
 
-/// The leaf that the writer holds. It is written when the next record does not fit, or its bucket ends.
+/// The leaf that the writer holds. It is written when the next record does not fit, or its bucket ends. The fields are
+/// atomic only so that the pass can move between threads.
 #[derive(Default)]
 struct OpenPage {
-    has_secret: Cell<bool>,
-    was_written: Cell<bool>,
+    has_secret: AtomicBool,
+    was_written: AtomicBool,
 }
 
 struct MarkingSink<'a, F> {
@@ -54,8 +57,8 @@ struct MarkingSink<'a, F> {
 
 impl<F: FnMut(&[u8], bool) -> io::Result<()>> Write for MarkingSink<'_, F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.page.was_written.set(true);
-        (self.sink)(bytes, self.page.has_secret.get())?;
+        self.page.was_written.store(true, Relaxed);
+        (self.sink)(bytes, self.page.has_secret.load(Relaxed))?;
         Ok(bytes.len())
     }
 
@@ -91,20 +94,20 @@ impl<'a, F: FnMut(&[u8], bool) -> io::Result<()>> Marking<'a, F> {
 impl<F: FnMut(&[u8], bool) -> io::Result<()>> Pass for Marking<'_, F> {
     fn bucket(&mut self, name: &str) -> Result<(), bolt::Error> {
         // This may write a page of the root bucket, which contains the small buckets.
-        self.page.has_secret.set(true);
+        self.page.has_secret.store(true, Relaxed);
         self.writer.bucket(name.as_bytes())?;
         self.is_in_history = name == HISTORY;
-        self.page.has_secret.set(!self.is_in_history);
+        self.page.has_secret.store(!self.is_in_history, Relaxed);
         Ok(())
     }
 
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error> {
-        self.page.was_written.set(false);
+        self.page.was_written.store(false, Relaxed);
         self.writer.record(key, value)?;
         // If the writer has written its page, this record is the first of a new one.
-        let follows_secret = self.page.has_secret.get() && !self.page.was_written.get();
+        let follows_secret = self.page.has_secret.load(Relaxed) && !self.page.was_written.load(Relaxed);
         let is_secret = !self.is_in_history || is_secret_record(value, self.secret_prefixes);
-        self.page.has_secret.set(follows_secret || is_secret);
+        self.page.has_secret.store(follows_secret || is_secret, Relaxed);
         Ok(())
     }
 }

@@ -367,7 +367,7 @@ fn all_bytes_of_secrets_and_passwords_are_marked() {
             public.extend_from_slice(if is_secret { &[] } else { bytes });
             Ok(())
         };
-        writer.write_marking_secrets(&[b"secret/".to_vec()], sink).unwrap();
+        engine::Steps::run_all(writer.write_marking_secrets(&[b"secret/".to_vec()], sink)).unwrap();
         assert!(all == writer.write(Vec::new()).unwrap(), "seed {seed}");
         assert!(
             !public.windows(4).any(|bytes| bytes == SECRET) && 2 * public.len() > all.len(),

@@ -3,6 +3,7 @@
 use mutants::fault;
 
 use super::copied_records::CopiedRecords;
+use super::steps::Steps;
 use crate::error::Error;
 use crate::mvcc::inconsistencies::{inconsistent, malformed_record};
 use crate::mvcc::layout::record::{KeyValue, Record, key_of};
@@ -29,6 +30,12 @@ pub struct ExportedRecords<'v> {
     is_pending: bool,
 }
 
+// An export in steps moves between threads.
+const _: () = {
+    const fn assert_send<T: Send>() {}
+    assert_send::<ExportedRecords<'_>>();
+};
+
 impl View {
     /// All stored records, for a snapshot or a backup. Obsolete records appear until compaction has dropped them.
     pub fn export_records(&self) -> Result<ExportedRecords<'_>, Error> {
@@ -43,6 +50,25 @@ impl View {
         each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         self.contents().system_entries(bucket, each)
+    }
+
+    /// Like [`View::system_entries`], in [`Steps`].
+    #[doc(hidden)]
+    pub async fn system_entries_in_steps<E: From<Error>>(
+        &self,
+        bucket: SystemBucket,
+        mut each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut steps = Steps::default();
+        let mut cursor = self.contents().copying_cursor(bucket.bucket());
+        let mut found = cursor.seek(&[])?;
+        while found {
+            cursor.load()?;
+            each(cursor.key(), cursor.value())?;
+            steps.add(cursor.key().len() + cursor.value_len()).await;
+            found = cursor.next()?;
+        }
+        Ok(())
     }
 }
 

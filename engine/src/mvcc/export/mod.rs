@@ -5,4 +5,5 @@ pub(super) mod copied_records;
 pub(super) mod crc32c;
 pub(super) mod etcd_records;
 pub(super) mod hash;
+pub(super) mod steps;
 pub(super) mod stored_form;

@@ -1,5 +1,6 @@
 //! The traits that the member implements for the transport.
 
+use std::fs::File;
 use std::io::{self, Read};
 use std::pin::Pin;
 
@@ -24,6 +25,13 @@ pub trait Raft: Send + Sync {
     /// Stores a snapshot. Runs on its own thread, one at a time, and may block. If the sender disconnects, reading
     /// fails instead of returning EOF. The sender gets the result.
     fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()>;
+
+    /// Creates a file without a name. If no thread can start for [`Raft::receive`], the snapshot arrives in this file,
+    /// and a shared thread reads it from there. May block.
+    #[doc(hidden)]
+    fn create_spool(&self) -> io::Result<File> {
+        Err(io::Error::other("cannot start a thread for the snapshot"))
+    }
 }
 
 /// The future of an HTTP response.

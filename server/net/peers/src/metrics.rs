@@ -41,17 +41,36 @@ pub struct SnapshotMetrics {
 }
 
 impl SnapshotMetrics {
-    pub(crate) fn count<T, E>(&self, peer: &str, transfer: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-        let (started, in_flight) = (Instant::now(), self.in_flight.with_label_values(&[peer]));
-        in_flight.inc();
-        let result = transfer();
-        in_flight.dec();
-        if result.is_ok() {
-            self.seconds.with_label_values(&[peer]).observe(started.elapsed().as_secs_f64());
-            self.successes.with_label_values(&[peer]).inc();
-        } else {
-            self.failures.with_label_values(&[peer]).inc();
-        }
+    pub(crate) fn begin(&self, peer: &str) -> CountedTransfer {
+        self.in_flight.with_label_values(&[peer]).inc();
+        CountedTransfer { metrics: self.clone(), peer: peer.to_owned(), began: Instant::now(), is_ok: false }
+    }
+}
+
+/// A transfer in flight. It counts as a failure if it is dropped without a result.
+pub(crate) struct CountedTransfer {
+    metrics: SnapshotMetrics,
+    peer: String,
+    began: Instant,
+    is_ok: bool,
+}
+
+impl CountedTransfer {
+    pub(crate) fn end<E>(mut self, result: Result<(), E>) -> Result<(), E> {
+        self.is_ok = result.is_ok();
         result
+    }
+}
+
+impl Drop for CountedTransfer {
+    fn drop(&mut self) {
+        let (metrics, peer) = (&self.metrics, [&self.peer]);
+        metrics.in_flight.with_label_values(&peer).dec();
+        if self.is_ok {
+            metrics.seconds.with_label_values(&peer).observe(self.began.elapsed().as_secs_f64());
+            metrics.successes.with_label_values(&peer).inc();
+        } else {
+            metrics.failures.with_label_values(&peer).inc();
+        }
     }
 }

@@ -208,18 +208,24 @@ impl Peers {
         head: &SnapshotHeader,
         database: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
     ) -> Result<(), Error> {
-        self.send_snapshot_with_secrets(head, snapshot::SnapshotForm::Etcd, |out| database(out))
+        snapshot::send_blocking(&self.0, head, database)
     }
 
-    /// Like [`Peers::send_snapshot`], for a `database` that marks its secrets.
+    /// Like [`Peers::send_snapshot`], but holds no thread while it waits for the peer. The future of `database` is polled
+    /// on the threads for long jobs, and returns its sink at the end. It must wait for nothing, and yield after about
+    /// every 128 KiB.
     #[doc(hidden)]
-    pub fn send_snapshot_with_secrets(
+    pub async fn send_snapshot_in_steps<F, E>(
         &self,
         head: &SnapshotHeader,
         form: snapshot::SnapshotForm,
-        database: impl FnOnce(&mut snapshot::SnapshotSink<'_>) -> io::Result<()>,
-    ) -> Result<(), Error> {
-        snapshot::send(&self.0, head, form, database)
+        database: impl FnOnce(snapshot::SnapshotSink) -> F + Send + 'static,
+    ) -> Result<(), E>
+    where
+        F: Future<Output = Result<snapshot::SnapshotSink, E>> + Send + 'static,
+        E: From<Error> + Send + 'static,
+    {
+        snapshot::send_in_steps(&self.0, head, form, database).await
     }
 
     /// Closes all listeners and connections, and waits for that. Must not be called from a task of the client.

@@ -19,6 +19,7 @@ use std::ops::Range;
 
 pub use import::{ImportError, StoredImport};
 
+use super::steps::Steps;
 use crate::btree::{CopyingCursor, Weight};
 use crate::error::Error;
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, USER_META_BYTES};
@@ -107,10 +108,10 @@ impl StoredForm {
             |key: usize, value: usize| bytes += (ENTRY_HEADER_BYTES + key + value + CHECKSUM_BYTES) as u64;
         let contents = view.contents();
         for (bucket, _) in schema::ALL {
-            each_entry::<Error>(&contents, bucket, |cursor| {
+            let mut entries = Entries::of(&contents, bucket);
+            while let Some(cursor) = entries.try_next()? {
                 add(cursor.key().len(), cursor.value_len());
-                Ok(())
-            })?;
+            }
         }
         if let Some(open) = contents.open_extent() {
             add(open.first.to_key().len(), EXTENT_HEADER_BYTES + open.bytes());
@@ -132,6 +133,16 @@ impl StoredForm {
     /// Passes verified copies of all entries to `sink`, and tells it which bytes may hold a secret: all that belong to a
     /// key with one of the prefixes, and the system buckets.
     pub fn write<E: From<Error> + From<io::Error>>(
+        &self,
+        secret_prefixes: &[Vec<u8>],
+        sink: impl FnMut(&[u8], bool) -> io::Result<()>,
+    ) -> Result<(), E> {
+        Steps::run_all(self.write_in_steps(secret_prefixes, sink))
+    }
+
+    /// Like [`StoredForm::write`], in [`Steps`].
+    #[doc(hidden)]
+    pub async fn write_in_steps<E: From<Error> + From<io::Error>>(
         &self,
         secret_prefixes: &[Vec<u8>],
         mut sink: impl FnMut(&[u8], bool) -> io::Result<()>,
@@ -157,11 +168,14 @@ impl StoredForm {
         };
         let mut buckets = schema::ALL.map(|(bucket, _)| bucket);
         buckets.sort_by_key(|bucket| position(*bucket));
+        let mut steps = Steps::default();
         for bucket in buckets {
-            each_entry(&contents, bucket, |cursor| {
+            let mut entries = Entries::of(&contents, bucket);
+            while let Some(cursor) = entries.try_next()? {
                 cursor.load()?;
-                emit_entry(bucket, cursor.weight(), cursor.key(), cursor.value())
-            })?;
+                emit_entry(bucket, cursor.weight(), cursor.key(), cursor.value())?;
+                steps.add(ENTRY_HEADER_BYTES + cursor.key().len() + cursor.value_len()).await;
+            }
             if bucket == schema::REVISIONS
                 && let Some((open, weight)) = contents.open_extent_with_weight()
             {
@@ -196,24 +210,29 @@ fn position(bucket: Bucket) -> (bool, Bucket) {
     (bucket != schema::DROPPED, bucket)
 }
 
-/// Calls `each` with the cursor at every entry of a bucket. Leaves out an older version of the open extent, which the
-/// tree may hold under the same key.
-fn each_entry<E: From<Error>>(
-    contents: &Contents<'_>,
-    bucket: Bucket,
-    mut each: impl FnMut(&mut CopyingCursor<'_>) -> Result<(), E>,
-) -> Result<(), E> {
-    let end = match contents.open_extent() {
-        Some(open) if bucket == schema::REVISIONS => Some(open.first.to_key()),
-        _ => None,
-    };
-    let mut cursor = contents.copying_cursor(bucket);
-    let mut found = cursor.seek(&[])?;
-    while found && end.is_none_or(|end| *cursor.key() < end[..]) {
-        each(&mut cursor)?;
-        found = cursor.next()?;
+/// The entries of a bucket. Leaves out an older version of the open extent, which the tree may hold under the same key.
+struct Entries<'v> {
+    cursor: CopyingCursor<'v>,
+    end: Option<Vec<u8>>,
+    has_started: bool,
+}
+
+impl<'v> Entries<'v> {
+    fn of(contents: &Contents<'v>, bucket: Bucket) -> Entries<'v> {
+        let end = match contents.open_extent() {
+            Some(open) if bucket == schema::REVISIONS => Some(open.first.to_key().to_vec()),
+            _ => None,
+        };
+        Entries { cursor: contents.copying_cursor(bucket), end, has_started: false }
     }
-    Ok(())
+
+    /// The cursor at the first or the next entry.
+    fn try_next(&mut self) -> Result<Option<&mut CopyingCursor<'v>>, Error> {
+        let found = if self.has_started { self.cursor.next()? } else { self.cursor.seek(&[])? };
+        self.has_started = true;
+        let is_entry = found && self.end.as_deref().is_none_or(|end| self.cursor.key() < end);
+        Ok(is_entry.then_some(&mut self.cursor))
+    }
 }
 
 fn has_key(extent: &Extent<'_>, matches: impl Fn(&[u8]) -> bool) -> Result<bool, Error> {

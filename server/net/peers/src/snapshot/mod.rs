@@ -1,7 +1,9 @@
 //! `POST /raft/snapshot`: a length (`u64`, big-endian), `MsgSnap`, and the database up to the end of the body.
 //!
-//! Blocking threads produce and store the database, with a few chunks buffered between them and the connection. An
-//! interrupted body is never terminated normally, because nothing else shows the receiver that it is incomplete.
+//! Other threads produce and store the database, with a few chunks buffered between them and the connection. No shared
+//! thread waits for the link: the sender writes in steps (`produce.rs`), and the receiver has a thread of its own, or
+//! else a file (`spool.rs`). An interrupted body is never terminated normally, because nothing else shows the receiver
+//! that it is incomplete.
 //!
 //! If the peer accepts compression, the body is a series of zstd frames with checksums: one for each chunk, and more
 //! around secrets. If etcd received such a body, it would read an invalid length and reject it.
@@ -10,15 +12,17 @@
 //! `watchdog.rs` describes.
 
 mod compress;
+mod produce;
 mod receive;
 mod reception;
 mod send;
+mod spool;
 mod watchdog;
 
 pub(crate) use receive::receive;
 pub(crate) use reception::CurrentReception;
 pub use send::SnapshotSink;
-pub(crate) use send::send;
+pub(crate) use send::{send_blocking, send_in_steps};
 
 pub(crate) const PATH: &str = "/raft/snapshot";
 /// Only Graven has it.

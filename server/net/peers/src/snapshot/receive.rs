@@ -1,20 +1,23 @@
 //! Receives a snapshot.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes};
 use hyper::body::Incoming;
+use threads::{Kind, Pool};
 use tokio::sync::mpsc;
 
 use super::MAX_BUFFERED_CHUNKS;
 use super::reception::Reception;
+use super::spool::spool;
 use crate::body::{self, Chunk};
 use crate::codec::{DecodeError, SnapshotHeader, check_size};
 use crate::error::Error;
 use crate::handlers::Raft;
+use crate::metrics::CountedTransfer;
 use crate::peer::Peer;
 use crate::rejection::Rejection;
 use crate::shared::TransportState;
@@ -27,6 +30,8 @@ const MAX_HEADER_BYTES: usize = 64 << 20;
 /// Limits the memory that a sender can make zstd allocate to 8 MiB.
 const MAX_WINDOW_LOG: u32 = 23;
 
+const SPOOL_READ_BYTES: usize = 128 << 10;
+
 pub(crate) async fn receive(
     shared: &Arc<TransportState>,
     raft: &Arc<dyn Raft>,
@@ -38,15 +43,14 @@ pub(crate) async fn receive(
 ) -> Result<(), Rejection> {
     let max_silence = shared.options.read_timeout.saturating_mul(MAX_SILENT_TIMEOUTS);
     let (chunks, received) = mpsc::channel(MAX_BUFFERED_CHUNKS);
-    let (shared, raft, from, held) = (shared.clone(), raft.clone(), peer.clone(), reception.clone());
-    let storing = threads::jobs().call(move || {
-        let _reception = held;
-        shared.metrics.snapshots_received.count(&from.label, || {
-            let mut body =
-                decompress(BodyReader { chunks: received, current: Some(Bytes::new()) }, compression)?;
-            store(&*raft, (from.id, shared.options.member_id), history, &mut body)
-        })
-    });
+    let destination = Destination {
+        raft: Arc::clone(raft),
+        ids: (peer.id, shared.options.member_id),
+        compression,
+        history,
+        counted: shared.metrics.snapshots_received.begin(&peer.label),
+        _reception: Arc::clone(&reception),
+    };
     let received_bytes = &reception.bytes;
     let feeding = async move {
         while let Some(data) = body::next(&mut body, max_silence).await? {
@@ -59,16 +63,59 @@ pub(crate) async fn receive(
         let _ = chunks.send(Chunk::End).await;
         Ok::<(), Error>(())
     };
-    let fed = tokio::select! {
-        fed = feeding => fed,
-        () = reception.superseded.notified() => Err(Error::Broken("a newer snapshot is waiting".to_owned())),
+    let superseded = &reception.superseded;
+    let feeding = async move {
+        tokio::select! {
+            fed = feeding => fed,
+            () = superseded.notified() => Err(Error::Broken("a newer snapshot is waiting".to_owned())),
+        }
     };
-    let stored = storing.await.ok_or(Error::Stopped)?;
+    let (stored, fed) = tokio::join!(destination.store_chunks(received), feeding);
     fed?;
     stored
 }
 
-fn decompress(body: BodyReader, compression: Compression) -> io::Result<Box<dyn Read>> {
+/// What it takes to store one snapshot.
+struct Destination {
+    raft: Arc<dyn Raft>,
+    /// Sender and receiver.
+    ids: (u64, u64),
+    compression: Compression,
+    history: Range<u64>,
+    counted: CountedTransfer,
+    /// The thread may outlive the request, and the next snapshot must wait for it.
+    _reception: Arc<Reception>,
+}
+
+impl Destination {
+    /// The sender sets the pace of `chunks`, so no shared thread may wait for them.
+    async fn store_chunks(self, chunks: mpsc::Receiver<Chunk>) -> Result<(), Rejection> {
+        let own_thread = Pool::new(Kind::Job, 1);
+        let storing = match own_thread.keep(1) {
+            Ok(()) => own_thread.call(move || self.store(BodyReader { chunks, current: Some(Bytes::new()) })),
+            Err(error) => {
+                tracing::info!(
+                    remote_snapshot_sender_id = %format_args!("{:x}", self.ids.0),
+                    %error,
+                    "cannot start a thread for a database snapshot; receiving it into a file first"
+                );
+                let file = spool(Arc::clone(&self.raft), chunks).await?;
+                threads::jobs().call(move || self.store(BufReader::with_capacity(SPOOL_READ_BYTES, file)))
+            }
+        };
+        // The thread now ends with its job.
+        drop(own_thread);
+        storing.await.ok_or(Error::Stopped)?
+    }
+
+    fn store(self, body: impl BufRead + 'static) -> Result<(), Rejection> {
+        let mut body = decompress(body, self.compression)?;
+        let stored = store(&*self.raft, self.ids, self.history, &mut body);
+        self.counted.end(stored)
+    }
+}
+
+fn decompress(body: impl BufRead + 'static, compression: Compression) -> io::Result<Box<dyn Read>> {
     if compression == Compression::None {
         return Ok(Box::new(body));
     }

@@ -9,74 +9,127 @@ use http_body_util::Either;
 use tokio::sync::{mpsc, oneshot};
 
 use super::compress::{CHUNK_BYTES, ChunkCompressor};
+use super::produce::{CHANNEL_CHUNKS, produce};
 use super::watchdog::{Sent, watch};
 use super::{MAX_BUFFERED_CHUNKS, PATH, SnapshotForm};
 use crate::body::{Chunk, ChunkStream};
 use crate::client::{Request, Response};
 use crate::codec::SnapshotHeader;
 use crate::error::Error;
+use crate::metrics::CountedTransfer;
 use crate::peer::Peer;
 use crate::shared::TransportState;
 use crate::stream_writer::Compression;
 use crate::url::Url;
 use crate::{headers, lock};
 
-pub(crate) fn send(
+/// Holds no thread while it waits for the peer. Each poll of the future of `database` runs one step (`produce.rs`).
+pub(crate) async fn send_in_steps<F, E>(
     shared: &Arc<TransportState>,
     head: &SnapshotHeader,
     form: SnapshotForm,
-    database: impl FnOnce(&mut SnapshotSink<'_>) -> io::Result<()>,
+    database: impl FnOnce(SnapshotSink) -> F + Send + 'static,
+) -> Result<(), E>
+where
+    F: Future<Output = Result<SnapshotSink, E>> + Send + 'static,
+    E: From<Error> + Send + 'static,
+{
+    let (Transfer { peer, chunks, response, counted }, compression) =
+        Transfer::begin(shared, head, form, CHANNEL_CHUNKS)?;
+    let (output, head) = (chunks.clone(), head.clone());
+    let steps = async move {
+        let sink = SnapshotSink::begin(output, compression, &head).map_err(Error::from)?;
+        let sink = database(sink).await?;
+        sink.finish().map_err(|error| E::from(error.into()))
+    };
+    let written = produce(steps, &chunks).await.unwrap_or_else(|error| Err(error.into()));
+    let sent = match written {
+        Err(error) if !chunks.is_closed() => Err(error),
+        _ => response.await.unwrap_or(Err(Error::Stopped)).map_err(E::from),
+    };
+    counted.end(sent).inspect_err(|_| peer.sent_failures.inc())
+}
+
+/// The calling thread waits for the peer.
+pub(crate) fn send_blocking(
+    shared: &Arc<TransportState>,
+    head: &SnapshotHeader,
+    database: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> Result<(), Error> {
-    let peer = lock(&shared.membership).member(head.to).ok_or(Error::Stopped)?;
-    let writer = peer.writer().filter(|_| form != SnapshotForm::StoredCompressed);
-    let compression = writer.map_or(Compression::None, |writer| writer.compression);
-    let sent = shared.metrics.snapshots_sent.count(&peer.label, || {
-        let ((chunks, produced), (sender, receiver)) =
-            (mpsc::channel(MAX_BUFFERED_CHUNKS), oneshot::channel());
-        let (transport, to) = (Arc::clone(shared), Arc::clone(&peer));
+    let (Transfer { peer, chunks, response, counted }, compression) =
+        Transfer::begin(shared, head, SnapshotForm::Etcd, MAX_BUFFERED_CHUNKS)?;
+    let written = SnapshotSink::begin(chunks.clone(), compression, head).and_then(|mut sink| {
+        database(&mut sink)?;
+        sink.finish()
+    });
+    let sent = match written {
+        Err(error) if !chunks.is_closed() => Err(error.into()),
+        _ => response.blocking_recv().unwrap_or(Err(Error::Stopped)),
+    };
+    counted.end(sent).inspect_err(|_| peer.sent_failures.inc())
+}
+
+/// A request whose body is still to be written.
+struct Transfer {
+    peer: Arc<Peer>,
+    /// Closed once the request has ended. Dropping it before the last chunk aborts the request.
+    chunks: mpsc::Sender<Chunk>,
+    response: oneshot::Receiver<Result<(), Error>>,
+    counted: CountedTransfer,
+}
+
+impl Transfer {
+    /// Also returns the compression that the body must have.
+    fn begin(
+        shared: &Arc<TransportState>,
+        head: &SnapshotHeader,
+        form: SnapshotForm,
+        max_chunks: usize,
+    ) -> Result<(Transfer, Compression), Error> {
+        let peer = lock(&shared.membership).member(head.to).ok_or(Error::Stopped)?;
+        let writer = peer.writer().filter(|_| form != SnapshotForm::StoredCompressed);
+        let compression = writer.map_or(Compression::None, |writer| writer.compression);
+        let counted = shared.metrics.snapshots_sent.begin(&peer.label);
         let request = request_for(head, compression);
         let request = match shared.stored_form.get().filter(|_| form != SnapshotForm::Etcd) {
             Some(name) => request.header(headers::STORED_FORM, name),
             None => request,
         };
+
+        let (chunks, produced) = mpsc::channel(max_chunks);
+        let (sender, response) = oneshot::channel();
+        let (transport, to) = (Arc::clone(shared), Arc::clone(&peer));
         shared.spawn(async move {
             let _ = sender.send(to.at_url(|url| post(&transport, &to, url, request, produced)).await);
         });
-        match write(&chunks, compression, head, database) {
-            Err(error) if !chunks.is_closed() => Err(error.into()),
-            _ => receiver.blocking_recv().map_err(|_| Error::Stopped)?,
-        }
-    });
-    sent.inspect_err(|_| peer.sent_failures.inc())
+        Ok((Transfer { peer, chunks, response, counted }, compression))
+    }
 }
 
-fn write(
-    chunks: &mpsc::Sender<Chunk>,
-    compression: Compression,
-    head: &SnapshotHeader,
-    database: impl FnOnce(&mut SnapshotSink<'_>) -> io::Result<()>,
-) -> io::Result<()> {
-    let compressor = (compression == Compression::Zstd).then(ChunkCompressor::new).transpose()?;
-    let mut out = SnapshotSink { chunks, compressor, chunk: Vec::new(), secrets: Vec::new() };
-    let head = head.encode();
-    out.write_all(&(head.len() as u64).to_be_bytes())?;
-    out.write_all(&head)?;
-    database(&mut out)?;
-    out.flush()?;
-    out.send(Chunk::End)
-}
-
-/// Passes the bytes of a snapshot to the connection in chunks, blocking under backpressure.
+/// Passes the bytes of a snapshot to the connection in chunks.
 #[doc(hidden)]
-pub struct SnapshotSink<'a> {
-    chunks: &'a mpsc::Sender<Chunk>,
+pub struct SnapshotSink {
+    chunks: mpsc::Sender<Chunk>,
     compressor: Option<ChunkCompressor>,
     chunk: Vec<u8>,
     /// The parts of `chunk` that must not be compressed.
     secrets: Vec<Range<usize>>,
 }
 
-impl SnapshotSink<'_> {
+impl SnapshotSink {
+    fn begin(
+        chunks: mpsc::Sender<Chunk>,
+        compression: Compression,
+        head: &SnapshotHeader,
+    ) -> io::Result<SnapshotSink> {
+        let compressor = (compression == Compression::Zstd).then(ChunkCompressor::new).transpose()?;
+        let mut sink = SnapshotSink { chunks, compressor, chunk: Vec::new(), secrets: Vec::new() };
+        let head = head.encode();
+        sink.write_all(&(head.len() as u64).to_be_bytes())?;
+        sink.write_all(&head)?;
+        Ok(sink)
+    }
+
     /// Writes all of `bytes`. If they may hold a secret, they are not compressed and no other bytes refer to them.
     pub fn append(&mut self, mut bytes: &[u8], is_secret: bool) -> io::Result<()> {
         while !bytes.is_empty() {
@@ -96,12 +149,17 @@ impl SnapshotSink<'_> {
         Ok(())
     }
 
+    fn finish(mut self) -> io::Result<()> {
+        self.flush()?;
+        self.send(Chunk::End)
+    }
+
     fn send(&self, chunk: Chunk) -> io::Result<()> {
         self.chunks.blocking_send(chunk).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
-impl Write for SnapshotSink<'_> {
+impl Write for SnapshotSink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.append(bytes, false).map(|()| bytes.len())
     }

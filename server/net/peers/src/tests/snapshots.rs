@@ -1,5 +1,8 @@
 //! Snapshots are transferred completely or not at all, however slowly.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
+
 use replication::{Membership, Position};
 
 use super::*;
@@ -28,6 +31,63 @@ fn pair(compresses: bool) -> (Member, Member) {
     (one, two)
 }
 
+/// Sends parts that may be marked as secret, one in each step.
+fn send_parts(sender: &Member, form: SnapshotForm, parts: &[(&[u8], bool)]) -> Result<(), Error> {
+    let parts: Vec<_> = parts.iter().map(|(bytes, is_secret)| (bytes.to_vec(), *is_secret)).collect();
+    let database = move |mut out: SnapshotSink| async move {
+        for (bytes, is_secret) in parts {
+            out.append(&bytes, is_secret)?;
+            end_step().await;
+        }
+        Ok::<_, Error>(out)
+    };
+    let peers = sender.peers.clone();
+    let task = async move { peers.send_snapshot_in_steps(&head(), form, database).await };
+    sender.peers.client().wait_for(task)?
+}
+
+async fn end_step() {
+    let mut has_ended = false;
+    let poll = |_: &mut std::task::Context<'_>| match std::mem::replace(&mut has_ended, true) {
+        true => Poll::Ready(()),
+        false => Poll::Pending,
+    };
+    std::future::poll_fn(poll).await;
+}
+
+#[test]
+fn steps_pause_while_the_receiver_reads_nothing_and_end_with_the_connection() {
+    const STEP_BYTES: usize = 128 << 10;
+    let (one, (two, url)) = (Member::start(1), listen("http"));
+    one.add_peer(2, &url);
+    let steps = Arc::new(AtomicUsize::new(0));
+    let (counter, sent_bytes) = (Arc::clone(&steps), one.metrics.sent_bytes.with_label_values(&["2"]));
+    let database = move |mut out: SnapshotSink| async move {
+        loop {
+            let buffered = counter.fetch_add(1, Ordering::Relaxed) - sent_bytes.get() as usize / STEP_BYTES;
+            if buffered > 32 {
+                return Err::<SnapshotSink, _>(Error::Invalid(format!("{buffered} chunks are buffered")));
+            }
+            out.append(&vec![7; STEP_BYTES], false)?;
+            end_step().await;
+        }
+    };
+    let (peers, (report, ended)) = (one.peers.clone(), channel());
+    one.peers.client().spawn(async move {
+        let sent = peers.send_snapshot_in_steps(&head(), SnapshotForm::Etcd, database).await;
+        report.send(sent).unwrap();
+    });
+    let transfer = caller(&two, "POST /raft/snapshot");
+    // More than all buffers hold, so the steps have paused and resumed.
+    let wanted = 64 << 20;
+    assert_eq!(io::copy(&mut (&transfer).take(wanted), &mut io::sink()).unwrap(), wanted);
+    drop(transfer);
+    let sent = ended.recv_timeout(TIMEOUT).unwrap();
+    assert!(matches!(sent, Err(Error::Broken(_))), "{sent:?}");
+    assert_eq!(Arc::strong_count(&steps), 1, "the steps are dropped");
+    assert_eq!(one.metrics.snapshots_sent.in_flight.with_label_values(&["2"]).get(), 0);
+}
+
 #[test]
 fn a_snapshot_is_compressed_only_for_a_peer_that_offered_it() {
     let database = b"a page ".repeat(400_000);
@@ -54,10 +114,7 @@ fn the_size_does_not_show_whether_a_guess_of_a_secret_is_right() {
     let sent_bytes = |secret, is_marked| {
         let (one, two) = pair(true);
         let parts = [(&guess[..], false), (secret, is_marked)].repeat(2);
-        let sent = one.peers.send_snapshot_with_secrets(&head(), SnapshotForm::Etcd, |out| {
-            parts.iter().try_for_each(|(bytes, is_secret)| out.append(bytes, *is_secret))
-        });
-        sent.unwrap();
+        send_parts(&one, SnapshotForm::Etcd, &parts).unwrap();
         assert!(two.snapshots.try_recv().unwrap().1 == Some([&guess, secret].concat().repeat(2)));
         one.metrics.sent_bytes.with_label_values(&["2"]).get()
     };
@@ -133,7 +190,7 @@ fn only_a_snapshot_in_etcds_format_is_accepted_from_another_stored_form() {
         let (one, two) = pair(false);
         one.peers.set_stored_form("2-a".to_owned());
         own_form.into_iter().for_each(|name| two.peers.set_stored_form(name.to_owned()));
-        let sent = one.peers.send_snapshot_with_secrets(&head(), form, |out| out.append(b"data", false));
+        let sent = send_parts(&one, form, &[(&b"data"[..], false)]);
         assert_eq!(
             [sent.is_ok(), two.snapshots.try_recv().is_ok()],
             [is_accepted; 2],
@@ -146,7 +203,7 @@ fn only_a_snapshot_in_etcds_format_is_accepted_from_another_stored_form() {
 fn compressed_values_are_not_compressed_again() {
     let ((one, two), database) = (pair(true), vec![7; 100_000]);
     let form = SnapshotForm::StoredCompressed;
-    one.peers.send_snapshot_with_secrets(&head(), form, |out| out.append(&database, false)).unwrap();
+    send_parts(&one, form, &[(&database[..], false)]).unwrap();
     assert!(two.snapshots.try_recv().unwrap().1 == Some(database));
     assert!(one.metrics.sent_bytes.with_label_values(&["2"]).get() > 100_000);
 }
