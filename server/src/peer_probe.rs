@@ -114,6 +114,7 @@ fn rank(probe: &PeerProbe) -> u8 {
 fn result_at_url(answers: &[Answer], peer: u64, cluster_id: u64) -> PeerProbe {
     let mut state: Option<PeerState> = None;
     let mut failure: Option<PeerProbe> = None;
+    let mut other_member: Option<u64> = None;
     for Answer { path, contact, .. } in answers {
         let response = match check(contact, cluster_id) {
             Ok(response) => response,
@@ -133,11 +134,18 @@ fn result_at_url(answers: &[Answer], peer: u64, cluster_id: u64) -> PeerProbe {
             let responder = facts.member_id;
             fault!(ProbeFault::IgnoresMemberId, let responder = peer);
             if responder != peer {
-                return PeerProbe::Refused(format!("the member {responder:x} responds at that URL"));
+                other_member = Some(responder);
+                continue;
             }
             state.revision = Some(facts.revision);
             state.is_diverged = ReplicaState::of(&facts).is_some_and(|replica| replica.is_diverged);
         }
+    }
+    // A leader shows that the cluster runs, also if the peer has been replaced by a member that is unknown here.
+    if let Some(responder) = other_member
+        && !state.is_some_and(|state| state.has_leader)
+    {
+        return PeerProbe::Refused(format!("the member {responder:x} responds at that URL"));
     }
     state.map(PeerProbe::State).or(failure).expect("each answer is a state or a failure")
 }

@@ -52,7 +52,9 @@ enum Condition {
     Http(u16),
     OtherCluster,
     /// Another member of this cluster has its address.
-    OtherMember,
+    OtherMember {
+        has_leader: bool,
+    },
     /// It has no facts.
     Etcd {
         has_leader: bool,
@@ -89,7 +91,7 @@ fn draw(rng: &mut ChaCha8Rng, id: u64) -> Peer {
         Condition::RejectsOwnCertificate,
         Condition::Http(*[200, 404, 503].choose(rng).unwrap()),
         Condition::OtherCluster,
-        Condition::OtherMember,
+        Condition::OtherMember { has_leader },
         Condition::Etcd { has_leader },
         Condition::GarbageFacts,
     ];
@@ -134,7 +136,8 @@ impl Peer {
             Condition::Http(503) => is_refused("503"),
             // With TLS 1.3 the alert follows the handshake, so the request may find the connection closed instead.
             Condition::RejectsOwnCertificate | Condition::Garbage(_) | Condition::Http(_) => is_refused(""),
-            Condition::OtherMember => is_refused("the member ff"),
+            Condition::OtherMember { has_leader: false } => is_refused("the member ff"),
+            Condition::OtherMember { has_leader: true } => is_state(None, true, false),
             Condition::OtherCluster => *probe == PeerProbe::OtherCluster(OTHER_CLUSTER),
             Condition::Etcd { has_leader } => is_state(None, has_leader, false),
             Condition::GarbageFacts => is_state(None, false, false),
@@ -147,7 +150,9 @@ impl Peer {
     fn prevents_forcing(&self) -> bool {
         match self.condition {
             Condition::Off | Condition::BlackHole => false,
-            Condition::Etcd { .. } | Condition::GarbageFacts => true,
+            Condition::Etcd { .. }
+            | Condition::GarbageFacts
+            | Condition::OtherMember { has_leader: true } => true,
             Condition::Runs { revision, has_leader, is_diverged } => {
                 has_leader || !self.is_learner || (revision > OWN_REVISION && !is_diverged)
             }
@@ -167,7 +172,10 @@ impl Peer {
                 cluster_id = OTHER_CLUSTER;
                 is_led = true;
             }
-            Condition::OtherMember => facts.member_id = 0xff,
+            Condition::OtherMember { has_leader } => {
+                facts.member_id = 0xff;
+                is_led = has_leader;
+            }
             Condition::Runs { revision, has_leader, is_diverged } => {
                 facts.revision = revision;
                 is_led = has_leader;
