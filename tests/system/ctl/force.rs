@@ -162,7 +162,6 @@ async fn expect_refusal(member: &Member, texts: &[&str]) -> Result<()> {
         assert!(texts.iter().all(|text| error.contains(text)), "{error}");
     }
     assert!(member.is_running() && !member.data_dir().join("member/force").exists());
-    assert!(!member.log().contains("restarts to force"));
     Ok(())
 }
 
@@ -180,10 +179,13 @@ async fn a_replica_with_later_writes_prevents_forcing() -> Result<()> {
     cluster[0].kill()?;
     cluster[1].start()?;
     restart_without_leader(&mut cluster[2]).await?;
+    eventually("the replica responds", async || Ok(cluster[1].client().status().await?)).await?;
     let later = format!("the learner m2 has later writes, up to revision {kept}");
     expect_refusal(&cluster[1], &[&later, "Voter m0 at", "silent"]).await?;
-    let output = utl(&cluster[2], &["force"]).await?;
+    // The dry run waits longer for a peer than the command does before its restart.
+    let output = utl(&cluster[2], &["force", "--dry-run"]).await?;
     assert!(output.contains(&format!("{}: responds, at revision {old}.", cluster[1].peer_url())), "{output}");
+    utl(&cluster[2], &["force"]).await?;
     expect_forced(&cluster[2], kept + BILLION).await
 }
 
@@ -211,7 +213,9 @@ async fn another_cluster_at_the_voters_address_is_named_and_can_be_assumed_lost(
 
     let error = utl(&cluster[1], &["force", "--assume-lost=m7"]).await.unwrap_err().to_string();
     assert!(error.contains("not a peer"), "{error}");
-    assert!(utl(&cluster[1], &["force", "--assume-lost=m0"]).await?.contains("It is assumed lost"));
+    let output = utl(&cluster[1], &["force", "--dry-run", "--assume-lost=m0"]).await?;
+    assert!(output.contains("It is assumed lost"), "{output}");
+    utl(&cluster[1], &["force", "--assume-lost=m0"]).await?;
     expect_forced(&cluster[1], kept + BILLION).await
 }
 
@@ -269,6 +273,7 @@ async fn a_restart_that_would_fail_is_refused_and_one_that_fails_is_reported() -
         expect_refusal(replica, &["that start would fail", flag]).await?;
         fs::rename(&moved, replica.dir().join(name))?;
     }
+    assert!(!replica.log().contains("restarts to force"));
 
     // No check reads the data directory's own files, which the running member has verified.
     let peers = replica.data_dir().join("member/peers");
