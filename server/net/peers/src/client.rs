@@ -18,7 +18,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time;
 
 use crate::body::{self, Outgoing};
-use crate::dial::{Connection, DialOptions, Dialer, dial_error, is_closed_or_silent};
+use crate::dial::{Connection, DialOptions, Dialer};
 use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::url::Url;
@@ -194,41 +194,6 @@ impl Client {
         let mut task = JoinSet::new();
         task.spawn_on(self.clone().send_limited(url, request, timeout), self.runtime());
         task.join_next().await.and_then(|joined| joined.ok()).ok_or(Error::Stopped)?
-    }
-
-    /// Sends one request on a new connection, to find out whether anything runs at `url`. Returns `None` if the port is
-    /// closed, or if the other side stays silent for `timeout`. Call it in a task of [`Client::spawn`].
-    #[doc(hidden)]
-    pub async fn probe(&self, url: &str, request: Request, timeout: Duration) -> Option<Result<Response>> {
-        let mut timeout_is_silence = false;
-        let exchange = async {
-            let url = Url::parse(url)?;
-            // A name that does not resolve says nothing about the peer.
-            if !url.unix {
-                ::dial::lookup_host(&url.address).await.map_err(|error| dial_error(&url, &error))?;
-            }
-
-            timeout_is_silence = true;
-            let socket = match self.0.dialer.open_socket(&url).await {
-                Ok(socket) => socket,
-                Err(error) if is_closed_or_silent(&error) => return Ok(None),
-                Err(error) => return Err(dial_error(&url, &error)),
-            };
-            // The kernel accepts connections for a frozen process too, but only a running one completes a handshake.
-            let stream = self.0.dialer.secure(&url, socket).await?;
-            timeout_is_silence = !url.secure;
-
-            let mut connection = Connection::over(stream).await?;
-            let head = connection.requests.send_request(request.to(&url)?).await?;
-            timeout_is_silence = false;
-            Response::read(head, timeout).await.map(Some)
-        };
-        let result = time::timeout(timeout, exchange).await;
-        match result {
-            Ok(result) => result.transpose(),
-            Err(_) if timeout_is_silence => None,
-            Err(_) => Some(Err(Error::Timeout)),
-        }
     }
 
     /// The blocking form of [`Client::request`].
