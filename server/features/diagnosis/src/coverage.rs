@@ -69,13 +69,22 @@ impl Coverage {
     ) {
         let (with, without): (Vec<&MemberReport>, Vec<_>) =
             cluster.members().iter().partition(|member| member.facts.as_ref().is_some_and(&has_input));
-        if with.is_empty() {
-            self.not_checked.push(format!("{subject} ({reason})"));
-        } else if without.is_empty() {
-            self.checked.push(subject.to_owned());
-        } else {
-            self.checked.push(format!("{subject} of {}", names(&with)));
-            self.not_checked.push(format!("{subject} of {} ({reason})", names(&without)));
+        let (silent, without): (Vec<&MemberReport>, Vec<_>) =
+            without.into_iter().partition(|member| member.facts.is_none());
+        let phrase = |members: &[&MemberReport]| {
+            if members.len() == cluster.members().len() {
+                subject.to_owned()
+            } else {
+                format!("{subject} of {}", names(members))
+            }
+        };
+        if !with.is_empty() {
+            self.checked.push(phrase(&with));
+        }
+        for (members, reason) in [(without, reason), (silent, "no response")] {
+            if !members.is_empty() {
+                self.not_checked.push(format!("{} ({reason})", phrase(&members)));
+            }
         }
     }
 }
@@ -122,5 +131,15 @@ mod tests {
             "what clients see, and any cause that doctor does not know",
         ];
         assert_eq!(coverage.not_checked, not_checked);
+    }
+
+    #[test]
+    fn a_silent_member_is_not_given_the_reason_of_the_others() {
+        let mut members = healthy();
+        members[0].facts.as_mut().unwrap().recent = None;
+        members[2].facts = None;
+        let mut phrases = Cluster::new(members, Vec::new()).coverage(&[]).not_checked;
+        phrases.retain(|phrase| phrase.starts_with("the disk speed"));
+        assert_eq!(phrases, ["the disk speed of m1 (too few writes)", "the disk speed of m3 (no response)"]);
     }
 }
