@@ -18,14 +18,15 @@ use test_support::{MetricsPage, Process, Signal, http, memory_dir, wait_until};
 use tls::testing::{TestCa, client_config};
 
 use super::client::{Client, PUT, RANGE, framed, tls_connect};
-use crate::member::{Member, address_in, graven};
+use crate::member::{Member, address_in, graven, wrapped};
 
 const SECRET: &str = "planted-secret";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 fn spawn(dir: &Path, flags: &str) -> Member {
-    let mut command = graven(Path::new("data"));
+    // Under `nohup`, a member would inherit that SIGHUP is ignored.
+    let mut command = wrapped(&["env", "--default-signal=HUP"], &graven(Path::new("data")));
     command
         .current_dir(dir)
         .args(["--audit-log-path=audit", "--bcrypt-cost=4"])

@@ -35,7 +35,8 @@ const SIGNALS: [Signal; 6] =
 const RESPONSE_MEMORY: &str = "--response-memory-bytes=16777216";
 const UNREAD_KEY: &str = "/large/unread";
 const UNREAD_BYTES: usize = 1_400_000;
-const MAX_UNREAD_RESPONSES: usize = 12;
+/// On a busy machine, many reads time out before they hold any memory.
+const MAX_UNREAD_RESPONSES: usize = 60;
 /// A response with such a previous value needs memory from the budget.
 const REPLACED_BYTES: usize = 100_000;
 
