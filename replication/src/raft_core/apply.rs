@@ -133,7 +133,8 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     fn is_applicable(&self, entry: &Entry) -> bool {
         let is_held = entry.index > self.apply.held.last_applicable();
-        !is_held && (!entry.is_membership_change() || self.storage.durable_output() >= self.apply.change_barrier)
+        !is_held
+            && (!entry.is_membership_change() || self.storage.durable_output() >= self.apply.change_barrier)
     }
 
     /// The indexes of the entries that may be applied while they are being written. They must be committed as soon as

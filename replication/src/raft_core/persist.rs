@@ -69,7 +69,8 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.storage.is_blocked() || self.storage.is_out_of_space() || self.node.is_recovering();
         if count > 0 && self.state.is_detached() && !must_be_stored {
             let inspect = self.state.inspect();
-            let needs_disk = |entry: &Entry| entry.is_membership_change() || is_held(&self.node, inspect, entry);
+            let needs_disk =
+                |entry: &Entry| entry.is_membership_change() || is_held(&self.node, inspect, entry);
             self.apply.extend(self.node.read_entries(next, count).take_while(|entry| !needs_disk(entry)));
         }
     }

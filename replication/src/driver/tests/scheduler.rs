@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use rand::seq::IndexedRandom as _;
@@ -102,6 +102,11 @@ impl Starter {
         spawn(kind, run)
     }
 }
+
+pub(crate) type Retry = dyn Fn() + Send + Sync;
+
+/// The driver must work without retries, because a program that embeds it may never ask for them.
+pub(crate) fn register_retry(_retry: Weak<Retry>) {}
 
 pub(super) fn fail_next_spawns(count: usize) {
     FAILING_SPAWNS.set(count);
