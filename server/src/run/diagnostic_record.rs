@@ -98,7 +98,11 @@ impl RecordedRun {
             config.backup.iter().flat_map(|backup| backup.options.location.flags(backup.key_file.as_deref()));
         let backup_flags = flags.map(|(flag, value)| Setting { flag: flag.to_owned(), value }).collect();
         let (config, file) = (config.clone(), self.config_file.clone());
-        let check_start = Arc::new(move || next_start::check(&config, file.as_deref()));
+        let authorizer = Arc::clone(member.authorizer());
+        let check_start = Arc::new(move || {
+            let needs_root_password = !config.is_replica && !authorizer.policy().enabled;
+            next_start::check(&config, file.as_deref(), needs_root_password)
+        });
         member.start_recording(Arc::clone(&self.record), backup_flags, check_start);
     }
 

@@ -197,7 +197,8 @@ impl ForceRequests {
         options.revision = Some(view.revision);
         decide(&peers, &options).map_err(|reason| refuse(reason.into()))?;
         let backup = backup.compare_with(view.revision).map_err(refuse)?;
-        let restart = force_restart::check(&self.config);
+        let needs_root_password = !member.authorizer().policy().enabled;
+        let restart = force_restart::check(&self.config, needs_root_password);
         restart.context("forcing restarts the member, and that start would fail").map_err(refuse)?;
         let data = diagnosis::data_of_member(&view);
         let loss = format!(

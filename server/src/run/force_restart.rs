@@ -15,7 +15,7 @@ use crate::config::{Config, LogOutput, Logging};
 use crate::logging;
 
 /// Reads the settings and the files as the restart will. It changes nothing, and logs nothing.
-pub(super) fn check(running: &Config) -> Result<()> {
+pub(super) fn check(running: &Config, needs_root_password: bool) -> Result<()> {
     // Any other program takes its settings from elsewhere.
     let mut config = if is_program() { logging::muted(check_program)? } else { running.clone() };
     let (storage, before) = (&config.storage, &running.storage);
@@ -27,7 +27,7 @@ pub(super) fn check(running: &Config) -> Result<()> {
     logging::muted(|| BackupSetup::prepare(&config))?;
     // A start does not need the backup's store, which may be at the lost site.
     config.backup = None;
-    match next_start::check(&config, None).into_iter().find(|check| check.failed) {
+    match next_start::check(&config, None, needs_root_password).into_iter().find(|check| check.failed) {
         Some(check) => bail!("{}", check.error),
         None => Ok(()),
     }

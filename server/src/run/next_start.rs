@@ -26,8 +26,13 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 #[error("the backup's store did not respond within {STORE_TIMEOUT:?}")]
 struct StoreTimeout;
 
-/// It changes nothing, and logs nothing.
-pub(super) fn check(running: &Config, config_file: Option<&Path>) -> Vec<StartCheck> {
+/// It changes nothing, and logs nothing. `needs_root_password` says whether the member would start as a voter with
+/// authentication off.
+pub(super) fn check(
+    running: &Config,
+    config_file: Option<&Path>,
+    needs_root_password: bool,
+) -> Vec<StartCheck> {
     logging::muted(|| {
         let reread = config_file.map(read_config);
         // The file may name other certificates and keys by now.
@@ -40,7 +45,7 @@ pub(super) fn check(running: &Config, config_file: Option<&Path>) -> Vec<StartCh
             ("client-tls", listener_tls::check_clients(config)),
             ("peer-tls", listener_tls::check_peers(config)),
             ("auth-token", has_keys.then(read_keys)),
-            (users, DeclaredUsers::read(config).transpose().map(|read| read.map(drop))),
+            (users, DeclaredUsers::read(config).transpose().map(|read| read?.check(needs_root_password))),
             ("directories", Some(check_directories(config))),
             ("audit-log", config.audit.as_ref().map(audit::check)),
             ("backup", config.backup.as_ref().map(|backup| check_backup(config, &backup.options.location))),
@@ -99,6 +104,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_invalid_root_password_fails_only_if_the_start_would_set_it() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(files::member(dir.path())).unwrap();
+        let words =
+            [format!("--data-dir={}", dir.path().display()), "--root-password-file=/dev/null".to_owned()];
+        let Parsed::Run(flags) = Flags::parse(words, Vec::<(String, String)>::new()).unwrap() else {
+            panic!("unexpected --help")
+        };
+        let running = Config::from_flags(&flags).unwrap();
+        for needs_root_password in [false, true] {
+            let checks = check(&running, None, needs_root_password);
+            let of_password = checks.iter().find(|check| check.name == "root-password").unwrap();
+            assert_eq!(of_password.failed, needs_root_password);
+        }
+    }
+
+    #[test]
     fn the_directories_and_the_configuration_file_are_checked() {
         let dir = tempfile::tempdir().unwrap();
         let (root, file) = (dir.path().display(), dir.path().join("config"));
@@ -110,7 +132,7 @@ mod tests {
         write("data", "wal", "backup");
         let running = read_config(&file).unwrap();
         let failed = || {
-            let failed = check(&running, Some(&file)).into_iter().filter(|check| check.failed);
+            let failed = check(&running, Some(&file), true).into_iter().filter(|check| check.failed);
             failed.map(|check| check.name).collect::<Vec<_>>().join(" ")
         };
         let read_only = dir.path().join("read-only");

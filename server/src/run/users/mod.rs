@@ -59,6 +59,11 @@ impl DeclaredUsers {
         Ok(Some(DeclaredUsers { users, setting: root.setting() }))
     }
 
+    /// Fails if a start would. `needs_root_password` says whether it would set one.
+    pub(super) fn check(self, needs_root_password: bool) -> Result<()> {
+        if needs_root_password { self.users.map(drop) } else { Ok(()) }
+    }
+
     /// Blocks at least until authentication is enabled, or the member must stop. Fails if it is off, and the root
     /// password is invalid.
     pub(super) fn apply(self, member: &Arc<Member>, hosting: &Hosting) -> Result<()> {
