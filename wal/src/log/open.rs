@@ -15,7 +15,7 @@ use crate::encoding::FrameEncoder;
 use crate::error::Error;
 use crate::io::{Access, Io, Overwriting};
 use crate::maintenance::{Failure, Maintainer, Preallocated, SegmentAllocator, Worker as _};
-use crate::options::{Options, SMALL_SEGMENT_BYTES};
+use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
 use crate::recovered::Recovered;
 use crate::recovery::next_file::NextFile;
 use crate::recovery::scan::Scanned;
@@ -58,6 +58,21 @@ impl Wal {
         start: Start,
         options: Options,
     ) -> Result<Self, Error> {
+        let first_fill = options.fill;
+        Self::create_with_first_fill(dir, io, metadata, start, options, first_fill)
+    }
+
+    /// Like [`Wal::create`], with another fill for the first segment. A measurement needs all of its zeros, however
+    /// long they take, because appends to an unwritten part are slower than those of a log that has run for a while.
+    #[doc(hidden)]
+    pub fn create_with_first_fill(
+        dir: &Path,
+        io: Arc<dyn Io>,
+        metadata: Metadata,
+        start: Start,
+        options: Options,
+        first_fill: Fill,
+    ) -> Result<Self, Error> {
         check_options(&options);
         if metadata.0.len() > MAX_METADATA {
             return Err(Error::MetadataTooLong { bytes: metadata.0.len() });
@@ -68,7 +83,8 @@ impl Wal {
 
         // 1. Create the file under a temporary name.
         let mut allocator = SegmentAllocator::new(dir, &io, &options, Vec::new(), Vec::new());
-        let (temporary, file) = allocator.build_first(FIRST_SEGMENT).map_err(Failure::into_io_error)?;
+        let (temporary, file) =
+            allocator.build_first(FIRST_SEGMENT, first_fill).map_err(Failure::into_io_error)?;
         let mut tail = Tail::new(FIRST_SEGMENT, temporary, file, options.segment_bytes);
 
         // 2. Make its header durable.

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
@@ -247,9 +248,11 @@ impl SegmentAllocator {
     }
 
     /// Creates a new log's first file. The caller is waiting, so there are no pauses, and a slow disk gets fewer zeros.
-    pub(crate) fn build_first(&mut self, id: u64) -> Result<(PathBuf, Box<dyn File>), Failure> {
+    pub(crate) fn build_first(&mut self, id: u64, fill: Fill) -> Result<(PathBuf, Box<dyn File>), Failure> {
         self.state.set_unpaced(true);
+        let later_fill = mem::replace(&mut self.fill, fill);
         let built = self.build(id, self.segment_bytes);
+        self.fill = later_fill;
         self.state.set_unpaced(false);
         built
     }

@@ -95,6 +95,17 @@ fn a_fast_disk_gets_all_zeros_of_the_first_segment_with_few_syncs() {
 }
 
 #[test]
+fn a_measurement_gets_all_zeros_of_the_first_segment_and_a_paced_second_one() {
+    let io = Arc::new(disk_with_cache(MIB));
+    let all_zeros = Fill::Zeros { pace: 0 };
+    Wal::create_with_first_fill(dir(), io, metadata(), Start::default(), filling_options(), all_zeros)
+        .unwrap();
+    let [first, next] = COSTS.take();
+    assert_eq!(first.zeros, SEGMENT);
+    assert!(next.longest_flush < Duration::from_millis(35), "{next:?}");
+}
+
+#[test]
 fn a_slow_disk_gets_all_zeros_if_only_they_reserve_the_space() {
     let mut io = Hooked::around(disk_with_cache(MIB), |_, _| Ok(Outcome::Proceed));
     io.sparse_allocation = true;

@@ -53,7 +53,9 @@ impl TestLog {
         let io = Arc::new(OsIo::new());
         let options = wal::Options { method, ..wal::Options::default() };
         let metadata = Metadata("graven-disk".into());
-        let mut log = Wal::create(dir.path(), io, metadata, Start::default(), options)?;
+        let all_zeros = wal::Fill::Zeros { pace: 0 };
+        let mut log =
+            Wal::create_with_first_fill(dir.path(), io, metadata, Start::default(), options, all_zeros)?;
         // Wait for preallocation, which is not part of the measurement.
         log.await_segment()?;
         let mut noise = vec![0; NOISE_BYTES];

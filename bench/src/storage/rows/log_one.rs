@@ -112,5 +112,13 @@ impl Samples {
 
 pub(super) fn create_log(bench: &Bench, dir: &Path) -> Result<Wal> {
     let (metadata, options) = (Metadata("graven-bench".into()), bench.sizes.wal(bench.method));
-    Ok(Wal::create(dir, Arc::new(OsIo::new()), metadata, Start::default(), options)?)
+    let all_zeros = wal::Fill::Zeros { pace: 0 };
+    Ok(Wal::create_with_first_fill(
+        dir,
+        Arc::new(OsIo::new()),
+        metadata,
+        Start::default(),
+        options,
+        all_zeros,
+    )?)
 }
