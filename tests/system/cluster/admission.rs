@@ -10,6 +10,8 @@ use test_support::{Proxy, server_binary};
 use tests::{enable_auth, raw};
 use tonic::{Code, Status};
 
+use super::retry::expect_error;
+
 const DENIALS: [&str; 3] = ["user name is empty", "permission denied", "invalid auth token"];
 const WRONG_TOKEN: &str = "abcdefghijklmnopqrstuvwx.1";
 
@@ -73,11 +75,7 @@ async fn a_replica_that_restarts_alone_denies_what_its_leader_denied() -> Result
     let direct = cluster[replica].client();
     let proxy = Proxy::start(server_binary(), "grpc-proxy", &["--endpoints", &cluster[replica].endpoint()])?;
     let proxied = Client::at(proxy.address());
-    eventually("root reads through the proxy", async || {
-        ensure!(proxied.as_user_of(&root).get_local("a").await?.as_deref() == Some("secret"));
-        Ok(())
-    })
-    .await?;
+    expect_error("user name is empty", async || proxied.get_local("a").await).await?;
     for (path, token) in denied {
         let result = raw::call(direct.channel(), path, request(path), token).await;
         assert!(is_denial(&result), "{path} with {token:?}: {result:?}");

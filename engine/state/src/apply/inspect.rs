@@ -46,6 +46,7 @@ impl Inspect for ProposalInspector {
     }
 
     fn changes_permissions(&self, proposal: &[u8]) -> bool {
-        !Proposal::is_put(proposal) && Proposal::operation_of(proposal).is_some_and(Operation::changes_permissions)
+        !Proposal::is_put(proposal)
+            && Proposal::operation_of(proposal).is_some_and(Operation::changes_permissions)
     }
 }
