@@ -321,6 +321,11 @@ impl Node {
         self.raft.commit()
     }
 
+    /// The commit index at the start. The log or the stored state has it, so it is durable.
+    pub(crate) fn initial_commit(&self) -> u64 {
+        self.initial_commit
+    }
+
     /// Index of the last entry, durable or not.
     pub fn last_index(&self) -> u64 {
         self.raft.last_index()

@@ -35,6 +35,7 @@ impl HeldChanges {
 }
 
 /// Whether the entry must wait for its commit index. The only voter commits its whole log before it serves clients.
+/// An entry that was committed before the start needs no write, for which a full disk may have no space.
 pub(super) fn is_held(node: &Node, inspect: &dyn Inspect, entry: &Entry) -> bool {
     fault!(AdmissionFault::ForgetsPermissions, return false);
     fault!(
@@ -43,7 +44,8 @@ pub(super) fn is_held(node: &Node, inspect: &dyn Inspect, entry: &Entry) -> bool
             return false;
         }
     );
-    entry.is_request() && inspect.changes_permissions(&entry.data) && !node.is_sole_voter()
+    let may_be_forgotten = entry.index > node.initial_commit() && !node.is_sole_voter();
+    may_be_forgotten && entry.is_request() && inspect.changes_permissions(&entry.data)
 }
 
 impl<S: ReplicatedState> RaftCore<S> {
@@ -56,5 +58,48 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.apply.held.0.push_back(HeldChange { index: first.index, output: output.number });
         output.persist.hard_state.get_or_insert(self.node.hard_state());
         output.persist.can_wait = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use entries::{EntryKind, HardState, Membership, Position};
+
+    use super::*;
+    use crate::node::{InitialState, NodeConfig};
+
+    struct OnlyPermissions;
+
+    impl Inspect for OnlyPermissions {
+        fn request_id(&self, _proposal: &[u8]) -> Option<u64> {
+            Some(1)
+        }
+
+        fn changes_permissions(&self, _proposal: &[u8]) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn a_change_that_was_committed_before_the_start_needs_no_write() {
+        let config = NodeConfig {
+            id: 1,
+            election_ticks: 10,
+            seed: 1,
+            uncommitted_bytes: u64::MAX,
+            committed_bytes: u64::MAX,
+        };
+        let start = Position { index: 3, term: 1 };
+        let changes =
+            [4, 5].map(|index| Entry { index, term: 1, kind: EntryKind::Proposal, data: "x".into() });
+        let state = InitialState {
+            before: start,
+            entries: changes.to_vec(),
+            hard_state: HardState { term: 1, vote: 0, commit: 4 },
+            applied: start,
+            membership: Membership { voters: vec![1, 2, 3], ..Membership::default() },
+        };
+        let node = Node::new(&config, state).unwrap();
+        assert_eq!(changes.map(|change| is_held(&node, &OnlyPermissions, &change)), [false, true]);
     }
 }
