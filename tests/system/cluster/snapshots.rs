@@ -275,6 +275,8 @@ mod long {
         assert!(
             client.put("key", "value").await.unwrap_err().message().contains("not supported for learner")
         );
+        let findings = cluster[learner].ctl(&["doctor"]).await.unwrap_err().to_string();
+        assert!(findings.contains("CRITICAL snapshot-transfer"), "{findings}");
 
         drop(transfer);
         cluster.network().heal();

@@ -23,6 +23,8 @@ const PAUSED_PERCENT: u64 = 20;
 const LEARNER_UPTIME_MS: u64 = 10 * 60 * 1000;
 const CLOSING_REASONS: &str =
     "connections may have used up the member's limit of open files, or a proxy has no backend";
+/// A part of the error with which a learner rejects calls while it receives a snapshot.
+const RECEIVES_SNAPSHOT: &str = "it is receiving the leader's data";
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     endpoints(cluster, findings);
@@ -79,6 +81,14 @@ fn endpoints(cluster: &Cluster, findings: &mut Findings) {
     for endpoint in &cluster.endpoints {
         let problem = match endpoint {
             Endpoint::Unreachable { .. } | Endpoint::Closing(_) if are_explained => continue,
+            Endpoint::Unreachable { address, error } if error.contains(RECEIVES_SNAPSHOT) => Problem::new(
+                if severity == Critical { Critical } else { Note },
+                "snapshot-transfer",
+                format!(
+                    "the endpoint {address} is a learner that receives a snapshot, and serves only its status"
+                ),
+                "Wait for the transfer. Run `gravenctl doctor` at another member to see its progress.",
+            ),
             Endpoint::Closing(address) => Problem::new(
                 severity,
                 "endpoint-unreachable",

@@ -1,5 +1,6 @@
 //! Each rule on both sides of its threshold. `tests/system/doctor` plants the troubles on real processes.
 
+use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{
     AlarmFacts, BackupFacts, CertificateFacts, LoadFacts, MemberFacts, MemberReport, PeerFacts, RecentFacts,
     WatcherFacts,
@@ -187,6 +188,18 @@ fn a_member_that_is_down_explains_one_unreachable_endpoint() {
     assert_eq!(count(third(false, false), vec![endpoint()]), 1);
     assert_eq!(count(healthy(), vec![endpoint()]), 1);
     assert_eq!(count(third(false, false), vec![endpoint(), endpoint()]), 3);
+}
+
+#[test]
+fn a_learner_that_receives_a_snapshot_is_critical_only_if_no_member_is_examined() {
+    let error =
+        "etcdserver: this learner is not ready: it is receiving the leader's data; use another member";
+    for (members, severity) in [(Vec::new(), Severity::Critical), (healthy(), Severity::Note)] {
+        let endpoint = Endpoint::Unreachable { address: "a".into(), error: error.into() };
+        let findings = Cluster::new(members, vec![endpoint]).diagnose();
+        let found: Vec<_> = findings.iter().map(|found| (found.code.as_str(), found.severity())).collect();
+        assert_eq!(found, [("snapshot-transfer", severity)]);
+    }
 }
 
 #[test]
