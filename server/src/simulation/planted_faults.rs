@@ -25,6 +25,7 @@ fn known_seed(mutant: Mutant) -> u64 {
         AuthRevisionDrifts | AnsweredBeforeDurable | TimeToLiveReset => 1,
         RevokedLeaseRenewed => 1,
         FormerLeaderKeepsLeases | CheckpointAheadOfLog | OtherMembersMessages => 3,
+        UpkeepOutlivesSnapshot => 3,
         _ => 2,
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | rule | where |
 //! |---|---|
-//! | It serves every call as a follower does, and never promotes itself | `services/router.rs`, `renewal_batches.rs` |
+//! | It serves as a follower does, and never promotes itself | `services/access_table.rs`, `renewal_batches.rs` |
 //! | It forgets a silent leader | `replication/src/node/election.rs` |
 //! | It restarts without a leader, and says how old its data is | `run/readiness.rs`, `run/replica_file.rs` |
 //! | Its quota and its hash concern only its own clients | `writes/quota_alarm.rs`, `tasks/corruption_check.rs` |
