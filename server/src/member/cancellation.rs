@@ -12,7 +12,7 @@
 //! | the checks of a witness | they finish and clean up, but propose nothing (`cluster/witness_changes.rs`) |
 //!
 //! A job that has started runs to its end, and so does a defragmentation. A write that is in the log or was sent to the
-//! leader may be applied, but is not sent again.
+//! leader may be applied, but is not sent again. A change of the witness may be applied once it is in raft's queue.
 
 use std::sync::Arc;
 
