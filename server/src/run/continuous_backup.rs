@@ -1,7 +1,7 @@
 //! Starts the continuous backup, and finds out how far it reaches.
 
 use std::path::PathBuf;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
@@ -83,18 +83,23 @@ fn prepare(backup: &config::Backup) -> Result<Prepared> {
 pub(super) struct BackupLookup {
     result: mpsc::Receiver<Result<HistoryRange>>,
     deadline: Instant,
+    /// Dropping this ends the requests to the store, which would hold a shared thread.
+    _caller: Arc<()>,
 }
 
 impl BackupLookup {
     pub(super) fn start(backup: Option<config::Backup>, cluster_id: u64, timeout: Duration) -> BackupLookup {
         let (sender, result) = mpsc::channel();
+        let caller = Arc::new(());
+        let waiting = Arc::downgrade(&caller);
         let read = move || -> Result<HistoryRange> {
             let prepared = prepare(&backup.context("this member has no --backup-url")?)?;
-            prepared.newest_range(cluster_id)?.context("it has no readable history of this cluster")
+            let range = prepared.newest_range(cluster_id, move || waiting.strong_count() == 0)?;
+            range.context("it has no readable history of this cluster")
         };
         // The receiver may have stopped waiting.
         threads::jobs().run(move || _ = sender.send(read()));
-        BackupLookup { result, deadline: Instant::now() + timeout }
+        BackupLookup { result, deadline: Instant::now() + timeout, _caller: caller }
     }
 
     /// Waits for the result. Returns sentences that say whether the backup has writes after `revision`.

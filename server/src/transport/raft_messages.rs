@@ -75,7 +75,8 @@ impl RaftTransport {
         let (index, began) = (snapshot.at.index, Instant::now());
         events::snapshot::sending(to, index);
         let (secret_prefixes, metrics) = (self.0.secret_prefixes.clone(), Arc::clone(&self.0.metrics));
-        let sent = send(&self.0.peers, to, term, snapshot, secret_prefixes, metrics).await;
+        let fail_stop = Arc::clone(&self.0.fail_stop);
+        let sent = send(&self.0.peers, to, term, snapshot, secret_prefixes, metrics, fail_stop).await;
         let took = began.elapsed();
         // Stopping the member may block, which a task of the peers' thread must not.
         threads::jobs().run(move || {

@@ -16,6 +16,7 @@ use state::cluster::{Membership, Witness};
 use text::Counted;
 
 use super::snapshot_stored::prepare_stored;
+use crate::apply::FailStop;
 use crate::logging::events;
 use crate::metrics::Metrics;
 
@@ -33,10 +34,12 @@ enum Database {
 }
 
 /// A snapshot whose length is known.
-struct Prepared {
+pub(super) struct Prepared {
     head: SnapshotHeader,
     bytes: u64,
     database: Database,
+    /// A job may outlive its task. An embedded member keeps its directory locked until this last field is dropped.
+    _fail_stop: FailStop,
 }
 
 /// Ends when the peer has stored the snapshot, and returns the database's size. The view is released once it is sent.
@@ -48,10 +51,13 @@ pub(super) async fn send(
     snapshot: Snapshot<View>,
     secret_prefixes: Vec<Vec<u8>>,
     metrics: Arc<Metrics>,
+    fail_stop: FailStop,
 ) -> Result<u64, SendError> {
     // Prepare before connecting, because it can take longer than the receiver's timeout.
     let sender = peers.clone();
-    let preparing = threads::jobs().call(move || Prepared::new(&sender, to, term, snapshot));
+    let preparing = threads::jobs().call(move || {
+        Prepared::new((sender.member_id(), to), term, sender.accepts_stored_form(to), snapshot, fail_stop)
+    });
     let prepared = preparing.await.ok_or(peers::Error::Stopped)??;
     let (head, bytes, form) = (prepared.head.clone(), prepared.bytes, prepared.form());
     // If nothing is compressed, the search for secrets is needless.
@@ -62,18 +68,24 @@ pub(super) async fn send(
 }
 
 impl Prepared {
-    fn new(peers: &Peers, to: u64, term: u64, snapshot: Snapshot<View>) -> Result<Prepared, snapshot::Error> {
-        let (head, bytes, database) = if peers.accepts_stored_form(to) {
+    pub(super) fn new(
+        (from, to): (u64, u64),
+        term: u64,
+        accepts_stored_form: bool,
+        snapshot: Snapshot<View>,
+        fail_stop: FailStop,
+    ) -> Result<Prepared, snapshot::Error> {
+        let (head, bytes, database) = if accepts_stored_form {
             let (head, form) = prepare_stored(snapshot)?;
             (head, form.bytes(), Database::Stored(form))
         } else {
             let (head, writer) = prepare(snapshot)?;
             (head, writer.file_bytes(), Database::Etcd(Box::new(writer)))
         };
-        let head = SnapshotHeader { from: peers.member_id(), to, term, ..head };
+        let head = SnapshotHeader { from, to, term, ..head };
         let form = if matches!(database, Database::Stored(_)) { "stored" } else { "bbolt" };
         tracing::info!(remote_peer_id = %format_args!("{to:x}"), form, total_bytes = bytes, "prepared database snapshot");
-        Ok(Prepared { head, bytes, database })
+        Ok(Prepared { head, bytes, database, _fail_stop: fail_stop })
     }
 
     fn form(&self) -> SnapshotForm {
@@ -91,7 +103,8 @@ impl Prepared {
         secret_prefixes: Vec<Vec<u8>>,
         metrics: Arc<Metrics>,
     ) -> Result<SnapshotSink, SendError> {
-        let Prepared { head, bytes, database } = self;
+        // The first binding is dropped last.
+        let Prepared { _fail_stop, head, bytes, database } = self;
         let transfer = metrics.transfers.begin((head.from, head.to), bytes, Instant::now());
         let mut counted = Counted::new((), |done| {
             if let Some(report) = transfer.advance(done, Instant::now()) {

@@ -17,9 +17,10 @@ use state::cluster::{Effect, Membership, Witness, store_change};
 use state::compression::Compression;
 
 use super::snapshot_receive::{declared_bytes, read_start, receive};
-use super::snapshot_send::prepare;
+use super::snapshot_send::{Prepared, prepare};
 use super::snapshot_staging::{FAKE_DISK_OPTIONS, StagingDir};
 use super::snapshot_stored::{prepare_stored, receive_stored, stored_form_name};
+use crate::apply::FailStop;
 
 fn open(path: &Path) -> Store {
     Store::open(Arc::new(OsFile::open(path).unwrap()), engine::Options::default()).unwrap()
@@ -67,6 +68,20 @@ fn sent(store: &Store) -> (SnapshotHeader, Vec<u8>) {
     };
     let (head, saving) = prepare(saved).unwrap();
     (head, saving.write(Vec::new()).unwrap())
+}
+
+#[test]
+fn a_prepared_snapshot_counts_as_a_reader_of_the_database() {
+    let dir = tempfile::tempdir().unwrap();
+    let leader = store(&dir.path().join("db"), 3);
+    let conf_state = replication::Membership { voters: vec![1], learners: vec![2] }.encode();
+    let saved = Snapshot { at: Position { index: 3, term: 2 }, conf_state, state: leader.reader().view() };
+    let fail_stop: FailStop = Arc::new(|error| panic!("storage failed: {error}"));
+
+    let prepared = Prepared::new((1, 2), 2, false, saved, Arc::clone(&fail_stop)).unwrap();
+    assert_eq!(Arc::strong_count(&fail_stop), 2);
+    drop(prepared);
+    assert_eq!(Arc::strong_count(&fail_stop), 1);
 }
 
 #[test]

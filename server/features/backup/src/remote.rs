@@ -128,6 +128,12 @@ impl Remote {
         result
     }
 
+    /// Like [`Remote::abandoning_if`], for all later requests.
+    pub(crate) fn abandoned_if(self, condition: impl Fn() -> bool + Send + Sync + 'static) -> Remote {
+        *lock(&self.abandons_if) = Some(Arc::new(condition));
+        self
+    }
+
     fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         if !self.is_inline {
             return self.runtime.block_on(future);

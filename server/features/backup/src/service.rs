@@ -74,10 +74,15 @@ impl Prepared {
         self
     }
 
-    /// Reads the restorable range that this cluster has written last.
+    /// Reads the restorable range that this cluster has written last. Its requests end once `is_abandoned` holds, and
+    /// the result then means nothing.
     #[doc(hidden)]
-    pub fn newest_range(self, cluster_id: u64) -> Result<Option<HistoryRange>, Error> {
-        let archive = Archive::read(self.for_log, clock::system(), None)?;
+    pub fn newest_range(
+        self,
+        cluster_id: u64,
+        is_abandoned: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Result<Option<HistoryRange>, Error> {
+        let archive = Archive::read(self.for_log.abandoned_if(is_abandoned), clock::system(), None)?;
         let is_own =
             |range: &HistoryRange| !range.is_gap && archive.cluster_id(&range.history) == Some(cluster_id);
         Ok(archive.ranges().into_iter().filter(is_own).max_by_key(|range| range.to.time))

@@ -164,3 +164,16 @@ fn restores_a_backup_of_format_1() {
     let Contents { revision, compacted, history, buckets: [leases, ..], .. } = site.contents(Target::Newest);
     assert_eq!((revision, compacted, history, leases.len()), (5, 4, 250_386_249, 0));
 }
+
+#[test]
+fn the_lookup_of_the_newest_range_ends_when_it_is_abandoned() {
+    let site = Site::new();
+    let _member = site.start_single(Data::new());
+    for is_abandoned in [false, true] {
+        let options =
+            Options { location: site.location(), max_lag: LONG, checkpoint_interval: LONG, retention: LONG };
+        let prepared = crate::service::Prepared::new(options, None).unwrap();
+        let found = prepared.newest_range(site.cluster_id, move || is_abandoned);
+        assert_eq!(found.is_err(), is_abandoned);
+    }
+}
