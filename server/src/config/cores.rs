@@ -33,3 +33,25 @@ impl Flags {
         self.go_max_procs = variable.and_then(|(_, value)| CoreCount::from_variable(value));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::Parsed;
+    use super::*;
+
+    /// The result if a CPU quota allows one core at the start.
+    fn loop_cores(flag: Option<&str>, go_max_procs: Option<&str>) -> usize {
+        let variable = go_max_procs.map(|value| (CoreCount::VARIABLE.to_owned(), value.to_owned()));
+        let parsed = Flags::parse(flag.map(str::to_owned), variable).unwrap();
+        let Parsed::Run(flags) = parsed else { panic!("unexpected --help") };
+        for_loops(&flags, CoreCount::new(1).unwrap()).get()
+    }
+
+    #[test]
+    fn only_a_given_count_keeps_the_loops_below_the_affinity() {
+        let in_affinity = rustix::thread::sched_getaffinity(None).unwrap().count() as usize;
+        assert_eq!(loop_cores(None, None), in_affinity);
+        assert_eq!(loop_cores(Some("--cores=1"), None), 1);
+        assert_eq!(loop_cores(None, Some("1")), 1);
+    }
+}

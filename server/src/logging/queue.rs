@@ -11,7 +11,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use mutants::fault;
-use threads::lock;
+use threads::{Kind, Pool, lock};
 
 use super::sinks::Sink;
 
@@ -41,15 +41,23 @@ impl Drop for QueuedLog {
     fn drop(&mut self) {
         for queue in &*lock(&QUEUES) {
             queue.is_enabled.store(false, Ordering::Relaxed);
-            queue.wait_until_written(STOP_TIMEOUT);
         }
+        flush();
+    }
+}
+
+/// Waits a few seconds for the queued lines. Call it before the process exits or re-executes itself.
+pub(crate) fn flush() {
+    let queues = lock(&QUEUES).clone();
+    for queue in queues {
+        queue.wait_until_written(STOP_TIMEOUT);
     }
 }
 
 /// Puts a queue before each stream and file. It has no effect until [`queue_log_lines`].
 pub(super) fn wrap(sinks: Vec<Sink>) -> Vec<Sink> {
     let queued = |output: Output| {
-        let queue = Queue::new(output);
+        let queue = Queue::new(output, threads::io());
         lock(&QUEUES).push(Arc::clone(&queue));
         Sink::Stream(Box::new(QueueWriter(queue)))
     };
@@ -77,6 +85,9 @@ impl Write for QueueWriter {
 
 struct Queue {
     output: Mutex<Output>,
+    shared_pool: &'static Pool,
+    /// Used if `shared_pool` has no free thread, because its jobs may all wait for a hung disk.
+    own_pool: Pool,
     is_enabled: AtomicBool,
     state: Mutex<State>,
     is_written: Condvar,
@@ -93,9 +104,11 @@ struct State {
 }
 
 impl Queue {
-    fn new(output: Output) -> Arc<Queue> {
+    fn new(output: Output, shared_pool: &'static Pool) -> Arc<Queue> {
         Arc::new(Queue {
             output: Mutex::new(output),
+            shared_pool,
+            own_pool: Pool::new(Kind::Io, 1),
             is_enabled: AtomicBool::new(false),
             state: Mutex::default(),
             is_written: Condvar::new(),
@@ -119,11 +132,19 @@ impl Queue {
         state.is_writing = true;
         drop(state);
         if !is_behind {
-            let queue = Arc::clone(self);
-            threads::io().run(move || queue.write_lines());
+            self.start_writing();
             self.wait_until_written(MAX_WAIT);
         }
         Ok(())
+    }
+
+    /// If no thread can start, the caller writes.
+    fn start_writing(self: &Arc<Self>) {
+        let queue = Arc::clone(self);
+        if !self.shared_pool.try_run(move || queue.write_lines()) {
+            let queue = Arc::clone(self);
+            self.own_pool.run(move || queue.write_lines());
+        }
     }
 
     fn write_lines(&self) {
@@ -141,7 +162,7 @@ impl Queue {
         // Not on this thread, which may be the caller's and then holds the log's lock.
         let warn =
             move || tracing::warn!(dropped, "dropped log lines, because an output did not accept them");
-        if dropped > 0 && threads::io().try_run(warn) {
+        if dropped > 0 && self.shared_pool.try_run(warn) {
             state.dropped = 0;
         }
         drop(state);
@@ -155,6 +176,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
     use std::sync::mpsc::sync_channel;
 
     use super::*;
@@ -163,7 +185,8 @@ mod tests {
     fn a_blocked_output_gets_the_lines_that_fit_in_their_order() {
         // Each write blocks until its line is received.
         let (sender, written) = sync_channel(0);
-        let queue = Queue::new(Box::new(move |line| sender.send(line[0]).map_err(io::Error::other)));
+        let output: Output = Box::new(move |line| sender.send(line[0]).map_err(io::Error::other));
+        let queue = Queue::new(output, threads::io());
         queue.is_enabled.store(true, Ordering::Relaxed);
         let line = |number| vec![number; MAX_QUEUED_BYTES / 4];
         queue.push(&line(0)).unwrap();
@@ -175,5 +198,18 @@ mod tests {
         assert_eq!(Vec::from_iter(written.iter().take(5)), [0, 1, 2, 3, 4]);
         queue.push(&line(8)).unwrap();
         assert_eq!(written.recv(), Ok(8));
+    }
+
+    #[test]
+    fn a_line_is_written_while_all_shared_threads_are_blocked() {
+        static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Io, 1));
+        let (_release, blocked) = sync_channel::<()>(0);
+        assert!(POOL.try_run(move || _ = blocked.recv()));
+        let (sender, written) = sync_channel(1);
+        let output: Output = Box::new(move |line| sender.send(line[0]).map_err(io::Error::other));
+        let queue = Queue::new(output, &POOL);
+        queue.is_enabled.store(true, Ordering::Relaxed);
+        queue.push(&[7]).unwrap();
+        assert_eq!(written.recv_timeout(Duration::from_secs(60)), Ok(7));
     }
 }

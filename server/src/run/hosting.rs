@@ -120,6 +120,7 @@ fn exit(error: &(dyn Error + 'static)) -> ! {
         _ => "storage failed",
     };
     error!(error = error_chain(error), "{cause}; the member stops");
+    crate::logging::queue::flush();
     let is_service = std::env::var_os("NOTIFY_SOCKET").is_some_and(|name| !name.is_empty());
     std::process::exit(if is_service && error.is::<DirectoryGone>() { NO_RESTART_STATUS } else { 1 });
 }

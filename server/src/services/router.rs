@@ -194,6 +194,11 @@ impl Services for Router {
         self.member.writes.proposer().run_inline_or_wake(here)
     }
 
+    /// Only a member without peers writes on a loop. Any other just steps raft there.
+    fn may_block_alone(&self) -> bool {
+        self.member.can_read_locally()
+    }
+
     fn find_extension(&self, path: &[u8]) -> Option<&'static str> {
         admin_api::find(path).map(|call| call.path)
     }

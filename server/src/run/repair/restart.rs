@@ -29,6 +29,7 @@ pub(in crate::run) fn exec_after(end_run: impl FnOnce()) -> io::Error {
     let paths = log_paths().unwrap_or_default();
     let _pipes: Vec<OwnedFd> = paths.iter().filter_map(|path| open_pipe(path).ok()?).collect();
     end_run();
+    crate::logging::queue::flush();
     let name = env::args_os().next().unwrap_or_default();
     let mut error = io::ErrorKind::NotFound.into();
     for program in programs() {

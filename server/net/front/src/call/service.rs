@@ -78,6 +78,12 @@ pub trait Services: Send + Sync + 'static {
         false
     }
 
+    /// Whether `work_alone` may wait for a disk. Only then does the loop prepare for a new thread (`call/standby.rs`).
+    #[doc(hidden)]
+    fn may_block_alone(&self) -> bool {
+        true
+    }
+
     /// A unary call that returned `Outcome::Pending` has ended without its completion: it has timed out, or its client
     /// has left. The service must not start a write for it from now on. See `call/cancellation.rs`.
     fn abandoned(&self, method: Method, id: CallId) {

@@ -273,11 +273,11 @@ impl Connection {
         if !std::mem::take(&mut self.has_inline_work) {
             return Ok(());
         }
-        let here = match self.event_loop.standby {
-            Some(_) if is_open && self.can_detach() => return Err(End::InlineWrite),
-            Some(_) => false,
-            None => self.call_table.occupied() == 1 && self.event_loop.has_one_connection(),
-        };
+        let needs_standby = self.event_loop.standby.is_some() && self.event_loop.services.may_block_alone();
+        if needs_standby && is_open && self.can_detach() {
+            return Err(End::InlineWrite);
+        }
+        let here = !needs_standby && self.call_table.occupied() == 1 && self.event_loop.has_one_connection();
         self.turn.timed_until = None;
         self.event_loop.services.work_alone(here);
         Ok(())

@@ -100,3 +100,14 @@ async fn a_connection_that_moves_to_a_blocked_loop_is_served() {
     complete(&server, id, response).await;
     drop(release);
 }
+
+#[tokio::test]
+async fn work_that_cannot_block_runs_inline_without_a_standby() {
+    let server = start(Loops::prepare(1));
+    *server.echo.may_block.lock().unwrap() = false;
+    let mut client = Client::open(server.address).await;
+    assert_eq!(client.unary(RANGE, b"first").await.messages, ["first"]);
+    let inline_calls = || server.echo.inline_calls.load(std::sync::atomic::Ordering::SeqCst);
+    let put = async || Ok(client.unary(PUT, b"put").await.code == 0 && inline_calls() > 0);
+    until("a put runs inline", put).await.unwrap();
+}

@@ -90,6 +90,7 @@ impl Server {
             gate: Mutex::default(),
             blocks_next_hold: Mutex::default(),
             blocks_inline_work: Mutex::default(),
+            may_block: Mutex::new(true),
         });
         // A busy machine must not disconnect a client.
         let long = 2 * test_support::TIMEOUT;
@@ -167,6 +168,8 @@ pub(crate) struct Echo {
     /// The inline work of the next held call blocks until the sender is dropped.
     pub(crate) blocks_next_hold: Mutex<Option<Receiver<()>>>,
     blocks_inline_work: Mutex<Option<Receiver<()>>>,
+    /// The result of `may_block_alone`.
+    pub(crate) may_block: Mutex<bool>,
 }
 
 impl Services for Echo {
@@ -253,6 +256,10 @@ impl Services for Echo {
     fn end_batch(&self, id: LoopId) {
         let batch = self.batches.lock().unwrap().remove(&id).expect("an open batch");
         batch.into_iter().for_each(|put| self.driver.lock().unwrap().0.send(put).expect("the driver runs"));
+    }
+
+    fn may_block_alone(&self) -> bool {
+        *self.may_block.lock().unwrap()
     }
 
     fn work_alone(&self, here: bool) -> bool {
