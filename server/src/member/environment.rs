@@ -43,6 +43,11 @@ pub(crate) trait Environment: Send + Sync {
         self.run_blocking(work);
     }
 
+    /// Without this limit there is a read thread for each loop. A CPU quota may allow fewer cores than there are loops.
+    fn max_read_threads(&self) -> Option<usize> {
+        None
+    }
+
     /// `None` if this member cannot have a witness.
     fn witness_host(&self) -> Option<Arc<dyn WitnessHost>> {
         None
@@ -88,11 +93,16 @@ pub(crate) trait WitnessHost: Send + Sync {
 pub(crate) struct ServerEnvironment {
     peers: Arc<OnceLock<Peers>>,
     witness_host: Option<Arc<dyn WitnessHost>>,
+    max_read_threads: Option<usize>,
 }
 
 impl ServerEnvironment {
     pub(crate) fn with_witness_host(host: Arc<dyn WitnessHost>) -> ServerEnvironment {
-        ServerEnvironment { peers: Arc::default(), witness_host: Some(host) }
+        ServerEnvironment { peers: Arc::default(), witness_host: Some(host), max_read_threads: None }
+    }
+
+    pub(crate) fn with_max_read_threads(self, max_read_threads: Option<usize>) -> ServerEnvironment {
+        ServerEnvironment { max_read_threads, ..self }
     }
 
     /// Sets the transport, also for all clones. Peers are unreachable until then.
@@ -140,6 +150,10 @@ impl Environment for ServerEnvironment {
 
     fn run_io(&self, work: Box<dyn FnOnce() + Send>) {
         threads::io().run(work);
+    }
+
+    fn max_read_threads(&self) -> Option<usize> {
+        self.max_read_threads
     }
 
     fn witness_host(&self) -> Option<Arc<dyn WitnessHost>> {

@@ -37,7 +37,7 @@ pub(crate) struct ReadState {
 }
 
 impl ReadState {
-    /// `loops` is the number of event loops.
+    /// `loops` is the number of event loops that can run at once. It sizes the read threads.
     pub(crate) fn new(raft_reads: Reads, snapshots: SnapshotSlots, loops: usize) -> ReadState {
         ReadState {
             raft_reads,
