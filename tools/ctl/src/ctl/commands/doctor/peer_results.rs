@@ -16,7 +16,7 @@ pub(super) fn text(members: &[MemberReport]) -> String {
             Some(probe) => probe.to_string(),
             None => member.error.clone(),
         };
-        out += &printable(&format!("Member {}: {result}", display_name(member)));
+        out += &printable(format!("Member {}: {result}", display_name(member)));
         out += "\n";
     }
     out
