@@ -205,6 +205,9 @@ impl Drop for AuditWriter {
         lock(&self.queue.state).is_closed = true;
         self.queue.changed.notify_all();
         drop(self.queue.changed.wait_timeout_while(lock(&self.queue.state), STOP_TIMEOUT, |s| !s.is_written));
+        if !lock(&self.queue.state).is_written {
+            tracing::warn!(timeout = ?STOP_TIMEOUT, "the audit log did not accept its last lines before the stop");
+        }
     }
 }
 

@@ -80,8 +80,12 @@ impl Trouble {
 fn with_related(cause: &str, text: &str, is_notable: bool) -> String {
     let names = cause.split_inclusive(": ").next().unwrap_or_default();
     let text = shortened(text.strip_prefix(names).unwrap_or(text));
-    let ends = [", from ", ", some from ", ", with ", ", and ", "; ", " ("];
-    let main = &text[..ends.iter().filter_map(|end| text.find(end)).min().unwrap_or(text.len())];
+    let ends = [", from ", ", some from ", ", with ", ", and ", "; "];
+    // A list of members that ended at its first learner would be another list.
+    let details =
+        text.match_indices(" (").map(|(at, _)| at).find(|at| !text[*at..].starts_with(" (learner)"));
+    let main_end = ends.iter().filter_map(|end| text.find(end)).chain(details).min();
+    let main = &text[..main_end.unwrap_or(text.len())];
     // A sender is named once.
     let is_named = text.find("from the client").is_some_and(|at| cause.contains(&text[at..]));
     // An error says more than its code and its sender.
@@ -129,4 +133,19 @@ fn shortened(sentence: &str) -> String {
         _ => word.to_owned(),
     };
     Vec::from_iter(split_after(sentence.trim_end_matches('.'), " ").into_iter().map(shorten)).join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_members_does_not_end_at_a_learner() {
+        let members = "the members are m4 (learner), m3, m2";
+        let text = format!("{members}, with MemberAdd from the client {}", "x".repeat(MAX_CAUSE_CHARS));
+        assert_eq!(
+            with_related("m1: users changed", &text, true),
+            format!("m1: users changed; also {members}")
+        );
+    }
 }
