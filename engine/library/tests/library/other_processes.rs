@@ -357,6 +357,18 @@ fn a_refresh_shows_each_write_that_has_returned() {
 }
 
 #[test]
+fn a_refresh_shows_that_the_database_has_grown() {
+    let dir = memory_dir();
+    let writer = writer_options().open(&dir).unwrap();
+    let reader = reader_options().open(&dir).unwrap();
+    let value = test_support::incompressible(4 << 20);
+    writer.put("large", &value).unwrap();
+    writer.member().checkpoint().unwrap();
+    reader.refresh().unwrap();
+    assert!(reader.database_bytes().unwrap() > value.len() as u64);
+}
+
+#[test]
 fn a_reader_sees_no_write_before_it_is_durable() {
     let dir = memory_dir();
     // The writer never syncs by itself.

@@ -19,7 +19,7 @@ use entries::Identity;
 use super::failures::{Paths, io_error};
 use super::machine::Machine;
 use super::member_state::MemberState;
-use super::{Error, LocalMember, Options, directory, membership, on_own_stack};
+use super::{Error, LocalMember, MaintenanceStatus, Options, directory, membership, on_own_stack};
 use crate::cluster::Membership;
 use crate::data_dir::DataDir;
 use crate::lease::Lessor;
@@ -100,6 +100,7 @@ impl Follower {
             return Err(Error::Unusable { path: source.paths.dir.clone(), reason });
         }
         member.reader.show_view_of(&replica.machine_state.reader);
+        member.set_status(MaintenanceStatus { sizes: replica.store().sizes(), ..member.status() });
         for new_revision in shown + 1..=revision {
             member.sink.published_in_history(new_revision);
         }
