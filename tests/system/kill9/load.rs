@@ -8,6 +8,7 @@ use api::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RequestOp, TxnRequest,
 };
 use bytes::Bytes;
+use test_support::TIMEOUT;
 use tests::{Clients, SeededRng};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -149,6 +150,12 @@ async fn lease_client(
 
 /// Returns the revision of the acknowledgment, or `None` for a delete that found no key.
 async fn send(clients: &mut Clients, write: &Write) -> Result<Option<i64>, Status> {
+    // A call that begins just as its connection breaks may never end. The server is killed long before the timeout.
+    let sent = tokio::time::timeout(TIMEOUT, call(clients, write)).await;
+    sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
+}
+
+async fn call(clients: &mut Clients, write: &Write) -> Result<Option<i64>, Status> {
     let put = |key: &Bytes, value: &Bytes, lease: i64| PutRequest {
         key: key.clone(),
         value: value.clone(),

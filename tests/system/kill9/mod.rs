@@ -56,7 +56,8 @@ async fn one_round(
     let maintenance_counts = [maintenance_loop.compactions(), maintenance_loop.defragmentations()];
     drop(maintenance_loop);
     let (acks, pending) = load.finish().await?;
-    let mut resumed = follower.await?;
+    let followed = tokio::time::timeout(TIMEOUT, follower).await;
+    let mut resumed = followed.context("the watch has outlived the server")??;
 
     server.restart().context("start after the kill")?;
     let mut clients = Clients::connect(&endpoint).await?;
