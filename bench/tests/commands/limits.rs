@@ -9,12 +9,23 @@ use crate::{command, load_line, measured, text};
 fn reports_the_compression_of_a_real_member() {
     let member = Server::start(&[]).unwrap();
     for (values, expected) in [("pods", 2.0..100.0), ("8000", 0.9..1.1)] {
-        let put = ["put", "--total=50", "--warm-up=0", "--seed=1", "--value-size", values];
+        // The member publishes the log's counters at its ticks, so the load must last for several.
+        let put = [
+            "put",
+            "--total=50",
+            "--rate=50",
+            "--clients=1",
+            "--warm-up=0",
+            "--seed=1",
+            "--value-size",
+            values,
+        ];
         let (document, output) =
             measured(command(&[&put[..], &["--endpoints", &member.endpoint()]].concat()), 0);
         let (activity, shown) = (&document["results"]["member"], text(&output.stdout));
         assert!(expected.contains(&activity["log_compression"].as_f64().unwrap()), "{shown}");
-        assert!(activity["sync_seconds"].as_f64().unwrap() > 0.0 && shown.contains(" to 1 in the log"));
+        assert!(activity["sync_seconds"].as_f64().unwrap() > 0.0, "{activity}");
+        assert!(shown.contains(" to 1 in the log"), "{shown}");
     }
 }
 
