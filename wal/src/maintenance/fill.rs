@@ -45,8 +45,8 @@ impl NewFile<'_> {
             let time = self.write(filled, &zeros.as_ref()[..bytes as usize])?;
             filled += bytes;
 
-            // If somebody waits and the space is reserved, the rest stays unwritten. It reads as zeros too, and each
-            // first write there costs a commit of the file system's journal: about 50 us on a fast disk.
+            // If a caller waits for this segment and its space is reserved, filling stops early. Unwritten extents read
+            // as zeros too, but the first write to each costs a journal commit: about 50 us on a fast disk.
             let is_awaited = self.is_awaited();
             let has_timed_out = pacer.as_ref().is_some_and(FillPacer::has_timed_out);
             // The part that compressed frames are not expected to reach stays unwritten too.
