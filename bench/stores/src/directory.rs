@@ -1,72 +1,137 @@
-//! The directory of one store at one size, which later runs can reuse.
+//! The directory of one store with one dataset, which later rows and later runs can reuse.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use clap::ValueEnum;
 
-use crate::stores::{Kind, Store};
+use crate::arguments::name;
+use crate::data::{Data, Dataset};
+use crate::files;
+use crate::report::Report;
+use crate::rows::Row;
+use crate::stores::Kind;
+use crate::turn::{Purpose, Turn};
+use crate::usage::timed;
 
 /// What has happened to a directory. Only loading it again leads back to an earlier stage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Stage {
+    Empty,
     Loaded,
+    /// With as many new keys as the store could put in its turn.
+    Grown,
+    Halved,
+    Quartered,
+    Popped,
+    Compacted,
+    /// Compacted without a deletion before.
     Maintained,
-    /// Written to, with or without maintenance before.
+    /// Updated, with or without maintenance before.
     Overwritten,
 }
 
 impl Stage {
-    pub const ALL: [Stage; 3] = [Stage::Loaded, Stage::Maintained, Stage::Overwritten];
+    /// How many of the loaded keys the store has.
+    pub fn keys(self, loaded: u64) -> u64 {
+        match self {
+            Stage::Empty => 0,
+            Stage::Loaded | Stage::Grown | Stage::Maintained | Stage::Overwritten => loaded,
+            Stage::Halved => loaded.div_ceil(2),
+            Stage::Quartered => loaded.div_ceil(4),
+            Stage::Popped | Stage::Compacted => loaded.div_ceil(4) - loaded / 10,
+        }
+    }
 }
 
 pub struct Directory {
     pub kind: Kind,
-    keys: u64,
+    pub data: Data,
+    pub keys: u64,
     path: PathBuf,
 }
 
 impl Directory {
-    pub fn new(parent: &Path, kind: Kind, keys: u64) -> Directory {
-        Directory { kind, keys, path: parent.join(format!("{}-{keys}", kind.name().to_lowercase())) }
+    pub fn new(parent: &Path, kind: Kind, data: Data, keys: u64) -> Directory {
+        let Data { dataset, key_bytes, value_bytes, is_compressible } = data;
+        let values = if is_compressible { "-json" } else { "" };
+        let name = format!("{}-{}-{keys}-{key_bytes}-{value_bytes}{values}", name(&kind), name(&dataset));
+        Directory { kind, data, keys, path: parent.join(name) }
     }
 
-    pub fn open(&self) -> Result<Box<dyn Store>> {
-        self.kind.open(&self.data()).with_context(|| format!("cannot open {}", self.path.display()))
+    pub fn turn(&self, purpose: Purpose, row: Row) -> Turn {
+        let (kind, dataset, path) = (self.kind, self.data.dataset, self.store_path());
+        Turn { purpose, kind, dataset, loaded_keys: self.keys, row, range_length: 1, round: 0, path }
     }
 
-    /// Loads or maintains the store as far as `wanted` needs.
+    /// Runs the rows that lead to `wanted`, without measuring them.
     pub fn prepare(&self, wanted: Stage) -> Result<()> {
-        let marker = self.path.join("stage");
-        let text = fs::read_to_string(&marker).unwrap_or_default();
-        let found = Stage::ALL.into_iter().find(|stage| format!("{stage:?}") == text);
-        let start = Instant::now();
+        let found = self.stage();
         if found == Some(wanted) {
             return Ok(());
         }
-        if found.is_none_or(|found| found > wanted) {
-            self.remove()?;
-            fs::create_dir_all(self.data())?;
-            self.kind.create(&self.data(), self.keys)?;
-        }
-        if wanted == Stage::Maintained {
-            fs::write(&marker, "")?;
-            self.open()?.maintain()?;
-        }
-        fs::write(&marker, format!("{wanted:?}"))?;
-        eprintln!("prepared {} in {:.0?}", self.path.display(), start.elapsed());
+        let (before, row) = match wanted {
+            Stage::Empty => {
+                self.remove()?;
+                return Ok(fs::create_dir_all(self.store_path())?);
+            }
+            Stage::Overwritten => {
+                if found != Some(Stage::Maintained) {
+                    self.prepare(Stage::Loaded)?;
+                }
+                return self.set_stage(Some(wanted));
+            }
+            Stage::Loaded if self.data.dataset == Dataset::Ascending => (Stage::Empty, Row::AscendingLoad),
+            Stage::Loaded => (Stage::Empty, Row::Load),
+            Stage::Grown => (Stage::Loaded, Row::Insert1000),
+            Stage::Halved => (Stage::Loaded, Row::DeleteRandom),
+            Stage::Quartered => (Stage::Halved, Row::DeleteAlternate),
+            Stage::Popped => (Stage::Quartered, Row::Pop),
+            Stage::Compacted => (Stage::Popped, Row::Compact),
+            Stage::Maintained => (Stage::Loaded, Row::Compact),
+        };
+        self.prepare(before)?;
+        let (_, time) = timed(|| self.run(&self.turn(Purpose::Prepare, row), wanted))?;
+        eprintln!("prepared {} as {} in {time:.0?}", self.path.display(), name(&wanted));
         Ok(())
+    }
+
+    /// Runs a turn that leads to the stage `after`. A change that is interrupted leaves the directory without a stage.
+    pub fn run(&self, turn: &Turn, after: Stage) -> Result<Report> {
+        if self.stage() != Some(after) {
+            self.set_stage(None)?;
+        }
+        let report = turn.run_in_new_process()?;
+        self.set_stage(Some(after))?;
+        Ok(report)
+    }
+
+    /// A copy within this directory, unless the disk lacks the space for it and for its growth.
+    pub fn copy(&self) -> Result<Option<Directory>> {
+        let copy = Directory { path: self.path.join("copy"), ..*self };
+        copy.remove()?;
+        if files::free_bytes(&self.path)? < 3 * files::disk_bytes(&self.path)? {
+            return Ok(None);
+        }
+        fs::create_dir(&copy.path)?;
+        files::copy(&self.store_path(), &copy.store_path())?;
+        Ok(Some(copy))
     }
 
     pub fn remove(&self) -> Result<()> {
-        if self.path.exists() {
-            fs::remove_dir_all(&self.path)?;
-        }
-        Ok(())
+        files::remove(&self.path)
     }
 
-    fn data(&self) -> PathBuf {
+    fn stage(&self) -> Option<Stage> {
+        Stage::from_str(&fs::read_to_string(self.path.join("stage")).ok()?, false).ok()
+    }
+
+    fn set_stage(&self, stage: Option<Stage>) -> Result<()> {
+        Ok(fs::write(self.path.join("stage"), stage.as_ref().map(name).unwrap_or_default())?)
+    }
+
+    fn store_path(&self) -> PathBuf {
         self.path.join("data")
     }
 }

@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
 use crate::data;
-use crate::stores::{Kind, LOAD_BATCH, Store};
+use crate::files::disk_bytes;
+use crate::stores::{Kind, LOAD_BATCH, Settings, Store};
 use crate::table::median;
 
 const KEYS: u64 = 1_000_000;
 const OPENINGS: usize = 21;
 /// The time that a store gets for its background work before it counts as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(15);
+const IDLE_DURATION: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Case {
@@ -31,7 +32,8 @@ pub enum Case {
 type Figure = (&'static str, f64);
 
 /// Prints a Markdown table. Wake-ups are counted for `duration`.
-pub fn print(parent: &Path, kinds: &[Kind], cases: &[Case], duration: Duration) -> Result<()> {
+pub fn print(parent: &Path, kinds: &[Kind], cases: &[Case], duration: Option<Duration>) -> Result<()> {
+    let duration = duration.unwrap_or(IDLE_DURATION);
     fs::create_dir_all(parent)?;
     let names: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
     println!("| | {} |\n|---|{}", names.join(" | "), "---:|".repeat(names.len()));
@@ -82,7 +84,7 @@ fn open(kind: Kind, dir: &Path) -> Result<Vec<Figure>> {
         anyhow::Ok(median(&times.collect::<Result<Vec<_>>>()?))
     };
     Ok(vec![
-        ("one key: ms to open and close", milliseconds(Kind::open)?),
+        ("one key: ms to open and close", milliseconds(|kind, dir| kind.open(dir, Settings::default()))?),
         ("one key: ms to open, put and close", milliseconds(open_and_put)?),
     ])
 }
@@ -90,7 +92,7 @@ fn open(kind: Kind, dir: &Path) -> Result<Vec<Figure>> {
 fn size(kind: Kind, parent: &Path) -> Result<Vec<Figure>> {
     let mebibytes = |numbers: Vec<u64>| {
         let dir = tempfile::tempdir_in(parent)?;
-        let store = kind.open(dir.path())?;
+        let store = kind.open(dir.path(), Settings::default())?;
         for batch in numbers.chunks(LOAD_BATCH) {
             let pairs: Vec<_> = batch.iter().copied().map(data::small_pair).collect();
             store.commit(&data::slices(&pairs))?;
@@ -106,21 +108,9 @@ fn size(kind: Kind, parent: &Path) -> Result<Vec<Figure>> {
 }
 
 fn open_and_put(kind: Kind, dir: &Path) -> Result<Box<dyn Store>> {
-    let store = kind.open(dir)?;
+    let store = kind.open(dir, Settings::default())?;
     store.commit(&data::slices(&[data::small_pair(0)]))?;
     Ok(store)
-}
-
-/// The allocated space of a file, or of a directory with its contents.
-fn disk_bytes(path: &Path) -> Result<u64> {
-    let metadata = fs::symlink_metadata(path)?;
-    let mut bytes = metadata.blocks() * 512;
-    if metadata.is_dir() {
-        for entry in fs::read_dir(path)? {
-            bytes += disk_bytes(&entry?.path())?;
-        }
-    }
-    Ok(bytes)
 }
 
 /// How often each thread of this process has gone to sleep.

@@ -1,16 +1,45 @@
-//! The rows of the table, and how each is measured.
+//! The rows of the table: what each needs in a store, and what it leaves there.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::Result;
-
-use crate::data::{self, Checksum};
+use crate::data::Dataset;
 use crate::directory::Stage;
-use crate::stores::Store;
 
+/// The rows run in this order, so that each finds what an earlier one has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Row {
+    /// One transaction puts all keys in random order
+    Load,
+    /// Random gets after `load`
+    LoadedGet,
+    /// Ranges of --range-keys from a random key, after `load`
+    Range,
+    /// The same in a write transaction
+    TransactionRange,
+    /// Commits of 1,000 new keys, after `load`
+    #[value(name = "insert-1000")]
+    Insert1000,
+    /// Commits of one new key, after `load`
+    #[value(name = "insert-1")]
+    Insert1,
+    /// One transaction deletes a random half of the keys, after `load`
+    DeleteRandom,
+    /// Then one transaction walks all keys and deletes every other
+    DeleteAlternate,
+    /// Then one transaction takes the first and the last key in turn, a tenth of --keys in all
+    Pop,
+    /// Then compaction and defragmentation
+    Compact,
+
+    /// One transaction puts all keys in ascending order
+    AscendingLoad,
+    /// Ranges of --range-keys after `ascending-load`
+    AscendingRange,
+
+    /// Random gets. This row and all below have pods' names as keys, loaded in many commits
     Get,
+    /// Ranges of --range-keys
+    Scan,
     #[value(name = "scan-100")]
     Scan100,
     #[value(name = "scan-10000")]
@@ -20,8 +49,10 @@ pub enum Row {
     MaintainedScan100,
     #[value(name = "maintained-scan-10000")]
     MaintainedScan10000,
+    /// Commits of one update
     #[value(name = "commit-1")]
     Commit1,
+    /// Commits of 64 updates
     #[value(name = "commit-64")]
     Commit64,
     #[value(name = "threads-64")]
@@ -32,32 +63,63 @@ pub enum Row {
     HotTransactions32,
 }
 
-pub struct Measurement {
-    pub keys_per_second: f64,
-    /// The checksum of each group of reads. The same seed gives the same groups in every store.
-    pub checksums: Vec<Checksum>,
-}
-
 impl Row {
-    pub fn title(self) -> &'static str {
+    /// Whether the row runs without `--rows`.
+    pub fn is_default(self) -> bool {
+        self.dataset() != Dataset::Pods || matches!(self, Row::Scan | Row::Commit64)
+    }
+
+    pub fn title(self, range_keys: usize) -> String {
         match self {
-            Row::Get => "random gets",
-            Row::Scan100 => "scans of 100",
-            Row::Scan10000 => "scans of 10,000",
-            Row::MaintainedGet => "random gets, after maintenance",
-            Row::MaintainedScan100 => "scans of 100, after maintenance",
-            Row::MaintainedScan10000 => "scans of 10,000, after maintenance",
-            Row::Commit1 => "commits of one put",
-            Row::Commit64 => "commits of 64 random puts",
-            Row::Threads64 => "64 threads, one put each",
-            Row::Transactions32 => "32 threads, read-modify-write of a random key",
-            Row::HotTransactions32 => "32 threads, read-modify-write of one key",
+            Row::Load => "a load in random order, in one transaction".into(),
+            Row::LoadedGet => "random gets".into(),
+            Row::Range => format!("ranges of {range_keys}, after a load in random order"),
+            Row::TransactionRange => format!("ranges of {range_keys}, in a write transaction"),
+            Row::Insert1000 => "commits of 1,000 new keys".into(),
+            Row::Insert1 => "commits of one new key".into(),
+            Row::DeleteRandom => "deleting half of the keys at random".into(),
+            Row::DeleteAlternate => "walking all keys and deleting every other".into(),
+            Row::Pop => "taking the first and the last key in turn".into(),
+            Row::Compact => "compaction and defragmentation after those".into(),
+            Row::AscendingLoad => "a load of ascending keys, in one transaction".into(),
+            Row::AscendingRange => format!("ranges of {range_keys}, after a load of ascending keys"),
+            Row::Get => "random gets, after a load in many commits".into(),
+            Row::Scan => format!("ranges of {range_keys}, after a load in many commits"),
+            Row::Scan100 => "scans of 100".into(),
+            Row::Scan10000 => "scans of 10,000".into(),
+            Row::MaintainedGet => "random gets, after maintenance".into(),
+            Row::MaintainedScan100 => "scans of 100, after maintenance".into(),
+            Row::MaintainedScan10000 => "scans of 10,000, after maintenance".into(),
+            Row::Commit1 => "commits of one update".into(),
+            Row::Commit64 => "commits of 64 updates".into(),
+            Row::Threads64 => "64 threads, one update each".into(),
+            Row::Transactions32 => "32 threads, read-modify-write of a random key".into(),
+            Row::HotTransactions32 => "32 threads, read-modify-write of one key".into(),
         }
     }
 
-    pub fn stage(self) -> Stage {
+    pub fn dataset(self) -> Dataset {
         match self {
-            Row::Get | Row::Scan100 | Row::Scan10000 => Stage::Loaded,
+            Row::AscendingLoad | Row::AscendingRange => Dataset::Ascending,
+            _ if self < Row::AscendingLoad => Dataset::Random,
+            _ => Dataset::Pods,
+        }
+    }
+
+    /// Whether the row runs once for each value of `--range-keys`.
+    pub fn has_range_keys(self) -> bool {
+        matches!(self, Row::Range | Row::TransactionRange | Row::AscendingRange | Row::Scan)
+    }
+
+    pub fn stage_before(self) -> Stage {
+        match self {
+            Row::Load | Row::AscendingLoad => Stage::Empty,
+            Row::LoadedGet | Row::Range | Row::TransactionRange | Row::AscendingRange => Stage::Loaded,
+            Row::Insert1000 | Row::Insert1 | Row::DeleteRandom => Stage::Loaded,
+            Row::DeleteAlternate => Stage::Halved,
+            Row::Pop => Stage::Quartered,
+            Row::Compact => Stage::Popped,
+            Row::Get | Row::Scan | Row::Scan100 | Row::Scan10000 => Stage::Loaded,
             Row::MaintainedGet | Row::MaintainedScan100 | Row::MaintainedScan10000 => Stage::Maintained,
             Row::Commit1 | Row::Commit64 | Row::Threads64 | Row::Transactions32 | Row::HotTransactions32 => {
                 Stage::Overwritten
@@ -65,67 +127,24 @@ impl Row {
         }
     }
 
-    pub fn measure(self, store: &dyn Store, load: Load) -> Result<Measurement> {
-        let commit = |pairs: &[(data::Key, data::Value)]| store.commit(&data::slices(pairs));
-        let update = |pairs: &[(data::Key, data::Value)]| store.update(&pairs[0].0);
+    pub fn stage_after(self) -> Stage {
         match self {
-            Row::Get | Row::MaintainedGet => load.read(1000, |keys| store.get(keys)),
-            Row::Scan100 | Row::MaintainedScan100 => load.read(100, |starts| store.scan(starts, 100)),
-            Row::Scan10000 | Row::MaintainedScan10000 => load.read(1, |starts| store.scan(starts, 10_000)),
-            Row::Commit1 => load.write(1, 1, commit),
-            Row::Commit64 => load.write(1, 64, commit),
-            Row::Threads64 => load.write(64, 1, commit),
-            Row::Transactions32 => load.write(32, 1, update),
-            Row::HotTransactions32 => Load { keys: 1, ..load }.write(32, 1, update),
+            Row::Load | Row::AscendingLoad => Stage::Loaded,
+            Row::Insert1000 | Row::Insert1 => Stage::Grown,
+            Row::DeleteRandom => Stage::Halved,
+            Row::DeleteAlternate => Stage::Quartered,
+            Row::Pop => Stage::Popped,
+            Row::Compact => Stage::Compacted,
+            _ => self.stage_before(),
         }
     }
-}
 
-#[derive(Clone, Copy)]
-pub struct Load {
-    pub keys: u64,
-    pub seed: u64,
-    pub duration: Duration,
-}
-
-impl Load {
-    /// Calls `read` with groups of `group` random keys. Only these calls are timed.
-    fn read(self, group: usize, read: impl Fn(&[data::Key]) -> Result<Checksum>) -> Result<Measurement> {
-        let mut numbers = data::random_numbers(self.seed, self.keys);
-        let (mut elapsed, mut checksums) = (Duration::ZERO, Vec::new());
-        while elapsed < self.duration {
-            let keys: Vec<_> = numbers.by_ref().take(group).map(data::key).collect();
-            let start = Instant::now();
-            let checksum = read(&keys)?;
-            elapsed += start.elapsed();
-            checksums.push(checksum);
-        }
-        let values: u64 = checksums.iter().map(|checksum| checksum.values).sum();
-        Ok(Measurement { keys_per_second: values as f64 / elapsed.as_secs_f64(), checksums })
+    pub fn writes(self) -> bool {
+        self.stage_after() != self.stage_before() || self.stage_before() == Stage::Overwritten
     }
 
-    /// Overwrites random keys with the values that they have, so that all stores keep the same contents.
-    fn write(
-        self,
-        threads: u64,
-        puts: usize,
-        write: impl Fn(&[(data::Key, data::Value)]) -> Result<()> + Sync,
-    ) -> Result<Measurement> {
-        let (start, write) = (Instant::now(), &write);
-        let writer = move |thread: u64| -> Result<usize> {
-            let mut numbers = data::random_numbers(self.seed * threads + thread, self.keys);
-            let mut written = 0;
-            while start.elapsed() < self.duration {
-                write(&numbers.by_ref().take(puts).map(data::pair).collect::<Vec<_>>())?;
-                written += puts;
-            }
-            Ok(written)
-        };
-        let written: usize = std::thread::scope(|scope| {
-            let writers: Vec<_> = (0..threads).map(|thread| scope.spawn(move || writer(thread))).collect();
-            writers.into_iter().map(|writer| writer.join().expect("a panic aborts")).sum::<Result<_>>()
-        })?;
-        let keys_per_second = written as f64 / start.elapsed().as_secs_f64();
-        Ok(Measurement { keys_per_second, checksums: Vec::new() })
+    /// A row of one transaction ignores it.
+    pub fn default_duration(self) -> Duration {
+        Duration::from_secs(if self == Row::Commit64 { 60 } else { 5 })
     }
 }

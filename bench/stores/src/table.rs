@@ -1,67 +1,133 @@
-//! The measured rates, and the comparison of what the stores returned.
+//! The figures of all turns, as Markdown tables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Result, ensure};
+use clap::ValueEnum;
 
-use crate::data::Checksum;
+use crate::data::Data;
+use crate::report::{Figure, Figures};
 use crate::rows::Row;
 use crate::stores::Kind;
 
-/// Keys per second in each round.
-#[derive(Default)]
-pub struct Table(BTreeMap<Row, BTreeMap<Kind, Vec<f64>>>);
+/// A turn with more steal time is repeated.
+pub const MAX_STEAL_PERCENT: f64 = 5.0;
 
-impl Table {
-    pub fn add(&mut self, row: Row, kind: Kind, keys_per_second: f64) {
-        self.0.entry(row).or_default().entry(kind).or_default().push(keys_per_second);
+/// One line of each table.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Line {
+    pub row: Row,
+    pub range_keys: usize,
+    pub data: Data,
+    pub keys: u64,
+}
+
+impl Line {
+    pub fn title(&self) -> String {
+        self.row.title(self.range_keys)
     }
 
-    /// Prints the medians as Markdown.
-    pub fn print(&self, keys: u64) {
-        let Some(first) = self.0.values().next() else { return };
-        let names: Vec<_> = first.keys().map(|kind| kind.name()).collect();
-        println!("| {keys} keys, 1,000 keys/s | {} | Graven / best other |", names.join(" | "));
-        println!("|---|{}", "---:|".repeat(names.len() + 1));
-        for (row, rates) in &self.0 {
-            let mut medians: BTreeMap<_, _> =
-                rates.iter().map(|(kind, rates)| (*kind, median(rates))).collect();
-            let cells: Vec<_> = medians.values().map(|rate| thousands(*rate)).collect();
-            let ratio = match (medians.remove(&Kind::Graven), medians.into_values().reduce(f64::max)) {
-                (Some(graven), Some(best)) => format!("{:.2}", graven / best),
-                _ => String::new(),
-            };
-            println!("| {} | {} | {ratio} |", row.title(), cells.join(" | "));
-        }
-        println!();
+    pub fn size(&self) -> String {
+        let values = if self.data.is_compressible { " of JSON" } else { "" };
+        format!("{} of {} + {} B{values}", count(self.keys), self.data.key_bytes, self.data.value_bytes)
     }
 }
 
-pub fn median(rates: &[f64]) -> f64 {
-    let mut sorted = rates.to_vec();
+/// The figures of each round.
+#[derive(Default)]
+pub struct Table(BTreeMap<Line, BTreeMap<Kind, Vec<Figures>>>);
+
+impl Table {
+    pub fn add(&mut self, line: Line, kind: Kind, figures: Figures) {
+        self.0.entry(line).or_default().entry(kind).or_default().push(figures);
+    }
+
+    /// Prints the medians: the rates, and then a table for each cost.
+    pub fn print(&self) {
+        for &figure in Figure::value_variants() {
+            self.print_figure(figure);
+        }
+    }
+
+    pub fn lines(&self) -> impl Iterator<Item = &Line> {
+        self.0.keys()
+    }
+
+    pub fn kinds(&self) -> BTreeSet<Kind> {
+        self.0.values().flat_map(BTreeMap::keys).copied().collect()
+    }
+
+    pub fn median(&self, line: &Line, kind: Kind, figure: Figure) -> Option<f64> {
+        let values: Vec<_> = self.values(line, kind, figure).collect();
+        (!values.is_empty()).then(|| median(&values))
+    }
+
+    fn print_figure(&self, figure: Figure) {
+        let kinds = self.kinds();
+        let has_figure = |line: &&Line| kinds.iter().any(|&kind| self.median(line, kind, figure).is_some());
+        let lines: Vec<_> = self.lines().filter(has_figure).collect();
+        if lines.is_empty() {
+            return;
+        }
+        let has_ratio = figure == Figure::Rate && kinds.len() > 1;
+        let mut columns: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
+        columns.extend(has_ratio.then_some("Graven / best other"));
+        println!("| {} | keys | {} |", figure.unit(), columns.join(" | "));
+        println!("|---|---|{}", "---:|".repeat(columns.len()));
+        let mut has_mark = false;
+        for line in lines {
+            let mut cells = Vec::new();
+            for &kind in &kinds {
+                let mut cell = self.median(line, kind, figure).map(rounded).unwrap_or_default();
+                let is_disturbed =
+                    self.values(line, kind, Figure::Steal).any(|steal| steal > MAX_STEAL_PERCENT);
+                if figure == Figure::Rate && is_disturbed {
+                    cell += " (!)";
+                    has_mark = true;
+                }
+                cells.push(cell);
+            }
+            cells.extend(
+                has_ratio.then(|| self.ratio(line).map(|ratio| format!("{ratio:.2}")).unwrap_or_default()),
+            );
+            println!("| {} | {} | {} |", line.title(), line.size(), cells.join(" | "));
+        }
+        if has_mark {
+            println!(
+                "\n(!) Every attempt at a turn had over {MAX_STEAL_PERCENT} % steal time. The one with the least counts."
+            );
+        }
+        println!();
+    }
+
+    fn ratio(&self, line: &Line) -> Option<f64> {
+        let others = self.kinds().into_iter().filter(|&kind| kind != Kind::Graven);
+        let best = others.filter_map(|kind| self.median(line, kind, Figure::Rate)).reduce(f64::max)?;
+        Some(self.median(line, Kind::Graven, Figure::Rate)? / best)
+    }
+
+    fn values(&self, line: &Line, kind: Kind, figure: Figure) -> impl Iterator<Item = f64> {
+        let rounds = self.0[line].get(&kind).into_iter().flatten();
+        rounds.filter_map(move |figures| figures.get(&figure).copied())
+    }
+}
+
+pub fn median(values: &[f64]) -> f64 {
+    let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])
 }
 
-fn thousands(rate: f64) -> String {
-    format!("{:.*}", usize::from(rate < 100_000.0), rate / 1000.0)
+/// With about three significant digits.
+pub fn rounded(value: f64) -> String {
+    let decimals = [1.0, 10.0, 100.0].iter().filter(|&&limit| value < limit).count();
+    format!("{value:.decimals$}")
 }
 
-/// The longest sequence of checksums that any store has returned for the same reads.
-#[derive(Default)]
-pub struct Agreement {
-    longest: Vec<Checksum>,
-    source: &'static str,
-}
-
-impl Agreement {
-    /// Fails if the checksums differ from those of an earlier store, as far as both have read.
-    pub fn check(&mut self, kind: Kind, checksums: Vec<Checksum>) -> Result<()> {
-        let agrees = checksums.iter().zip(&self.longest).all(|(own, other)| own == other);
-        ensure!(agrees, "{} and {} returned different data", kind.name(), self.source);
-        if checksums.len() > self.longest.len() {
-            *self = Agreement { longest: checksums, source: kind.name() };
-        }
-        Ok(())
+/// `5M`, `100k` or `1234`.
+pub fn count(number: u64) -> String {
+    match number {
+        _ if number.is_multiple_of(1_000_000) => format!("{}M", number / 1_000_000),
+        _ if number.is_multiple_of(1000) => format!("{}k", number / 1000),
+        _ => number.to_string(),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Each case runs in a new process, so that its memory has nothing from the preparation or from another case.
 
-mod usage;
+mod cost;
 
 use std::path::Path;
 use std::process::Command;
@@ -13,8 +13,9 @@ use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use graven::{Options, Store};
 
-use crate::data;
-use usage::Usage;
+use crate::arguments::name;
+use crate::data::{self, Dataset};
+use cost::Cost;
 
 const KEYSPACE: &str = "events";
 const HOUR: Duration = Duration::from_secs(3600);
@@ -36,7 +37,7 @@ pub enum Case {
 /// Prints a Markdown table, with each case at each size. Without sizes, each case has its own.
 pub fn print(parent: &Path, cases: &[Case], sizes: &[u64]) -> Result<()> {
     fs::create_dir_all(parent)?;
-    Usage::print_header();
+    Cost::print_header();
     for &case in cases {
         let own_size = [case.default_keys()];
         let sizes = if sizes.is_empty() { &own_size[..] } else { sizes };
@@ -52,7 +53,7 @@ pub fn print(parent: &Path, cases: &[Case], sizes: &[u64]) -> Result<()> {
 impl Case {
     /// Measures the case in this process, and prints its row.
     pub fn run(self, dir: &Path, keys: u64) -> Result<()> {
-        let (title, usage) = match self {
+        let (title, cost) = match self {
             Case::Transaction => ("one transaction", transaction(dir, keys)?),
             Case::Loader => ("a load in random order", load(dir, keys)?),
             Case::Clear => ("clearing a keyspace", clear(dir, keys)?),
@@ -62,7 +63,7 @@ impl Case {
                 ("gets of another process", get(&reader, keys)?)
             }
         };
-        usage.print(title, keys);
+        cost.print(title, keys);
         Ok(())
     }
 
@@ -101,10 +102,9 @@ impl Case {
     }
 
     fn run_in_new_process(self, dir: &Path, keys: u64) -> Result<()> {
-        let value = self.to_possible_value().context("each case has a name")?;
-        let name = value.get_name();
+        let name = name(&self);
         let mut command = Command::new(env::current_exe()?);
-        command.args(["--run-goal", name, "--keys", &keys.to_string(), "--dir"]).arg(dir);
+        command.args(["--run-goal", &name, "--keys", &keys.to_string(), "--dir"]).arg(dir);
         let status = command.status()?;
         ensure!(status.success(), "the case {name} ended with {status}");
         Ok(())
@@ -112,25 +112,21 @@ impl Case {
 }
 
 /// Other writes wait for a large transaction by design, so none is measured.
-fn transaction(dir: &Path, keys: u64) -> Result<Usage> {
+fn transaction(dir: &Path, keys: u64) -> Result<Cost> {
     let store = Options::new().memory_bytes(256 << 20).open(dir)?;
-    let usage = Usage::of(|| put_in_one_transaction(&store, keys))?;
+    let cost = Cost::of(|| put_in_one_transaction(&store, keys))?;
     ensure!(store.view()?.count(..)? == keys, "keys are missing");
-    Ok(usage)
+    Ok(cost)
 }
 
 fn put_in_one_transaction(store: &Store, keys: u64) -> Result<()> {
-    store.transaction(|txn| {
-        for number in 0..keys {
-            txn.put(data::medium_key(number), data::medium_value(number))?;
-        }
-        Ok(())
-    })
+    let pairs = Dataset::Random.default_data().pairs(0..keys);
+    store.transaction(|txn| pairs.for_each(|key, value| Ok(txn.put(key, value)?)))
 }
 
-fn load(dir: &Path, keys: u64) -> Result<Usage> {
+fn load(dir: &Path, keys: u64) -> Result<Cost> {
     let store = Options::new().memory_bytes(16 << 20).open(dir)?;
-    let usage = Usage::beside_a_writer(&store, || {
+    let cost = Cost::beside_a_writer(&store, || {
         let mut loader = store.loader();
         for number in 0..keys {
             let hash = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -140,12 +136,12 @@ fn load(dir: &Path, keys: u64) -> Result<Usage> {
         Ok(())
     })?;
     ensure!(store.view()?.count(..)? == keys, "keys are missing");
-    Ok(usage)
+    Ok(cost)
 }
 
-fn clear(dir: &Path, keys: u64) -> Result<Usage> {
+fn clear(dir: &Path, keys: u64) -> Result<Cost> {
     let store = Options::new().memory_bytes(16 << 20).open(dir)?;
-    Usage::beside_a_writer(&store, || {
+    Cost::beside_a_writer(&store, || {
         let deleted = store.keyspace(KEYSPACE)?.clear()?;
         ensure!(deleted == keys, "{deleted} keys were deleted");
         Ok(())
@@ -153,9 +149,9 @@ fn clear(dir: &Path, keys: u64) -> Result<Usage> {
 }
 
 /// The low limit leaves the memory of the leases as the main part.
-fn put_with_ttls(dir: &Path, keys: u64) -> Result<Usage> {
+fn put_with_ttls(dir: &Path, keys: u64) -> Result<Cost> {
     let store = Options::new().memory_bytes(16 << 20).sync_writes(false).open(dir)?;
-    Usage::beside_a_writer(&store, || {
+    Cost::beside_a_writer(&store, || {
         for number in 0..keys {
             let (key, value) = data::small_pair(number);
             store.put_with_ttl(key, value, HOUR + Duration::from_secs(number % HOUR.as_secs()))?;
@@ -165,13 +161,13 @@ fn put_with_ttls(dir: &Path, keys: u64) -> Result<Usage> {
 }
 
 /// Measures as many random gets as there are keys, after as many that fill the caches.
-fn get(store: &Store, keys: u64) -> Result<Usage> {
+fn get(store: &Store, keys: u64) -> Result<Cost> {
     let get_random_keys = |seed| {
         for number in data::random_numbers(seed, keys).take(keys as usize) {
-            store.get(data::medium_key(number))?.context("a key is missing")?;
+            store.get(Dataset::Random.default_data().key(number))?.context("a key is missing")?;
         }
         Ok(())
     };
     get_random_keys(0)?;
-    Usage::of(|| get_random_keys(1))
+    Cost::of(|| get_random_keys(1))
 }

@@ -1,47 +1,127 @@
-//! fjall, with a cache that holds all data and without compression. Bloom filters are its default.
+//! fjall.
+//!
+//! It has a large cache, and Bloom filters by default. If the values compress, it uses LZ4 below its first two levels,
+//! which is its default too. Writes go into atomic batches, which cost less than its transactions.
 
+use std::ops::Bound;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
-use fjall::{Keyspace, KeyspaceCreateOptions, OptimisticTxDatabase, PersistMode, Readable};
+use fjall::config::CompressionPolicy;
+use fjall::{
+    CompressionType, Iter, Keyspace, KeyspaceCreateOptions, OptimisticTxDatabase, OwnedWriteBatch,
+    PersistMode, Readable,
+};
 
-use super::{CACHE_BYTES, Store};
-use crate::data::{Checksum, Key};
+use super::{Settings, Store};
+use crate::data::{Checksum, Pairs};
 
 pub struct Fjall {
     keyspace: Keyspace,
-    /// Only `update` uses its transactions.
+    /// Only `update` and `scan_in_transaction` use its transactions.
     database: OptimisticTxDatabase,
+    settings: Settings,
 }
 
 impl Fjall {
-    pub fn open(dir: &Path) -> Result<Fjall> {
-        let database = OptimisticTxDatabase::builder(dir).cache_size(CACHE_BYTES as u64).open()?;
-        Ok(Fjall { keyspace: database.inner().keyspace("keys", KeyspaceCreateOptions::default)?, database })
+    pub fn open(dir: &Path, settings: Settings) -> Result<Fjall> {
+        let mut builder = OptimisticTxDatabase::builder(dir).cache_size(settings.cache_bytes());
+        let mut options = KeyspaceCreateOptions::default();
+        if !settings.compresses {
+            builder = builder.journal_compression(CompressionType::None);
+            options = options.data_block_compression_policy(CompressionPolicy::all(CompressionType::None));
+        }
+        let database = builder.open()?;
+        Ok(Fjall { keyspace: database.inner().keyspace("keys", || options)?, database, settings })
+    }
+
+    fn write<T>(&self, body: impl FnOnce(&mut OwnedWriteBatch) -> Result<T>) -> Result<T> {
+        let mut batch = self.database.inner().batch().durability(Some(PersistMode::SyncData));
+        let value = body(&mut batch)?;
+        batch.commit()?;
+        Ok(value)
     }
 }
 
 impl Store for Fjall {
     fn commit(&self, pairs: &[(&[u8], &[u8])]) -> Result<()> {
-        let mut batch = self.database.inner().batch().durability(Some(PersistMode::SyncData));
-        for (key, value) in pairs {
-            batch.insert(&self.keyspace, &key[..], &value[..]);
-        }
-        Ok(batch.commit()?)
+        self.write(|batch| {
+            for &(key, value) in pairs {
+                batch.insert(&self.keyspace, key, value);
+            }
+            Ok(())
+        })
     }
 
-    fn update(&self, key: &Key) -> Result<()> {
+    fn put_all(&self, pairs: &Pairs) -> Result<()> {
+        for pairs in self.settings.batches(pairs) {
+            self.write(|batch| {
+                pairs.for_each(|key, value| {
+                    batch.insert(&self.keyspace, key, value);
+                    Ok(())
+                })
+            })?;
+        }
+        Ok(())
+    }
+
+    fn delete_all(&self, pairs: &Pairs) -> Result<()> {
+        for pairs in self.settings.batches(pairs) {
+            self.write(|batch| {
+                pairs.for_each_key(|key| {
+                    batch.remove(&self.keyspace, key);
+                    Ok(())
+                })
+            })?;
+        }
+        Ok(())
+    }
+
+    fn delete_alternate(&self) -> Result<Checksum> {
+        self.write(|batch| {
+            let mut checksum = Checksum::default();
+            for entry in self.keyspace.iter() {
+                let (key, value) = entry.into_inner()?;
+                checksum.add(&key, &value);
+                if checksum.values.is_multiple_of(2) {
+                    batch.remove(&self.keyspace, &key[..]);
+                }
+            }
+            Ok(checksum)
+        })
+    }
+
+    /// Each step seeks past the key that was taken last at its end. In a transaction, `first_key_value` would read all
+    /// earlier tombstones again.
+    fn pop(&self, count: u64) -> Result<Checksum> {
+        self.write(|batch| {
+            let (mut bounds, mut checksum) = ([Bound::Unbounded, Bound::Unbounded], Checksum::default());
+            for end in (0..count as usize).map(|step| step % 2) {
+                let mut entries =
+                    self.keyspace.range::<fjall::Slice, _>((bounds[0].clone(), bounds[1].clone()));
+                let entry = if end == 0 { entries.next() } else { entries.next_back() };
+                let (key, value) = entry.context("the store is empty")?.into_inner()?;
+                checksum.add(&key, &value);
+                batch.remove(&self.keyspace, &key[..]);
+                bounds[end] = Bound::Excluded(key);
+            }
+            Ok(checksum)
+        })
+    }
+
+    fn update(&self, key: &[u8]) -> Result<()> {
         loop {
             let mut txn = self.database.write_tx()?.durability(Some(PersistMode::SyncData));
             let value = txn.get(&self.keyspace, key)?.context("a key is missing")?;
-            txn.insert(&self.keyspace, &key[..], value);
+            txn.insert(&self.keyspace, key, value);
             if txn.commit()?.is_ok() {
                 return Ok(());
             }
         }
     }
 
-    fn get(&self, keys: &[Key]) -> Result<Checksum> {
+    fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
         let mut checksum = Checksum::default();
         for key in keys {
             checksum.add(key, &self.keyspace.get(key)?.context("a key is missing")?);
@@ -49,24 +129,39 @@ impl Store for Fjall {
         Ok(checksum)
     }
 
-    fn scan(&self, starts: &[Key], length: usize) -> Result<Checksum> {
-        let mut checksum = Checksum::default();
-        for start in starts {
-            for entry in self.keyspace.range(&start[..]..).take(length) {
-                let (key, value) = entry.into_inner()?;
-                checksum.add(&key, &value);
-            }
-        }
-        Ok(checksum)
+    fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
+        scan_with(|start| self.keyspace.range(start..), starts, length)
     }
 
-    fn maintain(self: Box<Self>) -> Result<()> {
+    fn scan_in_transaction(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
+        let txn = self.database.write_tx()?;
+        scan_with(|start| txn.range(&self.keyspace, start..), starts, length)
+    }
+
+    fn maintain(&mut self) -> Result<()> {
         self.keyspace.rotate_memtable_and_wait()?;
         Ok(self.keyspace.major_compact()?)
     }
 
-    fn is_busy(&self) -> Result<bool> {
-        let database = self.database.inner();
-        Ok(database.outstanding_flushes() + database.active_compactions() > 0)
+    fn close(self: Box<Self>) -> Result<()> {
+        self.keyspace.rotate_memtable_and_wait()?;
+        // A compaction does not count as busy while it is queued.
+        std::thread::sleep(Duration::from_millis(20));
+        self.wait_until_idle()
     }
+
+    fn is_busy(&self) -> Result<bool> {
+        Ok(self.keyspace.sealed_memtable_count() + self.database.inner().active_compactions() > 0)
+    }
+}
+
+fn scan_with(range: impl Fn(&[u8]) -> Iter, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
+    let mut checksum = Checksum::default();
+    for start in starts {
+        for entry in range(start).take(length) {
+            let (key, value) = entry.into_inner()?;
+            checksum.add(&key, &value);
+        }
+    }
+    Ok(checksum)
 }

@@ -1,18 +1,25 @@
-//! Graven, through its library.
+//! Graven, through its library and with its default options. It finds a cgroup's memory limit by itself.
 
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use graven::Batch;
+use graven::{Batch, Transaction};
 
-use super::Store;
-use crate::data::{Checksum, Key};
+use super::{Settings, Store};
+use crate::data::{Checksum, Pairs};
 
 pub struct Graven(graven::Store);
 
 impl Graven {
-    pub fn open(dir: &Path) -> Result<Graven> {
+    pub fn open(dir: &Path, _: Settings) -> Result<Graven> {
         Ok(Graven(graven::Store::open(dir)?))
+    }
+
+    fn write<T>(&self, body: impl FnOnce(&mut Transaction) -> Result<T>) -> Result<T> {
+        let mut txn = self.0.begin_exclusive()?;
+        let value = body(&mut txn)?;
+        txn.commit()?;
+        Ok(value)
     }
 }
 
@@ -30,11 +37,49 @@ impl Store for Graven {
         Ok(())
     }
 
-    fn update(&self, key: &Key) -> Result<()> {
+    fn put_all(&self, pairs: &Pairs) -> Result<()> {
+        self.write(|txn| pairs.for_each(|key, value| Ok(txn.put(key, value)?)))
+    }
+
+    fn delete_all(&self, pairs: &Pairs) -> Result<()> {
+        self.write(|txn| pairs.for_each_key(|key| Ok(txn.delete(key)?)))
+    }
+
+    /// An iterator borrows its transaction, so the deletions follow the walk.
+    fn delete_alternate(&self) -> Result<Checksum> {
+        self.write(|txn| {
+            let (mut keys, mut checksum) = (Vec::new(), Checksum::default());
+            for entry in txn.range(..) {
+                let (key, value) = entry?;
+                checksum.add(&key, &value);
+                if checksum.values.is_multiple_of(2) {
+                    keys.push(key);
+                }
+            }
+            keys.into_iter().try_for_each(|key| txn.delete(key))?;
+            Ok(checksum)
+        })
+    }
+
+    fn pop(&self, count: u64) -> Result<Checksum> {
+        self.write(|txn| {
+            let mut checksum = Checksum::default();
+            for step in 0..count {
+                let entry =
+                    if step.is_multiple_of(2) { txn.range(..).next() } else { txn.range(..).next_back() };
+                let (key, value) = entry.context("the store is empty")??;
+                checksum.add(&key, &value);
+                txn.delete(key)?;
+            }
+            Ok(checksum)
+        })
+    }
+
+    fn update(&self, key: &[u8]) -> Result<()> {
         self.0.transaction(|txn| Ok(txn.put(key, txn.get(key)?.context("a key is missing")?)?))
     }
 
-    fn get(&self, keys: &[Key]) -> Result<Checksum> {
+    fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
         let (view, mut checksum) = (self.0.view()?, Checksum::default());
         for key in keys {
             checksum.add(key, view.get(key)?.context("a key is missing")?);
@@ -42,7 +87,7 @@ impl Store for Graven {
         Ok(checksum)
     }
 
-    fn scan(&self, starts: &[Key], length: usize) -> Result<Checksum> {
+    fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
         let (view, mut checksum) = (self.0.view()?, Checksum::default());
         for start in starts {
             for entry in view.range(&start[..]..).take(length) {
@@ -53,9 +98,35 @@ impl Store for Graven {
         Ok(checksum)
     }
 
-    fn maintain(self: Box<Self>) -> Result<()> {
+    fn scan_in_transaction(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
+        let (txn, mut checksum) = (self.0.begin()?, Checksum::default());
+        for start in starts {
+            for entry in txn.range(&start[..]..).take(length) {
+                let (key, value) = entry?;
+                checksum.add(&key, &value);
+            }
+        }
+        Ok(checksum)
+    }
+
+    /// A view would keep all the values that it has decompressed.
+    fn contents(&self) -> Result<Checksum> {
+        let mut checksum = Checksum::default();
+        for entry in self.0.range(..)? {
+            let entry = entry?;
+            checksum.add(&entry.key, &entry.value);
+        }
+        Ok(checksum)
+    }
+
+    fn maintain(&mut self) -> Result<()> {
         self.0.compact(self.0.revision()?)?;
-        self.0.defragment()?;
+        Ok(self.0.defragment()?)
+    }
+
+    /// Closing would leave an automatic compaction unfinished, and its cost uncounted.
+    fn close(self: Box<Self>) -> Result<()> {
+        self.0.member().wait_for_compaction()?;
         Ok(self.0.close()?)
     }
 }

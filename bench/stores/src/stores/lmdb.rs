@@ -1,16 +1,23 @@
 //! LMDB, through heed.
+//!
+//! It has its default flags, except that it does not read ahead under a memory limit. Ascending keys are put with
+//! `MDB_APPEND`.
 
 use std::ops::Bound;
 use std::path::Path;
 
 use anyhow::{Context, Result};
 use heed::types::Bytes;
-use heed::{CommitOrAbort, CompactionOption, Database, Env, EnvFlags, EnvOpenOptions};
+use heed::{
+    CommitOrAbort, CompactionOption, Database, Env, EnvFlags, EnvOpenOptions, PutFlags, RoTxn, RwTxn,
+};
 
-use super::Store;
-use crate::data::{self, Checksum, Key};
+use super::{Settings, Store};
+use crate::data::{Checksum, Pairs};
+use crate::files;
 
-const MAP_BYTES: usize = 64 << 30;
+const MAP_BYTES: usize = 256 << 30;
+const MEMORY_DIR: &str = "/dev/shm";
 
 pub struct Lmdb {
     env: Env,
@@ -18,15 +25,20 @@ pub struct Lmdb {
 }
 
 impl Lmdb {
-    pub fn open(dir: &Path) -> Result<Lmdb> {
-        Lmdb::open_with(dir, EnvFlags::empty())
+    pub fn open(dir: &Path, settings: Settings) -> Result<Lmdb> {
+        let flags = if settings.memory_bytes.is_some() { EnvFlags::NO_READ_AHEAD } else { EnvFlags::empty() };
+        Lmdb::open_with(dir, flags)
     }
 
-    /// Loads a store in memory and copies its pages unchanged. On a disk, the load would write each page many times.
-    pub fn create(dir: &Path, keys: u64) -> Result<()> {
-        let memory = tempfile::tempdir_in("/dev/shm")?;
+    /// Loads a store in memory and copies its pages unchanged, if it fits there easily. On a disk, the load writes each
+    /// page many times.
+    pub fn create(dir: &Path, settings: Settings, pairs: &Pairs) -> Result<()> {
+        if pairs.count() * pairs.pair_bytes() as u64 > files::free_bytes(Path::new(MEMORY_DIR))? / 3 {
+            return Lmdb::open(dir, settings)?.put_all(pairs);
+        }
+        let memory = tempfile::tempdir_in(MEMORY_DIR)?;
         let store = Lmdb::open_with(memory.path(), EnvFlags::WRITE_MAP)?;
-        store.write((0..keys).map(data::pair))?;
+        store.put_all(pairs)?;
         Ok(store.env.copy_to_path(dir.join("data.mdb"), CompactionOption::Disabled)?.sync_all()?)
     }
 
@@ -40,40 +52,17 @@ impl Lmdb {
         Ok(Lmdb { env, table })
     }
 
-    fn write(&self, pairs: impl Iterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>) -> Result<()> {
+    fn write<T>(&self, body: impl FnOnce(&mut RwTxn) -> Result<T>) -> Result<T> {
         let mut txn = self.env.write_txn()?;
-        for (key, value) in pairs {
-            self.table.put(&mut txn, key.as_ref(), value.as_ref())?;
-        }
-        Ok(txn.commit()?)
-    }
-}
-
-impl Store for Lmdb {
-    fn commit(&self, pairs: &[(&[u8], &[u8])]) -> Result<()> {
-        self.write(pairs.iter().copied())
+        let value = body(&mut txn)?;
+        txn.commit()?;
+        Ok(value)
     }
 
-    fn update(&self, key: &Key) -> Result<()> {
-        let mut txn = self.env.write_txn()?;
-        let value = self.table.get(&txn, key)?.context("a key is missing")?.to_vec();
-        self.table.put(&mut txn, key, &value)?;
-        Ok(txn.commit()?)
-    }
-
-    fn get(&self, keys: &[Key]) -> Result<Checksum> {
-        let (txn, mut checksum) = (self.env.read_txn()?, Checksum::default());
-        for key in keys {
-            checksum.add(key, self.table.get(&txn, key)?.context("a key is missing")?);
-        }
-        Ok(checksum)
-    }
-
-    fn scan(&self, starts: &[Key], length: usize) -> Result<Checksum> {
-        let (txn, mut checksum) = (self.env.read_txn()?, Checksum::default());
+    fn scan_in(&self, txn: &RoTxn, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
+        let mut checksum = Checksum::default();
         for start in starts {
-            for entry in
-                self.table.range(&txn, &(Bound::Included(&start[..]), Bound::Unbounded))?.take(length)
+            for entry in self.table.range(txn, &(Bound::Included(&start[..]), Bound::Unbounded))?.take(length)
             {
                 let (key, value) = entry?;
                 checksum.add(key, value);
@@ -81,12 +70,85 @@ impl Store for Lmdb {
         }
         Ok(checksum)
     }
+}
+
+impl Store for Lmdb {
+    fn commit(&self, pairs: &[(&[u8], &[u8])]) -> Result<()> {
+        self.write(|txn| pairs.iter().try_for_each(|(key, value)| Ok(self.table.put(txn, key, value)?)))
+    }
+
+    fn put_all(&self, pairs: &Pairs) -> Result<()> {
+        self.write(|txn| pairs.for_each(|key, value| Ok(self.table.put(txn, key, value)?)))
+    }
+
+    fn append_all(&self, pairs: &Pairs) -> Result<()> {
+        self.write(|txn| {
+            pairs.for_each(|key, value| Ok(self.table.put_with_flags(txn, PutFlags::APPEND, key, value)?))
+        })
+    }
+
+    fn delete_all(&self, pairs: &Pairs) -> Result<()> {
+        self.write(|txn| pairs.for_each_key(|key| Ok(self.table.delete(txn, key).map(drop)?)))
+    }
+
+    fn delete_alternate(&self) -> Result<Checksum> {
+        self.write(|txn| {
+            let (mut entries, mut checksum) = (self.table.iter_mut(txn)?, Checksum::default());
+            while let Some((key, value)) = entries.next().transpose()? {
+                checksum.add(key, value);
+                if checksum.values.is_multiple_of(2) {
+                    // SAFETY: no key or value that was read is used afterward.
+                    unsafe { entries.del_current()? };
+                }
+            }
+            Ok(checksum)
+        })
+    }
+
+    fn pop(&self, count: u64) -> Result<Checksum> {
+        self.write(|txn| {
+            let mut checksum = Checksum::default();
+            for step in 0..count {
+                let entry =
+                    if step.is_multiple_of(2) { self.table.first(txn)? } else { self.table.last(txn)? };
+                let (key, value) = entry.context("the store is empty")?;
+                checksum.add(key, value);
+                let key = key.to_vec();
+                self.table.delete(txn, &key)?;
+            }
+            Ok(checksum)
+        })
+    }
+
+    fn update(&self, key: &[u8]) -> Result<()> {
+        self.write(|txn| {
+            let value = self.table.get(txn, key)?.context("a key is missing")?.to_vec();
+            Ok(self.table.put(txn, key, &value)?)
+        })
+    }
+
+    fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
+        let (txn, mut checksum) = (self.env.read_txn()?, Checksum::default());
+        for key in keys {
+            checksum.add(key, self.table.get(&txn, key)?.context("a key is missing")?);
+        }
+        Ok(checksum)
+    }
+
+    fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
+        let txn = self.env.read_txn()?;
+        self.scan_in(&txn, starts, length)
+    }
+
+    fn scan_in_transaction(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
+        let txn = self.env.write_txn()?;
+        self.scan_in(&txn, starts, length)
+    }
 
     /// LMDB has no maintenance in place. This replaces the file with a compacted copy, as `mdb_copy -c` makes.
-    fn maintain(self: Box<Self>) -> Result<()> {
-        let dir = self.env.path().to_owned();
+    fn maintain(&mut self) -> Result<()> {
+        let dir = self.env.path();
         self.env.copy_to_path(dir.join("copy"), CompactionOption::Enabled)?.sync_all()?;
-        drop(self);
         Ok(std::fs::rename(dir.join("copy"), dir.join("data.mdb"))?)
     }
 }

@@ -9,41 +9,61 @@ mod lmdb;
 mod redb;
 #[cfg(feature = "rocksdb")]
 mod rocksdb;
+mod settings;
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::data::{self, Checksum, Key};
+use crate::data::{Checksum, Pairs};
+pub use settings::Settings;
 
-/// The size of the cache of a store that does not read through a memory map. It holds ten million keys.
-#[cfg(any(feature = "fjall", feature = "redb", feature = "rocksdb"))]
-const CACHE_BYTES: usize = 8 << 30;
 pub const LOAD_BATCH: usize = 10_000;
 
+/// Each write is one transaction, and is durable when its method returns.
 pub trait Store: Sync {
-    /// Writes the pairs atomically. They are durable when this returns.
+    /// Puts a few pairs.
     fn commit(&self, pairs: &[(&[u8], &[u8])]) -> Result<()>;
 
-    /// Reads a key and writes its value back, in one serializable transaction. That is durable when this returns.
-    fn update(&self, key: &Key) -> Result<()>;
+    /// Puts any number of pairs.
+    fn put_all(&self, pairs: &Pairs) -> Result<()>;
+
+    /// Puts pairs whose keys ascend, into an empty store.
+    fn append_all(&self, pairs: &Pairs) -> Result<()> {
+        self.put_all(pairs)
+    }
+
+    fn delete_all(&self, pairs: &Pairs) -> Result<()>;
+
+    /// Reads all keys and values in order, and deletes the second key, the fourth, and so on.
+    fn delete_alternate(&self) -> Result<Checksum>;
+
+    /// Reads and deletes `count` keys: the first, the last, the first again, and so on.
+    fn pop(&self, count: u64) -> Result<Checksum>;
+
+    /// Reads a key and writes its value back. The transaction is serializable.
+    fn update(&self, key: &[u8]) -> Result<()>;
 
     /// Reads the value of each key, in one read transaction if the store has those.
-    fn get(&self, keys: &[Key]) -> Result<Checksum>;
+    fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum>;
 
     /// Reads up to `length` keys with their values from each start on.
-    fn scan(&self, starts: &[Key], length: usize) -> Result<Checksum>;
+    fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum>;
 
-    /// Runs all maintenance that the store offers, and closes it.
-    fn maintain(self: Box<Self>) -> Result<()>;
+    /// The same in a write transaction, which is then rolled back.
+    fn scan_in_transaction(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum>;
 
-    /// Puts the keys `0..keys`. This is not measured, so a store may do it in its fastest way.
-    fn load(&self, keys: u64) -> Result<()> {
-        for first in (0..keys).step_by(LOAD_BATCH) {
-            let pairs: Vec<_> = (first..keys).take(LOAD_BATCH).map(data::pair).collect();
-            self.commit(&data::slices(&pairs))?;
-        }
+    /// Reads all keys and values.
+    fn contents(&self) -> Result<Checksum> {
+        self.scan(&[vec![0]], usize::MAX)
+    }
+
+    /// Runs all maintenance that the store offers. Only `close` may follow.
+    fn maintain(&mut self) -> Result<()>;
+
+    /// Finishes the work that writes have deferred, and closes the store.
+    fn close(self: Box<Self>) -> Result<()> {
         Ok(())
     }
 
@@ -88,28 +108,47 @@ impl Kind {
         }
     }
 
-    pub fn open(self, dir: &Path) -> Result<Box<dyn Store>> {
-        Ok(match self {
-            Kind::Graven => Box::new(graven::Graven::open(dir)?),
+    /// Whether commits leave work for later, so that their first seconds are faster than the steady rate.
+    pub fn defers_work(self) -> bool {
+        match self {
+            Kind::Graven => true,
             #[cfg(feature = "lmdb")]
-            Kind::Lmdb => Box::new(lmdb::Lmdb::open(dir)?),
+            Kind::Lmdb => false,
             #[cfg(feature = "redb")]
-            Kind::Redb => Box::new(redb::Redb::open(dir)?),
+            Kind::Redb => false,
             #[cfg(feature = "fjall")]
-            Kind::Fjall => Box::new(fjall::Fjall::open(dir)?),
+            Kind::Fjall => true,
             #[cfg(feature = "rocksdb")]
-            Kind::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir)?),
+            Kind::Rocksdb => true,
+        }
+    }
+
+    pub fn open(self, dir: &Path, settings: Settings) -> Result<Box<dyn Store>> {
+        Ok(match self {
+            Kind::Graven => Box::new(graven::Graven::open(dir, settings)?),
+            #[cfg(feature = "lmdb")]
+            Kind::Lmdb => Box::new(lmdb::Lmdb::open(dir, settings)?),
+            #[cfg(feature = "redb")]
+            Kind::Redb => Box::new(redb::Redb::open(dir, settings)?),
+            #[cfg(feature = "fjall")]
+            Kind::Fjall => Box::new(fjall::Fjall::open(dir, settings)?),
+            #[cfg(feature = "rocksdb")]
+            Kind::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir, settings)?),
         })
     }
 
-    /// Creates a store with the keys `0..keys` in an empty directory.
-    pub fn create(self, dir: &Path, keys: u64) -> Result<()> {
+    /// Creates a store in an empty directory. This is not measured, so a store may do it in its fastest way.
+    pub fn create(self, dir: &Path, settings: Settings, pairs: &Pairs) -> Result<()> {
         #[cfg(feature = "lmdb")]
         if self == Kind::Lmdb {
-            return lmdb::Lmdb::create(dir, keys);
+            return lmdb::Lmdb::create(dir, settings, pairs);
         }
-        let store = self.open(dir)?;
-        store.load(keys)?;
-        store.wait_until_idle()
+        let store = self.open(dir, settings)?;
+        if self.defers_work() {
+            pairs.chunks(LOAD_BATCH).try_for_each(|chunk| store.put_all(&chunk))?;
+        } else {
+            store.put_all(pairs)?;
+        }
+        store.close()
     }
 }

@@ -1,0 +1,146 @@
+//! The command line.
+
+use std::path::PathBuf;
+
+use clap::builder::RangedU64ValueParser;
+use clap::{Parser, Subcommand, ValueEnum, value_parser};
+
+use crate::data::{Data, Dataset, MIN_KEY_BYTES};
+use crate::rows::Row;
+use crate::stores::{Kind, Settings};
+use crate::turn::Turn;
+use crate::{footprint, goals};
+
+/// LMDB's limit.
+const MAX_KEY_BYTES: u64 = 511;
+/// A commit of 1,000 such values fits in one of Graven's batches.
+const MAX_VALUE_BYTES: u64 = 60_000;
+/// The options that neither `--footprint` nor `--goals` takes.
+const ONLY_FOR_ROWS: &[&str] = &[
+    "key_bytes",
+    "value_bytes",
+    "compressible",
+    "rows",
+    "range_keys",
+    "rounds",
+    "attempts",
+    "steady_keys",
+    "memory_mib",
+    "keep",
+    "prepare",
+    "plot",
+    "perf_control",
+];
+
+/// Compares the Graven library with other embedded stores, and prints Markdown tables of the rates and their costs.
+#[derive(Parser)]
+#[command(name = "run", disable_help_subcommand = true)]
+pub struct Args {
+    /// Where the stores' directories are created, one at a time. The default rows need about 10 GB
+    #[arg(long)]
+    pub dir: PathBuf,
+    /// The sizes of the stores [default: 5000000, and 10000000 for pods; with --goals, each case has its own]
+    #[arg(long, value_delimiter = ',', value_parser = value_parser!(u64).range(10..))]
+    pub keys: Vec<u64>,
+    /// The size of a key [default: 24, and 48 for pods]
+    #[arg(long, value_parser = RangedU64ValueParser::<usize>::from(MIN_KEY_BYTES as u64..=MAX_KEY_BYTES))]
+    key_bytes: Option<usize>,
+    /// The size of a value [default: 150, and 256 for pods]
+    #[arg(long, value_parser = RangedU64ValueParser::<usize>::from(..=MAX_VALUE_BYTES))]
+    value_bytes: Option<usize>,
+    /// Use JSON as values instead of random bytes
+    #[arg(long)]
+    compressible: bool,
+    /// The stores to compare [default: all]
+    #[arg(long, value_delimiter = ',')]
+    pub stores: Vec<Kind>,
+    /// The rows to measure [default: `load` to `ascending-range`, `scan` and `commit-64`]
+    #[arg(long, value_delimiter = ',')]
+    pub rows: Vec<Row>,
+    /// The lengths of the ranges
+    #[arg(long, value_delimiter = ',', default_value = "10", value_parser = RangedU64ValueParser::<usize>::from(1..))]
+    pub range_keys: Vec<usize>,
+    /// In each round, every store has one turn at each row. The tables show the medians
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
+    pub rounds: u64,
+    /// How often a turn is tried while it has over 5 % steal time
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
+    pub attempts: u64,
+    /// The duration of a turn, unless its row is one transaction [default: 5000, and 60000 for `commit-64`]
+    #[arg(long, value_parser = value_parser!(u64).range(1..))]
+    pub milliseconds: Option<u64>,
+    /// In a store that defers work, `commit-64` and `insert-1000` also run until they have written this many keys
+    #[arg(long, default_value_t = 3_000_000)]
+    pub steady_keys: u64,
+    /// Limit the memory of each turn with a cgroup, including the page cache. Needs root and cgroup v1
+    #[arg(long, value_parser = value_parser!(u64).range(64..1 << 30))]
+    memory_mib: Option<u64>,
+    /// Keep the directories for a later run. The last row runs on a copy if it adds or deletes keys, or compacts
+    #[arg(long)]
+    pub keep: bool,
+    /// Only prepare the directories for the first row that is not a load, and keep them
+    #[arg(long)]
+    pub prepare: bool,
+    /// Also draw the rates against --keys
+    #[arg(long, value_name = "SVG_FILE", conflicts_with = "prepare")]
+    pub plot: Option<PathBuf>,
+    /// Enable `perf record --delay -1 --control fifo:FIFO` only while a row is timed
+    #[arg(long, value_name = "FIFO")]
+    pub perf_control: Option<PathBuf>,
+    /// Measure files, threads and the time to open, instead of rates [default without a value: all]
+    #[arg(long, value_delimiter = ',', num_args = 0..)]
+    #[arg(conflicts_with = "keys", conflicts_with_all = ONLY_FOR_ROWS)]
+    pub footprint: Option<Vec<footprint::Case>>,
+    /// Measure Graven alone: the time, memory and written bytes of large operations [default without a value: all]
+    #[arg(long, value_delimiter = ',', num_args = 0..)]
+    #[arg(conflicts_with_all = ["stores", "milliseconds", "footprint"], conflicts_with_all = ONLY_FOR_ROWS)]
+    pub goals: Option<Vec<goals::Case>>,
+    /// Run one case of --goals in this process, on the prepared store in --dir
+    #[arg(long, hide = true, requires = "keys")]
+    pub run_goal: Option<goals::Case>,
+    #[command(subcommand)]
+    pub child: Option<Child>,
+}
+
+#[derive(Subcommand)]
+pub enum Child {
+    /// Run one turn in this process
+    #[command(hide = true)]
+    Turn(Turn),
+}
+
+impl Args {
+    pub fn data(&self, dataset: Dataset) -> Data {
+        let default = dataset.default_data();
+        Data {
+            dataset,
+            key_bytes: self.key_bytes.unwrap_or(default.key_bytes),
+            value_bytes: self.value_bytes.unwrap_or(default.value_bytes),
+            is_compressible: self.compressible,
+        }
+    }
+
+    pub fn memory_bytes(&self) -> Option<u64> {
+        self.memory_mib.map(|mib| mib << 20)
+    }
+
+    pub fn settings(&self) -> Settings {
+        Settings { memory_bytes: self.memory_bytes(), compresses: self.compressible }
+    }
+
+    /// Whether the memory limit holds twice the keys and values, which is about the largest store's size.
+    pub fn fits_in_memory(&self, dataset: Dataset, keys: u64) -> bool {
+        let data = self.data(dataset);
+        self.memory_bytes().is_none_or(|limit| keys <= limit / 2 / (data.key_bytes + data.value_bytes) as u64)
+    }
+}
+
+/// The given values in the order of their definition, or all if none is given.
+pub fn chosen<T: ValueEnum + PartialEq>(given: &[T]) -> Vec<T> {
+    T::value_variants().iter().filter(|value| given.is_empty() || given.contains(value)).cloned().collect()
+}
+
+/// A value as the command line spells it.
+pub fn name<T: ValueEnum>(value: &T) -> String {
+    value.to_possible_value().expect("no value is skipped").get_name().to_owned()
+}

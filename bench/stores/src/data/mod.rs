@@ -1,0 +1,170 @@
+//! The keys and values. Each pair is computed from its number, so every process has the same data.
+
+mod checksum;
+mod json;
+
+use std::ops::Range;
+
+use anyhow::Result;
+
+pub use checksum::Checksum;
+
+/// The first eight bytes make a key unique.
+pub const MIN_KEY_BYTES: usize = 8;
+const POD_KEY: &[u8; 48] = b"/registry/pods/ns-000/pod-0000000000000000000000";
+
+/// How a store is filled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub enum Dataset {
+    /// Random keys, put in one transaction.
+    Random,
+    /// Ascending keys, put in one transaction.
+    Ascending,
+    /// The names of pods, put in random order and in many commits. Keys of another size than 48 bytes are random.
+    Pods,
+}
+
+impl Dataset {
+    pub fn default_keys(self) -> u64 {
+        if self == Dataset::Pods { 10_000_000 } else { 5_000_000 }
+    }
+
+    pub fn default_data(self) -> Data {
+        let (key_bytes, value_bytes) = if self == Dataset::Pods { (POD_KEY.len(), 256) } else { (24, 150) };
+        Data { dataset: self, key_bytes, value_bytes, is_compressible: false }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Data {
+    pub dataset: Dataset,
+    pub key_bytes: usize,
+    pub value_bytes: usize,
+    /// Whether the values are JSON instead of random bytes.
+    pub is_compressible: bool,
+}
+
+impl Data {
+    pub fn key(self, number: u64) -> Vec<u8> {
+        let mut key = vec![0; self.key_bytes];
+        self.fill_key(&mut key, number);
+        key
+    }
+
+    pub fn pair(self, number: u64) -> (Vec<u8>, Vec<u8>) {
+        let mut value = vec![0; self.value_bytes];
+        self.fill_value(&mut value, number);
+        (self.key(number), value)
+    }
+
+    pub fn pairs(self, numbers: Range<u64>) -> Pairs {
+        Pairs { data: self, numbers }
+    }
+
+    fn fill_key(self, key: &mut [u8], number: u64) {
+        if self.dataset == Dataset::Pods && key.len() == POD_KEY.len() {
+            return fill_pod_key(key, number);
+        }
+        let unique = if self.dataset == Dataset::Ascending { number } else { mix(number) };
+        let (first, rest) = key.split_at_mut(MIN_KEY_BYTES);
+        first.copy_from_slice(&unique.to_be_bytes());
+        fill_randomly(rest, mix(mix(number)));
+    }
+
+    fn fill_value(self, value: &mut [u8], number: u64) {
+        let seed = mix(!number);
+        if self.is_compressible { json::fill(value, seed) } else { fill_randomly(value, seed) }
+    }
+}
+
+/// The pairs with consecutive numbers. They are computed one at a time, without allocations.
+pub struct Pairs {
+    data: Data,
+    numbers: Range<u64>,
+}
+
+impl Pairs {
+    pub fn for_each(&self, mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>) -> Result<()> {
+        let (mut key, mut value) = self.data.pair(0);
+        for number in self.numbers.clone() {
+            self.data.fill_key(&mut key, number);
+            self.data.fill_value(&mut value, number);
+            visit(&key, &value)?;
+        }
+        Ok(())
+    }
+
+    pub fn for_each_key(&self, mut visit: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+        let mut key = self.data.key(0);
+        for number in self.numbers.clone() {
+            self.data.fill_key(&mut key, number);
+            visit(&key)?;
+        }
+        Ok(())
+    }
+
+    #[cfg(feature = "lmdb")]
+    pub fn count(&self) -> u64 {
+        self.numbers.end - self.numbers.start
+    }
+
+    pub fn pair_bytes(&self) -> usize {
+        self.data.key_bytes + self.data.value_bytes
+    }
+
+    /// Splits the pairs into parts of up to `length`.
+    pub fn chunks(&self, length: usize) -> impl Iterator<Item = Pairs> {
+        let end = self.numbers.end;
+        let chunk = move |first| self.data.pairs(first..end.min(first + length as u64));
+        self.numbers.clone().step_by(length).map(chunk)
+    }
+}
+
+/// SplitMix64's output function. Different inputs give different outputs.
+fn mix(input: u64) -> u64 {
+    let x = input.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let x = (x ^ x >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let x = (x ^ x >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ x >> 31
+}
+
+fn fill_randomly(bytes: &mut [u8], seed: u64) {
+    let (words, rest) = bytes.as_chunks_mut::<8>();
+    for (word, step) in words.iter_mut().zip(1..) {
+        *word = mix(seed.wrapping_add(step)).to_le_bytes();
+    }
+    rest.copy_from_slice(&mix(seed).to_le_bytes()[..rest.len()]);
+}
+
+/// The name of a pod in one of 4,096 namespaces.
+fn fill_pod_key(key: &mut [u8], number: u64) {
+    fn hex(digits: &mut [u8], bits: u64) {
+        for (at, digit) in digits.iter_mut().enumerate() {
+            *digit = b"0123456789abcdef"[(bits >> (4 * at) & 15) as usize];
+        }
+    }
+    let (unique, other) = (mix(number), mix(mix(number)));
+    key.copy_from_slice(POD_KEY);
+    hex(&mut key[18..21], other);
+    hex(&mut key[26..42], unique);
+    hex(&mut key[42..], other >> 12);
+}
+
+/// A key of 16 bytes and a value of 32, which does not compress. The keys ascend with their numbers.
+pub fn small_pair(number: u64) -> (String, Vec<u8>) {
+    (format!("key/{number:012}"), (0..4).flat_map(|word| mix(number * 4 + word).to_le_bytes()).collect())
+}
+
+pub fn slices(pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Vec<(&[u8], &[u8])> {
+    pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect()
+}
+
+pub fn shuffled(mut numbers: Vec<u64>) -> Vec<u64> {
+    numbers.sort_unstable_by_key(|number| mix(*number));
+    numbers
+}
+
+/// An endless sequence of random numbers below `keys`.
+pub fn random_numbers(seed: u64, keys: u64) -> impl Iterator<Item = u64> {
+    (0..).map(move |step| mix(mix(seed).wrapping_add(step)) % keys)
+}
