@@ -11,7 +11,7 @@ use crate::arguments::{Args, chosen};
 use crate::cgroup::Cgroup;
 use crate::data::{Checksum, Dataset};
 use crate::directory::{Directory, Stage};
-use crate::report::{Figure, Report};
+use crate::report::{Figure, Figures, Report};
 use crate::rows::Row;
 use crate::table::{Line, MAX_STEAL_PERCENT, Table, rounded};
 use crate::turn::{Purpose, Turn};
@@ -149,9 +149,13 @@ impl Comparison<'_> {
             Turn { range_length: line.range_keys, round, ..directory.turn(Purpose::Measure, line.row) };
         let _cgroup = self.args.memory_bytes().map(Cgroup::create).transpose()?;
         if self.args.memory_bytes().is_some() {
+            // The limit counts only the pages that the cgroup's own process has read.
             files::evict(&turn.path)?;
         }
-        let report = directory.run(&turn, after)?;
+        let mut report = directory.run(&turn, after)?;
+        if line.row == Row::Compact {
+            count_deferred_work(&mut report.figures, original.deferred_seconds());
+        }
         self.check_contents(directory, before, report.contents)?;
 
         // A turn checks its new keys itself, and the next turn reads the store anyway.
@@ -178,4 +182,13 @@ impl Comparison<'_> {
         }
         self.contents.entry((dataset, keys, stage)).or_default().check(directory.kind, vec![contents])
     }
+}
+
+/// A store may have compacted by itself after a deletion, which leaves nothing for the call. So the rate of a
+/// compaction includes the deferred work of the deletions, and its own.
+fn count_deferred_work(figures: &mut Figures, earlier_seconds: f64) {
+    let call_seconds = figures[&Figure::Time];
+    let all_seconds = earlier_seconds + call_seconds + figures[&Figure::DeferredTime];
+    figures.insert(Figure::Rate, figures[&Figure::Rate] * call_seconds / all_seconds);
+    figures.insert(Figure::EarlierDeferredTime, earlier_seconds);
 }

@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use crate::arguments::name;
 use crate::data::{Data, Dataset};
 use crate::files;
-use crate::report::Report;
+use crate::report::{Figure, Report};
 use crate::rows::Row;
 use crate::stores::Kind;
 use crate::turn::{Purpose, Turn};
@@ -103,8 +103,18 @@ impl Directory {
             self.set_stage(None)?;
         }
         let report = turn.run_in_new_process()?;
+        if matches!(after, Stage::Halved | Stage::Quartered | Stage::Popped) {
+            let seconds = self.deferred_seconds() + report.figures[&Figure::DeferredTime];
+            fs::write(self.path.join("deferred"), seconds.to_string())?;
+        }
         self.set_stage(Some(after))?;
         Ok(report)
+    }
+
+    /// The time of the work that all deletions since the load have deferred.
+    pub fn deferred_seconds(&self) -> f64 {
+        let text = fs::read_to_string(self.path.join("deferred")).unwrap_or_default();
+        text.parse().unwrap_or(0.0)
     }
 
     /// A copy within this directory, unless the disk lacks the space for it and for its growth.

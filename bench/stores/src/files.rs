@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use rustix::fs::Advice;
+use rustix::fs::{Advice, major, minor};
 
 /// The allocated space of a file, or of a directory with its contents.
 pub fn disk_bytes(path: &Path) -> Result<u64> {
@@ -20,12 +20,23 @@ pub fn disk_bytes(path: &Path) -> Result<u64> {
     Ok(bytes)
 }
 
+/// What all processes have written to the block device of `path`, if it has one. The counter of a process is too high
+/// for small writes: it counts the whole folio, which may have 2 MiB.
+pub fn device_written_bytes(path: &Path) -> Option<u64> {
+    let device = fs::metadata(path).ok()?.dev();
+    let counters =
+        fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device))).ok()?;
+    let sectors: u64 = counters.split_whitespace().nth(6)?.parse().ok()?;
+    Some(sectors * 512)
+}
+
 pub fn free_bytes(path: &Path) -> Result<u64> {
     let file_system = rustix::fs::statvfs(path)?;
     Ok(file_system.f_bavail * file_system.f_frsize)
 }
 
-/// Copies a directory, and syncs the copy, so that the kernel does not write it during a measurement.
+/// Copies a directory. The copy is synced and evicted, because `cp` leaves large folios in the page cache, in which
+/// small writes are slow.
 pub fn copy(from: &Path, to: &Path) -> Result<()> {
     // A hole or a shared block would make the next write to it slower than in the original.
     let status = Command::new("cp")
@@ -33,10 +44,10 @@ pub fn copy(from: &Path, to: &Path) -> Result<()> {
         .args([from, to])
         .status()?;
     ensure!(status.success(), "cp ended with {status}");
-    for_each_file(to, &|file| Ok(file.sync_all()?))
+    evict(to)
 }
 
-/// Drops the files from the page cache. A cgroup's limit counts only the pages that its own processes have read.
+/// Syncs the files, and drops them from the page cache.
 pub fn evict(dir: &Path) -> Result<()> {
     for_each_file(dir, &|file| {
         file.sync_all()?;

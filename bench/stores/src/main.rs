@@ -1,4 +1,14 @@
 //! Compares the Graven library with LMDB, redb, fjall and RocksDB.
+//!
+//! `comparison` takes one store at a time through the `rows`, in a `directory` that each row leaves for the next. A
+//! `turn` is one row in one store. It runs its `workload` in a new process, and returns a `report` for the `table`.
+//! docs/reference/BENCH.md says what is counted.
+//!
+//! - Each store is used through its ordinary public calls. Its file in `stores/` lists its settings.
+//! - Reads run on one thread, and add up every byte.
+//! - A read-modify-write is one serializable transaction. RocksDB holds a lock on the key instead.
+//! - Maintenance is compaction and defragmentation in Graven, a compacted copy in LMDB, and a full compaction in the
+//!   other stores.
 
 mod agreement;
 mod arguments;

@@ -16,6 +16,8 @@ pub enum Figure {
     Rate,
     Time,
     DeferredTime,
+    /// Of the deletions before a compaction.
+    EarlierDeferredTime,
     Cpu,
     Written,
     Anonymous,
@@ -32,6 +34,7 @@ impl Figure {
             Figure::Rate => "thousand keys a second",
             Figure::Time => "seconds",
             Figure::DeferredTime => "seconds of deferred work",
+            Figure::EarlierDeferredTime => "seconds deferred by the deletions",
             Figure::Cpu => "us of CPU a key",
             Figure::Written => "bytes written a key",
             Figure::Anonymous => "MiB anonymous at the peak",

@@ -93,7 +93,7 @@ impl Table {
         }
         if has_mark {
             println!(
-                "\n(!) Every attempt at a turn had over {MAX_STEAL_PERCENT} % steal time. The one with the least counts."
+                "\n(!) All attempts had over {MAX_STEAL_PERCENT} % steal time. The one with the least counts."
             );
         }
         println!();

@@ -13,7 +13,7 @@ use crate::arguments::{Args, name};
 use crate::cgroup::Cgroup;
 use crate::data::{self, Checksum, Dataset};
 use crate::directory::Stage;
-use crate::files::disk_bytes;
+use crate::files::{device_written_bytes, disk_bytes};
 use crate::report::{Figure, Figures, Report};
 use crate::rows::Row;
 use crate::stores::{Kind, Settings, Store};
@@ -71,7 +71,7 @@ impl Turn {
     pub fn run(&self, args: &Args) -> Result<Report> {
         match self.purpose {
             Purpose::Measure => self.measure(args),
-            Purpose::Prepare => self.prepare(args).map(|()| Report::default()),
+            Purpose::Prepare => self.prepare(args),
             Purpose::Check => {
                 let contents = self.read_contents(args, &*self.open(args.settings())?)?;
                 Ok(Report { contents: Some(contents), ..Report::default() })
@@ -79,16 +79,21 @@ impl Turn {
         }
     }
 
-    fn prepare(&self, args: &Args) -> Result<()> {
+    fn prepare(&self, args: &Args) -> Result<Report> {
         let workload = self.workload(args);
         // Only a measurement has the memory limit.
         let settings = Settings { memory_bytes: None, ..args.settings() };
         if self.dataset == Dataset::Pods && self.row == Row::Load {
-            return self.kind.create(&self.path, settings, &workload.data.pairs(0..self.loaded_keys));
+            self.kind.create(&self.path, settings, &workload.data.pairs(0..self.loaded_keys))?;
+            return Ok(Report::default());
         }
         let mut store = self.open(settings)?;
         workload.run(self.row, &mut *store)?;
-        store.close()
+        let ((), time) = timed(|| store.close())?;
+        Ok(Report {
+            figures: Figures::from([(Figure::DeferredTime, time.as_secs_f64())]),
+            ..Report::default()
+        })
     }
 
     fn measure(&self, args: &Args) -> Result<Report> {
@@ -103,6 +108,7 @@ impl Turn {
             self.warm_up(args, &*store)?;
         }
 
+        let written_before = device_written_bytes(&self.path);
         let ((outcome, steal_percent, deferred_time), usage) = Usage::of(|| {
             control_perf(args, "enable")?;
             let (outcome, steal_percent) =
@@ -111,6 +117,10 @@ impl Turn {
             let deferred_time = if self.row.writes() { Some(timed(|| store.close())?.1) } else { None };
             Ok((outcome, steal_percent, deferred_time))
         })?;
+        let written_bytes = match (written_before, device_written_bytes(&self.path)) {
+            (Some(before), Some(after)) => after - before,
+            _ => usage.written_bytes,
+        };
         if self.row.stage_after() == Stage::Grown {
             self.check_new_keys(args, outcome.keys)?;
         }
@@ -126,7 +136,7 @@ impl Turn {
         ]);
         if let Some(time) = deferred_time {
             figures.insert(Figure::DeferredTime, time.as_secs_f64());
-            figures.insert(Figure::Written, usage.written_bytes as f64 / keys);
+            figures.insert(Figure::Written, written_bytes as f64 / keys);
             figures.insert(Figure::SizeAfter, disk_bytes(&self.path)? as f64 / MIB);
         }
         if let Some(time) = outcome.longest_commit {
