@@ -96,7 +96,12 @@ impl Comparison<'_> {
         }
         for (at, &line) in lines.iter().enumerate() {
             let next = lines.get(at + 1).map(|next| next.row);
-            self.run_row(directory, line, round, next).with_context(|| line.title())?;
+            if let Err(error) = self.run_row(directory, line, round, next) {
+                for &missing in &lines[at..] {
+                    self.table.add_failure(missing, directory.kind);
+                }
+                return Err(error.context(line.title()));
+            }
         }
         Ok(())
     }

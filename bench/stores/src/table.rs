@@ -32,13 +32,21 @@ impl Line {
     }
 }
 
-/// The figures of each round.
 #[derive(Default)]
-pub struct Table(BTreeMap<Line, BTreeMap<Kind, Vec<Figures>>>);
+pub struct Table {
+    /// The figures of each round.
+    results: BTreeMap<Line, BTreeMap<Kind, Vec<Figures>>>,
+    /// The stores that lack a result in at least one round.
+    failures: BTreeMap<Line, BTreeSet<Kind>>,
+}
 
 impl Table {
     pub fn add(&mut self, line: Line, kind: Kind, figures: Figures) {
-        self.0.entry(line).or_default().entry(kind).or_default().push(figures);
+        self.results.entry(line).or_default().entry(kind).or_default().push(figures);
+    }
+
+    pub fn add_failure(&mut self, line: Line, kind: Kind) {
+        self.failures.entry(line).or_default().insert(kind);
     }
 
     /// Prints the medians: the rates, and then a table for each cost.
@@ -48,12 +56,14 @@ impl Table {
         }
     }
 
+    /// The lines that have at least one result.
     pub fn lines(&self) -> impl Iterator<Item = &Line> {
-        self.0.keys()
+        self.results.keys()
     }
 
     pub fn kinds(&self) -> BTreeSet<Kind> {
-        self.0.values().flat_map(BTreeMap::keys).copied().collect()
+        let failed = self.failures.values().flatten();
+        self.results.values().flat_map(BTreeMap::keys).chain(failed).copied().collect()
     }
 
     pub fn median(&self, line: &Line, kind: Kind, figure: Figure) -> Option<f64> {
@@ -64,7 +74,10 @@ impl Table {
     fn print_figure(&self, figure: Figure) {
         let kinds = self.kinds();
         let has_figure = |line: &&Line| kinds.iter().any(|&kind| self.median(line, kind, figure).is_some());
-        let lines: Vec<_> = self.lines().filter(has_figure).collect();
+        let mut lines: BTreeSet<&Line> = self.lines().filter(has_figure).collect();
+        if figure == Figure::Rate {
+            lines.extend(self.failures.keys());
+        }
         if lines.is_empty() {
             return;
         }
@@ -77,6 +90,10 @@ impl Table {
         for line in lines {
             let mut cells = Vec::new();
             for &kind in &kinds {
+                if self.failures.get(line).is_some_and(|failed| failed.contains(&kind)) {
+                    cells.push("failed".to_owned());
+                    continue;
+                }
                 let mut cell = self.median(line, kind, figure).map(rounded).unwrap_or_default();
                 let is_disturbed =
                     self.values(line, kind, Figure::Steal).any(|steal| steal > MAX_STEAL_PERCENT);
@@ -99,14 +116,18 @@ impl Table {
         println!();
     }
 
+    /// A line with a failure has no ratio, because the store that failed may be the best.
     fn ratio(&self, line: &Line) -> Option<f64> {
+        if self.failures.contains_key(line) {
+            return None;
+        }
         let others = self.kinds().into_iter().filter(|&kind| kind != Kind::Graven);
         let best = others.filter_map(|kind| self.median(line, kind, Figure::Rate)).reduce(f64::max)?;
         Some(self.median(line, Kind::Graven, Figure::Rate)? / best)
     }
 
     fn values(&self, line: &Line, kind: Kind, figure: Figure) -> impl Iterator<Item = f64> {
-        let rounds = self.0[line].get(&kind).into_iter().flatten();
+        let rounds = self.results.get(line).and_then(|stores| stores.get(&kind)).into_iter().flatten();
         rounds.filter_map(move |figures| figures.get(&figure).copied())
     }
 }
