@@ -159,7 +159,10 @@ impl Comparison<'_> {
         }
         let mut report = directory.run(&turn, after)?;
         if line.row == Row::Compact {
-            count_deferred_work(&mut report.figures, original.deferred_seconds());
+            // A store that defers no work has spent that time on freeing its memory.
+            let earlier_seconds =
+                if directory.kind.defers_work() { original.deferred_seconds() } else { 0.0 };
+            count_deferred_work(&mut report.figures, earlier_seconds);
         }
         self.check_contents(directory, before, report.contents)?;
 

@@ -109,13 +109,17 @@ impl Turn {
         }
 
         let written_before = device_written_bytes(&self.path);
-        let ((outcome, steal_percent, deferred_time), usage) = Usage::of(|| {
+        let ((outcome, steal_percent, deferred_time, _open_store), usage) = Usage::of(|| {
             control_perf(args, "enable")?;
             let (outcome, steal_percent) =
                 with_steal_percent(|| self.workload(args).run(self.row, &mut *store))?;
             control_perf(args, "disable")?;
-            let deferred_time = if self.row.writes() { Some(timed(|| store.close())?.1) } else { None };
-            Ok((outcome, steal_percent, deferred_time))
+            if !self.row.writes() {
+                // The store stays open, because freeing its cache is not a cost of the reads.
+                return Ok((outcome, steal_percent, None, Some(store)));
+            }
+            let ((), deferred_time) = timed(|| store.close())?;
+            Ok((outcome, steal_percent, Some(deferred_time), None))
         })?;
         let written_bytes = match (written_before, device_written_bytes(&self.path)) {
             (Some(before), Some(after)) => after - before,
