@@ -1,7 +1,8 @@
 //! fjall.
 //!
 //! It has a large cache, and Bloom filters by default. If the values compress, it uses LZ4 below its first two levels,
-//! which is its default too. Writes go into atomic batches, which cost less than its transactions.
+//! which is its default too. Writes go into atomic batches, which cost less than its transactions. Ascending keys
+//! are ingested.
 
 use std::ops::Bound;
 use std::path::Path;
@@ -64,6 +65,12 @@ impl Store for Fjall {
             })?;
         }
         Ok(())
+    }
+
+    fn append_all(&self, pairs: &Pairs) -> Result<()> {
+        let mut ingestion = self.keyspace.start_ingestion()?;
+        pairs.for_each(|key, value| Ok(ingestion.write(key, value)?))?;
+        Ok(ingestion.finish()?)
     }
 
     fn delete_all(&self, pairs: &Pairs) -> Result<()> {

@@ -2,22 +2,28 @@
 //!
 //! It has a large cache, Bloom filters, dynamic level sizes, and a background job for each core. If the values
 //! compress, it uses LZ4 below its first two levels. Writes go into atomic batches, which cost less than a
-//! `TransactionDB`.
+//! `TransactionDB`. Ascending keys are written to table files, which are ingested together.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::Path;
 use std::sync::Mutex;
 
 use anyhow::{Context, Result};
-use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, Options, WriteBatch, WriteOptions};
+use rocksdb::{
+    BlockBasedOptions, Cache, DB, DBCompressionType, IngestExternalFileOptions, Options, SstFileWriter,
+    WriteBatch, WriteOptions,
+};
 
 use super::{Settings, Store};
 use crate::data::{Checksum, Pairs};
 
 const KEY_LOCKS: usize = 4096;
+/// With the default sizes, an ingested file is about as large as those that RocksDB writes itself.
+const KEYS_PER_FILE: usize = 400_000;
 
 pub struct Rocksdb {
     db: DB,
+    options: Options,
     key_locks: Vec<Mutex<()>>,
     settings: Settings,
 }
@@ -35,7 +41,7 @@ impl Rocksdb {
         options.set_level_compaction_dynamic_level_bytes(true);
         options.increase_parallelism(std::thread::available_parallelism()?.get().max(2) as i32);
         let key_locks = (0..KEY_LOCKS).map(|_| Mutex::new(())).collect();
-        Ok(Rocksdb { db: DB::open(&options, dir)?, key_locks, settings })
+        Ok(Rocksdb { db: DB::open(&options, dir)?, options, key_locks, settings })
     }
 
     fn write<T>(&self, body: impl FnOnce(&mut WriteBatch) -> Result<T>) -> Result<T> {
@@ -67,6 +73,21 @@ impl Store for Rocksdb {
             })?;
         }
         Ok(())
+    }
+
+    fn append_all(&self, pairs: &Pairs) -> Result<()> {
+        let mut paths = Vec::new();
+        for (number, pairs) in pairs.chunks(KEYS_PER_FILE).enumerate() {
+            let path = self.db.path().join(format!("load-{number}"));
+            let mut writer = SstFileWriter::create(&self.options);
+            writer.open(&path)?;
+            pairs.for_each(|key, value| Ok(writer.put(key, value)?))?;
+            writer.finish()?;
+            paths.push(path);
+        }
+        let mut options = IngestExternalFileOptions::default();
+        options.set_move_files(true);
+        Ok(self.db.ingest_external_file_opts(&options, paths)?)
     }
 
     fn delete_all(&self, pairs: &Pairs) -> Result<()> {
