@@ -168,8 +168,9 @@ impl Options {
     }
 
     /// Limits the memory of changes that wait for a checkpoint, to at least 4 MiB. Writes that add data wait at half of
-    /// it, and all others at the limit. By default it is an eighth of the machine's memory or of the cgroup's
-    /// current limit, from 128 MiB to 2 GiB.
+    /// it, and all others at the limit. The default follows the machine's memory or the cgroup's current limit: an
+    /// eighth of the first 8 GiB and a quarter of the rest, from 128 MiB to 8 GiB. Random writes are fastest while the
+    /// index of the keys fits into a quarter of the limit.
     ///
     /// The limit does not count writes in progress, what views and watchers hold, or the page cache.
     pub fn memory_bytes(mut self, bytes: usize) -> Options {

@@ -5,9 +5,14 @@ use std::time::Duration;
 use super::pacer::CHECKPOINT_RATE;
 
 // See `CheckpointPolicy::dirty_bytes_for`.
-const MEMORY_DIVISOR: u64 = 64;
+const SMALL_MEMORY_BYTES: u64 = 8 << 30;
+const SMALL_MEMORY_DIVISOR: u64 = 64;
+const FURTHER_MEMORY_DIVISOR: u64 = 32;
 const MIN_DEFAULT_DIRTY_BYTES: u64 = 16 << 20;
-const MAX_DEFAULT_DIRTY_BYTES: u64 = 256 << 20;
+const MAX_DEFAULT_DIRTY_BYTES: u64 = 1 << 30;
+
+/// A checkpoint starts at this many bytes of new records at the latest, which bounds the time of a replay.
+const MAX_REPLAY_BYTES: u64 = 768 << 20;
 
 /// Writes are never rejected below this many dirty bytes, however small `dirty_bytes` is.
 const MIN_FULL_BYTES: usize = 32 << 20;
@@ -61,10 +66,14 @@ pub enum MemoryPressure {
 }
 
 impl CheckpointPolicy {
-    /// The default `dirty_bytes` for a machine with `memory_bytes` of memory: a 64th, clamped to 16 to 256 MiB. So
-    /// writes that need space are rejected at a 16th of the memory, and changes never use more than an eighth.
+    /// The default `dirty_bytes` for a machine with `memory_bytes` of memory: a 64th of the first 8 GiB and a 32nd of
+    /// the rest, clamped to 16 MiB to 1 GiB. An index of up to twice that size stays in memory under random writes,
+    /// and is written only as often as the replay needs.
     pub fn dirty_bytes_for(memory_bytes: u64) -> usize {
-        (memory_bytes / MEMORY_DIVISOR).clamp(MIN_DEFAULT_DIRTY_BYTES, MAX_DEFAULT_DIRTY_BYTES) as usize
+        let small = memory_bytes.min(SMALL_MEMORY_BYTES);
+        let further = memory_bytes - small;
+        let bytes = small / SMALL_MEMORY_DIVISOR + further / FURTHER_MEMORY_DIVISOR;
+        bytes.clamp(MIN_DEFAULT_DIRTY_BYTES, MAX_DEFAULT_DIRTY_BYTES) as usize
     }
 
     /// The memory pressure at `dirty_bytes` bytes of changes.
@@ -104,7 +113,7 @@ impl CheckpointPolicy {
     /// The limit for record bytes since the last checkpoint. A replay holds them all in memory, so the limit is below
     /// the size at which writes are rejected.
     pub(super) fn max_record_bytes(&self) -> u64 {
-        self.urgent() as u64
+        MAX_REPLAY_BYTES.min(self.urgent() as u64)
     }
 
     /// The dirty bytes at which the pressure is [`MemoryPressure::Pressed`].
@@ -113,7 +122,7 @@ impl CheckpointPolicy {
     }
 
     /// The dirty bytes at which the pressure is [`MemoryPressure::Urgent`].
-    fn urgent(&self) -> usize {
+    pub(super) fn urgent(&self) -> usize {
         self.full() / 4 * 3
     }
 
@@ -158,7 +167,7 @@ mod tests {
     #[test]
     fn the_default_dirty_bytes_scale_with_memory() {
         let mebibytes = |memory: u64| CheckpointPolicy::dirty_bytes_for(memory << 20) >> 20;
-        let cases = [(0, 16), (512, 16), (2 << 10, 32), (8 << 10, 128), (16 << 10, 256), (1 << 20, 256)];
+        let cases = [(0, 16), (512, 16), (2 << 10, 32), (8 << 10, 128), (16 << 10, 384), (1 << 20, 1024)];
         for (memory, expected) in cases {
             assert_eq!(mebibytes(memory), expected, "{memory} MiB");
         }

@@ -16,8 +16,9 @@ use super::checkpoint_policy::{CheckpointPolicy, MemoryPressure};
 use crate::mvcc::CheckpointBacklog;
 
 /// If the file exceeds the memory, a checkpoint starts when a replay would have [`CheckpointPolicy::dirty_bytes`] of
-/// records, or this many bytes if that is more.
+/// records, within these bounds.
 const MIN_COLD_REPLAY_BYTES: usize = 64 << 20;
+const MAX_COLD_REPLAY_BYTES: usize = 256 << 20;
 
 /// The spacing as a multiple of the last checkpoint's duration, up to [`CheckpointPolicy::interval`]. With random
 /// writes over a million keys, every checkpoint rewrites all their leaves.
@@ -167,7 +168,7 @@ impl Schedule {
     /// Whether a limit on space, memory or the replay overrides the spacing.
     fn cannot_wait(&self, backlog: CheckpointBacklog) -> bool {
         let policy = &self.policy;
-        let max_cold_replay_bytes = policy.dirty_bytes.max(MIN_COLD_REPLAY_BYTES) as u64;
+        let max_cold_replay_bytes = policy.dirty_bytes.clamp(MIN_COLD_REPLAY_BYTES, MAX_COLD_REPLAY_BYTES) as u64;
         let has_long_replay = backlog.record_bytes >= policy.max_record_bytes()
             || (self.exceeds_memory && backlog.record_bytes >= max_cold_replay_bytes);
         self.extents_out_of_space
@@ -179,7 +180,7 @@ impl Schedule {
     /// Replaced pages are free only after a checkpoint, and the file grows in their place. A late compaction replaces
     /// several times as many as usual, so without a limit each longer delay would lengthen the file for good.
     fn max_replaced_bytes(&self) -> u64 {
-        self.policy.max_record_bytes().max(self.in_use_bytes / 2)
+        (self.in_use_bytes / 2).max(self.policy.urgent() as u64)
     }
 
     /// Whether an early write of extents should start.
@@ -372,6 +373,27 @@ mod tests {
             [max / 3 - 1, max / 3].map(|bytes| cold.is_due(now, with(bytes), Urgency::No)),
             [false, true]
         );
+    }
+
+    #[test]
+    fn an_index_that_fits_stays_dirty_until_the_replay_is_long() {
+        let now = Instant::now();
+        let is_due = |memory_gib: u64, record_mib: u64, exceeds_memory| {
+            let dirty_bytes = CheckpointPolicy::dirty_bytes_for(memory_gib << 30);
+            let policy = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() };
+            let schedule = Schedule { exceeds_memory, ..Schedule::new(policy, now) };
+            let changes = CheckpointBacklog {
+                record_bytes: record_mib << 20,
+                replaced_bytes: 1 << 30,
+                ..backlog(1 << 30, 1)
+            };
+            schedule.is_due(now, changes, Urgency::No)
+        };
+        assert!(is_due(16, 1, false), "the index does not fit");
+        for memory_gib in [24, 1024] {
+            assert_eq!([767, 768].map(|record_mib| is_due(memory_gib, record_mib, false)), [false, true]);
+            assert_eq!([255, 256].map(|record_mib| is_due(memory_gib, record_mib, true)), [false, true]);
+        }
     }
 
     #[test]

@@ -348,7 +348,7 @@ pub const FLAGS: &[Flag] = &[
         "checkpoint-bytes",
         Uint,
         "0",
-        "Bytes of changes in memory that trigger a checkpoint; 0 is 1/64 of the memory, from 16 MiB to 256 MiB.",
+        "Bytes of changes in memory that trigger a checkpoint; 0 follows the memory, from 16 MiB to 1 GiB.",
     ),
     own(
         "response-memory-bytes",

@@ -38,7 +38,7 @@ fn the_limits_follow_the_memory_at_most_once_a_second() {
         (0, 8192 * MIB, 512 * MIB, false),
         (999, 4096, 512 * MIB, false),
         (1000, 4096, 64 * MIB, true),
-        (2000, 16384 * MIB, 1024 * MIB, false),
+        (2000, 16384 * MIB, 1536 * MIB, false),
     ] {
         millis.store(at, SeqCst);
         memory.store(bytes, SeqCst);
