@@ -34,6 +34,12 @@ pub fn record_request() {
     REQUESTS.record();
 }
 
+/// Whether [`record_request`] was called since the call that has set `seen`.
+#[doc(hidden)]
+pub fn has_new_requests(seen: &mut u64) -> bool {
+    REQUESTS.take(seen)
+}
+
 /// Long work calls this for each `bytes` that it handles. It has no effect on a thread that is not paced.
 #[inline]
 #[cfg_attr(feature = "testing", track_caller)]
