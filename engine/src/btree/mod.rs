@@ -48,6 +48,7 @@ pub(crate) use search::copying_cursor::CopyingCursor;
 pub(crate) use search::cursor::{Cursor, Direction, Skip};
 pub(crate) use search::descent::Descent;
 pub(crate) use search::interleaved_search::InterleavedSearch;
+pub(crate) use search::prefetch_leaves::PREFETCHED_LEAVES;
 pub(crate) use search::read::{BucketView, Floor, ReadTxn};
 pub(crate) use search::run_table::RunTable;
 pub(crate) use space::defragment::Defragment;

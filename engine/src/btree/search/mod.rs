@@ -5,6 +5,7 @@
 //! | `read` | views, lookups and counts; start here |
 //! | `cursor`, `copying_cursor` | iteration |
 //! | `descent`, `cached_positions` | searches that a later put reuses |
+//! | `prefetch_leaves` | overlaps the cache misses of several keys |
 //! | `run_table`, `interleaved_search` | faster lookups of many numeric keys |
 
 pub(super) mod cached_positions;
@@ -12,5 +13,6 @@ pub(super) mod copying_cursor;
 pub(super) mod cursor;
 pub(super) mod descent;
 pub(super) mod interleaved_search;
+pub(super) mod prefetch_leaves;
 pub(super) mod read;
 pub(super) mod run_table;
