@@ -43,6 +43,15 @@ fn has_space(backlog: CheckpointBacklog) -> bool {
     backlog.dirty_bytes as u64 + SLICE_BYTES + margin <= backlog.room_bytes
 }
 
+/// At full speed, a checkpoint starts to free at least this many bytes.
+const MIN_FREED_BYTES: u64 = 64 << 20;
+
+/// Whether a checkpoint frees twice what it writes. The next repacked extents then fill the freed pages, and a
+/// defragmentation need not move them from the end of the file.
+pub(super) fn frees_much(backlog: CheckpointBacklog) -> bool {
+    backlog.replaced_bytes / 2 >= backlog.dirty_bytes as u64 && backlog.replaced_bytes >= MIN_FREED_BYTES
+}
+
 /// How urgently another component needs a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
@@ -168,7 +177,8 @@ impl Schedule {
     /// Whether a limit on space, memory or the replay overrides the spacing.
     fn cannot_wait(&self, backlog: CheckpointBacklog) -> bool {
         let policy = &self.policy;
-        let max_cold_replay_bytes = policy.dirty_bytes.clamp(MIN_COLD_REPLAY_BYTES, MAX_COLD_REPLAY_BYTES) as u64;
+        let max_cold_replay_bytes =
+            policy.dirty_bytes.clamp(MIN_COLD_REPLAY_BYTES, MAX_COLD_REPLAY_BYTES) as u64;
         let has_long_replay = backlog.record_bytes >= policy.max_record_bytes()
             || (self.exceeds_memory && backlog.record_bytes >= max_cold_replay_bytes);
         self.extents_out_of_space

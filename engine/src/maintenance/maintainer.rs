@@ -53,6 +53,8 @@ pub struct Maintainer {
     /// See [`Maintainer::rate`].
     rate: Arc<AtomicU64>,
     inflow: Inflow,
+    /// See [`Maintainer::set_full_speed`].
+    is_full_speed: bool,
     /// When the verifications of pages last expired.
     expired_at: Instant,
     /// Whether they must expire again, as of the last step.
@@ -87,6 +89,7 @@ impl Maintainer {
             growth: GrowthSchedule::new(now),
             rate: Arc::new(AtomicU64::new(CHECKPOINT_RATE)),
             inflow: Inflow::default(),
+            is_full_speed: false,
             expired_at: now,
             needs_expiry: true,
             is_writing: false,
@@ -112,6 +115,13 @@ impl Maintainer {
     #[doc(hidden)]
     pub fn should_share_device(&self, store: &Store) -> bool {
         self.inflow.is_light() && !self.is_compaction_overdue(store) && store.tree.disk_state().can_grow()
+    }
+
+    /// While this is set, maintenance prefers its own speed to the latency of requests. The owner sets it while a
+    /// caller waits for maintenance, and no other request needs the store.
+    #[doc(hidden)]
+    pub fn set_full_speed(&mut self, is_full_speed: bool) {
+        self.is_full_speed = is_full_speed;
     }
 
     /// Replaces [`CheckpointPolicy::dirty_bytes`].
@@ -270,6 +280,7 @@ impl Maintainer {
     /// Gives the store the settings that maintenance needs, and the schedule the store's current limits.
     fn configure(&mut self, store: &mut Store) {
         store.require_read_ahead();
+        store.set_slices_may_wait(self.is_full_speed);
         store.tree.keep_reserve();
         self.schedule.limit_to(store.max_dirty_bytes());
         self.schedule.exceeds_memory = store.contents().exceeds_memory();
@@ -294,7 +305,8 @@ impl Maintainer {
     fn update_rate(&mut self, store: &Store, dirty_bytes: usize, now: Instant) {
         let for_new_records = self.inflow.needed_rate(store.appended_bytes(), now);
         let for_dirty_bytes = self.schedule.policy().rate(dirty_bytes);
-        self.rate.store(for_dirty_bytes.max(for_new_records), Ordering::Relaxed);
+        let rate = if self.is_full_speed { u64::MAX } else { for_dirty_bytes.max(for_new_records) };
+        self.rate.store(rate, Ordering::Relaxed);
     }
 
     fn plan_next_step(&mut self, store: &Store, output: &MaintenanceOutput, now: Instant) {

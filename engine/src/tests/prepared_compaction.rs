@@ -59,6 +59,35 @@ fn slices_read_few_extents_and_the_file_levels_off() {
 }
 
 #[test]
+fn the_slices_of_a_defragmentation_read_no_extent_again() {
+    const KEYS: u32 = 10_000;
+    let mut store = open();
+    (0..KEYS).chain((0..KEYS).step_by(4)).for_each(|key| put(&mut store, key, 256));
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(1024).unwrap().done {}
+    store.checkpoint_now().unwrap();
+    let hash = store.contents().hash_all().unwrap();
+
+    store.require_read_ahead();
+    let mut slice = crate::Slice::default();
+    let mut removed = 0;
+    let mut verified = 0;
+    while !slice.done {
+        store.publish();
+        if let Some(ahead) = store.repack_read_ahead(0) {
+            store.finish_read_ahead(ahead.read(&store.reader().view(), 1 << 20).unwrap());
+        }
+        store.expire_verifications();
+        verified += count_pages(|| slice = store.repack_slice(0, 1 << 20).unwrap()).values;
+        removed += slice.removed;
+    }
+    // The extents with dropped records have more than 700 pages.
+    assert!(removed == KEYS as usize / 4 && verified < 100, "{verified} pages for {removed}");
+    assert_eq!(store.contents().hash_all().unwrap(), hash);
+    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+}
+
+#[test]
 fn compactions_read_old_extents_only_once() {
     const KEYS: u32 = 20_000;
     let mut store = open();

@@ -4,12 +4,15 @@ use std::time::{Duration, Instant};
 
 use super::{BackgroundWriteOutcome, Maintainer};
 use crate::error::Error;
-use crate::maintenance::checkpoint_schedule::{EXTENTS_BYTES, Repacking, Urgency};
+use crate::maintenance::checkpoint_schedule::{EXTENTS_BYTES, Repacking, Urgency, frees_much};
 use crate::maintenance::disk_space;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone, CheckpointBacklog, ExtentWrite, Store};
 
 /// A checkpoint that is due waits for at most this many batches of compression, which shrink what it writes.
 const MAX_POSTPONEMENTS: u32 = 32;
+
+/// The size of an early write at full speed. The writer is idle between two writes, until the next step.
+const FULL_SPEED_EXTENTS_BYTES: usize = 8 * EXTENTS_BYTES;
 
 impl Maintainer {
     /// Starts the most important write that is due, unless the background writer or the swap is still busy.
@@ -24,20 +27,21 @@ impl Maintainer {
             return None;
         }
 
-        let is_urgent = wants_checkpoint || disk_space::needs_checkpoint(store);
-        let urgency = if is_urgent { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
-        let mut backlog = store.checkpoint_backlog();
         let has_changes = !store.is_checkpointed();
-        if has_changes {
-            // The end of a compaction that removes nothing changes neither a page nor the applied index.
-            backlog.entries = backlog.entries.max(1);
-        }
+        let backlog = self.backlog_to_schedule(store, has_changes);
+        let makes_room = self.is_full_speed && !store.compaction_is_within_list() && frees_much(backlog);
+        let is_urgent = wants_checkpoint || makes_room || disk_space::needs_checkpoint(store);
+        let urgency = if is_urgent { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
         let due_in = self.schedule.due_in(now, backlog, urgency);
         if has_changes {
             self.checkpoint_in = due_in;
         }
 
         if due_in == Some(Duration::ZERO) {
+            // A compaction at full speed may have deferred this.
+            if store.compaction_is_within_list() {
+                store.publish();
+            }
             if !is_urgent && let Some(extents) = self.compress_before_checkpoint(store) {
                 self.postponed += 1;
                 self.is_writing = true;
@@ -52,6 +56,22 @@ impl Maintainer {
         let extents = self.begin_other_write(store, backlog, now)?;
         self.is_writing = true;
         Some(BackgroundWrite::Extents(extents))
+    }
+
+    /// The store's backlog, with the entries that should cause a checkpoint.
+    fn backlog_to_schedule(&self, store: &Store, has_changes: bool) -> CheckpointBacklog {
+        let mut backlog = store.checkpoint_backlog();
+        // The next slices would change the leaves that a checkpoint has just written. A full disk needs it anyway.
+        let has_slices_left = store.compaction_pending() || self.is_defragmenting();
+        let waits_for_slices = has_slices_left && store.tree.disk_state().can_grow();
+        if waits_for_slices && self.is_full_speed {
+            backlog.entries = 0;
+        }
+        if has_changes && !waits_for_slices {
+            // The end of a compaction that removes nothing changes neither a page nor the applied index.
+            backlog.entries = backlog.entries.max(1);
+        }
+        backlog
     }
 
     /// Starts a batch of compression in place of a checkpoint that is due, if that checkpoint may still wait.
@@ -71,18 +91,19 @@ impl Maintainer {
         backlog: CheckpointBacklog,
         now: Instant,
     ) -> Option<ExtentWrite> {
-        let is_repacking = store.compaction_is_repacking() || self.defragmenter.wants_slice(store, now);
+        let is_repacking = store.compaction_is_repacking() || self.wants_to_defragment(store, now);
         let repacking = if is_repacking { Repacking::HasWork } else { Repacking::Idle };
         let are_extents_due = self.schedule.extents_are_due(backlog, repacking)
             || (store.is_compression_due() && self.schedule.had_space());
-        if are_extents_due && let Some(write) = store.begin_extents(EXTENTS_BYTES) {
+        let bytes = if self.is_full_speed { FULL_SPEED_EXTENTS_BYTES } else { EXTENTS_BYTES };
+        if are_extents_due && let Some(write) = store.begin_extents(bytes) {
             return Some(write);
         }
 
         // The extents may be waiting for compression, but repacking needs the space that their write reserves.
         if is_repacking
             && self.schedule.extents_are_due(store.checkpoint_backlog(), repacking)
-            && let Some(write) = store.begin_extents_as_they_are(EXTENTS_BYTES)
+            && let Some(write) = store.begin_extents_as_they_are(bytes)
         {
             return Some(write);
         }

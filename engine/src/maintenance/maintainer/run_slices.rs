@@ -56,7 +56,7 @@ impl Maintainer {
         match kind {
             SliceKind::Swap => self.is_swapping,
             SliceKind::Compact => self.may_compact(store),
-            SliceKind::Defragment => self.may_repack(store) && self.defragmenter.wants_slice(store, now),
+            SliceKind::Defragment => self.may_repack(store) && self.wants_to_defragment(store, now),
             // Under load, free memory is needed again before the next checkpoint.
             SliceKind::Release => self.has_memory_to_release || self.slices.is_idle(now),
         }
@@ -71,6 +71,12 @@ impl Maintainer {
         }
         // If the checkpoint does not fit, only compaction can make it smaller.
         self.is_out_of_space() || !disk_space::pauses_compaction(store)
+    }
+
+    /// At full speed a compaction goes first, because a defragmentation would copy records that it is about to drop.
+    pub(super) fn wants_to_defragment(&self, store: &Store, now: Instant) -> bool {
+        let waits_for_compaction = self.is_full_speed && store.compaction_pending();
+        !waits_for_compaction && self.defragmenter.wants_slice(store, now)
     }
 
     fn may_repack(&self, store: &Store) -> bool {
@@ -93,8 +99,11 @@ impl Maintainer {
                 let removed = slice.removed + output.compacted.map_or(0, |earlier| earlier.removed);
                 output.compacted = Some(Slice { removed, ..slice });
                 // Emptied pages are freed only after a publish. And if no entry is applied for a long time, only this
-                // publish lets the end of the scan become durable.
-                store.publish();
+                // publish lets the end of the scan become durable. But after it, the slices copy each leaf again.
+                let defers_publish = self.is_full_speed && store.compaction_is_within_list();
+                if !defers_publish {
+                    store.publish();
+                }
                 Ok(more)
             }
             SliceKind::Defragment => {

@@ -115,6 +115,92 @@ impl Fixture {
     }
 }
 
+/// A store whose compaction has begun after a checkpoint.
+fn compacting(tick: Duration) -> Fixture {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), tick);
+    fixture.compact();
+    fixture.store.checkpoint_now().unwrap();
+    fixture
+}
+
+#[test]
+fn a_compaction_at_full_speed_has_no_rate_limit_and_publishes_less() {
+    let [normal, full_speed] = [false, true].map(|is_full_speed| {
+        // The slices seem slow, so they stay small.
+        let mut fixture = compacting(Duration::from_millis(2));
+        fixture.maintainer.set_full_speed(is_full_speed);
+        let epoch = fixture.store.tree.epoch();
+        fixture.until("the compaction ends", |_, store| !store.compaction_pending());
+        assert_eq!(fixture.maintainer.rate().load(Ordering::Relaxed) == u64::MAX, is_full_speed);
+
+        let view = fixture.store.reader().view();
+        assert!(view.is_compacted());
+        assert_eq!(view.contents().audit().unwrap(), [""; 0]);
+        (fixture.store.tree.epoch() - epoch, view.contents().hash_all().unwrap())
+    });
+    assert!(full_speed.0 < normal.0 / 2 && full_speed.1 == normal.1, "{full_speed:?} {normal:?}");
+}
+
+#[test]
+fn a_checkpoint_can_begin_while_a_compaction_defers_its_publish() {
+    let mut fixture = compacting(Duration::from_millis(2));
+    fixture.maintainer.set_full_speed(true);
+    fixture.until("records are dropped", |output, _| output.compacted.is_some());
+    fixture.input.wants_checkpoint = true;
+    fixture.step();
+    assert!(fixture.store.compaction_is_within_list());
+    assert!(matches!(fixture.input.written, Some(Ok(crate::BackgroundWriteDone::Checkpoint(_)))));
+}
+
+#[test]
+fn at_full_speed_a_compaction_is_not_interrupted_by_a_checkpoint_or_a_defragmentation() {
+    let mut fixture = compacting(Duration::from_millis(20));
+    fixture.put_all(0..1);
+    fixture.maintainer.set_full_speed(true);
+    fixture.maintainer.defragment();
+    let generation = fixture.store.tree.generation();
+    fixture.until("the compaction ends", |output, store| {
+        let has_defragmented = output.slices.iter().any(|slice| slice.work == SliceKind::Defragment);
+        assert!(!has_defragmented || !store.compaction_pending());
+        !store.compaction_pending()
+    });
+    assert_eq!(fixture.store.tree.generation(), generation);
+    fixture.until("the defragmentation ends", |output, _| output.defragmented.is_some());
+}
+
+#[test]
+fn at_full_speed_a_checkpoint_starts_when_it_frees_much() {
+    let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::ZERO);
+    for _ in 0..70 {
+        let mut write = fixture.store.begin();
+        write.put(b"key", &vec![0; 1 << 20], 0).unwrap();
+        write.finish().unwrap();
+    }
+    fixture.store.checkpoint_now().unwrap();
+    fixture.store.compact(fixture.store.revision()).unwrap();
+    while !fixture.store.compact_slice(1024).unwrap().done {}
+    fixture.store.publish();
+
+    for is_full_speed in [false, true] {
+        fixture.maintainer.set_full_speed(is_full_speed);
+        fixture.step();
+        let has_checkpointed =
+            matches!(fixture.input.written, Some(Ok(crate::BackgroundWriteDone::Checkpoint(_))));
+        assert_eq!(has_checkpointed, is_full_speed);
+    }
+}
+
+#[test]
+fn the_slices_of_a_compaction_cause_one_checkpoint_after_their_end() {
+    let mut fixture = compacting(Duration::from_millis(20));
+    let generation = fixture.store.tree.generation();
+    let began = fixture.now;
+    fixture.until("the compaction ends", |_, store| !store.compaction_pending());
+    assert!(fixture.now - began > CheckpointPolicy::default().spacing, "{:?}", fixture.now - began);
+    assert_eq!(fixture.store.tree.generation(), generation);
+    fixture.until("a checkpoint", |_, store| store.is_checkpointed());
+}
+
 #[test]
 fn the_writer_shares_the_device_only_under_a_light_load() {
     let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::ZERO);

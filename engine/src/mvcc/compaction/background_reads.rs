@@ -75,7 +75,6 @@ impl View {
         prepared: &mut Vec<PreparedGroup>,
     ) -> Result<Revision, Error> {
         let contents = self.contents().verifying();
-        let epoch = self.txn().view.epoch;
         let mut bytes = 0;
         let mut next = Revision::default();
         for batch in listed.chunks(BATCH) {
@@ -90,14 +89,10 @@ impl View {
                 next = first.successor();
                 let is_still_sparse = contents.next_dropped(*first, DEAD_PERCENT)? == Some((*first, true));
                 if is_still_sparse {
-                    let group = contents.gather(*first, Length::Normal)?;
-                    bytes += group.cost();
-                    next = next.max(group.end());
-                    if let Some(group) = group.finish() {
-                        let runs = group.old_extents().map(|(first, _)| contents.run_of(first));
-                        let runs = runs.collect::<Result<_, _>>()?;
-                        prepared.push(PreparedGroup { first: *first, epoch, runs, group: Arc::new(group) });
-                    }
+                    let group = self.prepare_group(&contents, *first)?;
+                    bytes += group.group.cost();
+                    next = next.max(group.group.end());
+                    prepared.push(group);
                 }
                 if bytes >= max_bytes {
                     return Ok(next);
@@ -107,15 +102,16 @@ impl View {
         Ok(if listed.len() < MAX_LISTED { Revision::END } else { next })
     }
 
-    /// Reads what repacking visits from `from` on: extents that are more than `percent` percent dropped, and the
-    /// neighbors that are repacked with them. Returns the start of the next range.
-    pub(super) fn read_ahead_repack(
+    /// Repacks the extents from `from` on that are more than `percent` percent dropped, with their neighbors. Returns
+    /// the start of the next range.
+    pub(super) fn repack_from(
         &self,
         from: Revision,
         percent: u8,
         max_bytes: usize,
+        prepared: &mut Vec<PreparedGroup>,
     ) -> Result<Revision, Error> {
-        let contents = self.contents();
+        let contents = self.contents().verifying();
         let mut bytes = 0;
         let mut next = from;
         let mut fetched_to = from;
@@ -129,12 +125,19 @@ impl View {
             bytes += LOOKUP_BYTES;
             next = first.successor();
             if sparse {
-                let group = contents.gather(first, Length::Normal)?;
-                bytes += group.cost();
-                next = group.end();
+                let group = self.prepare_group(&contents, first)?;
+                bytes += group.group.cost();
+                next = next.max(group.group.end());
+                prepared.push(group);
             }
         }
         Ok(next)
+    }
+
+    fn prepare_group(&self, contents: &Contents<'_>, first: Revision) -> Result<PreparedGroup, Error> {
+        let group = contents.gather(first, Length::Normal)?;
+        let runs = group.old_extents().map(|(first, _)| contents.run_of(first)).collect::<Result<_, _>>()?;
+        Ok(PreparedGroup { first, epoch: self.txn().view.epoch, runs, group: Arc::new(group) })
     }
 }
 

@@ -26,19 +26,20 @@ pub(super) mod read_ahead;
 pub(super) mod repack;
 mod sparse_extents;
 mod summaries;
+mod tombstones;
 
 use std::fmt;
 
 use mutants::fault;
 
 use self::old_records::OldRecords;
+use self::tombstones::Tombstones;
 use super::{Revision, Store, StoreEvent};
 use crate::error::Error;
 use crate::limits::EXTENT_MAX_BYTES;
 use crate::mvcc::inconsistencies::malformed_record;
+use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::Record;
-use crate::mvcc::read::contents::decode_head;
-use crate::schema;
 
 /// Why a compaction is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,8 +90,7 @@ struct ScanResult {
     /// The bytes of the visited records that the state counts as recent.
     recent_bytes: u64,
     obsolete: Vec<Revision>,
-    /// The obsolete tombstones with their keys in the bucket `keys`, whose heads may be obsolete too.
-    tombstones: Vec<(Revision, Vec<u8>)>,
+    tombstones: Tombstones,
 }
 
 impl Store {
@@ -118,7 +118,7 @@ impl Store {
         // The read-ahead so far was for the old compact revision.
         self.read_ahead.scan.restart();
         self.read_ahead.sweep.restart();
-        self.read_ahead.prepared.groups.clear();
+        self.read_ahead.prepared.clear_groups();
         Ok(())
     }
 
@@ -147,6 +147,11 @@ impl Store {
     /// Whether only the repacking of extents remains of the last compaction.
     pub fn compaction_is_repacking(&self) -> bool {
         !self.state.scan_pending() && self.state.compaction_pending()
+    }
+
+    /// Whether the next slice continues with a list of old records. Its read-ahead needs no newer view until then.
+    pub(crate) fn compaction_is_within_list(&self) -> bool {
+        self.read_ahead.old_records.next(self.state.scan).is_some()
     }
 
     /// Scans up to `max_records` records and drops the obsolete ones. After the scan, repacks the extents that are more
@@ -199,7 +204,7 @@ impl Store {
 
         self.state.sweep = self.read_ahead.sparse.first().unwrap_or(Revision::END);
         if self.state.sweep == Revision::END {
-            self.read_ahead.prepared.groups.clear();
+            self.read_ahead.prepared.clear_groups();
         }
         Ok(())
     }
@@ -315,8 +320,10 @@ impl Store {
             fault!(Mutant::TombstoneCompacted, let is_before_compact = true);
             if record.is_tombstone() && is_before_compact {
                 let key = record.key().ok_or_else(|| malformed_record(revision))?;
-                if let Some(tree_key) = contents.tree_key_of(key)? {
-                    found.tombstones.push((revision, tree_key));
+                if !is_long(key) {
+                    found.tombstones.push(revision, key);
+                } else if let Some(tree_key) = contents.tree_key_of(key)? {
+                    found.tombstones.push(revision, &tree_key);
                 }
                 found.obsolete.push(revision);
             }
@@ -336,14 +343,7 @@ impl Store {
         // Sorting groups the records by extent.
         found.obsolete.sort_unstable();
         let removed = self.drop_sorted(&found.obsolete)?;
-
-        for (revision, tree_key) in found.tombstones.drain(..) {
-            let Some(encoded) = self.tree.get(schema::KEYS, &tree_key)? else { continue };
-            // The head of a key that was put again points to a later record, and stays.
-            if decode_head(&tree_key, encoded)?.revision() == revision {
-                self.tree.delete(schema::KEYS, &tree_key)?;
-            }
-        }
+        self.remove_heads(&found.tombstones)?;
         Ok(removed)
     }
 }

@@ -3,7 +3,7 @@
 //! A result is valid only if none of its extents has changed since that view. Otherwise the slice discards it, and does
 //! the same work on the working state. A view for this work verifies every page that it reads.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -95,7 +95,18 @@ impl fmt::Debug for PreparedGroup {
 #[derive(Debug, Default)]
 pub(in crate::mvcc) struct PreparedWork {
     pub(super) extents: VecDeque<PreparedExtent>,
-    pub(super) groups: VecDeque<PreparedGroup>,
+    /// By their first extent. A sweep and a defragmentation both use them.
+    groups: BTreeMap<Revision, PreparedGroup>,
+}
+
+impl PreparedWork {
+    pub(super) fn add_groups(&mut self, groups: Vec<PreparedGroup>) {
+        self.groups.extend(groups.into_iter().map(|group| (group.first, group)));
+    }
+
+    pub(super) fn clear_groups(&mut self) {
+        self.groups.clear();
+    }
 }
 
 impl Store {
@@ -153,10 +164,9 @@ impl Store {
 
     /// Removes the group that starts with the extent `first`, and all earlier ones. Returns it if it is valid.
     pub(super) fn take_prepared_group(&mut self, first: Revision) -> Result<Option<Arc<Group>>, Error> {
-        let queue = &mut self.read_ahead.prepared.groups;
-        let count = queue.partition_point(|prepared| prepared.first <= first);
-        let prepared = queue.drain(..count).find(|prepared| prepared.first == first);
-        let Some(prepared) = prepared else { return Ok(None) };
+        let groups = &mut self.read_ahead.prepared.groups;
+        *groups = groups.split_off(&first);
+        let Some(prepared) = groups.remove(&first) else { return Ok(None) };
         // Groups are prepared with extents of the normal length.
         if self.extent_length() != Length::Normal {
             return Ok(None);
@@ -175,12 +185,21 @@ impl Store {
     }
 }
 
+/// Whether a read-ahead reads the heads that the slices look up for tombstones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Heads {
+    Read,
+    /// Only while pages are missing from the page cache.
+    ReadIfCold,
+}
+
 /// Prepares the extents of one read-ahead.
 pub(super) struct Preparation<'v> {
     contents: Contents<'v>,
     epoch: u64,
     old: &'v OldRecords,
     summaries: &'v mut Summaries,
+    heads: Heads,
     /// The next position in the list.
     position: usize,
     bytes_left: usize,
@@ -193,6 +212,7 @@ impl<'v> Preparation<'v> {
         view: &'v View,
         old: &'v OldRecords,
         summaries: &'v mut Summaries,
+        heads: Heads,
         from: Revision,
         max_bytes: usize,
     ) -> Result<(Vec<PreparedExtent>, Revision), Error> {
@@ -201,6 +221,7 @@ impl<'v> Preparation<'v> {
             epoch: view.txn().view.epoch,
             old,
             summaries,
+            heads,
             position: old.sorted().partition_point(|listed| *listed < from),
             bytes_left: max_bytes.max(1),
             extents: Vec::new(),
@@ -354,7 +375,12 @@ impl<'v> Preparation<'v> {
 
     /// Reads the heads that the slices look up for these tombstones.
     fn read_heads(&mut self, tombstones: &[Record<'_>]) -> Result<(), Error> {
+        self.bytes_left = self.bytes_left.saturating_sub(tombstones.len() * PAGE_BYTES);
         let contents = self.contents.trusting();
+        if self.heads == Heads::ReadIfCold && !contents.is_cold() {
+            return Ok(());
+        }
+
         let read = |contents: Contents<'v>, key: &&[u8]| contents.head(key).map(drop);
         for batch in tombstones.chunks(BATCH) {
             let keys: Vec<&[u8]> = batch.iter().filter_map(|record| record.key()).collect();
@@ -365,7 +391,6 @@ impl<'v> Preparation<'v> {
                 read(contents, key)?;
             }
         }
-        self.bytes_left = self.bytes_left.saturating_sub(tombstones.len() * PAGE_BYTES);
         Ok(())
     }
 

@@ -18,7 +18,7 @@
 use super::DEAD_PERCENT;
 use super::background_reads::MAX_LISTED;
 use super::old_records::OldRecords;
-use super::prepared::{ExtentChanges, Preparation, PreparedExtent, PreparedGroup, PreparedWork};
+use super::prepared::{ExtentChanges, Heads, Preparation, PreparedExtent, PreparedGroup, PreparedWork};
 use super::sparse_extents::SparseExtents;
 use super::summaries::SharedSummaries;
 use crate::btree::DefragmentReadAhead;
@@ -48,13 +48,14 @@ enum Target {
         next: Revision,
         prepared: Vec<PreparedExtent>,
         summaries: SharedSummaries,
+        heads: Heads,
     },
     /// Reads for a scan without a list.
     Scan { round: u64, compact: i64, next: Revision },
-    /// Repacks the `listed` sparse extents. Without a list it only reads them.
+    /// Repacks the `listed` sparse extents. Without a list it looks for them.
     Sweep { round: u64, next: Revision, listed: Option<Vec<Revision>>, prepared: Vec<PreparedGroup> },
-    /// Reads the extents that a defragmentation repacks.
-    Repack { round: u64, percent: u8, next: Revision },
+    /// Repacks extents for a defragmentation.
+    Repack { round: u64, percent: u8, next: Revision, prepared: Vec<PreparedGroup> },
     /// Reads the pages that a defragmentation moves.
     Move(DefragmentReadAhead),
     /// Takes the page faults of free slots in the arena.
@@ -77,6 +78,8 @@ pub(in crate::mvcc) struct ReadAheadWindows {
     pub(in crate::mvcc) sweep: ReadAheadWindow,
     /// For [`Store::repack_slice`].
     pub(in crate::mvcc) pack: ReadAheadWindow,
+    /// See [`Store::set_slices_may_wait`].
+    slices_may_wait: bool,
     /// See [`Store::installs`].
     installs: u64,
 }
@@ -152,6 +155,12 @@ impl Store {
         self.tree.defragment_require_read_ahead();
     }
 
+    /// While this is set, no request waits behind the slices. So the read-ahead leaves the heads of tombstones to them,
+    /// unless it can overlap reads from the device.
+    pub(crate) fn set_slices_may_wait(&mut self, may_wait: bool) {
+        self.read_ahead.slices_may_wait = may_wait;
+    }
+
     /// Lets compaction wait for the device again.
     pub(in crate::mvcc) fn compact_without_read_ahead(&mut self) {
         let ReadAheadWindows { old, scan, sweep, .. } = &mut self.read_ahead;
@@ -190,6 +199,7 @@ impl Store {
                 next,
                 prepared: Vec::new(),
                 summaries: summaries(),
+                heads: if windows.slices_may_wait { Heads::ReadIfCold } else { Heads::Read },
             });
         }
 
@@ -224,7 +234,8 @@ impl Store {
     /// The next read-ahead for [`Store::repack_slice`], if one is due.
     pub fn repack_read_ahead(&self, min_dead_percent: u8) -> Option<ReadAhead> {
         let (round, next) = self.read_ahead.pack.ahead(self.repack_at)?;
-        Some(ReadAhead { target: Target::Repack { round, percent: min_dead_percent, next } })
+        let target = Target::Repack { round, percent: min_dead_percent, next, prepared: Vec::new() };
+        Some(ReadAhead { target })
     }
 
     /// Whether repacking must wait for more read-ahead.
@@ -280,11 +291,13 @@ impl Store {
             }
             Target::Sweep { round, next, prepared, .. } => {
                 if self.read_ahead.sweep.extend(round, next) && self.compaction_is_repacking() {
-                    self.read_ahead.prepared.groups.extend(prepared);
+                    self.read_ahead.prepared.add_groups(prepared);
                 }
             }
-            Target::Repack { round, next, .. } => {
-                self.read_ahead.pack.extend(round, next);
+            Target::Repack { round, next, prepared, .. } => {
+                if self.read_ahead.pack.extend(round, next) {
+                    self.read_ahead.prepared.add_groups(prepared);
+                }
             }
             Target::Move(ahead) => self.tree.defragment_finish_read_ahead(ahead),
             Target::Memory { .. } => {}
@@ -321,23 +334,27 @@ impl ReadAhead {
             Some(limit) => max_bytes.min(limit as usize / 4),
             None => max_bytes,
         };
+        let max_repacked_bytes = max_bytes.min(MAX_PREPARED_BYTES);
 
         match &mut self.target {
             Target::ListOld { compact, old, summaries, .. } => {
                 old.list(view, *compact, max_bytes, &mut summaries.lock())?
             }
-            Target::DropOld { old, next, prepared, summaries, .. } => {
-                let (extents, end) = Preparation::run(view, old, &mut summaries.lock(), *next, max_bytes)?;
+            Target::DropOld { old, next, prepared, summaries, heads, .. } => {
+                let summaries = &mut summaries.lock();
+                let (extents, end) = Preparation::run(view, old, summaries, *heads, *next, max_bytes)?;
                 *prepared = extents;
                 *next = end;
             }
             Target::Scan { compact, next, .. } => *next = view.read_ahead_scan(*next, *compact, max_bytes)?,
             Target::Sweep { next, listed: Some(listed), prepared, .. } => {
-                *next = view.repack_listed(listed, max_bytes.min(MAX_PREPARED_BYTES), prepared)?
+                *next = view.repack_listed(listed, max_repacked_bytes, prepared)?
             }
-            Target::Sweep { next, .. } => *next = view.read_ahead_repack(*next, DEAD_PERCENT, max_bytes)?,
-            Target::Repack { percent, next, .. } => {
-                *next = view.read_ahead_repack(*next, *percent, max_bytes)?
+            Target::Sweep { next, prepared, .. } => {
+                *next = view.repack_from(*next, DEAD_PERCENT, max_repacked_bytes, prepared)?
+            }
+            Target::Repack { percent, next, prepared, .. } => {
+                *next = view.repack_from(*next, *percent, max_repacked_bytes, prepared)?
             }
             Target::Move(ahead) => view.txn().read_ahead_moves(ahead, max_bytes)?,
             Target::Memory { free_slots } => pager.arena().populate(*free_slots),

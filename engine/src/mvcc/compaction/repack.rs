@@ -5,6 +5,8 @@
 //! starts at its first remaining record, so extents never overlap. Its weight shows that the locations in the heads are
 //! no longer valid. Each step is a few ordinary tree changes within one slice, so a crash keeps all of them or none.
 
+use std::sync::Arc;
+
 use mutants::fault;
 
 use super::Slice;
@@ -166,6 +168,7 @@ impl Store {
     pub(crate) fn restart_repacking(&mut self) {
         self.repack_at = Revision::default();
         self.read_ahead.pack.restart();
+        self.read_ahead.prepared.clear_groups();
     }
 
     /// Like [`Store::repack_slice`], for the extents that start in `from..to`. Returns the resume position
@@ -192,7 +195,10 @@ impl Store {
             if !sparse {
                 continue;
             }
-            let group = self.contents().gather(first, self.extent_length())?;
+            let group = match self.take_prepared_group(first)? {
+                Some(group) => group,
+                None => Arc::new(self.contents().gather(first, self.extent_length())?),
+            };
             next = group.end();
             spent += group.cost();
             removed += self.replace(&group)?;
