@@ -20,6 +20,7 @@ use super::events::Event;
 use super::long_views::LongViews;
 use super::memory_pressure::MemoryPressure;
 use super::observer::Observer;
+use super::requests::Requests;
 use super::scrub::{ScrubParts, Scrubber};
 use crate::kv::CompactionHashes;
 use crate::lease::Clock;
@@ -64,6 +65,9 @@ pub struct Maintainer {
     was_compaction_behind: bool,
     /// A caller waits until the pending compaction has removed its records.
     is_compaction_awaited: bool,
+    /// A thread of the library waits for a compaction, a checkpoint or a defragmentation.
+    pub(crate) has_waiting_caller: bool,
+    requests: Requests,
     /// Whether deleted data is being erased, as readers were last told.
     is_erasing: bool,
     /// The log is durable up to this index.
@@ -142,6 +146,8 @@ impl Maintainer {
             compacting_since: None,
             was_compaction_behind: false,
             is_compaction_awaited: false,
+            has_waiting_caller: false,
+            requests: Requests::new(now),
             is_erasing: false,
             log_durable: u64::MAX,
             held_checkpoint: None,
@@ -172,6 +178,11 @@ impl Maintainer {
     /// Whether a defragmentation is requested or running.
     pub fn is_defragmenting(&self) -> bool {
         self.engine.is_defragmenting() || self.erasure.is_running()
+    }
+
+    /// Like [`Maintainer::is_defragmenting`], but an automatic one does not count.
+    pub(crate) fn is_defragmenting_on_request(&self) -> bool {
+        self.erasure.is_running()
     }
 
     /// Stops a defragmentation, and returns how long it ran.

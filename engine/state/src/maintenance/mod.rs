@@ -33,6 +33,7 @@ mod maintainer;
 mod memory_pressure;
 mod observer;
 pub mod priority;
+mod requests;
 mod scrub;
 mod scrub_rate;
 

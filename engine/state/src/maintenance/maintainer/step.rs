@@ -1,5 +1,7 @@
 //! One iteration of maintenance: takes the results of the threads, runs the engine's step, and hands out the new work.
 
+use std::time::Instant;
+
 use engine::{BackgroundWriteOutcome, MaintenanceInput, MaintenanceOutput, ReadAhead, SliceKind, Store};
 use entries::Maintenance;
 
@@ -34,6 +36,7 @@ impl Maintainer {
         let read = self.collect_background_results()?;
         let now = (self.clock)();
         self.adjust_to_memory(store, now);
+        self.update_speed(store, now);
         let lacks_address_space = store.checkpoint_backlog().dirty_bytes / 2 >= store.max_dirty_bytes();
         self.background.observe_removal(store.compaction_pending(), || (self.clock)());
         let written = if lacks_address_space { self.writer.wait() } else { self.writer.finished() };
@@ -86,6 +89,21 @@ impl Maintainer {
         self.background.is_overdue = is_overdue;
         self.background.is_urgent =
             self.is_compaction_awaited || self.is_erasing || self.is_out_of_space() || is_overdue;
+    }
+
+    /// Work that a caller waits for runs at full speed, until another request needs the store.
+    fn update_speed(&mut self, store: &Store, now: Instant) {
+        let is_awaited = self.has_waiting_caller || self.is_compaction_awaited || self.erasure.is_running();
+        self.requests.observe_writes(store.applied().index, now);
+
+        // The reads of other tests in the process must not change a simulation.
+        let observes_reads = is_awaited;
+        #[cfg(feature = "testing")]
+        let observes_reads = observes_reads && !self.inline.is_on();
+        if observes_reads {
+            self.requests.observe_reads(now);
+        }
+        self.engine.set_full_speed(is_awaited && self.requests.have_paused(now));
     }
 
     /// Returns the read-ahead that has finished, if any.
@@ -172,5 +190,60 @@ impl Maintainer {
                 Ok(())
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::Ordering;
+    use std::time::Duration;
+
+    use engine::{Applied, CheckpointPolicy, OsFile};
+
+    use super::*;
+    use crate::maintenance::{LONG_VIEW_THRESHOLD, Observer, Options};
+
+    struct Silent;
+
+    impl Observer for Silent {}
+
+    #[test]
+    fn awaited_work_runs_at_full_speed_while_no_request_arrives() {
+        let dir = test_support::memory_dir();
+        let file = OsFile::open(&dir.path().join("db")).unwrap();
+        let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        let options = Options {
+            checkpoints: CheckpointPolicy::default(),
+            auto_defragment: false,
+            scrub: None,
+            long_view: LONG_VIEW_THRESHOLD,
+        };
+        let time = Arc::new(std::sync::Mutex::new(Instant::now()));
+        let read_time = Arc::clone(&time);
+        let clock = Arc::new(move || *read_time.lock().unwrap());
+        let (mut maintainer, _worker) = Maintainer::with_worker(options, clock, Arc::new(Silent), || ());
+        let is_full_speed_after = |millis, maintainer: &mut Maintainer, store: &mut Store| {
+            *time.lock().unwrap() += Duration::from_millis(millis);
+            maintainer.turn(store, &StoreSizes::default(), false).unwrap();
+            maintainer.engine.rate().load(Ordering::Relaxed) == u64::MAX
+        };
+        assert!(!is_full_speed_after(200, &mut maintainer, &mut store), "no caller waits");
+
+        maintainer.has_waiting_caller = true;
+        assert!(is_full_speed_after(0, &mut maintainer, &mut store));
+
+        let write: fn(&mut Store) = |store| store.set_applied(Applied { index: 1, term: 1 });
+        let read: fn(&mut Store) = |_| threads::record_request();
+        for request in [write, read] {
+            request(&mut store);
+            let speeds = [0, 199, 1].map(|millis| is_full_speed_after(millis, &mut maintainer, &mut store));
+            assert_eq!(speeds, [false, false, true]);
+        }
+
+        maintainer.has_waiting_caller = false;
+        assert!(!is_full_speed_after(0, &mut maintainer, &mut store));
+        maintainer.defragment();
+        assert!(is_full_speed_after(0, &mut maintainer, &mut store));
     }
 }
