@@ -34,7 +34,7 @@ impl Store {
     }
 
     /// Finishes the compactions so far, and returns free space in the database to the file system. Reads and writes
-    /// continue meanwhile.
+    /// continue meanwhile. It runs at full speed while no other thread writes.
     ///
     /// It also erases the keys and values that are deleted and compacted from all files of the store. If the disk is
     /// too full for that, it fails for lack of space. What an open [`View`](crate::View) can still read is erased after

@@ -215,7 +215,10 @@ impl LocalMember {
 
     fn wait_until(&self, is_done: impl Fn(&MaintenanceStatus) -> bool) -> Result<(), Error> {
         self.check_writable()?;
-        self.shared.wait_until(is_done)
+        self.shared.waiting_callers.fetch_add(1, Ordering::Relaxed);
+        let result = self.shared.wait_until(is_done);
+        self.shared.waiting_callers.fetch_sub(1, Ordering::Relaxed);
+        result
     }
 
     /// The state of maintenance, as of the last batch or tick.

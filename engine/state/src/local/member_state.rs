@@ -79,6 +79,8 @@ pub(super) struct MemberState {
     /// The number of calls so far; [`MaintenanceStatus`] says how many of them are served.
     pub(super) requested_checkpoints: AtomicU64,
     pub(super) requested_defragmentations: AtomicU64,
+    /// The threads that wait for a compaction, a checkpoint or a defragmentation.
+    pub(super) waiting_callers: AtomicUsize,
     pub(super) applies_early: AtomicBool,
     log_stats: Mutex<Option<wal::Stats>>,
     published: Mutex<Published>,
@@ -116,6 +118,7 @@ impl MemberState {
             timer: Arc::default(),
             requested_checkpoints: AtomicU64::new(0),
             requested_defragmentations: AtomicU64::new(0),
+            waiting_callers: AtomicUsize::new(0),
             applies_early: AtomicBool::new(true),
             log_stats: Mutex::default(),
             published: Mutex::new(Published { status, waiters: 0 }),

@@ -79,12 +79,14 @@ impl Progress {
         // Requests that arrive after these loads are left to a later step.
         let requested_checkpoints = shared.requested_checkpoints.load(Ordering::Acquire);
         let requested_defragmentations = shared.requested_defragmentations.load(Ordering::Acquire);
+        // A request takes over an automatic defragmentation, which has a rate limit.
         if requested_defragmentations > self.started_defragmentations
-            && !state.maintainer().is_defragmenting()
+            && !state.maintainer().is_defragmenting_on_request()
         {
             self.started_defragmentations = requested_defragmentations;
             state.maintainer_mut().defragment();
         }
+        state.maintainer_mut().has_waiting_caller = shared.waiting_callers.load(Ordering::Relaxed) > 0;
 
         let maintenance = state.run_maintenance(|store| {
             let is_requested = requested_checkpoints > self.started_checkpoints;

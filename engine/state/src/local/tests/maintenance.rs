@@ -46,6 +46,30 @@ fn calls_wait_for_their_work_without_a_tick() {
 }
 
 #[test]
+fn a_call_does_not_wait_for_an_automatic_defragmentation() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options();
+    let advance = manual_clock(&mut options);
+    let member = try_open(dir.path(), options).unwrap();
+    overwrite(&member);
+    member.checkpoint().unwrap();
+    member.compact(overwrite(&member)).unwrap();
+    member.wait_for_compaction().unwrap();
+    wait_until("an automatic defragmentation", || {
+        advance(1);
+        member.maintenance().is_defragmenting
+    });
+
+    // The clock stands still, so the automatic one would never end.
+    let member = Arc::new(member);
+    let caller = Arc::clone(&member);
+    let call = std::thread::spawn(move || caller.defragment());
+    wait_until("the call returns", || call.is_finished());
+    call.join().unwrap().unwrap();
+    assert!(member.sizes().file_bytes < 8 << 20, "{:?}", member.sizes());
+}
+
+#[test]
 fn an_idle_member_checkpoints_and_compacts_by_itself() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = Options { auto_compaction: AutoCompaction::Revisions(3), ..options() };
