@@ -21,6 +21,9 @@ use deletions::Deletions;
 
 /// The history may exceed its limit by this fraction before it is compacted.
 const STEPS: u64 = 8;
+/// In a large store it may exceed its limit by this fraction of all data, but by no more than the limit. A compaction
+/// after random writes changes nearly every extent, however few records it removes.
+const DATA_DIVISOR: u64 = 16;
 /// The smallest steps. Each compaction costs a sync.
 const MIN_STEP_BYTES: u64 = 16 << 10;
 const MIN_STEP_REVISIONS: i64 = 64;
@@ -42,8 +45,8 @@ const RECORD_OVERHEAD_BYTES: u64 = 16;
 pub enum Retention {
     /// All history. The database grows with every write, until the program compacts it.
     All,
-    /// The newest writes, up to about this total size. The history also ends where the values that were deleted since
-    /// have this size.
+    /// The newest writes, up to about this total size, or twice that in a store that is far larger. The history also
+    /// ends where the values that were deleted since have this size.
     Bytes(u64),
     /// At least this many revisions before the current one.
     Revisions(u64),
@@ -157,8 +160,7 @@ impl Rule {
                 if !written.passes_step(bytes) {
                     return None;
                 }
-                let found = member.reader().view().contents().revision_before_last_bytes(*keep);
-                found.unwrap_or_else(|error| {
+                target_by_size(&member.reader().view(), *keep, written.step).unwrap_or_else(|error| {
                     member.read_failed(error);
                     None
                 })
@@ -171,6 +173,19 @@ impl Rule {
             }
         }
     }
+}
+
+/// The revision after which the history has `keep` bytes, unless the compaction may wait for another `step`.
+fn target_by_size(view: &engine::View, keep: u64, step: u64) -> Result<Option<Revision>, engine::Error> {
+    let contents = view.contents();
+    let max_excess = (view.data_bytes() / DATA_DIVISOR).min(keep);
+    if max_excess > step {
+        let due_bytes = keep.saturating_add(max_excess - step);
+        if contents.revision_before_last_bytes(due_bytes)?.is_none() {
+            return Ok(None);
+        }
+    }
+    contents.revision_before_last_bytes(keep)
 }
 
 /// Compacts at `target` unless the history before it is discarded already.
