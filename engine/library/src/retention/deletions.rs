@@ -19,7 +19,7 @@ const WATCHER_DELAY: Duration = Duration::from_secs(10);
 
 /// A revision's first deletions are measured one by one. Each one takes a search in the index and one in the history.
 const MEASURED_DELETIONS: u64 = 16_384;
-/// After those, one deletion stands for this many. The number is prime, because keys of different kinds often alternate.
+/// After those, one deletion stands for this many. It is a prime, because keys of different kinds often alternate.
 const SAMPLE_INTERVAL: u64 = 61;
 
 /// Finds the compactions that deletions make due.
