@@ -17,11 +17,6 @@ use crate::watch::Hub;
 /// The time that watchers get to read a large deletion from the history, before it is compacted.
 const WATCHER_DELAY: Duration = Duration::from_secs(10);
 
-/// A revision's first deletions are measured one by one. Each one takes a search in the index and one in the history.
-const MEASURED_DELETIONS: u64 = 16_384;
-/// After those, one deletion stands for this many. It is a prime, because keys of different kinds often alternate.
-const SAMPLE_INTERVAL: u64 = 61;
-
 /// Finds the compactions that deletions make due.
 pub(crate) struct Deletions {
     /// The deleted bytes that the history may keep.
@@ -189,25 +184,18 @@ impl DeletionPolicy for Deletions {
     }
 }
 
-/// The size of the records that a revision has deleted, or an estimate if they are many. It stops counting at `enough`.
+/// The size of the records that a revision has deleted. It stops counting at `enough`.
 fn deleted_bytes(view: &engine::View, revision: Revision, enough: u64) -> Result<u64, engine::Error> {
     let mut changes = view.changes(revision);
     let mut bytes = 0;
-    let mut deletions = 0_u64;
     while bytes < enough
         && let Some(change) = changes.try_next()?
         && change.revision.main == revision
     {
-        if change.kind != ChangeKind::Delete {
-            continue;
-        }
-        deletions += 1;
-        let interval = if deletions <= MEASURED_DELETIONS { 1 } else { SAMPLE_INTERVAL };
-        if deletions.is_multiple_of(interval)
+        if change.kind == ChangeKind::Delete
             && let Some(deleted) = view.get(change.key, revision - 1)?
         {
-            let record_bytes = (change.key.len() + deleted.value_len()?) as u64 + RECORD_OVERHEAD_BYTES;
-            bytes += record_bytes * interval;
+            bytes += (change.key.len() + deleted.value_len()?) as u64 + RECORD_OVERHEAD_BYTES;
         }
     }
     Ok(bytes)

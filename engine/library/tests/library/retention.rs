@@ -62,23 +62,6 @@ fn a_far_larger_store_keeps_up_to_twice_the_size_and_compacts_less_often() {
 }
 
 #[test]
-fn the_size_of_a_large_deletion_is_estimated() {
-    // The values and their records have 4.8 MB.
-    for (keep, is_compacted) in [(4_500_000, true), (5_100_000, false)] {
-        let (dir, store) = new_store(&small().retention(Retention::All));
-        for first in (0..40_000_u32).step_by(5_000) {
-            let mut batch = Batch::new();
-            (first..first + 5_000).for_each(|key| _ = batch.put(key.to_be_bytes(), [b'v'; 100]));
-            store.write(&batch).unwrap();
-        }
-        drop(store);
-        let store = small().retention(Retention::Bytes(keep)).open(&dir).unwrap();
-        store.delete_range(..).unwrap();
-        assert_eq!(kept_revisions(&store) == 0, is_compacted, "{keep}");
-    }
-}
-
-#[test]
 fn keeps_a_period_of_history() {
     let clock = Clock::default();
     let (_dir, store) = new_store(&clock.options().retention(Retention::Period(Duration::from_secs(3600))));
