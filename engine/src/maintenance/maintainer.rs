@@ -280,10 +280,12 @@ impl Maintainer {
     /// Gives the store the settings that maintenance needs, and the schedule the store's current limits.
     fn configure(&mut self, store: &mut Store) {
         store.require_read_ahead();
-        store.set_slices_may_wait(self.is_full_speed);
+        let exceeds_memory = store.contents().exceeds_memory();
+        // If the file exceeds the memory, a slice could read each leaf from the device while a new request waits.
+        store.set_slices_may_wait(self.is_full_speed && !exceeds_memory);
         store.tree.keep_reserve();
         self.schedule.limit_to(store.max_dirty_bytes());
-        self.schedule.exceeds_memory = store.contents().exceeds_memory();
+        self.schedule.exceeds_memory = exceeds_memory;
         self.schedule.in_use_bytes = store.tree.in_use_bytes();
     }
 
