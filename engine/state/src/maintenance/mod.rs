@@ -17,7 +17,8 @@
 //! the owner which part of the log a finished checkpoint has made obsolete.
 //!
 //! A compaction or defragmentation slice touches only pages that the background thread has already read
-//! (`engine::ReadAhead`), because a read from the device would delay the next request.
+//! (`engine::ReadAhead`), because a read from the device would delay the next request. The exception is a compaction at
+//! full speed (`requests.rs`), which reads the leaves of a file that fits into the memory itself.
 //!
 //! Maintenance never changes what clients see. A crash at any point is harmless: an unfinished checkpoint is ignored,
 //! and a slice is either part of the next checkpoint or lost entirely.
