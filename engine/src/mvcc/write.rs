@@ -278,6 +278,7 @@ impl<'s> Write<'s> {
         let links = Links { previous: stored.as_ref().map(StoredHead::revision), skips: &skips };
         let record = NewRecord::new(&links, &head, key, value);
         next.location = store.append_record(revision, &record)?;
+        store.compressor.note_record(revision, value);
 
         // A deleted key keeps its head for reads at older revisions. Its weight excludes it from counts.
         let weight = if is_deletion { Weight::Dead } else { Weight::Live };

@@ -35,6 +35,8 @@ pub(crate) struct Job {
     pub(super) settings: Option<Compression>,
     /// The keys of the extents. The job may stop earlier.
     pub(super) extents: Vec<Revision>,
+    /// The extents from this key on have only short values, so the probe need not read them.
+    pub(super) only_short_from: Revision,
     pub(super) max_bytes: usize,
     /// Dictionaries with a lower id are not continued.
     pub(super) min_dictionary: u64,
@@ -203,7 +205,8 @@ impl Job {
     ) -> Result<Vec<u8>, Error> {
         let mut sample = Vec::new();
         let Some(settings) = &self.settings else { return Ok(sample) };
-        for first in self.extents.iter().step_by(self.extents.len().div_ceil(PROBE_EXTENTS)) {
+        let probed = self.extents.iter().step_by(self.extents.len().div_ceil(PROBE_EXTENTS));
+        for first in probed.take_while(|first| **first < self.only_short_from) {
             let Some(extent) = contents.extent_of(*first)? else { continue };
             let end = sample.len() + PROBE_BYTES;
             for index in 0..extent.len() {

@@ -11,7 +11,7 @@ use mutants::fault;
 
 use super::encoder::Encoder;
 use super::progress::{Pass, Progress};
-use super::{Compression, Job, JobDone};
+use super::{Compression, Job, JobDone, MIN_VALUE_BYTES};
 use crate::btree::DiskState;
 use crate::error::Error;
 use crate::limits::EXTENT_MIN_BYTES;
@@ -76,6 +76,8 @@ pub(crate) struct Compressor {
     retries: u32,
     /// The jobs of a rewrite that nobody requested, until one has compressed something.
     probes: Option<u32>,
+    /// No record from this revision on has a value that is long enough to be compressed.
+    only_short_from: Option<Revision>,
     /// The last job found nothing to compress.
     was_useless: bool,
     /// A whole batch of new history was waiting when the last job ended, or at the start.
@@ -110,6 +112,16 @@ impl Compressor {
         let Some(running) = &mut self.running else { return };
         if running.extents.contains(&first) && !running.changed.contains(&first) {
             running.changed.push(first);
+        }
+    }
+
+    /// Call it for each new record. A tombstone has no value.
+    #[inline]
+    pub(crate) fn note_record(&mut self, revision: Revision, value: Option<&[u8]>) {
+        if value.is_some_and(|value| value.len() >= MIN_VALUE_BYTES) {
+            self.only_short_from = None;
+        } else {
+            self.only_short_from.get_or_insert(revision);
         }
     }
 
@@ -385,6 +397,7 @@ impl Store {
             max_bytes: max_bytes.max(settings.as_ref().map_or(0, |settings| settings.min_batch_bytes)),
             settings: settings.clone(),
             extents,
+            only_short_from: self.compressor.only_short_from.unwrap_or(Revision::END),
             min_dictionary: (*min_dictionary).max(1),
             is_rewrite,
             only_old_dictionaries: is_rewrite && replacement.is_some_and(|part| part.repeated_passes > 0),

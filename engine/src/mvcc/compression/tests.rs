@@ -190,6 +190,27 @@ fn random_values_are_left_as_they_are_after_a_probe_of_two_percent() {
 }
 
 #[test]
+fn the_probe_reads_no_extent_until_a_value_is_long_enough() {
+    let mut fixture = Fixture::new(settings());
+    let probed_extents = |fixture: &mut Fixture| {
+        let job = fixture.store.begin_compression(usize::MAX).unwrap();
+        let mut extents = 0;
+        job.sample(&job.view.contents(), &mut |_| extents += 1).unwrap();
+        extents
+    };
+    for _ in 0..4 {
+        fixture.put_all("short/", |_| vec![0; MIN_VALUE_BYTES - 1]);
+    }
+    assert_eq!(probed_extents(&mut fixture), 0);
+
+    fixture.put_all("long/", |_| vec![0; MIN_VALUE_BYTES]);
+    fixture.put_all("short/", |_| vec![0; MIN_VALUE_BYTES - 1]);
+    assert!(probed_extents(&mut fixture) > 0);
+    fixture.settle();
+    assert!(fixture.is_compressed("long/100"));
+}
+
+#[test]
 fn compression_resumes_after_encrypted_values() {
     let mut fixture = Fixture::new(settings());
     fixture
