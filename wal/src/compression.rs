@@ -105,6 +105,14 @@ impl Compressor {
         Some(CompressedBlock { begins_context, bytes: &self.output })
     }
 
+    /// Whether a sample of the next block shrinks. That block then begins a context.
+    pub(crate) fn is_compressible(&mut self, sample: &[u8]) -> bool {
+        self.reset();
+        let has_shrunk = self.compress(std::iter::once(sample)).is_some() && self.backoff == 0;
+        self.reset();
+        has_shrunk
+    }
+
     /// Compresses `parts` into `output`, and returns the number of bytes in them.
     fn run_zstd<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>, begins_context: bool) -> Option<usize> {
         if self.context.is_none() {

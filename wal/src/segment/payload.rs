@@ -27,6 +27,10 @@ mod offset {
 const MIN_COMPRESSED_BYTES: usize = 1 << 10;
 /// A new context begins after this much data.
 const MAX_CONTEXT_BYTES: usize = 4 << 20;
+/// A frame with one entry of this size is compressed only if a sample from its middle shrinks. The compressor's backoff
+/// would skip few such frames.
+const MIN_SAMPLED_BYTES: usize = 4 << 20;
+const SAMPLE_BYTES: usize = 256 << 10;
 
 const TOO_SHORT: &str = "frame payload is shorter than its entries";
 
@@ -137,6 +141,13 @@ impl PayloadEncoder {
         fault!(WalFault::CompressesSecrets, self.in_block.fill(true));
         let chosen_bytes: usize = block_data(plain.entries, &self.in_block).map(<[u8]>::len).sum();
         if chosen_bytes < MIN_COMPRESSED_BYTES {
+            return plain;
+        }
+
+        if let [entry] = plain.entries
+            && chosen_bytes >= MIN_SAMPLED_BYTES
+            && !self.compressor.is_compressible(&entry.data[chosen_bytes / 2..][..SAMPLE_BYTES])
+        {
             return plain;
         }
 
@@ -280,6 +291,11 @@ impl PayloadCopies {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use rand::{Rng, SeedableRng};
+    use rand_chacha::ChaCha8Rng;
+
     use super::*;
     use crate::batch::Position;
 
@@ -301,6 +317,25 @@ mod tests {
             previous_checksum: 0,
         };
         PayloadDecoder::new(8192).decode(&header, &frame).err().unwrap()
+    }
+
+    #[test]
+    fn a_large_entry_is_compressed_only_if_its_sample_shrinks() {
+        let mut random = vec![0; MIN_SAMPLED_BYTES];
+        ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut random);
+        let mut encoder = PayloadEncoder { filter: Some(Arc::new(|_| true)), ..PayloadEncoder::default() };
+        let mut encode = |data: Vec<u8>| {
+            let entries = [Entry { index: 1, term: 1, kind: 0, data: data.into() }];
+            let block = encoder.encode(Payload::plain(None, &entries)).block?;
+            // The reader never gets the sample.
+            Decompressor::default()
+                .decompress(block.bytes, block.begins_context, MIN_SAMPLED_BYTES)
+                .map(Some)
+                .unwrap()
+        };
+        assert!(encode(random).is_none());
+        let text = b"text".repeat(MIN_SAMPLED_BYTES / 4);
+        assert!(encode(text.clone()) == Some(text));
     }
 
     #[test]
