@@ -50,7 +50,11 @@ impl ScatteredDeletions {
     /// Whether entries of this total size fit, whatever they delete. It saves decoding them.
     pub(crate) fn always_fit(store: &Store, entry_bytes: u64) -> bool {
         let max_deletions = entry_bytes.div_ceil(MIN_ENCODED_BYTES);
-        store.has_room_to_delete(ROOM_FACTOR * LEAF_BYTES * max_deletions)
+        // Many deletions share leaves: at most they change every page, and add their records.
+        let store_bytes = store.sizes().in_use_bytes + store.checkpoint_backlog().dirty_bytes as u64;
+        let added_bytes = entry_bytes + KEY_BYTES * max_deletions;
+        let changed_bytes = (LEAF_BYTES * max_deletions).min(store_bytes + ROOM_FACTOR * added_bytes);
+        store.has_room_to_delete(ROOM_FACTOR * changed_bytes)
     }
 
     pub(crate) fn of(entry: Bytes) -> ScatteredDeletions {

@@ -6,6 +6,7 @@ use fake_disk::FailingFile;
 use test_support::half_compressible;
 
 use super::*;
+use crate::space::ScatteredDeletions;
 
 const OLD_BYTES: usize = 12 << 20;
 
@@ -74,6 +75,24 @@ fn deleting_old_keys_makes_room() {
         let accepted = put_until_rejected(&member, incompressible, value_bytes);
         assert_has_room_again(&member, accepted);
     }
+}
+
+#[test]
+fn many_deletions_need_no_check_if_the_disk_holds_the_whole_store_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+    let options = Options { database: Some(file.clone()), ..options() };
+    let member = try_open(&dir.path().join("data"), options).unwrap();
+    put_keys(&member, "old", incompressible, 500_000);
+    let always_fit = |disk_bytes| {
+        file.max_bytes.store(disk_bytes, Ordering::SeqCst);
+        let queue = member.proposals.queue().unwrap();
+        queue
+            .with_committer(|committer| Ok(ScatteredDeletions::always_fit(committer.store(), 4 << 20)))
+            .unwrap()
+    };
+    assert!(always_fit(300 << 20));
+    assert!(!always_fit(100 << 20));
 }
 
 /// The number of keys that the rejection of a deletion allows.
