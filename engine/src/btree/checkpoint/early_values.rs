@@ -116,7 +116,7 @@ pub(crate) struct EarlyWrite {
     runs: Vec<ArenaRun>,
     /// Free pages to overwrite with zeros. Such a write has no values, and needs no space.
     unerased: Vec<PageRange>,
-    needed: NeededPages,
+    pub(super) needed: NeededPages,
     /// Each chunk is read back while later chunks are written.
     pub(crate) overlap_read_back: bool,
 }
@@ -330,6 +330,9 @@ impl Tree {
                 // No state has ever referred to the copy, so it is free at once.
                 self.pages.file.free(placement.range());
                 continue;
+            }
+            if self.pages.is_exclusive() {
+                self.pages.add_spilled(std::iter::once(placement.range()));
             }
             let leaf = self.descend(value.bucket, &value.key)?;
             let found = self.arena_page(leaf).search(&value.key);

@@ -43,6 +43,7 @@ pub(super) struct WriteContext {
     /// The minimum growth step of the file, in pages.
     grow_pages: u64,
     preference: Preference,
+    is_exclusive: bool,
 }
 
 impl WriteContext {
@@ -53,6 +54,7 @@ impl WriteContext {
             generation,
             grow_pages: tree.grow_pages,
             preference: tree.preference(),
+            is_exclusive: tree.pages.is_exclusive(),
         }
     }
 
@@ -83,6 +85,7 @@ impl WriteContext {
             written: WrittenPages::default(),
             overlaps_read_back: false,
             syncs_each_chunk: false,
+            is_exclusive: self.is_exclusive,
         })
     }
 
@@ -134,6 +137,8 @@ pub(in crate::btree) struct PageWriter<'a> {
     pub(super) overlaps_read_back: bool,
     /// Buffered I/O needs this for small chunks, which would otherwise reach the device together.
     syncs_each_chunk: bool,
+    /// The pages are those of an exclusive write, so no commit waits for the device.
+    is_exclusive: bool,
 }
 
 /// Writing pages from the arena.
@@ -210,7 +215,7 @@ impl PageWriter<'_> {
         // A buffered write can still fail after it has returned, and only a sync reports that.
         let needs_sync = !self.file.writes_directly() && !runs.is_empty();
         let bytes: usize = runs.iter().map(|run| run.slots().bytes()).sum();
-        if LIGHT_WRITE_BYTES.contains(&bytes) && !self.overlaps_read_back {
+        if LIGHT_WRITE_BYTES.contains(&bytes) && !self.overlaps_read_back && !self.is_exclusive {
             self.buffer = new_buffer(LIGHT_CHUNK_BYTES)?;
             self.syncs_each_chunk = needs_sync;
         } else if self.reads_back_directly() {

@@ -5,13 +5,15 @@
 //! working state then refers only to the file. The commit is an ordinary checkpoint. An abort returns to the roots of
 //! the last checkpoint, none of whose pages was reused meanwhile (`space::epochs::exclusive`).
 //!
-//! All of this runs on the writer's thread, and no background write may start in between.
+//! All of this runs on the writer's thread. Only large values can be spilled by another thread, as an early write
+//! (`early_values`). No other background write may start in between.
 //!
 //! # Crash safety
 //!
 //! The first durable reference to a spilled page is the meta page of the commit, which follows a sync. Until then the
 //! free map on disk lists the page as free, and a crash opens the state from before the write.
 
+use super::early_values::EarlyWrite;
 use super::meta::Meta;
 use super::page_writer::{PageWriter, Placement, WriteContext};
 use super::{CheckpointDone, used_and_free};
@@ -62,6 +64,15 @@ impl Tree {
         }
         self.publish_and_reclaim();
         Ok(())
+    }
+
+    /// Starts an early write of all large values. It fails where [`Tree::spill`] would.
+    pub(crate) fn begin_value_spill(&mut self) -> Option<EarlyWrite> {
+        // This also frees the slots of the previous values, so the same memory serves a write of any size.
+        self.publish_and_reclaim();
+        let mut write = self.begin_early_except(usize::MAX, |_, _| false)?;
+        write.needed.future = 0;
+        Some(write)
     }
 
     fn write_dirty_pages(&self, mut context: WriteContext, needed: NeededPages) -> Result<Spilled, Error> {

@@ -125,7 +125,7 @@ impl<'e> SimplePut<'e> {
 }
 
 impl<'e> SimpleTxn<'e> {
-    fn decode(request: &'e [u8]) -> Option<SimpleTxn<'e>> {
+    pub(crate) fn decode(request: &'e [u8]) -> Option<SimpleTxn<'e>> {
         let mut fields = Fields(request);
         let mut compares = 0;
         let mut last_compare = None;

@@ -4,11 +4,12 @@
 //! thread runs the round. The details of the steps are in `commit/`: `admission.rs` checks a request, `group.rs`
 //! applies and answers the requests, and `maintenance.rs` has the work between two groups. `log.rs` passes a group to
 //! the write-ahead log as one batch. A *tick* is [`Options::tick`], 100 ms by default.
-//! `exclusive.rs` and `large_leases.rs` have the writes that bypass the log.
+//! `exclusive.rs`, `key_writer.rs` and `large_leases.rs` have the writes that bypass the log.
 
 mod admission;
 mod exclusive;
 mod group;
+mod key_writer;
 mod large_leases;
 mod maintenance;
 
@@ -30,6 +31,7 @@ use super::ticket::Outcome;
 use super::{Error, Options};
 use crate::data_dir::DataDir;
 use group::Group;
+pub use key_writer::KeyWriter;
 
 /// The log and the state machine. One thread at a time has them.
 pub(super) struct Committer {

@@ -1,14 +1,14 @@
 //! An exclusive transaction: writes of any size at one revision, while all other writes wait.
 //!
-//! `queue/exclusive.rs` makes the other requests wait. `commit/exclusive.rs` has the writes and the commit, which bypass
-//! the log. This file has the caller's handle.
+//! `queue/exclusive.rs` makes the other requests wait. `commit/key_writer.rs` has the writes, and `commit/exclusive.rs`
+//! the commit, which bypass the log. This file has the caller's handle.
 
 use std::sync::Arc;
 use std::{fmt, mem, thread};
 
 use engine::{ForkDetector, KeyRange, View};
 
-use super::commit::Committer;
+use super::commit::{Committer, KeyWriter};
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::{AccessError, Error, LocalMember, Request, Response};
@@ -46,25 +46,28 @@ impl LocalMember {
 }
 
 impl Exclusive {
-    /// Sets a key, and attaches it to `lease`, or to none if that is 0. The first write waits for a checkpoint.
+    /// Lets `call` write any number of keys, which is fastest in key order. The first write waits for a checkpoint. An
+    /// error of a write replaces the result. `call` runs once, and a panic in it poisons the member.
+    pub fn write_keys<T: Send>(
+        &mut self,
+        mut call: impl FnMut(&mut KeyWriter<'_, '_>) -> T + Send,
+    ) -> Result<T, Error> {
+        self.write(|committer| committer.write_keys(&mut call))
+    }
+
+    /// [`KeyWriter::put`] for one key.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<(), Error> {
-        self.write(|committer| {
-            committer.put_exclusive(key, value, lease)?;
-            committer.spill_if_needed()
-        })
+        self.write_keys(|keys| keys.put(key, value, lease))?
     }
 
-    /// Deletes a key, if it exists.
+    /// [`KeyWriter::delete`] for one key.
     pub fn delete(&mut self, key: &[u8]) -> Result<(), Error> {
-        self.write(|committer| {
-            committer.delete_exclusive(key)?;
-            committer.spill_if_needed()
-        })
+        self.write_keys(|keys| keys.delete(key))?
     }
 
-    /// Deletes the keys of a range, and returns their number.
+    /// [`KeyWriter::delete_range`] for one range.
     pub fn delete_range(&mut self, range: &KeyRange) -> Result<u64, Error> {
-        self.write(|committer| committer.delete_range_exclusive(range))
+        self.write_keys(|keys| keys.delete_range(range))?
     }
 
     /// A view with the writes so far, which no other reader gets. Read it at [`View::revision`]. While it is held, the
@@ -87,7 +90,8 @@ impl Exclusive {
         self.write(Committer::commit_exclusive)
     }
 
-    /// Ends a transaction that has changed nothing with an ordinary request, before any that waits.
+    /// Ends a transaction that has changed nothing with an ordinary request, before any that waits. The response has
+    /// only the revision.
     pub fn commit_logged(mut self, request: Request<'_>) -> Result<Response, Error> {
         self.check()?;
         if self.has_written {

@@ -75,6 +75,8 @@ mod ticket;
 mod timer;
 
 pub use crate::compaction::AutoCompaction;
+#[doc(hidden)]
+pub use commit::KeyWriter;
 pub use error::{AccessError, Cause, Error};
 #[doc(hidden)]
 pub use exclusive::Exclusive;

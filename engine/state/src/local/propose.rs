@@ -14,7 +14,7 @@ use super::stack::with_enough_stack;
 use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{AccessError, Check, Error, Response};
 use crate::apply::Caller;
-use crate::kv::{Failure, Header, Operation, Proposal, RequestIds, Txn};
+use crate::kv::{Failure, Header, Operation, Proposal, RequestIds, SimpleTxn, Txn};
 use crate::space::Deletions;
 
 /// Proposes for the callers and for the member's own tasks.
@@ -110,7 +110,7 @@ impl Proposals {
     pub(super) fn end_exclusive_with(&self, request: EncodedRequest<'_>) -> Result<Pending<'_>, Error> {
         let queue = self.queue()?;
         // A caller's request would wait for a full queue, which waits for this transaction.
-        let entry = Some(self.new_entry(request.with_origin(Origin::Task), Caller::Request, None)?);
+        let entry = Some(self.new_entry(request.with_origin(Origin::Task), Caller::None, None)?);
         let (ticket, result) = Ticket::with_result_cell();
         queue.end_exclusive_with(Queued::new(entry, ticket))?;
         Ok(Pending { queue, shared: &self.shared, result })
@@ -174,7 +174,8 @@ impl Proposals {
                 let Ok(delete) = DeleteRangeRequest::decode(request.body) else { return Ok(()) };
                 with_enough_stack(|| delete.check_room(view))
             }
-            (Operation::Txn, SpaceEffect::Frees) => {
+            // A simple transaction has no ranges, and its decoding needs no memory.
+            (Operation::Txn, SpaceEffect::Frees) if SimpleTxn::decode(request.body).is_none() => {
                 let Ok(txn) = Txn::decode_request(request.body.to_vec().into()) else { return Ok(()) };
                 with_enough_stack(|| txn.check_room(view))
             }

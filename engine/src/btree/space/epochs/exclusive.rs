@@ -84,6 +84,10 @@ impl Epochs {
         self.exclusive = Some(Box::default());
     }
 
+    pub(in crate::btree) fn is_exclusive(&self) -> bool {
+        self.exclusive.is_some()
+    }
+
     fn exclusive_pages(&mut self) -> &mut ExclusivePages {
         self.exclusive.as_mut().expect("an exclusive write is open")
     }

@@ -1,4 +1,5 @@
-//! The writes and the commit of an exclusive transaction, which go to the database without an entry in the log.
+//! The beginning and the commit of an exclusive transaction, whose writes (`key_writer.rs`) go to the database without
+//! an entry in the log.
 //!
 //! The first write waits for a checkpoint of all earlier entries. From then on no maintenance runs. The changes spill
 //! to free pages of the database whenever they take too much memory, and [`Committer::store_exclusive`] makes them
@@ -7,7 +8,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use engine::{Applied, Contents, End, KeyRange, MAX_PUT_BYTES, Store, SystemBucket, View, Write};
+use engine::{Applied, Contents, KeyRange, Store, View, Write};
 use entries::{Position, SpaceEffect};
 use mutants::fault;
 
@@ -55,51 +56,6 @@ impl Committer {
         self.machine.state().store().exclusive_changes().is_some_and(|count| count > 0)
     }
 
-    pub(in crate::local) fn put_exclusive(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        lease: i64,
-    ) -> Result<(), Error> {
-        let bytes = key.len() + value.len();
-        if bytes > MAX_PUT_BYTES {
-            return Err(Error::TooLarge { bytes, limit: MAX_PUT_BYTES });
-        }
-        if key.is_empty() {
-            return Err(Error::Rejected(grpc::EMPTY_KEY.message.to_string()));
-        }
-        self.machine.check_alarms(Operation::Put)?;
-        if lease != 0 && !self.has_lease(lease)? {
-            return Err(Error::LeaseNotFound);
-        }
-        // The keys of a lease are stored only in the tree, so an abort has nothing to undo in the lessor.
-        self.write_exclusive(|write| write.put(key, value, lease).map(drop))
-    }
-
-    fn has_lease(&mut self, id: i64) -> Result<bool, Error> {
-        self.with_store(|store| Ok(store.system_get(SystemBucket::Lease, &id.to_be_bytes())?.is_some()))
-    }
-
-    pub(in crate::local) fn delete_exclusive(&mut self, key: &[u8]) -> Result<(), Error> {
-        self.write_exclusive(|write| write.delete(key).map(drop))
-    }
-
-    pub(in crate::local) fn delete_range_exclusive(&mut self, range: &KeyRange) -> Result<u64, Error> {
-        let mut rest = range.clone();
-        let mut deleted = 0;
-        loop {
-            // Closing waits for this call.
-            self.shared.check()?;
-            let part = self.write_exclusive(|write| KeysToDelete::first_of(&rest, write.view_current()))?;
-            deleted += self.write_exclusive(|write| part.delete(write))?;
-            self.spill_if_needed()?;
-            match part.keys.last() {
-                Some(last) if rest.end != End::Single => rest.start = [last, &[0][..]].concat().into(),
-                _ => return Ok(deleted),
-            }
-        }
-    }
-
     pub(in crate::local) fn exclusive_view(&mut self) -> Result<View, Error> {
         Ok(self.machine.state_mut().store_for_exclusive().exclusive_view())
     }
@@ -112,12 +68,15 @@ impl Committer {
         self.with_store(|store| store.write_exclusive(change))
     }
 
-    /// Spills if the changes in memory have reached half of the member's limit.
-    pub(in crate::local) fn spill_if_needed(&mut self) -> Result<(), Error> {
+    /// The memory for the changes: half of the member's limit. The other half is left to the buffers of the caller.
+    pub(super) fn max_exclusive_bytes(&self) -> usize {
         let state = self.machine.state();
-        // The other half of the member's limit is left to the buffers of the caller.
-        let limit = state.maintainer().max_dirty_bytes(state.store()) / 2;
-        if state.store().checkpoint_backlog().dirty_bytes < limit {
+        state.maintainer().max_dirty_bytes(state.store()) / 2
+    }
+
+    /// Spills if the changes have filled their memory.
+    pub(super) fn spill_if_needed(&mut self) -> Result<(), Error> {
+        if self.machine.state().store().checkpoint_backlog().dirty_bytes < self.max_exclusive_bytes() {
             return Ok(());
         }
         self.write_database(Store::spill)
@@ -244,7 +203,7 @@ impl Committer {
     }
 
     /// Like [`Committer::with_store`], for a call that has no effect if the file cannot grow, whatever limits it.
-    fn write_database<T>(
+    pub(super) fn write_database<T>(
         &mut self,
         call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
     ) -> Result<T, Error> {
@@ -271,7 +230,7 @@ pub(super) struct KeysToDelete {
 }
 
 impl KeysToDelete {
-    fn first_of(range: &KeyRange, contents: Contents<'_>) -> Result<KeysToDelete, engine::Error> {
+    pub(super) fn first_of(range: &KeyRange, contents: Contents<'_>) -> Result<KeysToDelete, engine::Error> {
         let mut part = KeysToDelete::default();
         let mut found = contents.range(range, 0).heads_only();
         while !part.is_full()
@@ -285,6 +244,10 @@ impl KeysToDelete {
     pub(super) fn push(&mut self, key: &[u8]) {
         self.bytes += key.len();
         self.keys.push(key.to_vec());
+    }
+
+    pub(super) fn last(&self) -> Option<&[u8]> {
+        self.keys.last().map(Vec::as_slice)
     }
 
     pub(super) fn is_full(&self) -> bool {

@@ -14,7 +14,7 @@ const PAGE_BYTES: usize = 4096;
 
 /// A member whose old keys are partly in the database and partly only in the log.
 fn with_old_keys(disk: &Disk, dir: &Path) -> LocalMember {
-    let member = open_on(disk, dir);
+    let member = open_with_memory(disk, dir, MEMORY_BYTES_FOR_EXTENTS);
     for key in 0..OLD_KEYS {
         put(&member, &format!("old/{key}"), &incompressible(500)).unwrap();
         if key == OLD_KEYS / 2 {
@@ -27,7 +27,10 @@ fn with_old_keys(disk: &Disk, dir: &Path) -> LocalMember {
 fn replace_old_keys(member: &LocalMember) -> Result<i64, Error> {
     let mut transaction = member.begin_exclusive()?;
     transaction.delete_range(&KeyRange::prefix(b"old/"))?;
-    put_many(&mut transaction, "new", NEW_KEYS as usize)?;
+    put_many(&mut transaction, "new", 100)?;
+    // This value makes the transaction spill all its changes.
+    transaction.put(b"new/large", &incompressible(MEMORY_BYTES_FOR_EXTENTS / 2), 0)?;
+    put_many(&mut transaction, "new/more", NEW_KEYS as usize - 101)?;
     transaction.commit()
 }
 
@@ -149,9 +152,14 @@ fn a_failure_of_each_operation_leaves_all_or_nothing() {
 
 #[test]
 fn a_full_disk_leaves_nothing_and_keeps_the_reserve() {
+    fill_the_disk(MEMORY_BYTES);
+    fill_the_disk(MEMORY_BYTES_FOR_EXTENTS);
+}
+
+fn fill_the_disk(memory_bytes: usize) {
     let dir = memory_dir();
     let disk = Disk::new(Image::default());
-    let member = open_on(&disk, dir.path());
+    let member = open_with_memory(&disk, dir.path(), memory_bytes);
     commit_many(&member, "old", 3000).unwrap();
     let old = member.reader().view();
     // The file still grows once, so the transaction finds the disk full after several spills.

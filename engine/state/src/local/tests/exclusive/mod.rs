@@ -12,9 +12,12 @@ use fake_disk::{Disk, Image};
 use test_support::memory_dir;
 
 use super::*;
-use crate::local::Exclusive;
+use crate::local::{Exclusive, KeyWriter};
 
+/// With this limit, every spill writes all changes.
 const MEMORY_BYTES: usize = 256 << 10;
+/// With this one, another thread spills each closed extent.
+const MEMORY_BYTES_FOR_EXTENTS: usize = 384 << 10;
 
 /// The value and the lease of each key.
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
@@ -36,6 +39,10 @@ fn open_on(disk: &Disk, dir: &Path) -> LocalMember {
     try_open(dir, options_on(disk)).unwrap()
 }
 
+fn open_with_memory(disk: &Disk, dir: &Path, memory_bytes: usize) -> LocalMember {
+    try_open(dir, Options { max_changed_bytes: Some(memory_bytes), ..options_on(disk) }).unwrap()
+}
+
 fn contents(view: &View) -> Model {
     let mut found = Model::new();
     let mut items = view.range(&KeyRange::all(), view.revision());
@@ -51,10 +58,10 @@ fn count(member: &LocalMember) -> u64 {
 
 /// Puts keys of 1 KB, so that every 50 or so cause a spill.
 fn put_many(transaction: &mut Exclusive, prefix: &str, keys: usize) -> Result<(), Error> {
-    for key in 0..keys {
-        transaction.put(format!("{prefix}/{key:05}").as_bytes(), &incompressible(1000), 0)?;
-    }
-    Ok(())
+    transaction.write_keys(|writer| {
+        (0..keys)
+            .try_for_each(|key| writer.put(format!("{prefix}/{key:05}").as_bytes(), &incompressible(1000), 0))
+    })?
 }
 
 fn commit_many(member: &LocalMember, prefix: &str, keys: usize) -> Result<i64, Error> {

@@ -3,6 +3,7 @@
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
 use engine::End;
+use fake_disk::{DATABASE, Op};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;
@@ -15,24 +16,23 @@ fn random_key(rng: &mut ChaCha8Rng) -> String {
     format!("key/{:03}", rng.random_range(0..700))
 }
 
-fn write_randomly(rng: &mut ChaCha8Rng, transaction: &mut Exclusive, model: &mut Model, lease: i64) {
+fn write_randomly(rng: &mut ChaCha8Rng, writer: &mut KeyWriter<'_, '_>, model: &mut Model, lease: i64) {
     let key = random_key(rng).into_bytes();
     match rng.random_range(0..200) {
         0 => {
             let range = KeyRange { start: key.into(), end: End::Before(random_key(rng).into()) };
             let before = model.len();
             model.retain(|key, _| !range.contains(key));
-            assert_eq!(transaction.delete_range(&range).unwrap(), (before - model.len()) as u64);
+            assert_eq!(writer.delete_range(&range).unwrap(), (before - model.len()) as u64);
         }
-        1 => assert!(contents(&transaction.view().unwrap()) == *model),
-        2..30 => {
-            transaction.delete(&key).unwrap();
+        1..30 => {
+            writer.delete(&key).unwrap();
             model.remove(&key);
         }
         _ => {
             let value = vec![rng.random(); rng.random_range(0..3000)];
             let lease = if rng.random_bool(0.3) { lease } else { 0 };
-            transaction.put(&key, &value, lease).unwrap();
+            writer.put(&key, &value, lease).unwrap();
             model.insert(key, (value, lease));
         }
     }
@@ -61,6 +61,9 @@ fn transactions_match_the_model_in_every_write_mode_beside_maintenance() {
         let mut options =
             Options { syncs_writes: seed % 3 == 0, buffers_writes: seed % 3 == 2, ..options_on(&disk) };
         options.compression = options.compression.enabled(seed % 2 == 0);
+        if seed % 4 >= 2 {
+            options.max_changed_bytes = Some(MEMORY_BYTES_FOR_EXTENTS);
+        }
         // Maintenance needs a clock that runs.
         options.clock = Arc::new(Instant::now);
         let sink = Arc::<HistorySink>::default();
@@ -79,8 +82,16 @@ fn transactions_match_the_model_in_every_write_mode_beside_maintenance() {
 
             let mut transaction = member.begin_exclusive().unwrap();
             let mut changed = model.clone();
-            for _ in 0..rng.random_range(20..500) {
-                write_randomly(&mut rng, &mut transaction, &mut changed, lease);
+            for _ in 0..rng.random_range(1..6) {
+                let written = transaction.write_keys(|writer| {
+                    for _ in 0..rng.random_range(20..150) {
+                        write_randomly(&mut rng, writer, &mut changed, lease);
+                    }
+                });
+                written.unwrap();
+                if rng.random_bool(0.5) {
+                    assert!(contents(&transaction.view().unwrap()) == changed);
+                }
             }
             held.push((member.reader().view(), model.clone()));
             held.push((transaction.view().unwrap(), changed.clone()));
@@ -113,6 +124,36 @@ fn transactions_match_the_model_in_every_write_mode_beside_maintenance() {
             assert!(contents(&open_on(&disk, dir.path()).reader().view()) == model);
         }
     }
+}
+
+#[test]
+fn another_thread_writes_most_of_the_history_and_an_abort_frees_it() {
+    let disk = Disk::new(Image::default());
+    let dir = memory_dir();
+    let member = open_with_memory(&disk, dir.path(), MEMORY_BYTES_FOR_EXTENTS);
+    let mut transaction = member.begin_exclusive().unwrap();
+    let bytes_of_others = Arc::new(AtomicU64::new(0));
+    let failed = transaction.write_keys(|writer| {
+        let own_thread = std::thread::current().id();
+        let counted = Arc::clone(&bytes_of_others);
+        disk.set_hook(move |op| {
+            if let Op::Write { file: DATABASE, bytes, .. } = op
+                && std::thread::current().id() != own_thread
+            {
+                counted.fetch_add(bytes.len() as u64, Ordering::SeqCst);
+            }
+            None
+        });
+        (0..1000_u64).for_each(|key| writer.put(&key.to_be_bytes(), &incompressible(1000), 0).unwrap());
+        // The call fails although it ignores this error.
+        writer.put(b"key", b"", 7).unwrap_err();
+    });
+    assert!(matches!(failed, Err(Error::LeaseNotFound)));
+    let bytes = bytes_of_others.load(Ordering::SeqCst);
+    assert!(bytes > 750_000, "{bytes} bytes");
+    drop(transaction);
+    assert_eq!(count(&member), 0);
+    assert_no_leak(member, &disk);
 }
 
 #[test]
@@ -221,6 +262,7 @@ fn a_transaction_without_changes_has_no_revision() {
     let mut changed = delete_nothing();
     changed.delete(b"key").unwrap();
     assert!(matches!(changed.commit_logged(Request::Put(&request)), Err(Error::Rejected(_))));
-    assert_eq!(delete_nothing().commit_logged(Request::Put(&request)).unwrap().revision(), revision + 1);
+    let response = delete_nothing().commit_logged(Request::Put(&request)).unwrap();
+    assert_eq!((response.revision(), response.into_bytes().len()), (revision + 1, 0));
     assert_eq!(count(&member), 2);
 }
