@@ -3,7 +3,7 @@
 use api::etcdserverpb::RequestOp;
 use api::etcdserverpb::request_op::Request;
 use prost::Message as _;
-use state::local::{self, Exclusive, LocalMember};
+use state::local::{self, KeyWriter, LocalMember};
 
 use super::{VALID_ENCODING, ValidRequest, are_true};
 use crate::{Error, Result, Revision};
@@ -22,15 +22,17 @@ impl ValidRequest<'_> {
         drop(view);
 
         // The request is valid for a server, so it changes no key twice.
-        for (_, _, encoded) in api::fields(&self.encoded) {
-            let operation = RequestOp::decode(encoded.expect(VALID_ENCODING)).expect(VALID_ENCODING);
-            apply(&mut writer, operation).map_err(Error::from_member)?;
-        }
+        let written = writer.write_keys(|keys| {
+            api::fields(&self.encoded).try_for_each(|(_, _, encoded)| {
+                apply(keys, RequestOp::decode(encoded.expect(VALID_ENCODING)).expect(VALID_ENCODING))
+            })
+        });
+        written.flatten().map_err(Error::from_member)?;
         writer.commit().map(Some).map_err(Error::from_member)
     }
 }
 
-fn apply(writer: &mut Exclusive, operation: RequestOp) -> Result<(), local::Error> {
+fn apply(writer: &mut KeyWriter<'_, '_>, operation: RequestOp) -> Result<(), local::Error> {
     match operation.request {
         Some(Request::RequestPut(put)) => writer.put(&put.key, &put.value, put.lease),
         Some(Request::RequestDeleteRange(delete)) => {

@@ -37,7 +37,7 @@ fn nothing_acknowledged_is_lost() {
 /// Each transaction of the load spills at least once.
 #[test]
 fn nothing_acknowledged_is_lost_if_transactions_spill() {
-    cut_power(|options| options.spill_bytes(400));
+    cut_power(|options| options.spill_bytes(100));
 }
 
 #[expect(clippy::print_stdout, reason = "a failed test shows its seed and crash point")]

@@ -142,13 +142,13 @@ impl Loader {
     /// Writes the whole buffer, or nothing.
     fn write_sorted(&mut self) -> Result<Revision> {
         // Other writes need not wait for the sorting.
-        let puts = self.buffer.in_key_order();
+        let mut puts = self.buffer.in_key_order();
 
         let in_flight = self.store.begin_write(Phase::Direct)?;
         let mut writer = self.store.shared.member.begin_exclusive().map_err(Error::from_member)?;
-        for (key, value) in puts {
-            writer.put(key, value, 0).map_err(Error::from_member)?;
-        }
+        let written = writer.write_keys(|keys| puts.try_for_each(|(key, value)| keys.put(key, value, 0)));
+        written.flatten().map_err(Error::from_member)?;
+        drop(puts);
         let revision = writer.commit().map_err(Error::from_member)?;
         drop(in_flight);
 

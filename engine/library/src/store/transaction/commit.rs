@@ -32,7 +32,7 @@ pub(in crate::store) struct Sequencer {
     pub(super) phases: Phases,
     turns: Turns<Pending>,
     pub(super) owner: OwningThread,
-    /// A transaction whose writes need more memory becomes exclusive, and spills.
+    /// A transaction whose writes need more memory becomes exclusive.
     pub(super) buffer_bytes: usize,
 }
 

@@ -4,15 +4,16 @@
 //! its reads. Its writes stay in the buffer and in temporary files (`spill/`). The store sees them only at the commit, so
 //! there is nothing to undo before that.
 
+use bytes::Bytes;
 use engine::{End, KeyRange};
 use mutants::fault;
-use state::local;
+use state::local::KeyWriter;
 
 use super::owner::Ownership;
 use super::range_set::{RangeSet, half_open};
 use super::reads::Reads;
-use super::spill::Spilled;
-use super::writes::{Write, Writes};
+use super::spill::{Merge, Spilled};
+use super::writes::{MAX_MEMORY_BYTES, Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::key_range::successor;
 use crate::owned_iter::Side;
@@ -32,9 +33,9 @@ impl Store {
     /// Begins a transaction of any size that never has a conflict. It waits for the writes in progress. All later writes
     /// and the expiry of leases wait until it is committed or dropped, while reads and watchers continue.
     ///
-    /// Its memory is bounded: beyond an eighth of [`Options::memory_bytes`](crate::Options::memory_bytes), its writes
-    /// go to temporary files in the store's directory. Such a transaction needs disk space for its writes twice, and its
-    /// commit always syncs. A smaller one commits through the log, like any other write.
+    /// Its memory is bounded: beyond an eighth of [`Options::memory_bytes`](crate::Options::memory_bytes) or 256 MiB, its
+    /// writes go to temporary files in the store's directory, so it needs disk space for them twice. If it fits into that
+    /// memory and a log entry, it commits through the log, like any other write. Otherwise its commit always syncs.
     ///
     /// A [`Watcher`](crate::Watcher) receives whole revisions, so it holds all of the transaction's changes in its range
     /// in memory at once. Leases age meanwhile, and their renewals may wait. So a lease whose TTL is shorter than the
@@ -71,13 +72,14 @@ impl Transaction {
         if matches!(state.mode, Mode::Limited) {
             return state.writes.check_size();
         }
-        let has_room =
-            state.writes.memory_bytes() <= self.buffer_bytes() && state.writes.check_size().is_ok();
-        if has_room {
-            return Ok(());
+        if !state.writes.fit_into_log(self.buffer_bytes()) {
+            self.become_exclusive(state)?;
         }
-        self.become_exclusive(state)?;
-        self.spill(state)
+        if state.writes.memory_bytes() > self.buffer_bytes().min(MAX_MEMORY_BYTES) {
+            self.become_exclusive(state)?;
+            self.spill(state)?;
+        }
+        Ok(())
     }
 
     /// Whether only [`commit`] can commit the transaction. A large deletion alone does not need that, because any batch
@@ -124,17 +126,19 @@ impl Transaction {
 
     /// Moves the buffer to new runs. What the transaction reads stays the same.
     fn spill(&self, state: &mut State) -> Result<()> {
-        let writes = std::mem::take(&mut state.writes);
+        let writes = &state.writes;
         state.generation += 1;
         // The puts are now below the buffer, where cursors must find them.
-        state.skipped.exclude(&writes.puts);
+        state.skipped.exclude(writes);
 
         self.spill_deleted_ranges(&mut state.spilled, &writes.deleted)?;
         let mut run = state.spilled.begin_run(&self.store);
         for (key, write) in writes.in_key_order() {
-            run.push(key, write)?;
+            run.push(key, &write)?;
         }
-        run.finish()
+        run.finish()?;
+        state.writes.clear();
+        Ok(())
     }
 
     /// Runs have no ranges, so each key in one gets a deletion. No other write can add a key any more.
@@ -175,7 +179,9 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     let is_small = {
         let mut state = txn.state();
         txn.become_exclusive(&mut state)?;
-        state.spilled.is_empty() && !txn.deletes_many_keys(&state.writes)?
+        state.spilled.is_empty()
+            && state.writes.fit_into_log(txn.buffer_bytes())
+            && !txn.deletes_many_keys(&state.writes)?
     };
     let store = txn.store.clone();
     // This drops the views, which would keep the pages that the commit replaces.
@@ -194,8 +200,14 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
 
     let mut applied = Applied::default();
     let revision = ownership.end(|mut writer| {
-        applied.delete_ranges(&mut writer, &writes)?;
-        applied.write_keys(&mut writer, writes, spilled)?;
+        let mut spilled = spilled.into_merge()?;
+        let written = writer.write_keys(|keys| {
+            applied.delete_ranges(keys, &writes)?;
+            applied.write_keys(keys, &writes, &mut spilled)
+        });
+        written.map_err(Error::from_member)??;
+        // The rest of the commit may need their memory and their disk space.
+        drop((writes, spilled));
         writer.commit().map_err(Error::from_member)
     })?;
     // These may compact, which would wait for the transaction.
@@ -208,11 +220,11 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
 
 impl Applied {
     /// Deletes the buffer's ranges, except for the keys that it puts afterward. A revision changes a key at most once.
-    fn delete_ranges(&mut self, writer: &mut local::Exclusive, writes: &Writes) -> Result<()> {
+    fn delete_ranges(&mut self, writer: &mut KeyWriter<'_, '_>, writes: &Writes) -> Result<()> {
         for range in writes.deleted.iter() {
             let mut start = range.start.clone();
             for key in writes.put_keys(&range) {
-                self.delete_range(writer, KeyRange { start, end: End::Before(key.clone()) })?;
+                self.delete_range(writer, KeyRange { start, end: End::Before(Bytes::copy_from_slice(key)) })?;
                 start = successor(key);
             }
             self.delete_range(writer, KeyRange { start, end: range.end.clone() })?;
@@ -220,7 +232,7 @@ impl Applied {
         Ok(())
     }
 
-    fn delete_range(&mut self, writer: &mut local::Exclusive, range: KeyRange) -> Result<()> {
+    fn delete_range(&mut self, writer: &mut KeyWriter<'_, '_>, range: KeyRange) -> Result<()> {
         let Some(range) = half_open(range) else { return Ok(()) };
         let keys = writer.delete_range(&range).map_err(Error::from_member)?;
         self.has_deletion |= keys > 0;
@@ -228,14 +240,18 @@ impl Applied {
     }
 
     /// Applies the last write of each key, in key order.
-    fn write_keys(&mut self, writer: &mut local::Exclusive, writes: Writes, spilled: Spilled) -> Result<()> {
+    fn write_keys(
+        &mut self,
+        writer: &mut KeyWriter<'_, '_>,
+        writes: &Writes,
+        spilled: &mut Merge,
+    ) -> Result<()> {
         let mut buffered = writes.in_key_order().peekable();
-        let mut spilled = spilled.into_merge()?;
         while let Some(key) = spilled.key() {
             let mut is_hidden = writes.deleted.contains(key);
-            while let Some((newer_key, write)) = buffered.next_if(|(newer_key, _)| &newer_key[..] <= key) {
+            while let Some((newer_key, write)) = buffered.next_if(|(newer_key, _)| *newer_key <= key) {
                 is_hidden |= newer_key == key;
-                self.write_key(writer, newer_key, write)?;
+                self.write_key(writer, newer_key, &write)?;
             }
             if !is_hidden {
                 self.write_key(writer, key, &spilled.write()?)?;
@@ -243,12 +259,12 @@ impl Applied {
             spilled.advance()?;
         }
         for (key, write) in buffered {
-            self.write_key(writer, key, write)?;
+            self.write_key(writer, key, &write)?;
         }
         Ok(())
     }
 
-    fn write_key(&mut self, writer: &mut local::Exclusive, key: &[u8], write: &Write) -> Result<()> {
+    fn write_key(&mut self, writer: &mut KeyWriter<'_, '_>, key: &[u8], write: &Write<'_>) -> Result<()> {
         self.bytes += write.operation(key).txn_len();
         let written = match &write.value {
             Some(value) => writer.put(key, value, write.lease.map_or(0, crate::LeaseId::get)),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine::End;
 use mutants::fault;
 
-use super::cursor::{Cursor, first_in};
+use super::cursor::Cursor;
 use super::range_set::half_open;
 use super::{State, Transaction};
 use crate::key_range::successor;
@@ -93,15 +93,14 @@ impl<'t> TransactionIter<'t> {
     fn next_pair(&mut self, state: &mut State, rest: &engine::KeyRange, side: Side) -> Result<Option<Pair>> {
         let cursor = &mut self.cursors[side as usize];
         let unwritten = cursor.peek(self.txn, state)?.filter(|key| rest.contains(key));
-        let own = first_in(&state.writes.puts, rest, side);
+        let own = state.writes.first_put(rest, side);
         let is_nearer = |key: &Vec<u8>| match (own, side) {
             (None, _) => true,
             (Some((own_key, _)), Side::Front) => key[..] < own_key[..],
             (Some((own_key, _)), Side::Back) => key[..] >= own_key[..],
         };
         let Some(key) = unwritten.filter(is_nearer) else {
-            let Some((key, put)) = own else { return Ok(None) };
-            return Ok(put.value.as_ref().map(|value| (key.to_vec(), cursor.copied.value(value))));
+            return Ok(own.map(|(key, value)| (key.to_vec(), cursor.copied.value(value))));
         };
 
         let (value, lease) = cursor.pop(self.txn, &key)?.expect("the cursor has just found the key");

@@ -44,7 +44,6 @@ mod tests;
 mod turns;
 mod writes;
 
-use std::borrow::Cow;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -195,7 +194,7 @@ impl Transaction {
         let mut state = self.checked_state()?;
         // An own write hides the key, so no other write can conflict with this read.
         if let Some(own) = state.own_write(key)? {
-            return Ok(own.value.as_deref().map(<[u8]>::to_vec));
+            return Ok(own.value.map(Vec::from));
         }
         state.reads.add_key(key);
         if let Some(pending) = self.pending_value(key) {
@@ -352,11 +351,11 @@ impl Transaction {
 
 impl State {
     /// The transaction's last write of a key, in the buffer or spilled. Only without one does the view count.
-    fn own_write(&self, key: &[u8]) -> Result<Option<Cow<'_, Write>>> {
+    fn own_write(&self, key: &[u8]) -> Result<Option<Write<'_>>> {
         if let Some(write) = self.writes.get(key) {
-            return Ok(Some(Cow::Borrowed(write)));
+            return Ok(Some(write));
         }
-        Ok(self.spilled.get(key)?.map(Cow::Owned))
+        self.spilled.get(key)
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
+use super::count_step;
 use super::writes::Writes;
 use crate::{LeaseId, Result, Revision};
 
@@ -25,22 +26,20 @@ pub(super) struct PendingValue {
 
 #[derive(Default)]
 pub(super) struct Pending {
+    /// It is complete after [`Pending::remove_finished`].
     pub(super) values: Arc<PendingValues>,
-    /// The outcome and the keys of each batch, in commit order.
+    /// The outcome and the keys of each batch in `values`, in commit order.
     batches: VecDeque<(Outcome, Vec<Bytes>)>,
+    /// The batch after those. With a single writer it has finished before the next turn, and never enters `values`.
+    newest: Option<(Outcome, Writes)>,
 }
 
 impl Pending {
     /// The writes must have no deleted range.
     pub(super) fn add(&mut self, writes: Writes, outcome: &Outcome) {
-        let values = Arc::make_mut(&mut self.values);
-        let mut keys = Vec::new();
-        for (key, write) in writes.into_keys() {
-            let lease = write.lease;
-            keys.push(key.clone());
-            values.insert(key, PendingValue { value: write.value, lease, writer: Arc::clone(outcome) });
+        if let Some((outcome, writes)) = self.newest.replace((Arc::clone(outcome), writes)) {
+            self.add_values(outcome, &writes);
         }
-        self.batches.push_back((Arc::clone(outcome), keys));
     }
 
     /// Forgets the finished batches, so a view must be taken after this call. It keeps the order: a rejected batch may
@@ -56,11 +55,29 @@ impl Pending {
                 }
             }
         }
+
+        let Some((outcome, writes)) = self.newest.take() else { return };
+        if !self.batches.is_empty() || outcome.get().is_none() {
+            self.add_values(outcome, &writes);
+        }
+    }
+
+    fn add_values(&mut self, outcome: Outcome, writes: &Writes) {
+        let values = Arc::make_mut(&mut self.values);
+        let mut keys = Vec::new();
+        for (key, write) in writes.in_key_order() {
+            count_step();
+            let key = Bytes::copy_from_slice(key);
+            let value = write.value.as_deref().map(Bytes::copy_from_slice);
+            keys.push(key.clone());
+            values.insert(key, PendingValue { value, lease: write.lease, writer: Arc::clone(&outcome) });
+        }
+        self.batches.push_back((outcome, keys));
     }
 
     /// Waits until nothing is pending.
     pub(super) fn wait_for_all(&mut self) {
-        for (outcome, _) in &self.batches {
+        for outcome in self.outcomes() {
             outcome.wait();
         }
         self.remove_finished();
@@ -71,6 +88,7 @@ impl Pending {
     }
 
     pub(super) fn outcomes(&self) -> Vec<Outcome> {
-        self.batches.iter().map(|(outcome, _)| Arc::clone(outcome)).collect()
+        let newest = self.newest.iter().map(|(outcome, _)| outcome);
+        self.batches.iter().map(|(outcome, _)| outcome).chain(newest).cloned().collect()
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use engine::{End, KeyRange};
 
 use super::ENTRY_OVERHEAD_BYTES;
+use super::writes::Writes;
 use crate::key_range::{bounds, successor};
 use crate::owned_iter::Side;
 
@@ -57,16 +58,17 @@ impl RangeSet {
         range
     }
 
-    /// Removes the keys of a map. Of each range, only the parts before its first and after its last such key remain.
-    pub(super) fn exclude<V>(&mut self, keys: &BTreeMap<Bytes, V>) {
+    /// Removes the keys that are put. Of each range, only the parts before its first and after its last such key remain.
+    pub(super) fn exclude(&mut self, writes: &Writes) {
         for range in std::mem::take(self).iter() {
-            let mut inside = keys.range::<[u8], _>(bounds(&range)).map(|(key, _)| key);
+            let mut inside = writes.put_keys(&range);
             let Some(first) = inside.next() else {
                 self.insert(range.clone());
                 continue;
             };
             let last = inside.next_back().unwrap_or(first);
-            let before = KeyRange { start: range.start.clone(), end: End::Before(first.clone()) };
+            let before =
+                KeyRange { start: range.start.clone(), end: End::Before(Bytes::copy_from_slice(first)) };
             let after = KeyRange { start: successor(last), end: range.end.clone() };
             for part in [before, after].into_iter().filter_map(half_open) {
                 self.insert(part);

@@ -102,6 +102,7 @@ fn keys_that_are_overwritten_or_deleted_by_pending_writes_are_skipped_once() {
                     }
                 }
                 pending.add(writes, &Outcome::default());
+                pending.remove_finished();
                 txn.pending = Some(Arc::clone(&pending.values));
                 for position in if is_pending { KEYS / 2..KEYS } else { 0..KEYS } {
                     assert_eq!(first(txn, is_backward), Some(nth(position, is_backward)));
@@ -112,4 +113,15 @@ fn keys_that_are_overwritten_or_deleted_by_pending_writes_are_skipped_once() {
             });
         }
     }
+}
+
+#[test]
+fn the_keys_of_a_finished_commit_are_not_visited_by_the_next() {
+    let dir = test_support::memory_dir();
+    let store = Store::open(&dir).unwrap();
+    STEPS.set(0);
+    for _ in 0..3 {
+        store.transaction(|txn| (0..KEYS).try_for_each(|number| txn.put(key(number), ""))).unwrap();
+    }
+    assert_eq!(STEPS.get(), 0);
 }

@@ -1,8 +1,14 @@
 //! The writes of a transaction, in a form that it can read.
+//!
+//! The bytes of all keys and values are in one allocation (`cells.rs`), and two indexes order them (`index.rs`).
 
-use std::collections::BTreeMap;
+mod cells;
+mod index;
+#[cfg(test)]
+mod tests;
 
-use bytes::Bytes;
+use std::borrow::Cow;
+
 use engine::{End, KeyRange};
 use mutants::fault;
 
@@ -11,28 +17,35 @@ use super::range_set::RangeSet;
 use crate::key_range::bounds;
 use crate::last_write::MAX_GROWTH;
 use crate::operation::{NO_END, Operation};
+use crate::owned_iter::Side;
 use crate::request::check_size;
 use crate::{Batch, Error, LeaseId, MAX_WRITE_BYTES, Result};
+use cells::{Cells, Offset};
+use index::Index;
+
+/// The caller keeps [`Writes::memory_bytes`] about below this. An insertion into a larger index would be slow.
+pub(super) const MAX_MEMORY_BYTES: usize = 256 << 20;
+/// The remaining cells are copied once the removed ones take this fraction of all.
+const REMOVED_DIVISOR: usize = 3;
 
 #[derive(Default)]
 pub(super) struct Writes {
+    cells: Cells,
     /// The last write of each key is in one of these two, so that an iterator finds the next put at once. They take
     /// effect after the deleted ranges.
-    pub(super) puts: BTreeMap<Bytes, Write>,
-    deletions: BTreeMap<Bytes, Write>,
+    puts: Index,
+    deletions: Index,
     pub(super) deleted: RangeSet,
     /// The size of the batch.
     pub(super) bytes: usize,
 }
 
 #[derive(Clone)]
-pub(super) struct Write {
+pub(super) struct Write<'v> {
     /// `None` for a deletion.
-    pub(super) value: Option<Bytes>,
+    pub(super) value: Option<Cow<'v, [u8]>>,
     pub(super) lease: Option<LeaseId>,
 }
-
-static DELETION: Write = Write::DELETION;
 
 impl Writes {
     pub(super) fn is_empty(&self) -> bool {
@@ -40,7 +53,13 @@ impl Writes {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.bytes + self.len() * ENTRY_OVERHEAD_BYTES
+        let index_bytes = self.puts.memory_bytes() + self.deletions.memory_bytes();
+        self.cells.memory_bytes() + index_bytes + self.deleted.memory_bytes()
+    }
+
+    /// Whether the log may take them. It applies an entry in memory as a whole, for which it has about `max_bytes`.
+    pub(super) fn fit_into_log(&self, max_bytes: usize) -> bool {
+        self.bytes + self.len() * ENTRY_OVERHEAD_BYTES <= max_bytes && self.check_size().is_ok()
     }
 
     /// Fails unless the writes fit into a batch.
@@ -54,38 +73,42 @@ impl Writes {
     }
 
     /// The last write of a key, also by a deleted range.
-    pub(super) fn get(&self, key: &[u8]) -> Option<&Write> {
-        if let Some(write) = self.of_key(key) {
-            return Some(write);
+    pub(super) fn get(&self, key: &[u8]) -> Option<Write<'_>> {
+        let cell = self.puts.get(&self.cells, key).or_else(|| self.deletions.get(&self.cells, key));
+        if let Some(cell) = cell {
+            return Some(self.cells.get(cell).1);
         }
         fault!(TransactionFault::ReadsOwnDeletedRange, return None);
-        self.deleted.contains(key).then_some(&DELETION)
+        self.deleted.contains(key).then_some(Write::DELETION)
     }
 
     /// The writes of single keys in a range, in no order.
-    pub(super) fn in_range(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, &Write)> {
-        self.puts.range::<[u8], _>(bounds(range)).chain(self.deletions.range::<[u8], _>(bounds(range)))
+    pub(super) fn in_range(&self, range: &KeyRange) -> impl Iterator<Item = (&[u8], Write<'_>)> {
+        self.cells_in(range).map(|cell| self.cells.get(cell))
     }
 
     /// The keys that are put in a range, in order.
-    pub(super) fn put_keys(&self, range: &KeyRange) -> impl Iterator<Item = &Bytes> {
-        self.puts.range::<[u8], _>(bounds(range)).map(|(key, _)| key)
+    pub(super) fn put_keys(&self, range: &KeyRange) -> impl DoubleEndedIterator<Item = &[u8]> {
+        self.puts.range(&self.cells, bounds(range)).map(|cell| self.cells.key(cell))
+    }
+
+    /// The key and the value of the first put in a range, seen from one side.
+    pub(super) fn first_put(&self, range: &KeyRange, side: Side) -> Option<(&[u8], &[u8])> {
+        let mut puts = self.puts.range(&self.cells, bounds(range));
+        let cell = if side == Side::Front { puts.next() } else { puts.next_back() }?;
+        Some((self.cells.key(cell), self.cells.value(cell)?))
     }
 
     /// The writes of single keys.
-    pub(super) fn in_key_order(&self) -> impl Iterator<Item = (&Bytes, &Write)> {
-        let mut puts = self.puts.iter().peekable();
-        let mut deletions = self.deletions.iter().peekable();
-        std::iter::from_fn(move || match (puts.peek(), deletions.peek()) {
-            (Some((put, _)), Some((deleted, _))) if deleted < put => deletions.next(),
+    pub(super) fn in_key_order(&self) -> impl Iterator<Item = (&[u8], Write<'_>)> {
+        let mut puts = self.puts.iter(&self.cells).peekable();
+        let mut deletions = self.deletions.iter(&self.cells).peekable();
+        let next_cell = move || match (puts.peek(), deletions.peek()) {
+            (Some(put), Some(deleted)) if self.cells.key(*deleted) < self.cells.key(*put) => deletions.next(),
             (Some(_), _) => puts.next(),
             (None, _) => deletions.next(),
-        })
-    }
-
-    /// The writes of single keys, in no order.
-    pub(super) fn into_keys(self) -> impl Iterator<Item = (Bytes, Write)> {
-        self.puts.into_iter().chain(self.deletions)
+        };
+        std::iter::from_fn(next_cell).map(|cell| self.cells.get(cell))
     }
 
     /// Puts a key, or deletes it if there is no value, unless that alone exceeds a limit.
@@ -93,20 +116,15 @@ impl Writes {
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }
-
-        let replaced_bytes = self.of_key(key).map(|write| write.operation(key).txn_len());
-        let added_bytes = key_operation(key, value, lease).txn_len();
+        let write = Write { value: value.map(Cow::Borrowed), lease };
+        let added_bytes = write.operation(key).txn_len();
         check_size(added_bytes, 1)?;
 
         self.bytes += added_bytes;
-        if let Some(replaced_bytes) = replaced_bytes {
-            self.bytes -= replaced_bytes;
-            let other_kind = if value.is_some() { &mut self.deletions } else { &mut self.puts };
-            other_kind.remove(key);
+        if let Some(replaced) = self.insert(key, &write) {
+            self.remove_cell(replaced);
+            self.reclaim_memory();
         }
-        let own_kind = if value.is_some() { &mut self.puts } else { &mut self.deletions };
-        let key = Bytes::copy_from_slice(key);
-        own_kind.insert(key, Write { value: value.map(Bytes::copy_from_slice), lease });
         Ok(())
     }
 
@@ -115,21 +133,29 @@ impl Writes {
         check_size(range_operation(&range).txn_len(), 1)?;
 
         // The writes of single keys take effect after the ranges, so the earlier ones in this range must go.
-        for writes in [&mut self.puts, &mut self.deletions] {
-            let covered: Vec<_> =
-                writes.range::<[u8], _>(bounds(&range)).map(|(key, _)| key.clone()).collect();
-            for (key, write) in covered.iter().filter_map(|key| writes.remove_entry(key)) {
-                self.bytes -= write.operation(&key).txn_len();
-            }
+        for cell in Vec::from_iter(self.cells_in(&range)) {
+            let index = if self.cells.value(cell).is_some() { &mut self.puts } else { &mut self.deletions };
+            index.remove(&self.cells, self.cells.key(cell));
+            self.remove_cell(cell);
         }
+        self.reclaim_memory();
 
         let merged = self.deleted.merge(range, |replaced| self.bytes -= range_operation(&replaced).txn_len());
         self.bytes += range_operation(&merged).txn_len();
         Ok(())
     }
 
+    /// Keeps most of the memory for the next writes.
+    pub(super) fn clear(&mut self) {
+        let mut cells = std::mem::take(&mut self.cells);
+        cells.clear();
+        *self = Writes { cells, ..Writes::default() };
+    }
+
+    /// The writes must fit into a batch.
     pub(super) fn to_batch(&self) -> Batch {
         let mut batch = Batch::new();
+        batch.encoded.reserve_exact(self.bytes);
         for range in self.deleted.iter() {
             batch.push(range_operation(&range));
         }
@@ -140,8 +166,37 @@ impl Writes {
         batch
     }
 
-    fn of_key(&self, key: &[u8]) -> Option<&Write> {
-        self.puts.get(key).or_else(|| self.deletions.get(key))
+    /// Returns the cell of the key's earlier write, which is then in no index.
+    fn insert(&mut self, key: &[u8], write: &Write<'_>) -> Option<Offset> {
+        let Writes { cells, puts, deletions, .. } = self;
+        let (own_kind, other_kind) =
+            if write.value.is_some() { (puts, deletions) } else { (deletions, puts) };
+        let cell = cells.push(key, write);
+        own_kind.insert(cells, cell).or_else(|| other_kind.remove(cells, key))
+    }
+
+    fn remove_cell(&mut self, cell: Offset) {
+        let (key, write) = self.cells.get(cell);
+        self.bytes -= write.operation(key).txn_len();
+        self.cells.remove(cell);
+    }
+
+    /// Frees the memory of the removed cells, if they are many.
+    fn reclaim_memory(&mut self) {
+        if self.cells.removed_bytes() <= self.cells.memory_bytes() / REMOVED_DIVISOR {
+            return;
+        }
+        let mut copy =
+            Writes { deleted: std::mem::take(&mut self.deleted), bytes: self.bytes, ..Writes::default() };
+        for (key, write) in self.in_key_order() {
+            copy.insert(key, &write);
+        }
+        *self = copy;
+    }
+
+    fn cells_in(&self, range: &KeyRange) -> impl Iterator<Item = Offset> {
+        let puts = self.puts.range(&self.cells, bounds(range));
+        puts.chain(self.deletions.range(&self.cells, bounds(range)))
     }
 
     fn len(&self) -> usize {
@@ -149,18 +204,18 @@ impl Writes {
     }
 }
 
-impl Write {
-    pub(super) const DELETION: Write = Write { value: None, lease: None };
+impl Write<'_> {
+    pub(super) const DELETION: Write<'static> = Write { value: None, lease: None };
 
     pub(super) fn operation<'a>(&'a self, key: &'a [u8]) -> Operation<'a> {
-        key_operation(key, self.value.as_deref(), self.lease)
+        match &self.value {
+            Some(value) => Operation::Put { key, value, lease: self.lease.map_or(0, LeaseId::get) },
+            None => Operation::Delete { key, range_end: b"" },
+        }
     }
-}
 
-fn key_operation<'a>(key: &'a [u8], value: Option<&'a [u8]>, lease: Option<LeaseId>) -> Operation<'a> {
-    match value {
-        Some(value) => Operation::Put { key, value, lease: lease.map_or(0, LeaseId::get) },
-        None => Operation::Delete { key, range_end: b"" },
+    pub(super) fn into_owned(self) -> Write<'static> {
+        Write { value: self.value.map(|value| value.into_owned().into()), lease: self.lease }
     }
 }
 

@@ -8,7 +8,13 @@ use graven::{Batch, Condition, Error, Options, Retention, Store};
 /// Leaves the file `done` in the new directory `dir`. `allow_threads` gets false while no new thread is needed.
 pub(crate) fn make_every_call(dir: &Path, allow_threads: &dyn Fn(bool)) {
     let value = Vec::from_iter((0..8192_u32).map(|number| (number * number / 128) as u8 % 16));
-    let options = || Options::new().retention(Retention::Bytes(1 << 20)).file_mode(0o640).spill_bytes(20_000);
+    let options = || {
+        Options::new()
+            .retention(Retention::Bytes(1 << 20))
+            .file_mode(0o640)
+            .memory_bytes(16 << 20)
+            .spill_bytes(200_000)
+    };
     let store = open(&|| options().sync_writes(false).open(dir.join("store")));
     allow_threads(false);
     let mut watcher = store.watch(..).unwrap().with_previous();
@@ -16,8 +22,8 @@ pub(crate) fn make_every_call(dir: &Path, allow_threads: &dyn Fn(bool)) {
     load(&store, &value);
 
     write(&store);
-    run_transactions(&store);
     assert!(!watcher.recv().unwrap().is_empty());
+    run_transactions(&store);
     drop(watcher);
     maintain_and_close(store, dir);
     allow_threads(true);
@@ -47,7 +53,7 @@ fn run_transactions(store: &Store) {
     });
     assert!(matches!(direct, Ok(Err(Error::InvalidArgument { .. }))), "{direct:?}");
     let mut txn = store.begin_exclusive().unwrap();
-    (0..300_u16).for_each(|key| txn.put(format!("spilled/{key}"), "").unwrap());
+    (0..300_u16).for_each(|key| txn.put(format!("spilled/{key}"), vec![0; 8192]).unwrap());
     assert_eq!(txn.prefix("spilled/").rev().count(), 300);
     txn.commit().unwrap();
     let mut txn = store.begin().unwrap();

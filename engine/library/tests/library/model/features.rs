@@ -59,7 +59,7 @@ impl Features {
             expires_leases: rng.random(),
             defragments_meanwhile: rng.random(),
             uses_keyspace: rng.random(),
-            spill_bytes: [None, None, Some(0), Some(1000)][rng.random_range(0..4)],
+            spill_bytes: [None, None, Some(0), Some(300)][rng.random_range(0..4)],
         }
     }
 

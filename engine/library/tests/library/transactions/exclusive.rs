@@ -20,7 +20,7 @@ const TTL: Duration = Duration::from_secs(1000);
 const KEYS: u32 = 200;
 
 fn spilling() -> Options {
-    small().spill_bytes(4000)
+    small().spill_bytes(1000)
 }
 
 fn key(number: u32) -> String {

@@ -4,15 +4,22 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use crate::store::Store;
 use crate::{Error, Result};
 
+/// Pieces are collected for writes of this size.
+const WRITE_BYTES: usize = 64 << 10;
+
+/// A clone reads the pieces so far. Only the newest clone may append.
+#[derive(Clone)]
 pub(super) struct SpillFile {
-    pub(super) file: File,
+    pub(super) file: Arc<File>,
     /// The directory of the file, for errors.
     path: PathBuf,
-    len: u64,
+    written_bytes: u64,
+    unwritten: Vec<u8>,
 }
 
 /// Where a piece is, and its checksum.
@@ -26,20 +33,42 @@ pub(super) struct Location {
 impl SpillFile {
     pub(super) fn create(store: &Store) -> Result<SpillFile> {
         let file = store.shared.member.create_unlinked_file().map_err(Error::from_member)?;
-        Ok(SpillFile { file, path: files::member(&store.shared.dir), len: 0 })
+        let path = files::member(&store.shared.dir);
+        Ok(SpillFile { file: Arc::new(file), path, written_bytes: 0, unwritten: Vec::new() })
     }
 
     pub(super) fn len(&self) -> u64 {
-        self.len
+        self.written_bytes + self.unwritten.len() as u64
     }
 
+    /// The piece can be read after [`SpillFile::flush`].
     pub(super) fn append(&mut self, bytes: &[u8]) -> Result<Location> {
         let len =
             u32::try_from(bytes.len()).expect("a piece has one value, or a few keys, and those are limited");
-        let location = Location { offset: self.len, len, checksum: crc32fast::hash(bytes) };
-        self.file.write_all_at(bytes, self.len).map_err(|error| to_error(self.path.clone(), &error))?;
-        self.len += u64::from(len);
+        let location = Location { offset: self.len(), len, checksum: crc32fast::hash(bytes) };
+        if self.unwritten.len() + bytes.len() > WRITE_BYTES {
+            self.flush()?;
+        }
+        if bytes.len() > WRITE_BYTES {
+            self.write(bytes)?;
+        } else {
+            self.unwritten.reserve_exact(WRITE_BYTES - self.unwritten.len());
+            self.unwritten.extend_from_slice(bytes);
+        }
         Ok(location)
+    }
+
+    pub(super) fn flush(&mut self) -> Result<()> {
+        let unwritten = std::mem::take(&mut self.unwritten);
+        self.write(&unwritten)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<()> {
+        self.file
+            .write_all_at(bytes, self.written_bytes)
+            .map_err(|error| to_error(self.path.clone(), &error))?;
+        self.written_bytes += bytes.len() as u64;
+        Ok(())
     }
 
     pub(super) fn read(&self, location: Location) -> Result<Vec<u8>> {

@@ -5,18 +5,13 @@ use std::hash::{DefaultHasher, Hasher as _};
 /// All bits of a key are in one word, so a lookup costs one cache miss.
 const BITS_PER_KEY: u32 = 4;
 
-#[derive(Default)]
 pub(super) struct KeyFilter {
-    /// Empty until the first spill.
     words: Vec<u64>,
 }
 
 impl KeyFilter {
-    /// Only the first call counts.
-    pub(super) fn allocate(&mut self, bytes: usize) {
-        if self.words.is_empty() {
-            self.words = vec![0; (bytes / size_of::<u64>()).max(1)];
-        }
+    pub(super) fn new(bytes: usize) -> KeyFilter {
+        KeyFilter { words: vec![0; (bytes / size_of::<u64>()).max(1)] }
     }
 
     pub(super) fn insert(&mut self, key: &[u8]) {
@@ -25,9 +20,6 @@ impl KeyFilter {
     }
 
     pub(super) fn may_contain(&self, key: &[u8]) -> bool {
-        if self.words.is_empty() {
-            return false;
-        }
         let (index, bits) = self.position(key);
         self.words[index] & bits == bits
     }

@@ -57,7 +57,7 @@ impl Merge {
     }
 
     /// The last write of the next key, which must exist.
-    pub(in crate::store::transaction) fn write(&self) -> Result<Write> {
+    pub(in crate::store::transaction) fn write(&self) -> Result<Write<'_>> {
         self.sources.last().expect("there is a next key").cursor.write()
     }
 

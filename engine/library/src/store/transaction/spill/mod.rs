@@ -9,6 +9,8 @@
 //!   commit:   buffer + all runs, merged -> tree
 //! ```
 //!
+//! A buffer whose keys all follow those of the newest run continues that run, so a load in key order has only one.
+//!
 //! A merge needs one path of blocks for each run. So [`MERGE_WIDTH`] runs of one level are merged into one of the next,
 //! and the number of runs grows only with the logarithm of the size. The files have no names, so a crash leaves nothing.
 
@@ -19,7 +21,7 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use engine::{End, KeyRange};
@@ -45,8 +47,9 @@ const MAX_FILTER_BYTES: usize = 32 << 20;
 pub(super) struct Spilled {
     /// From the oldest to the newest. Their levels do not rise.
     runs: Vec<Arc<Run>>,
-    /// Has all keys of the runs.
-    filter: KeyFilter,
+    /// Has all keys of the runs. The first read of a spilled key builds it, so a transaction without reads has none.
+    filter: OnceCell<KeyFilter>,
+    filter_bytes: usize,
     /// The searches that a single run would have saved since the last merge of all runs.
     extra_searches: Cell<u64>,
 }
@@ -60,6 +63,8 @@ pub(super) struct NewRun<'s> {
     spilled: &'s mut Spilled,
     /// It is created for the first write.
     writer: Option<RunWriter>,
+    /// The writer continues the newest run, which it then replaces.
+    is_continuation: bool,
 }
 
 impl Spilled {
@@ -68,8 +73,8 @@ impl Spilled {
     }
 
     /// The last write of a key.
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Write>> {
-        if !self.filter.may_contain(key) {
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Write<'static>>> {
+        if !self.may_contain(key)? {
             return Ok(None);
         }
         let mut searches = 0;
@@ -78,7 +83,7 @@ impl Spilled {
             searches += 1;
             let cursor = RunCursor::at_or_after(run, key)?;
             if cursor.key() == Some(key) {
-                found = Some(cursor.write()?);
+                found = Some(cursor.write()?.into_owned());
                 break;
             }
         }
@@ -90,7 +95,7 @@ impl Spilled {
     pub(super) fn range(&self, range: &KeyRange, side: Side) -> Result<Merge> {
         let has_one_key =
             matches!(&range.end, End::Before(end) if end.strip_suffix(b"\0") == Some(&range.start));
-        if has_one_key && !self.filter.may_contain(&range.start) {
+        if has_one_key && !self.may_contain(&range.start)? {
             return Merge::new(&[], range, side);
         }
         let merge = Merge::new(&self.runs, range, side)?;
@@ -109,8 +114,8 @@ impl Spilled {
     }
 
     pub(super) fn begin_run<'s>(&'s mut self, store: &'s Store) -> NewRun<'s> {
-        self.filter.allocate((store.shared.sequencer.buffer_bytes / 2).min(MAX_FILTER_BYTES));
-        NewRun { store, spilled: self, writer: None }
+        self.filter_bytes = (store.shared.sequencer.buffer_bytes / 2).min(MAX_FILTER_BYTES);
+        NewRun { store, spilled: self, writer: None, is_continuation: false }
     }
 
     /// Merges all runs once the searches in several of them have taken as long as that will.
@@ -122,6 +127,27 @@ impl Spilled {
         self.extra_searches.set(0);
         // After an error, such as on a full disk, the runs are unchanged. Reads then only stay slower.
         let _ = self.merge_from(store, 0, self.runs[0].level);
+    }
+
+    fn may_contain(&self, key: &[u8]) -> Result<bool> {
+        if let Some(filter) = self.filter.get() {
+            return Ok(filter.may_contain(key));
+        }
+        if !self.runs.iter().any(|run| run.may_contain(key)) {
+            return Ok(false);
+        }
+        let filter = self.build_filter()?;
+        Ok(self.filter.get_or_init(|| filter).may_contain(key))
+    }
+
+    fn build_filter(&self) -> Result<KeyFilter> {
+        let mut filter = KeyFilter::new(self.filter_bytes);
+        let mut merge = Merge::new(&self.runs, &KeyRange::all(), Side::Front)?;
+        while let Some(key) = merge.key() {
+            filter.insert(key);
+            merge.advance()?;
+        }
+        Ok(filter)
     }
 
     fn count_searches(&self, searches: u64) {
@@ -163,17 +189,30 @@ impl Runs {
 
 impl NewRun<'_> {
     /// The keys must ascend.
-    pub(super) fn push(&mut self, key: &[u8], write: &Write) -> Result<()> {
+    pub(super) fn push(&mut self, key: &[u8], write: &Write<'_>) -> Result<()> {
         let writer = match &mut self.writer {
             Some(writer) => writer,
-            None => self.writer.insert(RunWriter::new(SpillFile::create(self.store)?)),
+            None => {
+                let earlier = self.spilled.runs.last().filter(|run| run.ends_before(key));
+                self.is_continuation = earlier.is_some();
+                self.writer.insert(match earlier {
+                    Some(run) => RunWriter::continuing(run)?,
+                    None => RunWriter::new(SpillFile::create(self.store)?),
+                })
+            }
         };
-        self.spilled.filter.insert(key);
+        if let Some(filter) = self.spilled.filter.get_mut() {
+            filter.insert(key);
+        }
         writer.push(key, write)
     }
 
     pub(super) fn finish(self) -> Result<()> {
         let Some(writer) = self.writer else { return Ok(()) };
+        if let Some(newest) = self.spilled.runs.last_mut().filter(|_| self.is_continuation) {
+            *newest = Arc::new(writer.finish(newest.level)?);
+            return Ok(());
+        }
         self.spilled.runs.push(Arc::new(writer.finish(0)?));
         self.spilled.merge_full_levels(self.store)
     }

@@ -10,9 +10,10 @@
 //!
 //! Only the root stays in memory.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{Buf as _, BufMut as _};
 use engine::{End, KeyRange};
 
 use super::file::{Location, SpillFile};
@@ -54,7 +55,7 @@ pub(super) struct RunCursor {
     path: Vec<(Arc<Block>, usize)>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Block {
     bytes: Vec<u8>,
     /// Where each cell begins.
@@ -70,6 +71,10 @@ impl Run {
         &self.first_key[..] <= key && key <= self.root.last_key()
     }
 
+    pub(super) fn ends_before(&self, key: &[u8]) -> bool {
+        self.root.last_key() < key
+    }
+
     /// The range must be half-open.
     pub(super) fn overlaps(&self, range: &KeyRange) -> bool {
         let is_after_range = matches!(&range.end, End::Before(end) if end[..] <= self.first_key[..]);
@@ -82,8 +87,19 @@ impl RunWriter {
         RunWriter { file, open_blocks: Vec::new(), first_key: Vec::new(), payload: Vec::new() }
     }
 
+    /// Begins with the writes of `run`, and shares its file. That run stays valid, but must not be continued again.
+    pub(super) fn continuing(run: &Arc<Run>) -> Result<RunWriter> {
+        // The blocks on the path to the last key are opened again, so their parents must no longer refer to them.
+        let last = RunCursor::at_or_after(run, run.root.last_key())?;
+        let mut open_blocks = Vec::from_iter(last.path.iter().rev().map(|(block, _)| Block::clone(block)));
+        for branch in &mut open_blocks[1..] {
+            branch.pop();
+        }
+        Ok(RunWriter { open_blocks, first_key: run.first_key.clone(), ..RunWriter::new(run.file.clone()) })
+    }
+
     /// The keys must ascend.
-    pub(super) fn push(&mut self, key: &[u8], write: &Write) -> Result<()> {
+    pub(super) fn push(&mut self, key: &[u8], write: &Write<'_>) -> Result<()> {
         if self.open_blocks.is_empty() {
             self.first_key = key.to_vec();
         }
@@ -112,6 +128,7 @@ impl RunWriter {
             self.write_block(height - 1)?;
             height += 1;
         }
+        self.file.flush()?;
         let root = Arc::new(self.open_blocks.pop().expect("the run has a write"));
         Ok(Run { file: self.file, root, height, first_key: self.first_key, level })
     }
@@ -172,14 +189,14 @@ impl RunCursor {
         self.payload().is_empty()
     }
 
-    pub(super) fn write(&self) -> Result<Write> {
+    pub(super) fn write(&self) -> Result<Write<'_>> {
         let mut payload = self.payload();
         if payload.is_empty() {
             return Ok(Write::DELETION);
         }
         let lease = LeaseId::new(payload.get_i64_le());
         let value = match payload.get_u8() {
-            INLINE => Bytes::copy_from_slice(payload),
+            INLINE => Cow::Borrowed(payload),
             _ => self.run.file.read(Location::decode(payload))?.into(),
         };
         Ok(Write { value: Some(value), lease })
@@ -241,6 +258,11 @@ impl Block {
         self.bytes.put_u32_le(payload.len() as u32);
         self.bytes.put_slice(key);
         self.bytes.put_slice(payload);
+    }
+
+    fn pop(&mut self) {
+        let offset = self.offsets.pop().expect("a finished block has a cell");
+        self.bytes.truncate(offset);
     }
 
     fn len(&self) -> usize {

@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-use bytes::Bytes;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
 use crate::Error;
 
-fn put(value: impl Into<Bytes>) -> Write {
-    Write { value: Some(value.into()), lease: None }
+fn put(value: impl Into<Vec<u8>>) -> Write<'static> {
+    Write { value: Some(value.into().into()), lease: None }
 }
 
-fn add_run(spilled: &mut Spilled, store: &Store, writes: &BTreeMap<Vec<u8>, Write>) {
+fn add_run(spilled: &mut Spilled, store: &Store, writes: &BTreeMap<Vec<u8>, Write<'_>>) {
     let mut run = spilled.begin_run(store);
     writes.iter().for_each(|(key, write)| run.push(key, write).unwrap());
     run.finish().unwrap();
@@ -38,7 +37,8 @@ fn runs_agree_with_a_map_and_their_number_is_logarithmic() {
         let mut spilled = Spilled::default();
         let mut expected = BTreeMap::new();
         for number in 1..300_usize {
-            let mut writes = BTreeMap::new();
+            // With this key, no buffer continues a run.
+            let mut writes = BTreeMap::from([(vec![0], Write::DELETION)]);
             for _ in 0..rng.random_range(1..20) {
                 let value = vec![number as u8; [0, 10, 2000][rng.random_range(0..3)]];
                 writes.insert(
@@ -65,6 +65,37 @@ fn runs_agree_with_a_map_and_their_number_is_logarithmic() {
             }
         }
     }
+}
+
+#[test]
+fn ascending_buffers_continue_one_run_and_need_no_filter() {
+    let dir = test_support::memory_dir();
+    let store = Store::open(&dir).unwrap();
+    let rng = &mut ChaCha8Rng::seed_from_u64(1);
+    let all =
+        BTreeMap::from_iter((0..1000).map(|_| (random_key(rng), put(vec![1; rng.random_range(0..2000)]))));
+    let assert_has_first = |mut merge: Merge, keys: usize| {
+        for (key, write) in all.iter().take(keys) {
+            assert_eq!((merge.key(), &merge.write().unwrap().value), (Some(&key[..]), &write.value));
+            merge.advance().unwrap();
+        }
+        assert_eq!(merge.key(), None);
+    };
+
+    let mut spilled = Spilled::default();
+    let mut keys = 0;
+    while keys < all.len() {
+        let older = spilled.range(&KeyRange::all(), Side::Front).unwrap();
+        let buffer = all.iter().skip(keys).take(rng.random_range(1..40));
+        let buffer = BTreeMap::from_iter(buffer.map(|(key, write)| (key.clone(), write.clone())));
+        add_run(&mut spilled, &store, &buffer);
+        assert_has_first(older, keys);
+        keys += buffer.len();
+    }
+    assert!(spilled.get(b"z").unwrap().is_none());
+    assert!(spilled.runs.len() == 1 && spilled.filter.get().is_none());
+    assert!(all.iter().all(|(key, write)| spilled.get(key).unwrap().unwrap().value == write.value));
+    assert_has_first(spilled.into_merge().unwrap(), keys);
 }
 
 #[test]
@@ -103,6 +134,6 @@ fn a_changed_byte_is_found() {
 fn a_full_disk_is_no_space() {
     let dir = test_support::memory_dir();
     let mut file = SpillFile::create(&Store::open(&dir).unwrap()).unwrap();
-    file.file = std::fs::File::options().write(true).open("/dev/full").unwrap();
-    assert!(matches!(file.append(b"block"), Err(Error::NoSpace { .. })));
+    file.file = std::fs::File::options().write(true).open("/dev/full").unwrap().into();
+    assert!(matches!(file.append(b"block").and_then(|_| file.flush()), Err(Error::NoSpace { .. })));
 }
