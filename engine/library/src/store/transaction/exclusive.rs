@@ -72,14 +72,19 @@ impl Transaction {
         if matches!(state.mode, Mode::Limited) {
             return state.writes.check_size();
         }
-        if !state.writes.fit_into_log(self.buffer_bytes()) {
-            self.become_exclusive(state)?;
+        // The buffer's memory does not count here, because it includes overwritten values.
+        if self.fits_into_log(state) {
+            return Ok(());
         }
+        self.become_exclusive(state)?;
         if state.writes.memory_bytes() > self.buffer_bytes().min(MAX_MEMORY_BYTES) {
-            self.become_exclusive(state)?;
             self.spill(state)?;
         }
         Ok(())
+    }
+
+    fn fits_into_log(&self, state: &State) -> bool {
+        state.spilled.is_empty() && state.writes.fit_into_log(self.buffer_bytes())
     }
 
     /// Whether only [`commit`] can commit the transaction. A large deletion alone does not need that, because any batch
@@ -179,9 +184,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     let is_small = {
         let mut state = txn.state();
         txn.become_exclusive(&mut state)?;
-        state.spilled.is_empty()
-            && state.writes.fit_into_log(txn.buffer_bytes())
-            && !txn.deletes_many_keys(&state.writes)?
+        txn.fits_into_log(&state) && !txn.deletes_many_keys(&state.writes)?
     };
     let store = txn.store.clone();
     // This drops the views, which would keep the pages that the commit replaces.

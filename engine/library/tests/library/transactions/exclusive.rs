@@ -58,6 +58,18 @@ fn a_closure_exceeds_a_log_entry_and_commits_at_one_revision() {
     assert_eq!(store.revision(), Ok(2));
 }
 
+#[test]
+fn overwritten_values_do_not_make_a_closure_exclusive() {
+    let (_dir, store) = new_store(&small().spill_bytes(100_000));
+    let result = store.transaction(|txn| {
+        txn.put("large", vec![0; 80_000])?;
+        (0..10).try_for_each(|_| txn.put("overwritten", vec![0; 15_000]))?;
+        // This fails on the thread of an exclusive transaction.
+        store.sync()
+    });
+    assert_eq!(result, Ok(()));
+}
+
 /// Increments a counter in a large closure, while another thread writes `written` once. Returns the counter and the runs.
 fn increment_beside_a_write(written: &str, further_reads: u32) -> (u64, u32) {
     let (_dir, store) = new_store(&spilling());
