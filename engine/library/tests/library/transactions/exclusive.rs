@@ -20,7 +20,7 @@ const TTL: Duration = Duration::from_secs(1000);
 const KEYS: u32 = 200;
 
 fn spilling() -> Options {
-    small().spill_bytes(4000)
+    small().spill_bytes(1000)
 }
 
 fn key(number: u32) -> String {
@@ -56,6 +56,18 @@ fn a_closure_exceeds_a_log_entry_and_commits_at_one_revision() {
     let is_intact = |entry: Result<graven::OwnedEntry>| entry.is_ok_and(|entry| entry.value == value);
     assert_eq!(store.range(..).unwrap().map(is_intact).collect::<Vec<_>>(), vec![true; keys as usize]);
     assert_eq!(store.revision(), Ok(2));
+}
+
+#[test]
+fn overwritten_values_do_not_make_a_closure_exclusive() {
+    let (_dir, store) = new_store(&small().spill_bytes(100_000));
+    let result = store.transaction(|txn| {
+        txn.put("large", vec![0; 80_000])?;
+        (0..10).try_for_each(|_| txn.put("overwritten", vec![0; 15_000]))?;
+        // This fails on the thread of an exclusive transaction.
+        store.sync()
+    });
+    assert_eq!(result, Ok(()));
 }
 
 /// Increments a counter in a large closure, while another thread writes `written` once. Returns the counter and the runs.
