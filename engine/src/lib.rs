@@ -108,6 +108,7 @@ mod deprecated;
 pub mod design;
 mod error;
 mod file;
+mod inline_vec;
 mod limits;
 mod maintenance;
 mod memory;

@@ -20,18 +20,11 @@ pub(super) struct WorkingState {
     meta: UserMeta,
     /// By bucket: the number of puts and deletes.
     changes: [u64; BUCKETS],
-    /// A run in the file was retired since the last publish, so the next view must not use the existing run tables.
-    has_retired_file_run: bool,
 }
 
 impl WorkingState {
     pub(super) fn new(durable: &Meta) -> WorkingState {
-        WorkingState {
-            roots: durable.roots,
-            meta: durable.user,
-            changes: [0; BUCKETS],
-            has_retired_file_run: false,
-        }
+        WorkingState { roots: durable.roots, meta: durable.user, changes: [0; BUCKETS] }
     }
 
     /// The view of the state that was opened, which has epoch 0.
@@ -75,10 +68,6 @@ impl WorkingState {
     pub(super) fn count_change(&mut self, bucket: Bucket) {
         self.changes[usize::from(bucket.0)] += 1;
     }
-
-    pub(super) fn on_file_run_retired(&mut self) {
-        self.has_retired_file_run = true;
-    }
 }
 
 impl Tree {
@@ -107,18 +96,13 @@ impl Tree {
             open.back_start -= 8;
             open
         }));
-        let run_tables = if std::mem::take(&mut self.working.has_retired_file_run) {
-            RunTables::default()
-        } else {
-            self.pages.views.newest().run_tables.successor()
-        };
         View {
             pager: Arc::clone(&self.pager),
             epoch: self.pages.epoch(),
             roots: self.working.roots,
             meta: self.working.meta,
             open,
-            run_tables,
+            run_tables: self.pages.views.newest().run_tables.successor(),
             is_expired: AtomicBool::new(false),
         }
     }

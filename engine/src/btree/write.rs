@@ -172,7 +172,7 @@ impl Tree {
             RunRef::File(run) => {
                 let generation = self.pager.run_generation(run)?;
                 self.pages.retire_file_pages(run.range(), generation);
-                self.working.on_file_run_retired();
+                self.pages.views.newest().run_tables.retire(run);
             }
         }
         Ok(())

@@ -7,6 +7,7 @@ mod costs;
 pub(crate) mod crash_loop;
 mod exclusive;
 mod prepared_compaction;
+mod range_costs;
 mod read_ahead;
 mod run_tables;
 mod schedules;
@@ -19,6 +20,7 @@ use crate::{File, Map};
 
 pub(crate) use campaign::memory_file;
 pub(crate) use costs::{USES_RELEASE_LIMIT, on_copy};
+pub(crate) use range_costs::on_prefetched_record;
 pub(crate) use read_ahead::on_first_verification;
 pub(crate) use schedules::on_page_visit;
 

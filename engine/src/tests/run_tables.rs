@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine::{Defragment, KeyRange, Options, Store, View};
+use engine::{Defragment, KeyRange, Options, Revision, Store, View};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;
@@ -71,7 +71,7 @@ fn has_table(view: &View) -> bool {
 }
 
 #[test]
-fn a_table_serves_later_views_until_a_run_is_retired() {
+fn a_table_serves_later_views_until_many_runs_are_retired() {
     let mut store = open();
     let mut model = Model::new();
     let mut rng = ChaCha8Rng::seed_from_u64(1);
@@ -92,6 +92,37 @@ fn a_table_serves_later_views_until_a_run_is_retired() {
     assert_contents(&store.reader().view(), &model);
     compact(&mut store);
     assert!(!has_table(&store.reader().view()));
+}
+
+#[test]
+fn a_table_stays_in_use_without_a_few_retired_runs() {
+    let mut store = open();
+    let mut model = Model::new();
+    let mut put_each = |store: &mut Store, numbers: &mut dyn Iterator<Item = u32>, byte: u8| {
+        for number in numbers {
+            let mut write = store.begin();
+            write.put(&number.to_be_bytes(), &[byte; 1000], 0).unwrap();
+            write.finish().unwrap();
+            model.insert(number.to_be_bytes().to_vec(), vec![byte; 1000]);
+        }
+        checkpoint(store);
+        model.clone()
+    };
+    let loaded = put_each(&mut store, &mut (0..2000), 1);
+    assert_contents(&store.reader().view(), &loaded);
+
+    // Compaction repacks the first extents, and the later puts reuse their pages.
+    let is_listed = |store: &Store, main: i64| {
+        let view = store.reader().view();
+        view.txn().run_table().unwrap().floor(Revision::new(main, 0).to_number()).is_some()
+    };
+    assert!(is_listed(&store, 2));
+    put_each(&mut store, &mut (0..100).filter(|number| number % 10 != 0), 2);
+    compact(&mut store);
+    checkpoint(&mut store);
+    let changed = put_each(&mut store, &mut (2000..2200), 3);
+    assert!(!is_listed(&store, 2) && is_listed(&store, 1000));
+    assert_contents(&store.reader().view(), &changed);
 }
 
 #[test]

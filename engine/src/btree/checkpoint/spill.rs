@@ -140,7 +140,7 @@ impl Tree {
         self.working.replace_roots(roots);
         self.set_meta(user);
         // The run tables may list spilled runs.
-        self.working.on_file_run_retired();
+        self.pages.views.newest().run_tables.invalidate();
         // This forces a new view, even if the newest one has the same roots.
         self.checkpoints.record_swap(self.pages.epoch());
         self.publish_and_reclaim();

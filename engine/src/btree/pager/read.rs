@@ -74,20 +74,6 @@ impl Pager {
         Ok(page)
     }
 
-    /// The fast path of [`Pager::page`] with [`Trust::Unexpired`]. After `None`, call [`Pager::page`].
-    #[inline]
-    pub(in crate::btree) fn verified_page(&self, expected: ExpectedPage) -> Option<Page<'_>> {
-        let PageRef::File { page: number, checksum } = expected.page else {
-            return self.page(expected, Trust::Unexpired, self.context()).ok();
-        };
-        if !self.is_verified_in_file(PageRange::single(number), Trust::Unexpired) {
-            return None;
-        }
-        let page = Page::new(self.map.page(number));
-        let expected = ExpectedFilePage { page: number, checksum, shape: expected.shape };
-        expected.matches(page).then_some(page)
-    }
-
     /// Whether the page or run lies within the file and is already verified.
     #[inline]
     fn is_verified_in_file(&self, range: PageRange, trust: Trust) -> bool {

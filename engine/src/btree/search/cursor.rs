@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::error::Error;
+use crate::inline_vec::InlineVec;
 use crate::limits::PAGE_BYTES;
 
 use super::read::BucketView;
@@ -15,8 +16,9 @@ use crate::btree::page::Page;
 pub(crate) struct Cursor<'t> {
     bucket: BucketView<'t>,
     /// The path from the root to a leaf; empty if unpositioned.
-    frames: Vec<Frame<'t>>,
+    frames: InlineVec<Frame<'t>, INLINE_LEVELS>,
     key: Vec<u8>,
+    builds_keys: bool,
     /// Steps taken within the current leaf.
     steps: u32,
     /// The read-ahead for the children of branches, and for the runs of leaves.
@@ -24,6 +26,8 @@ pub(crate) struct Cursor<'t> {
     runs: ScanReadAhead,
 }
 
+/// This many levels hold about a hundred million short keys.
+const INLINE_LEVELS: usize = 4;
 /// Steps within a leaf before the next leaf is prefetched, so that short scans do not pay for it.
 const STEPS_BEFORE_PREFETCH: u32 = 8;
 
@@ -49,15 +53,23 @@ pub(crate) enum Skip {
 }
 
 impl<'t> Cursor<'t> {
+    #[inline]
     pub(crate) fn new(bucket: BucketView<'t>) -> Self {
         Cursor {
             bucket,
-            frames: Vec::new(),
+            frames: InlineVec::Empty,
             key: Vec::new(),
+            builds_keys: true,
             steps: 0,
             children: ScanReadAhead::default(),
             runs: ScanReadAhead::default(),
         }
+    }
+
+    /// A cursor for a caller that reads whole leaves, and uses neither [`Cursor::key`] nor [`Cursor::next`].
+    #[inline]
+    pub(crate) fn over_leaves(bucket: BucketView<'t>) -> Self {
+        Cursor { builds_keys: false, ..Cursor::new(bucket) }
     }
 
     /// Moves to the first key >= `key`. Returns false, and becomes unpositioned, if there is none.
@@ -238,7 +250,9 @@ impl<'t> Cursor<'t> {
         if let Ok(true) = found
             && let Some(leaf) = self.frames.last()
         {
-            leaf.page.key(leaf.index, &mut self.key);
+            if self.builds_keys {
+                leaf.page.key(leaf.index, &mut self.key);
+            }
         } else {
             self.key.clear();
             self.frames.clear();

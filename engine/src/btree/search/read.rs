@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use crate::error::Error;
 use crate::schema::Bucket;
 
-use super::run_table::{RunTable, RunTables};
+use super::run_table::{RunTables, ValidRuns};
 use crate::btree::cache::read_mode::ReadContext;
 use crate::btree::page::{ExpectedPage, Page, PageRef, Root, Roots, RunRef, Shape, Value};
 use crate::btree::pager::Pager;
@@ -53,11 +53,11 @@ impl ReadTxn {
 
     /// The table of the runs in `revisions`, once readers have built one.
     #[inline]
-    pub(crate) fn run_table(&self) -> Option<&RunTable> {
-        self.view.run_tables.table()
+    pub(crate) fn run_table(&self) -> Option<ValidRuns<'_>> {
+        self.view.run_tables.valid_runs()
     }
 
-    /// Reports searches in `revisions` that a complete [`RunTable`] would have saved. `bucket` is that bucket.
+    /// Reports searches in `revisions` that a complete table of runs would have saved. `bucket` is that bucket.
     pub(crate) fn count_table_misses(&self, misses: usize, bucket: BucketView<'_>) {
         self.view.run_tables.count_misses(misses, bucket, self.view.epoch);
     }
@@ -211,16 +211,7 @@ impl<'t> BucketView<'t> {
     /// The entry with the greatest key that is not above `key`, in a bucket whose keys are 16-byte numbers.
     #[inline]
     pub(crate) fn floor(&self, key: u128) -> Result<Option<Floor<'t>>, Error> {
-        match self.root_page()? {
-            Some(root_page) => self.floor_below(root_page, key),
-            None => Ok(None),
-        }
-    }
-
-    /// Like [`BucketView::floor`], for a caller that already has the root page.
-    #[inline]
-    pub(crate) fn floor_below(&self, root_page: Page<'t>, key: u128) -> Result<Option<Floor<'t>>, Error> {
-        let mut page = root_page;
+        let Some(mut page) = self.root_page()? else { return Ok(None) };
         // The lowest branch in which the descent had a left sibling, and that sibling's index.
         let mut left_sibling = None;
         while !page.is_leaf() {

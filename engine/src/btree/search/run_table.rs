@@ -1,20 +1,28 @@
 //! A table in memory that replaces the search in an append-only bucket whose keys are 16-byte numbers.
 //!
-//! A search in the tree misses the CPU cache several times in a row. The table leads from a number to its run with two
-//! loads. It lists only runs in the file, and after `None` the caller searches the tree.
+//! A search in the tree misses the CPU cache several times in a row. The table usually leads from a number to its run
+//! with two or four loads. It lists only runs in the file, and after `None` the caller searches the tree.
+//!
+//! # Lookup
+//!
+//! The keys are divided into *intervals* of equal length, about one for each entry, and the *slot* of an interval leads
+//! to its first entry. Keys may be distributed very unevenly: all extents of one large write have the same high half.
+//! So an interval with many entries is divided again.
 //!
 //! # Validity
 //!
-//! A run in the file never changes. So a table is valid from the view that it was read from until the writer retires
-//! any run in the file. The writer then gives its next view a new, empty [`RunCache`]. The bucket's last entry is never
-//! listed, because later entries take over a part of its key range.
+//! A run in the file never changes. So an entry is valid from the view that it was read from until the writer retires
+//! its run. The writer marks such runs in the [`RunCache`], and lookups ignore them. After many retirements it gives its
+//! next view a new, empty cache. The bucket's last entry is never listed, because later entries take over a part of its
+//! key range.
 //!
 //! # Cost
 //!
 //! Readers build the table, one leaf for every [`MISSES_PER_LEAF`] searches that it would have saved. So opening and
-//! writing cost nothing more. The read that adds the last leaf also packs the table, at most 32 bytes for each run.
+//! writing cost nothing more. The read that adds the last leaf also packs the table, about 32 bytes for each run.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwapOption;
@@ -30,6 +38,17 @@ use crate::mmap::{FilePage, prefetch_line};
 const MISSES_PER_LEAF: usize = 256;
 /// Limits a table to about 32 MiB. That covers at least 16 GiB of history.
 const MAX_ENTRIES: usize = 1 << 20;
+
+/// An interval with more entries is divided again.
+const MAX_INTERVAL_ENTRIES: usize = 4;
+/// This bit marks a slot that has the index of a [`Division`] instead of an entry.
+const DIVIDED: u32 = 1 << 31;
+
+/// Retired runs are marked in this many words, by the low bits of their first page.
+const RETIRED_WORDS: usize = 2048;
+/// A cache is replaced when this fraction of its runs is retired, or this fraction of its bits may be set.
+const MAX_RETIRED_DIVISOR: usize = 8;
+const MAX_RETIRED_BITS_DIVISOR: usize = 16;
 
 /// A packed key has at most this many bits for the low half of a key.
 const MAX_LOW_BITS: u32 = 63;
@@ -54,18 +73,36 @@ struct Entry {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct RunTable {
+struct RunTable {
     /// The newest view that the entries were read from. Older views must not use the table.
     epoch: u64,
     /// The high half of the first key, and the bits that a packed key has for the low half.
     base: u64,
     low_bits: u32,
     entries: Vec<Entry>,
-    /// The packed keys are divided into *intervals* of equal length, about one for each entry. By interval: the index
-    /// of the last entry at or below its smallest key, or 0.
-    starts: Vec<u32>,
-    /// The interval of a packed key is `key >> shift`.
+    /// The division of all keys, and those of single intervals.
+    root: Division,
+    divisions: Vec<Division>,
+    /// By interval: the index of an entry at or before the result for each of its keys, or [`DIVIDED`].
+    slots: Vec<u32>,
+}
+
+/// A range of packed keys, divided into intervals. Keys outside of it count to its first or its last interval.
+#[derive(Clone, Copy, Debug, Default)]
+struct Division {
+    first_key: u64,
+    /// An interval has `1 << shift` keys.
     shift: u32,
+    first_slot: u32,
+    last_interval: u32,
+}
+
+impl Division {
+    #[inline(always)]
+    fn slot_of(self, key: u64) -> usize {
+        let interval = key.saturating_sub(self.first_key) >> self.shift;
+        self.first_slot as usize + interval.min(self.last_interval.into()) as usize
+    }
 }
 
 #[inline]
@@ -101,21 +138,38 @@ impl RunTable {
             return None;
         }
 
-        let last_key = entries.last()?.key;
-        let mean_distance = last_key / entries.len() as u64;
-        table.shift = mean_distance.checked_ilog2().unwrap_or(0);
-        let last_interval = last_key >> table.shift;
-        table.starts.reserve_exact(last_interval as usize + 1);
-        let mut index = 0;
-        for interval in 0..=last_interval {
-            let smallest_key = interval << table.shift;
-            while entries.get(index + 1).is_some_and(|next| next.key <= smallest_key) {
-                index += 1;
-            }
-            table.starts.push(index as u32);
-        }
         table.entries = entries;
+        table.root = table.divide(0..runs.len());
         Some(table)
+    }
+
+    /// Adds the slots for these entries, of which there is at least one. The first and the last of several entries are
+    /// in different intervals, so the recursion ends.
+    fn divide(&mut self, indexes: Range<usize>) -> Division {
+        let first_key = self.entries[indexes.start].key;
+        let span = self.entries[indexes.end - 1].key - first_key;
+        let mean_distance = span / indexes.len() as u64;
+        let shift = mean_distance.checked_ilog2().unwrap_or(0);
+        let first_slot = self.slots.len();
+        let last_interval = (span >> shift) as u32;
+        let division = Division { first_key, shift, first_slot: first_slot as u32, last_interval };
+        self.slots.resize(first_slot + last_interval as usize + 1, 0);
+
+        let mut start = indexes.start;
+        for slot in first_slot..self.slots.len() {
+            let rest = &self.entries[start..indexes.end];
+            let count = rest.iter().take_while(|entry| division.slot_of(entry.key) == slot).count();
+            self.slots[slot] = if count > MAX_INTERVAL_ENTRIES {
+                let inner = self.divide(start..start + count);
+                self.divisions.push(inner);
+                DIVIDED | (self.divisions.len() - 1) as u32
+            } else {
+                // The smallest keys of the interval may belong to the entry before it.
+                start.saturating_sub(1) as u32
+            };
+            start += count;
+        }
+        division
     }
 
     /// Packs a key into 64 bits without changing its order relative to any entry.
@@ -140,31 +194,38 @@ impl RunTable {
         (1 << self.low_bits) - 1
     }
 
+    /// The index at which the search for a packed key begins. The result is at most [`MAX_INTERVAL_ENTRIES`] later.
+    #[inline(always)]
+    fn start_of(&self, key: u64) -> Option<usize> {
+        let mut slot = *self.slots.get(self.root.slot_of(key))?;
+        while slot & DIVIDED != 0 {
+            let division = self.divisions[(slot & !DIVIDED) as usize];
+            slot = self.slots[division.slot_of(key)];
+        }
+        Some(slot as usize)
+    }
+
     /// Prefetches the entries that [`RunTable::floor`] reads first.
     #[inline]
-    pub(crate) fn prefetch(&self, key: u128) {
-        let Some(key) = self.pack(key) else { return };
-        let Some(&start) = self.starts.get((key >> self.shift) as usize) else { return };
+    fn prefetch(&self, key: u128) {
+        let Some(start) = self.pack(key).and_then(|key| self.start_of(key)) else { return };
         // It usually reads three entries, which may lie in two cache lines.
-        let first = self.entries.as_ptr().wrapping_add(start as usize);
+        let first = self.entries.as_ptr().wrapping_add(start);
         prefetch_line(first.cast());
         prefetch_line(first.wrapping_add(2).cast());
     }
 
-    /// The same result as [`BucketView::floor`], if that is a listed run.
+    /// The same result as [`BucketView::floor`] in the table's view, if that is a listed run.
     #[inline(always)]
-    pub(crate) fn floor(&self, key: u128) -> Option<ListedRun> {
+    fn floor(&self, key: u128) -> Option<ListedRun> {
         let key = self.pack(key)?;
-        let interval = usize::try_from(key >> self.shift).ok()?;
-        let mut index = *self.starts.get(interval)? as usize;
+        let mut index = self.start_of(key)?;
 
         // Usually at most one entry begins within an interval, and this step needs no branch. Each `?` below gives up
         // at the last entry, which is never listed.
         index += usize::from(self.entries.get(index + 1)?.key <= key);
-        if self.entries.get(index + 1)?.key <= key {
-            let last = self.starts.get(interval + 1).map_or(self.entries.len() - 1, |last| *last as usize);
-            index += self.entries[index + 1..=last].partition_point(|entry| entry.key <= key);
-            self.entries.get(index + 1)?;
+        while self.entries.get(index + 1)?.key <= key {
+            index += 1;
         }
 
         let entry = self.entries[index];
@@ -175,12 +236,69 @@ impl RunTable {
     }
 }
 
-/// The newest table and the next one, shared by all views between two retirements of a run.
+/// A table without the runs that the writer has retired.
+#[derive(Clone, Copy)]
+pub(crate) struct ValidRuns<'t> {
+    table: &'t RunTable,
+    retired: Option<&'t RetiredRuns>,
+}
+
+impl ValidRuns<'_> {
+    /// Prefetches what [`ValidRuns::floor`] reads.
+    #[inline]
+    pub(crate) fn prefetch(self, key: u128) {
+        self.table.prefetch(key);
+    }
+
+    /// The same result as [`BucketView::floor`], if that is a listed run.
+    #[inline(always)]
+    pub(crate) fn floor(self, key: u128) -> Option<ListedRun> {
+        let found = self.table.floor(key)?;
+        let is_retired = self.retired.is_some_and(|retired| retired.may_contain(found.run));
+        if is_retired { None } else { Some(found) }
+    }
+}
+
+/// Several runs may share a bit. The writer sets it before it publishes a view without the run, which orders the
+/// accesses.
+struct RetiredRuns(Box<[AtomicU64]>);
+
+impl RetiredRuns {
+    fn new() -> RetiredRuns {
+        RetiredRuns((0..RETIRED_WORDS).map(|_| AtomicU64::new(0)).collect())
+    }
+
+    fn insert(&self, run: FileRun) {
+        let (word, bit) = self.bit_of(run);
+        word.fetch_or(bit, Ordering::Relaxed);
+    }
+
+    #[inline]
+    fn may_contain(&self, run: FileRun) -> bool {
+        let (word, bit) = self.bit_of(run);
+        word.load(Ordering::Relaxed) & bit != 0
+    }
+
+    #[inline]
+    fn bit_of(&self, run: FileRun) -> (&AtomicU64, u64) {
+        let page = run.first.0;
+        let word = (page / u64::BITS) as usize % RETIRED_WORDS;
+        (&self.0[word], 1 << (page % u64::BITS))
+    }
+}
+
+/// The newest table and the next one, shared by consecutive views.
 #[derive(Default)]
-pub(in crate::btree) struct RunCache {
+struct RunCache {
     newest: ArcSwapOption<RunTable>,
     misses: AtomicUsize,
     builder: Mutex<Builder>,
+    /// The most runs that the builder has had.
+    known_runs: AtomicUsize,
+    retired: OnceLock<RetiredRuns>,
+    retired_count: AtomicUsize,
+    /// Later views must not use this cache.
+    is_invalid: AtomicBool,
 }
 
 #[derive(Default)]
@@ -222,14 +340,40 @@ impl std::fmt::Debug for RunTables {
 }
 
 impl RunTables {
-    /// The tables of the next view, if no run in the file was retired since this one.
+    /// The tables of the next view.
     pub(in crate::btree) fn successor(&self) -> RunTables {
+        if self.cache.is_invalid.load(Ordering::Relaxed) {
+            return RunTables::default();
+        }
         let cache = Arc::clone(&self.cache);
         RunTables { inherited: cache.newest.load_full(), cache, later: OnceLock::new() }
     }
 
+    /// The writer calls this on its newest view, for each run in the file that the next view lacks.
+    pub(in crate::btree) fn retire(&self, run: FileRun) {
+        let cache = &*self.cache;
+        let count = cache.retired_count.fetch_add(1, Ordering::Relaxed) + 1;
+        let max_by_runs = cache.known_runs.load(Ordering::Relaxed) / MAX_RETIRED_DIVISOR;
+        let max_by_bits = RETIRED_WORDS * u64::BITS as usize / MAX_RETIRED_BITS_DIVISOR;
+        if count > max_by_runs.min(max_by_bits) {
+            self.invalidate();
+        } else {
+            cache.retired.get_or_init(RetiredRuns::new).insert(run);
+        }
+    }
+
+    /// Like [`RunTables::retire`] for all runs.
+    pub(in crate::btree) fn invalidate(&self) {
+        self.cache.is_invalid.store(true, Ordering::Relaxed);
+    }
+
     #[inline]
-    pub(in crate::btree) fn table(&self) -> Option<&RunTable> {
+    pub(in crate::btree) fn valid_runs(&self) -> Option<ValidRuns<'_>> {
+        Some(ValidRuns { table: self.table()?, retired: self.cache.retired.get() })
+    }
+
+    #[inline]
+    fn table(&self) -> Option<&RunTable> {
         self.later.get().or(self.inherited.as_ref()).map(Arc::as_ref)
     }
 
@@ -272,6 +416,7 @@ impl RunTables {
         // The table outlives the verification of a leaf, so the leaf is verified now.
         let bucket = BucketView { trust: bucket.pager.fresh_trust(), ..bucket };
         let Ok(has_more) = bucket.context.misses.check(|| builder.add_leaf(bucket)) else { return };
+        self.cache.known_runs.fetch_max(builder.runs.len(), Ordering::Relaxed);
         match has_more {
             Ok(true) if builder.runs.len() < MAX_ENTRIES => {}
             Ok(_) => {
@@ -309,13 +454,16 @@ mod tests {
                 key = if rng.random_bool(same_high) { key + gap } else { ((key >> 64) + gap) << 64 };
             }
             let table = RunTable::new(1, &runs);
-            assert!(table.starts.len() <= 2 * runs.len(), "seed {seed}");
+            assert!(table.slots.len() <= 8 * runs.len(), "seed {seed}");
             let near = |key: u128| [key - 1, key, key + 1, key + (1 << 40), key + (1 << 64), key << 32];
             for key in runs.iter().flat_map(|run| near(run.key)) {
                 let after = runs.partition_point(|run| run.key <= key);
                 let expected = runs[..after].last().filter(|run| after < runs.len() && run.run != UNLISTED);
                 let found = table.floor(key).map(|found| (found.key, found.run));
                 assert_eq!(found, expected.map(|run| (run.key, run.run)), "seed {seed}, key {key:x}");
+                if let Some(start) = table.pack(key).and_then(|key| table.start_of(key)) {
+                    assert!(after <= start + 1 + MAX_INTERVAL_ENTRIES, "seed {seed}, key {key:x}");
+                }
             }
         }
     }

@@ -30,7 +30,6 @@ fn numbers(rng: &mut ChaCha8Rng) -> Vec<u128> {
 
 #[test]
 fn floor_matches_a_linear_scan() {
-    let mut results = 0;
     for seed in test_size::seeds(0..sized(40, 400)) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let all = numbers(&mut rng);
@@ -59,17 +58,6 @@ fn floor_matches_a_linear_scan() {
                 let from = usize::from(level);
                 let floor = (from..all.len()).rev().find(|at| cut(*at) <= &wanted.to_be_bytes()[..]);
                 assert_eq!(page.floor_number(wanted, from), floor, "seed {seed}, level {level}, {wanted:x}");
-                // The search near a guess may give up, but must not be wrong.
-                for guess in [0, all.len() / 2, all.len()] {
-                    if let Some(found) = page.near_number(wanted, from, guess) {
-                        assert_eq!(
-                            found,
-                            floor.unwrap_or(0),
-                            "seed {seed}, level {level}, {wanted:x}, {guess}"
-                        );
-                        results += 1;
-                    }
-                }
                 if level == 1 {
                     assert_eq!(page.child_for(&wanted.to_be_bytes()), floor.unwrap_or(0), "seed {seed}");
                 }
@@ -78,8 +66,5 @@ fn floor_matches_a_linear_scan() {
                 assert_eq!(page.number(at), Some(*number), "seed {seed}");
             }
         }
-    }
-    if test_size::has_usual_seeds() {
-        assert!(results > sized(1000, 10_000), "{results} results");
     }
 }

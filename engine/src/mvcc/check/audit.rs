@@ -31,8 +31,7 @@ impl Contents<'_> {
     /// Checks that every head matches its newest record. Returns the number of keys with a lease.
     fn audit_heads(&self, findings: &mut Vec<String>) -> Result<usize, Error> {
         let mut leased = 0;
-        let mut finder = RecordFinder::new(self);
-        finder.cache_root_page()?;
+        let finder = RecordFinder::new(self);
         let mut cursor = self.cursor(schema::KEYS);
         let mut found = cursor.first()?;
         let mut previous_long_key: &[u8] = &[];
@@ -171,14 +170,14 @@ fn describes(stored: &StoredHead, key: &[u8], record: &Record<'_>) -> bool {
 }
 
 /// Whether a read that follows `location` finds `record`.
-fn leads_to(finder: &RecordFinder<'_>, location: Location, record: &Record<'_>) -> Result<bool, Error> {
+fn leads_to(finder: &RecordFinder<'_, '_>, location: Location, record: &Record<'_>) -> Result<bool, Error> {
     // The same bytes have another address once the writer has mapped the file again.
     let is_same = |event: &[u8]| std::ptr::eq(event, record.event()) || event == record.event();
     match finder.locate(record.revision, location) {
         Ok(Located::Record(bytes)) => {
             Ok(Record::parse(record.revision, bytes).is_some_and(|there| is_same(there.event())))
         }
-        Ok(Located::Open(_) | Located::Extent(..)) => Ok(true),
+        Ok(Located::Parsed(_) | Located::Extent(..)) => Ok(true),
         Err(Error::Inconsistent { .. }) => Ok(false),
         Err(error) => Err(error),
     }

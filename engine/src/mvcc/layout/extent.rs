@@ -225,8 +225,15 @@ impl<'v> Extent<'v> {
         let distance = u64::from(main_distance(wanted));
         let span = u64::from(self.span);
         let last_index = self.len() as u64 - 1;
-        // With one record for each main revision, the guess needs no division.
-        let guess = if last_index == span { distance } else { distance * last_index / span.max(1) };
+        let guess = if distance == 0 {
+            // The extents of a large write have only one main revision.
+            u64::from(sub_distance(wanted))
+        } else if last_index == span {
+            // With one record for each main revision, the guess needs no division.
+            distance
+        } else {
+            distance * last_index / span.max(1)
+        };
         guess.min(last_index) as usize
     }
 
@@ -589,6 +596,17 @@ mod tests {
                 assert_eq!(extent.find(*revision), Some(index), "seed {seed} {revision:?}");
             }
         }
+    }
+
+    #[test]
+    fn the_first_guess_finds_each_record_of_a_large_write() {
+        let revisions = (70_000..70_100).map(|sub| Revision::new(5, sub));
+        let mut builder = ExtentBuilder::default();
+        revisions.clone().for_each(|revision| builder.push(revision, &[7; 3]));
+        let bytes = builder.take();
+        let extent = Extent::parse(Revision::new(5, 70_000), &bytes).unwrap();
+        let guesses = revisions.map(|revision| extent.guess(dir_entry(extent.first, revision, 0).unwrap()));
+        assert!(guesses.eq(0..100));
     }
 
     /// For records of random sizes: the bytes of the file for each of their bytes, and for each extent.

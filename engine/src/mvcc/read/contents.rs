@@ -21,6 +21,7 @@ use crate::mvcc::layout::record::{Event, Record};
 use crate::mvcc::layout::state::State;
 use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord, SystemBucket, View};
 use crate::schema::{self, Bucket};
+use crate::short_bytes::is_equal;
 
 /// Why a revision can't be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +74,7 @@ enum Source<'v> {
 }
 
 impl<'v> Contents<'v> {
+    #[inline]
     pub(crate) fn published(view: &'v View) -> Self {
         let source = Source::Published(view);
         let state = view.state();
@@ -308,7 +310,7 @@ impl<'v> Contents<'v> {
     /// The event of a key's newest record, found through its head.
     pub(super) fn event(&self, key: &[u8], head: &Head, location: Location) -> Result<Event<'v>, Error> {
         match self.newest_event(head, location)? {
-            Some(event) if event.key == key => Ok(event),
+            Some(event) if is_equal(event.key, key) => Ok(event),
             _ => Err(misplaced_record(head)),
         }
     }
@@ -322,7 +324,7 @@ impl<'v> Contents<'v> {
                 prefetch_record(bytes);
                 return Ok(Record::event_of(bytes, head.modified));
             }
-            Located::Open(open) => record_of(&open, revision)?,
+            Located::Parsed(extent) => record_of(&extent, revision)?,
             Located::Extent(first, value) => {
                 let extent = parse_extent(first, finder.value(value)?)?;
                 record_of(&extent, revision)?

@@ -25,6 +25,7 @@ pub struct KeyValues<'v> {
 
 impl<'v> Range<'v> {
     /// The remaining keys with their values, as a standard iterator.
+    #[inline]
     pub fn key_values(self) -> KeyValues<'v> {
         KeyValues { range: self, is_finished: false }
     }

@@ -1,8 +1,8 @@
 //! CPU prefetching of records for ranges, which know their next keys before the values are read.
 //!
-//! Reading a record can miss the CPU cache several times: in the lookup of its extent (`btree::search::run_table`, or else
-//! `btree::search::interleaved_search`), in the header and directory of a repacked extent, and in the record itself. A batch of
-//! keys takes each of these steps together, so the misses overlap.
+//! Reading a record can miss the CPU cache several times: in the lookup of its extent (`btree::search::run_table`), in the
+//! header and directory of a repacked extent, and in the record itself. A batch of keys takes each of these steps
+//! together, so the misses overlap.
 //!
 //! Records lie in revision order, so nearly each one also misses the TLB. The CPU overlaps these misses only if the
 //! prefetches follow each other closely. So the first and the last line of all records of a batch are prefetched in one
@@ -14,13 +14,15 @@ use super::contents::Contents;
 use super::item::Item;
 use super::key_state::{KeyState, Stored};
 use super::records::{Located, RecordFinder};
-use crate::btree::{InterleavedSearch, Page, Value};
+use crate::btree::Page;
 use crate::error::Error;
+use crate::inline_vec::InlineVec;
 use crate::mmap::{prefetch, prefetch_line};
 use crate::mvcc::layout::extent::{Extent, Location};
 use crate::mvcc::layout::long_keys::is_long;
-use crate::mvcc::layout::record::Record;
+use crate::mvcc::layout::record::{Event, Record};
 use crate::mvcc::{Head, KeyValueRef, Revision};
+use crate::short_bytes::{is_equal, strip_prefix};
 
 /// A whole record is prefetched this many keys before the caller reads it.
 pub(crate) const DISTANCE: usize = 8;
@@ -89,26 +91,19 @@ pub(crate) fn prefetch_record(bytes: &[u8]) {
 pub(crate) struct Prefetch<'v> {
     reading: Reading,
     pub(crate) wanted: Wanted,
-    keys: Vec<BatchKey<'v>>,
+    keys: InlineVec<BatchKey<'v>, 1>,
     /// The first key that is not yet taken.
     next: usize,
     /// The first key whose record is not yet prefetched.
     prefetched: usize,
     /// A buffer for the last key returned, if it was not borrowed from its record.
     key: Vec<u8>,
-    /// The bytes to prefetch at the end of the current step.
-    to_prefetch: Vec<&'v [u8]>,
-    /// The keys whose extent is not in the table.
-    unlisted: Vec<usize>,
-    /// The keys whose extent lookup is in progress.
-    interleaved: Vec<(usize, InterleavedSearch<'v>)>,
-    /// The keys whose extent is found but not yet read.
-    searches: Vec<Search<'v>>,
-    /// The keys whose extent is read, but not yet searched.
-    extents: Vec<DirectorySearch<'v>>,
+    /// The index in the batch and the extent of each record that must be searched in a directory.
+    searches: InlineVec<(usize, Located<'v>), 1>,
 }
 
 /// An existing key in the batch, identified by its leaf and index.
+#[derive(Clone, Copy)]
 struct BatchKey<'v> {
     leaf: Page<'v>,
     index: usize,
@@ -120,7 +115,15 @@ struct BatchKey<'v> {
     record: Option<&'v [u8]>,
 }
 
-impl BatchKey<'_> {
+impl<'v> BatchKey<'v> {
+    /// The event of the record, if that is found and contains this key.
+    #[inline(always)]
+    fn event(&self) -> Option<Event<'v>> {
+        let event = Record::event_of(self.record?, self.head.modified)?;
+        let suffix = strip_prefix(event.key, self.leaf.common_prefix())?;
+        is_equal(suffix, self.leaf.suffix(self.index)).then_some(event)
+    }
+
     /// The revision and location of the record, if it is needed and not yet found.
     #[inline]
     fn unresolved(&self, reading: Reading) -> Option<(Revision, Location)> {
@@ -134,22 +137,8 @@ impl BatchKey<'_> {
     }
 }
 
-/// A key's record that must be searched in a repacked extent.
-struct Search<'v> {
-    batch_key: usize,
-    wanted: Revision,
-    first: Revision,
-    value: Value<'v>,
-}
-
-/// A key's record that must be searched in the directory of this extent.
-struct DirectorySearch<'v> {
-    batch_key: usize,
-    wanted: Revision,
-    extent: Extent<'v>,
-}
-
 impl<'v> Prefetch<'v> {
+    #[inline]
     pub(crate) fn new(reading: Reading) -> Self {
         Prefetch { reading, ..Prefetch::default() }
     }
@@ -166,7 +155,7 @@ impl<'v> Prefetch<'v> {
 
     /// Removes the keys that were taken. Returns the number of the others.
     pub(crate) fn begin_batch(&mut self) -> usize {
-        self.keys.drain(..self.next);
+        self.keys.remove_first(self.next);
         self.prefetched = self.prefetched.saturating_sub(self.next);
         self.next = 0;
         self.keys.len()
@@ -222,14 +211,10 @@ impl<'v> Prefetch<'v> {
     #[inline]
     pub(crate) fn take(&mut self, contents: Contents<'v>) -> Result<Option<Item<'_, 'v>>, Error> {
         self.prefetch_records();
-        let Some(BatchKey { leaf, index, head, stored, record, .. }) = self.keys.get(self.next) else {
-            return Ok(None);
-        };
+        let Some(key) = self.keys.get(self.next) else { return Ok(None) };
+        let BatchKey { leaf, index, head, stored, .. } = key;
         self.next += 1;
-        // The record must contain this key.
-        if let Some(event) = record.and_then(|bytes| Record::event_of(bytes, head.modified))
-            && event.key.strip_prefix(leaf.common_prefix()) == Some(leaf.suffix(*index))
-        {
+        if let Some(event) = key.event() {
             let stored = Stored::of(event.bytes, event.is_compressed);
             return Ok(Some(Item::new(event.key, *head, contents, stored)));
         }
@@ -248,13 +233,12 @@ impl<'v> Prefetch<'v> {
         contents: Contents<'v>,
     ) -> Result<Option<KeyValueRef<'v>>, Error> {
         self.prefetch_records();
-        if let Some(BatchKey { leaf, index, head, record: Some(record), .. }) = self.keys.get(self.next)
-            && let Some(event) = Record::event_of(record, head.modified)
+        if let Some(key) = self.keys.get(self.next)
+            && let Some(event) = key.event()
             && !event.is_compressed
-            && event.key.strip_prefix(leaf.common_prefix()) == Some(leaf.suffix(*index))
         {
             self.next += 1;
-            return Ok(Some(KeyValueRef { key: event.key, value: event.value, head: *head }));
+            return Ok(Some(KeyValueRef { key: event.key, value: event.value, head: key.head }));
         }
         let Some(item) = self.take(contents)? else { return Ok(None) };
         item.key_value().map(Some)
@@ -269,111 +253,65 @@ impl<'v> Prefetch<'v> {
     }
 
     fn find_unresolved(&mut self, contents: &Contents<'v>, from: usize) {
-        let mut finder = RecordFinder::new(contents);
+        let finder = RecordFinder::new(contents);
+        let keys = &mut self.keys[from..];
 
-        // The table of extents is the fastest way, so it is tried first.
-        for (wanted, _) in self.keys[from..].iter().filter_map(|key| key.unresolved(self.reading)) {
+        for (wanted, _) in keys.iter().filter_map(|key| key.unresolved(self.reading)) {
             finder.prefetch_listed(wanted);
         }
-        let mut is_complete = true;
-        for (at, batch_key) in self.keys.iter_mut().enumerate().skip(from) {
-            let Some((wanted, location)) = batch_key.unresolved(self.reading) else { continue };
-            match finder.listed(wanted, location) {
-                Some(Located::Record(bytes)) => batch_key.record = Some(bytes),
-                Some(_) => is_complete = false,
-                None => self.unlisted.push(at),
+        for (at, key) in keys.iter_mut().enumerate() {
+            let Some((wanted, location)) = key.unresolved(self.reading) else { continue };
+            match finder.locate(wanted, location) {
+                Ok(Located::Record(bytes)) => key.record = Some(bytes),
+                Ok(extent) => self.searches.push((at, extent)),
+                // The caller's own read of this record reports the error.
+                Err(_) => {}
             }
         }
-
-        // The other keys need a search in the tree, or in a repacked extent.
-        if !self.unlisted.is_empty() && finder.cache_root_page().is_ok() {
-            self.find_appended(&finder);
-        }
-        if !is_complete || !self.unlisted.is_empty() {
-            self.unlisted.clear();
-            self.find_remaining(&finder, from);
+        if !self.searches.is_empty() {
+            search_directories(&finder, &mut self.searches, keys);
+            self.searches.clear();
         }
 
         // Only the first and the last line of each record are prefetched here, in one short loop.
         let wanted_bytes = if self.reading == Reading::Records { RECORD_BYTES } else { 1 };
-        for record in self.keys[from..].iter().filter_map(|key| key.record) {
+        for record in keys.iter().filter_map(|key| key.record) {
+            #[cfg(test)]
+            crate::tests::on_prefetched_record();
             let end = record.as_ptr().wrapping_add(record.len().min(wanted_bytes));
             prefetch_line(record.as_ptr());
             prefetch_line(end.wrapping_sub(1));
         }
     }
+}
 
-    /// Finds the records that are left, above all those in repacked extents.
-    fn find_remaining(&mut self, finder: &RecordFinder<'v>, from: usize) {
-        // Find the extents.
-        for (at, batch_key) in self.keys.iter_mut().enumerate().skip(from) {
-            let Some((wanted, location)) = batch_key.unresolved(self.reading) else { continue };
-            match finder.locate(wanted, location) {
-                Ok(Located::Record(bytes)) => batch_key.record = Some(bytes),
-                Ok(Located::Open(extent)) => {
-                    self.to_prefetch.push(extent.first_probe(wanted));
-                    self.extents.push(DirectorySearch { batch_key: at, wanted, extent });
-                }
-                Ok(Located::Extent(first, value)) => {
-                    self.to_prefetch.push(finder.pager().first_bytes(value));
-                    self.searches.push(Search { batch_key: at, wanted, first, value });
-                }
-                // The caller's own read of this record reports the error.
-                Err(_) => {}
-            }
-        }
-        self.issue_prefetches();
-        if self.searches.is_empty() && self.extents.is_empty() {
-            return;
-        }
-
-        // Read their headers.
-        for Search { batch_key, wanted, first, value } in self.searches.drain(..) {
-            if let Ok(bytes) = finder.value(value)
-                && let Some(extent) = Extent::parse(first, bytes)
-            {
-                self.to_prefetch.push(extent.first_probe(wanted));
-                self.extents.push(DirectorySearch { batch_key, wanted, extent });
-            }
-        }
-        self.issue_prefetches();
-
-        // Search their directories.
-        for DirectorySearch { batch_key, wanted, extent } in self.extents.drain(..) {
-            if let Some(index) = extent.find(wanted)
-                && let Some((_, bytes)) = extent.record(index)
-            {
-                self.keys[batch_key].record = Some(bytes);
-            }
+/// Finds the records of `keys` that lie in repacked extents. Each loop prefetches what the next one reads.
+fn search_directories<'v>(
+    finder: &RecordFinder<'_, 'v>,
+    searches: &mut [(usize, Located<'v>)],
+    keys: &mut [BatchKey<'v>],
+) {
+    for (_, located) in searches.iter() {
+        if let Located::Extent(_, value) = located {
+            prefetch(finder.pager().first_bytes(*value));
         }
     }
-
-    /// Fast path for the keys in `unlisted`: records at their original locations, in extents that are already verified.
-    fn find_appended(&mut self, finder: &RecordFinder<'v>) {
-        for &at in &self.unlisted {
-            if let Some((wanted, _)) = self.keys[at].unresolved(self.reading)
-                && let Some(search) = finder.begin_search(wanted)
-            {
-                self.interleaved.push((at, search));
-            }
-        }
-        self.interleaved.retain_mut(|(_, search)| search.enter(finder.pager()));
-        self.interleaved.retain_mut(|(_, search)| search.search());
-        for (at, search) in self.interleaved.drain(..) {
-            let batch_key = &mut self.keys[at];
-            if let Some((_, location)) = batch_key.unresolved(self.reading)
-                && let Some(found) = search.found()
-                && let Some(bytes) = finder.appended(found, location)
-            {
-                batch_key.record = Some(bytes);
-            }
+    for (at, located) in searches.iter_mut() {
+        if let Located::Extent(first, value) = *located
+            && let Ok(bytes) = finder.value(value)
+            && let Some(extent) = Extent::parse(first, bytes)
+        {
+            prefetch(extent.first_probe(keys[*at].head.revision()));
+            *located = Located::Parsed(extent);
         }
     }
-
-    /// Issues the prefetches back to back, so that their TLB misses overlap too.
-    fn issue_prefetches(&mut self) {
-        for bytes in self.to_prefetch.drain(..) {
-            prefetch(bytes);
+    for (at, located) in searches.iter() {
+        let key = &mut keys[*at];
+        if let Located::Parsed(extent) = located
+            && let Some(index) = extent.find(key.head.revision())
+            && let Some((_, bytes)) = extent.record(index)
+        {
+            key.record = Some(bytes);
         }
     }
 }

@@ -29,8 +29,10 @@ pub struct Range<'v> {
     leaf: Option<(Page<'v>, std::ops::Range<usize>)>,
     next_leaf_prefetched: bool,
     ahead: Prefetch<'v>,
-    /// The number of keys in the next batch.
-    batch: usize,
+    /// The caller has said how many records it reads.
+    has_limit: bool,
+    /// The most keys in a batch whose records stay in the page cache until they are returned.
+    fitting_keys: usize,
     /// The keys in all batches so far.
     found: usize,
     /// The next batch is looked up when this many keys are left, so that the prefetching never pauses.
@@ -41,8 +43,10 @@ pub struct Range<'v> {
     failed: Option<Error>,
 }
 
-/// The size of the first batch. It is small, so that a read of one key does not pay for many.
-const FIRST_BATCH: usize = 4;
+/// Batches begin with this size and grow by this factor, if the caller has a limit or the device is needed.
+const FAST_GROWTH: usize = 4;
+/// A range with batches of this size is likely to continue, so it prefetches the next batch and the next leaf.
+const LONG_BATCH: usize = 16;
 /// Batches soon grow to this size. Beyond it they are a quarter of the keys so far, which limits the wasted lookups.
 const BATCH: usize = 32;
 const MAX_BATCH: usize = 128;
@@ -57,12 +61,13 @@ enum Position {
 impl<'v> Contents<'v> {
     /// The keys of a range at a revision, in order. To resume after a key, start a new range at that key plus a zero
     /// byte.
+    #[inline]
     pub fn range(&self, range: &KeyRange, at: i64) -> Range<'v> {
         let lookups = if range.end == End::Single { *self } else { self.for_scan() };
         Range {
             contents: *self,
             lookups,
-            cursor: lookups.cursor(schema::KEYS),
+            cursor: Cursor::over_leaves(lookups.bucket(schema::KEYS)),
             at,
             direction: Direction::Forward,
             position: if range.is_empty() { Position::After } else { Position::Before },
@@ -71,7 +76,8 @@ impl<'v> Contents<'v> {
             next_leaf_prefetched: false,
             // Prefetching would verify extents that the caller may never read.
             ahead: Prefetch::new(if self.is_trusting() { Reading::Records } else { Reading::Heads }),
-            batch: FIRST_BATCH,
+            has_limit: false,
+            fitting_keys: usize::MAX,
             found: 0,
             refill_at: 0,
             key: Vec::new(),
@@ -115,10 +121,12 @@ impl<'v> Range<'v> {
     #[doc(hidden)]
     pub fn with_record_limit(mut self, records: usize) -> Range<'v> {
         self.ahead.wanted.left = records;
+        self.has_limit = true;
         self
     }
 
     /// Returns the keys in descending order. Call it before the first step.
+    #[inline]
     pub fn descending(mut self) -> Range<'v> {
         debug_assert_eq!(self.ahead.remaining(), 0, "the order is set before the first step");
         if self.range.end != End::Single {
@@ -160,7 +168,7 @@ impl<'v> Range<'v> {
     fn fill(&mut self) -> Result<(), Error> {
         let old = self.ahead.begin_batch();
         // At an older revision, even the lookup of a key beyond the caller's limit may read history.
-        let mut batch = self.batch.min(self.ahead.wanted.max_keys());
+        let mut batch = self.next_batch_size().min(self.ahead.wanted.max_keys());
         if old == 0 {
             // The caller may go on beyond its limit.
             batch = batch.max(1);
@@ -168,7 +176,7 @@ impl<'v> Range<'v> {
 
         let target = old + batch;
         while self.failed.is_none() && self.ahead.remaining() < target {
-            match self.gather(target) {
+            match self.gather(target, batch) {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => {
@@ -192,31 +200,36 @@ impl<'v> Range<'v> {
 
         // The records of a batch must not be evicted before they are returned, also beside other scans.
         let bytes_per_key = (read_after - read_before) / batch.max(1) as u64 + 1;
-        let fitting_keys = match pager.max_scan_bytes() {
-            Some(max_bytes) => (max_bytes / 4 / bytes_per_key) as usize,
+        self.fitting_keys = match pager.max_scan_bytes() {
+            Some(max_bytes) => ((max_bytes / 4 / bytes_per_key) as usize).max(FAST_GROWTH),
             None => usize::MAX,
         };
-        let continues = self.ahead.remaining() == target && batch > FIRST_BATCH;
+        let continues = self.ahead.remaining() == target && batch >= LONG_BATCH;
         self.refill_at = if continues { DISTANCE } else { 0 };
         self.found += self.ahead.remaining() - old;
-        self.batch = self.next_batch_size().min(fitting_keys.max(FIRST_BATCH));
         Ok(())
     }
 
+    /// Most callers stop without notice. So a batch has about as many keys as the caller has taken: 1, 3, 6, 12 and so on.
     fn next_batch_size(&self) -> usize {
         // The device is idle between two batches, so they grow faster if it is needed.
-        let wanted = if self.lookups.is_cold() { self.found } else { self.found / 4 };
-        let limit = wanted.clamp(BATCH, MAX_BATCH);
-        (self.batch * 4).min(limit)
+        let is_cold = self.lookups.is_cold();
+        let size = match self.found {
+            found if is_cold || self.has_limit => FAST_GROWTH * found.max(1),
+            0 => 1,
+            found => found + 2,
+        };
+        let max_size = if is_cold { self.found } else { self.found / 4 };
+        size.min(max_size.clamp(BATCH, MAX_BATCH)).min(self.fitting_keys)
     }
 
     /// Adds keys from the current leaf until `target` keys are waiting, or moves to the next leaf. Returns false at the
     /// end of the range.
-    fn gather(&mut self, target: usize) -> Result<bool, Error> {
+    fn gather(&mut self, target: usize, batch: usize) -> Result<bool, Error> {
         let latest = self.lookups.is_latest(self.at);
         let Some((leaf, indexes)) = &mut self.leaf else { return self.next_leaf(latest) };
 
-        if !self.next_leaf_prefetched && self.batch > FIRST_BATCH && self.position == Position::Inside {
+        if !self.next_leaf_prefetched && batch >= LONG_BATCH && self.position == Position::Inside {
             self.cursor.prefetch_next_leaf(self.direction);
             self.next_leaf_prefetched = true;
         }

@@ -3,9 +3,7 @@
 use std::cell::Cell;
 
 use super::contents::{Contents, parse_record};
-use crate::btree::{
-    BucketView, Cursor, Floor, InterleavedSearch, Page, Pager, ReadTxn, RunRef, RunTable, Value, Weight,
-};
+use crate::btree::{BucketView, Cursor, Floor, Pager, ReadTxn, RunRef, ValidRuns, Value, Weight};
 use crate::error::Error;
 use crate::mvcc::Revision;
 use crate::mvcc::inconsistencies::inconsistent;
@@ -65,19 +63,17 @@ impl<'v> Contents<'v> {
 }
 
 /// Finds records by the locations in their heads.
-pub(crate) struct RecordFinder<'v> {
+pub(crate) struct RecordFinder<'c, 'v> {
     bucket: BucketView<'v>,
-    /// The cached root page, for many lookups.
-    root_page: Option<Page<'v>>,
-    open: Option<(Extent<'v>, Weight)>,
+    contents: &'c Contents<'v>,
     /// The view that has the table, if a table may be used.
     txn: Option<&'v ReadTxn>,
-    table: Option<&'v RunTable>,
+    table: Option<ValidRuns<'v>>,
     /// The searches that a complete table would have saved.
     misses: Cell<usize>,
 }
 
-impl Drop for RecordFinder<'_> {
+impl Drop for RecordFinder<'_, '_> {
     #[inline]
     fn drop(&mut self) {
         if self.misses.get() > 0
@@ -89,31 +85,25 @@ impl Drop for RecordFinder<'_> {
 }
 
 /// The result of following a head's location.
+#[derive(Clone, Copy)]
 pub(crate) enum Located<'v> {
     Record(&'v [u8]),
-    /// The record must be searched in the open extent, which continues a repacked one.
-    Open(Extent<'v>),
+    /// The record must be searched in this extent, such as an open one that continues a repacked one.
+    Parsed(Extent<'v>),
     /// The record must be searched in this repacked extent, which is not yet read.
     Extent(Revision, Value<'v>),
 }
 
-impl<'v> RecordFinder<'v> {
+impl<'c, 'v> RecordFinder<'c, 'v> {
     #[inline]
-    pub(crate) fn new(contents: &Contents<'v>) -> RecordFinder<'v> {
+    pub(crate) fn new(contents: &'c Contents<'v>) -> Self {
         let bucket = contents.bucket(schema::REVISIONS);
-        let open = contents.open_extent_with_weight();
         let txn = contents.trusted_txn();
         let table = txn.and_then(ReadTxn::run_table);
-        RecordFinder { bucket, root_page: None, open, txn, table, misses: Cell::new(0) }
+        RecordFinder { bucket, contents, txn, table, misses: Cell::new(0) }
     }
 
-    /// Prepares for many searches in the tree.
-    pub(crate) fn cache_root_page(&mut self) -> Result<(), Error> {
-        self.root_page = self.bucket.root_page()?;
-        Ok(())
-    }
-
-    /// Prefetches what [`RecordFinder::listed`] reads.
+    /// Prefetches what [`RecordFinder::locate`] reads first.
     #[inline]
     pub(crate) fn prefetch_listed(&self, revision: Revision) {
         if let Some(table) = self.table {
@@ -121,10 +111,9 @@ impl<'v> RecordFinder<'v> {
         }
     }
 
-    /// Fastest path: the record at `location` in an extent that the table lists. After `None`, call
-    /// [`RecordFinder::locate`].
+    /// The record at `location` in an extent that the table lists.
     #[inline(always)]
-    pub(crate) fn listed(&self, revision: Revision, location: Location) -> Option<Located<'v>> {
+    fn listed(&self, revision: Revision, location: Location) -> Option<Located<'v>> {
         let found = self.table?.floor(revision.to_number())?;
         let run = RunRef::File(found.run);
         if found.weight != AS_APPENDED {
@@ -139,14 +128,6 @@ impl<'v> RecordFinder<'v> {
         Some(Located::Record(bytes))
     }
 
-    /// Counts a search for an extent in the file, which a table could have listed.
-    #[inline]
-    fn count_search(&self, found: Value<'_>) {
-        if matches!(found, Value::Run(RunRef::File(_))) {
-            self.misses.set(self.misses.get() + 1);
-        }
-    }
-
     pub(crate) fn pager(&self) -> &'v Pager {
         self.bucket.pager
     }
@@ -156,52 +137,34 @@ impl<'v> RecordFinder<'v> {
         self.bucket.value(value)
     }
 
-    /// Starts an interleaved search for the extent of `revision`, unless that is the open extent.
-    #[inline]
-    pub(crate) fn begin_search(&self, revision: Revision) -> Option<InterleavedSearch<'v>> {
-        if self.open.is_some_and(|(open, _)| open.first <= revision) {
-            return None;
-        }
-        self.bucket.begin_search(self.root_page?, revision.to_number())
-    }
-
-    /// Fast path: the record at `location` in the extent `found`. After `None`, call [`RecordFinder::locate`].
-    #[inline]
-    pub(crate) fn appended(&self, found: Floor<'v>, location: Location) -> Option<&'v [u8]> {
-        match found.value() {
-            Value::Run(run) if found.weight() == AS_APPENDED => {
-                let bytes = self.bucket.pager.verified_part(run, location.in_extent(), self.bucket.trust)?;
-                self.count_search(Value::Run(run));
-                Some(bytes)
-            }
-            _ => None,
-        }
-    }
-
     /// Finds the record of `revision`, which was appended at `location`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn locate(&self, revision: Revision, location: Location) -> Result<Located<'v>, Error> {
-        if let Some(located) = self.listed(revision, location) {
-            return Ok(located);
+        match self.listed(revision, location) {
+            Some(located) => Ok(located),
+            None => self.search(revision, location),
         }
+    }
+
+    /// Like [`RecordFinder::locate`], without the table.
+    fn search(&self, revision: Revision, location: Location) -> Result<Located<'v>, Error> {
         let outside = || inconsistent(format_args!("the record of {revision:?} lies outside of its extent"));
 
-        if let Some((open, weight)) = self.open
+        if let Some((open, weight)) = self.contents.open_extent_with_weight()
             && open.first <= revision
         {
             if weight != AS_APPENDED {
-                return Ok(Located::Open(open));
+                return Ok(Located::Parsed(open));
             }
             let bytes = open.encoded_records().get(location.in_records()).ok_or_else(outside)?;
             return Ok(Located::Record(bytes));
         }
 
-        let found = match self.root_page {
-            Some(root_page) => self.bucket.floor_below(root_page, revision.to_number())?,
-            None => self.bucket.floor(revision.to_number())?,
-        };
-        let found = found.ok_or_else(|| missing(revision))?;
-        self.count_search(found.value());
+        let found = self.bucket.floor(revision.to_number())?.ok_or_else(|| missing(revision))?;
+        // A table lists only runs in the file.
+        if matches!(found.value(), Value::Run(RunRef::File(_))) {
+            self.misses.set(self.misses.get() + 1);
+        }
         if found.weight() == AS_APPENDED {
             let BucketView { pager, trust, context, .. } = self.bucket;
             let bytes = pager.part(found.value(), location.in_extent(), trust, context)?;

@@ -72,6 +72,7 @@ impl View {
     }
 
     /// The contents of this view, in the same form as a running write offers them.
+    #[inline]
     pub fn contents(&self) -> Contents<'_> {
         Contents::published(self)
     }
@@ -140,6 +141,7 @@ impl View {
     }
 
     /// See [`Contents::range`].
+    #[inline]
     pub fn range(&self, range: &KeyRange, at: i64) -> Range<'_> {
         self.contents().range(range, at)
     }
