@@ -2,11 +2,17 @@
 
 use std::ops::{self, Bound, RangeBounds};
 
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes};
 use engine::End;
 
 /// The lowest key of a store, whose keys are not empty. As the end of a range in etcd's requests, it means "no end".
 const LOWEST_KEY: Bytes = Bytes::from_static(b"\0");
+
+/// Bounds of up to this total length take one allocation, however often they are cloned.
+const SHORT_BOUNDS_BYTES: usize = 96;
+
+/// A key as two slices, one after the other.
+type KeyParts<'k> = [&'k [u8]; 2];
 
 /// A range of keys, in the order of their bytes.
 ///
@@ -27,22 +33,39 @@ pub struct KeyRange(pub(crate) engine::KeyRange);
 impl KeyRange {
     /// The keys within any [`RangeBounds`].
     pub fn new<K: AsRef<[u8]> + ?Sized>(bounds: impl RangeBounds<K>) -> KeyRange {
-        let start = match bounds.start_bound() {
-            Bound::Included(key) => Bytes::copy_from_slice(key.as_ref()),
-            Bound::Excluded(key) => successor(key.as_ref()),
-            Bound::Unbounded => Bytes::new(),
+        // A zero byte after a key gives the lowest key above it.
+        let start: KeyParts<'_> = match bounds.start_bound() {
+            Bound::Included(key) => [key.as_ref(), b""],
+            Bound::Excluded(key) => [key.as_ref(), b"\0"],
+            Bound::Unbounded => [b"", b""],
         };
-        let end = match bounds.end_bound() {
-            Bound::Included(key) => End::Before(successor(key.as_ref())),
-            Bound::Excluded(key) => End::Before(Bytes::copy_from_slice(key.as_ref())),
-            Bound::Unbounded => End::Unbounded,
+        let end: Option<KeyParts<'_>> = match bounds.end_bound() {
+            Bound::Included(key) => Some([key.as_ref(), b"\0"]),
+            Bound::Excluded(key) => Some([key.as_ref(), b""]),
+            Bound::Unbounded => None,
+        };
+        KeyRange::copied(start, end)
+    }
+
+    /// Both bounds share one copy.
+    fn copied(start: KeyParts<'_>, end: Option<KeyParts<'_>>) -> KeyRange {
+        let [start_key, start_suffix] = start;
+        let [end_key, end_suffix] = end.unwrap_or_default();
+        let mut start = concat(&[start_key, start_suffix, end_key, end_suffix]);
+        let end = match end {
+            Some(_) => End::Before(start.split_off(start_key.len() + start_suffix.len())),
+            None => End::Unbounded,
         };
         KeyRange::normalized(engine::KeyRange { start, end })
     }
 
     /// The keys that begin with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> KeyRange {
-        KeyRange::normalized(engine::KeyRange::prefix(prefix.as_ref()))
+        let prefix = prefix.as_ref();
+        match prefix.iter().rposition(|&byte| byte != u8::MAX) {
+            Some(last) => KeyRange::copied([prefix, b""], Some([&prefix[..last], &[prefix[last] + 1]])),
+            None => KeyRange::copied([prefix, b""], None),
+        }
     }
 
     /// One key.
@@ -83,6 +106,22 @@ pub(crate) fn without_empty_key(range: engine::KeyRange) -> engine::KeyRange {
         return engine::KeyRange { start: LOWEST_KEY, ..range };
     }
     range
+}
+
+/// The first clone of ordinary [`Bytes`] allocates their reference count. Those with an owner have it beside the bytes.
+fn concat(parts: &[&[u8]]) -> Bytes {
+    let len: usize = parts.iter().map(|part| part.len()).sum();
+    if len == 0 || len > SHORT_BOUNDS_BYTES {
+        return parts.concat().into();
+    }
+    let mut array = [0; SHORT_BOUNDS_BYTES];
+    let mut unused = &mut array[..];
+    for part in parts.iter().filter(|part| !part.is_empty()) {
+        unused.put_slice(part);
+    }
+    let mut bytes = Bytes::from_owner(array);
+    bytes.truncate(len);
+    bytes
 }
 
 /// The lowest key above `key`.
@@ -130,3 +169,22 @@ from_bounds!(
     ops::RangeToInclusive<K>,
     (Bound<K>, Bound<K>)
 );
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_and_long_bounds_share_one_copy() {
+        for len in [1, SHORT_BOUNDS_BYTES / 2 - 1, SHORT_BOUNDS_BYTES / 2, SHORT_BOUNDS_BYTES] {
+            let [low, high] = [b'a', b'b'].map(|byte| vec![byte; len]);
+            let KeyRange(range) = KeyRange::from((Bound::Excluded(&low), Bound::Included(&high)));
+            assert_eq!((&range.start, &range.end), (&successor(&low), &End::Before(successor(&high))));
+            assert!(matches!(&range.end, End::Before(end) if end.as_ptr() == range.start.as_ptr_range().end));
+
+            for prefix in [vec![], vec![0xff; len], [&low[..], b"\xff"].concat(), low] {
+                assert_eq!(KeyRange::prefix(&prefix).0, engine::KeyRange::prefix(&prefix));
+            }
+        }
+    }
+}

@@ -12,11 +12,10 @@ use state::local::LocalMember;
 use crate::key_range::successor;
 use crate::{Entry, Error, LeaseId, Result, Revision};
 
-/// The iterator copies entries in groups. The first has one entry, and each is four times as large as the last, up to
-/// these limits.
+/// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to these limits. Only a single entry may exceed them.
 const MAX_GROUP_ENTRIES: usize = 256;
 const MAX_GROUP_BYTES: usize = 256 << 10;
-const GROUP_GROWTH: usize = 4;
+const SECOND_GROUP_ENTRIES: usize = 3;
 
 /// A copy of an [`Entry`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +92,7 @@ pub(crate) enum Side {
 }
 
 impl Side {
-    fn opposite(self) -> Side {
+    pub(crate) fn opposite(self) -> Side {
         match self {
             Side::Front => Side::Back,
             Side::Back => Side::Front,
@@ -180,25 +179,29 @@ impl OwnedIter {
         range: engine::KeyRange,
         side: Side,
     ) -> Result<Option<engine::KeyRange>, engine::Error> {
-        let keys = self.view.range(&range, self.revision);
+        let keys = self.view.range(&range, self.revision).with_record_limit(self.group_entries);
         let keys = if self.copied == Copied::OnlyKeys { keys.heads_only() } else { keys };
         let mut keys = if side == Side::Back { keys.descending() } else { keys };
         let copies = &mut self.copies[side as usize];
         let mut buffer = Vec::new();
         let mut bytes = 0;
-        while let Some(item) = keys.try_next()? {
+        while copies.len() < self.group_entries {
+            let Some(item) = keys.try_next()? else { return Ok(None) };
+            bytes += match self.copied {
+                Copied::Entries => item.stored_record()?.plain_len()?,
+                Copied::OnlyKeys => item.key.len(),
+            };
+            if bytes > MAX_GROUP_BYTES && !copies.is_empty() {
+                break;
+            }
             let entry = match self.copied {
                 Copied::Entries => Entry::from_stored(item.read_key_value(&mut buffer)?),
                 Copied::OnlyKeys => Entry::without_value(item.key, item.head),
             };
-            bytes += entry.key.len() + entry.value.len();
             copies.push_back(entry.into());
-            if copies.len() >= self.group_entries || bytes >= MAX_GROUP_BYTES {
-                self.group_entries = (GROUP_GROWTH * self.group_entries).min(MAX_GROUP_ENTRIES);
-                return Ok(beyond(range, entry.key, side));
-            }
         }
-        Ok(None)
+        self.group_entries = (2 * copies.len()).clamp(SECOND_GROUP_ENTRIES, MAX_GROUP_ENTRIES);
+        Ok(copies.back().and_then(|last| beyond(range, &last.key, side)))
     }
 
     fn step(&mut self, side: Side) -> Option<Result<OwnedEntry>> {
