@@ -1,164 +1,288 @@
-//! Steps through the view and the pending or spilled writes, over the keys that the transaction's buffer does not have.
+//! Finds the next key of the view and of the pending or spilled writes that the transaction's buffer does not have.
 //!
-//! A key that the buffer deletes or overwrites does not become visible again before the next spill. So a cursor records
-//! the ranges that it has skipped, and later cursors seek past them. Each key is then skipped once, however many
-//! iterators begin before it, as when a transaction takes the keys of a queue one by one.
+//! The cursors belong to the transaction, and not to its iterators. An iterator that begins where an earlier one has
+//! stopped continues with the same cursor, as when a transaction takes the keys of a queue one by one.
+//!
+//! A key that the buffer deletes or overwrites is *hidden*, and does not become visible again before the next spill. So
+//! a cursor records the longer ranges of hidden keys that it has skipped, and later cursors seek past them. The work is
+//! then linear, however many iterators begin before such a range.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
 
-use super::range_set::{RangeSet, half_open};
-use super::spill::Merge;
-use super::{State, Transaction, count_step};
+use super::range_set::{RangeSet, reaches};
+use super::spill::{Merge, Spilled};
+use super::writes::Writes;
+use super::{Transaction, count_step};
 use crate::key_range::{bounds, successor};
 use crate::owned_iter::{Copied, Side, beyond};
 use crate::{LeaseId, OwnedIter, Result};
 
+/// A transaction can follow this many ranges in turns from each side, without a new search for each step.
+const MAX_CURSORS: usize = 4;
+/// A cursor records the range that it has skipped after this many hidden keys.
+const KEYS_PER_RECORD: usize = 16;
 /// The skipped ranges may take this much memory, however small the buffer is.
 const MIN_SKIPPED_BYTES: usize = 64 << 10;
 
-pub(super) struct Cursor {
+/// The cursors for each [`Side`], with the most recently used one last. They are valid until the view changes or the
+/// buffer is spilled.
+#[derive(Default)]
+pub(super) struct Cursors([Vec<Cursor>; 2]);
+
+/// What a cursor uses of its transaction.
+pub(super) struct Context<'t> {
+    pub(super) txn: &'t Transaction,
+    pub(super) writes: &'t Writes,
+    pub(super) spilled: &'t Spilled,
+    pub(super) skipped: &'t mut RangeSet,
+}
+
+/// The last state of a key below the buffer.
+pub(super) struct Found {
+    pub(super) key: Vec<u8>,
+    value: Value,
+    /// Only for a key of the view.
+    pub(super) lease: Option<LeaseId>,
+}
+
+enum Value {
+    Copied(Vec<u8>),
+    /// An iterator has returned the copy.
+    Taken,
+    Deleted,
+}
+
+struct Cursor {
     side: Side,
-    /// The part of the range that it has not passed, if any.
-    rest: Option<KeyRange>,
-    /// The view's entries in `rest`. It is created when it is needed.
-    stored: Option<OwnedIter>,
-    /// Likewise the spilled writes, if there are any. Boxed, because few transactions have them.
-    spilled: Option<Box<Merge>>,
-    pub(super) copied: Copied,
+    copied: Copied,
+    /// All its keys before `next` are hidden or deleted.
+    range: KeyRange,
+    /// `None` at the end of the range.
+    next: Option<Found>,
+    /// The keys after `next`.
+    sources: Option<Sources>,
+    /// The hidden keys before `next` that are not yet recorded.
+    unrecorded_keys: usize,
+}
+
+/// The view and the writes above it, within one range.
+struct Sources {
+    stored: OwnedIter,
+    /// The part of the range that may have further pending writes.
+    pending: Option<KeyRange>,
+    spilled: Option<Merge>,
+}
+
+impl Cursors {
+    /// The first key of a half-open range that exists and that the buffer does not have.
+    pub(super) fn first(
+        &mut self,
+        context: &mut Context<'_>,
+        range: &KeyRange,
+        side: Side,
+        copied: Copied,
+    ) -> Result<Option<&mut Found>> {
+        let cursors = &mut self.0[side as usize];
+        match cursors.iter().rposition(|cursor| cursor.copied == copied && cursor.can_continue_in(range)) {
+            Some(index) => cursors[index..].rotate_left(1),
+            None => {
+                if cursors.len() == MAX_CURSORS {
+                    cursors.remove(0);
+                }
+                cursors.push(Cursor::new(context, range, side, copied)?);
+            }
+        }
+
+        let last = cursors.len() - 1;
+        match cursors[last].move_to_first(context, range) {
+            Ok(true) => Ok(cursors[last].next.as_mut()),
+            Ok(false) => Ok(None),
+            Err(error) => {
+                cursors.pop();
+                Err(error)
+            }
+        }
+    }
+}
+
+impl Found {
+    /// Call it at most once for each result of [`Cursors::first`].
+    pub(super) fn take_value(&mut self) -> Vec<u8> {
+        match std::mem::replace(&mut self.value, Value::Taken) {
+            Value::Copied(value) => value,
+            Value::Taken | Value::Deleted => unreachable!("a cursor stops only at a copied value"),
+        }
+    }
 }
 
 impl Cursor {
-    /// The range must be half-open.
-    pub(super) fn new(range: Option<KeyRange>, side: Side) -> Cursor {
-        Cursor { side, rest: range, stored: None, spilled: None, copied: Copied::Entries }
+    fn new(context: &Context<'_>, range: &KeyRange, side: Side, copied: Copied) -> Result<Cursor> {
+        let mut cursor =
+            Cursor { side, copied, range: range.clone(), next: None, sources: None, unrecorded_keys: 0 };
+        let unskipped = cursor.unskipped(context.skipped);
+        cursor.seek(context, unskipped)?;
+        Ok(cursor)
     }
 
-    /// Begins again with this part of the range.
-    pub(super) fn restart(&mut self, rest: KeyRange) {
-        *self = Cursor { copied: self.copied, ..Cursor::new(Some(rest), self.side) };
+    /// Whether `range` lies within the cursor's own, and begins no later than just after the next key.
+    fn can_continue_in(&self, range: &KeyRange) -> bool {
+        let is_near = self.next.as_ref().is_none_or(|Found { key, .. }| match (self.side, &range.end) {
+            (Side::Front, _) => range.start[..] <= key[..] || range.start.strip_suffix(b"\0") == Some(key),
+            (Side::Back, End::Before(end)) => end[..] >= key[..],
+            (Side::Back, _) => true,
+        });
+        is_near && self.range.start <= range.start && reaches(&self.range.end, &range.end)
     }
 
-    /// The next key that exists and that the buffer does not have.
-    pub(super) fn peek(&mut self, txn: &Transaction, state: &mut State) -> Result<Option<Vec<u8>>> {
-        let Some(from) = self.rest.clone() else { return Ok(None) };
-        let mut has_skipped = false;
-        let found = loop {
+    /// Moves to the first key of `range` that is neither hidden nor deleted. Returns false if there is none.
+    fn move_to_first(&mut self, context: &mut Context<'_>, range: &KeyRange) -> Result<bool> {
+        while let Some(Found { key, value, .. }) = &self.next {
             count_step();
-            if !self.seek_past_skipped(state) {
-                let Some(key) = self.next_key(txn, state)? else { break None };
-                let has_pending_deletion = matches!(txn.pending_value(&key), Some(None));
-                let has_spilled_deletion = self.spilled_at(&key).is_some_and(|spilled| spilled.is_deletion());
-                if !has_pending_deletion && !has_spilled_deletion && state.writes.get(&key).is_none() {
-                    break Some(key);
+            if is_before(key, range, self.side) {
+                // The key may be visible, so the cursor's range must no longer include it.
+                match self.side {
+                    Side::Front => self.range.start = range.start.clone(),
+                    Side::Back => self.range.end = range.end.clone(),
                 }
-                self.pop(txn, &key)?;
+                self.unrecorded_keys = 0;
+                self.advance(context)?;
+            } else if is_before(key, range, self.side.opposite()) {
+                return Ok(false);
+            } else if matches!(value, Value::Deleted) || context.writes.get(key).is_some() {
+                self.skip_hidden(context)?;
+            } else if matches!(value, Value::Taken) {
+                let from_key = starting_at(self.range.clone(), key, self.side);
+                self.seek(context, Some(from_key))?;
+            } else {
+                return Ok(true);
             }
-            has_skipped = true;
-        };
-        if has_skipped && let Some(skipped) = half_open(self.before(from, found.as_deref())) {
-            // The set only saves time, so it may be forgotten.
-            if state.skipped.memory_bytes() > txn.buffer_bytes().max(MIN_SKIPPED_BYTES) {
-                state.skipped = RangeSet::default();
-            }
-            state.skipped.insert(skipped);
         }
-        Ok(found)
+        Ok(false)
     }
 
-    /// Passes the next key. Returns its value unless it is deleted, and its lease if it is from the view.
-    pub(super) fn pop(
-        &mut self,
-        txn: &Transaction,
-        key: &[u8],
-    ) -> Result<Option<(Vec<u8>, Option<LeaseId>)>> {
-        let mut entry = None;
-        if let Some(stored) = &mut self.stored
-            && stored.peek(self.side)?.is_some_and(|entry| entry.key == key)
-        {
-            entry = stored.pop(self.side);
+    /// Passes the next key, which is hidden or deleted. It may also pass later keys that are known to be so.
+    fn skip_hidden(&mut self, context: &mut Context<'_>) -> Result<()> {
+        self.unrecorded_keys += 1;
+        let Some(Found { key, .. }) = self.next.as_ref().filter(|_| self.unrecorded_keys == KEYS_PER_RECORD)
+        else {
+            return self.advance(context);
+        };
+        self.unrecorded_keys = 0;
+        // The set only saves time, so it may be forgotten.
+        if context.skipped.memory_bytes() > context.txn.buffer_bytes().max(MIN_SKIPPED_BYTES) {
+            *context.skipped = RangeSet::default();
         }
-        self.pass(key);
-        let copied = self.copied;
-        if let Some(spilled) = self.spilled_at(key) {
+        context.skipped.insert(up_to(self.range.clone(), key, self.side));
+
+        let unskipped = self.unskipped(context.skipped);
+        if unskipped == beyond(self.range.clone(), key, self.side) {
+            return self.advance(context);
+        }
+        self.seek(context, unskipped)
+    }
+
+    /// The cursor's range without a skipped part at its beginning, unless nothing is left.
+    fn unskipped(&self, skipped: &RangeSet) -> Option<KeyRange> {
+        let mut range = Some(self.range.clone());
+        skipped.trim(&mut range, self.side);
+        range
+    }
+
+    /// Moves to the first key of `rest`.
+    fn seek(&mut self, context: &Context<'_>, rest: Option<KeyRange>) -> Result<()> {
+        self.sources = match rest {
+            Some(rest) => Some(Sources::new(context, rest, self.side, self.copied)?),
+            None => None,
+        };
+        self.advance(context)
+    }
+
+    fn advance(&mut self, context: &Context<'_>) -> Result<()> {
+        self.next = match &mut self.sources {
+            Some(sources) => sources.next(context.txn, self.side, self.copied)?,
+            None => None,
+        };
+        Ok(())
+    }
+}
+
+impl Sources {
+    fn new(context: &Context<'_>, range: KeyRange, side: Side, copied: Copied) -> Result<Sources> {
+        #[cfg(test)]
+        super::tests::SEEKS.set(super::tests::SEEKS.get() + 1);
+        let Context { txn, spilled, .. } = context;
+        let pending = txn.pending.as_ref().map(|_| range.clone());
+        let spilled = if spilled.is_empty() { None } else { Some(spilled.range(&range, side)?) };
+        let stored = txn.view().clone().into_range(crate::KeyRange(range)).copying(copied);
+        Ok(Sources { stored, pending, spilled })
+    }
+
+    /// Passes the next key in all sources.
+    fn next(&mut self, txn: &Transaction, side: Side, copied: Copied) -> Result<Option<Found>> {
+        let stored_key = self.stored.peek(side)?.map(|entry| &entry.key[..]);
+        let comes_first = |key: &[u8]| stored_key.is_none_or(|stored_key| !precedes(stored_key, key, side));
+
+        // A transaction with pending writes below it never spills.
+        let written = if let Some((values, rest)) = txn.pending.as_ref().zip(self.pending.as_ref())
+            && let Some((key, write)) = first_in(values, rest, side)
+            && comes_first(key)
+        {
+            self.pending = beyond(rest.clone(), key, side);
+            Some((key.to_vec(), write.value.as_ref().map(|value| copied.value(value))))
+        } else if let Some(spilled) = &mut self.spilled
+            && let Some(key) = spilled.key()
+            && comes_first(key)
+        {
+            let key = key.to_vec();
             let value = match copied {
                 _ if spilled.is_deletion() => None,
                 Copied::OnlyKeys => Some(Vec::new()),
                 Copied::Entries => spilled.write()?.value.map(Vec::from),
             };
             spilled.advance()?;
-            return Ok(value.map(|value| (value, None)));
-        }
-        Ok(match txn.pending_value(key) {
-            Some(value) => value.map(|value| (self.copied.value(value), None)),
-            None => entry.map(|entry| (entry.value, entry.lease)),
-        })
-    }
-
-    /// The spilled writes, if their next one is that of `key`.
-    fn spilled_at(&mut self, key: &[u8]) -> Option<&mut Merge> {
-        self.spilled.as_deref_mut().filter(|spilled| spilled.key() == Some(key))
-    }
-
-    /// Returns whether it has moved.
-    fn seek_past_skipped(&mut self, state: &State) -> bool {
-        if !state.skipped.trim(&mut self.rest, self.side) {
-            return false;
-        }
-        self.stored = None;
-        self.spilled = None;
-        // The skipped range ends at the key that a cursor has found. That may be written by now, and need not be read.
-        let edge = self.rest.as_ref().and_then(|rest| match (self.side, &rest.end) {
-            (Side::Front, _) => Some(rest.start.clone()),
-            (Side::Back, End::Before(end)) => end.strip_suffix(b"\0").map(|key| end.slice(..key.len())),
-            (Side::Back, _) => None,
-        });
-        if let Some(key) = edge
-            && state.writes.get(&key).is_some()
-        {
-            self.pass(&key);
-        }
-        true
-    }
-
-    /// Removes all keys up to and including `key` from the rest of the range.
-    fn pass(&mut self, key: &[u8]) {
-        if let Some(rest) = self.rest.take() {
-            self.rest = beyond(rest, key, self.side);
-        }
-    }
-
-    /// The next key of the view, or of a pending or spilled write.
-    fn next_key(&mut self, txn: &Transaction, state: &State) -> Result<Option<Vec<u8>>> {
-        let Some(rest) = &self.rest else { return Ok(None) };
-        let open = || txn.view().clone().into_range(crate::KeyRange(rest.clone())).copying(self.copied);
-        let stored = self.stored.get_or_insert_with(open).peek(self.side)?;
-        let stored_key = stored.map(|entry| &entry.key[..]);
-        let pending = txn.pending.as_ref().and_then(|pending| first_in(pending, rest, self.side));
-        let pending_key = pending.map(|(key, _)| &key[..]);
-        if self.spilled.is_none() && !state.spilled.is_empty() {
-            self.spilled = Some(Box::new(state.spilled.range(rest, self.side)?));
-        }
-        let spilled_key = self.spilled.as_ref().and_then(|spilled| spilled.key());
-
-        let keys = [stored_key, pending_key, spilled_key].into_iter().flatten();
-        let nearest = match self.side {
-            Side::Front => keys.min(),
-            Side::Back => keys.max(),
+            Some((key, value))
+        } else {
+            None
         };
-        Ok(nearest.map(<[u8]>::to_vec))
-    }
 
-    /// The part of `range` that the cursor passes before it reaches `key`.
-    fn before(&self, range: KeyRange, key: Option<&[u8]>) -> KeyRange {
-        match (key, self.side) {
-            (None, _) => range,
-            (Some(key), Side::Front) => KeyRange { end: End::Before(Bytes::copy_from_slice(key)), ..range },
-            (Some(key), Side::Back) => KeyRange { start: successor(key), ..range },
+        let Some((key, value)) = written else {
+            let Some(entry) = self.stored.pop(side) else { return Ok(None) };
+            return Ok(Some(Found { key: entry.key, value: Value::Copied(entry.value), lease: entry.lease }));
+        };
+        if stored_key == Some(&key[..]) {
+            self.stored.pop(side);
         }
+        Ok(Some(Found { key, value: value.map_or(Value::Deleted, Value::Copied), lease: None }))
     }
+}
+
+/// Whether `key` comes before `other`, seen from one side.
+pub(super) fn precedes(key: &[u8], other: &[u8], side: Side) -> bool {
+    if side == Side::Front { key < other } else { key > other }
+}
+
+/// Whether `key` comes before a half-open range, seen from one side.
+fn is_before(key: &[u8], range: &KeyRange, side: Side) -> bool {
+    match side {
+        Side::Front => key < &range.start[..],
+        Side::Back => matches!(&range.end, End::Before(end) if key >= &end[..]),
+    }
+}
+
+/// The part of a range from one side up to and including `key`.
+pub(super) fn up_to(range: KeyRange, key: &[u8], side: Side) -> KeyRange {
+    match side {
+        Side::Front => KeyRange { end: End::Before(successor(key)), ..range },
+        Side::Back => KeyRange { start: Bytes::copy_from_slice(key), ..range },
+    }
+}
+
+/// The part of a range from `key` on, seen from one side.
+fn starting_at(range: KeyRange, key: &[u8], side: Side) -> KeyRange {
+    up_to(range, key, side.opposite())
 }
 
 /// The first entry of a range, seen from one side.

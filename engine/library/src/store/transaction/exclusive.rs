@@ -8,6 +8,7 @@ use engine::{End, KeyRange};
 use mutants::fault;
 use state::local;
 
+use super::cursor::Cursors;
 use super::owner::Ownership;
 use super::range_set::{RangeSet, half_open};
 use super::reads::Reads;
@@ -118,14 +119,14 @@ impl Transaction {
         state.mode = Mode::Exclusive(ownership);
         state.reads = Reads::unrecorded();
         state.skipped = RangeSet::default();
-        state.generation += 1;
+        state.cursors = Cursors::default();
         Ok(())
     }
 
     /// Moves the buffer to new runs. What the transaction reads stays the same.
     fn spill(&self, state: &mut State) -> Result<()> {
         let writes = std::mem::take(&mut state.writes);
-        state.generation += 1;
+        state.cursors = Cursors::default();
         // The puts are now below the buffer, where cursors must find them.
         state.skipped.exclude(&writes.puts);
 

@@ -3,14 +3,11 @@
 use std::fmt;
 use std::iter::FusedIterator;
 
-use bytes::Bytes;
-use engine::End;
 use mutants::fault;
 
-use super::cursor::{Cursor, first_in};
+use super::cursor::{Context, first_in, precedes, up_to};
 use super::range_set::half_open;
 use super::{State, Transaction};
-use crate::key_range::successor;
 use crate::owned_iter::{Copied, Side, beyond};
 use crate::{Error, KeyRange, Result};
 
@@ -25,10 +22,7 @@ pub struct TransactionIter<'t> {
     whole: engine::KeyRange,
     /// The part that neither side has reached, if any.
     rest: Option<engine::KeyRange>,
-    /// One for each [`Side`].
-    cursors: [Cursor; 2],
-    /// The transaction's generation when the cursors were made.
-    generation: u64,
+    copied: Copied,
     /// An error to return first.
     failure: Option<Error>,
     /// The length of a keyspace's prefix, which the returned keys do not have.
@@ -41,8 +35,7 @@ impl<'t> TransactionIter<'t> {
     pub(super) fn new(txn: &'t Transaction, range: KeyRange) -> TransactionIter<'t> {
         let rest = half_open(range.0.clone());
         let whole = rest.clone().unwrap_or(range.0);
-        let cursors = [Side::Front, Side::Back].map(|side| Cursor::new(rest.clone(), side));
-        TransactionIter { txn, whole, rest, cursors, generation: 0, failure: None, hidden_bytes: 0 }
+        TransactionIter { txn, whole, rest, copied: Copied::Entries, failure: None, hidden_bytes: 0 }
     }
 
     /// For a keyspace: removes its prefix from the keys, or returns only its error.
@@ -54,11 +47,8 @@ impl<'t> TransactionIter<'t> {
     }
 
     /// Returns empty values instead of reading them. Call it before the first step.
-    pub(super) fn without_values(mut self) -> TransactionIter<'t> {
-        for cursor in &mut self.cursors {
-            cursor.copied = Copied::OnlyKeys;
-        }
-        self
+    pub(super) fn without_values(self) -> TransactionIter<'t> {
+        TransactionIter { copied: Copied::OnlyKeys, ..self }
     }
 
     fn step(&mut self, side: Side) -> Result<Option<Pair>> {
@@ -70,13 +60,6 @@ impl<'t> TransactionIter<'t> {
             };
         };
         let mut state = self.txn.checked_state()?;
-        if self.generation != state.generation {
-            // The cursors have passed keys that were in the buffer then, and may have an older view.
-            self.generation = state.generation;
-            for cursor in &mut self.cursors {
-                cursor.restart(rest.clone());
-            }
-        }
         let Some((mut key, value)) = self.next_pair(&mut state, &rest, side)? else {
             // The transaction has learned that the range has no further key, so all of it counts as read.
             fault!(TransactionFault::ForgetsEndOfRange, return Ok(None));
@@ -84,38 +67,28 @@ impl<'t> TransactionIter<'t> {
             return Ok(None);
         };
         self.rest = beyond(rest, &key, side);
-        record(&mut state, side, self.up_to(&key, side));
+        if !state.reads.is_incomplete() {
+            record(&mut state, side, up_to(self.whole.clone(), &key, side));
+        }
         key.drain(..self.hidden_bytes);
         Ok(Some((key, value)))
     }
 
     /// The nearer of the next own put and the cursor's next key, which are never the same.
-    fn next_pair(&mut self, state: &mut State, rest: &engine::KeyRange, side: Side) -> Result<Option<Pair>> {
-        let cursor = &mut self.cursors[side as usize];
-        let unwritten = cursor.peek(self.txn, state)?.filter(|key| rest.contains(key));
-        let own = first_in(&state.writes.puts, rest, side);
-        let is_nearer = |key: &Vec<u8>| match (own, side) {
-            (None, _) => true,
-            (Some((own_key, _)), Side::Front) => key[..] < own_key[..],
-            (Some((own_key, _)), Side::Back) => key[..] >= own_key[..],
-        };
-        let Some(key) = unwritten.filter(is_nearer) else {
-            let Some((key, put)) = own else { return Ok(None) };
-            return Ok(put.value.as_ref().map(|value| (key.to_vec(), cursor.copied.value(value))));
-        };
+    fn next_pair(&self, state: &mut State, rest: &engine::KeyRange, side: Side) -> Result<Option<Pair>> {
+        let State { cursors, writes, spilled, skipped, reads, .. } = state;
+        let mut context = Context { txn: self.txn, writes, spilled, skipped };
+        let unwritten = cursors.first(&mut context, rest, side, self.copied)?;
+        let own = first_in(&writes.puts, rest, side);
 
-        let (value, lease) = cursor.pop(self.txn, &key)?.expect("the cursor has just found the key");
-        state.reads.add_lease(&key, lease);
-        Ok(Some((key, value)))
-    }
-
-    /// The part of the range from one side up to and including `key`.
-    fn up_to(&self, key: &[u8], side: Side) -> engine::KeyRange {
-        let engine::KeyRange { start, end } = self.whole.clone();
-        match side {
-            Side::Front => engine::KeyRange { start, end: End::Before(successor(key)) },
-            Side::Back => engine::KeyRange { start: Bytes::copy_from_slice(key), end },
+        if let Some(found) = unwritten
+            && own.is_none_or(|(own_key, _)| precedes(&found.key, own_key, side))
+        {
+            reads.add_lease(&found.key, found.lease);
+            return Ok(Some((found.key.clone(), found.take_value())));
         }
+        let Some((key, put)) = own else { return Ok(None) };
+        Ok(put.value.as_ref().map(|value| (key.to_vec(), self.copied.value(value))))
     }
 }
 

@@ -54,6 +54,7 @@ use engine::End;
 use super::Store;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View};
 pub(super) use commit::Sequencer;
+use cursor::Cursors;
 pub use iter::TransactionIter;
 pub use keys::TransactionKeys;
 pub use leases::TransactionEntry;
@@ -97,8 +98,7 @@ struct State {
     writes: Writes,
     /// Between the view and the buffer. Only in an exclusive transaction.
     spilled: Spilled,
-    /// It changes with the view and with each spill. Iterators then need new cursors.
-    generation: u64,
+    cursors: Cursors,
     reads: Reads,
     /// Ranges in which an iterator can find only the buffer's puts. See `cursor.rs`.
     skipped: RangeSet,

@@ -81,9 +81,9 @@ impl RangeSet {
         earlier.rev().map_while(|other| intersection(&to_range(other), range))
     }
 
-    /// If one side of `range` is in the set, removes that part of it and returns true. `None` is the empty range.
-    pub(super) fn trim(&self, range: &mut Option<KeyRange>, side: Side) -> bool {
-        let Some(rest) = range else { return false };
+    /// If one side of `range` is in the set, removes that part of it. `None` is the empty range.
+    pub(super) fn trim(&self, range: &mut Option<KeyRange>, side: Side) {
+        let Some(rest) = range else { return };
         let (start, end) = bounds(rest);
         let edge = if side == Side::Front { start } else { end };
         match (side, self.last_up_to(edge)) {
@@ -92,12 +92,11 @@ impl RangeSet {
             (Side::Back, Some((start, end))) if reaches(end, &rest.end) => {
                 rest.end = End::Before(start.clone());
             }
-            _ => return false,
+            _ => return,
         }
         if range.as_ref().is_some_and(KeyRange::is_empty) {
             *range = None;
         }
-        true
     }
 
     fn last_up_to(&self, start: Bound<&[u8]>) -> Option<(&Bytes, &End)> {
@@ -157,7 +156,7 @@ fn is_below(key: &[u8], end: &End) -> bool {
 }
 
 /// Whether `end` is not below `other`.
-fn reaches(end: &End, other: &End) -> bool {
+pub(super) fn reaches(end: &End, other: &End) -> bool {
     match (end, other) {
         (End::Before(end), End::Before(other)) => end >= other,
         _ => *end == End::Unbounded,

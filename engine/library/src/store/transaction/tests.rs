@@ -6,11 +6,14 @@ use std::sync::Arc;
 use super::Transaction;
 use super::pending::{Outcome, Pending};
 use super::writes::Writes;
-use crate::{Batch, KeyRange, Store};
+use crate::key_range::successor;
+use crate::{Batch, KeyRange, Options, Store};
 
 thread_local! {
     /// The keys and ranges that this thread has visited.
     pub(super) static STEPS: Cell<u32> = const { Cell::new(0) };
+    /// The searches that this thread's cursors have begun in the view and the spilled writes.
+    pub(super) static SEEKS: Cell<u32> = const { Cell::new(0) };
 }
 
 const KEYS: u32 = 400;
@@ -85,6 +88,60 @@ fn emptying_a_queue_takes_linear_work() {
                 assert_eq!(first(txn, false), None);
             });
         }
+    }
+}
+
+#[test]
+fn iterators_that_begin_where_others_have_stopped_need_no_search() {
+    // The second size spills about ten times.
+    for (spill_bytes, max_seeks) in [(1 << 20, 3), (8 << 10, 30)] {
+        let dir = test_support::memory_dir();
+        let store = Options::new().spill_bytes(spill_bytes).open(&dir).unwrap();
+        let mut batch = Batch::new();
+        (0..KEYS).for_each(|number| _ = batch.put(key(number), key(number)));
+        store.write(&batch).unwrap();
+        let mut txn = store.begin_exclusive().unwrap();
+        SEEKS.set(0);
+
+        let mut last = b"queue/".to_vec();
+        for number in 0..KEYS {
+            let (found, value) = txn.range(successor(&last)..).next().unwrap().unwrap();
+            assert_eq!((&found, value), (&key(number), key(number)));
+            if number % 2 == 1 {
+                txn.delete(&found).unwrap();
+            }
+            last = found;
+        }
+        for position in 0..KEYS / 4 {
+            for (is_backward, number) in [(false, 2 * position), (true, KEYS - 2 - 2 * position)] {
+                assert_eq!(first(&txn, is_backward), Some(key(number)));
+                txn.delete(key(number)).unwrap();
+            }
+        }
+        assert_eq!(first(&txn, false), None);
+        assert_eq!(txn.state().spilled.is_empty(), max_seeks == 3);
+        assert!(SEEKS.get() <= max_seeks, "{} searches", SEEKS.get());
+    }
+}
+
+#[test]
+fn emptying_more_queues_than_there_are_cursors_takes_linear_work() {
+    const QUEUES: u32 = 5;
+    const QUEUE_KEYS: u32 = KEYS / QUEUES;
+    for is_backward in [false, true] {
+        assert_linear(&format!("backward {is_backward}"), |txn| {
+            for taken in 0..KEYS {
+                let start = taken % QUEUES * QUEUE_KEYS;
+                let position = taken / QUEUES;
+                let mut queue = txn.keys(key(start)..key(start + QUEUE_KEYS));
+                let found = if is_backward { queue.next_back() } else { queue.next() }.unwrap().unwrap();
+                assert_eq!(
+                    found,
+                    key(start + if is_backward { QUEUE_KEYS - 1 - position } else { position })
+                );
+                txn.delete(found).unwrap();
+            }
+        });
     }
 }
 
