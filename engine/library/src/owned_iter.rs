@@ -12,7 +12,8 @@ use state::local::LocalMember;
 use crate::key_range::successor;
 use crate::{Entry, Error, LeaseId, Result, Revision};
 
-/// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to these limits. Only a single entry may exceed them.
+/// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to these limits. Only a group of one entry
+/// may be longer.
 const MAX_GROUP_ENTRIES: usize = 256;
 const MAX_GROUP_BYTES: usize = 256 << 10;
 const SECOND_GROUP_ENTRIES: usize = 3;

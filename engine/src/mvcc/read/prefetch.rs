@@ -1,7 +1,7 @@
 //! CPU prefetching of records for ranges, which know their next keys before the values are read.
 //!
-//! Reading a record can miss the CPU cache several times: in the lookup of its extent (`btree::search::run_table`), in the
-//! header and directory of a repacked extent, and in the record itself. A batch of keys takes each of these steps
+//! Reading a record can miss the CPU cache several times: in the lookup of its extent (`btree::search::run_table`), in
+//! the header and directory of a repacked extent, and in the record itself. A batch of keys takes each of these steps
 //! together, so the misses overlap.
 //!
 //! Records lie in revision order, so nearly each one also misses the TLB. The CPU overlaps these misses only if the

@@ -210,7 +210,7 @@ impl<'v> Range<'v> {
         Ok(())
     }
 
-    /// Most callers stop without notice. So a batch has about as many keys as the caller has taken: 1, 3, 6, 12 and so on.
+    /// Most callers give no limit. So a batch has about as many keys as the caller has taken: 1, 3, 6, 12 and so on.
     fn next_batch_size(&self) -> usize {
         // The device is idle between two batches, so they grow faster if it is needed.
         let is_cold = self.lookups.is_cold();

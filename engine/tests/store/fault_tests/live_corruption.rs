@@ -280,7 +280,7 @@ fn a_flipped_bit_in_the_leaf_of_the_dictionaries_is_reported() {
 
 #[test]
 fn a_read_that_relies_on_an_earlier_verification_does_not_panic() {
-    // The last file has so many extents that ranges use interleaved searches.
+    // The last file has so many extents that their tree has a branch.
     let samples = [SAMPLES, &[&[Batch(220, Large), Batch(150, Small)]]].concat();
     let wrong = on_all_cores(0..samples.len() as u64, |seed| {
         let image = sample(samples[seed as usize], seed);
