@@ -12,9 +12,9 @@
 //! # Validity
 //!
 //! A run in the file never changes. So an entry is valid from the view that it was read from until the writer retires
-//! its run. The writer marks such runs in the [`RunCache`], and lookups ignore them. After many retirements it gives its
-//! next view a new, empty cache. The bucket's last entry is never listed, because later entries take over a part of its
-//! key range.
+//! its run. The writer marks such runs in the [`RunCache`], and lookups ignore them. After many retirements it gives
+//! its next view a new, empty cache. The bucket's last entry is never listed, because later entries take over a part of
+//! its key range.
 //!
 //! # Cost
 //!

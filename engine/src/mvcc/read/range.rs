@@ -214,8 +214,11 @@ impl<'v> Range<'v> {
     fn next_batch_size(&self) -> usize {
         // The device is idle between two batches, so they grow faster if it is needed.
         let is_cold = self.lookups.is_cold();
+        let grows_fast = is_cold || self.has_limit;
         let size = match self.found {
-            found if is_cold || self.has_limit => FAST_GROWTH * found.max(1),
+            0 if grows_fast => FAST_GROWTH,
+            // The first batch may have been smaller, because only that has shown that the device is needed.
+            found if grows_fast => FAST_GROWTH * found.max(FAST_GROWTH),
             0 => 1,
             found => found + 2,
         };
