@@ -1,0 +1,70 @@
+//! Operations on all files of a store.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use rustix::fs::{Advice, major, minor};
+
+/// The allocated space of a file, or of a directory with its contents.
+pub fn disk_bytes(path: &Path) -> Result<u64> {
+    let metadata = fs::symlink_metadata(path)?;
+    let mut bytes = metadata.blocks() * 512;
+    if metadata.is_dir() {
+        for entry in fs::read_dir(path)? {
+            bytes += disk_bytes(&entry?.path())?;
+        }
+    }
+    Ok(bytes)
+}
+
+/// What all processes have written to the block device of `path`, if it has one. The counter of a process is too high
+/// for small writes: it counts the whole folio, which may have 2 MiB.
+pub fn device_written_bytes(path: &Path) -> Option<u64> {
+    let device = fs::metadata(path).ok()?.dev();
+    let counters =
+        fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device))).ok()?;
+    let sectors: u64 = counters.split_whitespace().nth(6)?.parse().ok()?;
+    Some(sectors * 512)
+}
+
+pub fn free_bytes(path: &Path) -> Result<u64> {
+    let file_system = rustix::fs::statvfs(path)?;
+    Ok(file_system.f_bavail * file_system.f_frsize)
+}
+
+/// Copies a directory. The copy is synced and evicted, because `cp` leaves large folios in the page cache, in which
+/// small writes are slow.
+pub fn copy(from: &Path, to: &Path) -> Result<()> {
+    // A hole or a shared block would make the next write to it slower than in the original.
+    let status = Command::new("cp")
+        .args(["-a", "--sparse=never", "--reflink=never", "--"])
+        .args([from, to])
+        .status()?;
+    ensure!(status.success(), "cp ended with {status}");
+    evict(to)
+}
+
+/// Syncs the files, and drops them from the page cache.
+pub fn evict(dir: &Path) -> Result<()> {
+    for_each_file(dir, &|file| {
+        file.sync_all()?;
+        Ok(rustix::fs::fadvise(file, 0, None, Advice::DontNeed)?)
+    })
+}
+
+pub fn remove(dir: &Path) -> Result<()> {
+    if dir.exists() {
+        fs::remove_dir_all(dir)?;
+    }
+    Ok(())
+}
+
+fn for_each_file(path: &Path, visit: &impl Fn(&File) -> Result<()>) -> Result<()> {
+    if path.is_dir() {
+        return fs::read_dir(path)?.try_for_each(|entry| for_each_file(&entry?.path(), visit));
+    }
+    visit(&File::open(path)?)
+}
