@@ -8,12 +8,16 @@ use crate::mmap::{ArenaSlot, PageBytes, PageRange};
 use crate::schema::Bucket;
 
 use super::Tree;
-use super::page::build::{Entry, SplitPoint, build, common_prefix_len, split_index};
-use super::page::{Child, ExpectedPage, Page, PageRef, Root, Shape, edit};
+use super::page::build::{Entry, build, common_prefix_len, split_index};
+use super::page::header::HEADER_BYTES;
+use super::page::{Child, ExpectedPage, NEWEST_EPOCH, Page, PageRef, Root, Shape, edit};
 use super::path::Step;
 
+/// If this many consecutive keys were inserted in ascending order, more are expected to follow them.
+const ASCENDING_KEYS: usize = 8;
+
 /// Where [`Tree::rebuild`] puts an entry.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
     Insert(usize),
     Replace(usize),
@@ -26,6 +30,22 @@ pub(super) struct Split {
     right: Child,
 }
 
+/// Whether a removal from a leaf that had `bytes_before` in use calls for [`Tree::rebalance`]. An attempt to merge
+/// reads both siblings, so it is repeated only when the leaf has shrunk below the next power of two.
+#[inline]
+pub(super) fn needs_rebalancing(leaf: Page<'_>, bytes_before: usize) -> bool {
+    let bytes = leaf.used_bytes();
+    leaf.len() == 0 || (bytes < MERGE_BELOW_BYTES && bytes.ilog2() < bytes_before.ilog2())
+}
+
+/// Whether the [`ASCENDING_KEYS`] cells before `index` are the newest ones, and were added in the order of their keys.
+/// Each new cell has a lower offset than all others.
+fn follows_ascending_keys(page: Page<'_>, index: usize) -> bool {
+    let Some(first) = index.checked_sub(ASCENDING_KEYS) else { return false };
+    let offsets = (first..index).rev().map(|index| page.cell_offset(index));
+    page.cell_offset(index - 1) == page.cells_start() && offsets.is_sorted()
+}
+
 impl Tree {
     /// Builds a private page again with the entry `new`, and splits the page if the entries do not fit.
     pub(super) fn rebuild(
@@ -33,7 +53,6 @@ impl Tree {
         slot: ArenaSlot,
         place: Place,
         new: Entry<'_>,
-        split_point: SplitPoint,
     ) -> Result<Option<Split>, Error> {
         // The entries borrow from a copy, because the slot is overwritten.
         let old: PageBytes = *self.pager.arena().page(slot);
@@ -50,9 +69,11 @@ impl Tree {
             return Ok(None);
         }
 
-        let (left, right) = entries.split_at(split_index(shape, &entries, split_point));
+        let preferred = self.split_for_ascending_keys(page, place);
+        let (left, right) = entries.split_at(split_index(shape, &entries, preferred));
         let right_slot = self.pages.alloc(1)?;
-        let is_left_built = build(self.pages.page_mut(slot), shape, left, 0);
+        let is_left_unchanged = left.len() == page.len() && place == Place::Insert(page.len());
+        let is_left_built = is_left_unchanged || build(self.pages.page_mut(slot), shape, left, 0);
         let is_right_built = build(self.pages.page_mut(right_slot), shape, right, 0);
         assert!(is_left_built && is_right_built, "both halves were measured to fit");
 
@@ -68,6 +89,18 @@ impl Tree {
         }))
     }
 
+    /// The index of the first entry of the right page, if keys arrive in ascending order. They then go on to fill the
+    /// left page, or a new one if that is full. `None` for a split in the middle.
+    fn split_for_ascending_keys(&self, page: Page<'_>, place: Place) -> Option<usize> {
+        let Place::Insert(index) = place else { return None };
+        if index == page.len() {
+            let is_ascending = self.is_at_right_edge() || follows_ascending_keys(page, index);
+            return is_ascending.then_some(index);
+        }
+        // The keys may end soon, so the left page must be at least half full.
+        (2 * index >= page.len() && follows_ascending_keys(page, index)).then_some(index + 1)
+    }
+
     /// The number of live entries in or below a page.
     fn live_entries(&self, slot: ArenaSlot) -> u64 {
         let page = self.arena_page(slot);
@@ -79,7 +112,6 @@ impl Tree {
         &mut self,
         bucket: Bucket,
         mut pending: Option<Split>,
-        split_point: SplitPoint,
     ) -> Result<(), Error> {
         while let Some(split) = pending {
             let Some(Step { slot, index }) = self.path.pop() else {
@@ -92,7 +124,7 @@ impl Tree {
                 return Ok(());
             }
             let new = Entry::of_child(&split.separator, &right);
-            pending = self.rebuild(slot, Place::Insert(index + 1), new, split_point)?;
+            pending = self.rebuild(slot, Place::Insert(index + 1), new)?;
         }
         Ok(())
     }
@@ -172,9 +204,14 @@ impl Tree {
         let shape = page.shape();
         let sibling_ref = branch.child_page(sibling_index);
         let mut sibling_bytes = [0; PAGE_BYTES];
-        let expected = ExpectedPage { page: sibling_ref, shape };
+        let expected = ExpectedPage { page: sibling_ref, shape, epoch: NEWEST_EPOCH };
         self.pager.copy_page(expected, &mut sibling_bytes, self.pager.context())?;
         let sibling = Page::new(&sibling_bytes);
+        // The merged page has only one header and one common prefix.
+        let saved_bytes = HEADER_BYTES + page.common_prefix_len().max(sibling.common_prefix_len());
+        if page.used_bytes() + sibling.used_bytes() - saved_bytes + MERGE_SLACK_BYTES > PAGE_BYTES {
+            return Ok(false);
+        }
 
         let left_index = parent.index.min(sibling_index);
         let right_index = left_index + 1;

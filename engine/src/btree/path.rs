@@ -1,26 +1,40 @@
-//! Copy on write: the descent that makes the pages from a root to a leaf private, and the path that it records.
+//! The path from a root to the leaf of a change, and copy on write, which makes its pages private.
 //!
 //! A page is *private* if it is in a slot that was allocated in the epoch being built. No view can see it, so the
-//! writer edits it in place. The descent copies from the top down, so the parent of a private page is private too.
+//! writer edits it in place. Pages are copied from the top down, so the parent of a private page is private too.
+//!
+//! A descent copies only the pages of the file. The branches in the arena are copied when a change needs that.
+//!
+//! The path stays after a change, so that a neighboring key needs no descent. Nothing has to invalidate it: before it
+//! is used again, [`Tree::leaf_of_path`] compares it with the references in the tree.
+
+use mutants::fault;
 
 use super::Tree;
 use super::page::build::build;
-use super::page::{ExpectedPage, HeaderOffset, Page, PageRef, Shape, edit};
-use super::search::descent::Descent;
+use super::page::{ExpectedPage, HeaderOffset, NEWEST_EPOCH, Page, PageRef, Shape, edit};
+use super::search::descent::{Descent, LeafPlace};
 use super::search::read::SEARCHED_BYTES;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{ArenaSlot, PageRange};
-use crate::schema::{self, Bucket};
+use crate::schema::Bucket;
 
-/// The branches of the last descent, from the root down.
+/// The result of the last descent, and what it predicts for the next key.
 #[derive(Default)]
 pub(super) struct Path {
+    /// The branches, from the root down.
     steps: Vec<Step>,
-    descents: u64,
+    /// The last leaf that a descent has reached.
+    last_leaf: Option<ArenaSlot>,
+    /// The descent before has reached that leaf too, so the next key is probably in it.
+    is_repeated: bool,
+    /// The upper bound of the last changed key in its leaf, and a guess for the next key, at the same distance again.
+    last_bound: usize,
+    next_bound: usize,
 }
 
-/// A private branch on the path, and the index of the child that was followed.
+/// A branch on the path, and the index of the child that was followed.
 #[derive(Clone, Copy)]
 pub(super) struct Step {
     pub(super) slot: ArenaSlot,
@@ -33,64 +47,86 @@ impl Path {
         &self.steps
     }
 
+    /// Records the result of the search in the leaf of a change.
+    #[inline]
+    pub(super) fn record_search(&mut self, found: Result<usize, usize>) {
+        let bound = found.map_or_else(|index| index, |index| index + 1);
+        self.next_bound = (2 * bound).saturating_sub(self.last_bound);
+        self.last_bound = bound;
+    }
+
     /// Removes the lowest branch.
     pub(super) fn pop(&mut self) -> Option<Step> {
         self.steps.pop()
     }
-
-    /// The number of descents so far. Each one replaces the steps.
-    #[inline]
-    pub(super) fn descents(&self) -> u64 {
-        self.descents
-    }
 }
 
+/// Descending.
 impl Tree {
     /// Descends to the leaf for `key`, makes it and all branches above it private, and records the path.
     pub(super) fn descend(&mut self, bucket: Bucket, key: &[u8]) -> Result<ArenaSlot, Error> {
-        let leaf = self.descend_to_put(&Descent::unknown(bucket, key))?;
-        if self.pages.is_private(leaf) { Ok(leaf) } else { self.copy_leaf(leaf) }
+        let leaf = self.descend_to_leaf(&Descent::unknown(bucket, key))?;
+        self.make_branches_private(bucket)?;
+        self.make_leaf_private(bucket, leaf)
     }
 
-    /// Like [`Tree::descend`], but leaves a leaf published if the put may extend it.
-    pub(super) fn descend_to_put(&mut self, descent: &Descent<'_>) -> Result<ArenaSlot, Error> {
+    /// Records the path to the leaf for a key, and copies its pages from the file to the arena.
+    pub(super) fn descend_to_leaf(&mut self, descent: &Descent<'_>) -> Result<ArenaSlot, Error> {
         let bucket = descent.bucket;
-        self.path.steps.clear();
-        self.path.descents += 1;
-
-        let root = self.working.root(bucket);
-        let mut slot = match root.expected(bucket) {
-            Some(root) => self.copy_on_write(root)?,
-            None => self.new_leaf(bucket)?,
-        };
-        self.working.root_mut(bucket).page = Some(PageRef::in_arena(slot));
-
-        for level in (0..root.level).rev() {
-            let branch = self.pager.arena_page(slot, HeaderOffset::START);
-            let index = descent.child_of(branch);
-            let child = ExpectedPage { page: branch.child_page(index), shape: Shape::new(bucket, level) };
-            self.path.steps.push(Step { slot, index });
-            if descent.is_unguided() {
-                self.pager.prefetch_header(child.page, SEARCHED_BYTES);
-            }
-
-            let private = if level == 0
-                && let Some(position) = &descent.position
-                && let Some(copy) = self.adopt_copy(position, child)
-            {
-                copy
-            } else if let Some(leaf) = self.leaf_to_extend(child) {
+        let Some(mut reached) = self.descend_in_arena(descent) else { return self.new_leaf(bucket) };
+        loop {
+            let has_copy = self.cached_copy(descent, reached).is_some();
+            if !has_copy && let Some(leaf) = reached.page.slot() {
                 return Ok(leaf);
-            } else {
-                self.copy_on_write(child)?
-            };
-            if child.page.slot() != Some(private) {
-                self.pages
-                    .edit(slot, |bytes| Some(edit::set_child_page(bytes, index, PageRef::in_arena(private))));
             }
-            slot = private;
+
+            self.make_branches_private(bucket)?;
+            let copy = match self.adopt_copy(descent, reached) {
+                Some(copy) => copy,
+                None => self.copy_file_page(reached)?,
+            };
+            if reached.shape.level == 0 {
+                self.set_leaf(bucket, PageRef::in_arena(copy));
+                return Ok(copy);
+            }
+            self.set_reference(bucket, self.path.steps.len(), PageRef::in_arena(copy));
+            reached =
+                self.continue_in_arena(descent, ExpectedPage { page: PageRef::in_arena(copy), ..reached });
         }
-        Ok(slot)
+    }
+
+    /// Records the path for a key as far as its branches are in the arena. Returns the page below them: a leaf, or a
+    /// branch in the file. `None` if the bucket is empty.
+    #[inline]
+    pub(super) fn descend_in_arena(&mut self, descent: &Descent<'_>) -> Option<ExpectedPage> {
+        #[cfg(test)]
+        crate::tests::on_descent();
+        self.path.steps.clear();
+        let root = self.working.root(descent.bucket).expected(descent.bucket, NEWEST_EPOCH)?;
+        let reached = self.continue_in_arena(descent, root);
+
+        let leaf = reached.page.slot();
+        self.path.is_repeated = leaf.is_some() && leaf == self.path.last_leaf;
+        self.path.last_leaf = leaf;
+        Some(reached)
+    }
+
+    /// Like [`Tree::descend_in_arena`], from the page to which the path leads.
+    #[inline]
+    fn continue_in_arena(&mut self, descent: &Descent<'_>, mut reached: ExpectedPage) -> ExpectedPage {
+        while reached.shape.level > 0
+            && let Some(slot) = reached.page.slot()
+        {
+            let branch = self.branch(slot);
+            let index = descent.child_of(branch);
+            reached.page = branch.child_page(index);
+            reached.shape.level -= 1;
+            self.path.steps.push(Step { slot, index });
+            if descent.position.is_none() {
+                self.pager.prefetch_header(reached.page, SEARCHED_BYTES);
+            }
+        }
+        reached
     }
 
     /// The first page of an empty bucket.
@@ -98,16 +134,8 @@ impl Tree {
         let slot = self.pages.alloc(1)?;
         let is_built = build(self.pages.page_mut(slot), Shape::new(bucket, 0), &[], 0);
         assert!(is_built, "an empty leaf fits in a page");
+        self.set_leaf(bucket, PageRef::in_arena(slot));
         Ok(slot)
-    }
-
-    /// The slot of `child`, if it is a leaf that a put should extend instead of copying it. Only the leaves of `keys`
-    /// are extended, because a search for a number reads beyond the cell pointers.
-    #[inline]
-    fn leaf_to_extend(&self, child: ExpectedPage) -> Option<ArenaSlot> {
-        let slot = child.page.slot()?;
-        let is_leaf_of_keys = child.shape == Shape::new(schema::KEYS, 0);
-        (is_leaf_of_keys && self.pages.prefers_extension(slot)).then_some(slot)
     }
 
     /// A page of the working state in the arena. It borrows the whole tree, which prevents writes while it is in use.
@@ -116,16 +144,108 @@ impl Tree {
         self.pager.arena_page(slot, self.pages.header(slot))
     }
 
-    /// Returns the slot of a private version of a page, and copies only if needed. The caller updates the reference.
+    /// [`Tree::arena_page`] for a branch, which is never extended.
     #[inline]
-    fn copy_on_write(&mut self, expected: ExpectedPage) -> Result<ArenaSlot, Error> {
-        match expected.page {
-            PageRef::Arena { slot, .. } => self.make_private(slot),
-            PageRef::File { .. } => self.copy_file_page(expected),
+    fn branch(&self, slot: ArenaSlot) -> Page<'_> {
+        self.pager.arena_page(slot, HeaderOffset::START)
+    }
+}
+
+/// Using the path again.
+impl Tree {
+    /// The leaf in the arena to which the path leads, if it is still a path of `bucket`.
+    #[inline]
+    pub(super) fn leaf_of_path(&self, bucket: Bucket) -> Option<ArenaSlot> {
+        let root = self.working.root(bucket);
+        if usize::from(root.level) != self.path.steps.len() {
+            return None;
+        }
+        let mut slot = root.page?.slot()?;
+        for step in &self.path.steps {
+            let branch = self.branch(slot);
+            if step.slot != slot || step.index >= branch.len() {
+                return None;
+            }
+            slot = branch.child_page(step.index).slot()?;
+        }
+        Some(slot)
+    }
+
+    /// The place of a key, if the last descents have ended in the same leaf and the key belongs there too.
+    #[inline]
+    pub(super) fn place_on_path(&self, bucket: Bucket, key: &[u8]) -> Option<LeafPlace> {
+        if !self.path.is_repeated {
+            return None;
+        }
+        let leaf = self.leaf_of_path(bucket)?;
+        let page = self.arena_page(leaf);
+        let found = page.search_near(key, Some(self.path.next_bound));
+        let is_in_leaf = match found {
+            Err(0) => false,
+            Err(index) if index == page.len() => self.is_before_next_leaf(key),
+            _ => true,
+        };
+        is_in_leaf.then_some(LeafPlace { leaf, found })
+    }
+
+    /// Whether a key that is above those of the path's leaf is below the separator after that leaf.
+    #[inline]
+    fn is_before_next_leaf(&self, key: &[u8]) -> bool {
+        fault!(ShortcutFault::IgnoresSeparator, return true);
+        for &Step { slot, index } in self.path.steps.iter().rev() {
+            let branch = self.branch(slot);
+            if index + 1 < branch.len() {
+                return branch.child_near(key, Some(index + 1)) == index;
+            }
+        }
+        true
+    }
+
+    /// Whether the path follows the last child of each branch.
+    pub(super) fn is_at_right_edge(&self) -> bool {
+        self.path.steps.iter().all(|step| step.index + 1 == self.branch(step.slot).len())
+    }
+
+    /// The separator after the leaf of the path; `None` for the rightmost leaf.
+    pub(super) fn key_after_path(&self) -> Option<Vec<u8>> {
+        self.path.steps.iter().rev().find_map(|step| self.branch(step.slot).key_after(step.index))
+    }
+}
+
+/// Copy on write.
+impl Tree {
+    #[inline]
+    pub(super) fn make_branches_private(&mut self, bucket: Bucket) -> Result<(), Error> {
+        match self.path.steps.last() {
+            Some(lowest) if !self.pages.is_private(lowest.slot) => self.copy_branches(bucket),
+            _ => Ok(()),
         }
     }
 
-    /// [`Tree::copy_on_write`] for a page in the arena.
+    fn copy_branches(&mut self, bucket: Bucket) -> Result<(), Error> {
+        for depth in 0..self.path.steps.len() {
+            let slot = self.path.steps[depth].slot;
+            if !self.pages.is_private(slot) {
+                let copy = self.copy_arena_page(slot)?;
+                self.path.steps[depth].slot = copy;
+                self.set_reference(bucket, depth, PageRef::in_arena(copy));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the slot of a private version of the path's leaf. The branches must be private.
+    #[inline]
+    pub(super) fn make_leaf_private(&mut self, bucket: Bucket, leaf: ArenaSlot) -> Result<ArenaSlot, Error> {
+        if self.pages.is_private(leaf) {
+            return Ok(leaf);
+        }
+        let copy = self.copy_arena_page(leaf)?;
+        self.set_leaf(bucket, PageRef::in_arena(copy));
+        Ok(copy)
+    }
+
+    /// Returns the slot of a private version of a page, and copies only if needed. The caller updates the reference.
     #[inline]
     pub(super) fn make_private(&mut self, slot: ArenaSlot) -> Result<ArenaSlot, Error> {
         if self.pages.is_private(slot) { Ok(slot) } else { self.copy_arena_page(slot) }
@@ -152,7 +272,7 @@ impl Tree {
     /// Retires a page that the slot `copy` replaces.
     pub(super) fn retire_copied(&mut self, page: PageRef, copy: ArenaSlot) {
         match page {
-            PageRef::Arena { slot, .. } => self.pages.retire_copied(slot),
+            PageRef::Arena { slot, .. } => self.pages.retire_slot(slot),
             PageRef::File { page, .. } => {
                 // The generation is read from the copy, which is verified.
                 let generation = self.arena_page(copy).generation();
@@ -160,22 +280,29 @@ impl Tree {
             }
         }
     }
+}
 
-    /// Replaces the published leaf of the last descent with a private copy.
-    #[inline]
-    pub(super) fn copy_leaf(&mut self, leaf: ArenaSlot) -> Result<ArenaSlot, Error> {
-        let copy = self.copy_arena_page(leaf)?;
-        self.set_leaf(PageRef::in_arena(copy));
-        Ok(copy)
+/// Changing the branches of the path, which must be private.
+impl Tree {
+    /// Sets the reference to the leaf of the path.
+    pub(super) fn set_leaf(&mut self, bucket: Bucket, leaf: PageRef) {
+        self.set_reference(bucket, self.path.steps.len(), leaf);
+        self.path.last_leaf = leaf.slot();
     }
 
-    /// Sets the reference to the leaf of the last descent, which is not the root.
-    pub(super) fn set_leaf(&mut self, leaf: PageRef) {
-        let Step { slot, index } = *self.path.steps.last().expect("a root is always copied");
-        self.pages.edit(slot, |bytes| Some(edit::set_child_page(bytes, index, leaf)));
+    /// Sets the reference to the page of the path that has `depth` branches above it.
+    #[inline]
+    fn set_reference(&mut self, bucket: Bucket, depth: usize, page: PageRef) {
+        match self.path.steps[..depth].last() {
+            Some(&Step { slot, index }) => {
+                self.pages.edit_branch(slot, |bytes| edit::set_child_page(bytes, index, page));
+            }
+            None => self.working.root_mut(bucket).page = Some(page),
+        }
     }
 
     /// Adds to the number of live entries in the root and in each branch of the path.
+    #[inline]
     pub(super) fn add_to_counts(&mut self, bucket: Bucket, change: i64) {
         if change == 0 {
             return;
@@ -184,20 +311,10 @@ impl Tree {
         let root = self.working.root_mut(bucket);
         root.count = root.count.wrapping_add_signed(change);
         for &Step { slot, index } in &self.path.steps {
-            self.pages.edit(slot, |bytes| {
+            self.pages.edit_branch(slot, |bytes| {
                 let count = Page::new(bytes).child_count(index).wrapping_add_signed(change);
-                Some(edit::set_child_count(bytes, index, count))
+                edit::set_child_count(bytes, index, count)
             });
         }
-    }
-
-    /// Whether the last descent ended in the rightmost leaf.
-    pub(super) fn is_at_right_edge(&self) -> bool {
-        self.path.steps.iter().all(|step| step.index + 1 == self.arena_page(step.slot).len())
-    }
-
-    /// The separator after the leaf of the last descent; `None` for the rightmost leaf.
-    pub(super) fn key_after_path(&self) -> Option<Vec<u8>> {
-        self.path.steps.iter().rev().find_map(|step| self.arena_page(step.slot).key_after(step.index))
     }
 }

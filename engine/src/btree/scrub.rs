@@ -136,7 +136,7 @@ impl Scrub<'_> {
         let shape = Shape::new(expected.shape.bucket, expected.shape.level - 1);
         let first = page.resume_index(from);
         for index in first..page.len() {
-            let child = ExpectedPage { page: page.child_page(index), shape };
+            let child = ExpectedPage { page: page.child_page(index), shape, ..expected };
             let child_from = if index == first { from } else { None };
             if let Some(key) = self.subtree(child, child_from)? {
                 return Ok(Some(key));

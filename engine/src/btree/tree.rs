@@ -123,13 +123,15 @@ impl Tree {
             pager: &self.pager,
             bucket,
             root: self.working.root(bucket),
+            epoch: self.pages.epoch(),
             trust: self.pager.fresh_trust(),
             context: self.pager.context(),
         }
     }
 
     pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
-        self.bucket(bucket).get(key)
+        let (value, _descent) = self.find(bucket, key)?;
+        Ok(value)
     }
 
     pub(crate) fn cursor(&self, bucket: Bucket) -> Cursor<'_> {

@@ -61,7 +61,7 @@ impl WorkingState {
         self.roots
     }
 
-    /// Replaces the roots of all buckets, and invalidates the recorded paths.
+    /// Replaces the roots of all buckets, and invalidates the recorded places.
     pub(super) fn replace_roots(&mut self, roots: Roots) {
         self.roots = roots;
         for count in &mut self.changes {
@@ -69,8 +69,8 @@ impl WorkingState {
         }
     }
 
-    /// Call it for every change that may move an entry of the bucket to another index or page. It invalidates the paths
-    /// that lookups have recorded (`search::descent`).
+    /// Call it for every change that may move an entry of the bucket to another index or page. It invalidates the
+    /// places that lookups have recorded (`search::descent`).
     #[inline]
     pub(super) fn count_change(&mut self, bucket: Bucket) {
         self.changes[usize::from(bucket.0)] += 1;
@@ -132,8 +132,9 @@ impl Tree {
     pub(crate) fn is_published(&self) -> bool {
         let newest = self.pages.views.newest();
         let open = self.open.as_ref().map(OpenValue::view);
-        // The first change of a bucket after a publish copies its root, so the roots show all changes.
-        newest.roots == self.working.roots && newest.meta == self.working.meta && newest.open == open
+        // Every change other than a patch copies the root of its bucket, if that is published.
+        let has_same_pages = newest.roots == self.working.roots && !self.pages.has_changed_published_leaf();
+        has_same_pages && newest.meta == self.working.meta && newest.open == open
     }
 
     /// Sets the user's bytes, which are published and checkpointed together with the data.

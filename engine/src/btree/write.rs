@@ -1,20 +1,20 @@
 //! Puts and deletes.
 //!
-//! A change descends to its leaf and makes the pages on the way private (`path`). It then edits the leaf in place
-//! (`page::edit`) and corrects the counts above it. If the leaf becomes too full or too empty, it is split or merged
-//! (`balance`).
+//! A change finds its leaf (`search::descent`) and makes the pages on the way private (`path`). It then edits the leaf
+//! in place (`page::edit`) and corrects the counts above it. If the leaf becomes too full or too empty, it is split or
+//! merged (`balance`). A put can often leave its leaf published (`published_leaf`), and an update its branches too.
 
 use mutants::fault;
 
-use super::balance::Place;
-use super::page::build::{Entry, SplitPoint};
+use super::balance::{Place, needs_rebalancing};
+use super::page::build::Entry;
 use super::page::run::{self, RUN_HEADER_BYTES};
 use super::page::{ArenaRun, FileRun, PageRef, RunRef, ValueWord, edit};
-use super::search::descent::Descent;
+use super::search::descent::{Descent, LeafPlace};
 use super::{Tree, Weight};
 use crate::error::Error;
 use crate::limits::{MAX_INLINE_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
-use crate::schema::Bucket;
+use crate::schema::{self, Bucket};
 
 impl Tree {
     /// Sets `key`. Readers see the change after [`Tree::publish`].
@@ -25,11 +25,12 @@ impl Tree {
         value: &[u8],
         weight: Weight,
     ) -> Result<(), Error> {
-        self.put_with(&Descent::unknown(bucket, key), value, weight)
+        self.put_at(&Descent::unknown(bucket, key), value, weight)
     }
 
-    /// Sets the key of `descent`, whose recorded path must be current if it has one.
-    pub(super) fn put_with(
+    /// Like [`Tree::put`], after a lookup of the key.
+    #[inline]
+    pub(crate) fn put_at(
         &mut self,
         descent: &Descent<'_>,
         value: &[u8],
@@ -58,78 +59,103 @@ impl Tree {
 
     /// Writes the leaf cell of a key. `value` is an inline value or the reference to a run, as `word` says.
     fn put_cell(&mut self, descent: &Descent<'_>, word: ValueWord, value: &[u8]) -> Result<(), Error> {
-        let Descent { bucket, key, .. } = *descent;
-        let mut leaf = match descent.reached_leaf(self) {
-            Some(leaf) => leaf,
-            None => self.descend_to_put(descent)?,
-        };
+        let bucket = descent.bucket;
+        let recorded = self.recorded_place(descent);
         self.working.count_change(bucket);
-
-        // The old entry is read first, because the edit overwrites it.
-        let page = self.arena_page(leaf);
-        let found = descent.index_in(page);
-        let is_new_last_key = found == Err(page.len());
-        let mut count_change = word.weight().count();
-        let mut old_run = None;
-        if let Ok(index) = found {
-            count_change -= page.weight(index).count();
-            old_run = page.run(index);
-        }
-
-        // Views may be reading a published leaf, so it is either extended or copied.
-        if !self.pages.is_private(leaf) {
-            let has_runs = old_run.is_some() || word.is_in_run();
-            if !has_runs && let Some(header) = self.extend_leaf(leaf, found, key, word, value) {
-                self.set_leaf(PageRef::Arena { slot: leaf, header });
-                self.add_to_counts(bucket, count_change);
-                return Ok(());
-            }
-            leaf = self.copy_leaf(leaf)?;
-        }
-
-        if let Some(run) = old_run {
-            self.retire_run(run)?;
-        }
-        let has_fitted = self.pages.edit(leaf, |bytes| edit::put(bytes, found, key, word, value));
-        // The counts come before a split, which consumes the path.
-        self.add_to_counts(bucket, count_change);
-        if has_fitted {
+        // A patch that changes no count needs no path.
+        if let Some(place @ LeafPlace { leaf, found: Ok(index) }) = recorded
+            && self.may_stay_published(bucket, place, word)
+            && self.arena_page(leaf).weight(index) == word.weight()
+            && self.patch_leaf(leaf, index, word, value)
+        {
             return Ok(());
         }
 
-        // An append-only bucket grows at its right edge, so a split there leaves the left page full.
-        let is_append = is_new_last_key && self.is_at_right_edge();
-        let split_point = if is_append { SplitPoint::End } else { SplitPoint::Middle };
+        let place @ LeafPlace { leaf, found } = self.reach_place(descent, recorded)?;
+        self.make_branches_private(bucket)?;
+        let old_count = found.map_or(0, |index| self.arena_page(leaf).weight(index).count());
+        let count_change = word.weight().count() - old_count;
+        if self.may_stay_published(bucket, place, word) && self.put_in_published(descent, place, word, value)
+        {
+            self.add_to_counts(bucket, count_change);
+            return Ok(());
+        }
+
+        let leaf = self.make_leaf_private(bucket, leaf)?;
+        if let Some(run) = found.ok().and_then(|index| self.arena_page(leaf).run(index)) {
+            self.retire_run(run)?;
+        }
+        // The counts come before a split, which consumes the path.
+        self.add_to_counts(bucket, count_change);
+        if edit::put(self.pages.leaf_mut(leaf), found, descent.key, word, value) {
+            return Ok(());
+        }
+
         let place = match found {
             Ok(index) => Place::Replace(index),
             Err(index) => Place::Insert(index),
         };
-        let split = self.rebuild(leaf, place, Entry::new(key, &word.encode(), value), split_point)?;
-        self.propagate_split(bucket, split, split_point)
+        let split = self.rebuild(leaf, place, Entry::new(descent.key, &word.encode(), value))?;
+        self.propagate_split(bucket, split)
+    }
+
+    /// Whether the leaf is published, and a put that involves no run may write to its gap. That is limited to the
+    /// bucket `keys`, because a search for a number reads bytes of the gap.
+    #[inline(always)]
+    fn may_stay_published(&self, bucket: Bucket, place: LeafPlace, word: ValueWord) -> bool {
+        let LeafPlace { leaf, found } = place;
+        bucket == schema::KEYS
+            && !self.pages.is_private(leaf)
+            && !word.is_in_run()
+            && !found.is_ok_and(|index| self.arena_page(leaf).run(index).is_some())
+    }
+
+    /// Patches or extends the leaf of the path. Returns false without a change if the leaf must be copied.
+    fn put_in_published(
+        &mut self,
+        descent: &Descent<'_>,
+        LeafPlace { leaf, found }: LeafPlace,
+        word: ValueWord,
+        value: &[u8],
+    ) -> bool {
+        match found {
+            Ok(index) => self.patch_leaf(leaf, index, word, value),
+            Err(index) => {
+                let Some(header) = self.extend_leaf(leaf, index, descent.key, word, value) else {
+                    return false;
+                };
+                self.set_leaf(descent.bucket, PageRef::Arena { slot: leaf, header });
+                true
+            }
+        }
     }
 
     /// Removes `key`. Returns whether it existed.
     pub(crate) fn delete(&mut self, bucket: Bucket, key: &[u8]) -> Result<bool, Error> {
         self.check_usable()?;
-        // A lookup comes first, so that no page is copied for a key that does not exist.
-        if self.bucket(bucket).weight(key)?.is_none() {
-            return Ok(false);
-        }
-        let leaf = self.descend(bucket, key)?;
+        // The lookup copies nothing, so that no page is copied for a key that does not exist.
+        let Some(descent) = self.find_existing(bucket, key)? else { return Ok(false) };
+        let LeafPlace { leaf, found } = self.reach_place(&descent, self.recorded_place(&descent))?;
+        // Only in a forged tree can the two searches disagree.
+        let Ok(index) = found else { return Ok(false) };
+        self.make_branches_private(bucket)?;
+        let leaf = self.make_leaf_private(bucket, leaf)?;
         self.working.count_change(bucket);
 
         let page = self.arena_page(leaf);
-        let index = page.search(key).expect("the key was just found");
+        let bytes_before = page.used_bytes();
         let count_change = -page.weight(index).count();
         fault!(EngineFault::CountDrifts, let count_change = 0);
         if let Some(run) = page.run(index) {
             self.retire_run(run)?;
         }
-        edit::remove(self.pages.page_mut(leaf), index);
+        edit::remove(self.pages.leaf_mut(leaf), index);
 
         // The counts come before the merges, which consume the path.
         self.add_to_counts(bucket, count_change);
-        self.rebalance(bucket, leaf)?;
+        if needs_rebalancing(self.arena_page(leaf), bytes_before) {
+            self.rebalance(bucket, leaf)?;
+        }
         Ok(true)
     }
 

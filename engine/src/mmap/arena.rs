@@ -157,13 +157,13 @@ impl Arena {
         unsafe { std::slice::from_raw_parts(address.add(bytes.start), bytes.end - bytes.start) }
     }
 
-    /// Do not use it for a published leaf, which the writer may extend: see [`Arena::shared_page`].
+    /// Do not use it for a published leaf, which the writer may change: see [`Arena::shared_page`].
     #[inline]
     pub(crate) fn page(&self, slot: ArenaSlot) -> &PageBytes {
         self.run(SlotRange::single(slot)).first_chunk().expect("the run is one page long")
     }
 
-    /// Like [`Arena::page`], for a leaf that the writer may extend.
+    /// Like [`Arena::page`], for a leaf that the writer may change.
     #[inline]
     pub(crate) fn shared_page(&self, slot: ArenaSlot) -> SharedPage<'_> {
         let start = NonNull::new(self.address(slot, PAGE_BYTES)).expect("a mapping does not start at 0");

@@ -191,24 +191,23 @@ impl ArenaWriter {
         unsafe { std::slice::from_raw_parts_mut(address, slots.bytes()) }
     }
 
-    /// Two ranges of a published page, in ascending order. The caller guarantees that no view uses them, and that it
-    /// has no reference to them: see [`super`].
+    /// A range of a published page. The caller guarantees that no view uses it, and that it has no reference to it:
+    /// see [`super`].
     #[inline]
-    pub(crate) fn unused_bytes(
-        &mut self,
-        slot: ArenaSlot,
-        low: Range<usize>,
-        high: Range<usize>,
-    ) -> (&mut [u8], &mut [u8]) {
-        let bounds = [low.start, low.end, high.start, high.end, PAGE_BYTES];
-        assert!(bounds.is_sorted(), "the ranges lie in the page and do not overlap");
+    pub(crate) fn unused_bytes(&mut self, slot: ArenaSlot, bytes: Range<usize>) -> &mut [u8] {
+        assert!(bytes.start <= bytes.end && bytes.end <= PAGE_BYTES, "the range lies in the page");
         assert!(self.birth(slot) < self.epoch, "slot {slot} was published");
         let page = self.arena.address(slot, PAGE_BYTES);
-        // SAFETY: the ranges lie in the page and do not overlap (asserted), and nothing else refers to them.
-        let part = |bytes: Range<usize>| unsafe {
-            std::slice::from_raw_parts_mut(page.add(bytes.start), bytes.len())
-        };
-        (part(low), part(high))
+        // SAFETY: the range lies in the page (asserted), and nothing else refers to it.
+        unsafe { std::slice::from_raw_parts_mut(page.add(bytes.start), bytes.len()) }
+    }
+
+    /// Sets an `offset` in a published page, which readers get by [`SharedPage::load`](super::SharedPage::load).
+    #[inline]
+    pub(crate) fn store(&mut self, slot: ArenaSlot, at: usize, offset: usize) {
+        let offset = u16::try_from(offset).expect("offsets in a page fit 16 bits");
+        let atomic = self.arena.shared_page(slot).atomic(at).expect("the offset is aligned and in the page");
+        atomic.store(offset, Ordering::Release);
     }
 
     /// Returns the memory of free slots to the OS; their contents are lost. If OS pages are larger than slots, a page

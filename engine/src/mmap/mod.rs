@@ -13,8 +13,10 @@
 //! - an arena run that grows while views see it is written only through an [`OpenRun`], and only in its gap: the bytes
 //!   not written since the run was allocated. Each byte is written once. A view gets only the ranges that were written
 //!   when it was published, and reads only those through [`Arena::part`];
-//! - a published leaf is written only through [`ArenaWriter::unused_bytes`], outside the header and the cells that any
-//!   view uses (`btree::extend`). Readers get it as a [`SharedPage`], and take slices only of these two parts;
+//! - a published leaf is written only through [`ArenaWriter::unused_bytes`], outside the header, the cells and the
+//!   patches that any view uses (`btree::published_leaf`). Readers get it as a [`SharedPage`], and take slices only of
+//!   these parts. The offsets that lead to patches are the exception: [`ArenaWriter::store`] and [`SharedPage::load`]
+//!   access them atomically, and no slice on another thread than the writer's covers them;
 //! - the writer can lend a free slot. Only the owner of its [`LentSlot`] uses it, until the writer takes it back;
 //! - an arena page is freed or reused only by [`ArenaWriter`], under the same rule as a file page.
 #![allow(unsafe_code, reason = "memory maps; every block has a safety comment")]

@@ -4,6 +4,7 @@ use std::io;
 use std::marker::PhantomData;
 use std::ops::Range;
 use std::ptr::NonNull;
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use memmap2::MmapMut;
 
@@ -41,6 +42,25 @@ impl<'a> SharedPage<'a> {
         }
         // SAFETY: the range lies in the page, which lives for `'a`. Its bytes do not change: see [`super`].
         Some(unsafe { std::slice::from_raw_parts(self.start.as_ptr().add(at), len) })
+    }
+
+    /// Reads an offset in a page of the arena that [`ArenaWriter::store`](super::ArenaWriter::store) may be changing.
+    /// The bytes that were written before that call are then visible. It is zero if `at` is no place for an offset.
+    #[inline(always)]
+    pub(crate) fn load(self, at: usize) -> usize {
+        self.atomic(at).map_or(0, |offset| offset.load(Ordering::Acquire).into())
+    }
+
+    /// `None` if the number is not aligned, or lies beyond the page. Use it only for a page of the arena.
+    #[inline(always)]
+    pub(super) fn atomic(self, at: usize) -> Option<&'a AtomicU16> {
+        let address = self.start.as_ptr().wrapping_add(at).cast::<AtomicU16>();
+        if at > PAGE_BYTES - size_of::<AtomicU16>() || !address.is_aligned() {
+            return None;
+        }
+        // SAFETY: the number is aligned and lies in the page, which lives for `'a`. While other threads can reach it,
+        // all writes to it are atomic: see [`super`].
+        Some(unsafe { &*address })
     }
 
     /// An address for [`prefetch_together`].

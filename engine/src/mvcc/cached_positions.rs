@@ -3,14 +3,13 @@
 
 use super::layout::long_keys::is_long;
 use super::{Reader, Store};
-use crate::btree::{CachedPositions, Copies};
+use crate::btree::CachedPositions;
 use crate::schema;
 
 /// Fewer keys are not worth the allocations.
 const MIN_KEYS: usize = 4;
 const MAX_KEYS: usize = 1024;
-/// The leaves of a smaller store change so often that the writer copies them cheaply (`btree::space::previous_copies`).
-/// Tests use all copies in small stores too.
+/// The searches in a smaller store have few cache misses to overlap. Tests use positions in small stores too.
 const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 100_000 };
 
 /// The result of [`Reader::prepare_writes`]: cached positions of keys in the tree. They never change the result of a
@@ -28,10 +27,7 @@ impl Reader {
         if keys.len() < MIN_KEYS {
             return WriteHints::default();
         }
-        let view = self.view();
-        let is_small = view.txn().bucket(schema::KEYS).root.count < MIN_STORED_KEYS;
-        let copies = if is_small { Copies::FileLeaves } else { Copies::AllLeaves };
-        WriteHints(view.txn().find_positions(schema::KEYS, &keys, copies))
+        WriteHints(self.view().txn().find_positions(schema::KEYS, &keys))
     }
 }
 
@@ -42,8 +38,7 @@ impl Store {
         self.tree.offer_positions(positions.0);
     }
 
-    /// Finds and offers cached positions on the writer's own thread. A small store skips this, because its searches
-    /// have few cache misses to overlap.
+    /// Finds and offers cached positions on the writer's own thread. A small store skips this.
     #[doc(hidden)]
     pub fn prepare_writes<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
         if self.tree.bucket(schema::KEYS).root.count >= MIN_STORED_KEYS {

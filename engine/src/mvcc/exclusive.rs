@@ -50,9 +50,6 @@ impl Store {
         let change_count = write.suspend();
 
         self.exclusive = Some(ExclusiveWrite { change_count });
-        if let Some(deferred) = &mut self.deferred {
-            deferred.clear();
-        }
         Ok(result)
     }
 

@@ -122,7 +122,7 @@ impl<'s> Write<'s> {
             return self.put(key, value, lease);
         }
         let head = next_head(existing(&stored), self.next_revision(), lease);
-        self.put_with_head(key, descent, &stored, head, value)
+        self.put_with_head(key, &descent, &stored, head, value)
     }
 
     /// Sets a key. `next` computes the new head from the previous head and the next revision.
@@ -138,13 +138,13 @@ impl<'s> Write<'s> {
             return Err(Error::Limit { what: "length of key and value", found: bytes as u64, limit });
         }
 
-        // `descent` is the path to the key's leaf. The new head is stored through it, without a second search.
+        // `descent` has the key's place in its leaf. The new head is stored through it, without a second search.
         let tree_key = self.tree_key(key)?;
         let (encoded, descent) = self.store.tree.find_for_put(schema::KEYS, &tree_key)?;
         let stored = decode_found_head(&tree_key, encoded)?;
 
         let head = next(existing(&stored), self.next_revision());
-        self.put_with_head(key, descent, &stored, head, value)
+        self.put_with_head(key, &descent, &stored, head, value)
     }
 
     /// The rest of a put, once its new `head` is known. `stored` is the head that it replaces.
@@ -152,7 +152,7 @@ impl<'s> Write<'s> {
     fn put_with_head(
         &mut self,
         key: &[u8],
-        descent: Descent<'_>,
+        descent: &Descent<'_>,
         stored: &Option<StoredHead>,
         head: Head,
         value: &[u8],
@@ -190,7 +190,7 @@ impl<'s> Write<'s> {
         self.begin_change()?;
         fault!(EngineFault::LeaseNotDetached, let prev = Head { lease: 0, ..prev });
         self.detach(key, &prev)?;
-        self.write_change(key, descent, &stored, head, None)?;
+        self.write_change(key, &descent, &stored, head, None)?;
         Ok(true)
     }
 
@@ -245,12 +245,13 @@ impl<'s> Write<'s> {
         Ok(Cow::Borrowed(key))
     }
 
-    /// The stored head under a tree key, and the path to it.
+    /// The stored head under a tree key that may be deleted, and its place.
+    #[inline(always)]
     pub(super) fn find_head<'k>(
-        &self,
+        &mut self,
         tree_key: &'k [u8],
     ) -> Result<(Option<StoredHead>, Descent<'k>), Error> {
-        let (encoded, descent) = self.store.tree.find(schema::KEYS, tree_key)?;
+        let (encoded, descent) = self.store.tree.find_for_delete(schema::KEYS, tree_key)?;
         let stored = decode_found_head(tree_key, encoded)?;
         Ok((stored, descent))
     }
@@ -264,7 +265,7 @@ impl<'s> Write<'s> {
     pub(super) fn write_change(
         &mut self,
         key: &[u8],
-        descent: Descent<'_>,
+        descent: &Descent<'_>,
         stored: &Option<StoredHead>,
         head: Head,
         value: Option<&[u8]>,
@@ -285,13 +286,16 @@ impl<'s> Write<'s> {
         next.encode(&mut store.scratch);
         store.tree.put_at(descent, &store.scratch, weight)?;
 
-        // The event is a copy of the key and the value, so it is made now only if it is needed now.
-        let kind = if is_deletion { ChangeKind::Delete } else { ChangeKind::Put };
-        let event_bytes = next.location.len as usize - record.event_offset();
-        let summary = ChangeSummary { revision, lease: head.lease, prev: existing(stored), event_bytes };
-        match &mut store.deferred {
-            Some(deferred) if store.observer.is_none() => deferred.push(summary),
-            _ => self.report(summary, kind, &record),
+        // An exclusive write reports no changes.
+        if store.exclusive.is_none() {
+            let kind = if is_deletion { ChangeKind::Delete } else { ChangeKind::Put };
+            let event_bytes = next.location.len as usize - record.event_offset();
+            let summary = ChangeSummary { revision, lease: head.lease, prev: existing(stored), event_bytes };
+            // The event is a copy of the key and the value, so it is made now only if it is needed now.
+            match &mut store.deferred {
+                Some(deferred) if store.observer.is_none() => deferred.push(summary),
+                _ => self.report(summary, kind, &record),
+            }
         }
 
         self.change_count += 1;

@@ -13,6 +13,7 @@ use super::memory_file;
 use super::read_ahead::verifying;
 use crate::limits::{PAGE_BYTES, WRITE_BYTES};
 use crate::maintenance::Defragmentation;
+use crate::schema;
 
 const KEYS: u64 = 100_000;
 const OPTIONS: Options = Options { reserve_bytes: 1 << 30, grow_bytes: 1 << 20 };
@@ -32,8 +33,7 @@ fn put(store: &mut Store, numbers: impl Iterator<Item = u64>, value: &[u8]) {
 
 thread_local! {
     static COPIED_BYTES: Cell<usize> = const { Cell::new(0) };
-    /// Whether the limit of a release build decides which leaves change often.
-    pub(crate) static USES_RELEASE_LIMIT: Cell<bool> = const { Cell::new(false) };
+    static DESCENTS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// The writer copies bytes of a page in memory.
@@ -47,29 +47,67 @@ fn copied_bytes(action: impl FnOnce()) -> usize {
     COPIED_BYTES.get()
 }
 
-#[test]
-fn a_page_that_changes_often_is_copied_only_in_part() {
+/// The writer descends from a root for a change.
+pub(crate) fn on_descent() {
+    DESCENTS.set(DESCENTS.get() + 1);
+}
+
+fn descents(action: impl FnOnce()) -> u64 {
+    DESCENTS.set(0);
+    action();
+    DESCENTS.get()
+}
+
+/// Descending keys leave the leaves half full.
+fn half_full_leaves(numbers: impl DoubleEndedIterator<Item = u64>) -> Store {
     let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
-    put(&mut store, 0..2_000, b"value");
-    let mut round =
-        || (0..2_000).step_by(400).for_each(|number| put(&mut store, number..number + 1, b"again"));
-    (0..4).for_each(|_| round());
-    let bytes = copied_bytes(round);
-    assert!(bytes < PAGE_BYTES, "{bytes} bytes for five puts");
+    put(&mut store, numbers.rev(), b"value");
+    store
 }
 
 #[test]
-fn a_release_build_extends_a_leaf_only_after_a_thousand_other_copies() {
-    USES_RELEASE_LIMIT.set(true);
-    // Each put copies the root and a leaf.
-    for (puts_between, is_extended) in [(200, false), (600, true)] {
-        let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
-        // Descending keys leave the leaves half full.
-        put(&mut store, (0..2_000).rev(), b"value");
-        (0..puts_between).for_each(|_| put(&mut store, 0..1, b"again"));
-        let bytes = copied_bytes(|| put(&mut store, 1_000..1_001, b"again"));
-        assert_eq!(bytes < PAGE_BYTES, is_extended, "{bytes} bytes after {puts_between} puts");
+fn an_update_copies_nothing_and_descends_at_most_once() {
+    let mut store = half_full_leaves(0..2_000);
+    // A full extent would be put into another bucket.
+    while store.revision() % 1024 != 10 {
+        put(&mut store, 0..1, b"value");
     }
+    let numbers = || (400..2_000).step_by(200);
+    let mut count = 0;
+    let bytes = copied_bytes(|| count = descents(|| put(&mut store, numbers(), b"again")));
+    assert_eq!((bytes, count), (0, 8));
+
+    let keys: Vec<_> = numbers().map(key).collect();
+    store.prepare_writes(keys.iter().map(Vec::as_slice));
+    let bytes = copied_bytes(|| count = descents(|| put(&mut store, numbers(), b"with hints")));
+    assert_eq!((bytes, count), (0, 0));
+}
+
+#[test]
+fn an_insert_copies_only_parts_of_its_leaf_and_branch() {
+    let mut store = half_full_leaves((0..4_000).filter(|number| number % 2 == 0));
+    put(&mut store, 1..2, b"the root gets a previous copy");
+    put(&mut store, 1_001..1_002, b"value");
+    let bytes = copied_bytes(|| put(&mut store, 2_001..2_002, b"value"));
+    assert!(bytes < PAGE_BYTES / 2, "{bytes} bytes");
+}
+
+#[test]
+fn neighboring_changes_share_a_descent() {
+    const COUNT: u64 = 5_000;
+    let mut store = half_full_leaves(2 * COUNT..2 * COUNT + 500);
+    let inserts = descents(|| put(&mut store, 0..COUNT, b"value"));
+    store.checkpoint_now().unwrap();
+    let deletions = descents(|| {
+        let mut write = store.begin();
+        (0..COUNT).step_by(2).for_each(|number| assert!(write.delete(&key(number)).unwrap()));
+        write.finish().unwrap();
+    });
+    let removals = descents(|| {
+        (0..COUNT).for_each(|number| assert!(store.tree.delete(schema::KEYS, &key(number)).unwrap()));
+    });
+    let counts = [inserts, deletions, removals];
+    assert!(counts.iter().all(|count| *count < COUNT / 10), "{counts:?}");
 }
 
 fn assert_random_puts_copy_little() {
@@ -337,9 +375,6 @@ mod long {
     #[test]
     #[ignore = "long: run by .ci/run full"]
     fn a_random_put_copies_less_than_half_a_leaf_on_average() {
-        for uses_release_limit in [false, true] {
-            USES_RELEASE_LIMIT.set(uses_release_limit);
-            assert_random_puts_copy_little();
-        }
+        assert_random_puts_copy_little();
     }
 }

@@ -1,19 +1,23 @@
 //! Readers, the writer and a checkpoint under thousands of thread schedules, with a possible switch at every page
-//! visit. The real code runs, including pinning, publishing and reclamation; only the scheduler is simulated. Memory
-//! ordering is not explored, because it relies on `Arc` and `ArcSwap`.
+//! visit, and at every read and write of a patch. The real code runs, including pinning, publishing and reclamation;
+//! only the scheduler is simulated. Memory ordering is not explored: it relies on `Arc`, `ArcSwap`, and the release
+//! stores and acquire loads of patches.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use engine::{File, Options, Store};
+use engine::{File, KeyRange, Options, Store, View};
 use mutants::{EngineFault, ShortcutFault};
 use shuttle::thread;
 
 use super::campaign::{memory_file, plant, scaled};
+use crate::btree::{CopyingCursor, Weight};
+use crate::schema;
 
 const SCHEDULES: u64 = 10_000;
 const HINT_SCHEDULES: u64 = 200;
+const PATCH_SCHEDULES: u64 = 300;
 const KEYS: u8 = 8;
 
 thread_local! {
@@ -135,13 +139,106 @@ fn reuse_under_a_reader_is_found_by_a_schedule() {
     assert!(explored.is_err(), "a page reused under a view must be found");
 }
 
+/// Long keys, so that they need several leaves.
+fn patched_key(key: u8) -> [u8; 300] {
+    [key; 300]
+}
+
+/// Whether `key` exists after `batch`. Some keys are first put in a later batch, and some are deleted in every third.
+fn exists_after(key: u8, batch: u8) -> bool {
+    let is_deleted = key.is_multiple_of(5) && batch.is_multiple_of(3);
+    (key % 4 != 1 || key / 4 < batch) && !is_deleted
+}
+
+/// Sets each key to the number of the batch, which makes the revision one more than that.
+fn write_batch(store: &mut Store, batch: u8) {
+    let keys: Vec<_> = (0..3 * KEYS).rev().map(patched_key).collect();
+    if batch.is_multiple_of(2) {
+        store.prepare_writes(keys.iter().map(|key| &key[..]));
+    }
+    let mut write = store.begin();
+    for key in &keys {
+        if exists_after(key[0], batch) {
+            write.put(key, &[batch], 0).unwrap();
+        } else {
+            write.delete(key).unwrap();
+        }
+    }
+    write.finish().unwrap();
+    store.publish();
+}
+
+/// Reads a view by lookups, by a count, and through copies of its leaves.
+fn assert_shows_one_batch(view: &View) {
+    let batch = (view.revision() - 1) as u8;
+    let expected: Vec<_> = (0..3 * KEYS).filter(|key| exists_after(*key, batch)).collect();
+    for key in (0..3 * KEYS).map(patched_key) {
+        let item = view.get(&key, 0).unwrap();
+        let value = item.map(|item| item.value().unwrap().to_vec());
+        assert_eq!(value, exists_after(key[0], batch).then(|| vec![batch]), "a view has changed");
+    }
+
+    let middle = KeyRange::from_etcd(vec![3].into(), vec![17].into());
+    let in_middle = expected.iter().filter(|key| (3..17).contains(*key)).count();
+    assert_eq!(view.count(&middle, 0).unwrap(), in_middle as u64);
+
+    let mut cursor = CopyingCursor::new(view.txn().bucket(schema::KEYS));
+    let mut copied = Vec::new();
+    let mut has_more = cursor.seek(&[]).unwrap();
+    while has_more {
+        copied.extend((cursor.weight() == Weight::Live).then_some(cursor.key()[0]));
+        has_more = cursor.next().unwrap();
+    }
+    assert_eq!(copied, expected, "the copy of a leaf has a later patch");
+}
+
+/// The writer patches, extends and copies the leaves that two readers are reading, also during a checkpoint.
+fn one_schedule_with_patches() {
+    let options = Options { reserve_bytes: 16 << 20, grow_bytes: 16 << 10 };
+    let mut store = Store::open(Arc::new(memory_file()), options).unwrap();
+    write_batch(&mut store, 1);
+    let readers = [store.reader(), store.reader()]
+        .map(|reader| thread::spawn(move || (0..4).for_each(|_| assert_shows_one_batch(&reader.view()))));
+    (2..7).for_each(|batch| write_batch(&mut store, batch));
+
+    let checkpoint = store.begin_checkpoint().unwrap();
+    let running = thread::spawn(move || checkpoint.run(&mut |_| thread::yield_now()));
+    write_batch(&mut store, 7);
+    store.end_checkpoint(running.join().unwrap().unwrap()).unwrap();
+    (8..10).for_each(|batch| write_batch(&mut store, batch));
+
+    readers.into_iter().for_each(|reader| reader.join().unwrap());
+    assert_shows_one_batch(&store.reader().view());
+    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+}
+
+#[test]
+fn patches_are_invisible_to_older_views_under_every_schedule() {
+    explore(test_size::seed(SEED), scaled(PATCH_SCHEDULES), one_schedule_with_patches);
+}
+
+#[test]
+fn a_patch_that_is_visible_too_early_is_found_by_a_schedule() {
+    for fault in [ShortcutFault::IgnoresPatchEpoch, ShortcutFault::LinksUnwrittenPatch] {
+        fault.plant();
+        let explored = std::panic::catch_unwind(|| explore(SEED, PATCH_SCHEDULES, one_schedule_with_patches));
+        assert!(explored.is_err(), "{fault:?}");
+    }
+}
+
 /// Sixteen threads prepare hints at any time, and each round uses those of one thread.
 fn one_schedule_with_hints() {
     const PREPARERS: i64 = 16;
     let options = Options { reserve_bytes: 16 << 20, grow_bytes: 16 << 10 };
     let mut store = Store::open(Arc::new(memory_file()), options).unwrap();
-    // Four of these keys fill a leaf, so it cannot be extended, and hints copy it.
-    let keys: Arc<[[u8; 985]]> = (0..12).map(|key| [key; 985]).collect();
+    // Four of these keys nearly fill a leaf. So hints copy it, although it has room for one short patch.
+    let mut write = store.begin();
+    for key in 0..12 {
+        write.put(&[key; 988], b"value", 0).unwrap();
+    }
+    write.finish().unwrap();
+    store.publish();
+    let keys: Arc<[[u8; 988]]> = (0..12).step_by(4).chain([1]).map(|key| [key; 988]).collect();
     let put_all = |store: &mut Store, version: i64| {
         let mut write = store.begin();
         for key in keys.iter() {
@@ -154,12 +251,13 @@ fn one_schedule_with_hints() {
     let reader = store.reader();
     let all = Arc::clone(&keys);
     let prepare = move || reader.prepare_writes(all.iter().map(|key| &key[..]));
-    put_all(&mut store, 1);
     // The writer lends slots only after a request.
     drop(prepare());
     store.publish();
     let mut preparers: VecDeque<_> = (1..PREPARERS).map(|_| thread::spawn(prepare.clone())).collect();
     for round in 1..=PREPARERS {
+        store.offer_hints(preparers.pop_front().unwrap().join().unwrap());
+        put_all(&mut store, 2 * round);
         // The new thread is the next one in every other round, so its hints are recent.
         let preparer = thread::spawn(prepare.clone());
         let is_next = round % 2 == 0;
@@ -168,9 +266,7 @@ fn one_schedule_with_hints() {
         } else {
             preparers.push_back(preparer)
         }
-        store.offer_hints(preparers.pop_front().unwrap().join().unwrap());
-        put_all(&mut store, 2 * round);
-        // A batch without hints moves each leaf back to its previous slot.
+        // A batch without hints patches the leaves that the thread may have copied.
         put_all(&mut store, 2 * round + 1);
         if round % 8 == 0 {
             store.checkpoint_now().unwrap();

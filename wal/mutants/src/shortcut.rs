@@ -10,8 +10,18 @@ pub enum ShortcutFault {
     IgnoresSource,
     /// The copy of a leaf is used although the slot of its source was reused.
     IgnoresReuse,
-    /// A leaf is extended although a view uses the header that this overwrites.
+    /// A leaf is changed although a view uses the header that this overwrites.
     OverwritesUsedHeader,
-    /// A leaf is extended although a running checkpoint contains it.
-    ExtendsDuringCheckpoint,
+    /// A leaf is patched or extended although a running checkpoint contains it.
+    ChangesDuringCheckpoint,
+    /// A reader uses a patch that is newer than its view.
+    IgnoresPatchEpoch,
+    /// Readers can reach a patch before it is written.
+    LinksUnwrittenPatch,
+    /// The descent is skipped although the leaf was replaced by a copy.
+    UsesRetiredLeaf,
+    /// The descent is skipped although a swap has replaced the leaf.
+    UsesSwappedLeaf,
+    /// A key is appended to the last leaf although it belongs to a later one.
+    IgnoresSeparator,
 }

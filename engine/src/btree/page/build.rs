@@ -127,34 +127,23 @@ pub(crate) fn build(bytes: &mut PageBytes, shape: Shape, entries: &[Entry<'_>], 
     true
 }
 
-/// Where a page is split.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SplitPoint {
-    /// Both pages get about the same number of bytes.
-    Middle,
-    /// The right page gets only the last entry, so that ascending keys leave full pages behind.
-    End,
-}
-
-/// The index of the first entry of the right page, for entries that need two pages.
-pub(crate) fn split_index(shape: Shape, entries: &[Entry<'_>], preferred: SplitPoint) -> usize {
+/// The index of the first entry of the right page, for entries that need two pages. It is as near as possible to
+/// `preferred`, or else to the middle of their bytes.
+pub(crate) fn split_index(shape: Shape, entries: &[Entry<'_>], preferred: Option<usize>) -> usize {
     let last = entries.len() - 1;
     let is_possible = |index: usize| {
         (1..=last).contains(&index)
             && measure(shape, &entries[..index], 0).is_some()
             && measure(shape, &entries[index..], 0).is_some()
     };
-    if preferred == SplitPoint::End && is_possible(last) {
-        return last;
-    }
 
-    let middle = middle_by_size(entries).clamp(1, last);
+    let best = preferred.unwrap_or_else(|| middle_by_size(entries)).clamp(1, last);
     for distance in 0..entries.len() {
-        if distance <= middle && is_possible(middle - distance) {
-            return middle - distance;
+        if distance <= best && is_possible(best - distance) {
+            return best - distance;
         }
-        if is_possible(middle + distance) {
-            return middle + distance;
+        if is_possible(best + distance) {
+            return best + distance;
         }
     }
     // An entry that shortens the common prefix is first or last. Splitting it off leaves a page that fitted before.

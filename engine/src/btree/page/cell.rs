@@ -15,10 +15,13 @@
 //! a big-endian number, which decides most comparisons of a search without reading the cell. The value word and the
 //! child are the *fixed part* of their cell. The first separator of a branch is empty, and covers all smaller keys.
 
+use std::hint::select_unpredictable;
+
 use super::bytes::{put_u16, put_u32};
+use super::checksum::COVERED_OFFSET;
 use super::header::HEADER_BYTES;
 use super::reference::{CHILD_BYTES, CHILD_COUNT_OFFSET, RUN_REF_BYTES};
-use super::{Child, FileRun, Page, PageRef, RunRef};
+use super::{Child, FileRun, Page, PageRef, RunRef, patches};
 use crate::btree::Weight;
 use crate::limits::PAGE_BYTES;
 use crate::short_bytes::copy_short;
@@ -123,7 +126,7 @@ pub(super) fn cell_bytes(fixed: usize, suffix: usize, value: usize) -> usize {
 impl<'a> Page<'a> {
     #[inline(always)]
     pub(crate) fn common_prefix_start(self) -> usize {
-        self.header.get() + HEADER_BYTES
+        self.header().get() + HEADER_BYTES
     }
 
     #[inline]
@@ -147,10 +150,10 @@ impl<'a> Page<'a> {
         self.pointer_offset(self.len())
     }
 
-    /// The header with the common prefix and the pointers.
+    /// The header with the common prefix and the pointers. It lacks the checksum field, which a patch changes.
     #[inline]
     pub(crate) fn header_and_pointers(self) -> &'a [u8] {
-        let start = self.header.get();
+        let start = self.header().get() + COVERED_OFFSET;
         self.slice(start, self.pointers_end() - start)
     }
 
@@ -160,9 +163,9 @@ impl<'a> Page<'a> {
         self.cells_start() - self.pointers_end()
     }
 
-    /// The bytes in use, including the header and the pointers.
+    /// The bytes in use, including the header and the pointers, but no patches.
     pub(crate) fn used_bytes(self) -> usize {
-        let before_gap = self.pointers_end() - self.header.get();
+        let before_gap = self.pointers_end() - self.header().get();
         before_gap + PAGE_BYTES - self.cells_start() - self.unused_bytes()
     }
 
@@ -178,7 +181,7 @@ impl<'a> Page<'a> {
     }
 }
 
-/// The fields of the cell that begins at the offset `cell`.
+/// The fields of the cell that begins at the offset `cell`. They ignore patches.
 impl Page<'_> {
     /// The bytes of each cell before its suffix.
     #[inline(always)]
@@ -191,19 +194,19 @@ impl Page<'_> {
         usize::from(self.u16(cell + SUFFIX_LEN_OFFSET))
     }
 
-    #[inline(always)]
-    fn value_word_at(self, cell: usize) -> ValueWord {
-        ValueWord(self.u16(cell + FIXED_OFFSET))
-    }
-
     /// The bytes of the cell after its suffix.
     #[inline(always)]
     pub(super) fn value_bytes_at(self, cell: usize) -> usize {
-        if self.is_leaf() { self.value_word_at(cell).value_bytes() } else { 0 }
+        if self.is_leaf() { ValueWord(self.u16(cell + FIXED_OFFSET)).value_bytes() } else { 0 }
+    }
+
+    #[inline(always)]
+    pub(super) fn cell_len_at(self, cell: usize) -> usize {
+        self.suffix_offset() + self.suffix_len_at(cell) + self.value_bytes_at(cell)
     }
 }
 
-/// The contents of the cell `index`.
+/// The contents of the cell `index`, or of its patch.
 impl<'a> Page<'a> {
     #[inline(always)]
     pub(crate) fn suffix(self, index: usize) -> &'a [u8] {
@@ -220,15 +223,42 @@ impl<'a> Page<'a> {
 
     #[inline(always)]
     pub(crate) fn fixed_part(self, index: usize) -> &'a [u8] {
-        self.slice(self.cell_offset(index) + FIXED_OFFSET, self.suffix_offset() - FIXED_OFFSET)
+        self.slice(self.fixed_offset(index), self.suffix_offset() - FIXED_OFFSET)
+    }
+
+    #[inline(always)]
+    fn fixed_offset(self, index: usize) -> usize {
+        match self.patch(index) {
+            Some(patch) => patch + patches::WORD_OFFSET,
+            None => self.cell_offset(index) + FIXED_OFFSET,
+        }
+    }
+
+    /// In a leaf: the value word, and the offset of the value.
+    #[inline(always)]
+    fn word_and_value_offset(self, index: usize) -> (ValueWord, usize) {
+        if let Some(patch) = self.patch(index) {
+            return (ValueWord(self.u16(patch + patches::WORD_OFFSET)), patch + patches::VALUE_OFFSET);
+        }
+        let cell = self.cell_offset(index);
+        (ValueWord(self.u16(cell + FIXED_OFFSET)), cell + LEAF_SUFFIX_OFFSET + self.suffix_len_at(cell))
+    }
+
+    /// The value word and the value of the patch that begins at the offset `patch`.
+    #[inline(always)]
+    pub(super) fn patch_contents(self, patch: usize) -> (ValueWord, &'a [u8]) {
+        let word = ValueWord(self.u16(patch + patches::WORD_OFFSET));
+        (word, self.slice(patch + patches::VALUE_OFFSET, word.value_bytes()))
     }
 
     /// The bytes after the suffix: an inline value, the reference to a run, or none in a branch.
     #[inline(always)]
     pub(super) fn value_part(self, index: usize) -> &'a [u8] {
-        let cell = self.cell_offset(index);
-        let suffix_end = cell + self.suffix_offset() + self.suffix_len_at(cell);
-        self.slice(suffix_end, self.value_bytes_at(cell))
+        if !self.is_leaf() {
+            return &[];
+        }
+        let (word, offset) = self.word_and_value_offset(index);
+        self.slice(offset, word.value_bytes())
     }
 
     #[inline]
@@ -239,13 +269,11 @@ impl<'a> Page<'a> {
     /// The value of an entry in a leaf.
     #[inline(always)]
     pub(crate) fn value(self, index: usize) -> Value<'a> {
-        let cell = self.cell_offset(index);
-        let word = self.value_word_at(cell);
-        let suffix_end = cell + LEAF_SUFFIX_OFFSET + self.suffix_len_at(cell);
+        let (word, offset) = self.word_and_value_offset(index);
         if word.is_in_run() {
-            Value::Run(RunRef::decode(self.field(suffix_end)))
+            Value::Run(RunRef::decode(self.field(offset)))
         } else {
-            Value::Inline(self.slice(suffix_end, word.value_bytes()))
+            Value::Inline(self.slice(offset, word.value_bytes()))
         }
     }
 
@@ -268,7 +296,7 @@ impl<'a> Page<'a> {
     /// The weight of an entry in a leaf.
     #[inline(always)]
     pub(crate) fn weight(self, index: usize) -> Weight {
-        self.value_word_at(self.cell_offset(index)).weight()
+        ValueWord(self.u16(self.fixed_offset(index))).weight()
     }
 
     /// The page of a child in a branch.
@@ -302,6 +330,15 @@ impl<'a> Page<'a> {
 #[inline]
 pub(crate) fn set_cell_offset(bytes: &mut [u8], pointer: usize, cell: usize) {
     put_u16(bytes, pointer + CELL_OFFSET_OFFSET, cell);
+}
+
+/// Lowers the offset of each cell that begins at or below `cell` by `distance`.
+pub(super) fn lower_cell_offsets(pointers: &mut [u8], cell: usize, distance: usize) {
+    for [low, high, ..] in pointers.as_chunks_mut::<POINTER_BYTES>().0 {
+        let offset = u16::from_le_bytes([*low, *high]);
+        let distance = select_unpredictable(usize::from(offset) <= cell, distance as u16, 0);
+        [*low, *high] = (offset - distance).to_le_bytes();
+    }
 }
 
 /// Sets the key prefix in the pointer that begins at `pointer`.

@@ -7,7 +7,7 @@ use crate::mmap::FilePage;
 
 pub(super) const CHECKSUM_OFFSET: usize = 0;
 /// The checksum covers all bytes from here on.
-const COVERED_OFFSET: usize = CHECKSUM_OFFSET + size_of::<u32>();
+pub(super) const COVERED_OFFSET: usize = CHECKSUM_OFFSET + size_of::<u32>();
 /// The seed is this number combined with the page's own, so that a page is valid only at the place where it was
 /// written.
 const SEED: u32 = u32::from_be_bytes(*b"grvn");

@@ -1,12 +1,13 @@
 //! Edits of single cells in place, and the copy of a page.
 //!
-//! An edited page has a valid structure, and its header is at the start.
+//! An edited page has a valid structure, its header is at the start, and it has no patches.
 
 use super::build::Entry;
 use super::cell::{self, FIXED_OFFSET, LEAF_SUFFIX_OFFSET, POINTER_BYTES, key_prefix};
+use super::checksum::COVERED_OFFSET;
 use super::header::{self, HEADER_BYTES};
 use super::reference::{CHILD_COUNT_OFFSET, RUN_REF_BYTES};
-use super::{Lines, Page, PageRef, RunRef, ValueWord};
+use super::{Lines, Page, PageRef, RunRef, ValueWord, patches};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 use crate::short_bytes::{copy_short, strip_prefix};
@@ -16,8 +17,7 @@ const MIN_PACKED_BYTES: usize = PAGE_BYTES / 16;
 /// The shortest cell is that of a leaf with an empty suffix and an empty value.
 const MAX_CELLS: usize = PAGE_BYTES / (POINTER_BYTES + LEAF_SUFFIX_OFFSET);
 
-/// Sets an entry of a leaf at the place that a search has `found`. Returns the changed lines, or `None` without a
-/// change if the entry does not fit.
+/// Sets an entry of a leaf at the place that a search has `found`. Returns false, without a change, if it does not fit.
 #[inline]
 pub(crate) fn put(
     bytes: &mut PageBytes,
@@ -25,47 +25,47 @@ pub(crate) fn put(
     key: &[u8],
     word: ValueWord,
     value: &[u8],
-) -> Option<Lines> {
-    let page = Page::new(bytes);
-    let (Ok(index) | Err(index)) = found;
-    let fixed = word.encode();
-    let entry = Entry::new(key, &fixed, value);
-    let may_compact = page.gap_bytes() < entry.stored_bytes();
-
-    if found.is_ok() {
-        let old_len = page.value_part(index).len();
-        if old_len == value.len() {
-            return Some(overwrite_value(bytes, index, word, value));
-        }
-        // The space is checked before the removal, so that a failure changes nothing.
-        if page.used_bytes() - old_len + value.len() > PAGE_BYTES {
-            return None;
-        }
-        remove(bytes, index);
+) -> bool {
+    match found {
+        Ok(index) => replace_value(bytes, index, word, value),
+        Err(index) => insert(bytes, index, key, &word.encode(), value),
     }
-    if !insert(bytes, index, key, &fixed, value) {
-        assert!(found.is_err(), "the space was checked above");
-        return None;
-    }
-
-    if may_compact {
-        return Some(Lines::ALL);
-    }
-    let page = Page::new(bytes);
-    let moved_pointers = page.pointer_offset(index)..page.pointers_end();
-    let cell = page.cell_offset(index);
-    Some(Lines::of(0..HEADER_BYTES).with(moved_pointers).with(cell..cell + page.cell_len(index)))
 }
 
-/// Replaces a value with one of the same length. Returns the changed lines.
+/// Replaces the value in a cell. Returns false, without a change, if it does not fit.
 #[inline]
-fn overwrite_value(bytes: &mut PageBytes, index: usize, word: ValueWord, value: &[u8]) -> Lines {
+fn replace_value(bytes: &mut PageBytes, index: usize, word: ValueWord, value: &[u8]) -> bool {
     let page = Page::new(bytes);
-    let start = page.cell_offset(index);
-    let end = start + page.cell_len(index);
-    cell::set_value_word(&mut bytes[start..], word);
-    bytes[end - value.len()..end].copy_from_slice(value);
-    Lines::of(start..end)
+    let old_len = page.value_part(index).len();
+    if value.len() <= old_len {
+        let unused_bytes = page.unused_bytes() + old_len - value.len();
+        header::set_unused_bytes(bytes, unused_bytes);
+    } else if page.used_bytes() - old_len + value.len() <= PAGE_BYTES {
+        lengthen_cell(bytes, index, value.len() - old_len);
+    } else {
+        return false;
+    }
+
+    let page = Page::new(bytes);
+    let cell = page.cell_offset(index);
+    let start = cell + LEAF_SUFFIX_OFFSET + page.suffix_len_at(cell);
+    cell::set_value_word(&mut bytes[cell..], word);
+    copy_short(value, &mut bytes[start..start + value.len()]);
+    true
+}
+
+/// Makes room for `growth` bytes at the end of a cell, by moving it and the cells before it into the gap.
+fn lengthen_cell(bytes: &mut PageBytes, index: usize, growth: usize) {
+    widen_gap(bytes, growth);
+    let page = Page::new(bytes);
+    let cell = page.cell_offset(index);
+    let moved = page.cells_start()..cell + page.cell_len_at(cell);
+    let cells_start = moved.start - growth;
+    let pointers = page.pointers_start()..page.pointers_end();
+
+    bytes.copy_within(moved, cells_start);
+    cell::lower_cell_offsets(&mut bytes[pointers], cell, growth);
+    header::set_cells_start(bytes, cells_start);
 }
 
 /// Inserts a cell at `index`. Returns false, without a change, if the page is full or the key lacks its common prefix.
@@ -117,7 +117,7 @@ pub(crate) fn remove(bytes: &mut PageBytes, index: usize) {
     let len = page.len();
     assert!(index < len, "the removed cell exists");
     let cell = page.cell_offset(index);
-    let cell_len = page.cell_len(index);
+    let cell_len = page.cell_len_at(cell);
     let cells_start = page.cells_start();
     let unused_bytes = page.unused_bytes();
     let pointer = page.pointer_offset(index);
@@ -179,19 +179,21 @@ fn overwrite<const N: usize>(bytes: &mut PageBytes, at: usize, field: [u8; N]) -
     Lines::of(at..at + N)
 }
 
-/// Copies a page of the arena without reading its gap, to which the writer may be writing. The copy has its header at
-/// the start.
+/// Copies a page of the arena without reading the free part of its gap, to which the writer may be writing. The copy
+/// has its header at the start, and the values of the patches in its cells.
 pub(crate) fn copy(page: Page<'_>, into: &mut PageBytes) {
     let header = page.header_and_pointers();
-    into[..header.len()].copy_from_slice(header);
-    let cells_start = if page.unused_bytes() < MIN_PACKED_BYTES {
+    let pointers_end = COVERED_OFFSET + header.len();
+    patches::clear(into);
+    into[COVERED_OFFSET..pointers_end].copy_from_slice(header);
+    let cells_start = if page.unused_bytes() < MIN_PACKED_BYTES && !page.has_patches() {
         let start = page.cells_start();
         into[start..].copy_from_slice(page.slice(start, PAGE_BYTES - start));
         start
     } else {
         pack_cells(page, into)
     };
-    into[header.len()..cells_start].fill(0);
+    into[pointers_end..cells_start].fill(0);
 }
 
 /// If the gap has fewer than `needed` bytes, adds the unused bytes between the cells to it.
@@ -216,16 +218,26 @@ fn pack_cells(page: Page<'_>, into: &mut PageBytes) -> usize {
     let mut cells = [(0_u16, 0_u16); MAX_CELLS];
     let cells = &mut cells[..page.len()];
     for (index, (offset, len)) in cells.iter_mut().enumerate() {
-        *offset = page.cell_offset(index) as u16;
-        *len = page.cell_len(index) as u16;
+        let cell = page.cell_offset(index);
+        *offset = cell as u16;
+        *len = page.cell_len_at(cell) as u16;
     }
 
     let pointers = HEADER_BYTES + page.common_prefix_len();
     let mut start = PAGE_BYTES;
     for (index, &(offset, len)) in cells.iter().enumerate() {
-        let cell = page.slice(offset.into(), len.into());
-        start -= cell.len();
-        copy_short(cell, &mut into[start..start + cell.len()]);
+        let end = start;
+        if let Some(patch) = page.patch(index) {
+            // A patch is longer than the growth of its cell, so the cells fit.
+            let suffix = page.suffix(index);
+            let (word, value) = page.patch_contents(patch);
+            start -= LEAF_SUFFIX_OFFSET + suffix.len() + value.len();
+            cell::write_leaf_cell(&mut into[start..end], suffix, word, value);
+        } else {
+            let cell = page.slice(offset.into(), len.into());
+            start -= cell.len();
+            copy_short(cell, &mut into[start..end]);
+        }
         cell::set_cell_offset(into, pointers + index * POINTER_BYTES, start);
     }
     header::set_cells_start(into, start);

@@ -66,7 +66,7 @@ impl Shape {
 }
 
 /// Where in its page a header begins, with the common prefix and the cell pointers after it. It is a multiple of a
-/// cache line, and 0 except in an extended leaf (`btree::extend`).
+/// cache line, and 0 except in an extended leaf (`btree::published_leaf`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HeaderOffset(u16);
 
@@ -82,6 +82,11 @@ impl HeaderOffset {
     }
 
     #[inline(always)]
+    pub(super) fn from_low_bits(word: u64) -> HeaderOffset {
+        HeaderOffset((word as usize & HeaderOffset::BITS) as u16)
+    }
+
+    #[inline(always)]
     pub(crate) fn get(self) -> usize {
         // The mask changes nothing, but lets the compiler omit the bounds checks of the header's fields.
         usize::from(self.0) & HeaderOffset::BITS
@@ -90,13 +95,8 @@ impl HeaderOffset {
 
 impl Page<'_> {
     #[inline(always)]
-    pub(crate) fn header(self) -> HeaderOffset {
-        self.header
-    }
-
-    #[inline(always)]
     fn header_field<const N: usize>(self, at: usize) -> [u8; N] {
-        self.field(self.header.get() + at)
+        self.field(self.header().get() + at)
     }
 
     #[inline(always)]
@@ -104,7 +104,7 @@ impl Page<'_> {
         usize::from(u16::from_le_bytes(self.header_field(at)))
     }
 
-    /// The stored checksum. It has no meaning in the arena.
+    /// The stored checksum of a page of the file. In the arena its bytes belong to the `patches`.
     #[inline]
     pub(crate) fn checksum(self) -> Checksum {
         Checksum(u32::from_le_bytes(self.header_field(CHECKSUM_OFFSET)))

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A cell of a branch refers to a child, and a cell of a leaf may refer to a large value (`reference`, `run`). Numbers
-//! are little endian.
+//! are little endian. In the arena, the gap of a leaf may hold newer values of its entries (`patches`).
 //!
 //! Worked example: a leaf of bucket 0 with `pod-a` = `1` and `pod-b` = `22`, both live. The common prefix is `pod-`,
 //! and the *suffixes* are `a` and `b`:
@@ -31,10 +31,13 @@ pub(super) mod edit;
 pub(super) mod header;
 mod lines;
 mod numeric_keys;
+pub(super) mod patches;
 mod reference;
 pub(super) mod run;
 mod search;
 mod validate;
+
+use std::ops::Range;
 
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{PageBytes, SharedPage};
@@ -43,6 +46,7 @@ pub(crate) use cell::{Value, ValueWord};
 pub(crate) use checksum::Checksum;
 pub(crate) use header::{HeaderOffset, Shape};
 pub(crate) use lines::Lines;
+pub(crate) use patches::NEWEST_EPOCH;
 pub(crate) use reference::{ArenaRun, Child, ExpectedPage, FileRun, PageRef, Root, Roots, RunRef};
 pub(crate) use validate::validate;
 
@@ -53,22 +57,54 @@ pub(crate) use validate::validate;
 #[derive(Clone, Copy)]
 pub(crate) struct Page<'a> {
     bytes: SharedPage<'a>,
-    header: HeaderOffset,
+    version: Version,
+}
+
+/// Which contents of a leaf in the arena are meant: the offset of a header, and above its bits the newest epoch whose
+/// patches count. That is zero if the page has no patches. With one word for both, a [`Page`] fits in two registers.
+#[derive(Clone, Copy)]
+struct Version(u64);
+
+impl Version {
+    const EPOCH_SHIFT: u32 = PAGE_BYTES.ilog2();
+
+    #[inline(always)]
+    fn new(header: HeaderOffset, epoch: u64) -> Version {
+        Version(epoch << Version::EPOCH_SHIFT | header.get() as u64)
+    }
+
+    #[inline(always)]
+    fn epoch(self) -> u64 {
+        self.0 >> Version::EPOCH_SHIFT
+    }
 }
 
 impl<'a> Page<'a> {
-    /// A page that has its header at the start.
+    /// A page that has its header at the start, and no patches.
     #[inline]
     pub(crate) fn new(bytes: &'a PageBytes) -> Self {
-        Page::with_header(SharedPage::of(bytes), HeaderOffset::START)
+        Page { bytes: SharedPage::of(bytes), version: Version::new(HeaderOffset::START, 0) }
     }
 
+    /// A page of the arena, as the view of `epoch` contains it.
     #[inline]
-    pub(crate) fn with_header(bytes: SharedPage<'a>, header: HeaderOffset) -> Self {
-        Page { bytes, header }
+    pub(crate) fn in_arena(bytes: SharedPage<'a>, header: HeaderOffset, epoch: u64) -> Self {
+        let has_patches = patches::lowest_patch(bytes, header).is_some();
+        Page { bytes, version: Version::new(header, if has_patches { epoch } else { 0 }) }
     }
 
-    /// All bytes. Only the writer's thread may call this for a leaf in the arena, because the writer may extend that.
+    #[inline(always)]
+    pub(crate) fn header(self) -> HeaderOffset {
+        HeaderOffset::from_low_bits(self.version.0)
+    }
+
+    /// Whether the leaf had patches when it was visited.
+    #[inline(always)]
+    pub(crate) fn has_patches(self) -> bool {
+        self.version.epoch() != 0
+    }
+
+    /// All bytes. Only the writer's thread may call this for a leaf in the arena, because the writer may change that.
     pub(crate) fn bytes(self) -> &'a PageBytes {
         self.slice(0, PAGE_BYTES).first_chunk().expect("the slice is one page long")
     }
@@ -76,6 +112,11 @@ impl<'a> Page<'a> {
     #[inline(always)]
     pub(super) fn slice(self, at: usize, len: usize) -> &'a [u8] {
         self.bytes.get(at, len).unwrap_or_default()
+    }
+
+    #[inline(always)]
+    pub(super) fn prefetch(self, bytes: Range<usize>) {
+        self.bytes.prefetch(bytes);
     }
 
     #[inline(always)]

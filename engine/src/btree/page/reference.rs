@@ -118,15 +118,17 @@ fn is_valid_in_file(stored_number: u32) -> bool {
     stored_number != 0 && stored_number & IN_ARENA == 0
 }
 
-/// A reference with the shape that its page must have.
+/// A reference with the shape that its page must have, and the state in which it is followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ExpectedPage {
     pub(crate) page: PageRef,
     pub(crate) shape: Shape,
+    /// The epoch of the view, which decides which `patches` of a leaf in the arena count.
+    pub(crate) epoch: u64,
 }
 
 // A descent passes one of these for each level, and each publish copies all roots.
-const _: () = assert!(size_of::<ExpectedPage>() <= 16 && size_of::<Root>() <= 24);
+const _: () = assert!(size_of::<ExpectedPage>() <= 24 && size_of::<Root>() <= 24);
 
 /// What a branch stores about a child, besides its separator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,8 +165,8 @@ impl Root {
 
     /// `None` if the bucket is empty.
     #[inline]
-    pub(crate) fn expected(self, bucket: Bucket) -> Option<ExpectedPage> {
-        Some(ExpectedPage { page: self.page?, shape: Shape::new(bucket, self.level) })
+    pub(crate) fn expected(self, bucket: Bucket, epoch: u64) -> Option<ExpectedPage> {
+        Some(ExpectedPage { page: self.page?, shape: Shape::new(bucket, self.level), epoch })
     }
 }
 

@@ -64,15 +64,17 @@ impl Page<'_> {
         }
     }
 
-    /// A guess for [`Page::search_near`]. It reads no cell if at most one has the key prefix of `key`.
+    /// A guess for [`Page::search_near`], and whether the leaf probably has `key`. It reads no cell if at most one has
+    /// the key prefix of `key`.
     #[inline]
-    pub(crate) fn guess_bound(self, key: &[u8]) -> usize {
-        let Ok(suffix) = self.strip_common_prefix(key) else { return 0 };
+    pub(crate) fn guess_bound(self, key: &[u8]) -> (usize, bool) {
+        let Ok(suffix) = self.strip_common_prefix(key) else { return (0, false) };
         let candidates = self.same_key_prefix(suffix, 0);
         if candidates.end <= candidates.start + 1 {
-            return candidates.end;
+            return (candidates.end, !candidates.is_empty());
         }
-        self.bisect(suffix, candidates)
+        let bound = self.bisect(suffix, candidates);
+        (bound, bound > 0 && is_equal(self.suffix(bound - 1), suffix))
     }
 
     /// The suffix of `key` in this page. If the key lacks the common prefix, the error is its order against that.

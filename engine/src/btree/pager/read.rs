@@ -11,7 +11,9 @@ use super::Pager;
 use super::verify::ExpectedFilePage;
 use crate::btree::cache::read_mode::ReadContext;
 use crate::btree::page::run::{self, RUN_HEADER_BYTES};
-use crate::btree::page::{Checksum, ExpectedPage, FileRun, HeaderOffset, Page, PageRef, RunRef, Value, edit};
+use crate::btree::page::{
+    Checksum, ExpectedPage, FileRun, HeaderOffset, NEWEST_EPOCH, Page, PageRef, RunRef, Value, edit, patches,
+};
 use crate::btree::verified::Trust;
 use crate::error::Error;
 use crate::limits::MAX_VALUE_BYTES;
@@ -30,7 +32,7 @@ impl Pager {
         let shape = expected.shape;
         match expected.page {
             PageRef::Arena { slot, header } => {
-                let page = self.arena_page(slot, header);
+                let page = Page::in_arena(self.arena.shared_page(slot), header, expected.epoch);
                 // Release builds omit this, because every search runs it for each level.
                 debug_assert_eq!(page.shape(), shape, "slot {slot}");
                 Ok(page)
@@ -41,10 +43,10 @@ impl Pager {
         }
     }
 
-    /// A leaf or branch in the arena.
+    /// A leaf or branch in the arena, with all its patches. A reader of a view calls [`Pager::page`] instead.
     #[inline]
     pub(in crate::btree) fn arena_page(&self, slot: ArenaSlot, header: HeaderOffset) -> Page<'_> {
-        Page::with_header(self.arena.shared_page(slot), header)
+        Page::in_arena(self.arena.shared_page(slot), header, NEWEST_EPOCH)
     }
 
     #[inline(always)]
@@ -105,20 +107,22 @@ impl Pager {
         crate::tests::on_page_visit();
         match expected.page {
             PageRef::Arena { slot, header } => {
-                edit::copy(self.arena_page(slot, header), into);
+                edit::copy(Page::in_arena(self.arena.shared_page(slot), header, expected.epoch), into);
                 Ok(())
             }
             PageRef::File { page, checksum } => {
                 let range = PageRange::single(page);
                 self.check_cached(range, context)?;
                 into.copy_from_slice(self.mapped(range)?);
-                fault!(
-                    EngineFault::CopyUnverified,
-                    return self.page(expected, Trust::Unexpired, context).map(drop)
-                );
+                fault!(EngineFault::CopyUnverified, {
+                    patches::clear(into);
+                    return self.page(expected, Trust::Unexpired, context).map(drop);
+                });
                 fault!(EngineFault::IgnoresParentChecksum, let checksum = Checksum::stored_in(into));
                 let expected = ExpectedFilePage { page, checksum, shape: expected.shape };
-                self.verify_mapped_page(Page::new(into), expected)
+                self.verify_mapped_page(Page::new(into), expected)?;
+                patches::clear(into);
+                Ok(())
             }
         }
     }

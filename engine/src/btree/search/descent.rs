@@ -1,19 +1,23 @@
-//! A lookup and the following put of the same key, with only one search.
+//! A lookup and the following change of the same key, with at most one descent.
 //!
-//! A put usually follows a lookup of the same key, and both visit the same pages. The lookup records the child index in
-//! each branch and the index in the leaf, and the put reuses them. The path is valid until the next put or delete in
-//! the bucket; after that the put searches again. Copying a page or swapping its reference does not change any index.
+//! A lookup needs no descent if a cached position names the key's leaf (`cached_positions`), or if the key is in the
+//! leaf of the last descents (`path`). It records the key's place in its leaf, and the put reuses that. The place is
+//! valid until the next put or delete in the bucket, or until the leaf is copied; after that the put searches again.
 //!
-//! If the put is certain, the lookup already makes the path private. A file page is then verified only once, as a copy.
+//! | lookup | records the path | copies the pages of the file |
+//! |---|---|---|
+//! | [`Tree::find`] | no | no |
+//! | [`Tree::find_for_delete`] | yes | no, because the key may not exist |
+//! | [`Tree::find_for_put`] | yes | yes, so each is verified only once, as a copy |
 
 use mutants::fault;
 
 use super::cached_positions::CachedPosition;
 use super::read::{BucketView, SEARCHED_BYTES};
-use crate::btree::page::{Page, Value};
-use crate::btree::{Tree, Weight};
+use crate::btree::Tree;
+use crate::btree::page::{ExpectedPage, HeaderOffset, Page, Value};
 use crate::error::Error;
-use crate::limits::{MAX_LEVEL, PAGE_BYTES};
+use crate::limits::PAGE_BYTES;
 use crate::mmap::ArenaSlot;
 use crate::schema::Bucket;
 
@@ -23,60 +27,27 @@ pub(crate) struct Descent<'k> {
     pub(in crate::btree) key: &'k [u8],
     /// Guesses from a search in a view, which must be validated.
     pub(in crate::btree) position: Option<CachedPosition>,
-    /// The indexes from a lookup in the working state.
-    path: Option<RecordedPath>,
-}
-
-struct RecordedPath {
-    /// The number of changes of the bucket at the time of the lookup.
+    /// The result of the lookup, if the leaf is in the arena.
+    place: Option<LeafPlace>,
+    /// At the time of the lookup: the number of changes of the bucket, and the epoch being built.
     changes: u64,
-    children: ChildIndexes,
-    /// The result of the search in the leaf.
-    found: Result<usize, usize>,
-    leaf: Option<ReachedLeaf>,
-}
-
-/// For each branch on a path, the index of the child that was followed.
-#[derive(Default)]
-struct ChildIndexes([u16; MAX_LEVEL as usize]);
-
-impl ChildIndexes {
-    #[inline]
-    fn get(&self, branch_level: u8) -> usize {
-        usize::from(self.0[usize::from(branch_level) - 1])
-    }
-
-    #[inline]
-    fn set(&mut self, branch_level: u8, index: usize) {
-        self.0[usize::from(branch_level) - 1] = u16::try_from(index).expect("a page has few children");
-    }
-}
-
-/// A leaf in the arena below private branches. The tree's `path` leads to it until the next descent or publish.
-#[derive(Clone, Copy)]
-struct ReachedLeaf {
-    slot: ArenaSlot,
-    descents: u64,
     epoch: u64,
 }
 
+/// A leaf of the working state in the arena, and the result of the search for a key in it.
+#[derive(Clone, Copy)]
+pub(in crate::btree) struct LeafPlace {
+    pub(in crate::btree) leaf: ArenaSlot,
+    pub(in crate::btree) found: Result<usize, usize>,
+}
+
+/// The value of a key, and the argument of [`Tree::put_at`].
+type Lookup<'t, 'k> = (Option<&'t [u8]>, Descent<'k>);
+
 impl<'k> Descent<'k> {
+    #[inline]
     pub(in crate::btree) fn unknown(bucket: Bucket, key: &'k [u8]) -> Descent<'k> {
-        Descent { bucket, key, position: None, path: None }
-    }
-
-    /// The leaf, if the lookup has made the branches above it private and the tree's `path` still leads to it.
-    #[inline]
-    pub(in crate::btree) fn reached_leaf(&self, tree: &Tree) -> Option<ArenaSlot> {
-        let leaf = self.path.as_ref()?.leaf?;
-        let is_current = leaf.descents == tree.path.descents() && leaf.epoch == tree.epoch();
-        is_current.then_some(leaf.slot)
-    }
-
-    /// Whether it must search each page.
-    #[inline]
-    pub(in crate::btree) fn is_unguided(&self) -> bool {
-        self.position.is_none() && self.path.is_none()
+        Descent { bucket, key, position: None, place: None, changes: 0, epoch: 0 }
     }
 
     #[inline]
@@ -87,34 +58,20 @@ impl<'k> Descent<'k> {
     /// Like [`Page::child_for`].
     #[inline]
     pub(in crate::btree) fn child_of(&self, branch: Page<'_>) -> usize {
-        match &self.path {
-            Some(path) => path.children.get(branch.level()),
-            None => branch.child_near(self.key, self.guess(branch)),
-        }
+        branch.child_near(self.key, self.guess(branch))
     }
 
     /// Like [`Page::search`].
     #[inline]
-    pub(in crate::btree) fn index_in(&self, leaf: Page<'_>) -> Result<usize, usize> {
-        match &self.path {
-            Some(path) => path.found,
-            None => leaf.search_near(self.key, self.guess(leaf)),
-        }
+    fn index_in(&self, leaf: Page<'_>) -> Result<usize, usize> {
+        leaf.search_near(self.key, self.guess(leaf))
     }
 }
 
+/// Lookups in the working state.
 impl Tree {
-    #[inline]
-    fn begin_descent<'k>(&self, bucket: Bucket, key: &'k [u8]) -> Descent<'k> {
-        Descent { bucket, key, position: self.cached_position(bucket, key), path: None }
-    }
-
-    /// The value of `key` in the working state, and the path to it for [`Tree::put_at`].
-    pub(crate) fn find<'t, 'k>(
-        &'t self,
-        bucket: Bucket,
-        key: &'k [u8],
-    ) -> Result<(Option<&'t [u8]>, Descent<'k>), Error> {
+    /// The value of `key`, and its place for [`Tree::put_at`].
+    pub(crate) fn find<'t, 'k>(&'t self, bucket: Bucket, key: &'k [u8]) -> Result<Lookup<'t, 'k>, Error> {
         self.find_in(self.bucket(bucket), key)
     }
 
@@ -123,47 +80,41 @@ impl Tree {
         &'t self,
         view: BucketView<'t>,
         key: &'k [u8],
-    ) -> Result<(Option<&'t [u8]>, Descent<'k>), Error> {
+    ) -> Result<Lookup<'t, 'k>, Error> {
         let mut descent = self.begin_descent(view.bucket, key);
-        let mut children = ChildIndexes::default();
-        let mut found = Err(0);
-        let mut value = None;
-        if let Some(mut page) = view.root_page()? {
-            while !page.is_leaf() {
-                let index = descent.child_of(page);
-                children.set(page.level(), index);
-                page = self.child_for_lookup(&view, &descent, page, index)?;
-            }
-            found = descent.index_in(page);
-            if let Ok(index) = found {
-                value = Some(view.value(page.value(index))?);
-            }
-        }
-
-        descent.path =
-            Some(RecordedPath { changes: self.changes_of(view.bucket), children, found, leaf: None });
+        let value = match (descent.place, view.expected_root()) {
+            (Some(place), _) => self.value_at(place),
+            (None, Some(root)) => self.find_below(&view, root, &mut descent)?,
+            (None, None) => None,
+        };
+        let value = value.map(|value| view.value(value)).transpose()?;
         Ok((value, descent))
     }
 
-    /// The child `index` of `branch`. For a leaf, that may be the copy that the cached position has.
-    #[inline(always)]
-    fn child_for_lookup<'t>(
-        &'t self,
-        view: &BucketView<'t>,
-        descent: &Descent<'_>,
-        branch: Page<'t>,
-        index: usize,
-    ) -> Result<Page<'t>, Error> {
-        let is_leaf = branch.level() == 1;
-        if is_leaf
-            && let Some(position) = &descent.position
-            && let Some(copy) = self.cached_copy(position, view.expected_child(branch, index))
-        {
-            return Ok(self.arena_page(copy));
-        }
-        // A leaf in the file will be verified, which reads all of it.
-        let is_file_leaf = is_leaf && branch.child_page(index).file_page().is_some();
-        view.child_with_prefetch(branch, index, if is_file_leaf { PAGE_BYTES } else { SEARCHED_BYTES })
+    /// [`Tree::find`] for a key that will be changed if it exists.
+    #[inline]
+    pub(crate) fn find_for_delete<'t, 'k>(
+        &'t mut self,
+        bucket: Bucket,
+        key: &'k [u8],
+    ) -> Result<Lookup<'t, 'k>, Error> {
+        let mut descent = self.begin_descent(bucket, key);
+        let reached = if descent.place.is_none() { self.descend_in_arena(&descent) } else { None };
+        let value = self.finish_lookup(reached, &mut descent)?;
+        Ok((self.read_value(bucket, value)?, descent))
+    }
+
+    /// [`Tree::find_for_delete`] without reading the value. `None` if the key does not exist.
+    #[inline]
+    pub(in crate::btree) fn find_existing<'k>(
+        &mut self,
+        bucket: Bucket,
+        key: &'k [u8],
+    ) -> Result<Option<Descent<'k>>, Error> {
+        let mut descent = self.begin_descent(bucket, key);
+        let reached = if descent.place.is_none() { self.descend_in_arena(&descent) } else { None };
+        let exists = self.finish_lookup(reached, &mut descent)?.is_some();
+        Ok(exists.then_some(descent))
     }
 
     /// [`Tree::find`] for a key that will be put.
@@ -172,75 +123,125 @@ impl Tree {
         &'t mut self,
         bucket: Bucket,
         key: &'k [u8],
-    ) -> Result<(Option<&'t [u8]>, Descent<'k>), Error> {
-        // The descent would add an empty leaf, which is invalid if the put fails.
-        if self.working.root(bucket).page.is_none() {
-            return self.find(bucket, key);
-        }
+    ) -> Result<Lookup<'t, 'k>, Error> {
         self.check_usable()?;
         let mut descent = self.begin_descent(bucket, key);
-        let slot = self.descend_to_put(&descent)?;
-        let mut children = ChildIndexes::default();
-        for (level, step) in (1..=MAX_LEVEL).zip(self.path.steps().iter().rev()) {
-            children.set(level, step.index);
+        // In an empty bucket the descent would add an empty leaf, which is invalid if the put fails.
+        if descent.place.is_none() && self.working.root(bucket).page.is_some() {
+            descent.place = Some(self.descend_to_place(&descent)?);
         }
+        let value = descent.place.and_then(|place| self.value_at(place));
+        Ok((self.read_value(bucket, value)?, descent))
+    }
 
-        let leaf = self.arena_page(slot);
-        let found = descent.index_in(leaf);
-        let value = match found.map(|index| leaf.value(index)) {
-            Ok(Value::Inline(bytes)) => Some(bytes),
-            Ok(run @ Value::Run(_)) => Some(self.bucket(bucket).value(run)?),
-            Err(_) => None,
+    /// Begins a lookup. The result has the key's place if that is known without a descent.
+    #[inline(always)]
+    fn begin_descent<'k>(&self, bucket: Bucket, key: &'k [u8]) -> Descent<'k> {
+        let position = self.cached_position(bucket, key);
+        let place = match &position {
+            Some(position) => self.cached_place(position, key),
+            None => self.place_on_path(bucket, key),
         };
-
-        let leaf = Some(ReachedLeaf { slot, descents: self.path.descents(), epoch: self.epoch() });
-        descent.path = Some(RecordedPath { changes: self.changes_of(bucket), children, found, leaf });
-        Ok((value, descent))
+        Descent { bucket, key, position, place, changes: self.changes_of(bucket), epoch: self.epoch() }
     }
 
-    /// Adds a key that is greater than all keys of the bucket, without a search.
-    pub(crate) fn append(
-        &mut self,
-        bucket: Bucket,
-        key: &[u8],
-        value: &[u8],
-        weight: Weight,
-    ) -> Result<(), Error> {
-        let view = self.bucket(bucket);
-        let mut children = ChildIndexes::default();
-        let mut found = Err(0);
-        if let Some(mut page) = view.root_page()? {
-            while !page.is_leaf() {
-                let last = page.len() - 1;
-                children.set(page.level(), last);
-                page = view.child(page, last)?;
+    /// The stored value of a key: below the page that its descent has `reached`, or else at its known place.
+    #[inline]
+    fn finish_lookup(
+        &self,
+        reached: Option<ExpectedPage>,
+        descent: &mut Descent<'_>,
+    ) -> Result<Option<Value<'_>>, Error> {
+        match reached {
+            Some(page) => self.find_below(&self.bucket(descent.bucket), page, descent),
+            None => Ok(descent.place.and_then(|place| self.value_at(place))),
+        }
+    }
+
+    /// Searches a subtree without changing it, and records the key's place.
+    fn find_below<'t>(
+        &'t self,
+        view: &BucketView<'t>,
+        mut expected: ExpectedPage,
+        descent: &mut Descent<'_>,
+    ) -> Result<Option<Value<'t>>, Error> {
+        while expected.shape.level > 0 {
+            let branch = view.pager.page(expected, view.trust, view.context)?;
+            expected.page = branch.child_page(descent.child_of(branch));
+            expected.shape.level -= 1;
+            if descent.position.is_none() {
+                view.pager.prefetch_header(expected.page, SEARCHED_BYTES);
             }
-            found = Err(page.len());
-            debug_assert_eq!(page.search(key), found, "the key is the greatest");
         }
 
-        let path = RecordedPath { changes: self.changes_of(bucket), children, found, leaf: None };
-        self.put_with(&Descent { bucket, key, position: None, path: Some(path) }, value, weight)
+        // The copy has the same entries, but it is not in the tree yet. So it gives no place.
+        if let Some(copy) = self.cached_copy(descent, expected) {
+            let copy = self.pager.arena_page(copy, HeaderOffset::START);
+            return Ok(descent.index_in(copy).ok().map(|index| copy.value(index)));
+        }
+        // A leaf in the file will be verified, which reads all of it.
+        if expected.page.file_page().is_some() {
+            view.pager.cpu_prefetch(expected.page, PAGE_BYTES);
+        }
+        let leaf = view.pager.page(expected, view.trust, view.context)?;
+        let found = descent.index_in(leaf);
+        descent.place = expected.page.slot().map(|leaf| LeafPlace { leaf, found });
+        Ok(found.ok().map(|index| leaf.value(index)))
     }
 
+    #[inline(always)]
+    fn value_at(&self, place: LeafPlace) -> Option<Value<'_>> {
+        let index = place.found.ok()?;
+        Some(self.arena_page(place.leaf).value(index))
+    }
+
+    #[inline(always)]
+    fn read_value<'t>(&'t self, bucket: Bucket, value: Option<Value<'t>>) -> Result<Option<&'t [u8]>, Error> {
+        match value {
+            Some(Value::Inline(bytes)) => Ok(Some(bytes)),
+            Some(run @ Value::Run(_)) => self.bucket(bucket).value(run).map(Some),
+            None => Ok(None),
+        }
+    }
+}
+
+/// The change after a lookup.
+impl Tree {
     /// Whether the bucket has not changed since the lookup.
     #[inline]
     pub(crate) fn is_current(&self, descent: &Descent<'_>) -> bool {
-        descent.path.as_ref().is_some_and(|path| path.changes == self.changes_of(descent.bucket))
+        descent.changes == self.changes_of(descent.bucket)
     }
 
-    /// Sets the key of `descent`. Readers see the change after [`Tree::publish`].
-    #[inline]
-    pub(crate) fn put_at(
+    /// The place that the lookup has found, if it is still valid.
+    #[inline(always)]
+    pub(in crate::btree) fn recorded_place(&self, descent: &Descent<'_>) -> Option<LeafPlace> {
+        let is_current = self.is_current(descent);
+        fault!(EngineFault::StaleDescent, let is_current = true);
+        descent.place.filter(|place| is_current && self.pages.is_still_in_tree(place.leaf, descent.epoch))
+    }
+
+    /// Makes the path lead to the leaf of a key, and returns the key's place. `recorded` is [`Tree::recorded_place`].
+    #[inline(always)]
+    pub(in crate::btree) fn reach_place(
         &mut self,
-        mut descent: Descent<'_>,
-        value: &[u8],
-        weight: Weight,
-    ) -> Result<(), Error> {
-        fault!(EngineFault::StaleDescent, return self.put_with(&descent, value, weight));
-        if !self.is_current(&descent) {
-            descent.path = None;
-        }
-        self.put_with(&descent, value, weight)
+        descent: &Descent<'_>,
+        recorded: Option<LeafPlace>,
+    ) -> Result<LeafPlace, Error> {
+        let on_path = match recorded {
+            Some(place) => recorded.filter(|_| self.leaf_of_path(descent.bucket) == Some(place.leaf)),
+            None => self.place_on_path(descent.bucket, descent.key),
+        };
+        let place = match on_path {
+            Some(place) => place,
+            None => self.descend_to_place(descent)?,
+        };
+        self.path.record_search(place.found);
+        Ok(place)
+    }
+
+    fn descend_to_place(&mut self, descent: &Descent<'_>) -> Result<LeafPlace, Error> {
+        let leaf = self.descend_to_leaf(descent)?;
+        Ok(LeafPlace { leaf, found: descent.index_in(self.arena_page(leaf)) })
     }
 }

@@ -80,6 +80,7 @@ impl ReadTxn {
             pager: &view.pager,
             bucket,
             root: view.roots[usize::from(bucket.0)],
+            epoch: view.epoch,
             trust: Trust::Unexpired,
             context: view.pager.context(),
         }
@@ -124,6 +125,8 @@ pub(crate) struct BucketView<'t> {
     pub(crate) pager: &'t Pager,
     pub(crate) bucket: Bucket,
     pub(crate) root: Root,
+    /// See [`ExpectedPage::epoch`].
+    pub(crate) epoch: u64,
     pub(crate) trust: Trust,
     pub(crate) context: ReadContext<'t>,
 }
@@ -132,7 +135,7 @@ impl<'t> BucketView<'t> {
     /// `None` if the bucket is empty.
     #[inline]
     pub(in crate::btree) fn expected_root(&self) -> Option<ExpectedPage> {
-        self.root.expected(self.bucket)
+        self.root.expected(self.bucket, self.epoch)
     }
 
     /// `None` if the bucket is empty.
@@ -146,7 +149,7 @@ impl<'t> BucketView<'t> {
     /// A page of this bucket that must have this level.
     #[inline]
     pub(in crate::btree) fn page(&self, page: PageRef, level: u8) -> Result<Page<'t>, Error> {
-        let expected = ExpectedPage { page, shape: Shape::new(self.bucket, level) };
+        let expected = ExpectedPage { page, shape: Shape::new(self.bucket, level), epoch: self.epoch };
         self.pager.page(expected, self.trust, self.context)
     }
 
@@ -182,7 +185,11 @@ impl<'t> BucketView<'t> {
     pub(in crate::btree) fn expected_child(&self, branch: Page<'_>, index: usize) -> ExpectedPage {
         // The level of a mapped branch that has become corrupt may be zero. No page has the level that this gives.
         let level = branch.level().wrapping_sub(1);
-        ExpectedPage { page: branch.child_page(index), shape: Shape::new(self.bucket, level) }
+        ExpectedPage {
+            page: branch.child_page(index),
+            shape: Shape::new(self.bucket, level),
+            epoch: self.epoch,
+        }
     }
 
     fn leaf_for(&self, key: &[u8]) -> Result<Option<Page<'t>>, Error> {
@@ -294,13 +301,6 @@ impl<'t> BucketView<'t> {
             page = self.child(page, page.len() - 1)?;
         }
         Ok(Floor { page, index: page.len() - 1 })
-    }
-
-    /// `None` if the key does not exist.
-    pub(crate) fn weight(&self, key: &[u8]) -> Result<Option<Weight>, Error> {
-        let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
-        let Ok(index) = leaf.search(key) else { return Ok(None) };
-        Ok(Some(leaf.weight(index)))
     }
 
     /// Entries of weight [`Weight::Live`] in a key range, in O(log n).

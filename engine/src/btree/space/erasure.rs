@@ -21,7 +21,7 @@ use mutants::fault;
 use crate::btree::Tree;
 use crate::btree::balance::Place;
 use crate::btree::page::Page;
-use crate::btree::page::build::{Entry, SplitPoint, build, common_prefix_len};
+use crate::btree::page::build::{Entry, build, common_prefix_len};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{FilePage, PageBytes, PageRange};
@@ -236,8 +236,8 @@ impl Tree {
         };
         let child = self.arena_page(step.slot).child(step.index).encode();
         let new = Entry::of_child(separator, &child);
-        let split = self.rebuild(step.slot, Place::Replace(step.index), new, SplitPoint::Middle)?;
-        self.propagate_split(bucket, split, SplitPoint::Middle)
+        let split = self.rebuild(step.slot, Place::Replace(step.index), new)?;
+        self.propagate_split(bucket, split)
     }
 }
 

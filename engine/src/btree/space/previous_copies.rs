@@ -1,6 +1,6 @@
-//! The previous copies of pages that change often, from which the next copy is made cheaply.
+//! The previous copies of branches, from which the next copy is made cheaply.
 //!
-//! A change copies a page from slot A to slot B, and then writes a few cache lines of B. Once no view sees A, it is
+//! A change copies a branch from slot A to slot B, and then writes a few cache lines of B. Once no view sees A, it is
 //! kept. The next change of the page copies only those lines from B back to A, instead of 4 KiB to a new slot.
 //!
 //! The table is a cache that evicts only when it is full. An entry ends when its page is retired, so none outlasts the

@@ -12,7 +12,7 @@ use super::{
     user_meta, weight,
 };
 use crate::btree::search::cursor::{Direction, Skip};
-use crate::btree::{CachedPositions, Copies, ReadTxn, Tree, Weight};
+use crate::btree::{CachedPositions, ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::schema::{self, Bucket};
 use crate::tests::campaign::{by_size, on_all_cores, scaled};
@@ -28,7 +28,8 @@ fn run(seed: u64, steps: u64, keys: u64) {
     for step in 0..steps {
         match random.random_range(0..1000) {
             0..600 => change(random, &mut tree, &mut model, keys).unwrap(),
-            600..880 => put_at(random, &mut tree, &mut model, keys),
+            600..604 => change_neighbors(random, &mut tree, &mut model, keys),
+            604..880 => put_at(random, &mut tree, &mut model, keys),
             880..890 => batches.push(new_batch(random, &mut tree, keys)),
             890..900 if batches.is_empty() => {}
             890..900 => {
@@ -110,7 +111,11 @@ fn put_at(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64
     let key = random_key(random, keys);
     let value = random_value(random);
     let live = random.random_range(0..4) > 0;
-    let lookup = if random.random() { tree.find(bucket, &key) } else { tree.find_for_put(bucket, &key) };
+    let lookup = match random.random_range(0..4) {
+        0 => tree.find(bucket, &key),
+        1 => tree.find_for_delete(bucket, &key),
+        _ => tree.find_for_put(bucket, &key),
+    };
     let (found, descent) = lookup.unwrap();
     let expected = model.get(&(bucket.0, key.clone())).map(|(value, _)| value.as_slice());
     assert_eq!(found, expected, "the value found by the lookup");
@@ -120,8 +125,36 @@ fn put_at(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64
             _ => change(random, tree, model, keys).unwrap(),
         }
     }
-    tree.put_at(descent, &value, weight(live)).unwrap();
+    tree.put_at(&descent, &value, weight(live)).unwrap();
     model.insert((bucket.0, key), (value, live));
+}
+
+/// Changes existing keys in ascending order, and inserts short runs of ascending keys between them.
+fn change_neighbors(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64) {
+    let bucket = Bucket(random.random_range(0..3));
+    let range = (bucket.0, random_key(random, keys))..(bucket.0 + 1, Vec::new());
+    let existing: Vec<_> = model.range(range).map(|((_, key), _)| key.clone()).take(20).collect();
+    for key in existing {
+        if random.random_range(0..8) == 0 {
+            tree.publish();
+        }
+        if random.random() {
+            assert!(tree.delete(bucket, &key).unwrap());
+            model.remove(&(bucket.0, key));
+            continue;
+        }
+        let new_keys = if key.len() < 100 && random.random_range(0..16) == 0 { 30 } else { 0 };
+        let following = (0..new_keys).map(|byte: u8| [&key[..], &[byte]].concat());
+        for key in std::iter::once(key.clone()).chain(following) {
+            let entry = (bucket.0, key.clone());
+            let (found, descent) = tree.find_for_put(bucket, &key).unwrap();
+            assert_eq!(found, model.get(&entry).map(|(value, _)| value.as_slice()), "a neighbor's value");
+            let value = vec![random.random::<u8>(); random.random_range(0..100)];
+            let live = random.random_range(0..4) > 0;
+            tree.put_at(&descent, &value, weight(live)).unwrap();
+            model.insert(entry, (value, live));
+        }
+    }
 }
 
 /// Keys with their cached positions, which are used after any number of other steps.
@@ -136,8 +169,7 @@ fn new_batch(random: &mut ChaCha8Rng, tree: &mut Tree, keys: u64) -> Batch {
     let keys: Vec<_> = (0..random.random_range(1..24)).map(|_| random_key(random, keys)).collect();
     let txn = tree.publish();
     tree.after_publish();
-    let mut positions =
-        txn.find_positions(bucket, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(), Copies::AllLeaves);
+    let mut positions = txn.find_positions(bucket, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
     if random.random_range(0..4) == 0 {
         positions.give_to_wrong_keys();
     }
@@ -162,7 +194,7 @@ fn change_with_positions(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut M
         } else {
             let value = random_value(random);
             let live = random.random_range(0..4) > 0;
-            tree.put_at(descent, &value, weight(live)).unwrap();
+            tree.put_at(&descent, &value, weight(live)).unwrap();
             model.insert(entry, (value, live));
         }
     }
@@ -256,6 +288,26 @@ fn appending_leaves_full_pages() {
     // A cell is 4 + 4..8 + 100 bytes and its pointer 6: 34 to 35 entries a page, and a few branches.
     let pages = report.buckets["revisions"].pages;
     assert!(pages < 20_000 / 34 + 12, "{pages} pages");
+}
+
+#[test]
+fn several_ascending_streams_leave_full_pages() {
+    let file: Arc<dyn File> = Arc::new(memory_file());
+    let mut tree = open(&file).unwrap();
+    for number in 0..5_000u32 {
+        for stream in 0..4u32 {
+            let key = [stream.to_be_bytes(), number.to_be_bytes()].concat();
+            tree.put(schema::KEYS, &key, &[7; 100], Weight::Live).unwrap();
+        }
+        if number % 7 == 0 {
+            tree.publish();
+        }
+    }
+    tree.publish();
+    checkpoint(&mut tree).unwrap();
+    // As above, with a few partly filled leaves for each stream.
+    let pages = crate::btree::check(&*file).unwrap().buckets["keys"].pages;
+    assert!(pages < 20_000 / 34 + 24, "{pages} pages");
 }
 
 #[test]

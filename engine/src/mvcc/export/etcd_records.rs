@@ -154,6 +154,6 @@ impl Write<'_> {
         if let Some(prev) = existing(&stored) {
             self.detach(key, &prev)?;
         }
-        self.write_change(key, descent, &stored, Head::of_tombstone(revision), None)
+        self.write_change(key, &descent, &stored, Head::of_tombstone(revision), None)
     }
 }

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use super::child_search::{CELL_BYTES, ChildSearch};
-use super::{CachedPosition, CachedPositions, Copies, Leaf, NO_LEAF, fingerprint};
+use super::{CachedPosition, CachedPositions, Leaf, NO_LEAF, fingerprint};
 use crate::btree::cache::read_mode::{Misses, OnMiss, ReadContext, ReadMode};
-use crate::btree::extend::next_header;
 use crate::btree::page::cell::POINTER_BYTES;
+use crate::btree::page::patches::TABLE_ENTRY_BYTES;
 use crate::btree::page::{ExpectedPage, HeaderOffset, Lines, Page, PageRef};
 use crate::btree::pager::Pager;
+use crate::btree::published_leaf::next_header;
 use crate::btree::search::read::{BucketView, ReadTxn};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{prefetch, prefetch_together};
@@ -19,15 +20,18 @@ use crate::schema::Bucket;
 const GROUP_KEYS: usize = 16;
 /// If a whole group lies in fewer leaves, the writer finds them in its CPU cache and needs no positions.
 const MIN_LEAVES: usize = 3;
-/// The leaves that are prefetched while one is copied and searched.
-const LEAVES_AHEAD: usize = 2;
+/// The leaves that are prefetched while one is searched, and while one is copied.
+const SEARCHES_AHEAD: usize = 4;
+const COPIES_AHEAD: usize = 2;
+/// The usual length of a value.
+const VALUE_BYTES: usize = 24;
 
 /// One element for each key of a group. It is `None` beyond the last key, and after a page that cannot be read.
 type Group<T> = [Option<T>; GROUP_KEYS];
 
 impl ReadTxn {
     /// The positions for changes of `keys`, in this order. A key whose pages cannot be read gets a useless position.
-    pub(crate) fn find_positions(&self, bucket: Bucket, keys: &[&[u8]], copies: Copies) -> CachedPositions {
+    pub(crate) fn find_positions(&self, bucket: Bucket, keys: &[&[u8]]) -> CachedPositions {
         assert!(keys.len() < usize::from(NO_LEAF), "the index of a leaf has 16 bits");
         let pager = &self.view.pager;
         let misses = Misses::default();
@@ -49,8 +53,9 @@ impl ReadTxn {
         if !cached.find_leaves(view, root, keys) {
             return CachedPositions::default();
         }
-        cached.borrow_slots(pager, copies);
-        cached.visit_leaves(view, keys);
+        cached.search_arena_leaves(pager, keys);
+        cached.borrow_slots(pager);
+        cached.copy_leaves(view, keys);
         cached
     }
 }
@@ -80,9 +85,47 @@ impl CachedPositions {
         true
     }
 
+    /// Searches the leaves in the arena, and notes those that have no room for the change of a key.
+    fn search_arena_leaves(&mut self, pager: &Pager, keys: &[&[u8]]) {
+        for position in self.positions.iter().take(SEARCHES_AHEAD) {
+            self.prefetch_pointers(pager, position);
+        }
+        for (index, key) in keys.iter().enumerate() {
+            if let Some(later) = self.positions.get(index + SEARCHES_AHEAD) {
+                self.prefetch_pointers(pager, later);
+            }
+            let position = &mut self.positions[index];
+            let Some(leaf) = self.leaves.get_mut(usize::from(position.leaf)) else { continue };
+            let Some(page) = leaf.in_arena(pager) else { continue };
+
+            let (bound, has_key) = page.guess_bound(key);
+            position.set_bound(0, bound);
+            position.leaf_lines = lines_around(page, bound);
+            match if has_key { lines_of_patch(page, bound - 1) } else { lines_of_extension(page) } {
+                Some(lines) => position.leaf_lines = position.leaf_lines.union(lines),
+                None => {
+                    leaf.needs_copy = true;
+                    continue;
+                }
+            }
+            if has_key {
+                position.expects_patch = true;
+                position.parent = None;
+            }
+        }
+    }
+
+    /// Prefetches what a search reads in a leaf of the arena: the pointers, and the table of the patches.
+    #[inline]
+    fn prefetch_pointers(&self, pager: &Pager, position: &CachedPosition) {
+        let Some(page) = self.leaf_of(position).and_then(|leaf| leaf.in_arena(pager)) else { return };
+        let end = if page.has_patches() { page.table_entry(page.len()) } else { page.pointers_end() };
+        page.prefetch(page.header().get()..end);
+    }
+
     /// Gives a slot to each leaf that the writer would have to copy as a whole.
-    fn borrow_slots(&mut self, pager: &Pager, copies: Copies) {
-        let leaves: Vec<_> = self.leaves.iter_mut().filter(|leaf| leaf.needs_copy(pager, copies)).collect();
+    fn borrow_slots(&mut self, pager: &Pager) {
+        let leaves: Vec<_> = self.leaves.iter_mut().filter(|leaf| leaf.needs_copy).collect();
         if leaves.is_empty() {
             return;
         }
@@ -93,32 +136,37 @@ impl CachedPositions {
         }
     }
 
-    /// Fills the borrowed slots and searches each leaf, while the next ones are prefetched.
-    fn visit_leaves(&mut self, view: BucketView<'_>, keys: &[&[u8]]) {
+    /// Fills the borrowed slots and searches the copies, while the next leaves are prefetched.
+    fn copy_leaves(&mut self, view: BucketView<'_>, keys: &[&[u8]]) {
         let pager = view.pager;
-        for leaf in self.leaves.iter().take(LEAVES_AHEAD) {
-            leaf.prefetch(pager);
-        }
+        let copies =
+            self.leaves.iter().filter_map(|leaf| Some((leaf.source.page, leaf.copy.as_ref()?.slot())));
+        let mut to_prefetch = Vec::from_iter(copies).into_iter();
+        let mut prefetch_next = || {
+            let Some((source, copy)) = to_prefetch.next() else { return };
+            pager.cpu_prefetch(source, PAGE_BYTES);
+            pager.arena().prefetch(copy, Lines::ALL.offsets());
+        };
+        (0..COPIES_AHEAD).for_each(|_| prefetch_next());
 
         let mut visited = 0;
         for (key, position) in keys.iter().zip(&mut self.positions) {
+            let Some(leaf) = self.leaves.get_mut(usize::from(position.leaf)) else { continue };
             let is_first_key_of_leaf = usize::from(position.leaf) == visited;
             if is_first_key_of_leaf {
-                if let Some(later) = self.leaves.get(visited + LEAVES_AHEAD) {
-                    later.prefetch(pager);
-                }
-                self.leaves[visited].fill_copy(view);
                 visited += 1;
+                if leaf.copy.is_some() {
+                    prefetch_next();
+                    leaf.fill_copy(view);
+                }
             }
 
-            let Some(leaf) = self.leaves.get(usize::from(position.leaf)) else { continue };
-            let Some(page) = leaf.in_arena(pager) else { continue };
-            let bound = page.guess_bound(key);
+            let Some(copy) = &leaf.copy else { continue };
+            let page = pager.arena_page(copy.slot(), HeaderOffset::START);
+            let (bound, _has_key) = page.guess_bound(key);
             position.set_bound(0, bound);
             position.leaf_lines = lines_around(page, bound);
-            if leaf.copy.is_none() {
-                position.extension_lines = lines_of_extension(page);
-            }
+            position.expects_patch = false;
         }
         assert_eq!(visited, self.leaves.len(), "each borrowed slot has its copy");
     }
@@ -206,36 +254,13 @@ impl LeafTable {
         let is_listed = leaves.get(usize::from(*index)).is_some_and(|leaf| leaf.source.page == source.page);
         if !is_listed {
             *index = leaves.len() as u16;
-            leaves.push(Leaf { source, copy: None });
+            leaves.push(Leaf { source, needs_copy: source.page.slot().is_none(), copy: None });
         }
         *index
     }
 }
 
 impl Leaf {
-    /// Whether the writer would have to copy the whole leaf.
-    #[inline]
-    fn needs_copy(&self, pager: &Pager, copies: Copies) -> bool {
-        match self.source.page {
-            PageRef::File { .. } => true,
-            PageRef::Arena { .. } if copies == Copies::FileLeaves => false,
-            // The new cell is not known yet, so room for two usual ones counts as enough to extend the leaf.
-            PageRef::Arena { slot, header } => {
-                next_header(pager.arena_page(slot, header), 2 * CELL_BYTES).is_none()
-            }
-        }
-    }
-
-    #[inline]
-    fn prefetch(&self, pager: &Pager) {
-        if let Some(copy) = &self.copy {
-            pager.cpu_prefetch(self.source.page, PAGE_BYTES);
-            pager.arena().prefetch(copy.slot(), Lines::ALL.offsets());
-        } else if let PageRef::Arena { slot, header } = self.source.page {
-            prefetch(pager.arena_page(slot, header).header_and_pointers());
-        }
-    }
-
     /// Copies the leaf if it has a slot for that. If the leaf cannot be read, the slot returns to the pool.
     fn fill_copy(&mut self, view: BucketView<'_>) {
         let Some(slot) = &mut self.copy else { return };
@@ -246,13 +271,12 @@ impl Leaf {
         }
     }
 
-    /// The copy, or else the leaf itself if that is in the arena.
+    /// `None` for a leaf in the file.
     #[inline]
     fn in_arena<'p>(&self, pager: &'p Pager) -> Option<Page<'p>> {
-        match (&self.copy, self.source.page) {
-            (Some(copy), _) => Some(pager.arena_page(copy.slot(), HeaderOffset::START)),
-            (None, PageRef::Arena { slot, header }) => Some(pager.arena_page(slot, header)),
-            (None, PageRef::File { .. }) => None,
+        match self.source.page {
+            PageRef::Arena { slot, header } => Some(pager.arena_page(slot, header)),
+            PageRef::File { .. } => None,
         }
     }
 }
@@ -273,12 +297,28 @@ fn lines_around(page: Page<'_>, bound: usize) -> Lines {
     lines
 }
 
-/// The lines of the header of a leaf in the arena, and those that an extension writes.
+/// The lines that a patch of the entry `index` reads and writes, besides its cell. `None` if the leaf has no room.
 #[inline]
-fn lines_of_extension(leaf: Page<'_>) -> Lines {
-    let Some(next) = next_header(leaf, CELL_BYTES) else { return Lines::NONE };
+fn lines_of_patch(leaf: Page<'_>, index: usize) -> Option<Lines> {
+    let lines = Lines::of(leaf.next_patch(VALUE_BYTES)?);
+    if !leaf.has_patches() {
+        return Some(lines.with(leaf.table_entry(0)..leaf.table_entry(leaf.len())));
+    }
+    let entry = leaf.table_entry(index);
+    let lines = lines.with(entry..entry + TABLE_ENTRY_BYTES);
+    match leaf.patch(index) {
+        Some(patch) => Some(lines.with(patch..PAGE_BYTES.min(patch + CELL_BYTES))),
+        None => Some(lines),
+    }
+}
+
+/// The lines of the header of a leaf, and those that an extension writes. `None` if the leaf has no room.
+#[inline]
+fn lines_of_extension(leaf: Page<'_>) -> Option<Lines> {
+    // The new cell is not known yet, so room for two usual ones counts as enough.
+    let next = next_header(leaf, 2 * CELL_BYTES)?;
     let old_header = leaf.header().get()..leaf.pointers_end();
     let new_header = next.get()..next.get() + old_header.len();
     let new_cell = leaf.cells_start() - CELL_BYTES..leaf.cells_start();
-    Lines::of(old_header).with(new_header).with(new_cell)
+    Some(Lines::of(old_header).with(new_header).with(new_cell))
 }

@@ -9,8 +9,9 @@
 //! The working state may have changed since, so the writer validates everything:
 //!
 //! - An index is a guess, which the writer compares with the keys at that place in its own page.
+//! - The writer skips its descent only if the leaf is still in the working state, and has the key.
 //! - A copy replaces a leaf only if the writer's own branch refers to the source of the copy, and the source was not
-//!   reused. A slot counts as reused if it was allocated or extended after the state was published. A file page gets
+//!   reused. A slot counts as reused if it was allocated or changed after the state was published. A file page gets
 //!   into the tree only through a checkpoint, so it was not reused unless one has completed since.
 //!
 //! So cached positions pin no view, and they may be of any age, for other keys or of another tree.
@@ -26,6 +27,7 @@ use mutants::fault;
 
 use crate::btree::Tree;
 use crate::btree::page::{ExpectedPage, Lines, Page};
+use crate::btree::search::descent::{Descent, LeafPlace};
 use crate::btree::space::slot_pool::SlotPool;
 use crate::mmap::{ArenaSlot, LentSlot};
 use crate::schema::Bucket;
@@ -59,26 +61,20 @@ pub(in crate::btree) struct CachedPosition {
     bounds: [u16; LEVELS],
     /// The index in [`CachedPositions::leaves`], or [`NO_LEAF`].
     leaf: u16,
-    /// For prefetching: the branch above the leaf if it is in the arena, and the lines that the writer reads in it and
+    /// The leaf is in the arena, and probably has the key and room for a patch. The writer then needs no branch.
+    expects_patch: bool,
+    /// For prefetching: the branch above the leaf if it is in the arena, and the lines that the writer uses in it and
     /// in the leaf.
     parent: Option<ArenaSlot>,
     parent_lines: Lines,
     leaf_lines: Lines,
-    /// The other lines that the writer needs to extend the leaf.
-    extension_lines: Lines,
-}
-
-/// Which leaves are copied in advance, unless the writer can extend them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Copies {
-    /// The leaves in the arena change so often that the writer has their previous copies.
-    FileLeaves,
-    AllLeaves,
 }
 
 #[derive(Debug)]
 struct Leaf {
     source: ExpectedPage,
+    /// The writer would have to copy the whole leaf.
+    needs_copy: bool,
     /// `None` if no copy was made, or the writer has taken it.
     copy: Option<LentSlot>,
 }
@@ -87,10 +83,10 @@ impl CachedPosition {
     const UNKNOWN: CachedPosition = CachedPosition {
         bounds: [0; LEVELS],
         leaf: NO_LEAF,
+        expects_patch: false,
         parent: None,
         parent_lines: Lines::NONE,
         leaf_lines: Lines::NONE,
-        extension_lines: Lines::NONE,
     };
 
     /// The argument of [`Page::search_near`] and [`Page::child_near`].
@@ -189,16 +185,28 @@ impl Tree {
         Some(cached.positions[index])
     }
 
-    /// The slot of a verified copy of `leaf`, if the position has one.
+    /// The place of `key`, if the position expects a patch of a leaf that is still in the tree and has the key.
+    #[inline]
+    pub(in crate::btree) fn cached_place(&self, position: &CachedPosition, key: &[u8]) -> Option<LeafPlace> {
+        let leaf = self.positions.leaf_of(position)?.source.page.slot()?;
+        if !position.expects_patch || !self.pages.is_still_in_tree(leaf, self.positions.epoch) {
+            return None;
+        }
+        let page = self.arena_page(leaf);
+        let found = page.search_near(key, position.guess(page));
+        found.is_ok().then_some(LeafPlace { leaf, found })
+    }
+
+    /// The slot of a verified copy of `leaf`, if the position of `descent` has one.
     #[inline]
     pub(in crate::btree) fn cached_copy(
         &self,
-        position: &CachedPosition,
+        descent: &Descent<'_>,
         leaf: ExpectedPage,
     ) -> Option<ArenaSlot> {
-        let Leaf { source, copy } = self.positions.leaf_of(position)?;
+        let Leaf { source, copy, .. } = self.positions.leaf_of(descent.position.as_ref()?)?;
         let copy = copy.as_ref()?;
-        let is_same_page = *source == leaf;
+        let is_same_page = source.page == leaf.page && source.shape == leaf.shape;
         fault!(ShortcutFault::IgnoresSource, let is_same_page = leaf.shape.level == 0);
         if !is_same_page {
             return None;
@@ -212,11 +220,11 @@ impl Tree {
     #[inline]
     pub(in crate::btree) fn adopt_copy(
         &mut self,
-        position: &CachedPosition,
+        descent: &Descent<'_>,
         leaf: ExpectedPage,
     ) -> Option<ArenaSlot> {
-        self.cached_copy(position, leaf)?;
-        let lent = self.positions.leaves[usize::from(position.leaf)].copy.take()?;
+        self.cached_copy(descent, leaf)?;
+        let lent = self.positions.leaves[usize::from(descent.position?.leaf)].copy.take()?;
         let copy = self.pages.adopt(lent);
         self.retire_copied(leaf.page, copy);
         Some(copy)

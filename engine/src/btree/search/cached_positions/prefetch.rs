@@ -40,7 +40,7 @@ impl Tree {
         let mut addresses = [None; SLOTS_PER_POSITION * GROUP];
         let (by_position, _) = addresses.as_chunks_mut::<SLOTS_PER_POSITION>();
         for (position, addresses) in self.positions.positions.iter().skip(first).zip(by_position) {
-            let Some(Leaf { source, copy }) = self.positions.leaf_of(position) else { continue };
+            let Some(Leaf { source, copy, .. }) = self.positions.leaf_of(position) else { continue };
             let source = source.page.slot();
             let parent = position.parent;
             if let Some(slot) = source {
@@ -81,24 +81,20 @@ impl Tree {
             self.pages.prefetch_slot_state(copy.slot());
             self.prefetch_lines(copy.slot(), position.leaf_lines);
         } else if let Some(slot) = leaf.source.page.slot() {
-            let has_previous_copy = self.prefetch_previous_copy(slot, position.leaf_lines);
-            if !has_previous_copy {
-                self.prefetch_lines(slot, position.leaf_lines.union(position.extension_lines));
-            }
+            self.prefetch_lines(slot, position.leaf_lines);
         }
     }
 
-    /// Prefetches the lines that bring the previous copy of a page up to date, and the `used` ones that the writer then
-    /// reads in it. Returns whether the page has a previous copy.
+    /// Prefetches the lines that bring the previous copy of a branch up to date, and the `used` ones that the writer
+    /// then reads in it.
     #[inline]
-    fn prefetch_previous_copy(&self, slot: ArenaSlot, used: Lines) -> bool {
-        let Some(previous) = self.pages.previous_copy(slot) else { return false };
+    fn prefetch_previous_copy(&self, slot: ArenaSlot, used: Lines) {
+        let Some(previous) = self.pages.previous_copy(slot) else { return };
         self.pages.prefetch_slot_state(previous.slot);
         if previous.changed != Lines::ALL {
             self.prefetch_lines(slot, previous.changed);
             self.prefetch_lines(previous.slot, previous.changed.union(used));
         }
-        true
     }
 
     #[inline]

@@ -3,11 +3,9 @@
 //!
 //! | the page | its next version |
 //! |---|---|
-//! | a branch, or a leaf that changes often | its previous copy, with the changed lines (`space::previous_copies`) |
-//! | any other leaf, if the change allows it | the same slot, with a second header (`btree::extend`) |
+//! | a branch | its previous copy, with the changed lines (`space::previous_copies`) |
+//! | a leaf, if the change allows it | the same slot, with a patch or a second header (`btree::published_leaf`) |
 //! | otherwise | a whole copy in a new slot |
-
-use std::ops::Range;
 
 use mutants::fault;
 
@@ -18,42 +16,15 @@ use crate::btree::space::previous_copies::{KeptCopy, PreviousCopies};
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, ArenaWriter, PageBytes, SlotRange};
 
-/// A leaf changes *often* if at most this many pages were copied between its last two changes. It then keeps its
-/// previous copy. Other leaves would only evict the entries of branches.
-const MAX_COPIES_BETWEEN: u64 = 1024;
-/// Tests need both kinds of leaves in small trees.
-const MAX_COPIES_BETWEEN_IN_TESTS: u64 = 16;
-
-#[inline]
-fn max_copies_between() -> u64 {
-    #[cfg(test)]
-    let is_lowered = !crate::tests::USES_RELEASE_LIMIT.get();
-    #[cfg(not(test))]
-    let is_lowered = cfg!(debug_assertions);
-    if is_lowered { MAX_COPIES_BETWEEN_IN_TESTS } else { MAX_COPIES_BETWEEN }
-}
-
-/// What the writer remembers about its recent copies and extensions.
+/// What the writer remembers about its recent changes of published pages.
 #[derive(Default)]
 pub(super) struct CopyHistory {
     previous: PreviousCopies,
-    /// The number of arena pages that were copied or extended in the last published epoch, and in the one being built.
-    in_last_epoch: u64,
-    in_this_epoch: u64,
-    /// The last epoch in which a leaf was extended.
-    extended_epoch: u64,
+    /// The last epoch in which a published leaf was changed in its slot.
+    leaf_change_epoch: u64,
 }
 
 impl CopyHistory {
-    pub(super) fn on_publish(&mut self) {
-        self.in_last_epoch = self.in_this_epoch;
-        self.in_this_epoch = 0;
-    }
-
-    pub(super) fn has_extended_since(&self, epoch: u64) -> bool {
-        self.extended_epoch > epoch
-    }
-
     /// The number of slots that are kept as previous copies. They count as free.
     pub(super) fn kept_slots(&self) -> usize {
         self.previous.kept()
@@ -81,20 +52,20 @@ impl Epochs {
         self.slots.arena.page_mut(slot)
     }
 
-    /// Like [`Epochs::page_mut`], for a small change. `edit` returns the lines that it has changed, or `None` if it has
-    /// changed nothing. Returns whether the page was changed.
+    /// Like [`Epochs::page_mut`], for a leaf, which has no previous copy.
     #[inline]
-    pub(crate) fn edit(
-        &mut self,
-        slot: ArenaSlot,
-        edit: impl FnOnce(&mut PageBytes) -> Option<Lines>,
-    ) -> bool {
-        let Some(lines) = edit(self.slots.arena.page_mut(slot)) else { return false };
-        self.copies.previous.record_change(slot, lines);
-        true
+    pub(crate) fn leaf_mut(&mut self, slot: ArenaSlot) -> &mut PageBytes {
+        self.slots.arena.page_mut(slot)
     }
 
-    /// The bytes of a private run. Do not use it for leaves and branches, whose changes must be recorded.
+    /// Like [`Epochs::page_mut`], for a small change of a branch. `edit` returns the lines that it has changed.
+    #[inline]
+    pub(crate) fn edit_branch(&mut self, slot: ArenaSlot, edit: impl FnOnce(&mut PageBytes) -> Lines) {
+        let lines = edit(self.slots.arena.page_mut(slot));
+        self.copies.previous.record_change(slot, lines);
+    }
+
+    /// The bytes of a private run. Do not use it for branches, whose changes must be recorded.
     pub(crate) fn run_mut(&mut self, slots: SlotRange) -> &mut [u8] {
         self.slots.arena.run_mut(slots)
     }
@@ -110,14 +81,24 @@ impl Epochs {
     /// The epoch of its last change.
     #[inline]
     fn changed_epoch(&self, slot: ArenaSlot) -> u64 {
-        self.slots.arena.birth(slot) + u64::from(self.slots.state(slot).extended_after)
+        self.slots.arena.birth(slot) + u64::from(self.slots.state(slot).changed_after)
     }
 
-    /// The opposite of changing often. It assumes that each epoch has copied as many pages as the last one.
+    /// Whether the running checkpoint, or its swap, has the slot in its view.
     #[inline]
-    fn changes_seldom(&self, slot: ArenaSlot) -> bool {
-        let epochs = self.epoch() - self.changed_epoch(slot);
-        epochs.saturating_mul(self.copies.in_last_epoch) > max_copies_between()
+    fn is_in_checkpoint(&self, slot: ArenaSlot) -> bool {
+        self.views.checkpoint_epoch().is_some_and(|epoch| self.slots.arena.birth(slot) <= epoch)
+    }
+
+    /// Whether the working state certainly has the page that it had in `slot` during `epoch`.
+    #[inline]
+    pub(crate) fn is_still_in_tree(&self, slot: ArenaSlot, epoch: u64) -> bool {
+        let is_retired = self.is_retired(slot);
+        fault!(ShortcutFault::UsesRetiredLeaf, let is_retired = false);
+        // A swap replaces the references to a slot some time before it retires the slot.
+        let may_be_swapped = self.is_in_checkpoint(slot);
+        fault!(ShortcutFault::UsesSwappedLeaf, let may_be_swapped = false);
+        self.slots.arena.birth(slot) <= epoch && !is_retired && !may_be_swapped
     }
 
     /// Whether the page has the same contents as in the view of `epoch`, if that has the page too.
@@ -131,7 +112,7 @@ impl Epochs {
     }
 }
 
-/// Extending a published leaf.
+/// Changing a published leaf in its slot.
 impl Epochs {
     /// The newest header of a page in the working state.
     #[inline]
@@ -139,41 +120,40 @@ impl Epochs {
         self.slots.state(slot).header
     }
 
-    /// Whether a published leaf should be extended instead of copied, if that is possible.
+    /// Whether an extended leaf may be in a view with the header before its current one.
     #[inline]
-    pub(crate) fn prefers_extension(&self, slot: ArenaSlot) -> bool {
-        self.changes_seldom(slot) && self.previous_copy(slot).is_none()
+    pub(crate) fn is_older_header_used(&self, slot: ArenaSlot) -> bool {
+        fault!(ShortcutFault::OverwritesUsedHeader, return false);
+        let birth = self.slots.arena.birth(slot);
+        let changed = self.changed_epoch(slot);
+        changed > birth && self.views.oldest_epoch_from(birth).is_none_or(|oldest| oldest < changed)
     }
 
-    /// The bytes for the next header and a new cell of a published leaf, which lie outside its current header and
-    /// cells. `None` if a view or a checkpoint rules that out. Otherwise the caller must write them.
+    /// Records a change of a published leaf, after which it has this `header`. The caller must make the change with the
+    /// returned writer. `None` if the leaf must be copied instead.
     #[inline]
-    pub(crate) fn extend(
+    pub(crate) fn change_published(
         &mut self,
         slot: ArenaSlot,
         header: HeaderOffset,
-        header_bytes: usize,
-        cell: Range<usize>,
-    ) -> Option<(&mut [u8], &mut [u8])> {
-        // The next header overwrites the one before the current, which the views from before the last change use.
-        let birth = self.slots.arena.birth(slot);
-        let changed = self.changed_epoch(slot);
-        let is_older_header_used = self.views.oldest_epoch_from(birth).is_none_or(|oldest| oldest < changed);
-        fault!(ShortcutFault::OverwritesUsedHeader, let is_older_header_used = false);
-        // The swap would replace the leaf by its copy in the file, which lacks the new cell.
-        let is_in_checkpoint = self.views.checkpoint_epoch().is_some_and(|epoch| birth <= epoch);
-        fault!(ShortcutFault::ExtendsDuringCheckpoint, let is_in_checkpoint = false);
-        if is_older_header_used || is_in_checkpoint {
+    ) -> Option<&mut ArenaWriter> {
+        // The swap would replace the leaf by its copy in the file, which lacks the change.
+        let is_in_checkpoint = self.is_in_checkpoint(slot);
+        fault!(ShortcutFault::ChangesDuringCheckpoint, let is_in_checkpoint = false);
+        if is_in_checkpoint {
             return None;
         }
-        let extended_after = u32::try_from(self.epoch() - birth).ok()?;
+        let changed_after = u32::try_from(self.epoch() - self.slots.arena.birth(slot)).ok()?;
 
-        *self.slots.state_mut(slot) = SlotState { is_retired: false, header, extended_after };
-        self.copies.extended_epoch = self.epoch();
-        self.copies.in_this_epoch += 1;
-        // An extension does not record its lines, so the previous copy can no longer be brought up to date.
-        self.drop_previous_copy(slot);
-        Some(self.slots.arena.unused_bytes(slot, header.get()..header.get() + header_bytes, cell))
+        *self.slots.state_mut(slot) = SlotState { is_retired: false, header, changed_after };
+        self.copies.leaf_change_epoch = self.epoch();
+        Some(&mut self.slots.arena)
+    }
+
+    /// Whether [`Epochs::change_published`] has allowed a change in the epoch being built.
+    #[inline]
+    pub(crate) fn has_changed_published_leaf(&self) -> bool {
+        self.copies.leaf_change_epoch == self.epoch()
     }
 }
 
@@ -182,16 +162,15 @@ impl Epochs {
     /// Copies the published page in `slot` to a private slot, and retires it. `from` is that page.
     #[inline]
     pub(crate) fn replace(&mut self, slot: ArenaSlot, from: Page<'_>) -> Result<ArenaSlot, Error> {
+        if from.is_leaf() {
+            return self.replace_leaf(slot, from);
+        }
         let (copy, outdated_lines) = match self.copies.previous.remove(slot) {
             Some(previous) => {
                 self.slots.arena.reuse(previous.slot);
                 self.slots.state_mut(previous.slot).is_retired = false;
                 self.dirty += 1;
                 (previous.slot, previous.changed)
-            }
-            // The copy of an extended leaf has its header elsewhere, so the leaf cannot be its previous copy.
-            None if from.is_leaf() && (from.header() != HeaderOffset::START || self.changes_seldom(slot)) => {
-                return self.replace_without_previous(slot, from);
             }
             None => (self.alloc(1)?, Lines::ALL),
         };
@@ -205,32 +184,24 @@ impl Epochs {
         Ok(copy)
     }
 
-    /// Like [`Epochs::replace`], and does not keep `slot` as the previous copy. So the copy may rearrange the page.
+    /// A leaf keeps no previous copy, so its copy may rearrange the page.
     #[inline]
-    fn replace_without_previous(&mut self, slot: ArenaSlot, from: Page<'_>) -> Result<ArenaSlot, Error> {
+    fn replace_leaf(&mut self, slot: ArenaSlot, from: Page<'_>) -> Result<ArenaSlot, Error> {
         let copy = self.alloc(1)?;
         #[cfg(test)]
         crate::tests::on_copy(crate::limits::PAGE_BYTES);
         edit::copy(from, self.slots.arena.page_mut(copy));
-        self.retire_copied(slot);
-        Ok(copy)
-    }
-
-    /// Retires a published slot that was copied.
-    #[inline]
-    pub(crate) fn retire_copied(&mut self, slot: ArenaSlot) {
-        self.copies.in_this_epoch += 1;
         self.retire_slot(slot);
+        Ok(copy)
     }
 
     /// Retires a published slot of which the private slot `copy` is an exact copy.
     #[inline]
     fn retire_as_previous(&mut self, slot: ArenaSlot, copy: ArenaSlot) {
         if self.copies.previous.kept() >= self.slots.max_spare() {
-            return self.retire_copied(slot);
+            return self.retire_slot(slot);
         }
         let garbage = self.mark_retired(SlotRange::single(slot), Some(copy));
-        self.copies.in_this_epoch += 1;
         // The entry comes before the parking, which offers the slot to the table at once if no view contains it.
         if let Some(evicted) = self.copies.previous.insert(copy, slot) {
             self.slots.free(SlotRange::single(evicted));

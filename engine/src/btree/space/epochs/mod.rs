@@ -247,7 +247,6 @@ impl Epochs {
         // The next epoch probably retires as many pages as this one, and parks them with this view.
         self.views.push(view, self.newly_retired.min(RECLAIM_PAGES));
         self.slots.arena.publish();
-        self.copies.on_publish();
         self.file.on_publish();
         self.sweep_views();
     }
@@ -295,11 +294,11 @@ impl Epochs {
 
 /// The stages of a checkpoint.
 impl Epochs {
-    /// Lends the freelist to a checkpoint of the newest view. `None` if it is already lent, or if a leaf was extended
-    /// since that view (`btree::extend`), because the swap would undo that extension (`checkpoint::swap`).
+    /// Lends the freelist to a checkpoint of the newest view. `None` if it is already lent, or if a leaf of that view
+    /// has changed since (`btree::published_leaf`), because the swap would undo that change (`checkpoint::swap`).
     pub(crate) fn begin_checkpoint(&mut self) -> Option<Freelist> {
         let epoch = self.views.newest().epoch;
-        if self.copies.has_extended_since(epoch) {
+        if self.has_changed_published_leaf() {
             return None;
         }
         let freelist = self.file.lend_for_checkpoint(epoch)?;

@@ -33,13 +33,13 @@ pub(super) struct SlotState {
     pub(super) is_retired: bool,
     /// The newest header of a leaf.
     pub(super) header: HeaderOffset,
-    /// The epochs from its birth to its last extension; 0 if it has had none.
-    pub(super) extended_after: u32,
+    /// The epochs from its birth to its last patch or extension; 0 if it has had none.
+    pub(super) changed_after: u32,
 }
 
 impl SlotState {
     pub(super) const NEW: SlotState =
-        SlotState { is_retired: false, header: HeaderOffset::START, extended_after: 0 };
+        SlotState { is_retired: false, header: HeaderOffset::START, changed_after: 0 };
     pub(super) const RETIRED: SlotState = SlotState { is_retired: true, ..SlotState::NEW };
 }
 

@@ -296,7 +296,7 @@ fn append_entry(
         store.tree.extend_open([rest], &[])?;
         return store.tree.close_open(bucket, header);
     }
-    store.tree.append(bucket, key, value, weight)
+    store.tree.put(bucket, key, value, weight)
 }
 
 fn without_checksum(bytes: &[u8]) -> Result<&[u8], ImportError> {
