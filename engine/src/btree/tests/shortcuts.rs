@@ -67,9 +67,9 @@ fn an_old_view_ignores_later_patches() {
 
 fn assert_put_during_checkpoint_stays(key: u32) {
     let mut tree = half_full_leaves();
-    let begun = tree.begin_checkpoint().unwrap();
+    let done = tree.begin_checkpoint().unwrap().run(&mut |_| ()).unwrap();
     put(&mut tree, key, 1);
-    tree.end_checkpoint(begun.run(&mut |_| ()).unwrap()).unwrap();
+    tree.end_checkpoint(done).unwrap();
     assert_eq!(get(&tree, key), Some(1));
 }
 
