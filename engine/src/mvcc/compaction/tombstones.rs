@@ -37,7 +37,7 @@ impl Store {
         for group in tombstones.by_key().chunks(PREFETCHED_LEAVES) {
             self.tree.bucket(schema::KEYS).prefetch_leaves(group.iter().map(|(tree_key, _)| *tree_key))?;
             for &(tree_key, revision) in group {
-                let (Some(encoded), _) = self.tree.find(schema::KEYS, tree_key)? else { continue };
+                let (Some(encoded), _) = self.tree.find_for_delete(schema::KEYS, tree_key)? else { continue };
                 // The head of a key that was put again points to a later record, and stays.
                 if decode_head(tree_key, encoded)?.revision() == revision {
                     self.tree.delete(schema::KEYS, tree_key)?;

@@ -286,11 +286,7 @@ fn starting_at(range: KeyRange, key: &[u8], side: Side) -> KeyRange {
 }
 
 /// The first entry of a range, seen from one side.
-fn first_in<'m, V>(
-    map: &'m BTreeMap<Bytes, V>,
-    range: &KeyRange,
-    side: Side,
-) -> Option<(&'m Bytes, &'m V)> {
+fn first_in<'m, V>(map: &'m BTreeMap<Bytes, V>, range: &KeyRange, side: Side) -> Option<(&'m Bytes, &'m V)> {
     let mut entries = map.range::<[u8], _>(bounds(range));
     if side == Side::Front { entries.next() } else { entries.next_back() }
 }
