@@ -19,7 +19,7 @@ use fake_disk::DiskFile;
 use crate::{File, Map};
 
 pub(crate) use campaign::memory_file;
-pub(crate) use costs::{USES_RELEASE_LIMIT, on_copy, on_descent};
+pub(crate) use costs::{on_copy, on_descent};
 pub(crate) use range_costs::on_prefetched_record;
 pub(crate) use read_ahead::on_first_verification;
 pub(crate) use schedules::on_page_visit;
