@@ -73,7 +73,9 @@ impl Tree {
         let (left, right) = entries.split_at(split_index(shape, &entries, preferred));
         let right_slot = self.pages.alloc(1)?;
         let is_left_unchanged = left.len() == page.len() && place == Place::Insert(page.len());
-        let is_left_built = is_left_unchanged || build(self.pages.page_mut(slot), shape, left, 0);
+        // An erasure relies on a split to drop the bytes of removed cells (`space::erasure`).
+        let keeps_left = is_left_unchanged && page.unused_bytes() == 0;
+        let is_left_built = keeps_left || build(self.pages.page_mut(slot), shape, left, 0);
         let is_right_built = build(self.pages.page_mut(right_slot), shape, right, 0);
         assert!(is_left_built && is_right_built, "both halves were measured to fit");
 
