@@ -48,16 +48,6 @@ impl<T: Copy, const N: usize> InlineVec<T, N> {
         self.truncate(0);
     }
 
-    /// Removes the first `count` elements, which must exist.
-    #[inline]
-    pub(crate) fn remove_first(&mut self, count: usize) {
-        let remaining = self.len() - count;
-        if remaining > 0 {
-            self.copy_within(count.., 0);
-        }
-        self.truncate(remaining);
-    }
-
     #[inline]
     fn truncate(&mut self, new_len: usize) {
         match self {
@@ -113,9 +103,8 @@ mod tests {
                         model.pop();
                     }
                     1 => {
-                        let count = rng.random_range(0..=model.len());
-                        inline.remove_first(count);
-                        model.drain(..count);
+                        inline.clear();
+                        model.clear();
                     }
                     _ => {
                         inline.push(element);

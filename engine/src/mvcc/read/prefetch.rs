@@ -28,6 +28,8 @@ use crate::short_bytes::{is_equal, strip_prefix};
 pub(crate) const DISTANCE: usize = 8;
 /// The bytes prefetched per record. The hardware prefetcher loads the rest of a longer record.
 const RECORD_BYTES: usize = 1024;
+/// The first batches of a range share one allocation for this many keys.
+const MIN_CAPACITY: usize = 8;
 
 /// How much of each key the caller reads.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +93,8 @@ pub(crate) fn prefetch_record(bytes: &[u8]) {
 pub(crate) struct Prefetch<'v> {
     reading: Reading,
     pub(crate) wanted: Wanted,
-    keys: InlineVec<BatchKey<'v>, 1>,
+    /// Not an [`InlineVec`], which would test its variant several times for each key.
+    keys: Vec<BatchKey<'v>>,
     /// The first key that is not yet taken.
     next: usize,
     /// The first key whose record is not yet prefetched.
@@ -103,7 +106,6 @@ pub(crate) struct Prefetch<'v> {
 }
 
 /// An existing key in the batch, identified by its leaf and index.
-#[derive(Clone, Copy)]
 struct BatchKey<'v> {
     leaf: Page<'v>,
     index: usize,
@@ -155,7 +157,8 @@ impl<'v> Prefetch<'v> {
 
     /// Removes the keys that were taken. Returns the number of the others.
     pub(crate) fn begin_batch(&mut self) -> usize {
-        self.keys.remove_first(self.next);
+        self.keys.drain(..self.next);
+        self.keys.reserve(MIN_CAPACITY);
         self.prefetched = self.prefetched.saturating_sub(self.next);
         self.next = 0;
         self.keys.len()
