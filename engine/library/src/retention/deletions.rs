@@ -193,9 +193,9 @@ fn deleted_bytes(view: &engine::View, revision: Revision, enough: u64) -> Result
         && change.revision.main == revision
     {
         if change.kind == ChangeKind::Delete
-            && let Some(deleted) = view.get(change.key, revision - 1)?
+            && let Some(value_len) = view.contents().previous_value_len(&change)?
         {
-            bytes += (change.key.len() + deleted.value_len()?) as u64 + RECORD_OVERHEAD_BYTES;
+            bytes += (change.key.len() + value_len) as u64 + RECORD_OVERHEAD_BYTES;
         }
     }
     Ok(bytes)

@@ -3,7 +3,8 @@
 use super::contents::Contents;
 use super::records::Records;
 use crate::error::Error;
-use crate::mvcc::inconsistencies::inconsistent;
+use crate::mvcc::inconsistencies::{inconsistent, invalid_link, malformed_record};
+use crate::mvcc::layout::record::{Event, Record};
 use crate::mvcc::{ChangeKind, Revision, StoredRecord};
 
 /// A change read from the history.
@@ -31,6 +32,7 @@ pub struct ChangeRef<'v> {
     pub key: &'v [u8],
     /// For [`Contents::read_record`].
     pub record: StoredRecord<'v>,
+    with_links: Record<'v>,
 }
 
 /// The changes from a main revision on, ascending.
@@ -45,6 +47,21 @@ impl<'v> Contents<'v> {
     pub fn changes(&self, from: i64) -> Changes<'v> {
         Changes { contents: *self, records: self.records(Revision::new(from.max(0), 0)), done: false }
     }
+
+    /// The length of the value that a change after the compact revision has replaced or deleted, if the key had one. It
+    /// follows the change's link, and so needs no search for the key.
+    #[doc(hidden)]
+    pub fn previous_value_len(&self, change: &ChangeRef<'v>) -> Result<Option<usize>, Error> {
+        let Some(link) = change.with_links.previous() else { return Ok(None) };
+        let revision = link.map_err(|_| invalid_link(change.revision))?;
+        let previous = self.record_if_kept(revision)?;
+        let Some(previous) = previous.filter(|record| !record.is_tombstone()) else { return Ok(None) };
+
+        let event =
+            Event::parse(previous.event(), revision.main).ok_or_else(|| malformed_record(revision))?;
+        let len_if_compressed = previous.as_stored().compressed_value_len()?;
+        Ok(Some(len_if_compressed.unwrap_or(event.value.len())))
+    }
 }
 
 impl<'v> Changes<'v> {
@@ -54,11 +71,11 @@ impl<'v> Changes<'v> {
         let revision = record.revision;
         let key = record.key().ok_or_else(|| inconsistent(format_args!("{revision:?} has no key")))?;
         let kind = if record.is_tombstone() { ChangeKind::Delete } else { ChangeKind::Put };
-        Ok(Some(ChangeRef { revision, kind, key, record: record.as_stored() }))
+        Ok(Some(ChangeRef { revision, kind, key, record: record.as_stored(), with_links: record }))
     }
 
     fn next_decompressed(&mut self) -> Result<Option<StoredChange<'v>>, Error> {
-        let Some(ChangeRef { revision, kind, key, record }) = self.try_next()? else { return Ok(None) };
+        let Some(ChangeRef { revision, kind, key, record, .. }) = self.try_next()? else { return Ok(None) };
         Ok(Some(StoredChange { revision, kind, key, record: self.contents.retain_record(record)? }))
     }
 }

@@ -147,6 +147,7 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
     }
 
     /// Like [`RecordFinder::locate`], without the table.
+    #[inline(never)]
     fn search(&self, revision: Revision, location: Location) -> Result<Located<'v>, Error> {
         let outside = || inconsistent(format_args!("the record of {revision:?} lies outside of its extent"));
 
