@@ -74,10 +74,14 @@ fn main() -> ExitCode {
                 return rejection.report();
             }
         };
+    let queued_log = server::program::queue_log_lines();
     match run(&flags, &config) {
         Ok(None) => ExitCode::SUCCESS,
         Err(error) if error.is::<Removed>() => ExitCode::SUCCESS,
-        Ok(Some(signal)) => exit_by(signal),
+        Ok(Some(signal)) => {
+            drop(queued_log);
+            exit_by(signal)
+        }
         Err(error) => {
             let error = server::error_chain(error.as_ref());
             let fatal = server::program::is_failed_start_fatal(&config, &error);
@@ -103,7 +107,6 @@ fn run(flags: &Flags, config: &MemberConfig) -> Result<Option<i32>> {
     server::program::probe_system_calls();
     server::program::allow_repair(config);
     let server = Server::open(config)?;
-    let _queued_log = server::program::queue_log_lines();
     manager.ready();
     manager.watch(server.liveness_probe())?;
     let signal = signals.wait(&server.removal());

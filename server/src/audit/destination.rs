@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use mutants::fault;
-use rustix::fs::{Access, OFlags};
+use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::loss::{FileWatch, Loss};
 use super::stream::{self, Stream, WriteError, has_name};
 use crate::config::{AuditSettings, Rotation};
+use crate::logging::check_writable;
 use crate::logging::rotated::RotatedFile;
 
 const NO_ROTATION: Rotation = Rotation { largest_bytes: u64::MAX, days: 0, backups: 0, compress: false };
@@ -57,9 +58,7 @@ pub(crate) fn check(settings: &AuditSettings) -> anyhow::Result<()> {
             return Ok(());
         }
         check_kind(settings)?;
-        // A start creates the file, but not its directory.
-        let needed = if path.exists() { path.clone() } else { path.with_file_name(".") };
-        anyhow::Ok(rustix::fs::access(needed.as_path(), Access::WRITE_OK)?)
+        anyhow::Ok(check_writable(path)?)
     };
     check().with_context(|| format!("cannot write to --audit-log-path {path:?}"))
 }

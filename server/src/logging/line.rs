@@ -77,6 +77,7 @@ impl Visit for Fields {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Line {
     pub(super) level: Level,
     pub(super) caller: String,

@@ -17,7 +17,8 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 
 use self::line::{Fields, Line};
-use self::sinks::Sink;
+use self::queue::Queue;
+pub(crate) use self::sinks::check_writable;
 use crate::config::{LogFormat, LogOutput, Logging};
 
 /// Gets the warnings and errors, whatever the level of the log.
@@ -42,14 +43,14 @@ pub(crate) fn muted<T>(work: impl FnOnce() -> T) -> T {
 
 /// Opens all outputs and installs the process's logger. The error names the outputs that cannot be opened.
 pub fn start(logging: &Logging) -> Result<(), String> {
-    let sinks = queue::wrap(sinks::open(logging)?);
+    let queues = sinks::open(logging)?.into_iter().map(queue::wrap).collect();
     let max = match logging.level.as_str() {
         "debug" => Level::DEBUG,
         "info" => Level::INFO,
         "warn" => Level::WARN,
         _ => Level::ERROR,
     };
-    let lines = Lines { max, format: logging.format, sinks: Mutex::new(sinks) };
+    let lines = Lines { max, format: logging.format, queues: Mutex::new(queues) };
     let subscriber = tracing_subscriber::registry().with(lines);
     tracing::subscriber::set_global_default(subscriber).map_err(|error| error.to_string())
 }
@@ -80,7 +81,7 @@ pub fn error_chain(error: &dyn std::error::Error) -> String {
 struct Lines {
     max: Level,
     format: LogFormat,
-    sinks: Mutex<Vec<Sink>>,
+    queues: Mutex<Vec<Arc<Queue>>>,
 }
 
 impl Lines {
@@ -111,10 +112,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
         if !self.writes(event.metadata()) {
             return;
         }
-        let mut sinks = self.sinks.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        for sink in sinks.iter_mut() {
+        for queue in &*threads::lock(&self.queues) {
             // A failure to log cannot be reported.
-            let _ = sink.write(&line);
+            let _ = queue.push(&line);
         }
     }
 }

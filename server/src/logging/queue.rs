@@ -5,14 +5,15 @@
 //! the output has accepted them all. Lines that do not fit are dropped, and a warning then gives their number.
 
 use std::collections::VecDeque;
-use std::io::{self, Write};
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::time::Duration;
 
 use mutants::fault;
 use threads::{Kind, Pool, lock};
 
+use super::line::Line;
 use super::sinks::Sink;
 
 const MAX_WAIT: Duration = Duration::from_millis(400);
@@ -22,19 +23,32 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Those of the process's log.
 static QUEUES: Mutex<Vec<Arc<Queue>>> = Mutex::new(Vec::new());
 
-type Output = Box<dyn FnMut(&[u8]) -> io::Result<()> + Send>;
+/// Until the member has its required threads, one job writes all lines. A job for each line could start a second
+/// thread, which under a limit would take the place of a required one.
+static START_WRITER: Mutex<Option<mpsc::Sender<Arc<Queue>>>> = Mutex::new(None);
+
+type Output = Box<dyn FnMut(&Line) -> io::Result<()> + Send>;
 
 /// While this lives, the log's outputs have queues. Dropping it waits a few seconds for their lines.
 #[must_use]
 pub struct QueuedLog(());
 
-/// Call it once the member has its required threads, because the queues use one of them.
+/// Call it before the member starts.
 pub fn queue_log_lines() -> QueuedLog {
     fault!(FreezeFault::LogsOnCallersThread, return QueuedLog(()));
+    let (writer, queues) = mpsc::channel::<Arc<Queue>>();
+    if threads::io().try_run(move || queues.iter().for_each(|queue| queue.write_lines())) {
+        *lock(&START_WRITER) = Some(writer);
+    }
     for queue in &*lock(&QUEUES) {
         queue.is_enabled.store(true, Ordering::Relaxed);
     }
     QueuedLog(())
+}
+
+/// Returns the thread of [`START_WRITER`] to its pool.
+pub(crate) fn release_start_writer() {
+    *lock(&START_WRITER) = None;
 }
 
 impl Drop for QueuedLog {
@@ -54,36 +68,14 @@ pub(crate) fn flush() {
     }
 }
 
-/// Puts a queue before each stream and file. It has no effect until [`queue_log_lines`].
-pub(super) fn wrap(sinks: Vec<Sink>) -> Vec<Sink> {
-    let queued = |output: Output| {
-        let queue = Queue::new(output, threads::io());
-        lock(&QUEUES).push(Arc::clone(&queue));
-        Sink::Stream(Box::new(QueueWriter(queue)))
-    };
-    let wrap_one = |sink| match sink {
-        Sink::Stream(mut stream) => queued(Box::new(move |line| stream.write_all(line))),
-        Sink::Rotated(mut file) => queued(Box::new(move |line| file.write(line))),
-        journal @ Sink::Journal(_) => journal,
-    };
-    sinks.into_iter().map(wrap_one).collect()
+/// Puts a queue before an output. It has no effect until [`queue_log_lines`].
+pub(super) fn wrap(mut sink: Sink) -> Arc<Queue> {
+    let queue = Queue::new(Box::new(move |line| sink.write(line)), threads::io());
+    lock(&QUEUES).push(Arc::clone(&queue));
+    queue
 }
 
-/// Takes one line for each write.
-struct QueueWriter(Arc<Queue>);
-
-impl Write for QueueWriter {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.push(line)?;
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-struct Queue {
+pub(super) struct Queue {
     output: Mutex<Output>,
     shared_pool: &'static Pool,
     /// Used if `shared_pool` has no free thread, because its jobs may all wait for a hung disk.
@@ -95,7 +87,7 @@ struct Queue {
 
 #[derive(Default)]
 struct State {
-    lines: VecDeque<Vec<u8>>,
+    lines: VecDeque<Line>,
     bytes: usize,
     /// The dropped lines that no warning has counted yet.
     dropped: u64,
@@ -116,7 +108,7 @@ impl Queue {
     }
 
     /// The log's lock admits one caller at a time. So a job that still runs is one that has timed out.
-    fn push(self: &Arc<Self>, line: &[u8]) -> io::Result<()> {
+    pub(super) fn push(self: &Arc<Self>, line: &Line) -> io::Result<()> {
         let mut state = lock(&self.state);
         let is_behind = state.is_writing;
         if !is_behind && !self.is_enabled.load(Ordering::Relaxed) {
@@ -127,19 +119,26 @@ impl Queue {
             state.dropped += 1;
             return Ok(());
         }
-        state.bytes += line.len();
-        state.lines.push_back(line.to_vec());
+        state.bytes += line.text.len();
+        state.lines.push_back(line.clone());
         state.is_writing = true;
         drop(state);
         if !is_behind {
             self.start_writing();
             self.wait_until_written(MAX_WAIT);
+            if lock(&self.state).is_writing {
+                // The other outputs must not wait for this one.
+                release_start_writer();
+            }
         }
         Ok(())
     }
 
     /// If no thread can start, the caller writes.
     fn start_writing(self: &Arc<Self>) {
+        if lock(&START_WRITER).as_ref().is_some_and(|writer| writer.send(Arc::clone(self)).is_ok()) {
+            return;
+        }
         let queue = Arc::clone(self);
         if !self.shared_pool.try_run(move || queue.write_lines()) {
             let queue = Arc::clone(self);
@@ -150,7 +149,7 @@ impl Queue {
     fn write_lines(&self) {
         let mut state = lock(&self.state);
         while let Some(line) = state.lines.pop_front() {
-            state.bytes -= line.len();
+            state.bytes -= line.text.len();
             drop(state);
             // A failure to log cannot be reported.
             let _ = lock(&self.output)(&line);
@@ -181,14 +180,20 @@ mod tests {
 
     use super::*;
 
+    /// Four of them fill a queue.
+    fn line(number: u8) -> Line {
+        let text = char::from(number).to_string().repeat(MAX_QUEUED_BYTES / 4);
+        Line { level: tracing::Level::INFO, caller: String::new(), text }
+    }
+
     #[test]
     fn a_blocked_output_gets_the_lines_that_fit_in_their_order() {
         // Each write blocks until its line is received.
         let (sender, written) = sync_channel(0);
-        let output: Output = Box::new(move |line| sender.send(line[0]).map_err(io::Error::other));
+        let output: Output =
+            Box::new(move |line| sender.send(line.text.as_bytes()[0]).map_err(io::Error::other));
         let queue = Queue::new(output, threads::io());
         queue.is_enabled.store(true, Ordering::Relaxed);
-        let line = |number| vec![number; MAX_QUEUED_BYTES / 4];
         queue.push(&line(0)).unwrap();
         test_support::wait_until("the first line is being written", || lock(&queue.state).bytes == 0);
         for number in 1..8 {
@@ -206,10 +211,11 @@ mod tests {
         let (_release, blocked) = sync_channel::<()>(0);
         assert!(POOL.try_run(move || _ = blocked.recv()));
         let (sender, written) = sync_channel(1);
-        let output: Output = Box::new(move |line| sender.send(line[0]).map_err(io::Error::other));
+        let output: Output =
+            Box::new(move |line| sender.send(line.text.as_bytes()[0]).map_err(io::Error::other));
         let queue = Queue::new(output, &POOL);
         queue.is_enabled.store(true, Ordering::Relaxed);
-        queue.push(&[7]).unwrap();
+        queue.push(&line(7)).unwrap();
         assert_eq!(written.recv_timeout(Duration::from_secs(60)), Ok(7));
     }
 }

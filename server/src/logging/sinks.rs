@@ -53,6 +53,12 @@ pub(super) fn open(logging: &Logging) -> Result<Vec<Sink>, String> {
     if failures.is_empty() { Ok(sinks) } else { Err(failures.join("; ")) }
 }
 
+/// Fails if a start could not write to this log. It creates a missing file, but not its directory.
+pub(crate) fn check_writable(path: &Path) -> io::Result<()> {
+    let needed = if path.exists() { path.to_owned() } else { path.with_file_name(".") };
+    Ok(rustix::fs::access(needed.as_path(), rustix::fs::Access::WRITE_OK)?)
+}
+
 fn append(path: &Path) -> io::Result<std::fs::File> {
     OpenOptions::new().create(true).append(true).open(path)
 }

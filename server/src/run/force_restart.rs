@@ -6,7 +6,6 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use rustix::fs::Access;
 
 use super::continuous_backup::BackupSetup;
 use super::diagnostic_record::is_program;
@@ -49,8 +48,7 @@ fn check_log_file(path: &Path) -> Result<()> {
     ensure!(!path.is_dir(), "it is a directory");
     // A start would wait for the reader of a pipe.
     repair::open_pipe(path).context("the pipe cannot be opened, or has no reader")?;
-    let needed = if path.exists() { path.to_owned() } else { path.with_file_name(".") };
-    Ok(rustix::fs::access(needed.as_path(), Access::WRITE_OK)?)
+    Ok(logging::check_writable(path)?)
 }
 
 /// The machine may have lost an address, and the settings may name a new port.

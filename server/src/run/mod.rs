@@ -127,6 +127,7 @@ impl Server {
         record: &Arc<RecordedRun>,
     ) -> Result<Server> {
         let (_reserve, mut pools) = required_threads::start(config, hosting)?;
+        crate::logging::queue::release_start_writer();
         hosting.register(|resources| resources.pools.append(&mut pools));
         let audit = config.audit.as_ref().map(audit::open).transpose()?;
         let mut listener_tls = ListenerTls::open(config)?;
