@@ -9,10 +9,10 @@
 //! | the queues for the device and for hashes | the job is removed (`call_queue.rs`) |
 //! | a continuation for the event loop | [`Member::resume_on_loop`] skips it |
 //! | a batch, the writes that wait for room, raft's queue | the write is removed (`writes/propose.rs`) |
-//! | the checks of a witness | they finish and clean up, but propose nothing (`cluster/witness_changes.rs`) |
+//! | a change of the witness | its checks finish and clean up, and it leaves raft's queue (`cluster/witness_changes.rs`) |
 //!
 //! A job that has started runs to its end, and so does a defragmentation. A write that is in the log or was sent to the
-//! leader may be applied, but is not sent again. A change of the witness may be applied once it is in raft's queue.
+//! leader may be applied, but is not sent again.
 
 use std::sync::Arc;
 

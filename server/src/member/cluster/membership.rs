@@ -1,10 +1,12 @@
 //! Proposes membership changes: add, remove, update and promote.
 
+use std::pin::pin;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use api::graven::MemberRecord;
 use bytes::Bytes;
-use front::grpc::{self, Code, Status};
+use front::grpc::{self, Cancellation, Code, Status};
 use peers::{Request, Response};
 use replication::witness::is_witness;
 use replication::{MembershipChange, MembershipKind};
@@ -14,7 +16,9 @@ use state::cluster::{
 };
 
 use crate::Member;
+use crate::apply::Waiter;
 use crate::logging::events;
+use crate::member::NOT_PROPOSED;
 use crate::metrics;
 
 /// The HTTP status and text of each promotion error between peers. etcd recognizes the first three by status and text.
@@ -165,18 +169,39 @@ impl Member {
         if member_id == 0 || is_witness(member_id) {
             return Err(grpc::MEMBER_NOT_FOUND);
         }
-        self.propose_change(MembershipChange { id: 0, kind, member_id, context }).await
+        // The task of a canceled call is dropped, which also removes its change.
+        self.propose_change(MembershipChange { id: 0, kind, member_id, context }, &Cancellation::default())
+            .await
     }
 
     /// Gives the change its request id, and waits until it is applied.
-    pub(super) async fn propose_change(&self, change: MembershipChange) -> Result<(), Status> {
+    ///
+    /// A cancellation removes the change from raft's queue, and the result is then `NOT_PROPOSED` or `NO_LEADER`. If it
+    /// comes too late, the result is that of the change.
+    pub(super) async fn propose_change(
+        &self,
+        change: MembershipChange,
+        cancellation: &Cancellation,
+    ) -> Result<(), Status> {
         if change.context.len() > self.limits.max_request_bytes {
             return Err(grpc::REQUEST_TOO_LARGE);
         }
         let MembershipChange { kind, member_id, .. } = change;
-        let propose =
-            |id, waiter| self.writes.proposer().propose_membership(MembershipChange { id, ..change }, waiter);
-        self.with_timeout(self.wait_for_proposal(metrics::Request::ConfChange, propose)).await?;
+        let proposer = self.writes.proposer();
+        let caller_id = OnceLock::new();
+        let propose = |id, waiter: Waiter| {
+            caller_id.get_or_init(|| waiter.ticket.caller_id());
+            proposer.propose_membership(MembershipChange { id, ..change }, waiter)
+        };
+        let mut result =
+            pin!(self.with_timeout(self.wait_for_proposal(metrics::Request::ConfChange, propose)));
+        match cancellation.run(&mut result).await {
+            Some(result) => result?,
+            None => {
+                proposer.cancel(caller_id.get().copied().flatten().ok_or(NOT_PROPOSED)?);
+                result.await?;
+            }
+        }
         events::cluster::change_applied(kind, member_id);
         Ok(())
     }

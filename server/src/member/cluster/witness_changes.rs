@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
 use engine::Applied;
-use front::grpc::{CANCELED, Cancellation, Code, Status};
+use front::grpc::{CANCELED, Cancellation, Code, NO_LEADER, Status};
 use peers::Request;
 use replication::Position;
 use replication::witness::WitnessRecord;
@@ -84,13 +84,9 @@ impl Member {
             self.discard_record(&*store, &witness).await;
             return Err(status);
         }
-        if cancellation.is_canceled() {
-            self.discard_record(&*store, &witness).await;
-            return Err(CANCELED);
-        }
-        if let Err(status) = self.propose_change(witness.addition()).await {
+        if let Err(status) = self.propose_change(witness.addition(), cancellation).await {
             // After any other error the change may still commit, and then needs the record.
-            if status.code == Code::FailedPrecondition || status == NOT_PROPOSED {
+            if status.code == Code::FailedPrecondition || status == NOT_PROPOSED || status == NO_LEADER {
                 self.discard_record(&*store, &witness).await;
             }
             return Err(status);
@@ -223,7 +219,7 @@ impl Member {
             return Ok(RemoveWitnessResponse { header: Some(self.header_now()), ..Default::default() });
         };
         cancellation.run(self.check_runs_without_witness()).await.ok_or(CANCELED)??;
-        self.propose_change(witness.removal()).await?;
+        self.propose_change(witness.removal(), cancellation).await?;
         let retire = async {
             let identity = self.witness_identity(&witness);
             let now = self.environment.unix_time();

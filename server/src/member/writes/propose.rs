@@ -153,10 +153,7 @@ impl Member {
             return;
         }
         fault!(CancellationFault::KeepsQueuedProposal, return);
-        // The only member never waits for a leader, and its queue keeps the order. So that counts as proposed.
-        if !self.can_read_locally() {
-            self.writes.proposer.cancel(call.to_bits());
-        }
+        self.writes.proposer.cancel(call.to_bits());
     }
 
     /// Ends the span and the metrics of a write that does not reach raft's queue. Call it on its event loop.

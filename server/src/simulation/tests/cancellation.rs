@@ -154,9 +154,7 @@ impl Case {
             (_, Write::UpdateMember) => false,
             (Place::PasswordQueue, _) => self.has_hash(),
             (Place::Continuation, _) => self.has_hash() || self.role != Role::Sole,
-            // The queue of the only member counts as proposed.
-            (Place::Batch, _) => self.role != Role::Sole,
-            (Place::FullQueue | Place::Room, _) => true,
+            (Place::Batch | Place::FullQueue | Place::Room, _) => true,
         }
     }
 }
@@ -538,13 +536,15 @@ fn a_password_is_compared_only_if_a_login_still_waits_for_it() {
     assert_eq!(member.authorizer().passwords.compared(), 1);
 }
 
+/// Calls one of Graven's own methods at member 1.
+fn send(cluster: &mut Scenario, path: &'static str, request: Vec<u8>) -> CallId {
+    let metadata = Metadata::default().with_extension(path);
+    cluster.world.send_rpc(1, Method::EXTENSION, metadata, request.into())
+}
+
 #[test]
 fn a_canceled_change_of_the_witness_is_not_proposed_and_can_be_repeated() -> Result {
     let cluster = &mut cluster_with(2, |settings| settings.has_witness = true);
-    let send = |cluster: &mut Scenario, path, request: Vec<u8>| {
-        let metadata = Metadata::default().with_extension(path);
-        cluster.world.send_rpc(1, Method::EXTENSION, metadata, request.into())
-    };
     let add = send(cluster, "/gravenpb.Witness/Add", AddWitnessRequest { url: URL.into() }.encode_to_vec());
     cluster.run_until("a record", |cluster| cluster.world.witness.objects.contains_key(URL));
     cluster.world.abandon_rpc(add);
@@ -557,4 +557,39 @@ fn a_canceled_change_of_the_witness_is_not_proposed_and_can_be_repeated() -> Res
     cluster.run_until_idle();
     assert!(cluster.world.witness_id().is_some());
     cluster.remove_witness(1).map(drop)
+}
+
+/// Cancels a change of the witness at the leader, member 1, while nothing commits. It is in raft's queue if an earlier
+/// change precedes it, and otherwise in the log.
+fn cancel_uncommitted(cluster: &mut Scenario, earlier_changes: usize, path: &'static str, request: Vec<u8>) {
+    cluster.run_until_idle();
+    cluster.world.begin_fault(2, Kind::StalledDisk, cluster.world.now + 2 * HOLD);
+    for _ in 0..earlier_changes {
+        let peer_urls = cluster.world.process(1).member.members().get().member(1).unwrap().peer_urls.clone();
+        _ = cluster.send(1, MemberUpdateRequest { id: 1, peer_urls });
+    }
+    let pending = |cluster: &mut Scenario| cluster.status(1).proposals_pending() as usize;
+    cluster.run_until("the earlier changes", |cluster| pending(cluster) == earlier_changes);
+    let call = send(cluster, path, request);
+    cluster.run_until("the change of the witness", |cluster| pending(cluster) > earlier_changes);
+    cluster.run_for(TICK);
+    cluster.world.abandon_rpc(call);
+    cluster.run_for(2 * HOLD);
+    cluster.run_until_idle();
+}
+
+#[test]
+fn a_change_of_the_witness_can_be_canceled_until_it_is_in_the_log() {
+    let cluster = &mut cluster_with(2, |settings| settings.has_witness = true);
+    cluster.move_leader(1);
+    let addition = AddWitnessRequest { url: URL.into() }.encode_to_vec();
+    cancel_uncommitted(cluster, 1, "/gravenpb.Witness/Add", addition.clone());
+    assert_eq!(cluster.world.witness_id(), None);
+    cancel_uncommitted(cluster, 0, "/gravenpb.Witness/Add", addition);
+    cluster.run_until("a read of the record", |cluster| cluster.witness_view(1).record.is_some());
+
+    cancel_uncommitted(cluster, 1, "/gravenpb.Witness/Remove", Vec::new());
+    assert!(cluster.world.witness_id().is_some());
+    cancel_uncommitted(cluster, 0, "/gravenpb.Witness/Remove", Vec::new());
+    assert_eq!(cluster.world.witness_id(), None);
 }
