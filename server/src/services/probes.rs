@@ -258,9 +258,10 @@ fn health(member: &Member, result: Result<(), String>) -> HttpResponse {
 fn check_read(member: &Member, id: CallId) -> Result<(), String> {
     member.metrics().report_operations(Operations { ranges: 1, ..Operations::default() });
     let caller = ReadCaller { id, kind: Some(Request::Range), received_at: member.now() };
-    let read = || match member.reader().view().get(b"health", 0) {
-        Ok(_) => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
-        Err(error) => Err(member.status_of(error.into())),
+    let get = |contents: engine::Contents<'_>| contents.get(b"health", 0).map(drop);
+    let read = || match member.health.probe_read().run(member.reader(), member.fetch(), get) {
+        Some(Ok(())) | None => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
+        Some(Err(error)) => Err(member.status_of(error.into())),
     };
     member.read(caller, &CallTimer::default(), &(), read).map(drop).map_err(reason_of)
 }

@@ -7,6 +7,7 @@ use threads::lock;
 
 use crate::Member;
 use crate::config::FeatureGate;
+use crate::fetch::CachedRead;
 use crate::metrics::{
     count_ending_threads, init_for_member, init_for_peer, render_limits, render_stages, render_wal_sync,
 };
@@ -86,6 +87,8 @@ impl Member {
     fn show_store(&self) {
         let metrics = self.metrics();
         let reader = self.reader().clone();
+        let fetch = Arc::clone(self.fetch());
+        let key_count = CachedRead::default();
         let sizes = Arc::clone(self.sizes());
         let quota_used_bytes = metrics.private.quota_used_bytes.clone();
         let compressed_bytes = metrics.private.db_compressed_bytes.clone();
@@ -103,7 +106,8 @@ impl Member {
             let view = reader.view();
             families.debugging_mvcc_current_revision.set(view.revision());
             families.debugging_mvcc_compact_revision.set(view.compact_revision());
-            if let Ok(keys) = view.count(&engine::KeyRange::all(), 0) {
+            let count = |contents: engine::Contents<'_>| contents.count(&engine::KeyRange::all(), 0);
+            if let Some(Ok(keys)) = key_count.run(&reader, &fetch, count) {
                 families.debugging_mvcc_keys_total.set(signed(keys));
             }
         });

@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 use front::tls::{Endpoint, Tls};
 
+use crate::fetch::CachedRead;
 use availability::Availability;
 pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
 use health_history::{HealthHistory, HealthSettings};
@@ -30,6 +31,7 @@ use write_stalls::WriteStalls;
 pub(crate) struct HealthState {
     availability: Availability,
     log_disk: LogDisk,
+    probe_read: CachedRead,
     write_stalls: WriteStalls,
     history: HealthHistory,
     recording: OnceLock<Recording>,
@@ -41,6 +43,7 @@ impl HealthState {
         HealthState {
             availability: Availability::default(),
             log_disk,
+            probe_read: CachedRead::default(),
             write_stalls: WriteStalls::default(),
             history: HealthHistory::default(),
             recording: OnceLock::new(),
@@ -55,6 +58,10 @@ impl HealthState {
 
     pub(crate) fn log_disk(&self) -> &LogDisk {
         &self.log_disk
+    }
+
+    pub(crate) fn probe_read(&self) -> &CachedRead {
+        &self.probe_read
     }
 
     pub(crate) fn settings(&self) -> HealthSettings {

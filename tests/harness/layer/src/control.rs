@@ -13,7 +13,8 @@ pub(crate) fn execute(disk: &Disk, text: &str) -> Result<()> {
         let words: Vec<_> = line.split_whitespace().collect();
         match words.as_slice() {
             ["freeze"] => disk.freeze.begin(),
-            ["thaw"] => disk.freeze.end(),
+            ["freeze-reads"] => disk.read_freeze.begin(),
+            ["thaw"] => disk.thaw(),
             ["cut", how] => drop(disk.cut(how.parse()?, disk.faults().seed)?),
             ["cut", how, seed] => {
                 let seed = seed.parse().map_err(|_| Error::Setting(format!("{seed} is not a seed")))?;
@@ -42,7 +43,7 @@ pub(crate) fn status(disk: &Disk) -> String {
         ("syncs", counts.syncs),
         ("dropped", counts.dropped),
         ("bytes", counts.bytes),
-        ("blocked", disk.freeze.blocked()),
+        ("blocked", disk.freeze.blocked() + disk.read_freeze.blocked()),
     ] {
         text.push_str(&format!("# {name} {count}\n"));
     }

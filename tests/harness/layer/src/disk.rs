@@ -88,6 +88,7 @@ pub(crate) struct Disk {
     pub(crate) nodes: Nodes,
     pub(crate) handles: Handles,
     pub(crate) freeze: Freeze,
+    pub(crate) read_freeze: Freeze,
     started: Instant,
     faults: Mutex<Faults>,
     throttle: Mutex<Throttle>,
@@ -115,6 +116,7 @@ impl Disk {
             nodes: Nodes::new(backing)?,
             handles: Handles::default(),
             freeze: Freeze::default(),
+            read_freeze: Freeze::default(),
             started: Instant::now(),
             throttle: Mutex::new(Throttle::new(faults.clone(), Duration::ZERO)),
             faults: Mutex::new(faults),
@@ -354,9 +356,15 @@ impl Disk {
         })
     }
 
+    pub(crate) fn thaw(&self) {
+        self.freeze.end();
+        self.read_freeze.end();
+    }
+
     pub(crate) fn read(&self, handle: u64, offset: u64, size: usize) -> io::Result<Vec<u8>> {
         let handle = self.handles.get(handle)?;
         let Handle::File { file, .. } = &*handle else { return Err(Errno::BADF.into()) };
+        self.read_freeze.wait();
         self.counters.reads.fetch_add(1, Ordering::Relaxed);
         self.wait(Operation::Read);
         self.powered(|| {

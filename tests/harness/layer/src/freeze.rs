@@ -1,4 +1,4 @@
-//! Blocks all writes and syncs until a thaw, as `fsfreeze` does. Unlike a stall, a freeze has no fixed length.
+//! Blocks operations until a thaw, as `fsfreeze` does for writes. Unlike a stall, a freeze has no fixed length.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 

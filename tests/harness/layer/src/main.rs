@@ -61,7 +61,8 @@ fn usage() -> String {
          Mounts a directory with the faults of bad storage, until SIGTERM, SIGINT or the parent's end.\n\
          Prints a line when it is mounted. Settings change meanwhile: echo 'latency 5ms' > MOUNTPOINT/.layer;\n\
          cat MOUNTPOINT/.layer shows settings and counters; echo 'cut lost' (reordered, torn, nothing; then a seed)\n\
-         undoes unsynced changes and fails every later operation. 'freeze' blocks writes and syncs until 'thaw'.\n\n\
+         undoes unsynced changes and fails every later operation. 'freeze' blocks writes and syncs until 'thaw',\n\
+         and 'freeze-reads' blocks reads.\n\n\
            --threads N           operations served at a time (32)\n\
            --volatile 64MiB      a power cut can lose up to this many unsynced bytes\n",
     );

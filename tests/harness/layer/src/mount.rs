@@ -143,7 +143,7 @@ impl Layer {
     fn unmount_now(&mut self) -> Result<()> {
         let Some(session) = self.session.take() else { return Ok(()) };
         // The session does not end while one of its threads is blocked.
-        self.disk.freeze.end();
+        self.disk.thaw();
         let fail = |source| Error::Mount { path: self.mountpoint.clone(), source };
         // `FORCE` aborts requests in flight, but a mount with an open file also needs `DETACH`.
         let unmount = |flags| rustix::mount::unmount(&self.mountpoint, flags);

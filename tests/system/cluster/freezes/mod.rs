@@ -168,6 +168,12 @@ async fn an_unread_output_blocks_no_request() -> Result<()> {
 }
 
 #[tokio::test]
+async fn an_unread_output_blocks_no_start() -> Result<()> {
+    Case::new(Resource::StderrAtStart, MANY, 2).check(GENEROUS_TIMEOUT).await?;
+    Case::new(Resource::Journal, 1, 16).check(GENEROUS_TIMEOUT).await
+}
+
+#[tokio::test]
 async fn planted_faults_are_found() -> Result<()> {
     /// A write that finds the member busy does not run inline, and then no thread is replaced.
     const ATTEMPTS: usize = 5;
@@ -228,6 +234,63 @@ mod long {
 
 mod timed {
     use super::*;
+    use crate::page_cache::{evict_all, has_warmed_up};
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn reads_of_uncached_pages_block_no_probe() -> Result<()> {
+        for cores in [2, 16] {
+            let case = Case::new(Resource::DatabaseDisk, 1, cores);
+            let Some(mut setup) = Setup::start(case).await? else { return Ok(()) };
+            let revision = setup.cluster.put(probes::KEY, probes::VALUE).await?;
+            stop(&mut setup.cluster[0]).await?;
+            setup.cluster.start().await?;
+            let member = &setup.cluster[0];
+            test_support::wait_until("the end of the warm-up", || has_warmed_up(&member.log()));
+            // A page counts as cached until its verification expires.
+            tokio::time::sleep(2 * engine::VERIFICATION_LIFETIME).await;
+            let data_dir = member.flag("--data-dir").context("no data directory")?;
+            evict_all(member.pid().context("no process")?, data_dir.as_ref());
+
+            setup.freeze_reads()?;
+            let mut requests = probes::start_key_requests(member, revision);
+            setup.wait_until_reached().await?;
+            for _ in 0..2 {
+                let failures = probes::run_without_keys(&setup, Duration::from_secs(1)).await;
+                ensure!(failures.is_empty(), "{case:?}: {failures:#?}");
+            }
+            ensure!(requests.try_join_next().is_none(), "a request has not needed the disk");
+            setup.thaw()?;
+            requests.join_all().await.into_iter().collect::<Result<()>>()?;
+            setup.close();
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn a_stop_waits_for_the_queued_lines() -> Result<()> {
+        let setup = Setup::start(Case::new(Resource::StderrAtStart, 1, 2)).await?.context("no pipe")?;
+        setup.cluster[0].signal(Signal::TERM)?;
+        setup.cluster[0].logs("closed etcd server").await?;
+        let text = setup.read_pipe()?;
+        ensure!(
+            text.contains("starting an etcd server") && text.contains("closed etcd server"),
+            "{}",
+            text.trim()
+        );
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn a_stop_warns_of_audit_lines_that_nobody_reads() -> Result<()> {
+        let mut setup = Setup::start(Case::new(Resource::AuditReader, 1, 2)).await?.context("no pipe")?;
+        setup.freeze()?;
+        stop(&mut setup.cluster[0]).await?;
+        ensure!(setup.cluster[0].log().contains("the audit log did not accept its last lines"));
+        Ok(())
+    }
 
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]

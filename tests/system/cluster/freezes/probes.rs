@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{MemberListRequest, WatchCreateRequest, WatchRequest};
-use cluster_tests::Client;
+use cluster_tests::{Client, Member};
 use test_support::http::{self, Response};
 use tokio::task::{JoinSet, spawn_blocking};
 use tonic::codegen::tokio_stream;
@@ -32,30 +32,59 @@ impl Probes {
         let probe = tokio::time::timeout(self.limit, probe);
         self.tasks.spawn(async move { probe.await.context("no response").flatten().context(name) });
     }
+
+    /// Starts the probes that read no key.
+    fn start(setup: &Setup, limit: Duration) -> Probes {
+        let mut probes = Probes { limit, tasks: JoinSet::new() };
+        for (member, metrics_port) in setup.cluster.iter().zip(&setup.metrics_ports) {
+            let name = |what: &str| format!("{}: {what}", member.name());
+            for path in CLIENT_PATHS {
+                probes.add(name(path), get_ok(member.endpoint(), path));
+            }
+            for path in METRICS_PATHS {
+                let address = metrics_port.address().to_string();
+                probes.add(name(&format!("{path} at the metrics port")), get_ok(address, path));
+            }
+            probes.add(name("the status and the members"), describe(member.client()));
+        }
+        probes
+    }
+
+    async fn failures(self) -> Vec<String> {
+        let results = self.tasks.join_all().await;
+        results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect()
+    }
 }
 
 /// Sends all probes at once, and describes those that fail. `revision` is that of [`KEY`].
 pub(super) async fn run(setup: &Setup, writers: &Writers, revision: i64, limit: Duration) -> Vec<String> {
-    let mut probes = Probes { limit, tasks: JoinSet::new() };
+    let mut probes = Probes::start(setup, limit);
     for client in writers.clients() {
         probes.add("a read on a writer's connection".to_owned(), read(client.clone()));
     }
-    for (member, metrics_port) in setup.cluster.iter().zip(&setup.metrics_ports) {
+    for member in setup.cluster.iter() {
         let name = |what: &str| format!("{}: {what}", member.name());
-        for path in CLIENT_PATHS {
-            probes.add(name(path), get_ok(member.endpoint(), path));
-        }
-        for path in METRICS_PATHS {
-            let address = metrics_port.address().to_string();
-            probes.add(name(&format!("{path} at the metrics port")), get_ok(address, path));
-        }
         probes.add(name("a read on a new connection"), read(member.client()));
         probes.add(name("a read through the gateway"), read_as_json(member.endpoint()));
-        probes.add(name("the status and the members"), describe(member.client()));
         probes.add(name("a watch"), watch(member.client(), revision));
     }
-    let results = probes.tasks.join_all().await;
-    results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect()
+    probes.failures().await
+}
+
+/// Like [`run`], for a member whose keys are not cached.
+pub(super) async fn run_without_keys(setup: &Setup, limit: Duration) -> Vec<String> {
+    Probes::start(setup, limit).failures().await
+}
+
+/// Starts the probes that read [`KEY`], and a put.
+pub(super) fn start_key_requests(member: &Member, revision: i64) -> JoinSet<Result<()>> {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(read(member.client()));
+    tasks.spawn(read_as_json(member.endpoint()));
+    tasks.spawn(watch(member.client(), revision));
+    let client = member.client();
+    tasks.spawn(async move { Ok(client.put("other", "").await.map(drop)?) });
+    tasks
 }
 
 pub(super) async fn get(address: String, path: &'static str) -> Result<Response> {

@@ -3,12 +3,13 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::Result;
-use cluster_tests::{Cluster, Plan, WITNESS};
+use anyhow::{Result, bail};
+use cluster_tests::{Cluster, Member, Plan, WITNESS};
 use rustix::fs::{CWD, Mode, OFlags};
 use tempfile::TempDir;
 use test_support::{Port, Process, TestCommand, binary, memory_dir, server_binary, until};
@@ -34,14 +35,23 @@ pub(super) enum Resource {
     WitnessBucket,
     AuditReader,
     Stderr,
+    /// This and the journal are full before the member starts.
+    StderrAtStart,
+    Journal,
 }
 
 pub(super) const SOLE_DISKS: [Resource; 3] = [Resource::LogDisk, Resource::DatabaseDisk, Resource::WholeDisk];
 /// From the leader, to it, and between the followers.
 pub(super) const LINKS: [Resource; 3] =
     [Resource::Link { from: 0, to: 1 }, Resource::Link { from: 1, to: 0 }, Resource::Link { from: 1, to: 2 }];
-pub(super) const BUCKETS_AND_OUTPUTS: [Resource; 4] =
-    [Resource::BackupBucket, Resource::WitnessBucket, Resource::AuditReader, Resource::Stderr];
+pub(super) const BUCKETS_AND_OUTPUTS: [Resource; 6] = [
+    Resource::BackupBucket,
+    Resource::WitnessBucket,
+    Resource::AuditReader,
+    Resource::Stderr,
+    Resource::StderrAtStart,
+    Resource::Journal,
+];
 
 /// What a freeze does to writes.
 pub(super) enum Effect {
@@ -59,14 +69,16 @@ impl Resource {
             LogDisk | WholeDisk => Effect::StopsWrites("the disk does not answer"),
             DatabaseDisk => Effect::StopsWrites("checkpoints do not keep up"),
             LeadersDisk | Link { .. } | AllLinks => Effect::MayStopWrites,
-            BackupBucket | WitnessBucket | AuditReader | Stderr => Effect::None,
+            BackupBucket | WitnessBucket | AuditReader | Stderr | StderrAtStart | Journal => Effect::None,
         }
     }
 
     fn plan(self) -> Plan {
         use Resource::*;
         match self {
-            LogDisk | DatabaseDisk | WholeDisk | AuditReader | Stderr => Plan::of(1),
+            LogDisk | DatabaseDisk | WholeDisk | AuditReader | Stderr | StderrAtStart | Journal => {
+                Plan::of(1)
+            }
             LeadersDisk | Link { .. } | AllLinks => Plan::of(3).proxied().real_timers(),
             BackupBucket => Plan::of(1).proxied(),
             WitnessBucket => Plan::of(2).proxied(),
@@ -90,6 +102,7 @@ enum Freezer {
     /// Pairs of sender and receiver.
     Links(Vec<(usize, usize)>),
     Pipe(Pipe),
+    Socket(Socket),
 }
 
 impl Setup {
@@ -115,7 +128,7 @@ impl Setup {
         let writes_at = if let Resource::Link { from, .. } = case.resource { from } else { 0 };
         let mut setup = Setup { _thaw: thaw, cluster, metrics_ports, writes_at, freezer };
         // The emulator has no listings, so a backup would only be waiting to try again.
-        if case.resource == Resource::BackupBucket {
+        if matches!(case.resource, Resource::BackupBucket | Resource::StderrAtStart | Resource::Journal) {
             setup.freeze()?;
         }
         setup.cluster.start().await?;
@@ -133,17 +146,31 @@ impl Setup {
                 links.iter().for_each(|(from, to)| self.cluster.network().cut(*from, *to))
             }
             Freezer::Pipe(pipe) => pipe.fill()?,
+            Freezer::Socket(socket) => socket.fill()?,
         }
         Ok(())
     }
 
-    /// Waits until a write is blocked on a frozen disk. It opens no connection, which would end inline writes.
+    /// Waits until a call is blocked on a frozen disk. It opens no connection, which would end inline writes.
     pub(super) async fn wait_until_reached(&self) -> Result<()> {
         let Freezer::Disk(disk) = &self.freezer else { return Ok(()) };
         // The writers send their first puts.
         tokio::task::yield_now().await;
         let is_blocked = async || Ok(!fs::read_to_string(disk.control_file())?.contains("# blocked 0\n"));
-        until("a write is blocked", is_blocked).await
+        until("a call is blocked", is_blocked).await
+    }
+
+    pub(super) fn freeze_reads(&self) -> Result<()> {
+        let Freezer::Disk(disk) = &self.freezer else { bail!("the resource is no disk") };
+        Ok(fs::write(disk.control_file(), "freeze-reads")?)
+    }
+
+    /// Thaws a pipe, and returns its contents once the member has closed it.
+    pub(super) fn read_pipe(self) -> Result<String> {
+        let Freezer::Pipe(pipe) = self.freezer else { bail!("the resource is no pipe") };
+        let reader = File::open(&pipe.path)?;
+        drop(pipe);
+        Ok(io::read_to_string(reader)?)
     }
 
     pub(super) fn thaw(&self) -> Result<()> {
@@ -151,6 +178,7 @@ impl Setup {
             Freezer::Disk(disk) => fs::write(disk.control_file(), "thaw")?,
             Freezer::Links(_) => self.cluster.network().heal(),
             Freezer::Pipe(pipe) => pipe.start_reading()?,
+            Freezer::Socket(socket) => socket.start_reading()?,
         }
         Ok(())
     }
@@ -196,18 +224,33 @@ impl Freezer {
                 cluster[0].set_flag(&format!("--audit-log-path={}", pipe.path.display()));
                 Freezer::Pipe(pipe)
             }
-            Stderr => {
+            Stderr | StderrAtStart => {
                 let pipe = Pipe::create(cluster.dir())?;
-                let member = &mut cluster[0];
-                member.program =
-                    concat!(env!("CARGO_MANIFEST_DIR"), "/system/cluster/freezes/with-stderr").into();
-                member.environment.push(("MEMBER_PROGRAM".into(), server_binary().display().to_string()));
-                member.environment.push(("MEMBER_STDERR".into(), pipe.path.display().to_string()));
+                run_by_script(&mut cluster[0], "with-stderr", "MEMBER_STDERR", &pipe.path);
+                cluster[0].set_flag("--log-outputs=stderr,stdout");
                 Freezer::Pipe(pipe)
+            }
+            Journal => {
+                let namespace = Command::new("unshare").args(["--map-root-user", "--mount", "true"]).status();
+                if !namespace.is_ok_and(|status| status.success()) {
+                    test_size::skip("a private journal needs a mount namespace");
+                    return Ok(None);
+                }
+                let path = cluster.dir().join("journal");
+                run_by_script(&mut cluster[0], "with-journal", "MEMBER_JOURNAL", &path);
+                cluster[0].set_flag("--log-outputs=systemd/journal");
+                Freezer::Socket(Socket(UnixDatagram::bind(path)?))
             }
         };
         Ok(Some(freezer))
     }
+}
+
+/// The script gets `path` in `variable`.
+fn run_by_script(member: &mut Member, script: &str, variable: &str, path: &Path) {
+    member.program = Path::new(env!("CARGO_MANIFEST_DIR")).join("system/cluster/freezes").join(script);
+    member.environment.push(("MEMBER_PROGRAM".into(), server_binary().display().to_string()));
+    member.environment.push((variable.into(), path.display().to_string()));
 }
 
 /// A process of `graven-layer`.
@@ -283,6 +326,30 @@ impl Pipe {
     fn start_reading(&self) -> io::Result<()> {
         let mut reader = File::open(&self.path)?;
         std::thread::spawn(move || io::copy(&mut reader, &mut io::sink()));
+        Ok(())
+    }
+}
+
+/// A datagram socket, which is not read until the thaw.
+struct Socket(UnixDatagram);
+
+impl Socket {
+    fn fill(&self) -> io::Result<()> {
+        loop {
+            // The buffer of a single sender could be full before the receiver's queue is.
+            let sender = UnixDatagram::unbound()?;
+            sender.set_nonblocking(true)?;
+            match sender.send_to_addr(b"\n", &self.0.local_addr()?) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
+                result => _ = result?,
+            }
+        }
+    }
+
+    fn start_reading(&self) -> io::Result<()> {
+        let reader = self.0.try_clone()?;
+        reader.set_read_timeout(Some(test_support::TIMEOUT))?;
+        std::thread::spawn(move || while reader.recv(&mut [0]).is_ok() {});
         Ok(())
     }
 }
