@@ -158,6 +158,7 @@ async fn beside_etcd_a_member_with_the_first_log_format_adds_a_learner() -> Resu
 
 mod long {
     use super::*;
+    use crate::cluster::admission;
 
     #[tokio::test]
     #[ignore = "long: run by .ci/run full"]
@@ -277,6 +278,11 @@ mod long {
         );
         let findings = cluster[learner].ctl(&["doctor"]).await.unwrap_err().to_string();
         assert!(findings.contains("CRITICAL snapshot-transfer"), "{findings}");
+
+        let denials = admission::Denials::of(&cluster[0]).await?;
+        let proxy = admission::proxy_of(&cluster[learner]).await?;
+        denials.check(&proxy, "receiving a snapshot", admission::STATUS).await?;
+        denials.root.auth().auth_disable(AuthDisableRequest {}).await?;
 
         drop(transfer);
         cluster.network().heal();

@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Member, Plan, eventually};
 use test_support::http::{self, Response};
 
+use super::super::admission::{Denials, STATUS, proxy_of};
 use super::super::retry::expect_error;
 use super::{KEY, status, wait_for_copies};
 
@@ -65,4 +66,24 @@ async fn it_treats_nobody_as_root_and_with_a_new_root_password_serves_only_its_s
 
     pair[0].start()?;
     expect_error("user name is empty", async || pair[1].client().get_local("key").await).await
+}
+
+#[tokio::test]
+async fn its_proxy_serves_only_the_status_and_the_diagnosis_after_a_missed_auth_enable() -> Result<()> {
+    let hub = Plan::of(1).start().await?;
+    let mut pair = Plan::of(2).flags(&["--bcrypt-cost=4"]).start().await?;
+    pair[0].ctl(&["witness", "add", &format!("{}{KEY}", hub[0].client_url())]).await?;
+    wait_for_copies(&pair[0], 2).await?;
+    pair.put("a", "secret").await?;
+    pair[1].terminate().await?;
+    pair.put("key", "alone").await?;
+    let denials = Denials::of(&pair[0]).await?;
+    pair[0].kill()?;
+
+    start_waiting(&mut pair[1]).await?;
+    let witness = ["Witness/Status", "Witness/Failover"];
+    let doctor =
+        ["Doctor/Diagnose", "Doctor/Examine", "Doctor/Explain", "Recorder/Read", "Usage/RevisionTimes"];
+    let exceptions = [STATUS, &witness, &doctor].concat();
+    denials.check(&proxy_of(&pair[1]).await?, "waiting for its peer", &exceptions).await
 }
