@@ -118,7 +118,15 @@ pub(super) fn begin(
         if config.cluster.force_new {
             // The flag cannot name lost peers, and a lost site takes its names with it.
             let unresolved = peers.iter().filter(|peer| matches!(peer.probe, PeerProbe::Unresolved(_)));
-            options.assumed_lost.extend(unresolved.map(|peer| peer.id));
+            for peer in unresolved {
+                warn!(
+                    peer = peer.name,
+                    error = %peer.probe,
+                    "--force-new-cluster assumes that a peer whose name does not resolve is lost. Keep it off: it \
+                     could serve its own data"
+                );
+                options.assumed_lost.push(peer.id);
+            }
         }
         let found = describe(&peers, &options);
         info!(peers = found, "probed the peers before forcing");

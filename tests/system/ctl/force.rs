@@ -4,12 +4,13 @@ use std::fs;
 use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::Value;
-use test_support::server_binary;
+use test_support::{TestCommand, server_binary, until};
 
 use super::witness::{BILLION, ctl, expect_forced, expect_old_peer_to_stop, run};
 
@@ -288,11 +289,45 @@ async fn a_restart_that_would_fail_is_refused_and_one_that_fails_is_reported() -
     expect_forced(replica, kept + BILLION).await
 }
 
+#[tokio::test]
+async fn a_program_that_can_no_longer_be_executed_prevents_forcing() -> Result<()> {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+    let program = dir.path().join("graven");
+    // A child of another test could inherit a descriptor of this process, and keep the copy busy.
+    assert!(Command::for_test("cp").arg(server_binary()).arg(&program).status()?.success());
+    let (cluster, _) = replica_without_voter(|replica| {
+        replica.program.clone_from(&program);
+        Ok(())
+    })
+    .await?;
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o600))?;
+    expect_refusal(&cluster[1], &["that start would fail", "cannot execute"]).await
+}
+
+#[tokio::test]
+async fn a_name_that_does_not_resolve_stops_the_command_and_makes_the_flag_warn() -> Result<()> {
+    let mut cluster = Plan::of(1).start().await?;
+    cluster.join(server_binary(), Role::Replica).await?;
+    let kept = cluster.put("key", "kept").await?;
+    // The label is too long for a query.
+    let urls = format!("--peer-urls=http://{}.invalid:2380", "a".repeat(64));
+    cluster[0].ctl(&["member", "update", &format!("{:x}", cluster[0].id().await?), &urls]).await?;
+    let index = cluster[0].client().status().await?.raft_index;
+    let has_applied = async || Ok(cluster[1].client().status().await?.raft_applied_index >= index);
+    until("the replica has the new URL", has_applied).await?;
+    cluster[0].kill()?;
+    let replica = &mut cluster[1];
+    restart_without_leader(replica).await?;
+    expect_refusal(replica, &["name not resolved", "--assume-lost m0"]).await?;
+
+    replica.kill()?;
+    replica.set_flag("--force-new-cluster=true");
+    replica.start()?;
+    expect_forced(replica, kept + BILLION).await?;
+    replica.logs("assumes that a peer whose name does not resolve is lost").await
+}
+
 mod long {
-    use std::process::Command;
-
-    use test_support::TestCommand;
-
     use super::*;
 
     #[tokio::test]

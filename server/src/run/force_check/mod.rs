@@ -70,7 +70,7 @@ pub(super) struct ForceOptions {
 pub(super) struct ProbedPeer {
     pub(super) id: u64,
     /// Its ID if it has no name.
-    name: String,
+    pub(super) name: String,
     is_learner: bool,
     url: String,
     pub(super) probe: PeerProbe,
