@@ -26,6 +26,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
+use crate::gateway::streams::WebSocket;
+
 const FUTURE_TOKEN: &str = "future.999999";
 const DEADLINE: &str = "500m";
 
@@ -36,6 +38,7 @@ enum Route {
     TcpGateway,
     JsonOverHttp1,
     JsonOverHttp2,
+    WebSocket,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,8 +59,14 @@ enum Write {
     Campaign,
 }
 
-const ROUTES: [Route; 5] =
-    [Route::Grpc, Route::GrpcProxy, Route::TcpGateway, Route::JsonOverHttp1, Route::JsonOverHttp2];
+const ROUTES: [Route; 6] = [
+    Route::Grpc,
+    Route::GrpcProxy,
+    Route::TcpGateway,
+    Route::JsonOverHttp1,
+    Route::JsonOverHttp2,
+    Route::WebSocket,
+];
 const ENDINGS: [Ending; 4] = [Ending::Stays, Ending::ResetStream, Ending::ClosedConnection, Ending::Deadline];
 /// Each has the name of its method. The metrics omit locks and campaigns, so these start and end before the others.
 const WRITES: [Write; 6] =
@@ -75,8 +84,12 @@ struct Case {
 fn all_cases() -> Vec<Case> {
     let mut cases = Vec::new();
     for route in ROUTES {
-        // HTTP/1.1 has no streams.
-        let is_possible = |ending: &Ending| (route, *ending) != (Route::JsonOverHttp1, Ending::ResetStream);
+        let is_possible = |ending: &Ending| match route {
+            // HTTP/1.1 has no streams, and a browser sets no headers for a WebSocket.
+            Route::JsonOverHttp1 => *ending != Ending::ResetStream,
+            Route::WebSocket => matches!(ending, Ending::Stays | Ending::ClosedConnection),
+            _ => true,
+        };
         for ending in ENDINGS.into_iter().filter(is_possible) {
             for write in WRITES {
                 cases.push(Case { route, ending, write, lease: cases.len() as i64 + 1 });
@@ -156,6 +169,14 @@ impl Case {
 
     /// Sends the write on a connection of its own. The client has no timer, so only the server enforces the deadline.
     async fn send(self, address: SocketAddr) -> Result<OpenCall> {
+        if self.route == Route::WebSocket {
+            let (path, body) = self.json_request();
+            let token = format!("Bearer, {FUTURE_TOKEN}");
+            let mut socket =
+                WebSocket::open(&address.to_string(), path, &[("Sec-WebSocket-Protocol", &token)]);
+            socket.send(1, str::from_utf8(&body)?);
+            return Ok(OpenCall::Http1(TcpStream::from_std(socket.into_nonblocking()?)?));
+        }
         let is_json = matches!(self.route, Route::JsonOverHttp1 | Route::JsonOverHttp2);
         let (path, body) = if is_json { self.json_request() } else { self.grpc_request() };
         let content_type = if is_json { "application/json" } else { "application/grpc" };
@@ -249,7 +270,7 @@ async fn no_route_lets_a_canceled_write_be_applied() -> Result<()> {
     let address_of = |route| match route {
         Route::GrpcProxy => grpc_proxy.address(),
         Route::TcpGateway => tcp_gateway.address(),
-        Route::Grpc | Route::JsonOverHttp1 | Route::JsonOverHttp2 => member,
+        Route::Grpc | Route::JsonOverHttp1 | Route::JsonOverHttp2 | Route::WebSocket => member,
     };
     let cases = all_cases();
     for case in &cases {

@@ -3,7 +3,7 @@
 
 mod cases;
 mod locks;
-mod streams;
+pub(crate) mod streams;
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -1,6 +1,7 @@
 //! Streams in JSON: lines over HTTP, and messages over a websocket.
 
-use std::io::{BufRead, Read};
+use std::io::{self, BufRead, Read};
+use std::net::TcpStream;
 
 use serde_json::Value;
 use test_support::{Server, http, is_graven};
@@ -42,10 +43,10 @@ fn a_watch_streams_past_and_new_events() {
 }
 
 /// A websocket client for requests below 64 KiB.
-struct WebSocket(http::Connection);
+pub(crate) struct WebSocket(http::Connection);
 
 impl WebSocket {
-    fn open(endpoint: &str, path: &str, headers: &[(&str, &str)]) -> WebSocket {
+    pub(crate) fn open(endpoint: &str, path: &str, headers: &[(&str, &str)]) -> WebSocket {
         let upgrade = [
             ("Connection", "Upgrade"),
             ("Upgrade", "websocket"),
@@ -63,7 +64,7 @@ impl WebSocket {
     }
 
     /// Sends a masked frame. Opcode 1 is text and 9 is a ping.
-    fn send(&mut self, kind: u8, text: &str) {
+    pub(crate) fn send(&mut self, kind: u8, text: &str) {
         let length = u16::try_from(text.len()).unwrap().to_be_bytes();
         let mut frame = vec![0x80 | kind, 0x80 | 126, length[0], length[1], 1, 2, 3, 4];
         if text.len() < 126 {
@@ -71,6 +72,12 @@ impl WebSocket {
         }
         frame.extend(text.bytes().zip([1, 2, 3, 4].into_iter().cycle()).map(|(byte, mask)| byte ^ mask));
         self.0.send(frame).unwrap();
+    }
+
+    pub(crate) fn into_nonblocking(mut self) -> io::Result<TcpStream> {
+        let socket = self.0.stream().get_ref().try_clone()?;
+        socket.set_nonblocking(true)?;
+        Ok(socket)
     }
 
     /// The opcode and text of the next message, which may come in fragments.
@@ -130,4 +137,30 @@ fn a_websocket_streams_in_both_directions() {
         socket.send(1, r#"{"key":"Zm9v"}"#);
         assert!(socket.next()["kvs"][0]["value"] == value);
     }
+}
+
+#[test]
+fn messages_after_a_unary_request_do_not_end_its_call() {
+    // etcd waits for more requests even on a unary method.
+    if !is_graven() {
+        return;
+    }
+    let server = Server::start(&["--max-request-bytes=10000"]).unwrap();
+    // The key `a/0` holds the lock `a`.
+    let holder = r#"{"key":"YS8w"}"#;
+    call(&server, "POST", "/v3/kv/put", holder);
+    call(&server, "POST", "/v3/lease/grant", r#"{"ID":1,"TTL":3600}"#);
+    let mut socket = WebSocket::open(&server.endpoint(), "/v3/lock/lock", &[]);
+    socket.send(1, r#"{"name":"YQ==","lease":1}"#);
+    socket.send(9, "first");
+    assert_eq!(socket.receive(), (10, "first".to_owned()));
+
+    // Together they exceed the limit of a body.
+    for _ in 0..80 {
+        socket.send(1, &" ".repeat(60_000));
+    }
+    socket.send(9, "last");
+    assert_eq!(socket.receive(), (10, "last".to_owned()));
+    call(&server, "POST", "/v3/kv/deleterange", holder);
+    assert_eq!(socket.next()["key"], "YS8x");
 }

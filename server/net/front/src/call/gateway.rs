@@ -173,6 +173,11 @@ impl<'a> GatewayCall<'a> {
         !self.input_ended && !self.finished && self.state.buffered < self.state.buffer_limit
     }
 
+    /// Whether the call has all its requests, so that `push_input` discards its bytes.
+    pub(crate) fn ignores_input(&self) -> bool {
+        self.half_closed
+    }
+
     pub(crate) fn push_input(&mut self, bytes: &[u8]) {
         // The request may be executed already, so bytes after it must not turn its result into a rejection.
         if self.half_closed {

@@ -95,7 +95,9 @@ impl<'c> WebSocketGateway<'c> {
             } else if finished {
                 return Poll::Pending;
             }
-            if !self.call.wants_input() {
+            // Only a read notices that the client has left. It may queue a pong, so it waits for unsent responses.
+            let awaits_disconnect = self.call.ignores_input() && self.unsent == 0;
+            if !self.call.wants_input() && !awaits_disconnect {
                 return Poll::Pending;
             }
             match Pin::new(&mut self.socket).poll_next(cx)? {
