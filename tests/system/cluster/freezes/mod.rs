@@ -234,7 +234,7 @@ mod long {
 
 mod timed {
     use super::*;
-    use crate::page_cache::{evict_all, has_warmed_up};
+    use crate::page_cache::evict_all;
 
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
@@ -244,9 +244,13 @@ mod timed {
             let Some(mut setup) = Setup::start(case).await? else { return Ok(()) };
             let revision = setup.cluster.put(probes::KEY, probes::VALUE).await?;
             stop(&mut setup.cluster[0]).await?;
+            let logged = setup.cluster[0].log().len();
             setup.cluster.start().await?;
             let member = &setup.cluster[0];
-            test_support::wait_until("the end of the warm-up", || has_warmed_up(&member.log()));
+            // The warm-up, scrubbing and the first checkpoint read pages.
+            for line in ["into the page cache", "verified everything stored", "saved snapshot to disk"] {
+                test_support::wait_until(line, || member.log()[logged..].contains(line));
+            }
             // A page counts as cached until its verification expires.
             tokio::time::sleep(2 * engine::VERIFICATION_LIFETIME).await;
             let data_dir = member.flag("--data-dir").context("no data directory")?;
