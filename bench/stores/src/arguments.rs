@@ -66,10 +66,10 @@ pub struct Args {
     /// How often a turn is tried while it has over 5 % steal time
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
     pub attempts: u64,
-    /// The duration of a turn, unless its row is one transaction [default: 5000, and 60000 for `commit-64`]
+    /// The duration of a turn, unless its row is one transaction [default: 5000, and 60000 for commits of 64]
     #[arg(long, value_parser = value_parser!(u64).range(1..))]
     pub milliseconds: Option<u64>,
-    /// In a store that defers work, `commit-64` and `insert-1000` also run until they have written this many keys
+    /// In a store that defers work, commits of 64 or 1,000 keys also run until they have written this many keys
     #[arg(long, default_value_t = 3_000_000)]
     pub steady_keys: u64,
     /// Limit the memory of each turn with a cgroup, including the page cache. Needs root and cgroup v1

@@ -35,6 +35,11 @@ pub enum Row {
     AscendingLoad,
     /// Ranges of --range-keys after `ascending-load`
     AscendingRange,
+    /// Random gets after `ascending-load`, which is the fastest way to a very large store
+    AscendingGet,
+    /// Commits of 64 random updates after `ascending-load`
+    #[value(name = "ascending-commit-64")]
+    AscendingCommit64,
 
     /// Random gets. This row and all below have pods' names as keys, loaded in many commits
     Get,
@@ -66,7 +71,7 @@ pub enum Row {
 impl Row {
     /// Whether the row runs without `--rows`.
     pub fn is_default(self) -> bool {
-        self.dataset() != Dataset::Pods || matches!(self, Row::Scan | Row::Commit64)
+        self <= Row::AscendingRange || matches!(self, Row::Scan | Row::Commit64)
     }
 
     pub fn title(self, range_keys: usize) -> String {
@@ -83,6 +88,8 @@ impl Row {
             Row::Compact => "compaction and defragmentation after those".into(),
             Row::AscendingLoad => "a load of ascending keys, in one transaction".into(),
             Row::AscendingRange => format!("ranges of {range_keys}, after a load of ascending keys"),
+            Row::AscendingGet => "random gets, after a load of ascending keys".into(),
+            Row::AscendingCommit64 => "commits of 64 updates, after a load of ascending keys".into(),
             Row::Get => "random gets, after a load in many commits".into(),
             Row::Scan => format!("ranges of {range_keys}, after a load in many commits"),
             Row::Scan100 => "scans of 100".into(),
@@ -100,8 +107,8 @@ impl Row {
 
     pub fn dataset(self) -> Dataset {
         match self {
-            Row::AscendingLoad | Row::AscendingRange => Dataset::Ascending,
             _ if self < Row::AscendingLoad => Dataset::Random,
+            _ if self < Row::Get => Dataset::Ascending,
             _ => Dataset::Pods,
         }
     }
@@ -114,16 +121,16 @@ impl Row {
     pub fn stage_before(self) -> Stage {
         match self {
             Row::Load | Row::AscendingLoad => Stage::Empty,
-            Row::LoadedGet | Row::Range | Row::TransactionRange | Row::AscendingRange => Stage::Loaded,
+            Row::LoadedGet | Row::Range | Row::TransactionRange => Stage::Loaded,
+            Row::AscendingRange | Row::AscendingGet => Stage::Loaded,
             Row::Insert1000 | Row::Insert1 | Row::DeleteRandom => Stage::Loaded,
             Row::DeleteAlternate => Stage::Halved,
             Row::Pop => Stage::Quartered,
             Row::Compact => Stage::Popped,
             Row::Get | Row::Scan | Row::Scan100 | Row::Scan10000 => Stage::Loaded,
             Row::MaintainedGet | Row::MaintainedScan100 | Row::MaintainedScan10000 => Stage::Maintained,
-            Row::Commit1 | Row::Commit64 | Row::Threads64 | Row::Transactions32 | Row::HotTransactions32 => {
-                Stage::Overwritten
-            }
+            Row::Commit1 | Row::Commit64 | Row::AscendingCommit64 => Stage::Overwritten,
+            Row::Threads64 | Row::Transactions32 | Row::HotTransactions32 => Stage::Overwritten,
         }
     }
 
@@ -145,6 +152,6 @@ impl Row {
 
     /// A row of one transaction ignores it.
     pub fn default_duration(self) -> Duration {
-        Duration::from_secs(if self == Row::Commit64 { 60 } else { 5 })
+        Duration::from_secs(if matches!(self, Row::Commit64 | Row::AscendingCommit64) { 60 } else { 5 })
     }
 }

@@ -67,7 +67,7 @@ impl Workload {
                 Ok(Outcome { keys: row.stage_after().keys(self.keys), time, ..Outcome::default() })
             }
 
-            Row::LoadedGet | Row::Get | Row::MaintainedGet => self.gets(store),
+            Row::LoadedGet | Row::AscendingGet | Row::Get | Row::MaintainedGet => self.gets(store),
             Row::Range | Row::AscendingRange | Row::Scan => scan(self.range_keys),
             Row::Scan100 | Row::MaintainedScan100 => scan(100),
             Row::Scan10000 | Row::MaintainedScan10000 => scan(10_000),
@@ -78,7 +78,7 @@ impl Workload {
             Row::Insert1000 => self.write(1, 1000, Keys::New, commit),
             Row::Insert1 => self.write(1, 1, Keys::New, commit),
             Row::Commit1 => self.write(1, 1, Keys::Existing, commit),
-            Row::Commit64 => self.write(1, 64, Keys::Existing, commit),
+            Row::Commit64 | Row::AscendingCommit64 => self.write(1, 64, Keys::Existing, commit),
             Row::Threads64 => self.write(64, 1, Keys::Existing, commit),
             Row::Transactions32 => self.write(32, 1, Keys::Existing, update),
             Row::HotTransactions32 => Workload { keys: 1, ..self }.write(32, 1, Keys::Existing, update),
