@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use test_size::sized;
 
 use super::memory_file;
-use crate::{Compression, Options, Store, count_pages};
+use crate::{Compression, Options, Store, count_pages, schema};
 
 fn open() -> Store {
     Store::open(Arc::new(memory_file()), Options::default()).unwrap()
@@ -112,6 +112,66 @@ fn compactions_read_old_extents_only_once() {
     }
     let summary_bytes = store.summary_bytes();
     assert!((1..7 * KEYS as usize).contains(&summary_bytes), "{summary_bytes}");
+}
+
+const DELETED_KEYS: u32 = 5000;
+
+/// A store in which one write has deleted every third key. The compaction at that revision has begun.
+fn after_large_deletion() -> Store {
+    let mut store = open();
+    (0..3 * DELETED_KEYS).for_each(|key| put(&mut store, key, 256));
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(1024).unwrap().done {}
+
+    let mut write = store.begin();
+    (0..DELETED_KEYS).for_each(|key| _ = write.delete(&(3 * key).to_be_bytes()).unwrap());
+    write.finish().unwrap();
+    store.compact(store.revision()).unwrap();
+    store.checkpoint_now().unwrap();
+    store
+}
+
+/// Returns the pages that the slices and their read-ahead have read.
+fn finish_compaction(store: &mut Store) -> crate::PageCounts {
+    store.require_read_ahead();
+    store.expire_verifications();
+    let read = count_pages(|| {
+        while store.compaction_pending() {
+            store.publish();
+            read_ahead(store, 16 << 20);
+            store.compact_slice(1024).unwrap();
+        }
+    });
+    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+    read
+}
+
+#[test]
+fn a_compaction_at_a_deletion_reads_no_heads() {
+    let read = finish_compaction(&mut after_large_deletion());
+    // The heads have more than 60 leaves.
+    assert!(read.index < 20, "{read:?}");
+}
+
+#[test]
+fn the_next_compaction_reads_no_values_and_deletes_the_heads_of_a_leaf_together() {
+    let mut store = after_large_deletion();
+    while !store.compact_slice(1024).unwrap().done {}
+    put(&mut store, 300, 256);
+    store.compact(store.revision()).unwrap();
+    store.checkpoint_now().unwrap();
+
+    let changes_before = store.tree.changes_of(schema::KEYS);
+    let read = finish_compaction(&mut store);
+    // The extents that had the deleted values have more than 1,000 pages.
+    assert!(read.values < 100, "{read:?}");
+    let changes = store.tree.changes_of(schema::KEYS) - changes_before;
+    assert!(changes < u64::from(DELETED_KEYS) / 10, "{changes}");
+
+    for key in 0..3 * DELETED_KEYS {
+        let has_head = store.tree.bucket(schema::KEYS).get(&key.to_be_bytes()).unwrap().is_some();
+        assert_eq!(has_head, key % 3 != 0 || key == 300, "{key}");
+    }
 }
 
 /// Changes keys and compacts, while other work changes the extents that the read-ahead has seen. The changes depend

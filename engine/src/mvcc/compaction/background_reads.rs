@@ -1,13 +1,14 @@
 //! The reads of a [`ReadAhead`](super::read_ahead::ReadAhead) for a scan, a sweep and repacking. They visit in a view
 //! what the slices will visit in the working state.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::DEAD_PERCENT;
 use super::prepared::PreparedGroup;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mvcc::layout::extent::Length;
+use crate::mvcc::layout::extent::{Extent, Length};
 use crate::mvcc::layout::record::Record;
 use crate::mvcc::{Contents, Revision, View};
 
@@ -31,7 +32,7 @@ impl View {
         let mut records = contents.records(from);
         let mut bytes = 0;
         let mut next = from;
-        let mut last = None;
+        let mut last = Range::default();
         loop {
             let mut batch = Vec::with_capacity(BATCH);
             let mut batch_bytes = bytes;
@@ -48,14 +49,14 @@ impl View {
             // The replaced records lie anywhere in the file, so they are read from the device together.
             if contents.is_cold() {
                 contents.fetch_each(batch.iter().collect(), |contents, record| {
-                    contents.read_obsolete(record, &mut None).map(drop)
+                    contents.read_obsolete(record, compact, &mut last.clone()).map(drop)
                 });
             }
             for record in &batch {
                 if bytes >= max_bytes {
                     return Ok(next);
                 }
-                bytes += record.event().len() + contents.read_obsolete(record, &mut last)?;
+                bytes += record.event().len() + contents.read_obsolete(record, compact, &mut last)?;
                 next = record.revision.successor();
             }
             if bytes >= max_bytes {
@@ -161,38 +162,36 @@ impl Contents<'_> {
         Ok(next)
     }
 
-    /// Reads what compaction changes because of `record`, and returns the cost in bytes. `last` is the last extent read.
-    fn read_obsolete(&self, record: &Record<'_>, last: &mut Option<Revision>) -> Result<usize, Error> {
+    /// Reads what the compaction at `compact` changes because of `record`, and returns the cost in bytes. `last` has
+    /// the revisions of the last extent read.
+    fn read_obsolete(
+        &self,
+        record: &Record<'_>,
+        compact: i64,
+        last: &mut Range<Revision>,
+    ) -> Result<usize, Error> {
         threads::pace_item(0);
         let mut bytes = 0;
         // The slice reports a bad link.
-        if let Some(Ok(previous)) = record.previous() {
-            bytes += self.read_to_drop(previous, last)?;
+        if let Some(Ok(previous)) = record.previous()
+            && !last.contains(&previous)
+            && let Some(extent) = self.read_to_drop(previous)?
+        {
+            *last = extent.first..extent.last().unwrap_or(previous).successor();
+            bytes += if self.is_cold() { extent.bytes().max(PAGE_BYTES) } else { PAGE_BYTES };
         }
-        if record.is_tombstone() {
-            bytes += self.read_to_drop(record.revision, last)?;
+        // A tombstone at the compact revision stays, and so does its head.
+        if record.is_tombstone() && record.revision.main < compact {
             self.head(record.key().unwrap_or_default())?;
             bytes += PAGE_BYTES;
         }
         Ok(bytes)
     }
 
-    /// Like [`Contents::read_obsolete`], for dropping one record.
-    pub(super) fn read_to_drop(
-        &self,
-        revision: Revision,
-        last: &mut Option<Revision>,
-    ) -> Result<usize, Error> {
-        let Some(extent) = self.extent_of(revision)? else { return Ok(0) };
-        // Only the reads matter here, not their results.
-        extent.find(revision);
+    /// Reads what a slice needs to drop the record of `revision`, and returns its extent.
+    pub(super) fn read_to_drop(&self, revision: Revision) -> Result<Option<Extent<'_>>, Error> {
+        let Some(extent) = self.extent_of(revision)? else { return Ok(None) };
         self.dropped(extent.first)?;
-
-        let is_same_extent = *last == Some(extent.first);
-        *last = Some(extent.first);
-        if is_same_extent {
-            return Ok(0);
-        }
-        Ok(if self.is_cold() { extent.bytes().max(PAGE_BYTES) } else { PAGE_BYTES })
+        Ok(Some(extent))
     }
 }

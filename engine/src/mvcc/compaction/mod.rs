@@ -106,6 +106,7 @@ impl Store {
             self.read_ahead.sparse.start();
         }
 
+        self.read_ahead.scanned_to = self.read_ahead.scanned_to.max(self.state.scan);
         // Tombstones exactly at the old compact revision were kept and must be scanned again.
         let kept_tombstones = Revision::new(self.state.compact.max(0), 0);
         fault!(EngineFault::SkipsKeptTombstones, let kept_tombstones = Revision::new(self.state.compact + 1, 0));

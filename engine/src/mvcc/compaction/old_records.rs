@@ -33,6 +33,8 @@ const MAX_RECORDS: u64 = 1 << 21;
 #[derive(Clone, Debug, Default)]
 pub(in crate::mvcc) struct OldRecords {
     range: Range<Revision>,
+    /// The previous records of those before this revision are dropped already, and are not listed.
+    scanned_to: Revision,
     stage: Stage,
 }
 
@@ -48,8 +50,12 @@ enum Stage {
 
 impl OldRecords {
     /// An empty list for a range that starts at the scan's position.
-    pub(super) fn starting_at(scan: Revision) -> OldRecords {
-        OldRecords { range: scan..scan, stage: Stage::Listing { parts: Vec::new(), range_bytes: 0 } }
+    pub(super) fn starting_at(scan: Revision, scanned_to: Revision) -> OldRecords {
+        OldRecords {
+            range: scan..scan,
+            scanned_to,
+            stage: Stage::Listing { parts: Vec::new(), range_bytes: 0 },
+        }
     }
 
     pub(super) fn range(&self) -> &Range<Revision> {
@@ -136,7 +142,9 @@ impl OldRecords {
                     summaries.add(&contents, found)?;
                 }
             }
-            if let Some(previous) = super::previous_of(&record)? {
+            if record.revision >= self.scanned_to
+                && let Some(previous) = super::previous_of(&record)?
+            {
                 part.push(previous);
                 listed += 1;
             }

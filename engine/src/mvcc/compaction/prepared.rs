@@ -263,7 +263,7 @@ impl<'v> Preparation<'v> {
     fn fetch_extents(&self, revisions: &[Revision]) {
         self.contents.fetch_each(revisions.to_vec(), |contents, revision| {
             if self.summary_at(contents, *revision)?.is_none() {
-                contents.read_to_drop(*revision, &mut None)?;
+                contents.read_to_drop(*revision)?;
             }
             Ok(())
         });

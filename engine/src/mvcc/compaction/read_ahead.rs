@@ -66,6 +66,8 @@ enum Target {
 #[derive(Debug, Default)]
 pub(in crate::mvcc) struct ReadAheadWindows {
     pub(in crate::mvcc) old_records: OldRecords,
+    /// The furthest position of an earlier scan. The records before it have no previous record left to drop.
+    pub(super) scanned_to: Revision,
     pub(in crate::mvcc) sparse: SparseExtents,
     pub(in crate::mvcc) prepared: PreparedWork,
     pub(in crate::mvcc) changes: ExtentChanges,
@@ -217,7 +219,7 @@ impl Store {
         if scan < next {
             return None;
         }
-        Some(list(OldRecords::starting_at(scan)))
+        Some(list(OldRecords::starting_at(scan, windows.scanned_to)))
     }
 
     /// Whether compaction must wait for more read-ahead.

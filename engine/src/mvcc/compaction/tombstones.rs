@@ -23,25 +23,28 @@ impl Tombstones {
         self.list.push((revision, start..self.keys.len()));
     }
 
-    fn by_key(&self) -> Vec<(&[u8], Revision)> {
+    fn by_key(&self) -> (Vec<&[u8]>, Vec<Revision>) {
         let with_keys = self.list.iter().map(|(revision, place)| (&self.keys[place.clone()], *revision));
         let mut sorted: Vec<_> = with_keys.collect();
         sorted.sort_unstable();
-        sorted
+        sorted.into_iter().unzip()
     }
 }
 
 impl Store {
-    /// Removes the heads in the order of their keys, so that neighbors share their pages.
+    /// Removes the heads in the order of their keys, so that neighbors share one change of their leaf.
     pub(super) fn remove_heads(&mut self, tombstones: &Tombstones) -> Result<(), Error> {
-        for group in tombstones.by_key().chunks(PREFETCHED_LEAVES) {
-            self.tree.bucket(schema::KEYS).prefetch_leaves(group.iter().map(|(tree_key, _)| *tree_key))?;
-            for &(tree_key, revision) in group {
-                let (Some(encoded), _) = self.tree.find_for_delete(schema::KEYS, tree_key)? else { continue };
+        let (keys, revisions) = tombstones.by_key();
+        let mut next = 0;
+        while next < keys.len() {
+            self.tree.bucket(schema::KEYS).prefetch_leaves(keys[next..].iter().copied())?;
+            for _ in 0..PREFETCHED_LEAVES {
+                let keys = &keys[next..];
+                let revisions = &revisions[next..];
                 // The head of a key that was put again points to a later record, and stays.
-                if decode_head(tree_key, encoded)?.revision() == revision {
-                    self.tree.delete(schema::KEYS, tree_key)?;
-                }
+                next += self.tree.delete_dead_in_leaf(schema::KEYS, keys, |position, head| {
+                    Ok(decode_head(keys[position], head)?.revision() == revisions[position])
+                })?;
             }
         }
         Ok(())
