@@ -1,9 +1,10 @@
 //! The stages of one defragmentation run.
 //!
-//! An automatic run only gives space back. A requested run also *erases*: afterward the file has no byte of a key or
-//! value that was deleted and compacted before the request, or of a system entry that was replaced.
+//! An automatic run only *shrinks* the file, and so does the run before the library closes a store. A client's run also
+//! *erases*: afterward the file has no byte of a key or value that was deleted and compacted before the request, or of
+//! a system entry that was replaced.
 //!
-//! | stage | automatic | requested |
+//! | stage | to shrink | to erase |
 //! |---|---|---|
 //! | compaction | | waits until the obsolete records are dropped |
 //! | repack | the extents that compaction has left sparse | all extents with a dropped record |
@@ -23,7 +24,7 @@ use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::{Defragment, OldDictionaries, ReadAhead, Removals, Store};
 
-/// An automatic run repacks extents if more than this percentage is dropped. Compaction alone uses 50.
+/// A run that only shrinks repacks extents if more than this percentage is dropped. Compaction alone uses 50.
 const DEAD_PERCENT: u8 = 15;
 
 /// The bytes repacked between two checkpoints, the same limit as for moves. It bounds the temporary disk usage.
@@ -32,12 +33,12 @@ const MAX_REPACKED_BYTES: usize = 256 << 20;
 /// The size of one read-ahead: enough for a few tenths of a second of slices.
 pub const READ_AHEAD_BYTES: usize = 16 << 20;
 
-/// The default is an automatic run.
+/// The default is a run that only shrinks.
 #[derive(Debug, Default)]
 pub(crate) struct Defragmentation {
     stage: Stage,
     needs_checkpoint: bool,
-    /// What a requested run erases, once it has begun.
+    /// What an erasing run erases, once it has begun.
     erased: Option<Removals>,
     /// Old dictionaries or free pages could not be replaced.
     pub(super) is_incomplete: bool,
@@ -45,7 +46,7 @@ pub(crate) struct Defragmentation {
 
 #[derive(Debug)]
 enum Stage {
-    /// The first stage of a requested run.
+    /// The first stage of an erasing run.
     Begin,
     /// Waits for the compaction at this revision.
     Compaction(i64),
@@ -58,7 +59,7 @@ enum Stage {
     /// After the checkpoint that frees the pages from before the cleaning.
     Cleaned,
     Move,
-    /// A requested run has moved its pages, and has yet to note the free ones for zeroing.
+    /// An erasing run has moved its pages, and has yet to note the free ones for zeroing.
     Moved,
     Zero,
 }
@@ -70,11 +71,11 @@ impl Default for Stage {
 }
 
 impl Defragmentation {
-    pub(super) fn requested() -> Defragmentation {
+    pub(super) fn erasing() -> Defragmentation {
         Defragmentation { stage: Stage::Begin, ..Defragmentation::default() }
     }
 
-    /// Whether this requested run erases everything that has been removed so far.
+    /// Whether this erasing run erases everything that has been removed so far.
     pub(super) fn covers(&self, store: &Store) -> bool {
         self.erased.is_none_or(|erased| erased == store.removals())
     }
@@ -132,7 +133,7 @@ impl Defragmentation {
     /// Repacks, cleans or moves about `pages` pages. Then publishes, so that the next checkpoint includes the changes.
     pub(crate) fn slice(&mut self, store: &mut Store, pages: usize) -> Result<Defragment, Error> {
         if self.has_lost_its_store(store) {
-            *self = Defragmentation::requested();
+            *self = Defragmentation::erasing();
         }
 
         let copies_live_data = self.erased.is_some() && matches!(self.stage, Stage::Repack(_) | Stage::Clean);

@@ -30,17 +30,34 @@ pub struct DefragmentFinished {
     pub took: Duration,
 }
 
+/// What a run achieves. The greater goal includes the lesser one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Goal {
+    Shrink,
+    Erase,
+}
+
+impl Goal {
+    fn steps(self) -> Defragmentation {
+        match self {
+            Goal::Shrink => Defragmentation::default(),
+            Goal::Erase => Defragmentation::erasing(),
+        }
+    }
+}
+
 /// Controls at most one run at a time.
 pub(super) struct Defragmenter {
     auto: Option<AutoDefragment>,
     /// A client has requested a run, which the next poll starts.
-    requested: bool,
+    requested: Option<Goal>,
     run: Option<Run>,
-    /// The last requested run had no space to erase everything.
+    /// The last erasing run had no space to erase everything.
     pub(super) was_incomplete: bool,
 }
 
 struct Run {
+    goal: Goal,
     steps: Defragmentation,
     /// A later request has more to erase, so the steps run once more.
     repeats: bool,
@@ -54,11 +71,12 @@ struct Run {
 
 impl Run {
     /// Lets this run serve a client's request too.
-    fn join_request(&mut self, store: &Store, now: Instant) {
-        // An automatic run erases nothing, so it starts again as a requested one, without its rate limit.
-        if self.automatic.is_some() {
+    fn join_request(&mut self, goal: Goal, store: &Store, now: Instant) {
+        // A run that only shrinks starts again, with the goal of the request and without a rate limit.
+        if self.goal == Goal::Shrink {
+            self.goal = goal;
+            self.steps = goal.steps();
             self.automatic = None;
-            self.steps = Defragmentation::requested();
         }
         if !self.steps.covers(store) {
             self.repeats = true;
@@ -69,30 +87,30 @@ impl Run {
 
 impl Defragmenter {
     pub(super) fn new(auto: Option<AutoDefragment>) -> Defragmenter {
-        Defragmenter { auto, requested: false, run: None, was_incomplete: false }
+        Defragmenter { auto, requested: None, run: None, was_incomplete: false }
     }
 
-    pub(super) fn request(&mut self) {
-        self.requested = true;
+    pub(super) fn request(&mut self, goal: Goal) {
+        self.requested = self.requested.max(Some(goal));
     }
 
     pub(super) fn is_running(&self) -> bool {
-        self.requested || self.run.is_some()
+        self.requested.is_some() || self.run.is_some()
     }
 
     /// Aborts the current run and disables automatic runs. Returns the duration of the aborted run.
     pub(super) fn stop(&mut self, now: Instant) -> Option<Duration> {
         self.auto = None;
-        self.requested = false;
+        self.requested = None;
         self.run.take().map(|run| now.saturating_duration_since(run.begun))
     }
 
     /// Starts a run if one is requested or due.
     pub(super) fn poll(&mut self, store: &Store, now: Instant) -> Option<DefragmentStarted> {
-        let requested = std::mem::take(&mut self.requested);
+        let requested = self.requested.take();
         if let Some(run) = &mut self.run {
-            if requested {
-                run.join_request(store, now);
+            if let Some(goal) = requested {
+                run.join_request(goal, store, now);
             }
             return None;
         }
@@ -104,14 +122,15 @@ impl Defragmenter {
             Some(auto) => auto.is_due_under_load(now, before, store.revision(), appended),
             None => false,
         };
-        if !requested && !is_due {
+        if requested.is_none() && !is_due {
             return None;
         }
 
-        let automatic = if requested { None } else { Some(Pacer::new(AUTO_DEFRAGMENT_RATE, now)) };
-        let steps = if requested { Defragmentation::requested() } else { Defragmentation::default() };
-        self.run = Some(Run { steps, repeats: false, automatic, not_before: now, begun: now, before });
-        Some(DefragmentStarted { automatic: !requested, before })
+        let automatic = requested.is_none().then(|| Pacer::new(AUTO_DEFRAGMENT_RATE, now));
+        let goal = requested.unwrap_or(Goal::Shrink);
+        let steps = goal.steps();
+        self.run = Some(Run { goal, steps, repeats: false, automatic, not_before: now, begun: now, before });
+        Some(DefragmentStarted { automatic: requested.is_none(), before })
     }
 
     /// See [`AutoDefragment::due_in`].
@@ -163,7 +182,7 @@ impl Defragmenter {
             }
             Defragment::NeedsCheckpoint => Ok((false, None)),
             Defragment::Done { .. } if run.repeats => {
-                run.steps = Defragmentation::requested();
+                run.steps = run.goal.steps();
                 run.repeats = false;
                 Ok((true, None))
             }
@@ -172,8 +191,8 @@ impl Defragmenter {
     }
 
     fn end(&mut self, store: &Store, now: Instant) -> Option<DefragmentFinished> {
-        let Run { begun, before, steps, automatic, .. } = self.run.take()?;
-        if automatic.is_none() {
+        let Run { begun, before, steps, goal, .. } = self.run.take()?;
+        if goal == Goal::Erase {
             self.was_incomplete = steps.is_incomplete;
         }
         let after = store.sizes();

@@ -32,7 +32,7 @@ use super::auto_defragment::AutoDefragment;
 use super::checkpoint_policy::{CheckpointPolicy, MemoryPressure};
 use super::checkpoint_schedule::Schedule;
 use super::compaction_lag::CompactionLag;
-use super::defragmenter::Defragmenter;
+use super::defragmenter::{Defragmenter, Goal};
 use super::disk_space::{self, GrowthSchedule};
 use super::next_step::NextStep;
 use super::pacer::{CHECKPOINT_RATE, Inflow};
@@ -169,7 +169,13 @@ impl Maintainer {
     /// It also erases from the file what has been deleted and compacted so far. The pages of views that are still open
     /// at its end are erased later, when these are dropped.
     pub fn defragment(&mut self) {
-        self.defragmenter.request();
+        self.defragmenter.request(Goal::Erase);
+    }
+
+    /// Requests a defragmentation that only gives space back, like an automatic one without its rate limit.
+    #[doc(hidden)]
+    pub fn shrink(&mut self) {
+        self.defragmenter.request(Goal::Shrink);
     }
 
     /// Whether the last requested defragmentation has left pages of views, which later steps erase.

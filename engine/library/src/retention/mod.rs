@@ -145,7 +145,7 @@ impl Compactor {
         let sizes = member.sizes();
         let is_mostly_free = sizes.file_bytes > 2 * sizes.live_bytes + MIN_FREE_BYTES;
         if is_mostly_free {
-            let _ = member.defragment();
+            let _ = member.shrink();
         }
     }
 }

@@ -237,6 +237,24 @@ fn steps_checkpoint_compact_and_defragment_a_store() {
 }
 
 #[test]
+fn a_run_that_shrinks_erases_only_if_another_request_needs_that() {
+    let shrink: fn(&mut Maintainer) = Maintainer::shrink;
+    let erase: fn(&mut Maintainer) = Maintainer::defragment;
+    for (first, second, erases) in [(shrink, shrink, false), (shrink, erase, true), (erase, shrink, true)] {
+        for steps_between in [0, 1] {
+            let mut fixture = compacting(Duration::from_micros(10));
+            fixture.until_idle();
+            first(&mut fixture.maintainer);
+            (0..steps_between).for_each(|_| _ = fixture.step());
+            second(&mut fixture.maintainer);
+            let run = fixture.until("the run ends", |output, _| output.defragmented.is_some()).defragmented;
+            assert!(run.is_some_and(|run| run.after.file_bytes < run.before.file_bytes / 2), "{run:?}");
+            assert_eq!(fixture.store.tree.has_begun_erasure(), erases);
+        }
+    }
+}
+
+#[test]
 fn an_owner_that_sleeps_as_long_as_it_may_misses_no_work() {
     let policy = CheckpointPolicy::default();
     let mut fixture = Fixture::new(policy, Duration::from_micros(10));

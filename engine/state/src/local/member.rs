@@ -213,6 +213,13 @@ impl LocalMember {
         Ok(())
     }
 
+    /// Like [`LocalMember::defragment`], but erases nothing. So it does not encode the values again.
+    #[doc(hidden)]
+    pub fn shrink(&self) -> Result<(), Error> {
+        let request = self.shared.requested_shrinks.fetch_add(1, Ordering::AcqRel) + 1;
+        self.wait_until(|status| status.served_shrinks >= request)
+    }
+
     fn wait_until(&self, is_done: impl Fn(&MaintenanceStatus) -> bool) -> Result<(), Error> {
         self.check_writable()?;
         self.shared.waiting_callers.fetch_add(1, Ordering::Relaxed);

@@ -37,6 +37,7 @@ pub struct MaintenanceStatus {
     pub(super) is_out_of_space: bool,
     /// The requests for a checkpoint that are served.
     pub(super) served_checkpoints: u64,
+    pub(super) served_shrinks: u64,
     pub(super) served_defragmentations: u64,
     /// The last of them has left deleted data.
     pub(super) is_erasure_incomplete: bool,
@@ -78,6 +79,7 @@ pub(super) struct MemberState {
     pub(super) timer: Arc<Timer>,
     /// The number of calls so far; [`MaintenanceStatus`] says how many of them are served.
     pub(super) requested_checkpoints: AtomicU64,
+    pub(super) requested_shrinks: AtomicU64,
     pub(super) requested_defragmentations: AtomicU64,
     /// The threads that wait for a compaction, a checkpoint or a defragmentation.
     pub(super) waiting_callers: AtomicUsize,
@@ -99,6 +101,7 @@ impl MemberState {
             is_disk_full: false,
             is_out_of_space: false,
             served_checkpoints: 0,
+            served_shrinks: 0,
             served_defragmentations: 0,
             is_erasure_incomplete: false,
             steps: 0,
@@ -117,6 +120,7 @@ impl MemberState {
             queued_bytes: AtomicUsize::new(0),
             timer: Arc::default(),
             requested_checkpoints: AtomicU64::new(0),
+            requested_shrinks: AtomicU64::new(0),
             requested_defragmentations: AtomicU64::new(0),
             waiting_callers: AtomicUsize::new(0),
             applies_early: AtomicBool::new(true),

@@ -54,6 +54,7 @@ pub(super) struct Progress {
     status: MaintenanceStatus,
     /// The requests that the running work serves.
     started_checkpoints: u64,
+    started_shrinks: u64,
     started_defragmentations: u64,
 }
 
@@ -65,6 +66,7 @@ impl Progress {
             urgent_bytes: options.max_changed_bytes.map_or(usize::MAX, |bytes| bytes / 2),
             status,
             started_checkpoints: 0,
+            started_shrinks: 0,
             started_defragmentations: 0,
         }
     }
@@ -79,6 +81,11 @@ impl Progress {
         // Requests that arrive after these loads are left to a later step.
         let requested_checkpoints = shared.requested_checkpoints.load(Ordering::Acquire);
         let requested_defragmentations = shared.requested_defragmentations.load(Ordering::Acquire);
+        let requested_shrinks = shared.requested_shrinks.load(Ordering::Acquire);
+        if requested_shrinks > self.started_shrinks {
+            self.started_shrinks = requested_shrinks;
+            state.maintainer_mut().shrink();
+        }
         // A request takes over an automatic defragmentation, which has a rate limit.
         if requested_defragmentations > self.started_defragmentations
             && !state.maintainer().is_defragmenting_on_request()
@@ -125,6 +132,7 @@ impl Progress {
         status.is_out_of_space = maintainer.is_out_of_space();
         status.is_defragmenting = maintainer.is_defragmenting();
         if !status.is_defragmenting {
+            status.served_shrinks = self.started_shrinks;
             status.served_defragmentations = self.started_defragmentations;
             status.is_erasure_incomplete = maintainer.erasure_failure().is_some();
         }

@@ -175,12 +175,17 @@ impl Maintainer {
         self.engine.defragment();
     }
 
+    /// See [`engine::Maintainer::shrink`].
+    pub(crate) fn shrink(&mut self) {
+        self.engine.shrink();
+    }
+
     /// Whether a defragmentation is requested or running.
     pub fn is_defragmenting(&self) -> bool {
         self.engine.is_defragmenting() || self.erasure.is_running()
     }
 
-    /// Like [`Maintainer::is_defragmenting`], but an automatic one does not count.
+    /// Like [`Maintainer::is_defragmenting`], but one that only shrinks does not count.
     pub(crate) fn is_defragmenting_on_request(&self) -> bool {
         self.erasure.is_running()
     }

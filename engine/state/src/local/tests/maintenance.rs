@@ -47,6 +47,11 @@ fn calls_wait_for_their_work_without_a_tick() {
 
 #[test]
 fn a_call_does_not_wait_for_an_automatic_defragmentation() {
+    take_over_automatic_defragmentation(LocalMember::defragment);
+    take_over_automatic_defragmentation(LocalMember::shrink);
+}
+
+fn take_over_automatic_defragmentation(request: fn(&LocalMember) -> Result<(), Error>) {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options();
     let advance = manual_clock(&mut options);
@@ -63,7 +68,7 @@ fn a_call_does_not_wait_for_an_automatic_defragmentation() {
     // The clock stands still, so the automatic one would never end.
     let member = Arc::new(member);
     let caller = Arc::clone(&member);
-    let call = std::thread::spawn(move || caller.defragment());
+    let call = std::thread::spawn(move || request(&caller));
     wait_until("the call returns", || call.is_finished());
     call.join().unwrap().unwrap();
     assert!(member.sizes().file_bytes < 8 << 20, "{:?}", member.sizes());
