@@ -1,16 +1,17 @@
 //! The iterator that owns its view, and its entries.
 
-use std::collections::VecDeque;
+mod group;
+
 use std::fmt;
 use std::iter::FusedIterator;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use engine::End;
 use state::local::LocalMember;
 
-use crate::key_range::successor;
+use crate::key_range::concat;
 use crate::{Entry, Error, LeaseId, Result, Revision};
+use group::Group;
 
 /// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to these limits. Only a group of one entry
 /// may be longer.
@@ -61,7 +62,7 @@ pub struct OwnedIter {
     /// The keys that are not copied yet, if there may be any.
     unread: Option<engine::KeyRange>,
     /// The copies for each [`Side`], with its next entry first.
-    copies: [VecDeque<OwnedEntry>; 2],
+    copies: [Group; 2],
     group_entries: usize,
     /// The length of a keyspace's prefix, which the returned keys do not have.
     hidden_bytes: usize,
@@ -140,8 +141,8 @@ impl OwnedIter {
         self.revision
     }
 
-    /// The entry that [`OwnedIter::pop`] returns next.
-    pub(crate) fn peek(&mut self, side: Side) -> Result<Option<&OwnedEntry>> {
+    /// The key of the entry that [`OwnedIter::pop`] returns next.
+    pub(crate) fn peek(&mut self, side: Side) -> Result<Option<&[u8]>> {
         if let Err(error) = self.fill(side) {
             self.unread = None;
             self.copies = Default::default();
@@ -150,18 +151,18 @@ impl OwnedIter {
         // Once the whole range is copied, a side continues with the copies of the other.
         let own = &self.copies[side as usize];
         let other = &self.copies[side.opposite() as usize];
-        Ok(own.front().or(other.back()))
+        Ok(own.first_key().or_else(|| other.last_key()))
     }
 
     /// Call [`OwnedIter::peek`] first.
     pub(crate) fn pop(&mut self, side: Side) -> Option<OwnedEntry> {
-        let own = self.copies[side as usize].pop_front();
-        own.or_else(|| self.copies[side.opposite() as usize].pop_back())
+        let own = self.copies[side as usize].pop_first();
+        own.or_else(|| self.copies[side.opposite() as usize].pop_last())
     }
 
     /// Copies the next group if this side has no copies left.
     fn fill(&mut self, side: Side) -> Result<()> {
-        let is_finished = self.unread.is_none() && self.copies.iter().all(VecDeque::is_empty);
+        let is_finished = self.unread.is_none() && self.copies.iter().all(Group::is_empty);
         if !is_finished {
             self.member.check_process().map_err(Error::from_member)?;
         }
@@ -199,10 +200,10 @@ impl OwnedIter {
                 Copied::Entries => Entry::from_stored(item.read_key_value(&mut buffer)?),
                 Copied::OnlyKeys => Entry::without_value(item.key, item.head),
             };
-            copies.push_back(entry.into());
+            copies.push(entry);
         }
         self.group_entries = (2 * copies.len()).clamp(SECOND_GROUP_ENTRIES, MAX_GROUP_ENTRIES);
-        Ok(copies.back().and_then(|last| beyond(range, &last.key, side)))
+        Ok(copies.last_key().and_then(|last| beyond(range, last, side)))
     }
 
     fn step(&mut self, side: Side) -> Option<Result<OwnedEntry>> {
@@ -221,8 +222,8 @@ pub(crate) fn beyond(range: engine::KeyRange, key: &[u8], side: Side) -> Option<
         return None;
     }
     let rest = match side {
-        Side::Front => engine::KeyRange { start: successor(key), ..range },
-        Side::Back => engine::KeyRange { end: End::Before(Bytes::copy_from_slice(key)), ..range },
+        Side::Front => engine::KeyRange { start: concat(&[key, b"\0"]), ..range },
+        Side::Back => engine::KeyRange { end: End::Before(concat(&[key])), ..range },
     };
     (!rest.is_empty()).then_some(rest)
 }

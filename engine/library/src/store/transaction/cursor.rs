@@ -222,7 +222,7 @@ impl Sources {
 
     /// Passes the next key in all sources.
     fn next(&mut self, txn: &Transaction, side: Side, copied: Copied) -> Result<Option<Found>> {
-        let stored_key = self.stored.peek(side)?.map(|entry| &entry.key[..]);
+        let stored_key = self.stored.peek(side)?;
         let comes_first = |key: &[u8]| stored_key.is_none_or(|stored_key| !precedes(stored_key, key, side));
 
         // A transaction with pending writes below it never spills.
