@@ -104,6 +104,25 @@ impl Exclusive {
         Ok(response.expect("a request without a check is never skipped"))
     }
 
+    /// Discards the writes so far. The transaction continues.
+    pub fn discard(&mut self) -> Result<(), Error> {
+        self.check()?;
+        self.abort().inspect_err(|error| self.error = Some(error.clone()))
+    }
+
+    fn abort(&mut self) -> Result<(), Error> {
+        if !mem::take(&mut self.has_written) {
+            return Ok(());
+        }
+        let aborted = self.queue().with_committer(Committer::abort_exclusive);
+        // Callers that wait for a checkpoint learn from a step that it is written, if no write comes before that.
+        if aborted.is_ok() && !thread::panicking() {
+            self.queue().step();
+        }
+        self.proposals.shared.timer.set_now();
+        aborted
+    }
+
     fn check(&self) -> Result<(), Error> {
         let shared = &self.proposals.shared;
         if self.fork.is_child() {
@@ -147,15 +166,8 @@ impl Drop for Exclusive {
             return;
         }
 
-        if self.has_written {
-            // This fails only if the member is poisoned, or if it is closing and aborts the write itself.
-            let is_usable = self.queue().with_committer(Committer::abort_exclusive).is_ok();
-            // Callers that wait for a checkpoint learn from a step that it is written, if no write comes before that.
-            if is_usable && !thread::panicking() {
-                self.queue().step();
-            }
-            self.proposals.shared.timer.set_now();
-        }
+        // This fails only if the member is poisoned, or if it is closing and aborts the write itself.
+        let _ = self.abort();
         self.queue().end_exclusive();
     }
 }

@@ -20,7 +20,7 @@ impl Transaction {
     /// The whole range counts as read. So after any other write, the commit checks each of its keys while writes wait.
     pub fn count(&self, range: impl Into<crate::KeyRange>) -> Result<u64> {
         let range = half_open(range.into().0);
-        let mut state = self.checked_state()?;
+        let mut state = self.state_for_read()?;
         let Some(range) = range else { return Ok(0) };
         if let Some((_, count)) = state.counts.iter().find(|(counted, _)| *counted == range) {
             return Ok(*count);

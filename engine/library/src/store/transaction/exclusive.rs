@@ -2,7 +2,7 @@
 //!
 //! No other write happens during an exclusive transaction (`owner.rs`), so its view stays current and it need not record
 //! its reads. Its writes stay in the buffer and in temporary files (`spill/`). The store sees them only at the commit, so
-//! there is nothing to undo before that.
+//! there is nothing to undo before that. `ascending.rs` has the one exception.
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
@@ -23,7 +23,6 @@ use crate::store::Store;
 use crate::{Error, Result, Revision};
 
 /// What a commit has passed to the tree, for the retention.
-#[derive(Default)]
 struct Applied {
     bytes: usize,
     has_deletion: bool,
@@ -37,6 +36,9 @@ impl Store {
     /// Its memory is bounded: beyond an eighth of [`Options::memory_bytes`](crate::Options::memory_bytes) or 256 MiB, its
     /// writes go to temporary files in the store's directory, so it needs disk space for them twice. If it fits into that
     /// memory and a log entry, it commits through the log, like any other write. Otherwise its commit always syncs.
+    ///
+    /// A transaction that only puts ascending keys without leases needs no temporary files, and is faster. Any other write
+    /// or a read after those puts first copies them to such a file.
     ///
     /// A [`Watcher`](crate::Watcher) receives whole revisions, so it holds all of the transaction's changes in its range
     /// in memory at once. Leases age meanwhile, and their renewals may wait. So a lease whose TTL is shorter than the
@@ -78,6 +80,9 @@ impl Transaction {
             return Ok(());
         }
         self.become_exclusive(state)?;
+        if state.ascending.is_active() {
+            return self.apply_ascending_puts(state);
+        }
         if state.writes.memory_bytes() > self.buffer_bytes().min(MAX_MEMORY_BYTES) {
             self.spill(state)?;
         }
@@ -85,7 +90,7 @@ impl Transaction {
     }
 
     fn fits_into_log(&self, state: &State) -> bool {
-        state.spilled.is_empty() && state.writes.fit_into_log(self.buffer_bytes())
+        !state.has_writes_outside_buffer() && state.writes.fit_into_log(self.buffer_bytes())
     }
 
     /// Whether only [`commit`] can commit the transaction. A large deletion alone does not need that, because any batch
@@ -189,7 +194,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     };
     let store = txn.store.clone();
     // This drops the views, which would keep the pages that the commit replaces.
-    let State { mode, writes, spilled, .. } = txn.into_state();
+    let State { mode, writes, spilled, ascending, .. } = txn.into_state();
     let Mode::Exclusive(ownership) = mode else { unreachable!("the transaction has just become exclusive") };
 
     if is_small {
@@ -202,7 +207,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
         }
     }
 
-    let mut applied = Applied::default();
+    let mut applied = Applied { bytes: ascending.applied_bytes, has_deletion: false };
     let revision = ownership.end(|mut writer| {
         let mut spilled = spilled.into_merge()?;
         let written = writer.write_keys(|keys| {

@@ -59,7 +59,7 @@ impl<'t> TransactionIter<'t> {
                 None => Ok(None),
             };
         };
-        let mut state = self.txn.checked_state()?;
+        let mut state = self.txn.state_for_read()?;
         let Some((mut key, value)) = self.next_pair(&mut state, &rest, side)? else {
             // The transaction has learned that the range has no further key, so all of it counts as read.
             fault!(TransactionFault::ForgetsEndOfRange, return Ok(None));

@@ -18,7 +18,7 @@ impl Transaction {
     /// Fails if the store is closed or poisoned, or if a write of this transaction has failed.
     pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         let key = key.as_ref();
-        let mut state = self.checked_state()?;
+        let mut state = self.state_for_read()?;
         // An own write hides the key, so no other write can conflict with this read.
         if let Some(own) = state.own_write(key)? {
             return Ok(own.value.is_some());

@@ -21,7 +21,7 @@ impl Transaction {
     pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<TransactionEntry>> {
         let key = key.as_ref();
         let Some(value) = self.get(key)? else { return Ok(None) };
-        let lease = self.read_lease(&mut *self.checked_state()?, key)?;
+        let lease = self.read_lease(&mut *self.state_for_read()?, key)?;
         Ok(Some(TransactionEntry { value, lease }))
     }
 
@@ -47,7 +47,8 @@ impl Transaction {
     }
 
     pub(in crate::store) fn write_keeping_lease(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        let lease = self.write(|state| self.read_lease(state, key))?;
+        let lease = self.read_lease(&mut *self.state_for_read()?, key);
+        let lease = self.fail_on_error(lease)?;
         self.write_key(key, Some(value), lease)
     }
 

@@ -24,8 +24,10 @@
 //! pending write. Otherwise, and if a pending write has a lease, the closure runs again without them.
 //!
 //! A transaction that outgrows its memory or a log entry takes none of these steps. It becomes *exclusive*
-//! (`exclusive.rs`): all other writes wait, and its full buffers go to temporary files (`spill/`).
+//! (`exclusive.rs`): all other writes wait, and its full buffers go to temporary files (`spill/`), or to the tree if they
+//! have only ascending puts (`ascending.rs`).
 
+mod ascending;
 mod commit;
 mod count;
 mod cursor;
@@ -52,6 +54,7 @@ use engine::End;
 
 use super::Store;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View};
+use ascending::AscendingPuts;
 pub(super) use commit::Sequencer;
 use cursor::Cursors;
 pub use iter::TransactionIter;
@@ -97,6 +100,7 @@ struct State {
     writes: Writes,
     /// Between the view and the buffer. Only in an exclusive transaction.
     spilled: Spilled,
+    ascending: AscendingPuts,
     cursors: Cursors,
     reads: Reads,
     /// Ranges in which an iterator can find only the buffer's puts. See `cursor.rs`.
@@ -191,7 +195,7 @@ impl Transaction {
     /// A copy of the value of a key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let key = key.as_ref();
-        let mut state = self.checked_state()?;
+        let mut state = self.state_for_read()?;
         // An own write hides the key, so no other write can conflict with this read.
         if let Some(own) = state.own_write(key)? {
             return Ok(own.value.map(Vec::from));
@@ -259,6 +263,11 @@ impl Transaction {
     /// Puts a key, or deletes it if there is no value.
     pub(super) fn write_key(&self, key: &[u8], value: Option<&[u8]>, lease: Option<LeaseId>) -> Result<()> {
         self.write(|state| {
+            // The update of a count is a read.
+            let is_plain_put = value.is_some() && lease.is_none() && state.counts.is_empty();
+            if !(is_plain_put && state.ascending.try_add(key)) {
+                self.end_ascending_puts(state)?;
+            }
             if !state.counts.is_empty()
                 && let Some(written) = half_open(engine::KeyRange::single(Bytes::copy_from_slice(key)))
             {
@@ -277,6 +286,7 @@ impl Transaction {
         }
         self.write(|state| {
             let Some(range) = half_open(range) else { return Ok(()) };
+            self.end_ascending_puts(state)?;
             self.update_counts(state, &range, 0)?;
             state.skipped.insert(range.clone());
             state.writes.delete_range(range)?;
@@ -330,6 +340,15 @@ impl Transaction {
         Ok(state)
     }
 
+    /// Like [`Transaction::checked_state`]. All own writes are then in the buffer or spilled.
+    fn state_for_read(&self) -> Result<MutexGuard<'_, State>> {
+        let mut state = self.checked_state()?;
+        if state.ascending.is_active() {
+            self.end_ascending_puts(&mut state).inspect_err(|error| state.failure = Some(error.clone()))?;
+        }
+        Ok(state)
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -340,7 +359,7 @@ impl Transaction {
 
     fn has_writes(&self) -> bool {
         let state = self.state();
-        !state.writes.is_empty() || !state.spilled.is_empty()
+        !state.writes.is_empty() || state.has_writes_outside_buffer()
     }
 
     /// Whether it has failed to become exclusive.
@@ -350,6 +369,10 @@ impl Transaction {
 }
 
 impl State {
+    fn has_writes_outside_buffer(&self) -> bool {
+        !self.spilled.is_empty() || self.ascending.applied_bytes > 0
+    }
+
     /// The transaction's last write of a key, in the buffer or spilled. Only without one does the view count.
     fn own_write(&self, key: &[u8]) -> Result<Option<Write<'_>>> {
         if let Some(write) = self.writes.get(key) {

@@ -24,7 +24,7 @@ pub(super) struct OwningThread(AtomicU64);
 /// The sole right to write to a store.
 pub(super) struct Ownership {
     // Declared first, so that it ends before the guard's clone of the store, which may be the last one.
-    writer: local::Exclusive,
+    pub(super) writer: local::Exclusive,
     pub(super) guard: OwnerGuard,
 }
 

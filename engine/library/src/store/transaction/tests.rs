@@ -173,6 +173,42 @@ fn keys_that_are_overwritten_or_deleted_by_pending_writes_are_skipped_once() {
 }
 
 #[test]
+fn ascending_puts_are_spilled_only_for_another_call() {
+    type Call = fn(&mut Transaction) -> crate::Result<()>;
+    let calls: [Call; 11] = [
+        |_| Ok(()),
+        |txn| txn.put(key(1), "again"),
+        |txn| txn.put(key(KEYS - 1), "again"),
+        |txn| txn.put_keeping_lease(key(1), "again"),
+        |txn| txn.delete(key(2)),
+        |txn| txn.delete_range(key(1)..key(9)),
+        |txn| txn.get(key(1)).map(|value| assert_eq!(value, Some(key(1)))),
+        |txn| txn.entry(key(1)).map(|entry| assert_eq!(entry.unwrap().lease, None)),
+        |txn| txn.contains(key(2)).map(|exists| assert!(exists)),
+        |txn| txn.count(..).map(|count| assert_eq!(count, u64::from(KEYS))),
+        |txn| txn.prefix("queue/").next().unwrap().map(|pair| assert_eq!(pair, (key(0), key(0)))),
+    ];
+    for (number, call) in calls.into_iter().enumerate() {
+        let [large, small] = [1000, 1 << 20].map(|spill_bytes| {
+            let dir = test_support::memory_dir();
+            let store = Options::new().spill_bytes(spill_bytes).open(&dir).unwrap();
+            store.put_with_ttl(key(1), "old", std::time::Duration::from_secs(10_000)).unwrap();
+            let mut txn = store.begin_exclusive().unwrap();
+            assert_eq!(first(&txn, false), Some(key(1)));
+            (0..KEYS).for_each(|number| txn.put(key(number), key(number)).unwrap());
+            assert!(txn.state().spilled.is_empty());
+            assert_eq!(store.get(key(0)), Ok(None));
+
+            call(&mut txn).unwrap();
+            assert_eq!(txn.state().spilled.is_empty(), number == 0 || spill_bytes > 1000, "call {number}");
+            txn.commit().and(store.close()).unwrap();
+            Vec::from_iter(Store::open(&dir).unwrap().range(..).unwrap().map(Result::unwrap))
+        });
+        assert_eq!(large, small, "call {number}");
+    }
+}
+
+#[test]
 fn the_keys_of_a_finished_commit_are_not_visited_by_the_next() {
     let dir = test_support::memory_dir();
     let store = Store::open(&dir).unwrap();

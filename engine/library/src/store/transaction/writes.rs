@@ -99,6 +99,11 @@ impl Writes {
         Some((self.cells.key(cell), self.cells.value(cell)?))
     }
 
+    /// The keys and values of all puts, in key order.
+    pub(super) fn puts(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.puts.iter(&self.cells).filter_map(|cell| Some((self.cells.key(cell), self.cells.value(cell)?)))
+    }
+
     /// The writes of single keys.
     pub(super) fn in_key_order(&self) -> impl Iterator<Item = (&[u8], Write<'_>)> {
         let mut puts = self.puts.iter(&self.cells).peekable();

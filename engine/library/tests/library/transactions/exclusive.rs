@@ -32,6 +32,11 @@ fn fill(txn: &mut Transaction, value: &str) -> Result<()> {
     (0..KEYS).try_for_each(|number| txn.put(key(number * 77 % KEYS), value))
 }
 
+/// These puts reach the tree before the commit.
+fn fill_in_order(txn: &mut Transaction, value: &str) -> Result<()> {
+    (0..KEYS).try_for_each(|number| txn.put(key(number), value))
+}
+
 fn put_from_another_thread(store: &Store, key: &str, value: u64) {
     thread::scope(|scope| scope.spawn(|| store.put(key, value.to_be_bytes())).join().unwrap()).unwrap();
 }
@@ -56,6 +61,13 @@ fn a_closure_exceeds_a_log_entry_and_commits_at_one_revision() {
     let is_intact = |entry: Result<graven::OwnedEntry>| entry.is_ok_and(|entry| entry.value == value);
     assert_eq!(store.range(..).unwrap().map(is_intact).collect::<Vec<_>>(), vec![true; keys as usize]);
     assert_eq!(store.revision(), Ok(2));
+}
+
+#[test]
+fn ascending_puts_commit_with_an_empty_buffer() {
+    let (_dir, store) = new_store(&spilling().retention(Retention::None));
+    store.transaction(|txn| fill_in_order(txn, &"v".repeat(6000))).unwrap();
+    assert_eq!((contents(&store).len(), store.oldest_revision()), (KEYS as usize, Ok(2)));
 }
 
 #[test]
@@ -185,16 +197,21 @@ fn an_error_a_panic_a_drop_and_a_full_disk_leave_nothing() {
         store.sync().unwrap();
     };
 
-    assert_eq!(store.transaction(|txn| fill(txn, "").and(Err::<(), _>(Error::Closed))), Err(Error::Closed));
-    assert_unchanged();
-    let panics = || store.transaction(|txn| fill(txn, "").map(|()| panic!("in the closure")));
-    assert!(catch_unwind(AssertUnwindSafe(panics)).is_err());
-    assert_unchanged();
-    fill(&mut store.begin_exclusive().unwrap(), "").unwrap();
-    assert_unchanged();
-    let with_ended_lease = store.transaction(|txn| fill(txn, "").and(txn.put_with_lease("z", "", lease)));
-    assert_eq!(with_ended_lease, Err(Error::LeaseNotFound));
-    assert_unchanged();
+    for fill in [fill, fill_in_order] {
+        assert_eq!(
+            store.transaction(|txn| fill(txn, "").and(Err::<(), _>(Error::Closed))),
+            Err(Error::Closed)
+        );
+        assert_unchanged();
+        let panics = || store.transaction(|txn| fill(txn, "").map(|()| panic!("in the closure")));
+        assert!(catch_unwind(AssertUnwindSafe(panics)).is_err());
+        assert_unchanged();
+        fill(&mut store.begin_exclusive().unwrap(), "").unwrap();
+        assert_unchanged();
+        let with_ended_lease = store.transaction(|txn| fill(txn, "").and(txn.put_with_lease("z", "", lease)));
+        assert_eq!(with_ended_lease, Err(Error::LeaseNotFound));
+        assert_unchanged();
+    }
 
     file.max_bytes.store(0, Ordering::SeqCst);
     let mut noise = vec![0; 100_000];
@@ -213,7 +230,8 @@ fn the_owner_gets_an_error_from_each_call_that_would_wait() {
     let lease = store.grant_lease(TTL).unwrap();
     store.put("old", "").unwrap();
     let check_calls = |txn: &mut Transaction| {
-        fill(txn, "").unwrap();
+        // The first call changes the tree, and the second one spills.
+        fill_in_order(txn, "").unwrap();
         let mut other = store.begin().unwrap();
         other.put("k", "").unwrap();
         let mut loader = store.loader();
@@ -279,14 +297,16 @@ fn other_writes_and_the_expiry_of_leases_wait() {
 
 #[test]
 fn closing_on_another_thread_ends_the_transaction() {
-    let (dir, store) = new_store(&spilling());
-    let mut txn = store.begin_exclusive().unwrap();
-    fill(&mut txn, "").unwrap();
-    thread::spawn(move || store.close()).join().unwrap().unwrap();
-    assert_eq!(txn.commit(), Err(Error::Closed));
-    assert_eq!(contents(&small().open(&dir).unwrap()), []);
-    let read_only = small().read_only(true).open(&dir).unwrap();
-    assert!(matches!(read_only.begin_exclusive(), Err(Error::ReadOnly { .. })));
+    for fill in [fill, fill_in_order] {
+        let (dir, store) = new_store(&spilling());
+        let mut txn = store.begin_exclusive().unwrap();
+        fill(&mut txn, "").unwrap();
+        thread::spawn(move || store.close()).join().unwrap().unwrap();
+        assert_eq!(txn.commit(), Err(Error::Closed));
+        assert_eq!(contents(&small().open(&dir).unwrap()), []);
+        let read_only = small().read_only(true).open(&dir).unwrap();
+        assert!(matches!(read_only.begin_exclusive(), Err(Error::ReadOnly { .. })));
+    }
 }
 
 #[test]

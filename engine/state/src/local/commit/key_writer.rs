@@ -17,6 +17,8 @@ use crate::local::Error;
 /// the last part.
 const EXTENTS_DIVISOR: usize = 4;
 const MAX_EXTENT_BYTES: usize = 16 << 20;
+/// The extents that earlier calls have left are worth a thread at this size.
+const MIN_EARLIER_EXTENT_BYTES: usize = 2 << 20;
 
 /// The memory is checked after writes that may have taken this much. Each key may change a leaf of its own.
 const CHECK_INTERVAL_BYTES: usize = 64 << 10;
@@ -45,6 +47,7 @@ impl Committer {
         thread::scope(|scope| {
             let mut writer =
                 KeyWriter { committer: self, scope, spilling: None, unchecked_bytes: 0, error: None };
+            writer.spill_earlier_extents()?;
             let result = call(&mut writer);
             writer.finish().map(|()| result)
         })
@@ -140,6 +143,15 @@ impl KeyWriter<'_, '_> {
             self.spill_extents()?;
         }
         Ok(())
+    }
+
+    /// The end of a call waits for the spill in progress. One that begins with the call has the most time.
+    fn spill_earlier_extents(&mut self) -> Result<(), Error> {
+        let backlog = self.committer.machine.state().store().checkpoint_backlog();
+        if backlog.whole_bytes < MIN_EARLIER_EXTENT_BYTES {
+            return Ok(());
+        }
+        self.spill_extents()
     }
 
     fn spill_extents(&mut self) -> Result<(), Error> {

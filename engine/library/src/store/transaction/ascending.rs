@@ -1,0 +1,99 @@
+//! A large transaction that only puts ascending keys passes them to the tree before its commit.
+//!
+//! Temporary files (`spill/`) sort the writes and keep the last one of each key. Ascending puts need neither. No reader
+//! sees them in the tree before the commit, and dropping the transaction discards them.
+//!
+//! Any other write, or a read after the first put, ends this for the rest of the transaction. The puts are then moved from
+//! the tree to a run, as if they had been spilled.
+
+use api::mvccpb::KeyValue;
+use prost::Message as _;
+use state::local;
+
+use super::cursor::Cursors;
+use super::spill::Spilled;
+use super::writes::Write;
+use super::{Mode, State, Transaction};
+use crate::{Error, Result};
+
+/// The tree gets the puts in parts of this size. Another thread writes the history of one part during the next.
+const PART_BYTES: usize = 8 << 20;
+
+/// Follows the first writes of a transaction, as long as they are ascending puts without a lease.
+#[derive(Default)]
+pub(super) struct AscendingPuts {
+    has_ended: bool,
+    /// Empty before the first put, which no key is.
+    last_key: Vec<u8>,
+    /// The size of the puts that are in the tree, as a batch.
+    pub(super) applied_bytes: usize,
+}
+
+impl AscendingPuts {
+    pub(super) fn is_active(&self) -> bool {
+        !self.has_ended && !self.last_key.is_empty()
+    }
+
+    /// Returns false if a put of this key does not continue them.
+    pub(super) fn try_add(&mut self, key: &[u8]) -> bool {
+        if self.has_ended || key <= &self.last_key[..] {
+            return false;
+        }
+        key.clone_into(&mut self.last_key);
+        true
+    }
+}
+
+impl Transaction {
+    /// Moves the buffer to the tree if it has a whole part. The transaction must be exclusive.
+    pub(super) fn apply_ascending_puts(&self, state: &mut State) -> Result<()> {
+        let State { mode, writes, ascending, .. } = state;
+        if writes.memory_bytes() <= self.buffer_bytes().min(PART_BYTES) {
+            return Ok(());
+        }
+        let written = writer_of(mode)
+            .write_keys(|keys| writes.puts().try_for_each(|(key, value)| keys.put(key, value, 0)));
+        written.flatten().map_err(Error::from_member)?;
+        ascending.applied_bytes += writes.bytes;
+        writes.clear();
+        Ok(())
+    }
+
+    /// Afterward the tree has no write of the transaction. After an error the transaction must not commit.
+    pub(super) fn end_ascending_puts(&self, state: &mut State) -> Result<()> {
+        state.ascending.has_ended = true;
+        if state.ascending.applied_bytes == 0 {
+            return Ok(());
+        }
+        let writer = writer_of(&mut state.mode);
+        self.spill_last_revision(&writer.view().map_err(Error::from_member)?, &mut state.spilled)?;
+        writer.discard().map_err(Error::from_member)?;
+        state.ascending.applied_bytes = 0;
+        state.cursors = Cursors::default();
+        Ok(())
+    }
+
+    fn spill_last_revision(&self, view: &engine::View, spilled: &mut Spilled) -> Result<()> {
+        let mut run = spilled.begin_run(&self.store);
+        // The values will get new checksums, so no earlier verification counts.
+        for change in view.contents().verifying().changes(view.revision()) {
+            let put = change.and_then(decode).map_err(|error| self.read_failed(error))?;
+            run.push(&put.key, &Write { value: Some(put.value[..].into()), lease: None })?;
+        }
+        run.finish()
+    }
+}
+
+fn decode(change: engine::StoredChange<'_>) -> Result<KeyValue, engine::Error> {
+    KeyValue::decode(change.record).map_err(|error| engine::Error::Inconsistent {
+        file: "the database".into(),
+        reason: format!("the record of {:?} is malformed: {error}", change.revision),
+    })
+}
+
+fn writer_of(mode: &mut Mode) -> &mut local::Exclusive {
+    let Mode::Exclusive(ownership) = mode else {
+        unreachable!("only an exclusive transaction changes the tree")
+    };
+    &mut ownership.writer
+}
