@@ -109,7 +109,7 @@ pub(crate) fn without_empty_key(range: engine::KeyRange) -> engine::KeyRange {
 }
 
 /// The first clone of ordinary [`Bytes`] allocates their reference count. Those with an owner have it beside the bytes.
-pub(crate) fn concat(parts: &[&[u8]]) -> Bytes {
+fn concat(parts: &[&[u8]]) -> Bytes {
     let len: usize = parts.iter().map(|part| part.len()).sum();
     if len == 0 || len > SHORT_BOUNDS_BYTES {
         return parts.concat().into();

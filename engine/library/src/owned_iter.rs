@@ -6,10 +6,11 @@ use std::fmt;
 use std::iter::FusedIterator;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use engine::End;
 use state::local::LocalMember;
 
-use crate::key_range::concat;
+use crate::key_range::successor;
 use crate::{Entry, Error, LeaseId, Result, Revision};
 use group::Group;
 
@@ -222,8 +223,8 @@ pub(crate) fn beyond(range: engine::KeyRange, key: &[u8], side: Side) -> Option<
         return None;
     }
     let rest = match side {
-        Side::Front => engine::KeyRange { start: concat(&[key, b"\0"]), ..range },
-        Side::Back => engine::KeyRange { end: End::Before(concat(&[key])), ..range },
+        Side::Front => engine::KeyRange { start: successor(key), ..range },
+        Side::Back => engine::KeyRange { end: End::Before(Bytes::copy_from_slice(key)), ..range },
     };
     (!rest.is_empty()).then_some(rest)
 }
