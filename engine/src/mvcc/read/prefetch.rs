@@ -299,21 +299,38 @@ fn search_directories<'v>(
             prefetch(finder.pager().first_bytes(*value));
         }
     }
+
+    // The keys of one large write share their extents, and their records follow each other.
+    let mut last_parsed: Option<Extent<'v>> = None;
     for (at, located) in searches.iter_mut() {
-        if let Located::Extent(first, value) = *located
-            && let Ok(bytes) = finder.value(value)
-            && let Some(extent) = Extent::parse(first, bytes)
-        {
-            prefetch(extent.first_probe(keys[*at].head.revision()));
+        let Located::Extent(first, value) = *located else { continue };
+        if last_parsed.is_none_or(|extent| extent.first != first) {
+            last_parsed = finder.value(value).ok().and_then(|bytes| Extent::parse(first, bytes));
+            last_parsed.inspect(|extent| prefetch(extent.first_probe(keys[*at].head.revision())));
+        }
+        if let Some(extent) = last_parsed {
             *located = Located::Parsed(extent);
         }
     }
+
+    // The extent of the last record, and the index after it.
+    let mut next = (Revision::END, 0);
     for (at, located) in searches.iter() {
+        let Located::Parsed(extent) = located else { continue };
         let key = &mut keys[*at];
-        if let Located::Parsed(extent) = located
-            && let Some(index) = extent.find(key.head.revision())
+        let wanted = key.head.revision();
+        let (first, index) = next;
+        if first == extent.first
+            && index < extent.len()
+            && let Some((revision, bytes)) = extent.record(index)
+            && revision == wanted
+        {
+            next = (first, index + 1);
+            key.record = Some(bytes);
+        } else if let Some(index) = extent.find(wanted)
             && let Some((_, bytes)) = extent.record(index)
         {
+            next = (extent.first, index + 1);
             key.record = Some(bytes);
         }
     }
