@@ -1,6 +1,7 @@
 //! Runs the state machine (`state::apply`) for a server: sends its responses to the event loops, its changes to the
 //! watchers, and its counts and times to the metrics.
 
+mod cache_checks;
 mod change_sink;
 mod concurrent_work;
 mod finisher;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
-use engine::{Contents, Error, KeyRange, Reader, SystemBucket};
+use engine::{Contents, Error, KeyRange, Reader, SystemBucket, View};
 use prost::Message;
 use state::auth::Access;
 use state::kv::record::Projection;
@@ -20,6 +20,7 @@ use state::kv::sorted::passes_filters;
 use state::kv::txn::{Path, Step};
 use state::kv::{Op, Operation, Proposal, Txn};
 
+use super::cache_checks::CacheChecks;
 use crate::fetch::FetchThreads;
 
 /// Prefetching ends after this many entries without a read from the device.
@@ -29,6 +30,10 @@ const MAX_JOB_ENTRIES: usize = 512;
 const MAX_JOBS: usize = 8;
 /// The keys that are fetched at the start of a range.
 const RANGE_KEYS: usize = 64;
+
+thread_local! {
+    static CACHE_CHECKS: CacheChecks = CacheChecks::default();
+}
 
 #[derive(Clone)]
 pub(super) struct Prefetcher {
@@ -78,13 +83,26 @@ impl Prefetcher {
     }
 }
 
-/// The operation of a request, if that writes single keys and needs a page from the device.
+/// The operation of a request, if that writes single keys and needs a page from the device. While writes find their pages
+/// cached, only a sample of them is checked.
 #[inline]
 pub(crate) fn uncached_write(reader: &Reader, access: Access<'_>) -> Option<Operation> {
     if !matches!(access, Access::Put(_) | Access::DeleteRange(_) | Access::Txn(_)) || !reader.is_cold() {
         return None;
     }
+    if !CACHE_CHECKS.with(CacheChecks::select_next) {
+        return None;
+    }
     let view = reader.view();
+    let operation = check_write(&view, access);
+    // In a file that exceeds the memory, any write may miss a page.
+    if operation.is_some() || view.contents().exceeds_memory() {
+        CACHE_CHECKS.with(CacheChecks::reset);
+    }
+    operation
+}
+
+fn check_write(view: &View, access: Access<'_>) -> Option<Operation> {
     let misses = |op| view.contents().if_cached(|contents| read_for(contents, &op, true)).is_err();
     match access {
         Access::Put(put) => misses(Op::Put(put.clone())).then_some(Operation::Put),
