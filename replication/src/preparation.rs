@@ -54,7 +54,7 @@ pub(crate) struct PreparedRun {
 }
 
 /// Prepares the first of `entries`, or takes what a worker has prepared for them, without waiting for it. `started` is in
-/// log order. Fewer than `min_count` other entries are not prepared.
+/// log order. Other entries are prepared only if they are at least `min_count`, and if that saves CPU time.
 pub(crate) fn prepare_next(
     work: &dyn ConcurrentWork,
     entries: &[Entry],
@@ -82,6 +82,38 @@ pub(crate) fn prepare_next(
     let before_started =
         started.front().map_or(usize::MAX, |front| (front.first.index - next.index) as usize);
     let count = entries.len().min(MAX_PREPARED_ENTRIES).min(before_started);
-    let result = if count < min_count { None } else { work.prepare(&entries[..count]) };
+    let prepares = count >= min_count && work.saves_cpu_time();
+    let result = if prepares { work.prepare(&entries[..count]) } else { None };
     PreparedRun { result, count }
+}
+
+#[cfg(test)]
+mod tests {
+    use entries::EntryKind;
+
+    use super::*;
+
+    struct Work {
+        saves_cpu_time: bool,
+    }
+
+    impl ConcurrentWork for Work {
+        fn prepare(&self, entries: &[Entry]) -> Option<Prepared> {
+            Some(Box::new(entries.len()))
+        }
+
+        fn saves_cpu_time(&self) -> bool {
+            self.saves_cpu_time
+        }
+    }
+
+    #[test]
+    fn the_apply_stage_prepares_entries_only_if_that_saves_cpu_time() {
+        let entry = |index| Entry { index, term: 1, kind: EntryKind::Proposal, data: "x".into() };
+        let entries: Vec<Entry> = (1..=8).map(entry).collect();
+        for saves_cpu_time in [false, true] {
+            let run = prepare_next(&Work { saves_cpu_time }, &entries, &mut VecDeque::new(), 4);
+            assert_eq!((run.result.is_some(), run.count), (saves_cpu_time, 8));
+        }
+    }
 }

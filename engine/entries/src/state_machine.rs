@@ -226,6 +226,12 @@ pub trait ConcurrentWork: Send + Sync {
     /// Makes it faster to apply these consecutive entries, and changes nothing visible. They may be of any kind, and may
     /// never commit. Apply does not wait for the result.
     fn prepare(&self, entries: &[Entry]) -> Option<Prepared>;
+
+    /// Whether `prepare` saves more time than it takes. Otherwise it is useful only on another thread.
+    #[doc(hidden)]
+    fn saves_cpu_time(&self) -> bool {
+        true
+    }
 }
 
 /// Examines proposals and membership changes without applying them.

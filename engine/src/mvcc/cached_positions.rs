@@ -10,7 +10,7 @@ use crate::schema;
 const MIN_KEYS: usize = 4;
 const MAX_KEYS: usize = 1024;
 /// The searches in a smaller store have few cache misses to overlap. Tests use positions in small stores too.
-const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 100_000 };
+const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 50_000 };
 
 /// The result of [`Reader::prepare_writes`]: cached positions of keys in the tree. They never change the result of a
 /// write, only its cost. They pin no view.
@@ -29,6 +29,13 @@ impl Reader {
         }
         WriteHints(self.view().txn().find_positions(schema::KEYS, &keys))
     }
+
+    /// Whether the store is so large that [`Reader::prepare_writes`] saves more time than it takes.
+    #[doc(hidden)]
+    pub fn is_worth_preparing(&self) -> bool {
+        let view = self.view();
+        view.txn().bucket(schema::KEYS).root.count >= MIN_STORED_KEYS
+    }
 }
 
 impl Store {
@@ -45,5 +52,26 @@ impl Store {
             let positions = self.reader.prepare_writes(keys);
             self.offer_hints(positions);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::MIN_STORED_KEYS;
+    use crate::{Options, Store};
+
+    #[test]
+    fn a_small_store_is_not_worth_preparing() {
+        let mut store = Store::open(Arc::new(crate::tests::memory_file()), Options::default()).unwrap();
+        for number in 0..MIN_STORED_KEYS {
+            assert!(!store.reader().is_worth_preparing());
+            let mut write = store.begin();
+            write.put(&number.to_be_bytes(), b"v", 0).unwrap();
+            write.finish().unwrap();
+            store.publish();
+        }
+        assert!(store.reader().is_worth_preparing());
     }
 }

@@ -18,4 +18,8 @@ impl ConcurrentWork for ApplyWork {
         let positions = state::apply::prepare_writes(&self.reader, proposals.map(|entry| &entry.data[..]));
         Some(Box::new(positions))
     }
+
+    fn saves_cpu_time(&self) -> bool {
+        self.reader.is_worth_preparing()
+    }
 }
