@@ -193,7 +193,7 @@ fn deleted_bytes(view: &engine::View, revision: Revision, enough: u64) -> Result
         && change.revision.main == revision
     {
         if change.kind == ChangeKind::Delete
-            && let Some(value_len) = view.contents().previous_value_len(&change)?
+            && let Some(value_len) = changes.previous_value_len(&change)?
         {
             bytes += (change.key.len() + value_len) as u64 + RECORD_OVERHEAD_BYTES;
         }

@@ -1,9 +1,10 @@
 //! Stored changes in revision order, for a watcher that catches up.
 
 use super::contents::Contents;
-use super::records::Records;
+use super::records::{Records, record_in};
 use crate::error::Error;
 use crate::mvcc::inconsistencies::{inconsistent, invalid_link, malformed_record};
+use crate::mvcc::layout::extent::Extent;
 use crate::mvcc::layout::record::{Event, Record};
 use crate::mvcc::{ChangeKind, Revision, StoredRecord};
 
@@ -39,28 +40,16 @@ pub struct ChangeRef<'v> {
 pub struct Changes<'v> {
     contents: Contents<'v>,
     records: Records<'v>,
+    /// The extent to which the last link has led. Keys that are deleted together were often put together.
+    linked_extent: Option<Extent<'v>>,
     done: bool,
 }
 
 impl<'v> Contents<'v> {
     /// Every change whose main revision is at least `from`, which must not be below the compact revision.
     pub fn changes(&self, from: i64) -> Changes<'v> {
-        Changes { contents: *self, records: self.records(Revision::new(from.max(0), 0)), done: false }
-    }
-
-    /// The length of the value that a change after the compact revision has replaced or deleted, if the key had one. It
-    /// follows the change's link, and so needs no search for the key.
-    #[doc(hidden)]
-    pub fn previous_value_len(&self, change: &ChangeRef<'v>) -> Result<Option<usize>, Error> {
-        let Some(link) = change.with_links.previous() else { return Ok(None) };
-        let revision = link.map_err(|_| invalid_link(change.revision))?;
-        let previous = self.record_if_kept(revision)?;
-        let Some(previous) = previous.filter(|record| !record.is_tombstone()) else { return Ok(None) };
-
-        let event =
-            Event::parse(previous.event(), revision.main).ok_or_else(|| malformed_record(revision))?;
-        let len_if_compressed = previous.as_stored().compressed_value_len()?;
-        Ok(Some(len_if_compressed.unwrap_or(event.value.len())))
+        let records = self.records(Revision::new(from.max(0), 0));
+        Changes { contents: *self, records, linked_extent: None, done: false }
     }
 }
 
@@ -72,6 +61,37 @@ impl<'v> Changes<'v> {
         let key = record.key().ok_or_else(|| inconsistent(format_args!("{revision:?} has no key")))?;
         let kind = if record.is_tombstone() { ChangeKind::Delete } else { ChangeKind::Put };
         Ok(Some(ChangeRef { revision, kind, key, record: record.as_stored(), with_links: record }))
+    }
+
+    /// The length of the value that a change after the compact revision has replaced or deleted, if the key had one. It
+    /// follows the change's link, and so needs no search for the key.
+    #[doc(hidden)]
+    pub fn previous_value_len(&mut self, change: &ChangeRef<'v>) -> Result<Option<usize>, Error> {
+        let Some(link) = change.with_links.previous() else { return Ok(None) };
+        let revision = link.map_err(|_| invalid_link(change.revision))?;
+        let previous = self.linked_record(revision)?;
+        let Some(previous) = previous.filter(|record| !record.is_tombstone()) else { return Ok(None) };
+
+        let event =
+            Event::parse(previous.event(), revision.main).ok_or_else(|| malformed_record(revision))?;
+        if event.is_compressed {
+            return previous.as_stored().compressed_value_len();
+        }
+        Ok(Some(event.value.len()))
+    }
+
+    /// Like [`Contents::record_if_kept`], without a search in the tree if the record is in the same extent as the last.
+    fn linked_record(&mut self, revision: Revision) -> Result<Option<Record<'v>>, Error> {
+        let find = |extent: Extent<'v>| Some((extent, extent.find(revision)?));
+        let mut found = self.linked_extent.and_then(find);
+        if found.is_none() {
+            self.linked_extent = self.contents.extent_of(revision)?;
+            found = self.linked_extent.and_then(find);
+        }
+        match found {
+            Some((extent, index)) => record_in(&extent, index).map(Some),
+            None => self.contents.record_if_kept(revision),
+        }
     }
 
     fn next_decompressed(&mut self) -> Result<Option<StoredChange<'v>>, Error> {
