@@ -68,6 +68,8 @@ pub struct Maintainer {
     /// A thread of the library waits for a compaction, a checkpoint or a defragmentation.
     pub(crate) has_waiting_caller: bool,
     requests: Requests,
+    /// As of the last step: the time until awaited work changes to full speed, which needs another step.
+    full_speed_in: Option<Duration>,
     /// Whether deleted data is being erased, as readers were last told.
     is_erasing: bool,
     /// The log is durable up to this index.
@@ -148,6 +150,7 @@ impl Maintainer {
             is_compaction_awaited: false,
             has_waiting_caller: false,
             requests: Requests::new(now),
+            full_speed_in: None,
             is_erasing: false,
             log_durable: u64::MAX,
             held_checkpoint: None,
@@ -261,7 +264,7 @@ impl Maintainer {
         if self.holds_checkpoint() {
             Some(Duration::ZERO)
         } else {
-            self.engine.time_to_next_step(max_backoff)
+            [self.engine.time_to_next_step(max_backoff), self.full_speed_in].into_iter().flatten().min()
         }
     }
 

@@ -33,7 +33,8 @@ impl Requests {
         }
     }
 
-    pub(super) fn have_paused(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.last) >= REQUEST_PERIOD
+    /// The time until full speed is allowed, if no request arrives.
+    pub(super) fn time_to_full_speed(&self, now: Instant) -> Duration {
+        (self.last + REQUEST_PERIOD).saturating_duration_since(now)
     }
 }

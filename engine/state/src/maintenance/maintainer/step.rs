@@ -103,7 +103,9 @@ impl Maintainer {
         if observes_reads {
             self.requests.observe_reads(now);
         }
-        self.engine.set_full_speed(is_awaited && self.requests.have_paused(now));
+        let delay = self.requests.time_to_full_speed(now);
+        self.engine.set_full_speed(is_awaited && delay.is_zero());
+        self.full_speed_in = (is_awaited && !delay.is_zero()).then_some(delay);
     }
 
     /// Returns the read-ahead that has finished, if any.
@@ -240,6 +242,13 @@ mod tests {
             let speeds = [0, 199, 1].map(|millis| is_full_speed_after(millis, &mut maintainer, &mut store));
             assert_eq!(speeds, [false, false, true]);
         }
+
+        threads::record_request();
+        let speeds = [0, 150].map(|millis| is_full_speed_after(millis, &mut maintainer, &mut store));
+        assert_eq!(speeds, [false, false]);
+        let sleep = maintainer.time_to_next_step(Duration::MAX);
+        assert_eq!(sleep, Some(Duration::from_millis(50)), "only a step can change the speed");
+        assert!(is_full_speed_after(50, &mut maintainer, &mut store));
 
         maintainer.has_waiting_caller = false;
         assert!(!is_full_speed_after(0, &mut maintainer, &mut store));
