@@ -68,7 +68,7 @@ pub enum MemoryPressure {
 impl CheckpointPolicy {
     /// The default `dirty_bytes` for a machine with `memory_bytes` of memory: a 64th of the first 8 GiB and a 32nd of
     /// the rest, clamped to 16 MiB to 1 GiB. An index of up to twice that size stays in memory under random writes,
-    /// and is written only as often as the replay needs.
+    /// and starts no checkpoint before the spacing has passed.
     pub fn dirty_bytes_for(memory_bytes: u64) -> usize {
         let small = memory_bytes.min(SMALL_MEMORY_BYTES);
         let further = memory_bytes - small;

@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_that_fits_stays_dirty_until_the_replay_is_long() {
+    fn an_index_that_fits_waits_for_the_spacing_unless_the_replay_is_long() {
         let now = Instant::now();
         let is_due = |memory_gib: u64, record_mib: u64, exceeds_memory| {
             let dirty_bytes = CheckpointPolicy::dirty_bytes_for(memory_gib << 30);
