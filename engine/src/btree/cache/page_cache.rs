@@ -193,10 +193,13 @@ impl Pager {
         range: PageRange,
         context: ReadContext<'_>,
     ) -> Result<(), Error> {
+        let ReadContext { mode, misses } = context;
+        if mode.on_miss == OnMiss::ReadExactly && self.needs_exact_reads() {
+            self.start_exact_read(range);
+        }
         if !self.map.checks_cache() || self.verified.accepts(range.first, Trust::Unexpired) {
             return Ok(());
         }
-        let ReadContext { mode, misses } = context;
         let is_known_missing = mode.on_miss == OnMiss::Collect && misses.is_wanted(range);
         let is_missing = is_known_missing
             || (self.is_worth_checking(range.first, mode) && self.is_missing_in(range, mode));

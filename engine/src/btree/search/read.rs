@@ -192,7 +192,7 @@ impl<'t> BucketView<'t> {
         }
     }
 
-    fn leaf_for(&self, key: &[u8]) -> Result<Option<Page<'t>>, Error> {
+    pub(in crate::btree) fn leaf_for(&self, key: &[u8]) -> Result<Option<Page<'t>>, Error> {
         let Some(mut page) = self.root_page()? else { return Ok(None) };
         while !page.is_leaf() {
             page = self.child(page, page.child_for(key))?;

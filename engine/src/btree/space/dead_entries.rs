@@ -1,8 +1,7 @@
 //! Deleting entries of the weight `Dead`, with one change for all of them that share a leaf.
 
 use crate::btree::balance::needs_rebalancing;
-use crate::btree::page::{Page, edit};
-use crate::btree::search::read::BucketView;
+use crate::btree::page::edit;
 use crate::btree::{Tree, Weight};
 use crate::error::Error;
 use crate::schema::Bucket;
@@ -20,7 +19,7 @@ impl Tree {
         let Some(first) = keys.first() else { return Ok(0) };
         // The leaf is only read at first, so that it is not copied if all its entries stay.
         let view = self.bucket(bucket);
-        let Some(leaf) = find_leaf(&view, first)? else { return Ok(keys.len()) };
+        let Some(leaf) = view.leaf_for(first)? else { return Ok(keys.len()) };
 
         let mut obsolete = Vec::new();
         let mut visited = 0;
@@ -62,12 +61,4 @@ impl Tree {
         }
         Ok(())
     }
-}
-
-fn find_leaf<'t>(view: &BucketView<'t>, key: &[u8]) -> Result<Option<Page<'t>>, Error> {
-    let Some(mut page) = view.root_page()? else { return Ok(None) };
-    while !page.is_leaf() {
-        page = view.child(page, page.child_for(key))?;
-    }
-    Ok(Some(page))
 }

@@ -44,6 +44,15 @@ impl<'v> Contents<'v> {
         self
     }
 
+    /// The same contents, for the lookup of one key: see `btree::cache::exact_reads`.
+    #[inline]
+    pub(crate) fn for_lookup(mut self) -> Contents<'v> {
+        if self.mode.on_miss == OnMiss::Fault && self.bucket(schema::KEYS).pager.needs_exact_reads() {
+            self.mode.on_miss = OnMiss::ReadExactly;
+        }
+        self
+    }
+
     /// Reads the pages that change when `key` is deleted, or put with `lease`.
     #[doc(hidden)]
     pub fn read_pages_to_change(&self, key: &[u8], lease: i64) -> Result<(), Error> {

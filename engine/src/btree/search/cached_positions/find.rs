@@ -13,7 +13,7 @@ use crate::btree::pager::Pager;
 use crate::btree::published_leaf::next_header;
 use crate::btree::search::read::{BucketView, ReadTxn};
 use crate::limits::PAGE_BYTES;
-use crate::mmap::{prefetch, prefetch_together};
+use crate::mmap::{PageRange, prefetch, prefetch_together};
 use crate::schema::Bucket;
 
 /// The number of searches whose cache misses overlap. So many keys are a *group*.
@@ -53,6 +53,9 @@ impl ReadTxn {
         if !cached.find_leaves(view, root, keys) {
             return CachedPositions::default();
         }
+        if pager.needs_exact_reads() {
+            cached.start_reading_leaves(pager);
+        }
         cached.search_arena_leaves(pager, keys);
         cached.borrow_slots(pager);
         cached.copy_leaves(view, keys);
@@ -83,6 +86,13 @@ impl CachedPositions {
             }
         }
         true
+    }
+
+    /// Lets the device read all leaves in parallel.
+    fn start_reading_leaves(&self, pager: &Pager) {
+        for page in self.leaves.iter().filter_map(|leaf| leaf.source.page.file_page()) {
+            pager.start_exact_read(PageRange::single(page));
+        }
     }
 
     /// Searches the leaves in the arena, and notes those that have no room for the change of a key.
