@@ -38,7 +38,7 @@ impl Store {
     /// memory and a log entry, it commits through the log, like any other write. Otherwise its commit always syncs.
     ///
     /// A transaction that only puts ascending keys without leases needs no temporary files, and is faster. Any other write
-    /// or a read after those puts first copies them to such a file.
+    /// or a read after those puts first copies them to such a file. So that read can fail like a write.
     ///
     /// A [`Watcher`](crate::Watcher) receives whole revisions, so it holds all of the transaction's changes in its range
     /// in memory at once. Leases age meanwhile, and their renewals may wait. So a lease whose TTL is shorter than the
