@@ -190,13 +190,16 @@ fn the_facts_of_a_member_agree_with_its_metrics() {
 #[test]
 fn a_physical_compaction_outlasts_the_request_timeout() {
     run(|dir| async move {
+        let member = Running::start(dir.path());
+        let mut kv = KvClient::new(member.channel().await);
+        for value in ["1", "2", "3"] {
+            kv.put(put("a", value)).await.unwrap();
+        }
+        member.stop();
+
         let request_timeout = Duration::from_nanos(1);
         let member = Running::start_with(dir.path(), Setup { request_timeout, ..Setup::default() });
         let mut kv = KvClient::new(member.channel().await);
-        for value in ["1", "2", "3"] {
-            // The put is applied even though the call times out.
-            let _ = kv.put(put("a", value)).await;
-        }
         let stored = || member.reader.view().revision() == 4;
         while !stored() {
             tokio::task::yield_now().await;

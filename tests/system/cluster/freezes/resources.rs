@@ -231,7 +231,8 @@ impl Freezer {
                 Freezer::Pipe(pipe)
             }
             Journal => {
-                let namespace = Command::new("unshare").args(["--map-root-user", "--mount", "true"]).status();
+                let namespace =
+                    Command::for_test("unshare").args(["--map-root-user", "--mount", "true"]).status();
                 if !namespace.is_ok_and(|status| status.success()) {
                     test_size::skip("a private journal needs a mount namespace");
                     return Ok(None);
