@@ -352,8 +352,11 @@ fn a_refresh_shows_each_write_that_has_returned() {
     assert_eq!(reader.refresh(), writer.refresh());
     assert_eq!(contents(&reader), contents(&writer));
     assert!(reader.member().lease_time(reader.member().leases()[0]).unwrap().remaining_seconds > 90);
-    // A reader that has refreshed holds nothing.
-    assert_eq!(held_bytes(&writer), 0);
+    // A checkpoint in the background may follow a refresh.
+    wait_until("a reader that has refreshed holds nothing", || {
+        reader.refresh().unwrap();
+        held_bytes(&writer) == 0
+    });
 }
 
 #[test]

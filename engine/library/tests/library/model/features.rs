@@ -15,7 +15,7 @@ use rand_chacha::ChaCha8Rng;
 use test_support::wait_until;
 
 use super::naive::Write;
-use super::transactions::write_to;
+use super::transactions::try_write_to;
 use super::{TTL, Test};
 use crate::setup::{Clock, small};
 
@@ -160,8 +160,13 @@ impl Test<'_> {
     /// Returns whether there was space.
     fn try_commit(&mut self, store: &Store, writes: &[Write]) -> bool {
         let mut txn = if self.inputs.0.random() { store.begin() } else { store.begin_exclusive() }.unwrap();
-        writes.iter().for_each(|write| write_to(&mut txn, write));
+        let written = writes.iter().try_for_each(|write| try_write_to(&mut txn, write));
         let result = txn.commit();
+        if let Err(error) = written {
+            assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+            assert!(result.is_err(), "a transaction has committed after its write had failed");
+            return false;
+        }
         if matches!(result, Err(Error::NoSpace { .. } | Error::Rejected { .. })) {
             return false;
         }

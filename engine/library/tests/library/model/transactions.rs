@@ -42,13 +42,16 @@ impl Open {
 }
 
 pub(super) fn write_to(txn: &mut Transaction, write: &Write) {
+    try_write_to(txn, write).unwrap();
+}
+
+pub(super) fn try_write_to(txn: &mut Transaction, write: &Write) -> graven::Result<()> {
     match write {
         Write::Put(key, value, None) => txn.put(key, value),
         Write::Put(key, value, Some(lease)) => txn.put_with_lease(key, value, *lease),
         Write::Delete(Range::Key(key)) => txn.delete(key),
         Write::Delete(range) => txn.delete_range(range.real()),
     }
-    .unwrap();
 }
 
 impl Test<'_> {
