@@ -352,7 +352,7 @@ fn a_refresh_shows_each_write_that_has_returned() {
     assert_eq!(reader.refresh(), writer.refresh());
     assert_eq!(contents(&reader), contents(&writer));
     assert!(reader.member().lease_time(reader.member().leases()[0]).unwrap().remaining_seconds > 90);
-    // A checkpoint in the background may follow a refresh.
+    // A checkpoint may follow a refresh, and the child process of another test keeps the old pin until its exec.
     wait_until("a reader that has refreshed holds nothing", || {
         reader.refresh().unwrap();
         held_bytes(&writer) == 0
