@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use text::metric_value;
+use text::{Series, metric_value};
 
 use crate::client::Target;
 use crate::scrape::read_metrics_within;
@@ -94,9 +94,37 @@ impl ActivityMeter {
         first
     }
 
+    /// `Graven 0.4.0` or `etcd 3.7.1`. Only the metrics tell them apart, because Graven's status has etcd's version.
+    pub(crate) fn server_name(&self) -> Option<String> {
+        server_name(&self.before)
+    }
+
     pub(crate) fn finish(self) -> (Option<Activity>, Option<Stages>) {
         let after = read_metrics_within(&self.member, TIMEOUT).unwrap_or_default();
         let totals = StageTotals::parse(&after).zip(StageTotals::parse(&self.before));
         (Activity::between(&self.before, &after), totals.and_then(|(after, before)| after.since(&before)))
+    }
+}
+
+fn server_name(page: &str) -> Option<String> {
+    let name = |program: &str, metric: &str, label: &str| {
+        let series = page.lines().filter_map(Series::parse).find(|series| series.name == metric)?;
+        Some(format!("{program} {}", series.label(label).escape_debug()))
+    };
+    name("Graven", "graven_build_info", "version")
+        .or_else(|| name("etcd", "etcd_server_version", "server_version"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_metrics_name_the_server() {
+        let etcd = "etcd_server_version{server_version=\"3.7.1\"} 1\n";
+        let graven = format!("{etcd}graven_build_info{{arch=\"x86_64\",version=\"0.4.0\"}} 1\n");
+        assert_eq!(server_name(etcd).unwrap(), "etcd 3.7.1");
+        assert_eq!(server_name(&graven).unwrap(), "Graven 0.4.0");
+        assert_eq!(server_name("up 1"), None);
     }
 }

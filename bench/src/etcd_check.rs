@@ -112,7 +112,16 @@ impl EtcdCheck {
         let version = log_in(&mut target, None)?;
         let CheckRequest { prefix, auto_compact, auto_defrag, .. } = request;
         let (auto_compact, auto_defrag) = (*auto_compact, *auto_defrag);
-        let config = CheckConfig { size, prefix, auto_compact, auto_defrag, target, login, version };
+        let config = CheckConfig {
+            size,
+            prefix,
+            auto_compact,
+            auto_defrag,
+            target,
+            login,
+            version,
+            server_name: None,
+        };
         let (_, ending) = match self {
             EtcdCheck::Perf => preset::check_perf(&config, PERF_DURATION, &stop)?,
             EtcdCheck::Datascale => preset::check_datascale(&config, None, &stop)?,

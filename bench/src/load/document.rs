@@ -46,6 +46,21 @@ pub(crate) struct Server {
     pub(crate) endpoints: Vec<String>,
     pub(crate) version: String,
     pub(crate) tls: bool,
+    /// The program and its own version, if its metrics could be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) name: Option<String>,
+}
+
+impl Server {
+    pub(crate) fn title(&self) -> String {
+        self.name.clone().unwrap_or_else(|| format!("a server with the API of etcd {}", self.version))
+    }
+
+    /// The line for the terminal.
+    pub(crate) fn line(&self) -> String {
+        let name = self.name.as_ref().map_or(String::new(), |name| format!(" ({name})"));
+        format!("server {} at {}{name}", self.version, self.endpoints.join(", "))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -297,6 +312,7 @@ impl Document {
                 endpoints: (0..plan.target.endpoints.len()).map(|at| plan.target.name(at)).collect(),
                 version: server,
                 tls: plan.target.tls.is_some(),
+                name: None,
             },
             load: Settings {
                 name: plan.kind.name().to_owned(),

@@ -48,7 +48,7 @@ pub(super) fn page(document: &Document) -> Page {
         Fact::new("load", table::describe(load)),
         Fact::new(
             "server",
-            format!("{} at {}", document.server.version, document.server.endpoints.join(", ")),
+            format!("{} at {}", document.server.title(), document.server.endpoints.join(", ")),
         ),
         Fact::new("client", table::client(document))
             .why("the load generator competes with a local server for CPU"),
@@ -59,12 +59,16 @@ pub(super) fn page(document: &Document) -> Page {
         facts.push(Fact::new(name, value));
     }
     facts.push(Fact::new("client machine", machine(document)));
-    let mut sections = vec![latencies(document), over_time(document)];
-    sections.extend(search.map(|search| Section::new("search", "Steps of the search").with(search.table())));
+    let mut sections = Vec::from_iter(search.map(|search| search.section()));
+    sections.extend([latencies(document), over_time(document)]);
     sections.extend(failures(document));
+    // The facts of a page come before its sections, and a search begins with its chart.
+    if search.is_some() {
+        sections.insert(1, Section::new("setup", "What was measured").with(std::mem::take(&mut facts)));
+    }
     Page {
         title: format!("{} at {}", load.name, document.server.endpoints.join(", ")),
-        subtitle: format!("version {}, {}", document.server.version, document.load.pace()),
+        subtitle: format!("{}, {}", document.server.title(), document.load.pace()),
         verdict: Some(verdict),
         facts,
         sections,

@@ -135,6 +135,7 @@ fn measure_as(
     })?;
     let pauses = pause_monitor.map(|monitor| monitor.pauses()).filter(|pauses| pauses.warning().is_some());
     let LoadResult { stats, ending, cpu, process, started } = all;
+    let server_name = meter.as_ref().and_then(ActivityMeter::server_name);
     let meter = meter.filter(|_| ending == Ending::Complete);
     let verified = match &plan.kind {
         Kind::Stm(load) if load.verify && !matches!(ending, Ending::Lost(_)) => {
@@ -146,6 +147,7 @@ fn measure_as(
     let requests = (stats.successes() + stats.failed()) * plan.part.count;
     let process = process.map(|process| ProcessResults::new(&process, requests));
     let mut document = Document::new(&plan, version, started, ending, &stats, cpu, process);
+    document.server.name = server_name;
     document.results.verified = verified;
     document.load.cluster = cluster;
     document.pauses = pauses;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use measure::report::{Figure, Line, Lines, Scale, Section, Threshold};
 use measure::{Align, Table, units};
 use serde::{Deserialize, Serialize};
 
@@ -100,6 +101,36 @@ impl Search {
         format!("the highest rate with {bound} is {} requests/s{unfinished}", units::number(rate))
     }
 
+    pub(super) fn section(&self) -> Section {
+        let mut section = Section::new("search", "Steps of the search");
+        let chart = self.chart();
+        if chart.lines[0].points.len() > 1 {
+            let caption = "Of a rate that was tried twice, the chart shows the second step.";
+            section = section.with(Figure::new("p99 against the rate", chart).caption(caption));
+        }
+        section.with(self.table())
+    }
+
+    fn chart(&self) -> Lines {
+        // A step without a successful request has no latency.
+        let mut steps = Vec::from_iter(self.steps.iter().rev().filter(|step| step.p99_us > 0.0));
+        steps.sort_by(|one, other| one.rate.total_cmp(&other.rate));
+        steps.dedup_by_key(|step| step.rate);
+        let line = |name: &str, us: fn(&Step) -> f64| Line {
+            name: name.to_owned(),
+            points: steps.iter().map(|step| (step.rate, us(step))).collect(),
+        };
+        let label = format!("bound: {}", units::micros(self.bound_us));
+        Lines {
+            x: "requests/s".to_owned(),
+            unit: "us".to_owned(),
+            scale: Scale::Log,
+            lines: vec![line("p99", |step| step.p99_us), line("p50", |step| step.p50_us)],
+            spans: Vec::new(),
+            thresholds: vec![Threshold { at: self.bound_us, label }],
+        }
+    }
+
     pub(super) fn table(&self) -> Table {
         let mut table =
             Table::new(["requests/s", "p50", "p99", "kept up", "passed"].map(|name| (name, Align::Right)));
@@ -139,6 +170,23 @@ mod tests {
         let Document { load, search, results, .. } = found.unwrap();
         assert_eq!((load.rate, search.unwrap().rate), (Some(3000.0), Some(3000.0)));
         assert!(results.limit.unwrap().text.contains("runs 100 %"));
+    }
+
+    #[test]
+    fn the_page_names_the_server_and_begins_with_the_chart() {
+        let mut search = Search { bound_us: 10.0, ..Search::default() };
+        for (rate, p99_us) in [(1000.0, 90.0), (1000.0, 5.0), (2000.0, 40.0), (1500.0, 8.0)] {
+            search.add(Step { rate, p50_us: 1.0, p99_us, kept_up: true });
+        }
+        assert_eq!(search.chart().lines[0].points, [(1000.0, 5.0), (1500.0, 8.0), (2000.0, 40.0)]);
+        let mut saved: Document =
+            serde_json::from_str(include_str!("../../tests/reports/load-1.json")).unwrap();
+        saved.search = Some(search.clone());
+        saved.server.name = Some("Graven 0.4.0".to_owned());
+        let page = crate::document::Document::page(&saved);
+        assert!(page.subtitle.starts_with("Graven 0.4.0, ") && page.facts.is_empty());
+        assert_eq!(page.sections[0], search.section());
+        assert!(page.html().contains("p99 against the rate"));
     }
 
     #[test]

@@ -120,11 +120,7 @@ pub(super) fn print(document: &Document) {
         print_line(format_args!("{}\n\n{}\n", search.table(), search.conclusion()));
     }
     print_line(describe(&document.load));
-    print_line(format_args!(
-        "server {} at {}",
-        document.server.version,
-        document.server.endpoints.join(", ")
-    ));
+    print_line(document.server.line());
     print_line("");
     print_line(latencies(results));
     print_line("");

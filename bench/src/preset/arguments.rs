@@ -8,6 +8,7 @@ use measure::check_outputs;
 
 use super::config::CheckConfig;
 use super::document::Document;
+use crate::activity::ActivityMeter;
 use crate::client::{Servers, log_in};
 use crate::document::{write_json, write_page};
 use crate::error::{Error, Result};
@@ -147,7 +148,8 @@ impl CheckFlags {
         let mut target = self.servers.target()?;
         let version = log_in(&mut target, self.servers.credentials()?.as_ref())?;
         let (size, auto_compact, auto_defrag) = (self.load, self.auto_compact, self.auto_defrag);
-        Ok(CheckConfig { size, prefix, auto_compact, auto_defrag, target, login: None, version })
+        let server_name = ActivityMeter::start(&target).and_then(|meter| meter.server_name());
+        Ok(CheckConfig { size, prefix, auto_compact, auto_defrag, target, login: None, version, server_name })
     }
 }
 

@@ -142,7 +142,7 @@ impl Document {
 impl document::Document for Document {
     fn print(&self) {
         print_line(self.describe());
-        print_line(format_args!("server {} at {}", self.server.version, self.server.endpoints.join(", ")));
+        print_line(self.server.line());
         print_line("");
         print_line(self.latencies());
         print_line("");
@@ -181,7 +181,7 @@ impl document::Document for Document {
         let word = if self.passed { "passed" } else { "not passed" };
         Page {
             title: format!("check {} of {endpoints}", self.kind),
-            subtitle: format!("version {}, {}", self.server.version, self.describe()),
+            subtitle: format!("{}, {}", self.server.title(), self.describe()),
             verdict: Some(Verdict {
                 tone: if self.passed { Tone::Good } else { Tone::Bad },
                 headline: format!("etcd's check {}, load {}: {word}", self.kind, self.settings.load),
@@ -190,7 +190,7 @@ impl document::Document for Document {
             }),
             facts: vec![
                 Fact::new("load", self.describe()),
-                Fact::new("server", format!("{} at {endpoints}", self.server.version)),
+                Fact::new("server", format!("{} at {endpoints}", self.server.title())),
             ],
             sections: vec![section],
             footer: format!("graven-bench {} {}", self.program, self.kind),

@@ -26,6 +26,7 @@ fn reports_the_compression_of_a_real_member() {
         assert!(expected.contains(&activity["log_compression"].as_f64().unwrap()), "{shown}");
         assert!(activity["sync_seconds"].as_f64().unwrap() > 0.0, "{activity}");
         assert!(shown.contains(" to 1 in the log"), "{shown}");
+        assert_eq!(document["server"]["name"], concat!("Graven ", env!("CARGO_PKG_VERSION")));
     }
 }
 
