@@ -31,6 +31,12 @@ pub(crate) struct Judgment {
     /// Empty for a disk that is fit, like `remedy`.
     pub(crate) cause: String,
     pub(crate) remedy: String,
+    /// Whether the opposite verdict is within the error of the measurement.
+    #[serde(default)]
+    pub(crate) close: bool,
+    /// The lowest and the highest p99 that a member may have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) p99_range_us: Option<[f64; 2]>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

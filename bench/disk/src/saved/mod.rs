@@ -188,7 +188,16 @@ fn judge_syncs(all: &[Syncs], commits: &[Syncs], program: Program, is_graven: bo
     let p99_us = if write_us[1].is_finite() { write_us[1] } else { write_us[0] };
     (
         Size { fitness, ..size },
-        Judgment { fitness, p99_us, longest_us, puts_per_second: None, cause, remedy: remedy.to_owned() },
+        Judgment {
+            fitness,
+            p99_us,
+            longest_us,
+            puts_per_second: None,
+            cause,
+            remedy: remedy.to_owned(),
+            close: false,
+            p99_range_us: None,
+        },
     )
 }
 

@@ -16,11 +16,28 @@ pub(crate) const MIN_SAMPLES: usize = 100;
 const REQUEST_US: [f64; 2] = [170.0, 400.0];
 /// A machine that pauses for more of the time can hide the disk's delays.
 const MAX_PAUSED_SHARE: f64 = 0.5;
+/// The known error of the model: the p99 of a real member is mostly within this factor, and at worst that much higher.
+const USUAL_ERROR: f64 = 1.3;
+const WORST_ERROR: f64 = 3.0;
 
 pub(crate) const STALL_REMEDY: &str =
     "find what stops the disk (snapshots, backups, a migration, discards), or use a local SSD";
 pub(crate) const LATENCY_REMEDY: &str =
     "use a disk with faster syncs: a local SSD, or a volume with more IOPS";
+
+/// What "fit" means for all commands. Both latencies are of writes, from their due time.
+pub(crate) fn fitness(p99_us: f64, longest_us: f64) -> Fitness {
+    if p99_us > P99_US || longest_us > STALL_US { Fitness::Unfit } else { Fitness::Fit }
+}
+
+/// Adds the model's error to the range of the p99 that the samples allow, and marks a verdict within it as close.
+pub(crate) fn with_error(judgment: Judgment, [low_us, high_us]: [f64; 2]) -> Judgment {
+    let Judgment { p99_us, longest_us, .. } = judgment;
+    let range = [low_us.min(p99_us) / USUAL_ERROR, high_us.max(p99_us * WORST_ERROR)].map(f64::round);
+    let close = judgment.fitness == fitness(p99_us, longest_us)
+        && fitness(range[0], longest_us / USUAL_ERROR) != fitness(range[1], longest_us * USUAL_ERROR);
+    Judgment { close, p99_range_us: range[1].is_finite().then_some(range), ..judgment }
+}
 
 pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
     let (figures, request_us) = (measurement.of(program), REQUEST_US[program as usize]);
@@ -39,7 +56,7 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
     } else if measurement.pauses.share > MAX_PAUSED_SHARE {
         let cause = "this program had no CPU for most of the time".to_owned();
         doubt(cause, "raise its CPU limit, or run it on an idle machine")
-    } else if p99_us > P99_US || longest_us > STALL_US {
+    } else if fitness(p99_us, longest_us) == Fitness::Unfit {
         (Fitness::Unfit, explain(measurement, program))
     } else if figures.writes < MIN_SAMPLES {
         doubt(format!("{} writes are too few for a p99", figures.writes), "give a longer --duration")
@@ -48,7 +65,18 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
     };
     let running = 1.0 - measurement.rare_stalls_us.iter().sum::<f64>() / all_us;
     let puts_per_second = (figures.put_us > 0.0).then(|| running * 1e6 / (figures.put_us + request_us));
-    Judgment { fitness, p99_us, longest_us, puts_per_second, cause, remedy: remedy.to_owned() }
+    let remedy = remedy.to_owned();
+    let judgment = Judgment {
+        fitness,
+        p99_us,
+        longest_us,
+        puts_per_second,
+        cause,
+        remedy,
+        close: false,
+        p99_range_us: None,
+    };
+    with_error(judgment, [p99_us; 2])
 }
 
 /// The p99 of the wait of a request that arrives at a random moment of `all_us`, if the disk is busy for these periods

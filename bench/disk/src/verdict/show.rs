@@ -56,8 +56,19 @@ pub(super) fn lines(
 /// A line for each program, with the cause and the remedy below it.
 pub(crate) fn judgment_lines(judgments: [&Judgment; 2], figures: impl Fn(Program) -> String) -> Vec<String> {
     let mut lines = Vec::new();
-    for (program, Judgment { fitness, cause, remedy, .. }) in Program::ALL.into_iter().zip(judgments) {
+    for (program, judgment) in Program::ALL.into_iter().zip(judgments) {
+        let Judgment { fitness, cause, remedy, .. } = judgment;
         lines.push(format!("{}: {} ({})", program.name(), fitness.text(), figures(program)));
+        if judgment.close {
+            let figure = match judgment.p99_range_us {
+                Some([low, high]) if (low..high).contains(&P99_US) => {
+                    format!("a member's p99 may be {} to {}", micros(low), micros(high))
+                }
+                Some(_) => format!("the longest write is near {}", micros(STALL_US)),
+                None => "a member's p99 may be on either side of the bound".to_owned(),
+            };
+            lines.push(format!("  close: this verdict is within the error of the measurement; {figure}"));
+        }
         if !cause.is_empty() {
             lines.extend([format!("  cause: {cause}"), format!("  remedy: {remedy}")]);
         }
@@ -161,6 +172,7 @@ pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
     let summary = verdict
         .summary
         .join("\n")
+        .replace("\n  close", ". Close")
         .replace("\n  cause", ". Cause")
         .replace("\n  remedy", ". Remedy")
         .replace("\n  ", " ");
