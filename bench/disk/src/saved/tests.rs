@@ -1,11 +1,15 @@
 //! The samples are from fio 3.33 and etcd 3.7.
 
 use super::*;
+use crate::document::Fitness;
 use Fitness::{CouldNotTell, Fit, Unfit};
 
 const TEXT: &str = include_str!("../../samples/fio.txt");
 /// Begins with a warning.
 const JSON: &str = include_str!("../../samples/fio.json");
+/// Written in the format of fio 2.
+const OLD: &str = include_str!("../../samples/fio-2.txt");
+const SHORTENED: &str = include_str!("../../samples/etcd-perf.txt");
 const METRICS: &str = include_str!("../../samples/etcd-metrics.txt");
 
 fn summary(bytes: impl AsRef<[u8]>) -> String {
@@ -16,19 +20,24 @@ fn outcomes(text: &str) -> [Fitness; 2] {
     Program::ALL.map(|program| judge_bytes(text.as_bytes(), program).unwrap().outcome)
 }
 
-/// `count` syncs of `ms` each, in etcd's buckets.
+/// Groups of so many syncs of so many milliseconds, in etcd's buckets.
+fn scrape(labels: &str, syncs: &[(u32, f64)]) -> String {
+    let line = |le: f64| {
+        let count: u32 = syncs.iter().filter(|group| group.1 <= le).map(|group| group.0).sum();
+        format!("{}_bucket{{{labels}le=\"{}\"}} {count}\n", metrics::SYNCS, le / 1e3)
+    };
+    (0..14).map(|power| 2f64.powi(power)).chain([f64::INFINITY]).map(line).collect()
+}
+
 fn histogram(labels: &str, count: u32, ms: f64) -> String {
-    let bounds = (0..14).map(|power| 2f64.powi(power)).chain([f64::INFINITY]);
-    bounds
-        .map(|le| {
-            format!(
-                "{}{{{labels}le=\"{}\"}} {}\n",
-                metrics::SYNCS,
-                le / 1e3,
-                if ms <= le { count } else { 0 }
-            )
-        })
-        .collect()
+    scrape(labels, &[(count, ms)])
+}
+
+#[track_caller]
+fn expect(text: &str, fitness: [Fitness; 2], words: &str) {
+    let shown = summary(text);
+    assert!(shown.contains(words), "{words} in {shown}");
+    assert_eq!(outcomes(text), fitness, "{shown}");
 }
 
 #[test]
@@ -40,10 +49,20 @@ fn reads_each_format_however_it_was_saved() {
     ] {
         let expected = summary(sample);
         assert!(expected.contains(figures) && expected.contains("This file cannot tell"), "{expected}");
-        assert_eq!(outcomes(sample), [Fit, Unfit]);
-        for line_end in
-            ["\r\n", "\r", "\n\n", " ", "\n> ", "\n\t", "\x1b[0m\n", "\n2025-01-02T03:04:05.678Z "]
-        {
+        assert_eq!(outcomes(sample), [Fit, if sample == METRICS { CouldNotTell } else { Fit }]);
+        for line_end in [
+            "\r\n",
+            "\r",
+            "\n\n",
+            " ",
+            "\n> ",
+            "\n\t",
+            "\x1b[0m\n",
+            "\n2025-01-02T03:04:05.678Z ",
+            "\n[pod/fio-1/fio] ",
+            "\nMar  4 10:00:00 node1 sh[77]: ",
+            "\n# ",
+        ] {
             assert_eq!(summary(sample.replace('\n', line_end)), expected, "{line_end:?}");
         }
         assert_eq!(summary(format!("\u{feff}Mine:\n```\n$ run ${{DIR}}\n{sample}```\nThanks")), expected);
@@ -51,7 +70,7 @@ fn reads_each_format_however_it_was_saved() {
         assert_eq!(summary([b"caf\xe9\n", sample.as_bytes()].concat()), expected);
         let utf16: Vec<u8> = format!("\u{feff}{sample}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(summary(utf16), expected);
-        assert!(summary(sample.repeat(2)).contains(", 2 "));
+        assert!(summary(sample.repeat(2)).contains(if sample == METRICS { "1 member" } else { "2 jobs" }));
     }
 }
 
@@ -115,7 +134,7 @@ fn a_histogram_decides_only_what_its_buckets_show() {
     assert_eq!([of(900, 7.0), of(900, 9.0), of(900, 40.0)], [[Fit; 2], [Fit, CouldNotTell], [Unfit; 2]]);
     assert_eq!([of(1, 1.0), of(99, 1.0), of(900, 9e3)], [[CouldNotTell; 2], [CouldNotTell; 2], [Unfit; 2]]);
     let no_commits = histogram("", 0, 1.0).replace(metrics::SYNCS, metrics::COMMITS);
-    assert!(summary(histogram("", 900, 7.0) + &no_commits).contains("backend commits are not judged"));
+    assert!(summary(histogram("", 900, 7.0) + &no_commits).contains("backend commits are estimated"));
     let one_slow = histogram("", 5, 1.0).replacen("} 5", "} 4", 8);
     assert_eq!([outcomes(&one_slow), of(5, 40.0)], [[CouldNotTell; 2], [Unfit; 2]]);
     let members = histogram("pod=\"a\",", 900_000, 1.0) + &histogram("pod=\"b\",", 900, 40.0);
@@ -137,9 +156,9 @@ fn rejects_what_it_cannot_judge_with_the_cause() {
         ("3;fio-3.33;job;0;0", "terse"),
         ("# TYPE up gauge\nup 1", "has no lines of etcd_disk_wal_fsync"),
         (r#"{"format": "graven-disk"}"#, "graven-disk report"),
-        (before(TEXT, "fsync/"), "has no latencies of syncs"),
-        (before(TEXT, "091]"), "lacks the 99th percentile"),
-        (before(JSON, "job_runtime"), "cut off"),
+        (before(TEXT, "clat (usec)"), "has no latencies of syncs"),
+        (before(JSON, "\"read\""), "cut off"),
+        (&"a: (groupid=0) ".repeat(MAX_RESULTS), "10,000 results or more"),
         (before(METRICS, "le=\"+Inf"), "has only a part"),
         (&histogram("", 0, 1.0), "counts no sync"),
         (&METRICS.replace("} 6056", "} 6"), "counts that do not fall"),
@@ -150,4 +169,158 @@ fn rejects_what_it_cannot_judge_with_the_cause() {
     ] {
         assert!(summary(text).contains(cause), "{cause} in {}", summary(text));
     }
+}
+
+#[test]
+fn a_job_that_did_not_time_its_syncs_is_judged_by_its_rate() {
+    let libaio = TEXT
+        .replace("sync (usec)", "sync (nsec)")
+        .replace("sync percentiles (usec)", "sync percentiles (nsec)");
+    expect(&libaio, [CouldNotTell; 2], "184 writes a second give a mean of 5.43 ms");
+    expect(&libaio.replace("IOPS=184", "IOPS=16"), [Unfit; 2], "--ioengine=sync");
+    expect(OLD, [Unfit; 2], "25 writes a second give a mean of 40 ms");
+    expect(&OLD.replace("iops=25", "iops=500"), [CouldNotTell; 2], "a mean of 2 ms");
+    let without_command = OLD.split_once('\n').unwrap().1;
+    expect(without_command, [CouldNotTell; 2], "took 40 ms for each write");
+    expect(&without_command.replace("1=100.0%", "1=200.0%"), [Unfit; 2], "a mean of 40 ms");
+    let json = r#"{"jobs": [{"job options": {"fsync": "1"}, "write": {"iops": 20, "clat": {"max": 90, "mean": 9}}}]}"#;
+    expect(json, [Unfit; 2], "a mean of 50 ms");
+}
+
+#[test]
+fn the_latencies_must_explain_the_rate() {
+    let slow = TEXT.replace("IOPS=184", "IOPS=20");
+    expect(&slow, [CouldNotTell; 2], "took 50 ms for each sync by its rate, but 5.42 ms by its latencies");
+    expect(&format!("$ fio --name=mytest --rate_iops=20\n{slow}"), [Fit; 2], "");
+    expect(&TEXT.replace("IOPS=184", "IOPS=18.4k"), [CouldNotTell; 2], "by its rate");
+    expect(&TEXT.replace("IOPS=184", "IOPS=736").replace("jobs=1", "jobs=4"), [Fit; 2], "");
+    expect(&JSON.replace("168.298541", "20"), [CouldNotTell; 2], "by its rate");
+    expect(&METRICS.replace("_sum 9.15", "_sum 915.0"), [CouldNotTell; 2], "its buckets do not explain");
+}
+
+#[test]
+fn a_command_line_counts_only_for_its_own_job() {
+    let synchronous = OLD.replace("--fdatasync=1", "--sync=1").replace("iops=25", "iops=4000");
+    expect(&synchronous, [Fit; 2], "p99 450 us");
+    assert!(summary(synchronous.replace("--name=log", "--name=other")).contains("no latencies of syncs"));
+    expect(
+        &format!("{synchronous}{}", synchronous.split_once('\n').unwrap().1),
+        [Fit; 2],
+        "Left out: job 2 (log)",
+    );
+}
+
+#[test]
+fn reads_the_lines_of_etcd_perf() {
+    let line = |nanos: u32| format!("INFO: 99th percentile of fsync is {nanos} ns\n");
+    expect(&line(4_000_000), [Fit; 2], "cannot tell: stalls");
+    expect(&line(16_000_000), [Fit, CouldNotTell], "guidance is missed");
+    expect(&(line(4_000_000) + &line(84_000_000)), [Unfit; 2], "in job 2 (etcd-perf)");
+    expect(&(line(4_000_000) + "99.9th percentile of fsync is 2000000000 ns"), [Unfit; 2], "1 job");
+    let warning = "99th percentile of the fsync is greater than the recommended value which is";
+    expect(&format!("{warning} 84000000 ns > 10 ms"), [Unfit; 2], "p99 84 ms");
+    expect(&format!("{}{warning} 20 ms", line(84_000_000)), [Unfit; 2], "1 job");
+    assert_eq!(summary(format!("{JSON}{}", line(14_090_240))), summary(JSON));
+}
+
+#[test]
+fn judges_what_is_left_of_a_shortened_result() {
+    expect(SHORTENED, [Fit; 2], "1 job: 9,000 syncs, p50 up to 2.6 ms, p99 5.2 ms");
+    expect(&SHORTENED.replace("480.5", "12.5"), [CouldNotTell; 2], "by its rate");
+    assert_eq!(summary(&JSON[..JSON.find("usr_cpu").unwrap()]), summary(JSON));
+    assert_eq!(summary(serde_json::to_string(JSON).unwrap()), summary(JSON));
+    expect("sync percentiles (usec):\n|...,\n| 99.00th=[ 6000], 99.50th=[ 9000]", [Fit; 2], "p99 6 ms");
+    expect("sync percentiles (usec): | 50.00th=[ 600], ...", [CouldNotTell; 2], "lacks the 99th percentile");
+    expect("sync percentiles (msec): | 50.00th=[ 60], ...", [Unfit; 2], "p99 over 60 ms");
+    expect("sync (usec): min=100, max=9000, avg=300.00, stdev=150.00", [Fit; 2], "");
+    expect("sync (usec): min=100, max=900000, avg=3000.00, stdev=15000.00", [CouldNotTell; 2], "too coarse");
+    let lines = |text: String, count| String::from_iter(text.split_inclusive('\n').take(count));
+    let cut = lines(histogram("", 900, 1.0), 5);
+    expect(&cut, [CouldNotTell; 2], "has only a part");
+    expect(&format!("{cut}{}_count 900", metrics::SYNCS), [Fit; 2], "");
+    expect(&format!("{cut}{}_count 901", metrics::SYNCS), [CouldNotTell; 2], "lacks the buckets above 16 ms");
+    expect(&lines(histogram("", 900, 100.0), 9), [Unfit; 2], "");
+}
+
+#[test]
+fn no_cut_makes_a_slow_disk_fit() {
+    let slow = TEXT
+        .replace("sync (usec)", "sync (msec)")
+        .replace("sync percentiles (usec)", "sync percentiles (msec)");
+    let lines = Vec::from_iter(slow.lines().take(28));
+    for (from, to) in (0..lines.len()).flat_map(|from| (from..=lines.len()).map(move |to| (from, to))) {
+        let text = [&lines[..from], &["..."], &lines[to..]].concat().join("\n");
+        assert!(!summary(&text).contains(": fit"), "{text}");
+    }
+}
+
+#[test]
+fn names_what_it_leaves_out_and_does_not_ignore_a_bad_part() {
+    let fit = histogram("", 900, 1.0);
+    let job = "seq: (groupid=0, jobs=1): err= 0:\nwrite: IOPS=400, BW=400MiB/s (419MB/s)(4000MiB/10000msec)\n\
+               clat (usec): min=2000, max=9000, avg=2490.00, stdev=300.00\n";
+    expect(&format!("{fit}{job}"), [Fit; 2], "Left out: the job (seq) has no latencies of syncs");
+    for bad in [job.replace("9000", "9000k"), job.replace("err= 0", "err= 5"), "| 99.00th=[90000]".to_owned()]
+    {
+        expect(&format!("{fit}{bad}"), [CouldNotTell; 2], "is left out, and may show a problem");
+    }
+    expect(
+        &format!("{TEXT}{}", OLD.replace("iops=25", "iops=500")),
+        [Fit; 2],
+        "Left out: job 2 (log) did not time",
+    );
+    expect(&format!("{JSON}{OLD}"), [Unfit; 2], "in job 2 (log)");
+    expect(&format!("{TEXT}sync percentiles (msec): 99.00th=[90]"), [Unfit; 2], "in job 2");
+    expect(&format!("{TEXT}{}", METRICS.replace("} 6056", "} 6")), [CouldNotTell; 2], "Left out: a scrape");
+}
+
+#[test]
+fn stalls_since_the_start_decide_only_if_they_are_frequent() {
+    let of = |stalls| scrape("", &[(40_000_000, 1.0), (stalls, 1500.0)]);
+    expect(&of(1), [CouldNotTell; 2], "1 of 40,000,001 syncs took over 1 s");
+    expect(&of(1000), [Unfit; 2], "1,000 of 40,001,000 syncs took over 1 s");
+}
+
+#[test]
+fn two_scrapes_of_one_process_give_the_time_between_them() {
+    let of = |fast, stalls| scrape("", &[(fast, 1.0), (stalls, 1500.0)]);
+    let (first, later) = (of(4_000_000, 1), of(4_200_000, 1));
+    expect(&format!("{first}{later}"), [Fit; 2], "1 member: 200,000 syncs");
+    expect(&format!("{first}{}", of(4_200_000, 2)), [Unfit; 2], "1 of 200,001 syncs");
+    expect(&format!("{first}{}", of(900, 0)), [CouldNotTell; 2], "with a restart between them");
+    for mark in [
+        "process_start_time_seconds N",
+        "etcd_server_id{server_id=\"N\"} 1",
+        "$ curl mN:2381/metrics",
+        "root@mN:~# curl $A/metrics",
+    ] {
+        let [one, other] = ["1", "2"].map(|number| mark.replace('N', number));
+        expect(&format!("{one}\n{first}{other}\n{later}"), [CouldNotTell; 2], "2 members");
+        expect(
+            &format!("{one}\n{first}{other}\n{first}{one}\n{later}{other}\n{later}"),
+            [Fit; 2],
+            "2 members: 400,000",
+        );
+    }
+    let members = scrape("", &[(900, 1.0), (90, 100.0)]) + &scrape("", &[(900_000, 1.0), (95, 100.0)]);
+    expect(&members, [CouldNotTell; 2], "may be of another member");
+}
+
+#[test]
+fn a_fast_disk_with_stalls_gets_the_remedy_for_stalls() {
+    let text = "sync (usec): min=600, max=850000, avg=1650.00, stdev=9500.00 sync percentiles (usec): \
+                | 1.00th=[700], 50.00th=[1400], 99.00th=[4000], 99.90th=[15000], 99.99th=[400000]";
+    expect(text, [Unfit; 2], "the disk stalls for 850 ms");
+    assert!(!summary(text).contains("faster syncs"));
+    expect(&histogram("", 900, 40.0), [Unfit; 2], "faster syncs");
+}
+
+#[test]
+fn the_guidance_of_etcd_does_not_decide() {
+    expect(TEXT, [Fit; 2], "etcd's guidance is missed");
+    expect("sync percentiles (msec): 50.00th=[11], 99.00th=[14]", [Fit; 2], "47 ms)\n  close: ");
+    let with_commits =
+        |commits| histogram("", 9000, 2.0) + &scrape("", commits).replace(metrics::SYNCS, metrics::COMMITS);
+    expect(&with_commits(&[(980, 7.0), (20, 40.0)]), [Fit; 2], "etcd's guidance is missed");
+    expect(&with_commits(&[(1000, 100.0)]), [Fit, Unfit], "the p99 of a backend commit is 64 ms to 128 ms");
 }

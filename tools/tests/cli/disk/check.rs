@@ -80,7 +80,9 @@ fn rejects_what_cannot_be_judged() {
 
 #[test]
 fn the_exit_code_is_for_graven_unless_etcd_is_named() {
-    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../bench/disk/samples/fio.txt");
+    let dir = memory_dir();
+    let sample = &dir.path().join("fio.txt");
+    std::fs::write(sample, "sync percentiles (msec): 50.00th=[16], 99.00th=[20]").unwrap();
     let code = |more: &[&str]| {
         disk(&["check", "--from", "-"])
             .args(more)

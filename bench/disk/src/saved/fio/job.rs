@@ -1,0 +1,245 @@
+//! Decides what a job of fio says about syncs. A job is never idle, so its latencies must explain its rate.
+
+use measure::units::{micros, rounded};
+
+use super::latencies::Latencies;
+use crate::saved::results::{Doubt, LeftOut, MEASURE, Source, Syncs};
+use crate::verdict::rules::{P99_US, STALL_US};
+
+/// The syncs of larger writes measure throughput.
+const MAX_BYTES_PER_SYNC: f64 = 65_536.0;
+/// No device completes a sync faster.
+const MIN_SYNC_US: f64 = 5.0;
+/// The latencies must cover this share of a job's time, apart from fio's own work for each write.
+const MIN_EXPLAINED: f64 = 0.7;
+const MAX_OVERHEAD_US: f64 = 100.0;
+/// With libaio, the latency of a sync includes that of its write.
+const MAX_EXPLAINED: f64 = 2.5;
+
+const RUN_AGAIN: &str =
+    "run fio 3.5 or later with --ioengine=sync --fdatasync=1 --bs=2300, and give all of its output";
+const NO_SYNCS: &str =
+    "has no latencies of syncs, which fio 3.5 or later reports with --ioengine=sync --fdatasync=1";
+const TOO_LARGE: &str =
+    "has more than 64 KiB of writes for each sync, and a log has a few: use --bs=2300 --fdatasync=1";
+
+#[derive(Default)]
+pub(super) struct Job {
+    pub(super) name: String,
+    pub(super) has_failed: bool,
+    pub(super) options: Options,
+    /// The number of jobs whose figures were added up.
+    pub(super) threads: Option<f64>,
+    pub(super) runtime_ms: Option<f64>,
+    pub(super) reads: Direction,
+    pub(super) writes: Direction,
+    pub(super) syncs: Latencies,
+    pub(super) sync_count: Option<f64>,
+    /// Whether the text has percentiles whose heading, and so their kind and unit, was cut.
+    pub(super) has_stray_percentiles: bool,
+}
+
+/// The reads or the writes of a job.
+#[derive(Default)]
+pub(super) struct Direction {
+    pub(super) per_second: Option<f64>,
+    pub(super) count: Option<f64>,
+    pub(super) bytes: Option<f64>,
+    pub(super) submission: Latencies,
+    pub(super) completion: Latencies,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Options {
+    /// With O_SYNC or O_DSYNC, the write itself waits for the disk.
+    pub(super) has_synchronous_writes: bool,
+    pub(super) has_sync_file_range: bool,
+    pub(super) has_rate_limit: bool,
+    pub(super) writes_per_sync: Option<f64>,
+    pub(super) depth: Option<f64>,
+}
+
+impl Options {
+    pub(super) fn new(option: impl Fn(&str) -> Option<String>) -> Options {
+        let positive = |name| option(name)?.parse().ok().filter(|value| (1.0..1e9).contains(value));
+        Options {
+            has_synchronous_writes: matches!(option("sync").as_deref(), Some("1" | "sync" | "dsync")),
+            has_sync_file_range: option("sync_file_range").is_some(),
+            has_rate_limit: ["rate", "rate_iops", "thinktime"]
+                .into_iter()
+                .filter_map(&option)
+                .any(|limit| limit != "0"),
+            writes_per_sync: positive("fdatasync").or(positive("fsync")),
+            depth: positive("iodepth"),
+        }
+    }
+}
+
+impl Direction {
+    fn latencies(&self) -> Latencies {
+        self.completion.after(&self.submission)
+    }
+}
+
+impl Job {
+    pub(super) fn result(&self, name: String) -> Result<Syncs, LeftOut> {
+        let syncs = if self.has_failed {
+            Err("ended with an error")
+        } else if self.options.has_sync_file_range && !self.options.has_synchronous_writes {
+            Err("uses --sync_file_range, which makes nothing durable")
+        } else {
+            self.durable_writes()
+        };
+        match syncs {
+            Ok(syncs) => Ok(Syncs { name, count: self.count(), ..syncs }),
+            Err(why) => Err(LeftOut { name, why: why.to_owned(), looks_bad: self.looks_bad() }),
+        }
+    }
+
+    fn durable_writes(&self) -> Result<Syncs, &'static str> {
+        let writes = self.writes.latencies();
+        let is_timed = !self.syncs.is_empty() && self.syncs.bounds(0.5)[1] >= MIN_SYNC_US;
+        let has_syncs = !self.syncs.is_empty() || self.sync_count.or(self.options.writes_per_sync).is_some();
+        if !has_syncs && !self.options.has_synchronous_writes {
+            let why = if self.has_stray_percentiles {
+                "has percentiles without the line above them"
+            } else {
+                NO_SYNCS
+            };
+            return self.possible_syncs(&writes).ok_or(why);
+        }
+        if self.is_large() {
+            return Err(TOO_LARGE);
+        }
+        let latencies = if is_timed { self.syncs.after(&writes) } else { writes };
+        let is_synchronous = self.options.has_synchronous_writes && !latencies.is_empty();
+        if is_timed || (is_synchronous && latencies.bounds(0.5)[1] >= MIN_SYNC_US) {
+            let syncs = latencies.syncs();
+            return Ok(Syncs { doubt: self.doubt(&syncs), ..syncs });
+        }
+        self.untimed(&latencies)
+            .ok_or("lacks the 99th percentile of its syncs and its rate: it may be cut off")
+    }
+
+    fn doubt(&self, syncs: &Syncs) -> Option<Doubt> {
+        if let Some((taken_us, explained_us)) = self.time_per_sync_us().zip(self.explained_us()) {
+            let is_too_slow = explained_us + MAX_OVERHEAD_US < taken_us * MIN_EXPLAINED;
+            let depth = self.threads.and(self.options.depth);
+            if is_too_slow || depth.is_some_and(|depth| explained_us > taken_us * depth * MAX_EXPLAINED) {
+                let [taken, explained] = [taken_us, explained_us].map(micros);
+                let why = format!("took {taken} for each sync by its rate, but {explained} by its latencies");
+                return Doubt::implausible(why, RUN_AGAIN);
+            }
+        }
+        if !self.syncs.percentiles.is_sorted_by_key(|step| step.1) || self.has_stray_percentiles {
+            Doubt::implausible("has percentiles that do not belong together", RUN_AGAIN)
+        } else if syncs.wait_us[1].is_infinite() {
+            Doubt::incomplete("lacks the 99th percentile of its syncs", RUN_AGAIN)
+        } else {
+            None
+        }
+    }
+
+    /// Before version 3.5, fio did not time syncs. With libaio, some later versions time only their submission.
+    fn untimed(&self, writes: &Latencies) -> Option<Syncs> {
+        let is_too_fast = |us: f64| us < 2.0 * MIN_SYNC_US;
+        let mean_us = self.time_per_sync_us();
+        let doubt = match mean_us {
+            None if self.syncs.is_empty() => return None,
+            None => Doubt::implausible(
+                "has syncs that were not timed, or too fast to have reached a disk",
+                RUN_AGAIN,
+            ),
+            Some(us) if is_too_fast(us) => {
+                Doubt::implausible("has syncs that are too fast to have reached a disk", MEASURE)
+            }
+            Some(us) => {
+                let (rate, mean) = (rounded(self.writes.per_second?), micros(us));
+                let why = format!(
+                    "did not time its syncs; {rate} writes a second give a mean of {mean}, but no p99"
+                );
+                Doubt::incomplete(why, RUN_AGAIN)
+            }
+        };
+        let (mean_us, known) = (mean_us.unwrap_or(0.0), writes.syncs());
+        // In a deep queue, a write waits mostly for the other writes.
+        let wait_us = known.wait_us[0] / self.options.depth.unwrap_or(1.0);
+        Some(Syncs {
+            source: Source::FioRate,
+            p50_us: [mean_us, f64::INFINITY],
+            p99_us: [0.0, f64::INFINITY],
+            wait_us: [wait_us.max(mean_us), f64::INFINITY],
+            longest_us: known.longest_us.max(mean_us).max(self.syncs.longest()),
+            doubt,
+            ..known
+        })
+    }
+
+    /// Without the command line, time that is in no latency may be that of syncs, or of a limit on the rate.
+    fn possible_syncs(&self, writes: &Latencies) -> Option<Syncs> {
+        let (taken_us, mean_us) = (self.time_per_sync_us()?, writes.mean?);
+        let [taken, mean] = [taken_us, mean_us].map(micros);
+        let why =
+            format!("took {taken} for each write, whose latency is {mean}, and has no latencies of syncs");
+        let unknown = [0.0, f64::INFINITY];
+        (mean_us + MAX_OVERHEAD_US < taken_us * MIN_EXPLAINED && !self.is_large()).then(|| Syncs {
+            source: Source::FioRate,
+            p50_us: unknown,
+            p99_us: unknown,
+            wait_us: unknown,
+            doubt: Some(Doubt { why, remedy: RUN_AGAIN, looks_bad: self.looks_bad() }),
+            ..Syncs::default()
+        })
+    }
+
+    fn write_count(&self) -> Option<f64> {
+        self.writes.count.or_else(|| Some((self.writes.per_second? * self.runtime_ms? / 1e3).round()))
+    }
+
+    fn writes_per_sync(&self) -> f64 {
+        let counted = self.write_count().zip(self.sync_count).map(|(writes, syncs)| writes / syncs);
+        counted.filter(|ratio| ratio.is_normal()).or(self.options.writes_per_sync).unwrap_or(1.0)
+    }
+
+    fn count(&self) -> Option<f64> {
+        self.sync_count.or_else(|| Some((self.write_count()? / self.writes_per_sync()).ceil()))
+    }
+
+    fn is_large(&self) -> bool {
+        // The normal format rounds the bytes to three digits.
+        self.writes
+            .bytes
+            .zip(self.count())
+            .is_some_and(|(bytes, count)| bytes > count * MAX_BYTES_PER_SYNC * 1.02)
+    }
+
+    /// The time of one thread for a sync and its writes, according to the rate.
+    fn time_per_sync_us(&self) -> Option<f64> {
+        let rate = self.writes.per_second.filter(|rate| *rate > 0.0 && !self.options.has_rate_limit)?;
+        let reading_us = self.reads.per_second.unwrap_or(0.0) * self.reads.latencies().mean.unwrap_or(0.0);
+        let writing_us = self.threads.unwrap_or(1.0) * 1e6 - reading_us / self.options.depth.unwrap_or(1.0);
+        Some(writing_us / rate * self.writes_per_sync()).filter(|us| *us > 0.0)
+    }
+
+    /// The same time according to the latencies.
+    fn explained_us(&self) -> Option<f64> {
+        // Without a mean, the p99 is a generous estimate of it.
+        let mean = |latencies: &Latencies| match latencies.is_empty() {
+            true => Some(0.0),
+            false => latencies.mean.or(latencies.percentile(0.99)),
+        };
+        Some(mean(&self.syncs)? + mean(&self.writes.latencies())? * self.writes_per_sync())
+    }
+
+    /// For a job that is not judged.
+    fn looks_bad(&self) -> bool {
+        let depth = self.options.depth.unwrap_or(1.0);
+        let is_slow = |all: &Latencies| all.longest() > STALL_US || all.bounds(0.99)[0] > P99_US * depth;
+        // A write of etcd can wait for four syncs.
+        let max_mean_us = if self.is_large() { P99_US } else { P99_US / 4.0 };
+        self.has_failed
+            || self.has_stray_percentiles
+            || [&self.syncs, &self.writes.latencies(), &self.reads.latencies()].into_iter().any(is_slow)
+            || self.time_per_sync_us().is_some_and(|us| us > max_mean_us)
+    }
+}

@@ -1,0 +1,190 @@
+//! Reads the jobs from fio's JSON. Where it is not valid, because it was shortened by hand or has a prefix on each line,
+//! the order of the keys takes the place of the braces.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::job::{Direction, Job, Options};
+use super::latencies::{Latencies, MAX_PERCENTILES};
+use crate::saved::results::MAX_RESULTS;
+
+/// The objects of a job, in fio's order.
+const SECTIONS: [&str; 5] = ["job options", "read", "write", "trim", "sync"];
+/// Before version 3, the latencies were in microseconds.
+const LATENCIES: [&str; 6] = ["slat_ns", "clat_ns", "lat_ns", "slat", "clat", "lat"];
+/// No option that matters has a longer value.
+const MAX_OPTION_BYTES: usize = 64;
+
+pub(super) fn jobs(text: &str) -> Vec<Job> {
+    let (mut jobs, mut rest, mut other) = (Vec::new(), text.as_bytes(), Vec::new());
+    while let Some(start) = rest.iter().position(|byte| *byte == b'{').filter(|_| jobs.len() <= MAX_RESULTS) {
+        // The parser advances `after`, also if it fails, so that no byte is parsed twice.
+        let mut after = &rest[start..];
+        let report =
+            Value::deserialize(&mut serde_json::Deserializer::from_reader(&mut after)).unwrap_or_default();
+        let listed = ["jobs", "client_stats"].into_iter().filter_map(|key| report[key].as_array()).flatten();
+        let before = jobs.len();
+        jobs.extend(listed.take(MAX_RESULTS + 1).map(|one| job(one, &report["global options"])));
+        other.extend(&rest[..if jobs.len() > before { start } else { rest.len() - after.len() }]);
+        rest = after;
+    }
+    other.extend(rest);
+    jobs.extend(Excerpt::jobs(&String::from_utf8_lossy(&other)));
+    jobs
+}
+
+fn job(job: &Value, global: &Value) -> Job {
+    let options = Options::new(|name| match job["job options"].get(name).or(global.get(name))? {
+        Value::String(text) => Some(text.chars().take(MAX_OPTION_BYTES).collect()),
+        value => number(value).map(|number| number.to_string()),
+    });
+    let (sync, runtime_ms) =
+        (&job["sync"], positive(&job["write"]["runtime"]).or(positive(&job["read"]["runtime"])));
+    Job {
+        name: job["jobname"].as_str().unwrap_or_default().to_owned(),
+        has_failed: positive(&job["error"]).is_some(),
+        options,
+        threads: positive(&job["job_runtime"]).zip(runtime_ms).map(|(all, one)| all / one),
+        runtime_ms,
+        reads: direction(&job["read"]),
+        writes: direction(&job["write"]),
+        syncs: latencies(sync, "lat"),
+        sync_count: positive(&sync["lat_ns"]["N"]).or(positive(&sync["total_ios"])),
+        has_stray_percentiles: job["has_stray_percentiles"] == true,
+    }
+}
+
+fn direction(section: &Value) -> Direction {
+    let total = latencies(section, "lat");
+    let (submission, completion) = match latencies(section, "clat") {
+        completion if completion.is_empty() || !total.percentiles.is_empty() => (Latencies::default(), total),
+        completion => (latencies(section, "slat"), completion),
+    };
+    // Before version 3, `io_bytes` counted KiB.
+    let unit = if section["clat"].is_object() && section["io_kbytes"].is_null() { 1024.0 } else { 1.0 };
+    Direction {
+        per_second: positive(&section["iops"]),
+        count: positive(&section["total_ios"]),
+        bytes: number(&section["io_bytes"]).map(|bytes| bytes * unit),
+        submission,
+        completion,
+    }
+}
+
+fn latencies(section: &Value, name: &str) -> Latencies {
+    let (figures, per_us) =
+        section.get(format!("{name}_ns")).map_or((&section[name], 1.0), |nanos| (nanos, 1e3));
+    let us = |value: &Value| Some(number(value)? / per_us);
+    let [max, mean, deviation] = ["max", "mean", "stddev"].map(|name| us(&figures[name]));
+    let listed = figures["percentile"].as_object().into_iter().flatten().take(MAX_PERCENTILES);
+    let mut percentiles = Vec::from_iter(listed.filter_map(|(key, value)| Some((share(key)?, us(value)?))));
+    percentiles.sort_by(|one, other| one.0.total_cmp(&other.0));
+    Latencies { percentiles, max, mean, deviation }
+}
+
+/// The share of a key such as `99.000000`.
+fn share(key: &str) -> Option<f64> {
+    let percent: f64 = key.parse().ok()?;
+    (percent > 0.0 && percent <= 100.0).then_some(percent / 100.0)
+}
+
+/// Some converters save numbers as strings.
+fn number(value: &Value) -> Option<f64> {
+    value
+        .as_f64()
+        .or_else(|| value.as_str()?.trim().parse().ok())
+        .filter(|number| (0.0..1e18).contains(number))
+}
+
+fn positive(value: &Value) -> Option<f64> {
+    number(value).filter(|number| *number > 0.0)
+}
+
+/// Puts each key of invalid JSON into the object that was opened last.
+#[derive(Default)]
+struct Excerpt<'a> {
+    jobs: Vec<Job>,
+    global: Value,
+    job: Value,
+    section: &'a str,
+    latency: &'a str,
+}
+
+impl<'a> Excerpt<'a> {
+    fn jobs(text: &'a str) -> Vec<Job> {
+        let (mut excerpt, mut key) = (Excerpt::default(), "");
+        let mut pieces = text.split('"').peekable();
+        while let Some(piece) = pieces.next().filter(|_| excerpt.jobs.len() <= MAX_RESULTS) {
+            match piece.trim_start().strip_prefix(':').map(str::trim_start) {
+                Some("") => excerpt.set(key, pieces.peek().copied().unwrap_or_default()),
+                Some(value) if value.starts_with('{') => excerpt.open(key),
+                Some(value) => {
+                    excerpt.set(key, value.split([',', '}', ' ', '\t', '\n']).next().unwrap_or_default())
+                }
+                None => {}
+            }
+            // A command such as `jq .jobs[0].sync` names the object that follows it.
+            if piece.contains("].sync") {
+                excerpt.open("sync");
+                excerpt.open("lat_ns");
+            }
+            key = piece;
+        }
+        excerpt.end_job();
+        excerpt.jobs
+    }
+
+    fn open(&mut self, key: &'a str) {
+        if LATENCIES.contains(&key) {
+            self.latency = key;
+        } else if key != "percentile" {
+            if key == "global options" || (SECTIONS.contains(&key) && self.job.get(key).is_some()) {
+                self.end_job();
+            }
+            self.section = if key == "global options" || SECTIONS.contains(&key) { key } else { "" };
+            self.latency = if key == "sync" { "lat_ns" } else { "" };
+        }
+    }
+
+    fn set(&mut self, key: &str, value: &str) {
+        let is_percentile = key.contains('.') && key.ends_with("0000") && share(key).is_some();
+        let place = match (self.section, key) {
+            (_, "fio version") => {
+                self.end_job();
+                self.global = Value::Null;
+                return;
+            }
+            (_, "jobname") => {
+                self.end_job();
+                &mut self.job[key]
+            }
+            (_, "error" | "job_runtime") if !self.job.is_null() => &mut self.job[key],
+            (section, _) if is_percentile => {
+                let is_known = SECTIONS[1..].contains(&section) && !self.latency.is_empty();
+                if !is_known || !self.job[section][self.latency]["percentile"][key].is_null() {
+                    self.job["has_stray_percentiles"] = json!(true);
+                    return;
+                }
+                &mut self.job[section][self.latency]["percentile"][key]
+            }
+            ("", _) => return,
+            ("global options", _) => &mut self.global[key],
+            ("job options", _) | (_, "iops" | "total_ios" | "io_bytes" | "io_kbytes" | "runtime") => {
+                &mut self.job[self.section][key]
+            }
+            (_, "max" | "mean" | "stddev" | "N") => &mut self.job[self.section][self.latency][key],
+            _ => return,
+        };
+        // A second value belongs to an object whose first line was cut.
+        if place.is_null() {
+            *place = json!(value);
+        }
+    }
+
+    fn end_job(&mut self) {
+        let found = self.job.take();
+        self.jobs.extend((!found.is_null()).then(|| job(&found, &self.global)));
+        self.section = "";
+        self.latency = "";
+    }
+}

@@ -1,0 +1,103 @@
+//! The figures that fio prints for one kind of latency, and the bounds that follow from any part of them.
+
+use crate::saved::results::{Bounds, Syncs};
+use crate::verdict::rules::wait_p99_us;
+
+/// On average, writes to the page cache are faster than this.
+const MAX_CACHED_WRITE_US: f64 = 200.0;
+/// fio prints at most 20.
+pub(super) const MAX_PERCENTILES: usize = 100;
+
+/// Times are in microseconds.
+#[derive(Clone, Default)]
+pub(super) struct Latencies {
+    /// Pairs of a share from 0 to 1 and a latency, by rising share.
+    pub(super) percentiles: Vec<(f64, f64)>,
+    pub(super) max: Option<f64>,
+    pub(super) mean: Option<f64>,
+    pub(super) deviation: Option<f64>,
+}
+
+impl Latencies {
+    /// JSON has zeros for what fio did not measure.
+    pub(super) fn is_empty(&self) -> bool {
+        self.longest() == 0.0
+    }
+
+    /// A lower bound, if the maximum is missing.
+    pub(super) fn longest(&self) -> f64 {
+        let highest = self.percentiles.iter().map(|step| step.1).chain(self.mean).fold(0.0, f64::max);
+        // Percentiles are rounded up, so they can exceed the maximum a little.
+        self.max.filter(|max| *max > highest * 0.9).unwrap_or(highest)
+    }
+
+    pub(super) fn percentile(&self, share: f64) -> Option<f64> {
+        self.percentiles.iter().find(|step| step.0 == share).map(|step| step.1)
+    }
+
+    /// Adds the write before each sync. With `--direct=1`, or on a frozen file system, it is the write that waits.
+    /// Likewise adds the submission before each completion, which is where libaio waits.
+    pub(super) fn after(&self, earlier: &Latencies) -> Latencies {
+        let mut sum = self.clone();
+        let mean = earlier.mean.or(earlier.percentile(0.5)).unwrap_or(0.0);
+        if mean > MAX_CACHED_WRITE_US {
+            for (share, us) in &mut sum.percentiles {
+                *us += earlier.percentile(*share).unwrap_or(mean);
+            }
+        }
+        if self.max.is_some() || earlier.longest() > self.longest() {
+            sum.max = Some((self.longest() + mean).max(earlier.longest()));
+        }
+        sum.mean = self.mean.map(|own| own + mean);
+        sum.deviation = self.deviation.map(|own| own.hypot(earlier.deviation.unwrap_or(0.0)));
+        sum
+    }
+
+    pub(super) fn bounds(&self, share: f64) -> Bounds {
+        let low =
+            self.percentiles.iter().filter(|step| step.0 <= share).map(|step| step.1).fold(0.0, f64::max);
+        if self.percentile(share).is_some() {
+            return [low; 2];
+        }
+        let next = self.percentiles.iter().find(|step| step.0 > share).map(|step| step.1);
+        // The inequalities of Markov and Cantelli hold for any distribution.
+        let markov = self.mean.map(|mean| mean / (1.0 - share));
+        let odds = (share / (1.0 - share)).sqrt();
+        let cantelli = self
+            .mean
+            .zip(self.deviation)
+            .map(|(mean, deviation)| [mean - deviation / odds, mean + deviation * odds]);
+        let low = cantelli.map_or(low, |bounds| bounds[0].max(low));
+        let highs = [next, self.max, markov, cantelli.map(|bounds| bounds[1])];
+        [low, highs.into_iter().flatten().fold(f64::INFINITY, f64::min).max(low)]
+    }
+
+    pub(super) fn syncs(&self) -> Syncs {
+        let (p50_us, p99_us) = (self.bounds(0.5), self.bounds(0.99));
+        let mean = self.mean.unwrap_or(0.0);
+        let wait_us = if self.percentiles.last().is_some_and(|last| last.0 >= 0.99) {
+            [self.wait_us(self.mean.unwrap_or(p50_us[1])); 2]
+        } else {
+            // On average, a latency exceeds the mean plus x by at most the variance divided by 4x.
+            let by_variance = self.deviation.map(|deviation| mean + 25.0 * deviation.powi(2) / mean);
+            [0.0, by_variance.into_iter().chain(self.max).fold(f64::INFINITY, f64::min)]
+        };
+        let wait_us = [0, 1].map(|end| wait_us[end].max(p99_us[end]).max(mean));
+        Syncs { p50_us, p99_us, wait_us, longest_us: self.longest(), ..Syncs::default() }
+    }
+
+    fn wait_us(&self, mean: f64) -> f64 {
+        let mut steps = self.percentiles.clone();
+        steps.extend(self.percentiles.last().map(|last| (1.0, last.1)));
+        let mut periods: Vec<_> = steps.windows(2).map(|pair| (pair[1].0 - pair[0].0, pair[0].1)).collect();
+        // Stalls can be too few for any percentile. Their share follows from the variance that the others leave.
+        steps.insert(0, (0.0, mean));
+        let explained: f64 = steps
+            .windows(2)
+            .map(|pair| (pair[1].0 - pair[0].0) * pair[1].1.min(2.0 * pair[0].1).powi(2))
+            .sum();
+        let squares = self.deviation.map_or(0.0, |deviation| deviation.powi(2) + mean.powi(2));
+        periods.push((((squares - explained) / self.longest().powi(2)).max(0.0), self.longest()));
+        wait_p99_us(&periods, mean)
+    }
+}

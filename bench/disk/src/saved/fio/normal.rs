@@ -1,0 +1,240 @@
+//! Reads the jobs from fio's normal output, of versions 2 and 3. It looks only for the headings and the fields after
+//! them, so that white space, prefixes of lines and missing lines do no harm.
+
+use super::job::{Direction, Job, Options};
+use super::latencies::{Latencies, MAX_PERCENTILES};
+use crate::saved::results::MAX_RESULTS;
+
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Heading {
+    Read,
+    Write,
+    Submission,
+    Completion,
+    Percentiles,
+    Syncs,
+    SyncPercentiles,
+    Depths,
+    Issued,
+    Target,
+}
+
+/// Without white space.
+const HEADINGS: [(&str, Heading); 14] = [
+    ("read:IOPS=", Heading::Read),
+    ("read:io=", Heading::Read),
+    ("write:IOPS=", Heading::Write),
+    ("write:io=", Heading::Write),
+    ("slat(", Heading::Submission),
+    ("clat(", Heading::Completion),
+    ("latpercentiles(", Heading::Percentiles),
+    ("sync(", Heading::Syncs),
+    ("syncpercentiles(", Heading::SyncPercentiles),
+    ("IOdepths:", Heading::Depths),
+    ("issued:total=", Heading::Issued),
+    ("issuedrwt:total=", Heading::Issued),
+    ("issuedrwts:total=", Heading::Issued),
+    ("latency:target=", Heading::Target),
+];
+
+pub(super) fn jobs(text: &str) -> Vec<Job> {
+    let (mut jobs, mut before, mut options) = (Vec::<Job>::new(), None::<&str>, Options::default());
+    for part in text.split("(groupid=") {
+        let compact: String = part.split_whitespace().collect();
+        let mut job = Job::default();
+        if let Some(before) = before {
+            let name = before.split_whitespace().next_back().unwrap_or_default().trim_end_matches(':');
+            // The copies of `--numjobs` follow each other directly.
+            let is_copy = jobs.last().is_some_and(|last| last.name == name)
+                && !["Run status", "(g=", "-name"].iter().any(|words| before.contains(words));
+            if !is_copy {
+                options = command_options(before, name);
+            }
+            job.name = name.to_owned();
+            job.options = options;
+            job.threads = field(&compact, ",jobs=").filter(|jobs| *jobs >= 1.0);
+            job.has_failed = field(&compact, "err=").is_some_and(|error| error != 0.0);
+        } else {
+            job.options = command_options(part, "");
+        }
+        read_part(&compact, job, &mut jobs);
+        if jobs.len() > MAX_RESULTS {
+            break;
+        }
+        before = Some(part);
+    }
+    jobs
+}
+
+/// The options of the command line or job file in `text`. An option counts only if it surely belongs to the job `name`.
+fn command_options(text: &str, name: &str) -> Options {
+    let text = text.rsplit("Run status").next().unwrap_or(text);
+    let values = |option: &str| {
+        let pairs = text.split_whitespace().filter_map(|word| word.trim_start_matches('-').split_once('='));
+        let found = pairs.filter(|pair| pair.0 == option).map(|pair| pair.1.trim_matches(['"', '\'', ',']));
+        std::collections::BTreeSet::from_iter(found)
+    };
+    let names = values("name");
+    let is_only_job = names.len() <= 1 && (name.is_empty() || names.iter().all(|other| *other == name));
+    let options = Options::new(|option| {
+        let values = values(option);
+        values.first().filter(|_| is_only_job && values.len() == 1).map(|value| (*value).to_owned())
+    });
+    // This option can lead to "fit", so the text must have exactly one command.
+    Options {
+        has_synchronous_writes: options.has_synchronous_writes && text.matches("-name=").count() == 1,
+        ..options
+    }
+}
+
+/// Reads the text up to the next job's first line. Excerpts lack that line, so a heading out of order begins a job too.
+fn read_part(text: &str, mut job: Job, jobs: &mut Vec<Job>) {
+    let mut headings = text.char_indices().filter_map(|(at, _)| Some((at, heading(&text[at..])?))).peekable();
+    job.has_stray_percentiles = text[..headings.peek().map_or(text.len(), |first| first.0)].contains("0th=[");
+    let (mut last, mut is_reading) = (None, false);
+    while let Some((start, heading)) = headings.next().filter(|_| jobs.len() <= MAX_RESULTS) {
+        let text = &text[start..headings.peek().map_or(text.len(), |next| next.0)];
+        let continues = match heading {
+            Heading::Write if is_reading => last < Some(Heading::Syncs),
+            // A job can have percentiles of the submission, of the completion and of both.
+            Heading::Percentiles => last <= Some(heading),
+            _ => last < Some(heading),
+        };
+        if !continues {
+            jobs.push(std::mem::take(&mut job));
+        }
+        is_reading = heading == Heading::Read || (is_reading && continues && heading != Heading::Write);
+        last = Some(heading);
+        let direction = if is_reading { &mut job.reads } else { &mut job.writes };
+        let mut is_listed = heading >= Heading::Syncs || !text.contains("0th=[");
+        match heading {
+            Heading::Read | Heading::Write => job.runtime_ms = read_rate(text, direction),
+            Heading::Submission => direction.submission = latencies(text),
+            Heading::Completion => direction.completion = latencies(text),
+            Heading::Percentiles => is_listed = read_percentiles(text, &mut direction.completion.percentiles),
+            Heading::Syncs => {
+                job.syncs = latencies(text);
+                // Percentiles before this line are those of the writes.
+                job.has_stray_percentiles = false;
+            }
+            Heading::SyncPercentiles => is_listed = read_percentiles(text, &mut job.syncs.percentiles),
+            Heading::Depths => read_depths(text, &mut job),
+            Heading::Issued => read_counts(text, &mut job),
+            Heading::Target => job.options.depth = field(text, ",depth=").filter(|depth| *depth >= 1.0),
+        }
+        job.has_stray_percentiles |= !is_listed;
+    }
+    if last.is_some() || !job.name.is_empty() || job.has_stray_percentiles {
+        jobs.push(job);
+    }
+}
+
+fn heading(text: &str) -> Option<Heading> {
+    if !text.starts_with(['r', 'w', 's', 'c', 'l', 'I', 'i']) {
+        return None;
+    }
+    let (words, heading) = HEADINGS.into_iter().find(|(words, _)| text.starts_with(words))?;
+    let rest = &text[words.len()..];
+    let is_complete = match heading {
+        Heading::Submission | Heading::Completion | Heading::Syncs => {
+            ["sec):m", "sec):a", "sec):."].iter().any(|unit| rest.get(1..7) == Some(unit))
+        }
+        _ => true,
+    };
+    is_complete.then_some(heading)
+}
+
+/// Reads `IOPS=184,BW=414KiB/s(424kB/s)(2046KiB/4947msec)` or `io=2046KB,bw=414KB/s,iops=184,runt=4947msec`, and
+/// returns the milliseconds.
+fn read_rate(text: &str, direction: &mut Direction) -> Option<f64> {
+    // fio rounds down, also to 0.
+    direction.per_second = field(text, ":IOPS=").or(field(text, ",iops=")).map(|rate| rate.max(0.5));
+    direction.bytes = field(text, "/s)(").or(field(text, ":io="));
+    field(text, ",runt=").or_else(|| field(text.split_once("/s)(")?.1, "/"))
+}
+
+/// The shares of the depths count the syncs too, so they add up to 200 % with a sync after each write.
+fn read_depths(text: &str, job: &mut Job) {
+    let percent: f64 = text.split('%').take(7).filter_map(|entry| number(entry.rsplit('=').next()?)).sum();
+    if percent > 102.0 {
+        job.options.writes_per_sync.get_or_insert((100.0 / (percent - 100.0)).round().max(1.0));
+    }
+}
+
+/// Reads `total=0,911,0,0short=911,0,0,0` or `total=r=0/w=911/d=0`.
+fn read_counts(text: &str, job: &mut Job) {
+    let totals = text.split("short=").next().unwrap_or(text);
+    let total = |at| totals.split(',').nth(at).and_then(number).filter(|count| *count > 0.0);
+    job.writes.count = total(1).or(field(totals, "/w="));
+    // Some versions count each fdatasync as a short read.
+    job.sync_count =
+        total(3).or(field(text, "short=").or(field(text, "short=r=")).filter(|count| *count > 0.0));
+}
+
+fn latencies(text: &str) -> Latencies {
+    // A later line has the same fields in another unit.
+    let line = text.split('(').nth(1).unwrap_or_default();
+    let [max, mean, deviation] =
+        ["max=", "avg=", "stdev="].map(|name| Some(field(line, name)? * unit_us(text)?));
+    Latencies { percentiles: Vec::new(), max, mean, deviation }
+}
+
+/// Reads `(usec):|1.00th=[245],5.00th=[383],|99.00th=[14091]`. Returns false if another list follows without a heading.
+fn read_percentiles(text: &str, listed: &mut Vec<(f64, f64)>) -> bool {
+    listed.clear();
+    let Some(unit_us) = unit_us(text) else { return false };
+    let entries = text.split_inclusive(']').filter_map(|entry| {
+        let (before, value) = entry.strip_suffix(']')?.rsplit_once("th=[")?;
+        let percent = before.rsplit(|letter| !is_numeric(letter)).next()?.trim_start_matches('.');
+        let share = number(percent).filter(|percent| *percent > 0.0 && *percent <= 100.0)? / 100.0;
+        Some((share, number(value)? * unit_us))
+    });
+    for entry in entries.take(MAX_PERCENTILES) {
+        if listed.last().is_none_or(|last| last.0 < entry.0) {
+            listed.push(entry);
+        } else if !listed.contains(&entry) {
+            return false;
+        }
+    }
+    true
+}
+
+fn unit_us(heading: &str) -> Option<f64> {
+    let (_, text) = heading.split_once('(')?;
+    [("nsec", 1e-3), ("usec", 1.0), ("msec", 1e3)]
+        .iter()
+        .find(|unit| text.starts_with(unit.0))
+        .map(|unit| unit.1)
+}
+
+fn field(text: &str, name: &str) -> Option<f64> {
+    number(text.split_once(name)?.1)
+}
+
+fn is_numeric(letter: char) -> bool {
+    letter.is_ascii_digit() || letter == '.'
+}
+
+/// The number at the start of `text`, such as `12.5`, `6381.4k` or `22MiB`.
+fn number(text: &str) -> Option<f64> {
+    let rest = text.trim_start_matches(is_numeric);
+    let factors = [
+        ("Ki", 1024.0),
+        ("Mi", 1_048_576.0),
+        ("Gi", 1_073_741_824.0),
+        ("k", 1e3),
+        ("K", 1e3),
+        ("M", 1e6),
+        ("G", 1e9),
+        ("T", 1e12),
+    ];
+    // A letter without one of these after it begins the next line.
+    let is_unit = |prefix: &str| {
+        rest.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with(['B', ',']))
+    };
+    let factor = factors.iter().find(|factor| is_unit(factor.0)).map_or(1.0, |factor| factor.1);
+    // So does a second point.
+    let digits = &text[..text.len() - rest.len()];
+    let end = digits.match_indices('.').nth(1).map_or(digits.len(), |(at, _)| at);
+    digits[..end].parse::<f64>().ok().map(|value| value * factor).filter(|value| *value < 1e18)
+}
