@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
+use honesty::Durability;
 use measure::{
-    Align, AlignedBuffer, DirOwner, Error, Result, Stop, Table, WorkDir, free_bytes, guard, note,
-    parse_duration, print_line, units,
+    Align, AlignedBuffer, DirOwner, Error, Result, Setup, Stop, Table, WorkDir, free_bytes, guard, note,
+    parse_duration, print_line, public_path, units,
 };
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -25,6 +26,8 @@ const READ_BYTES: usize = 32 << 10;
 const READERS: u64 = 32;
 /// The part of the memory that is left for the page cache.
 const CACHE_SHARE: f64 = 0.75;
+/// The time for the check that syncs reach the medium.
+const SYNC_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
@@ -79,7 +82,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let (stop, dir) = (Stop::listen()?, WorkDir::create(&arguments.dir, OWNER)?);
     guard::check_space(&arguments.dir, file_bytes, "free some space, or lower --file-mib")?;
     let free = free_bytes(&arguments.dir)?;
-    note(format_args!("measuring {}: writes {}", arguments.dir.display(), units::bytes(file_bytes)));
+    note(format_args!("measuring {}: writes {}", public_path(&arguments.dir), units::bytes(file_bytes)));
+    let setup = Setup::of(&arguments.dir);
+    let durability = honesty::examine(dir.path(), SYNC_TIME, &stop)?.durability;
     let found = measure_rates(&dir.path().join("reads"), file_bytes, arguments.duration, &stop)?;
     let needed = arguments.needed_rates();
     // A member keeps its old database while it receives a snapshot, and the log takes up to 1.5 GiB.
@@ -102,7 +107,16 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
         let verdict = if found >= needed { "fit" } else { "unfit" };
         table.row([name.to_owned(), show(needed), show(found), verdict.to_owned()]);
     }
+    print_line(setup.lines(OWNER.program));
     print_line(table);
+    match durability {
+        Durability::Plausible => {}
+        Durability::Unknown(reason) => print_line(format_args!("Syncs are not verified. {reason}")),
+        Durability::InMemory(reason) | Durability::SyncsDropped(reason) => {
+            print_line(format_args!("unfit: a power cut can lose acknowledged writes. {reason}"));
+            return Ok(Outcome::Unfit);
+        }
+    }
     Ok(if rows.iter().all(|(_, needed, found, _)| found >= needed) { Outcome::Fit } else { Outcome::Unfit })
 }
 

@@ -2,12 +2,16 @@
 //! counters. Only the bottom disks show the effect of a sync: the kernel counts flushes only on devices with a queue,
 //! and the I/O of other partitions only on the whole disk.
 
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 #[expect(deprecated, reason = "keeps the old names working")]
 pub use crate::deprecated::nested::Stack;
 use crate::mount::Mount;
+use crate::overlay::upper_file_system;
+use crate::public_text::public_path;
 use crate::root::{DirLocation, read_trimmed as read};
 
 /// Bounds the descent, in case sysfs has a cycle.
@@ -20,7 +24,7 @@ const SECTOR_BYTES: u64 = 512;
 pub struct DeviceStack {
     /// A description from the top down: `vda1 (partition) on vda`.
     pub text: String,
-    /// The `/sys` path of the file system's device. `None` for tmpfs, overlays and the like.
+    /// The `/sys` path of the file system's device. `None` for tmpfs, FUSE and the like.
     pub top: Option<PathBuf>,
     /// The devices at the bottom.
     pub disks: Vec<Disk>,
@@ -75,10 +79,12 @@ pub enum WriteCache {
 }
 
 impl DeviceStack {
-    /// The stack below a directory on this machine.
+    /// The stack below a directory on this machine. For an overlay, it is that of the upper directory.
     pub fn below(dir: &Path) -> DeviceStack {
-        let DirLocation { path, device } = DirLocation::of(dir);
         let root = Path::new("/");
+        let place = DirLocation::of(dir);
+        let upper = Mount::of(root, &place.path).and_then(|mount| upper_file_system(root, &mount, dir));
+        let DirLocation { path, device } = upper.map_or(place, |upper| DirLocation::of(&upper));
         DeviceStack::of(root, device, Mount::of(root, &path).as_ref())
     }
 
@@ -86,17 +92,14 @@ impl DeviceStack {
     /// `mount`. `root` is `/` except in tests.
     pub fn of(root: &Path, device: (u32, u32), mount: Option<&Mount>) -> DeviceStack {
         let numbered = root.join(format!("sys/dev/block/{}:{}", device.0, device.1));
-        let named = mount.and_then(|mount| Some(mount.source.strip_prefix("/dev/")?.replace('/', "!")));
-        let found = numbered.canonicalize().ok().or_else(|| {
-            // A device mapper name is a symlink in /dev, and its target is the kernel's name.
-            let named = named?;
-            let link = fs::read_link(root.join(format!("dev/{}", named.replace('!', "/")))).ok();
-            let kernel = link.and_then(|link| Some(link.file_name()?.to_str()?.to_owned())).unwrap_or(named);
-            root.join(format!("sys/class/block/{kernel}")).canonicalize().ok()
-        });
+        let found = numbered.canonicalize().ok().or_else(|| named_device(root, &mount?.source));
         let mut stack = DeviceStack::default();
         if let Some(path) = found {
             stack.text = stack.descend(&path, MAX_DEPTH);
+            for other in mount.map(|mount| other_devices(root, mount, &path)).unwrap_or_default() {
+                let text = stack.descend(&other, MAX_DEPTH);
+                stack.text += &format!(" and {text}");
+            }
             stack.top = Some(path);
         }
         stack
@@ -114,10 +117,7 @@ impl DeviceStack {
             return format!("{name} (partition) on {}", self.descend(whole, depth - 1));
         }
         let kind = kind(path);
-        let mut below: Vec<_> = fs::read_dir(path.join("slaves"))
-            .map(|found| found.filter_map(|entry| entry.ok()?.path().canonicalize().ok()).collect())
-            .unwrap_or_default();
-        below.sort();
+        let below = entries(&path.join("slaves"));
         if below.is_empty() {
             let number = read(&path.join("dev")).unwrap_or_default();
             if !self.disks.iter().any(|disk| disk.name == name) {
@@ -173,6 +173,18 @@ impl Disk {
         read(&self.path.join(name))
     }
 
+    pub(crate) fn bytes(&self) -> Option<u64> {
+        self.read("size")?.parse::<u64>().ok()?.checked_mul(SECTOR_BYTES)
+    }
+
+    pub(crate) fn is_loop(&self) -> bool {
+        self.path.join("loop").exists()
+    }
+
+    pub(crate) fn backing_file(&self) -> Option<PathBuf> {
+        backing_file(&self.path)
+    }
+
     /// The cache mode of this disk.
     pub fn write_cache(&self) -> WriteCache {
         match (self.read("queue/write_cache").as_deref(), self.read("queue/fua").as_deref()) {
@@ -188,9 +200,45 @@ impl Disk {
     }
 }
 
+/// The sorted entries of a directory in `/sys`, with links resolved.
+pub(crate) fn entries(dir: &Path) -> Vec<PathBuf> {
+    let found = fs::read_dir(dir).into_iter().flatten();
+    let mut paths: Vec<_> = found.filter_map(|entry| entry.ok()?.path().canonicalize().ok()).collect();
+    paths.sort();
+    paths
+}
+
+/// The `/sys` path of a device in `/dev`.
+fn named_device(root: &Path, node: &str) -> Option<PathBuf> {
+    let name = node.strip_prefix("/dev/")?;
+    // A device mapper name is a symlink in /dev, and its target is the kernel's name.
+    let link = fs::read_link(root.join(format!("dev/{name}"))).ok();
+    let kernel = link.as_ref().and_then(|link| link.file_name()?.to_str()).unwrap_or(name).replace('/', "!");
+    root.join(format!("sys/class/block/{kernel}")).canonicalize().ok()
+}
+
+/// The devices of a file system besides `first`: the rest of a btrfs, or the log and the realtime device of an XFS.
+fn other_devices(root: &Path, mount: &Mount, first: &Path) -> Vec<PathBuf> {
+    if mount.kind == "btrfs" {
+        let mut all =
+            entries(&root.join("sys/fs/btrfs")).into_iter().map(|dir| entries(&dir.join("devices")));
+        let own = all.find(|devices| devices.iter().any(|device| device == first));
+        return own.into_iter().flatten().filter(|device| device != first).collect();
+    }
+    let nodes = ["logdev", "rtdev"].into_iter().filter_map(|option| mount.value(option));
+    nodes.filter_map(|node| named_device(root, &String::from_utf8_lossy(&node))).collect()
+}
+
+/// The path of a loop device's file. The kernel appends ` (deleted)` to that of a deleted file.
+fn backing_file(device: &Path) -> Option<PathBuf> {
+    let line = fs::read(device.join("loop/backing_file")).ok()?;
+    Some(OsStr::from_bytes(line.strip_suffix(b"\n").unwrap_or(&line)).into())
+}
+
 /// The type of a virtual device, in parentheses. Empty for other devices.
 fn kind(path: &Path) -> String {
-    if let Some(name) = read(&path.join("dm/name")) {
+    // The name is left out: installers name volume groups after the host, and multipath uses serial numbers.
+    if path.join("dm").exists() {
         let uuid = read(&path.join("dm/uuid")).unwrap_or_default();
         let made_by = match uuid.split('-').next() {
             Some("LVM") => "LVM",
@@ -198,13 +246,13 @@ fn kind(path: &Path) -> String {
             Some("mpath") => "multipath",
             _ => "device mapper",
         };
-        return format!(" ({made_by} {name})");
+        return format!(" ({made_by})");
     }
     if let Some(level) = read(&path.join("md/level")) {
         return format!(" ({level})");
     }
-    if let Some(file) = read(&path.join("loop/backing_file")) {
-        return format!(" (the file {file})");
+    if let Some(file) = backing_file(path) {
+        return format!(" (the file {})", public_path(&file));
     }
     String::new()
 }
@@ -311,7 +359,7 @@ mod tests {
         let stack = machine.stack((253, 0));
         let names: Vec<_> = stack.disks.iter().map(|disk| disk.name.as_str()).collect();
         assert_eq!(names, ["sda", "sdb"]);
-        assert!(stack.text.starts_with("dm-0 (LVM vg-data) on [sda2 (partition) on sda"), "{}", stack.text);
+        assert!(stack.text.starts_with("dm-0 (LVM) on [sda2 (partition) on sda"), "{}", stack.text);
         // The volume itself never counts flushes.
         assert_eq!(stack.write_cache(), WriteCache::Volatile);
         let before = stack.counts().unwrap();

@@ -9,13 +9,14 @@ use rustix::fs::Access;
 
 use crate::error::Result;
 use crate::outputs::check_outputs;
+use crate::storage::Storage;
 use crate::units::bytes;
-use crate::work_dir::{free_bytes, in_memory, usage};
+use crate::work_dir::{free_bytes, usage};
 
 /// Space to leave free, because a full disk harms its other users.
 const RESERVE_BYTES: u64 = 64 << 20;
 
-/// Checks that `dir` is a writable directory, and not on an in-memory file system unless `allow_tmpfs` is set.
+/// Checks that `dir` is a writable directory, and not stored in memory at any layer unless `allow_tmpfs` is set.
 pub fn check_dir(dir: &Path, allow_tmpfs: bool) -> Result<()> {
     let found = fs::metadata(dir).map_err(|error| {
         usage(dir, &format!("cannot be used: {error}: give an existing directory on the disk to measure"))
@@ -33,10 +34,14 @@ pub fn check_dir(dir: &Path, allow_tmpfs: bool) -> Result<()> {
         let error = io::Error::from(error);
         usage(dir, &format!("cannot be written to: {error}: give a writable directory"))
     })?;
-    match in_memory(dir) {
-        Some(name) if !allow_tmpfs => {
-            let what =
-                format!("is on a {name}, which is in memory: give a directory on a disk, or --allow-tmpfs");
+    let storage = Storage::of(dir);
+    match storage.memory {
+        Some(memory) if !allow_tmpfs => {
+            let layers =
+                if memory.ends_with(&storage.text) { String::new() } else { format!(" ({})", storage.text) };
+            let what = format!(
+                "is on {memory}, which is in memory{layers}: give a directory on a disk, or --allow-tmpfs"
+            );
             Err(usage(dir, &what))
         }
         _ => Ok(()),

@@ -22,12 +22,18 @@ mod mailbox;
 mod median;
 mod mount;
 mod outputs;
+mod overlay;
 mod pauses;
 mod progress;
+mod public_text;
 pub mod report;
 mod root;
 mod saved;
+mod sensors;
+mod setup;
 mod stop;
+mod storage;
+mod system_tool;
 mod table;
 mod terminal;
 mod timeline;
@@ -55,9 +61,17 @@ pub use outputs::{check_outputs, check_outputs_beside, write_output};
 #[doc(hidden)]
 pub use pauses::{PauseMonitor, Pauses, steal_meter};
 pub use progress::Progress;
+#[doc(hidden)]
+pub use public_text::{HOST, printable, public_command, public_path};
 pub use root::{DirLocation, Root, read_trimmed};
 pub use saved::{Format, SavedReport, read_text};
+#[doc(hidden)]
+pub use sensors::DriveSensors;
+#[doc(hidden)]
+pub use setup::{Setup, run_facts};
 pub use stop::Stop;
+#[doc(hidden)]
+pub use storage::{Storage, opaque_reason};
 pub use table::{Align, Cell, Table, Tone};
 pub use terminal::{note, print_line};
 pub use timeline::Timeline;

@@ -92,7 +92,7 @@ impl Counters {
 }
 
 impl Device {
-    /// The device that holds `dir`. `None` for tmpfs, overlays and the like.
+    /// The device that holds `dir`. `None` for tmpfs, FUSE and the like.
     pub fn of(dir: &Path) -> Option<Device> {
         Device::on(DeviceStack::below(dir))
     }
@@ -174,7 +174,7 @@ fn kibibytes(value: &str) -> u64 {
 /// The type and options of the mount that holds `dir`.
 fn file_system(dir: &Path) -> Option<String> {
     let mount = Mount::of(Path::new("/"), &dir.canonicalize().ok()?)?;
-    Some(format!("{} ({})", mount.kind, mount.options.join(",")))
+    Some(format!("{} ({})", mount.public_kind(), mount.public_options()))
 }
 
 #[cfg(test)]

@@ -1,7 +1,17 @@
 //! Mount points and their options.
 
+use std::ffi::OsString;
 use std::fs;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+
+use crate::public_text::printable;
+
+/// The options whose values are keywords. Other values can name a host, a user or a path.
+const KEYWORD_OPTIONS: &str = "barrier cache compress compress-force data data_err dax discard errors fsync fsync_mode \
+    huge index local_lock lookupcache metacopy mode proto redirect_dir sec space_cache trans vers xino";
 
 /// A line of `/proc/self/mountinfo`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +30,14 @@ impl Mount {
     /// The mount that holds a canonical path: the deepest mount point, and of equal ones the latest. `root` is `/`
     /// except in tests.
     pub fn of(root: &Path, path: &Path) -> Option<Mount> {
-        let text = fs::read_to_string(root.join("proc/self/mountinfo")).ok()?;
+        let text = mount_table(root);
+        // The kernel knows better than the path: a later mount of a parent directory hides deeper mounts.
+        if root == Path::new("/")
+            && let Some(id) = mount_id(path)
+        {
+            let start = format!("{id} ");
+            return text.lines().find(|line| line.starts_with(&start)).and_then(parse);
+        }
         let mut best: Option<(usize, Mount)> = None;
         for line in text.lines() {
             let Some(mount) = parse(line) else { continue };
@@ -36,17 +53,85 @@ impl Mount {
     pub fn has(&self, option: &str) -> bool {
         self.options.iter().any(|found| found == option)
     }
+
+    pub(crate) fn all(root: &Path) -> Vec<Mount> {
+        mount_table(root).lines().filter_map(parse).collect()
+    }
+
+    /// The mounts of the file system with this device number.
+    pub(crate) fn of_device(root: &Path, (major, minor): (u32, u32)) -> impl Iterator<Item = Mount> {
+        let number = format!("{major}:{minor}");
+        let table = mount_table(root);
+        let lines = table.lines().filter(|line| line.split(' ').nth(2) == Some(&number));
+        lines.filter_map(parse).collect::<Vec<_>>().into_iter()
+    }
+
+    /// The value of the option `name`.
+    pub(crate) fn value(&self, name: &str) -> Option<Vec<u8>> {
+        self.options.iter().find_map(|option| option.strip_prefix(name)?.strip_prefix('=')).map(unescape)
+    }
+
+    /// The type as printable text. A FUSE process chooses its own.
+    #[doc(hidden)]
+    pub fn public_kind(&self) -> String {
+        printable(&self.kind)
+    }
+
+    /// The source, unless it can contain a host name or a serial number, as those of servers, pools and volumes do.
+    #[doc(hidden)]
+    pub fn public_source(&self) -> Option<&str> {
+        let is_plain =
+            |name: &str| name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
+        let is_device = self.source.strip_prefix("/dev/").is_some_and(is_plain);
+        (is_device || ["none", "tmpfs", "ramfs", "overlay"].contains(&self.source.as_str()))
+            .then_some(self.source.as_str())
+    }
+
+    /// The options as printable text, with `...` for each value that is neither a keyword nor an amount.
+    #[doc(hidden)]
+    pub fn public_options(&self) -> String {
+        let options = self.options.iter().map(|option| match option.split_once('=') {
+            Some((name, value)) if !is_public(name, value) => format!("{name}=..."),
+            _ => option.clone(),
+        });
+        printable(&options.collect::<Vec<_>>().join(","))
+    }
+}
+
+fn is_public(name: &str, value: &str) -> bool {
+    let is_amount = value.trim_end_matches(['k', 'm', 'g', 'K', 'M', 'G']).parse::<u64>().is_ok();
+    let is_name = name.ends_with("name") || name == "user";
+    (is_amount && !is_name)
+        || ["on", "off"].contains(&value)
+        || KEYWORD_OPTIONS.split(' ').any(|known| known == name)
+}
+
+/// The text of `mountinfo`, with octal escapes for bytes that are not UTF-8.
+fn mount_table(root: &Path) -> String {
+    let bytes = fs::read(root.join("proc/self/mountinfo")).unwrap_or_default();
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|byte| format!("\\{byte:03o}")));
+    }
+    text
+}
+
+/// Linux reports it since 5.8.
+fn mount_id(path: &Path) -> Option<u64> {
+    let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID).ok()?;
+    (found.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(found.stx_mnt_id)
 }
 
 /// `36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext4 /dev/root rw,errors=continue`
 fn parse(line: &str) -> Option<Mount> {
     let (left, right) = line.split_once(" - ")?;
     let mut left = left.split(' ').skip(4);
-    let point = unescape(left.next()?);
+    let point = OsString::from_vec(unescape(left.next()?));
     let own = left.next()?;
     let mut right = right.split(' ');
     let kind = right.next()?.to_owned();
-    let source = unescape(right.next()?);
+    let source = String::from_utf8_lossy(&unescape(right.next()?)).into_owned();
     let of_all = right.next().unwrap_or_default();
     let mut options: Vec<String> = own.split(',').map(str::to_owned).collect();
     for option in of_all.split(',').filter(|option| !option.is_empty()) {
@@ -58,24 +143,25 @@ fn parse(line: &str) -> Option<Mount> {
 }
 
 /// Decodes the octal escapes of white space and backslashes, such as `\040`.
-fn unescape(text: &str) -> String {
-    let mut out = String::new();
+fn unescape(text: &str) -> Vec<u8> {
+    let mut out = Vec::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
-        out.push_str(before);
+        out.extend(before.bytes());
         let code = after.get(..3).and_then(|digits| u8::from_str_radix(digits, 8).ok());
         match code {
             Some(code) => {
-                out.push(code.into());
+                out.push(code);
                 rest = &after[3..];
             }
             None => {
-                out.push('\\');
+                out.push(b'\\');
                 rest = after;
             }
         }
     }
-    out + rest
+    out.extend(rest.bytes());
+    out
 }
 
 #[cfg(test)]
@@ -93,6 +179,18 @@ mod tests {
         assert!(mount.has("noatime") && !mount.has("atime"));
         for bad in ["", "36 35 98:0 / /", "a - b", " - "] {
             assert_eq!(parse(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn public_text_names_no_host_and_no_user() {
+        for source in
+            ["filer:/a", "//filer/a", "me@filer:", "filer/pool", "/dev/mapper/filer-a", "/dev/disk/by-id/a"]
+        {
+            let options = "vers=4.2,rsize=8k,hard,addr=10.0.0.1,username=1234,domain=corp";
+            let mount = parse(&format!("1 0 0:9 / / rw - nfs4 {source} {options}")).unwrap();
+            assert_eq!(mount.public_source(), None);
+            assert_eq!(mount.public_options(), "rw,vers=4.2,rsize=8k,hard,addr=...,username=...,domain=...");
         }
     }
 

@@ -47,7 +47,9 @@ impl DirLocation {
     /// Inspects `dir`.
     pub fn of(dir: &Path) -> DirLocation {
         let device = fs::metadata(dir).map_or(0, |found| found.dev());
-        let path = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+        // A link such as `/proc/PID/root` leads to another place than its text says.
+        let is_same = |path: &PathBuf| fs::metadata(path).is_ok_and(|found| found.dev() == device);
+        let path = dir.canonicalize().ok().filter(is_same).unwrap_or_else(|| dir.to_owned());
         DirLocation { path, device: (major(device), minor(device)) }
     }
 }

@@ -9,12 +9,11 @@ use rustix::fs::{FlockOperation, flock, statvfs};
 
 use crate::cleanup::{PanicCleanup, remove_with_retries};
 use crate::error::{Error, Result};
+use crate::public_text::printable;
+use crate::storage::Storage;
 
 /// Marks a work directory as ours. Its user holds a lock on this file.
 const MARKER_FILE: &str = "made-by-graven";
-
-/// The `statfs` magic numbers of in-memory file systems.
-const IN_MEMORY: [(u64, &str); 2] = [(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
 
 /// The binary that creates a work directory. It determines the directory's name and the error messages.
 #[derive(Clone, Copy, Debug)]
@@ -122,18 +121,10 @@ impl Drop for ScratchDir {
 /// The bytes available in `dir`. `u64::MAX` on an in-memory file system without a size limit.
 pub fn free_bytes(dir: &Path) -> Result<u64> {
     let found = statvfs(dir).map_err(|error| Error::io("get the free space of", dir)(error.into()))?;
-    if found.f_blocks == 0 && in_memory(dir).is_some() {
+    if found.f_blocks == 0 && Storage::of(dir).memory.is_some() {
         return Ok(u64::MAX);
     }
     Ok(found.f_bavail.saturating_mul(found.f_frsize))
-}
-
-/// The name of the file system, if it is an in-memory one.
-pub(crate) fn in_memory(dir: &Path) -> Option<&'static str> {
-    let found = rustix::fs::statfs(dir).ok()?;
-    // The type of `f_type` is signed on some architectures and 32 bits wide on others.
-    let magic = found.f_type as u64 & 0xffff_ffff;
-    IN_MEMORY.iter().find(|(known, _)| *known == magic).map(|(_, name)| *name)
 }
 
 fn remove_leftover(path: &Path, owner: DirOwner) -> Result<()> {
@@ -151,7 +142,7 @@ fn lock(mark: &File) -> io::Result<()> {
 }
 
 pub(crate) fn usage(path: &Path, what: &str) -> Error {
-    Error::Usage(format!("{} {what}", path.display()))
+    Error::Usage(printable(&format!("{} {what}", path.display())))
 }
 
 #[cfg(test)]

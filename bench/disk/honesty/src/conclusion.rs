@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use measure::{Error, Format, Result, note, print_line};
+use measure::{Error, Format, HOST, Result, Setup, note, print_line, public_command};
 
 use super::Judgment;
-use super::cut::location::{Uptime, location};
+use super::cut::location::{Uptime, location, public_location};
 use super::cut::record::{RecordedRun, Runs};
 use super::cut::run_dir::{self, RUN_DIR, RunDir};
 use super::cut::verify::{Finding, Kind, Verdict, seconds, verify};
@@ -49,10 +49,12 @@ pub(super) fn judge(dir: &Path, runs: &Runs, options: &VerifyOptions<'_>) -> Res
     let later: Vec<&RecordedRun> = runs.later(recorded).filter(|_| options.run.is_none()).collect();
     let conclusion = Conclusion::of(&verdict, &later, was_up);
     let judgment = conclusion.judgment();
+    let setup = Setup::of(dir);
+    print_line(setup.line());
     print_findings(&verdict, recorded, exists);
     print_line(conclusion.text(&verdict));
     if let Some(json) = options.json {
-        let document = document(&verdict, recorded, &conclusion, options.format);
+        let document = document(&verdict, recorded, &conclusion, &setup, options.format);
         let mut text = serde_json::to_vec_pretty(&document).expect("plain data");
         text.push(b'\n');
         std::fs::write(json, text).map_err(Error::io("write", json))?;
@@ -90,8 +92,12 @@ fn select<'r>(dir: &Path, runs: &'r Runs, run: Option<u64>, stored: Option<u64>)
 fn print_findings(verdict: &Verdict, recorded: &RecordedRun, exists: bool) {
     let run = &recorded.run;
     print_line(format_args!(
-        "run {:016x} on {}, {}: {} acknowledged writes, of which {} must still exist; {} more were in flight",
-        run.id, run.host, run.dir, verdict.acknowledged, verdict.looked_at, verdict.beyond
+        "run {:016x} in {}: {} acknowledged writes, of which {} must still exist; {} more were in flight",
+        run.id,
+        public_location(&run.dir),
+        verdict.acknowledged,
+        verdict.looked_at,
+        verdict.beyond
     ));
     if recorded.ended {
         note("this run finished; if the power was cut afterwards, its recorded writes must still exist");
@@ -200,6 +206,7 @@ fn document(
     verdict: &Verdict,
     recorded: &RecordedRun,
     conclusion: &Conclusion<'_>,
+    setup: &Setup,
     format: Format,
 ) -> serde_json::Value {
     let run = &recorded.run;
@@ -213,8 +220,12 @@ fn document(
         "version": format.version,
         "kind": "honesty",
         "run": format!("{:016x}", run.id),
-        "host": run.host,
-        "dir": run.dir,
+        // Only the witness's record has the name, since reports are published.
+        "host": HOST,
+        "dir": public_location(&run.dir),
+        "program": env!("CARGO_PKG_VERSION"),
+        "command": public_command(format.program),
+        "setup": setup,
         "seed": run.seed,
         "begun_ms": run.begun,
         // `null` if the result is inconclusive.

@@ -7,7 +7,8 @@ use std::fs;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use measure::{Error, Format, Result};
+use measure::report::Fact;
+use measure::{Error, Format, Result, Setup, printable, public_command, public_path, run_facts};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use measurement::{Figures, Measurement};
@@ -68,6 +69,11 @@ pub(crate) struct Document {
     /// The start time in seconds since the Unix epoch.
     pub(crate) begun: u64,
     pub(crate) dir: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) command: Option<String>,
+    /// What stores `dir`. Absent for the results of other programs, and in older reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) setup: Option<Setup>,
     /// Whether the run used `--quick`, whose figures are not reliable.
     pub(crate) quick: bool,
     #[serde(default)]
@@ -102,11 +108,28 @@ impl Document {
             kind: Kind::Qualify,
             program: env!("CARGO_PKG_VERSION").to_owned(),
             begun: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
-            dir: dir.display().to_string(),
+            dir: public_path(dir),
+            command: Some(public_command(FORMAT.program)),
             quick,
             ending: Ending::Unfinished,
             ..Document::default()
         }
+    }
+
+    /// What was measured, when and how.
+    pub(crate) fn facts(&self) -> Vec<Fact> {
+        let run = run_facts(&self.program, self.begun, self.command.as_deref());
+        self.setup.iter().flat_map(Setup::facts).chain(run).collect()
+    }
+
+    /// A short name for titles and legends: the drive's, or else the directory.
+    pub(crate) fn drive_name(&self) -> String {
+        self.setup.as_ref().and_then(Setup::drive_name).unwrap_or_else(|| self.dir.clone())
+    }
+
+    /// What was measured, in one line for the terminal.
+    pub(crate) fn setup_line(&self) -> Option<String> {
+        self.setup.as_ref().map(Setup::line)
     }
 
     /// Whether no phase has stored a result.
@@ -125,6 +148,7 @@ impl Document {
             return Err(Error::Usage(format!("{name} is a report of {kind}: give one of qualify --json")));
         }
         let mut document: Document = saved.parse()?;
+        document.dir = printable(&document.dir);
         let commit = document.commit.iter_mut().map(|commit| &mut commit.method);
         let prediction = document.prediction.iter_mut().map(|prediction| &mut prediction.method);
         commit.chain(prediction).for_each(normalize_method);

@@ -16,8 +16,7 @@ mod tests;
 
 use std::time::Duration;
 
-use measure::disks::DeviceStack;
-use measure::{DirLocation, Mount, Result, Root, virtualization};
+use measure::{DirLocation, Result, Root, Storage, printable, virtualization};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use show::{section, table};
@@ -52,7 +51,7 @@ pub(crate) enum Level {
 
 impl Fact {
     fn new(name: &str, value: impl Into<String>, level: Level, why: &str) -> Fact {
-        Fact { name: name.to_owned(), value: value.into(), why: why.to_owned(), level }
+        Fact { name: name.to_owned(), value: printable(&value.into()), why: why.to_owned(), level }
     }
 }
 
@@ -70,9 +69,9 @@ pub(crate) fn run(context: &Context) -> Result<Environment> {
 
 /// Collects the facts available from /sys and /proc.
 fn read_facts(root: &Root, at: &DirLocation) -> Vec<Fact> {
-    let mount = Mount::of(&root.0, &at.path);
+    let storage = Storage::at(&root.0, at);
     let virtualized = virtualization(root);
-    let stack = DeviceStack::of(&root.0, at.device, mount.as_ref());
+    let stack = storage.top_devices();
     let mut facts = vec![device::fact(&stack)];
     facts.extend(stack.disks.iter().flat_map(|disk| {
         let several = stack.disks.len() > 1;
@@ -84,7 +83,7 @@ fn read_facts(root: &Root, at: &DirLocation) -> Vec<Fact> {
             fact
         })
     }));
-    facts.extend(mount.iter().flat_map(mount::facts));
+    facts.extend(storage.mount.iter().flat_map(mount::facts));
     facts.extend(machine::facts(root, virtualized));
     facts.extend(limits::facts(root, &stack));
     facts

@@ -6,12 +6,14 @@ use super::{Fact, Level};
 
 pub(super) fn facts(mount: &Mount) -> Vec<Fact> {
     let mut facts = vec![kind_fact(mount), extents_fact(mount)];
-    let text = mount.options.join(",");
+    let text = mount.public_options();
     const WHY: &str = "Mount options affect the cost of a sync, and whether it makes data durable.";
     let mut warned = false;
     for (option, why) in [
         ("nobarrier", "Syncs do not flush the device's cache: a power cut loses acknowledged writes."),
         ("barrier=0", "Syncs do not flush the device's cache: a power cut loses acknowledged writes."),
+        ("volatile", "Syncs do nothing: a power cut loses acknowledged writes."),
+        ("fsync=volatile", "Syncs do nothing: a power cut loses acknowledged writes."),
         ("eatmydata", "Syncs do nothing: a power cut loses acknowledged writes."),
     ] {
         if mount.has(option) {
@@ -63,7 +65,10 @@ fn kind_fact(mount: &Mount) -> Fact {
         ),
         _ => (Level::Note, "Nothing is known about this file system. Most members run on ext4 or xfs."),
     };
-    let text = format!("{} on {}", mount.kind, mount.source);
+    let text = match mount.public_source() {
+        Some(source) => format!("{} on {source}", mount.kind),
+        None => mount.kind.clone(),
+    };
     Fact::new("file_system", text, level, why)
 }
 

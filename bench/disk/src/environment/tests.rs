@@ -131,7 +131,8 @@ fn describes_an_encrypted_mirror_of_rotational_disks() {
         .link("sys/dev/block/253:0", "../../devices/virtual/block/dm-0")
         .put("proc/self/mountinfo", "1 0 253:0 / / rw,nobarrier - ext4 /dev/mapper/data rw,nobarrier\n");
     let found = tree.read_facts("/data", (253, 0));
-    expect(&found, "device", "dm-0 (encrypted data) on md0 (raid1) on [sda, sdb]", Level::Fine);
+    expect(&found, "device", "dm-0 (encrypted) on md0 (raid1) on [sda, sdb]", Level::Fine);
+    expect(&found, "file_system", "ext4", Level::Fine);
     expect(&found, "rotational of sda", "yes", Level::Warning);
     expect(&found, "scheduler of sdb", "bfq", Level::Warning);
     expect(&found, "write_cache of sdb", "write back", Level::Note);

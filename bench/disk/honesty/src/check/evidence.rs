@@ -1,19 +1,15 @@
 //! Collects device properties and I/O counters from the kernel.
 
-use std::time::Duration;
-
-use measure::disks::{Counts, DeviceStack, Disk};
+use measure::disks::{Counts, Disk};
 use measure::units::number;
-use measure::{DirLocation, Mount, Root, virtualization};
+use measure::{DirLocation, Root, Storage, printable, virtualization};
 
 use super::judge::micros;
 use super::probe::{IoCounts, Probe};
 
 #[derive(Clone, Debug)]
 pub(super) struct Evidence {
-    /// The file system type, such as `ext4`. Empty if no mount was found.
-    pub(super) file_system: String,
-    pub(super) options: Vec<String>,
+    pub(super) storage: Storage,
     /// The hypervisor, if this is a virtual machine.
     pub(super) virtualized: Option<String>,
     pub(super) devices: Vec<Device>,
@@ -27,11 +23,8 @@ pub(super) struct Device {
     pub(super) model: String,
     /// The kernel's view of the write cache, which decides whether it sends flushes.
     pub(super) cache: Cache,
-    /// The cache type that a SCSI or SATA disk reports. An administrator can override the kernel's view.
-    pub(super) reported_cache: Cache,
     pub(super) rotational: bool,
     pub(super) link: Link,
-    pub(super) backing_file: Option<String>,
     /// The I/O counted during the syncs, including that of other processes.
     pub(super) counts: Option<Counts>,
     /// The estimated part of `counts` due to other processes, extrapolated from the idle intervals.
@@ -52,8 +45,6 @@ pub(super) enum Link {
     /// A SATA disk that is not behind a caching controller.
     Ata,
     Usb,
-    /// A RAM disk.
-    Memory,
     /// Anything else, such as NVMe, a battery-backed controller or a virtual disk.
     Other,
 }
@@ -61,15 +52,12 @@ pub(super) enum Link {
 impl Evidence {
     /// Collects everything except the measurements.
     pub(super) fn gather(root: &Root, place: &DirLocation) -> Evidence {
-        let mount = Mount::of(&root.0, &place.path);
-        let stack = DeviceStack::of(&root.0, place.device, mount.as_ref());
-        let (file_system, options) = mount.map_or_else(Default::default, |mount| (mount.kind, mount.options));
+        let storage = Storage::at(&root.0, place);
         Evidence {
-            file_system,
-            options,
             virtualized: virtualization(root),
-            devices: stack.disks.into_iter().map(Device::of).collect(),
-            probe: Probe { copy: Duration::ZERO, direct: None, sync: Duration::ZERO, syncs: 0 },
+            devices: storage.top_devices().disks.into_iter().map(Device::of).collect(),
+            probe: Probe::default(),
+            storage,
         }
     }
 
@@ -91,11 +79,11 @@ impl Evidence {
 
     /// Name and value pairs for the terminal.
     pub(super) fn figures(&self) -> Vec<(String, String)> {
-        let Probe { copy, direct, sync, syncs } = self.probe;
-        let mut figures = vec![
-            ("file system".to_owned(), format!("{} ({})", self.file_system, self.options.join(","))),
-            ("machine".to_owned(), self.virtualized.clone().unwrap_or_else(|| "not virtualized".to_owned())),
-        ];
+        let Probe { copy, direct, sync, syncs, .. } = self.probe;
+        let mut figures = vec![(
+            "machine".to_owned(),
+            self.virtualized.clone().unwrap_or_else(|| "not virtualized".to_owned()),
+        )];
         for device in &self.devices {
             let cache = match device.cache {
                 Cache::Volatile => "a volatile write cache",
@@ -141,27 +129,18 @@ impl Device {
         };
         let vendor = file("device/vendor").filter(|vendor| !vendor.starts_with("0x"));
         let path = disk.path.to_string_lossy();
-        let memory = ["ram", "zram", "pmem"].iter().any(|kind| disk.name.starts_with(kind));
         let link = match &vendor {
             _ if path.contains("/usb") => Link::Usb,
-            // Persistent memory survives power loss, so it is not a RAM disk.
-            _ if memory && !disk.name.starts_with("pmem") => Link::Memory,
             Some(vendor) if vendor == "ATA" => Link::Ata,
             _ => Link::Other,
         };
-        let reported_cache =
-            std::fs::read_dir(disk.path.join("device/scsi_disk")).ok().and_then(|mut found| {
-                std::fs::read_to_string(found.next()?.ok()?.path().join("cache_type")).ok()
-            });
         let names = [vendor, file("device/model")].into_iter().flatten();
         let model = names.collect::<Vec<_>>().join(" ");
         Device {
-            model: if model.is_empty() { "unknown model".to_owned() } else { model },
+            model: if model.is_empty() { "unknown model".to_owned() } else { printable(&model) },
             cache: cache(file("queue/write_cache")),
-            reported_cache: cache(reported_cache.map(|word| word.trim().to_owned())),
             rotational: file("queue/rotational").as_deref() == Some("1"),
             link,
-            backing_file: file("loop/backing_file"),
             counts: None,
             others: Counts::default(),
             name: disk.name.clone(),

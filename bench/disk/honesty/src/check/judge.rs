@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use measure::units;
+use measure::{opaque_reason, units};
 
 use super::evidence::{Cache, Device, Evidence, Link};
 
@@ -10,6 +10,7 @@ use super::evidence::{Cache, Device, Evidence, Link};
 pub(super) enum Plausibility {
     Plausible,
     Suspicious,
+    InMemory,
     CannotTell,
 }
 
@@ -24,6 +25,8 @@ pub(super) struct Verdict {
 const HALF_ROTATION: Duration = Duration::from_millis(2);
 /// No device completes a request faster than this.
 const MIN_DEVICE_LATENCY: Duration = Duration::from_micros(5);
+/// A sync that is faster than this, and never gives up the CPU, has only copied the data.
+const MAX_COPY_LATENCY: Duration = Duration::from_micros(50);
 /// A hypervisor that only copies to its memory responds faster than this.
 const HOST_MEMORY_LATENCY: Duration = Duration::from_micros(100);
 
@@ -32,75 +35,59 @@ const MAX_FOREIGN_FLUSHES: u64 = 2;
 
 /// The first rule that applies decides.
 pub(super) fn judge(evidence: &Evidence) -> Verdict {
-    let rules = [
-        opaque_file_system,
-        barriers_disabled,
-        missing_writes,
-        cache_overridden,
-        missing_flushes,
-        implausible_latency,
-    ];
+    let rules = [unsafe_layer, no_counters, missing_writes, missing_flushes, implausible_latency];
     let found = rules.iter().find_map(|rule| rule(evidence));
-    let (result, mut reasons) = match found {
-        Some((result, reason)) => (result, vec![reason]),
-        None => (Plausibility::Plausible, vec![plausible(evidence)]),
+    let (result, reason) = match (found, &evidence.storage.unknown) {
+        (None | Some((Plausibility::CannotTell, _)), Some(unknown)) => {
+            (Plausibility::CannotTell, unknown.clone())
+        }
+        (Some(found), _) => found,
+        (None, None) => (Plausibility::Plausible, plausible(evidence)),
     };
-    if result != Plausibility::Suspicious {
-        if let Some(file) = evidence.devices.iter().find_map(|device| device.backing_file.as_ref()) {
-            reasons.push(format!(
-                "The device is backed by the file {file}: also check the directory of that file."
-            ));
-        }
-        if result == Plausibility::Plausible
-            && let Some(name) = &evidence.virtualized
-        {
-            reasons.push(format!(
-                "This check runs inside {name}, and cannot see what the host does with a flush."
-            ));
-        }
+    let mut reasons = vec![reason];
+    if result == Plausibility::Plausible
+        && let Some(name) = &evidence.virtualized
+    {
+        reasons
+            .push(format!("This check runs inside {name}, and cannot see what the host does with a flush."));
     }
     Verdict { result, reasons }
 }
 
 type RuleResult = Option<(Plausibility, String)>;
 
-/// File systems for which the kernel's counters are meaningless.
-fn opaque_file_system(evidence: &Evidence) -> RuleResult {
-    let cannot =
-        |reason: &str| Some((Plausibility::CannotTell, format!("{}: {reason}", evidence.file_system)));
-    match evidence.file_system.as_str() {
-        "tmpfs" | "ramfs" => cannot("the data is in memory and does not survive a power cut."),
-        "nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "glusterfs" | "lustre" | "9p" | "virtiofs" => {
-            cannot("durability depends on the file server or the host.")
+/// A layer that is known to keep the data in memory, or to drop syncs.
+fn unsafe_layer(evidence: &Evidence) -> RuleResult {
+    match &evidence.storage.memory {
+        Some(memory) => {
+            Some((Plausibility::InMemory, format!("The data is on {memory}, which is in memory.")))
         }
-        "zfs" | "bcachefs" => cannot(
-            "the file system has its own log and may span several devices, so the counters are inconclusive.",
-        ),
-        "overlay" if evidence.options.iter().any(|option| option == "volatile") => {
-            Some((Plausibility::Suspicious, "overlay, mounted with `volatile`: syncs do nothing.".to_owned()))
-        }
-        kind if kind.starts_with("fuse") => {
-            cannot("durability depends on the process that serves the file system.")
-        }
-        _ if evidence.devices.is_empty() => cannot("the kernel reports no block device."),
-        _ if evidence.devices.iter().any(|device| device.link == Link::Memory) => Some((
-            Plausibility::CannotTell,
-            "The device is a RAM disk and does not survive a power cut.".to_owned(),
-        )),
-        _ => None,
+        None => Some((Plausibility::Suspicious, evidence.storage.dropped_syncs.clone()?)),
     }
 }
 
-/// Mount options that disable the flushes that the device needs.
-fn barriers_disabled(evidence: &Evidence) -> RuleResult {
-    let off = evidence.options.iter().find(|option| matches!(option.as_str(), "nobarrier" | "barrier=0"))?;
-    evidence.devices.iter().find(|device| device.cache == Cache::Volatile).map(|device| {
+/// Where the kernel's counters are missing or meaningless, only the syncs themselves are evidence.
+fn no_counters(evidence: &Evidence) -> RuleResult {
+    let storage = &evidence.storage;
+    let is_opaque = storage.mount.as_ref().is_some_and(|mount| opaque_reason(&mount.kind).is_some());
+    if !is_opaque && !evidence.devices.is_empty() {
+        return None;
+    }
+    if waits_for_no_device(evidence) {
+        let sync = micros(evidence.probe.sync);
         let text = format!(
-            "Mounted with {off}, while {} has a volatile write cache: syncs do not flush it.",
-            device.name
+            "A sync on {} takes {sync} and waits for no device: the data stays in memory.",
+            storage.text
         );
-        (Plausibility::Suspicious, text)
-    })
+        return Some((Plausibility::InMemory, text));
+    }
+    Some((Plausibility::CannotTell, storage.unknown.clone()?))
+}
+
+fn waits_for_no_device(evidence: &Evidence) -> bool {
+    let probe = evidence.probe;
+    let kept_cpu = probe.context_switches.is_some_and(|switches| switches < probe.syncs / 4);
+    probe.syncs > 0 && (probe.sync < MIN_DEVICE_LATENCY || (kept_cpu && probe.sync < MAX_COPY_LATENCY))
 }
 
 fn missing_writes(evidence: &Evidence) -> RuleResult {
@@ -119,7 +106,8 @@ fn missing_writes(evidence: &Evidence) -> RuleResult {
     // Writes of other processes could hide missing writes, so subtract them.
     let others: u64 = evidence.devices.iter().map(|device| device.others.writes).sum();
     let own = writes.saturating_sub(others);
-    if own < syncs / 2 {
+    let is_hidden = own < syncs / 2;
+    if is_hidden && !waits_for_no_device(evidence) {
         let text = format!(
             "The device received {} writes during {syncs} syncs, and other processes cause about {} in that time, \
              which hides the writes of the syncs. Run the check again on an idle machine.",
@@ -128,24 +116,11 @@ fn missing_writes(evidence: &Evidence) -> RuleResult {
         );
         return Some((Plausibility::CannotTell, text));
     }
-    (evidence.probe.sync < MIN_DEVICE_LATENCY).then(|| {
+    (is_hidden || evidence.probe.sync < MIN_DEVICE_LATENCY).then(|| {
         let text = format!(
             "A sync takes {}, about as long as a copy in memory ({}): no device is that fast.",
             micros(evidence.probe.sync),
             micros(evidence.probe.copy)
-        );
-        (Plausibility::Suspicious, text)
-    })
-}
-
-/// An administrator has told the kernel that the device has no write cache.
-fn cache_overridden(evidence: &Evidence) -> RuleResult {
-    let found = |device: &&Device| device.reported_cache == Cache::Volatile && device.cache == Cache::Safe;
-    evidence.devices.iter().find(found).map(|device| {
-        let text = format!(
-            "{} reports that its write cache is on, but the kernel is configured not to flush it (queue/write_cache \
-             is `write through`).",
-            device.name
         );
         (Plausibility::Suspicious, text)
     })

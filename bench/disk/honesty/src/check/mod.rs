@@ -13,25 +13,66 @@ mod probe;
 mod tests;
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use measure::{DirLocation, DirOwner, Result, Root, Stop, WorkDir, guard, note, print_line};
+use measure::{
+    DirLocation, DirOwner, Result, Root, Setup, Stop, WorkDir, guard, note, print_line, public_path,
+};
 
 use super::Judgment;
 use evidence::Evidence;
 use judge::{Plausibility, judge};
+use probe::Waits;
 
 const MAKER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
 
-/// Why syncs do not seem to reach the medium, if so. Syncs for at most `time`, and leaves a file in `dir`.
-pub fn suspicion(dir: &Path, time: Duration, stop: &Stop) -> Result<Option<String>> {
-    let verdict = judge(&measure(dir, time, stop)?);
-    Ok((verdict.result == Plausibility::Suspicious).then(|| verdict.reasons.join(" ")))
+/// The result of a short check, for the commands that give a verdict.
+#[derive(Clone, Debug)]
+pub struct Examination {
+    /// What happens to synced data.
+    pub durability: Durability,
+    /// The start and the length of each call that could wait for the disk.
+    pub waits: Vec<(Instant, Duration)>,
 }
 
-fn measure(dir: &Path, time: Duration, stop: &Stop) -> Result<Evidence> {
-    let mut evidence = Evidence::gather(&Root::real(), &DirLocation::of(dir));
-    let (probe, counted) = probe::run(dir, time, stop, &|| evidence.counts())?;
+/// Whether synced data survives a power cut. Each reason is printable, and ends with a period.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// No problem was found.
+    Plausible,
+    /// The storage cannot be followed to a disk, or the evidence is inconclusive.
+    Unknown(String),
+    /// The data is only in memory.
+    InMemory(String),
+    /// Syncs do not reach the medium.
+    SyncsDropped(String),
+}
+
+/// Syncs for at most `time`, and leaves a file in `dir`.
+pub fn examine(dir: &Path, time: Duration, stop: &Stop) -> Result<Examination> {
+    let waits = Waits::default();
+    let verdict = judge(&measure(dir, time, stop, &waits)?);
+    let reason = verdict.reasons.join(" ");
+    let durability = match verdict.result {
+        Plausibility::Plausible => Durability::Plausible,
+        Plausibility::CannotTell => Durability::Unknown(reason),
+        Plausibility::InMemory => Durability::InMemory(reason),
+        Plausibility::Suspicious => Durability::SyncsDropped(reason),
+    };
+    Ok(Examination { durability, waits: waits.into_spans() })
+}
+
+/// Why syncs do not seem to reach the medium, if so.
+pub fn suspicion(dir: &Path, time: Duration, stop: &Stop) -> Result<Option<String>> {
+    Ok(match examine(dir, time, stop)?.durability {
+        Durability::InMemory(reason) | Durability::SyncsDropped(reason) => Some(reason),
+        Durability::Plausible | Durability::Unknown(_) => None,
+    })
+}
+
+fn measure(dir: &Path, time: Duration, stop: &Stop, waits: &Waits) -> Result<Evidence> {
+    let mut evidence = waits.time(|| Evidence::gather(&Root::real(), &DirLocation::of(dir)));
+    let (probe, counted) = probe::run(dir, time, stop, &|| evidence.counts(), waits)?;
     evidence.measured(&counted, probe);
     Ok(evidence)
 }
@@ -43,12 +84,13 @@ pub(super) fn run(dir: &Path) -> Result<Judgment> {
     let stop = Stop::listen()?;
     note(format_args!(
         "{}: writes and syncs one block for a few seconds; everything is removed at the end",
-        dir.display()
+        public_path(dir)
     ));
     let work = WorkDir::create(dir, MAKER)?;
-    let evidence = measure(work.path(), Duration::from_secs(4), &stop)?;
+    let evidence = measure(work.path(), Duration::from_secs(4), &stop, &Waits::default())?;
     drop(work);
     let verdict = judge(&evidence);
+    print_line(Setup::of(dir).lines(MAKER.program));
     for (name, value) in evidence.figures() {
         print_line(format_args!("{name:<14}{value}"));
     }
@@ -57,14 +99,14 @@ pub(super) fn run(dir: &Path) -> Result<Judgment> {
     }
     print_line(match verdict.result {
         Plausibility::Plausible => "plausible: no problem found; only a power cut can prove durability",
-        Plausibility::Suspicious => "suspicious: see above",
+        Plausibility::Suspicious | Plausibility::InMemory => "suspicious: see above",
         Plausibility::CannotTell => {
             "cannot tell: see above; test with a power cut (graven-disk honesty write --help)"
         }
     });
     Ok(match verdict.result {
         Plausibility::Plausible => Judgment::Honest,
-        Plausibility::Suspicious => Judgment::Dishonest,
+        Plausibility::Suspicious | Plausibility::InMemory => Judgment::Dishonest,
         Plausibility::CannotTell => Judgment::CannotTell,
     })
 }

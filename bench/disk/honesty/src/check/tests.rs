@@ -31,6 +31,7 @@ struct Machine {
     flushes: f64,
     /// Writes and flushes of other processes per second.
     others: f64,
+    context_switches: u64,
     old_kernel: bool,
     partition: bool,
     micros: (f64, Option<f64>, f64),
@@ -51,6 +52,7 @@ const NVME: Machine = Machine {
     writes: 1.0,
     flushes: 1.0,
     others: 0.0,
+    context_switches: SYNCS,
     old_kernel: false,
     partition: true,
     micros: (1.5, Some(20.0), 900.0),
@@ -130,10 +132,15 @@ impl Machine {
         counted.syncs.add(Duration::from_secs(1), &between, &evidence.counts());
         let micros = |micros: f64| Duration::from_secs_f64(micros / 1e6);
         let (copy, direct, sync) = self.micros;
-        let probe =
-            Probe { copy: micros(copy), direct: direct.map(micros), sync: micros(sync), syncs: SYNCS };
+        let probe = Probe {
+            copy: micros(copy),
+            direct: direct.map(micros),
+            sync: micros(sync),
+            syncs: SYNCS,
+            context_switches: Some(self.context_switches),
+        };
         evidence.measured(&counted, probe);
-        assert!(evidence.figures().len() > 4);
+        assert!(evidence.figures().len() > 3);
         judge(&evidence)
     }
 
@@ -182,21 +189,34 @@ fn honest_devices_are_never_suspicious() {
 fn is_inconclusive_without_kernel_counters() {
     use Plausibility::CannotTell;
     for (file_system, text) in [
-        ("tmpfs", "memory"),
         ("nfs4", "depends on the file server"),
         ("fuse.sshfs", "depends on the process"),
         ("9p", "the file server or the host"),
         ("zfs", "several devices"),
-        ("overlay", "no block device"),
+        ("overlay", "upper directory is not visible"),
+        ("ubifs", "no block device"),
     ] {
         Machine { file_system, disk: "none", source: "none", ..NVME }.expect(CannotTell, text);
     }
-    Machine { disk: "zram0", bus: "virtual", ..NVME }.expect(CannotTell, "is a RAM disk");
     Machine { old_kernel: true, ..NVME }.expect(CannotTell, "does not count flushes");
     Machine { cache: None, ..NVME }
         .expect(CannotTell, "does not report whether the device has a volatile cache");
     Machine { bus: "pci0/usb1/1-1/host6", cache: Some("write through"), flushes: 0.0, ..NVME }
         .expect(CannotTell, "USB adapters");
+}
+
+#[test]
+fn finds_memory_by_its_name_or_by_syncs_that_do_not_wait() {
+    use Plausibility::{CannotTell, InMemory, Suspicious};
+    Machine { file_system: "tmpfs", ..NVME }.expect(InMemory, "on a tmpfs");
+    Machine { disk: "zram0", bus: "virtual", ..NVME }.expect(InMemory, "on a RAM disk");
+    let hidden = Machine { file_system: "overlay", micros: (1.5, None, 20.0), ..NVME };
+    hidden.expect(CannotTell, "not visible");
+    let copying = Machine { context_switches: 5, ..hidden };
+    copying.expect(InMemory, "waits for no device");
+    // The writes of other processes do not hide that syncs are intercepted.
+    Machine { file_system: "ext4", others: 400.0, writes: 0.0, ..copying }
+        .expect(Suspicious, "a copy in memory");
 }
 
 /// If other processes flush the disk, the raw count cannot show whether our syncs do.

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use measure::Mount;
+use measure::{Mount, public_path};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statvfs, statx};
 
 /// The path of a directory and the identity of its file system.
@@ -17,6 +17,12 @@ pub(crate) fn location(dir: &Path) -> String {
         format!("{} {identity}", mount.kind)
     });
     format!("{} ({what})", path.display())
+}
+
+/// A [`location`] without the identity of the file system, which can name a file server.
+pub(crate) fn public_location(location: &str) -> String {
+    let path = location.rsplit_once(" (").map_or(location, |(path, _)| path);
+    public_path(Path::new(path))
 }
 
 /// The UUID that udev has read from the device.
@@ -69,6 +75,7 @@ mod tests {
         let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         assert_eq!(location(one.path()), location(one.path()));
         assert_ne!(location(one.path()), location(other.path()));
+        assert_eq!(public_location("/a (b) (nfs4 filer:/a)"), "/a (b)");
         let uptime = Uptime::now(one.path()).unwrap();
         assert_eq!(Uptime::now(other.path()), Some(uptime.clone()), "one boot, one mount");
         let other_mount = Uptime::now(Path::new("/proc")).unwrap();

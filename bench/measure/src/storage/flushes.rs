@@ -1,0 +1,64 @@
+//! Settings that keep the kernel from flushing a volatile write cache. Each rule returns a sentence.
+
+use std::path::Path;
+
+use crate::disks::{DeviceStack, Disk, entries};
+use crate::mount::Mount;
+use crate::root::read_trimmed;
+
+const NO_BARRIER: [&str; 4] = ["nobarrier", "barrier=0", "barrier=none", "fsync_mode=nobarrier"];
+/// Bounds the descent, in case sysfs has a cycle.
+const MAX_DEPTH: usize = 8;
+
+/// Such an option is harmless without a volatile cache.
+pub(super) fn disabled_by_option(mount: &Mount, devices: &DeviceStack) -> Option<String> {
+    let option = NO_BARRIER.into_iter().find(|option| mount.has(option))?;
+    let name = &devices.disks.iter().find(|disk| is_write_back(&disk.path))?.name;
+    Some(format!("Mounted with {option}, while {name} has a volatile write cache: syncs do not flush it."))
+}
+
+/// An administrator has told the kernel that a disk or a volume has no write cache.
+pub(super) fn disabled_by_queue(devices: &DeviceStack) -> Option<String> {
+    let disk = devices.disks.iter().find(|disk| is_write_through(&disk.path) && reports_cache(disk));
+    let name = match disk {
+        Some(disk) => disk.name.clone(),
+        None => volume_without_flushes(devices.top.as_ref()?, MAX_DEPTH)?,
+    };
+    Some(format!(
+        "{name} has a volatile write cache, but the kernel is configured not to flush it (queue/write_cache is \
+         `write through`)."
+    ))
+}
+
+/// Whether the drive itself says that its cache is on.
+fn reports_cache(disk: &Disk) -> bool {
+    let scsi = entries(&disk.path.join("device/scsi_disk"));
+    let virtio = [&disk.path];
+    let mut modes = scsi.iter().chain(virtio).filter_map(|dir| read_trimmed(&dir.join("cache_type")));
+    // The NVMe driver enables FUA only for a drive with a volatile cache.
+    let nvme = disk.name.starts_with("nvme") && disk.read("queue/fua").as_deref() == Some("1");
+    nvme || modes.any(|mode| mode.starts_with("write back"))
+}
+
+/// The name of a device that takes no flushes, although a device directly below it needs them.
+fn volume_without_flushes(device: &Path, depth: usize) -> Option<String> {
+    let device = whole(device);
+    let below = entries(&device.join("slaves"));
+    if is_write_through(device) && below.iter().any(|lower| is_write_back(whole(lower))) {
+        return Some(device.file_name()?.to_string_lossy().into_owned());
+    }
+    below.iter().find_map(|lower| volume_without_flushes(lower, depth.checked_sub(1)?))
+}
+
+/// A partition uses the queue of the whole device.
+fn whole(device: &Path) -> &Path {
+    device.parent().filter(|_| device.join("partition").exists()).unwrap_or(device)
+}
+
+pub(super) fn is_write_through(device: &Path) -> bool {
+    read_trimmed(&device.join("queue/write_cache")).as_deref() == Some("write through")
+}
+
+fn is_write_back(device: &Path) -> bool {
+    read_trimmed(&device.join("queue/write_cache")).as_deref() == Some("write back")
+}

@@ -1,0 +1,200 @@
+//! Follows a directory down to what stores it, and finds the layers that cannot keep synced data.
+//!
+//! ```text
+//! overlay on ext4 on loop0 (the file /data/image) on xfs on dm-0 (LVM) on sda2 (partition) on sda
+//! ```
+//!
+//! A [`DeviceStack`] has the block devices of one file system. An overlay and a loop device each lead to another file
+//! system. Nothing is written or measured here.
+
+mod backing_file;
+mod flushes;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::path::Path;
+
+use crate::disks::{DeviceStack, Disk};
+use crate::mount::Mount;
+use crate::overlay::upper_file_system;
+use crate::root::DirLocation;
+use backing_file::Backing;
+
+/// Bounds the descent, in case a path leads back to a higher layer.
+const MAX_DEPTH: usize = 16;
+
+/// The `statfs` magic numbers of in-memory file systems.
+const IN_MEMORY: [(u64, &str); 2] = [(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
+
+/// All layers below a directory.
+#[derive(Clone, Debug, Default)]
+pub struct Storage {
+    /// The layers from the top down.
+    pub text: String,
+    /// The mount that holds the directory.
+    pub mount: Option<Mount>,
+    /// The layer that keeps the data in memory: `a tmpfs`.
+    pub memory: Option<String>,
+    /// A sentence on the layer that drops syncs.
+    pub dropped_syncs: Option<String>,
+    /// A sentence on the layer that cannot be followed.
+    pub unknown: Option<String>,
+    /// The block devices of each file system that has some, from the top down.
+    stacks: Vec<DeviceStack>,
+}
+
+impl Storage {
+    /// The storage of a directory on this machine. This can wait for the disk.
+    pub fn of(dir: &Path) -> Storage {
+        let mut storage = Storage::at(Path::new("/"), &DirLocation::of(dir));
+        // This works without `/proc` too.
+        storage.memory = in_memory(dir).map(|name| format!("a {name}")).or(storage.memory);
+        storage
+    }
+
+    /// `root` is `/` except in tests.
+    pub fn at(root: &Path, place: &DirLocation) -> Storage {
+        let mut storage = Storage { mount: Mount::of(root, &place.path), ..Storage::default() };
+        storage.text = storage.follow_file_system(root, place, MAX_DEPTH);
+        storage
+    }
+
+    /// The block devices of the highest file system that has some.
+    pub fn top_devices(&self) -> DeviceStack {
+        self.stacks.first().cloned().unwrap_or_default()
+    }
+
+    /// The disks of all layers, with the loop devices, from the top down.
+    pub fn disks(&self) -> Vec<Disk> {
+        let mut disks: Vec<Disk> = Vec::new();
+        for disk in self.stacks.iter().flat_map(|stack| &stack.disks) {
+            if !disks.iter().any(|known| known.name == disk.name) {
+                disks.push(disk.clone());
+            }
+        }
+        disks
+    }
+
+    /// The lowest disks that are known. They are loop devices only if there are no others.
+    pub(crate) fn drives(&self) -> Vec<Disk> {
+        let (loops, drives): (Vec<_>, Vec<_>) = self.disks().into_iter().partition(Disk::is_loop);
+        if drives.is_empty() { loops } else { drives }
+    }
+
+    /// Each `follow_` method returns the text of its layer and of those below it.
+    fn follow_file_system(&mut self, root: &Path, place: &DirLocation, depth: usize) -> String {
+        let mount = Mount::of(root, &place.path);
+        let kind = mount.as_ref().map_or_else(|| "an unknown file system".to_owned(), Mount::public_kind);
+        if ["tmpfs", "ramfs", "devtmpfs", "hugetlbfs", "rootfs"].contains(&kind.as_str()) {
+            self.memory.get_or_insert(format!("a {kind}"));
+            return kind;
+        }
+        if let Some(overlay) = mount.as_ref().filter(|_| kind == "overlay") {
+            return self.follow_overlay(root, overlay, &place.path, depth);
+        }
+        let devices = DeviceStack::of(root, place.device, mount.as_ref());
+        match &mount {
+            Some(mount) => self.note_dropped(flushes::disabled_by_option(mount, &devices)),
+            None => self.note_unknown(&kind, "its mount is not visible here"),
+        }
+        if let Some(reason) = opaque_reason(&kind) {
+            self.note_unknown(&kind, reason);
+        }
+        if devices.disks.is_empty() {
+            self.note_unknown(&kind, "the kernel reports no block device");
+            return kind;
+        }
+        format!("{kind} on {}", self.follow_devices(root, &devices, depth))
+    }
+
+    fn follow_overlay(&mut self, root: &Path, overlay: &Mount, path: &Path, depth: usize) -> String {
+        if let Some(option) = ["volatile", "fsync=volatile"].into_iter().find(|option| overlay.has(option)) {
+            self.note_dropped(Some(format!("The overlay is mounted with `{option}`: syncs do nothing.")));
+        }
+        let Some(upper) = upper_file_system(root, overlay, path).filter(|_| depth > 0) else {
+            self.note_unknown("the overlay", "its upper directory is not visible here");
+            return "overlay".to_owned();
+        };
+        format!("overlay on {}", self.follow_file_system(root, &DirLocation::of(&upper), depth - 1))
+    }
+
+    fn follow_devices(&mut self, root: &Path, devices: &DeviceStack, depth: usize) -> String {
+        self.stacks.push(devices.clone());
+        self.note_dropped(flushes::disabled_by_queue(devices));
+        let mut text = devices.text.clone();
+        for disk in &devices.disks {
+            let is_any_of = |drivers: &[&str]| drivers.iter().any(|driver| disk.name.starts_with(driver));
+            if is_any_of(&["ram", "zram", "nullb"])
+                || disk.read("device/model").as_deref() == Some("scsi_debug")
+            {
+                self.memory.get_or_insert(format!("a RAM disk ({})", disk.name));
+            } else if is_any_of(&["nbd", "rbd", "ublk"]) {
+                self.note_unknown(&disk.name, "durability depends on the server of the device");
+            } else if is_any_of(&["dm-", "md", "drbd", "zd"]) {
+                self.note_unknown(&disk.name, "the kernel reports no device below it");
+            } else if disk.is_loop()
+                && let Some(below) = self.follow_loop(root, disk, depth)
+            {
+                if devices.disks.len() > 1 {
+                    text += &format!("; {} is", disk.name);
+                }
+                text += &format!(" on {below}");
+            }
+        }
+        text
+    }
+
+    fn follow_loop(&mut self, root: &Path, disk: &Disk, depth: usize) -> Option<String> {
+        let higher_stacks = self.stacks.len();
+        let text = match Backing::of(root, disk).filter(|_| depth > 0) {
+            Some(Backing::File(place)) => Some(self.follow_file_system(root, &place, depth - 1)),
+            Some(Backing::Device(devices)) => Some(self.follow_devices(root, &devices, depth - 1)),
+            Some(Backing::Memory) => Some(self.memory.get_or_insert_with(|| "a memfd".to_owned()).clone()),
+            None => {
+                self.note_unknown(&disk.name, "its file is not visible here");
+                None
+            }
+        };
+        if flushes::is_write_through(&disk.path) {
+            let setting = format!("The loop device {} is set to `write through`", disk.name);
+            // A file server may make each direct write durable. A local file system does not.
+            let is_served = text.is_some() && self.stacks.len() == higher_stacks;
+            if is_served && disk.read("loop/dio").as_deref() == Some("1") {
+                self.unknown = Some(format!(
+                    "{setting}, which is safe only without a cache below it, and the storage there is unknown."
+                ));
+            } else {
+                self.note_dropped(Some(format!("{setting}: syncs do not flush its file.")));
+            }
+        }
+        text
+    }
+
+    fn note_dropped(&mut self, reason: Option<String>) {
+        self.dropped_syncs = self.dropped_syncs.take().or(reason);
+    }
+
+    fn note_unknown(&mut self, layer: &str, reason: &str) {
+        self.unknown.get_or_insert(format!("The storage cannot be followed below {layer}: {reason}."));
+    }
+}
+
+/// The name of the file system, if it is an in-memory one.
+fn in_memory(dir: &Path) -> Option<&'static str> {
+    let found = rustix::fs::statfs(dir).ok()?;
+    // The type of `f_type` is signed on some architectures and 32 bits wide on others.
+    let magic = found.f_type as u64 & 0xffff_ffff;
+    IN_MEMORY.iter().find(|(known, _)| *known == magic).map(|(_, name)| *name)
+}
+
+/// Why the kernel's block devices do not show what a file system does with a sync.
+pub fn opaque_reason(kind: &str) -> Option<&'static str> {
+    match kind {
+        "nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "glusterfs" | "lustre" | "9p" | "virtiofs" => {
+            Some("durability depends on the file server or the host")
+        }
+        "zfs" | "bcachefs" => Some("the file system has its own log and may span several devices"),
+        _ if kind.starts_with("fuse") => Some("durability depends on the process that serves it"),
+        _ => None,
+    }
+}
