@@ -58,12 +58,10 @@ impl Mount {
         mount_table(root).lines().filter_map(parse).collect()
     }
 
-    /// The mounts of the file system with this device number.
-    pub(crate) fn of_device(root: &Path, (major, minor): (u32, u32)) -> impl Iterator<Item = Mount> {
+    /// A mount of the file system with this device number.
+    pub(crate) fn of_device(root: &Path, (major, minor): (u32, u32)) -> Option<Mount> {
         let number = format!("{major}:{minor}");
-        let table = mount_table(root);
-        let lines = table.lines().filter(|line| line.split(' ').nth(2) == Some(&number));
-        lines.filter_map(parse).collect::<Vec<_>>().into_iter()
+        mount_table(root).lines().find(|line| line.split(' ').nth(2) == Some(&number)).and_then(parse)
     }
 
     /// The value of the option `name`.

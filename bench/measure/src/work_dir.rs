@@ -90,6 +90,7 @@ impl WorkDir {
 impl Drop for WorkDir {
     fn drop(&mut self) {
         // If this fails, the next run removes the rest.
+        remove_all_but_marker(&self.path);
         remove_with_retries(&self.path);
     }
 }
@@ -134,7 +135,19 @@ fn remove_leftover(path: &Path, owner: DirOwner) -> Result<()> {
     };
     lock(&mark)
         .map_err(|_| usage(path, &format!("is in use by another {program}: wait or give {option}")))?;
+    remove_all_but_marker(path);
     fs::remove_dir_all(path).map_err(|error| usage(path, &format!("cannot be removed: {error}")))
+}
+
+/// Removing large files takes long. If the process is killed meanwhile, the next run needs the marker to continue.
+fn remove_all_but_marker(dir: &Path) {
+    if dir.is_symlink() {
+        return;
+    }
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    for path in entries.map(|entry| entry.path()).filter(|path| !path.ends_with(MARKER_FILE)) {
+        let _ = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));
+    }
 }
 
 fn lock(mark: &File) -> io::Result<()> {
@@ -161,6 +174,23 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "only the marker is left");
         drop(dir);
         assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn removes_the_marker_last() {
+        use rustix::fs::inotify;
+
+        let parent = tempfile::tempdir().unwrap();
+        let dir = WorkDir::create(parent.path(), DIR_OWNER).unwrap();
+        (0..50).for_each(|number| fs::write(dir.path().join(number.to_string()), "").unwrap());
+        let events = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
+        inotify::add_watch(&events, dir.path(), inotify::WatchFlags::DELETE).unwrap();
+        drop(dir);
+        let mut buffer = [std::mem::MaybeUninit::uninit(); 512];
+        let mut reader = inotify::Reader::new(events, &mut buffer);
+        for _ in 0..50 {
+            assert_ne!(reader.next().unwrap().file_name().unwrap().to_str(), Ok(MARKER_FILE));
+        }
     }
 
     #[test]

@@ -13,6 +13,8 @@ use crate::system_tool;
 pub(super) enum Backing {
     /// The file, or another path on its file system.
     File(DirLocation),
+    /// The mount and the device number of a file that no path leads to.
+    Mount(Mount, (u32, u32)),
     /// The file is a block device.
     Device(DeviceStack),
     Memory,
@@ -36,14 +38,17 @@ impl Backing {
             return Some(Backing::Memory);
         }
         let nearest = DirLocation::of(path.ancestors().find(|dir| dir.is_dir())?);
+        // The path of a file on an unmounted file system starts at `/`, so that directory proves nothing.
+        let is_deleted_there = name.ends_with(" (deleted)") && nearest.path != Path::new("/");
         let place = match device_of_file(root, disk) {
             Some(device) if device == nearest.device => nearest,
-            Some(device) => {
-                let mut places = Mount::of_device(root, device).map(|mount| DirLocation::of(&mount.point));
-                places.find(|place| place.device == device)?
-            }
-            // The path of a file on an unmounted file system starts at `/`, so that directory proves nothing.
-            None if name.ends_with(" (deleted)") && nearest.path != Path::new("/") => nearest,
+            Some(device) => match Mount::of_device(root, device) {
+                Some(mount) => return Some(Backing::Mount(mount, device)),
+                // An overlay of several file systems gives its files other device numbers than its directories.
+                None if is_deleted_there && Mount::of(root, &nearest.path)?.kind == "overlay" => nearest,
+                None => return None,
+            },
+            None if is_deleted_there => nearest,
             None => return None,
         };
         Some(Backing::File(place))

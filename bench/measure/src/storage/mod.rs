@@ -83,7 +83,16 @@ impl Storage {
 
     /// Each `follow_` method returns the text of its layer and of those below it.
     fn follow_file_system(&mut self, root: &Path, place: &DirLocation, depth: usize) -> String {
-        let mount = Mount::of(root, &place.path);
+        self.follow_mount(root, Mount::of(root, &place.path), place, depth)
+    }
+
+    fn follow_mount(
+        &mut self,
+        root: &Path,
+        mount: Option<Mount>,
+        place: &DirLocation,
+        depth: usize,
+    ) -> String {
         let kind = mount.as_ref().map_or_else(|| "an unknown file system".to_owned(), Mount::public_kind);
         if ["tmpfs", "ramfs", "devtmpfs", "hugetlbfs", "rootfs"].contains(&kind.as_str()) {
             self.memory.get_or_insert(format!("a {kind}"));
@@ -148,6 +157,10 @@ impl Storage {
         let higher_stacks = self.stacks.len();
         let text = match Backing::of(root, disk).filter(|_| depth > 0) {
             Some(Backing::File(place)) => Some(self.follow_file_system(root, &place, depth - 1)),
+            Some(Backing::Mount(mount, device)) => {
+                let place = DirLocation { path: mount.point.clone(), device };
+                Some(self.follow_mount(root, Some(mount), &place, depth - 1))
+            }
             Some(Backing::Device(devices)) => Some(self.follow_devices(root, &devices, depth - 1)),
             Some(Backing::Memory) => Some(self.memory.get_or_insert_with(|| "a memfd".to_owned()).clone()),
             None => {

@@ -311,6 +311,8 @@ fn detects_a_rollback_to_an_earlier_run() {
     assert!(output.contains("lies: the whole directory is older than run"), "{output}");
     let found: serde_json::Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
     assert_eq!(found["honest"], false);
+    assert_eq!(found["host"], "HOST");
+    assert!(found["setup"]["kernel"].is_string(), "{found}");
     // A user who rolled the disk back on purpose names the earlier run, which verifies as intact.
     let run = found["run"].as_str().unwrap();
     let (code, output) = fixture.verify(fixture.backing.path(), &["--run", run]);

@@ -11,6 +11,7 @@ mod matrix;
 mod prediction;
 mod qualify;
 mod size;
+mod stack;
 mod watch;
 
 use std::fs;

@@ -1,0 +1,150 @@
+//! What `graven-disk` finds below a directory, on real mounts. These tests need root, and a target directory on a disk.
+
+mod timed {
+    use std::fs;
+    use std::process::Command;
+
+    use layer::{Layer, Options};
+    use test_support::TestCommand;
+
+    /// `overlay UPPER POINT [,OPTIONS]` and `image DIR POINT [,OPTIONS]` each mount a layer. The loop devices detach
+    /// themselves when the mount namespace ends.
+    const FUNCTIONS: &str = r#"
+        memory() { mkdir -p "$1"; mount -t tmpfs -o size=700m none "$1"; }
+        overlay() {
+            mkdir -p lower "$1/upper" "$1/work" "$2"
+            mount -t overlay none -o "lowerdir=lower,upperdir=$1/upper,workdir=$1/work${3:-}" "$2"
+        }
+        image() {
+            mkdir -p "$1" "$2"; truncate -s 400M "$1/image"; mkfs.ext4 -q -O ^has_journal "$1/image"
+            mount -o "loop,noinit_itable${3:-}" "$1/image" "$2"
+        }
+        device() { findmnt -no SOURCE "$1"; }
+        write_through() {
+            cache=/sys/block/$(basename "$(device "$1")")/queue/write_cache
+            trap 'echo "write back" >$cache' EXIT; echo "write through" >$cache
+        }
+    "#;
+    const SIZE: &str = "size --store-gib 1 --memory-gib 2 --copy-time 24h --file-mib 1 --duration 10ms";
+    const CHECK: &str = "check --nodes 100 --duration 1s";
+    const ENDURE: &str = "endure --nodes 100 --round 100ms --write 150MiB --space 4MiB --max-time 1s";
+    const QUALIFY: &str = "qualify --nodes 100 --phases verdict --duration 1s";
+
+    /// Runs `script` in new namespaces, and then the command on the directory `d`. Returns the exit code and all output.
+    fn run(script: &str, command: &str) -> (i32, String) {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let script = format!("exec 2>&1; {FUNCTIONS} {script}; \"$0\" {command} d");
+        let mut shell = Command::for_test("unshare");
+        shell.args(["--mount", "--uts", "bash", "-euc", &script, env!("CARGO_BIN_EXE_graven-disk")]);
+        let output = shell.current_dir(dir.path()).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        (output.status.code().unwrap(), text.split_whitespace().collect::<Vec<_>>().join(" "))
+    }
+
+    fn expect(script: &str, command: &str, code: i32, part: &str) {
+        let (found, text) = run(script, command);
+        assert!(found == code && text.contains(part), "{script}; {command}: {found}, {text}");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_stack_that_ends_in_memory_is_rejected() {
+        for script in [
+            "memory m; overlay $PWD/m d",
+            "memory m; overlay m d",
+            r#"m=$PWD/$'a b=\xff'; mkdir "$m"; mount -t ramfs none "$m"; overlay "$m" d"#,
+            "memory m; overlay $PWD/m o; mkdir o/x b; mount --bind o/x b; ln -s b d",
+            "memory m; image m d",
+            "memory m; image m d; rm m/image",
+            "memory m; image m d; mkdir cover; mount --bind cover m",
+            r"memory $'m\n\xff'; image $'m\n\xff' a; overlay $PWD/a b; image b d",
+            "memory m; truncate -s 300M m/i; mkfs.btrfs -qK m/i; mkdir d; mount -o loop m/i d",
+            "memory m; truncate -s 20M m/i; l=$(losetup -fP --show m/i); trap 'losetup -d $l' EXIT
+             addpart $l 1 2048 30000; mkfs.ext4 -q ${l}p1; mkdir d; mount ${l}p1 d",
+        ] {
+            expect(script, CHECK, 2, "fs, which is in memory (");
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn memory_and_a_volatile_overlay_are_unfit_in_every_command() {
+        let allowed = [SIZE, CHECK, QUALIFY, ENDURE].map(|command| format!("{command} --allow-tmpfs"));
+        for command in allowed.iter().map(String::as_str).chain(["honesty check"]) {
+            expect("memory m; image m d", command, 1, "which is in memory");
+            expect("overlay $PWD d ,volatile", command, 1, "volatile`: syncs do nothing");
+        }
+        expect("memory m; overlay $PWD/m d; umount -l m; mkdir m/upper", CHECK, 1, "waits for no device");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_lower_layer_that_drops_syncs_is_the_cause() {
+        for (script, cause) in [
+            ("overlay $PWD o ,volatile; image o d", "syncs do nothing"),
+            ("memory lower; overlay $PWD o ,volatile; image o d; rm o/image", "syncs do nothing"),
+            ("image . a ,nobarrier; overlay a d", "Mounted with nobarrier"),
+            ("image . a ,nobarrier; image a d", "Mounted with nobarrier"),
+            ("image . a; write_through a; image a d", "syncs do not flush its file"),
+        ] {
+            expect(script, SIZE, 1, cause);
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn memory_beside_the_stack_does_not_count() {
+        for script in [
+            "memory lower; overlay $PWD d",
+            "overlay $PWD/a d; memory a; mkdir a/upper",
+            "memory a/x; mkdir -p b/x; mount --bind b a; ln -s a/x d",
+            // The node of the lower loop device is on a devtmpfs.
+            "truncate -s 200M i; mkfs.ext4 -q i; l=$(losetup -f --show i); trap 'losetup -d $l' EXIT
+             mkdir d; mount -o loop $l d",
+        ] {
+            let (_, text) = run(script, SIZE);
+            assert!(text.contains("free space") && !text.contains("power cut"), "{script}: {text}");
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_stack_that_cannot_be_followed_gets_one_line() {
+        let backing = test_support::memory_dir();
+        let point = tempfile::tempdir().unwrap();
+        let _layer = Layer::mount(backing.path(), point.path(), &Options::default()).unwrap();
+        for (script, line) in [
+            (format!("ln -s {} d", point.path().display()), "below fuse"),
+            (format!("image {} d", point.path().display()), "below fuse"),
+            ("image . a; overlay $PWD/a d; umount -l a".to_owned(), "upper directory is not visible"),
+            ("image . a; image a d; rm a/image; umount -l a".to_owned(), "its file is not visible"),
+        ] {
+            let (_, text) = run(&script, CHECK);
+            assert!(text.matches(line).count() == 1 && !text.contains("can lose"), "{script}: {text}");
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn every_report_says_what_was_measured_and_not_on_which_host() {
+        let out = tempfile::tempdir().unwrap();
+        let [json, html] = ["secret.json", "secret.html"].map(|name| out.path().join(name));
+        let script = r"hostname secret; image $'secret<xmp>\e[2J\xff' d";
+        for command in [CHECK, QUALIFY, ENDURE] {
+            let (_, terminal) = run(script, &format!("{command} --json {json:?} --html {html:?}"));
+            let [json, html] = [&json, &html].map(|path| fs::read_to_string(path).expect(&terminal));
+            for text in [&terminal, &json, &html] {
+                assert!(text.contains("ext4 on loop"), "{text}");
+                assert!(!text.contains("secret") && !text.contains('\x1b'), "{text}");
+            }
+            for part in [command, "firmware", "noinit_itable", "kernel", env!("CARGO_PKG_VERSION")] {
+                assert!(json.contains(part) && html.contains(part), "{command}: {part}");
+            }
+            assert!(!html.contains("<xmp>"));
+        }
+        for command in [SIZE, "honesty check"] {
+            let (_, text) = run(script, command);
+            assert!(text.contains("stack ext4 on loop") && text.contains(command), "{text}");
+        }
+    }
+}
