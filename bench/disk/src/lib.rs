@@ -34,6 +34,7 @@ mod recipes;
 mod report;
 mod saved;
 mod size;
+mod stall_monitor;
 mod terminal;
 mod verdict;
 mod watch;

@@ -21,6 +21,8 @@ use wal::{Access, Io, Method, OsIo, Overwriting};
 /// Both programs limit a batch to about this size.
 pub(super) const MAX_BATCH_BYTES: usize = 1 << 20;
 pub(super) const SEGMENT_BYTES: usize = 64 << 20;
+/// The factor by which Graven compresses a long batch.
+pub(super) const COMPRESSION: usize = 4;
 /// Stands in for Graven's recycled segments, which a slow disk would take the whole minute to fill.
 const RECYCLED_BYTES: usize = 1 << 20;
 /// The branch pages, the freelist and the bucket `meta`, which each commit of etcd writes to reused pages.
@@ -84,8 +86,11 @@ impl Files {
             let mut file = OsIo::new().open(&self.dir.join("log"), Access::Write, self.method)?;
             Ok(Box::new(move |bytes: usize| {
                 // Short batches are not compressed, and concurrent ones are padded so that they share no block.
-                let bytes =
-                    bytes.min(1024).max(bytes / 4).next_multiple_of(if depth > 1 { BLOCK } else { 1 });
+                let bytes = bytes.min(1024).max(bytes / COMPRESSION).next_multiple_of(if depth > 1 {
+                    BLOCK
+                } else {
+                    1
+                });
                 let start = self.log_ends[0].fetch_add(bytes, Relaxed) % self.graven_log_bytes;
                 let length = if depth > 1 { bytes } else { (start % BLOCK + bytes).next_multiple_of(BLOCK) };
                 let offset = (start - start % BLOCK).min(self.graven_log_bytes - length);

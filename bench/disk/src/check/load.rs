@@ -2,11 +2,12 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
-use measure::{PauseMonitor, Stop};
+use measure::{PauseMonitor, Progress, Stop};
 
 use super::files::{Files, MAX_BATCH_BYTES, Writer};
 use super::summary::Span;
@@ -36,6 +37,29 @@ impl Clock<'_> {
     pub(super) fn sleep_until(&self, time: f64) {
         // The caller notices Ctrl-C by `is_before`.
         let _ = self.stop.sleep(Duration::from_secs_f64((time - self.now()).max(0.0)));
+    }
+
+    /// Shows the progress of `work`, which takes about `seconds`.
+    pub(super) fn with_progress<T: Send>(
+        &self,
+        stage: &str,
+        seconds: f64,
+        work: impl FnOnce() -> T + Send,
+    ) -> T {
+        let (from, mut progress) = (self.now(), Progress::new(1));
+        let (running, ended) = channel::<()>();
+        thread::scope(|scope| {
+            // A blocked terminal must not delay the work, where it would look like a slow disk.
+            let run = scope.spawn(move || {
+                let _running = running;
+                work()
+            });
+            progress.stage(stage);
+            while ended.recv_timeout(Duration::from_millis(50)) == Err(RecvTimeoutError::Timeout) {
+                progress.update((self.now() - from) / seconds, None);
+            }
+            join(run)
+        })
     }
 
     /// The span that ends now. A pause of the machine that explains most of it does not count against the disk.

@@ -2,9 +2,13 @@
 //!
 //! The programs take [`turns`]. In each, the load of a control plane goes to [`files`] that are written as that program
 //! writes its own. The times of all writes become a small [`summary`], which [`crate::verdict`] judges.
+//! [`find_nodes`] runs such turns for the node counts that [`search`] chooses.
 
 mod files;
+mod find_nodes;
 mod load;
+mod search;
+mod slowdowns;
 mod summary;
 mod turns;
 
@@ -12,17 +16,28 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use measure::{DirOwner, Result, Stop, WorkDir, check_outputs_beside, guard, note, parse_duration, units};
+use measure::{
+    DirOwner, Error, Result, Setup, Stop, check_outputs_beside, free_bytes, guard, note, parse_duration,
+    units,
+};
 
+use find_nodes::Finder;
+use turns::MIN_NODES;
 pub(crate) use turns::Plan;
 
-use crate::document::{Document, Ending, Kind, Measurement};
+use crate::document::{Document, Ending, Kind, Verdict};
 use crate::outcome::Outcome;
 pub(crate) use crate::phase::Target;
 use crate::phase::Thresholds;
+use crate::stall_monitor::StallMonitor;
+use crate::terminal::time_text;
 use crate::{report, saved, verdict};
 
 const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
+const DEFAULT_TIME: Duration = Duration::from_secs(60);
+const DEFAULT_SEARCH_TIME: Duration = Duration::from_secs(360);
+/// The largest cluster that Kubernetes supports.
+const DEFAULT_SEARCH_NODES: u32 = 5_000;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
@@ -30,13 +45,16 @@ pub(crate) struct Arguments {
     #[arg(value_name = "DIR", required_unless_present = "from")]
     dir: Option<PathBuf>,
     /// Judge the output of fio (JSON or text), or saved /metrics of etcd, instead. With -, read standard input.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "nodes", "duration", "allow_tmpfs"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "nodes", "find_nodes", "duration", "allow_tmpfs"])]
     from: Option<PathBuf>,
     #[command(flatten)]
     target: Target,
-    /// Total time. A longer run finds rarer stalls.
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = total_time, allow_hyphen_values = true)]
-    duration: Duration,
+    /// Search for the largest cluster that is fit, up to 5000 nodes or up to --nodes.
+    #[arg(long)]
+    find_nodes: bool,
+    /// Total time. A longer run finds rarer stalls [default: 60s, or up to 6m with --find-nodes].
+    #[arg(long, value_name = "TIME", value_parser = total_time, allow_hyphen_values = true)]
+    duration: Option<Duration>,
     /// Write the measurements and the verdict to FILE as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -55,16 +73,19 @@ fn total_time(text: &str) -> std::result::Result<Duration, String> {
 
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let Arguments { dir, from, target, json, html, .. } = arguments;
-    check_outputs_beside(from.as_deref(), [("--json", json.as_deref()), ("--html", html.as_deref())])?;
+    let stalls = StallMonitor::start();
+    let outputs = [("--json", json.as_deref()), ("--html", html.as_deref())];
+    let check_outputs = || check_outputs_beside(from.as_deref(), outputs);
+    match dir {
+        Some(dir) => stalls.time_if_on_disk(dir, [json, html], check_outputs)?,
+        None => check_outputs()?,
+    }
     let path = from.as_ref().or(dir.as_ref()).expect("clap requires one of them");
     let mut document = Document { kind: Kind::Check, ending: Ending::Complete, ..Document::new(path, false) };
     let verdict = if from.is_some() {
         saved::judge(path, target.program())?
     } else {
-        let measurement = measure(path, arguments)?;
-        let verdict = verdict::conclude(&measurement, target.program(), &document, &Thresholds::default());
-        document.check = Some(measurement);
-        verdict
+        measure(path, arguments, &stalls, &mut document)?
     };
     let outcome = document.verdict.insert(verdict).outcome;
     report::show(&document);
@@ -73,17 +94,51 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     Ok(outcome.into())
 }
 
-fn measure(dir: &Path, arguments: &Arguments) -> Result<Measurement> {
-    guard::check_dir(dir, arguments.allow_tmpfs)?;
-    let plan = Plan { nodes: arguments.target.nodes(), time: arguments.duration, method: wal::Method::Auto };
-    let (cost, stop) = (plan.cost(), Stop::listen()?);
+fn measure(
+    dir: &Path,
+    arguments: &Arguments,
+    stalls: &StallMonitor,
+    document: &mut Document,
+) -> Result<Verdict> {
+    let Arguments { target, duration, find_nodes, allow_tmpfs, .. } = *arguments;
+    let plan =
+        Plan { nodes: target.nodes(), time: duration.unwrap_or(DEFAULT_TIME), method: wal::Method::Auto };
+    let finder = Finder {
+        top: target.nodes.unwrap_or(DEFAULT_SEARCH_NODES),
+        time: duration.unwrap_or(DEFAULT_SEARCH_TIME),
+    };
+    if find_nodes && finder.top < MIN_NODES {
+        return Err(Error::Usage(format!(
+            "--nodes is the top of the range of --find-nodes: give {MIN_NODES} or more"
+        )));
+    }
+    stalls.time(|| guard::check_dir(dir, allow_tmpfs))?;
+    let (cost, time) = if find_nodes {
+        (finder.cost(), format!("up to about {}", time_text(finder.time)))
+    } else {
+        (plan.cost(), units::seconds(plan.time.as_secs_f64()))
+    };
+    let stop = Stop::listen()?;
     // This comes first, because it frees the space that a killed run has left.
-    let work = WorkDir::create(dir, OWNER)?;
-    guard::check_space(dir, cost.peak_bytes, "free some space, or give another DIR")?;
-    let (time, bytes) = (units::seconds(plan.time.as_secs_f64()), units::bytes(cost.written));
-    note(format_args!(
-        "measuring {} for {time}: writes up to {bytes}; everything is removed at the end",
-        dir.display()
-    ));
-    plan.measure(&work, &stop)
+    let work = stalls.create_work_dir(dir, OWNER)?;
+    stalls.time(|| guard::check_space(dir, cost.peak_bytes, "free some space, or give another DIR"))?;
+    let free_bytes = Some(stalls.time(|| free_bytes(dir))?);
+    document.setup = Some(stalls.time(|| Setup::of(dir)));
+    let (name, bytes) = (&document.dir, units::bytes(cost.written));
+    let line = format!("measuring {name} for {time}: writes up to {bytes}; everything is removed at the end");
+    stalls.while_idle(|| note(line));
+    if find_nodes {
+        let (search, mut last) = finder.run(work, &stop, stalls)?;
+        last.iter_mut().for_each(|measurement| measurement.free_bytes = free_bytes);
+        return Ok(verdict::conclude_search(document.node_search.insert(search), &last, target.program()));
+    }
+    let mut measurement = plan.measure_since(stalls.started(), &work, &stop)?;
+    stalls.time(|| drop(work));
+    measurement.free_bytes = free_bytes;
+    stalls.add_to(&mut measurement);
+    let gaps = stalls.gaps(&measurement);
+    slowdowns::add_other_calls(&mut measurement, &gaps);
+    let verdict = verdict::conclude(&measurement, target.program(), document, &Thresholds::default());
+    document.check = Some(measurement);
+    Ok(verdict)
 }

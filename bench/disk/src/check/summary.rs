@@ -1,6 +1,10 @@
 //! Reduces the times of all writes to a [`Measurement`]. Uses no clock and no file.
 
-use crate::document::{Figures, Measurement, Program};
+use wal::MAX_WRITES_IN_FLIGHT;
+
+use super::files::COMPRESSION;
+use super::slowdowns::slowdown_p99_us;
+use crate::document::{Figures, LongestWaits, Measurement, Program};
 use crate::verdict::rules::STALL_US;
 
 /// A stall is a sync that takes this long, and this multiple of the median.
@@ -17,6 +21,7 @@ const MIN_SLOW_US: f64 = 2e3;
 const MIN_SLOWDOWN: f64 = 2.0;
 /// Turns whose puts differ by at most this factor are at the same level.
 const MAX_LEVEL_RATIO: f64 = 1.5;
+const TIMELINE_INTERVALS: f64 = 120.0;
 
 /// A request from its due time, or an I/O operation. Times are seconds since the start.
 #[derive(Clone, Copy, Debug)]
@@ -44,12 +49,29 @@ pub(super) struct Turn {
     pub(super) device_bytes: Option<u64>,
 }
 
+/// The writes that use up credit.
+#[derive(Debug, Default)]
+pub(super) struct Burst {
+    pub(super) syncs: Vec<Span>,
+    /// One after each slice of the burst, with no other write in flight.
+    pub(super) puts: Vec<Span>,
+}
+
+impl Burst {
+    /// The rate of the last writes.
+    pub(super) fn bytes_per_second(&self) -> Option<f64> {
+        let bytes = self.syncs.last()?.bytes / COMPRESSION * MAX_WRITES_IN_FLIGHT;
+        let sync_us = quantile_us(self.syncs.iter().rev().take(BURST_WINDOW), 0.5);
+        Some((bytes as f64 * 1e6 / sync_us.max(1.0)).ceil())
+    }
+}
+
 impl Span {
-    fn micros(&self) -> f64 {
+    pub(super) fn micros(&self) -> f64 {
         ((self.to - self.from - self.paused) * 1e6).round().max(0.0)
     }
 
-    fn is_clear_of(&self, stalls: &[Span]) -> bool {
+    pub(super) fn is_clear_of(&self, stalls: &[Span]) -> bool {
         !stalls.iter().any(|stall| self.from < stall.to && stall.from < self.to)
     }
 }
@@ -62,7 +84,7 @@ impl Turn {
     }
 
     /// etcd applies no write during a backend commit, so the response waits for its end.
-    fn responses(&self, program: Program) -> impl Iterator<Item = Span> {
+    pub(super) fn responses(&self, program: Program) -> impl Iterator<Item = Span> {
         self.writes.iter().map(move |write| match self.commit_at(write.to) {
             Some(commit) if program == Program::Etcd => {
                 Span { to: commit.to, paused: write.paused.max(commit.paused), ..*write }
@@ -80,14 +102,20 @@ pub(super) fn quantile_us<'a>(spans: impl IntoIterator<Item = &'a Span>, share: 
 }
 
 /// `turns` has those of Graven and those of etcd.
-pub(super) fn summarize(burst: &[Span], turns: &[Vec<Turn>; 2], credit_ended: bool) -> Measurement {
+pub(super) fn summarize(burst: &Burst, turns: &[Vec<Turn>; 2], credit_ended: bool) -> Measurement {
     let burst_us = burst
+        .syncs
         .rchunks_exact(BURST_WINDOW)
         .map(|syncs| quantile_us(syncs, 0.5))
-        .fold(quantile_us(burst, 0.5), f64::max);
+        .fold(quantile_us(&burst.syncs, 0.5), f64::max);
     let limit_us = |usual_us: f64| MIN_STALL_US.max(usual_us * MIN_STALL_RATIO);
-    let mut stalls: Vec<Span> =
-        burst.iter().filter(|sync| sync.micros() >= limit_us(burst_us)).copied().collect();
+    let mut stalls: Vec<Span> = burst
+        .syncs
+        .iter()
+        .chain(&burst.puts)
+        .filter(|sync| sync.micros() >= limit_us(burst_us))
+        .copied()
+        .collect();
     for turns in turns {
         // A stall can fill a whole turn, and is then its median.
         let medians = turns.iter().flat_map(|turn| [&turn.syncs, &turn.puts]).filter(|spans| spans.len() > 2);
@@ -111,7 +139,32 @@ pub(super) fn summarize(burst: &[Span], turns: &[Vec<Turn>; 2], credit_ended: bo
     let has_slowed = credit_ended || graven.earlier_sync_us.or(etcd.earlier_sync_us).is_some();
     [graven.put_us, etcd.put_us] = turns.each_ref().map(|turns| put_us(turns, &stalls, has_slowed));
     let rare_stalls_us = stalls.iter().map(Span::micros).collect();
-    Measurement { graven, etcd, longest_stall_us, rare_stalls_us, credit_ended, ..Measurement::default() }
+    [graven.slowdown_p99_us, etcd.slowdown_p99_us] = slowdown_p99_us(burst, turns, &stalls, credit_ended);
+    let timeline = timeline(burst, turns);
+    Measurement {
+        graven,
+        etcd,
+        longest_stall_us,
+        rare_stalls_us,
+        credit_ended,
+        timeline,
+        ..Measurement::default()
+    }
+}
+
+fn timeline(burst: &Burst, turns: &[Vec<Turn>; 2]) -> LongestWaits {
+    let end = turns.iter().flatten().flat_map(|turn| &turn.writes).map(|write| write.to).fold(1.0, f64::max);
+    let interval_seconds = (end / TIMELINE_INTERVALS * 20.0).ceil() / 20.0;
+    let mut timeline = LongestWaits { interval_seconds, ..LongestWaits::default() };
+    let mut record = |kind, span: Span| timeline.record(kind, span.from..span.to, span.micros());
+    burst.syncs.iter().chain(&burst.puts).for_each(|span| record("burst", *span));
+    for program in Program::ALL {
+        for turn in &turns[program as usize] {
+            let spans = turn.puts.iter().chain(&turn.probes).copied().chain(turn.responses(program));
+            spans.for_each(|span| record(program.name(), span));
+        }
+    }
+    timeline
 }
 
 pub(super) fn has_credit_ended(burst: &[Span]) -> bool {
@@ -131,13 +184,21 @@ fn figures(program: Program, turns: &[Turn], stalls: &[Span]) -> Figures {
     let lasting = if slow > 0 { &turns[turns.len() - slow..] } else { turns };
     let responses =
         |turns: &[Turn]| -> Vec<Span> { turns.iter().flat_map(|turn| turn.responses(program)).collect() };
-    let (all, p99_us) =
-        (responses(turns), |writes: &[Span]| quantile_us(writes.iter().filter(is_clear), 0.99));
+    let (all, late) = (responses(turns), responses(lasting));
+    // The number of writes above the p99 is binomial, which gives the standard deviation of its rank.
+    let p99_us = |deviations: f64| {
+        let of = |writes: &[Span]| {
+            let share = 0.99 + deviations * (0.99 * 0.01 / writes.len().max(1) as f64).sqrt();
+            quantile_us(writes.iter().filter(is_clear), share.min(1.0))
+        };
+        of(&all).max(of(&late))
+    };
     let per_second =
         |bytes: u64| (bytes as f64 / lasting.iter().map(|turn| turn.seconds).sum::<f64>()).round();
     Figures {
         writes: all.len(),
-        p99_us: p99_us(&all).max(p99_us(&responses(lasting))),
+        p99_us: p99_us(0.0),
+        p99_range_us: Some([-2.0, 2.0].map(p99_us)),
         longest_us: quantile_us(all.iter().chain(turns.iter().flat_map(|turn| &turn.puts)), 1.0),
         sync_p50_us: quantile_us(lasting.iter().flat_map(|turn| &turn.syncs), 0.5),
         sync_p99_us: quantile_us(lasting.iter().flat_map(|turn| &turn.syncs), 0.99),
@@ -192,17 +253,19 @@ mod tests {
     fn a_late_slowdown_of_any_size_sets_the_level() {
         for ms in [5.0, 40.0, 900.0] {
             let Measurement { graven, rare_stalls_us, .. } =
-                summarize(&[], &turns([2.0, 2.0, 2.0, ms]), false);
+                summarize(&Burst::default(), &turns([2.0, 2.0, 2.0, ms]), false);
             assert_eq!([graven.p99_us, graven.sync_p50_us, graven.put_us], [ms * 1e3; 3]);
             assert_eq!((graven.earlier_sync_us, rare_stalls_us), (Some(2e3), vec![]));
         }
-        let passing = summarize(&[], &turns([2.0, 90.0, 2.0, 2.0]), false).graven;
+        let passing = summarize(&Burst::default(), &turns([2.0, 90.0, 2.0, 2.0]), false).graven;
         assert_eq!((passing.earlier_sync_us, passing.p99_us), (None, 90e3));
     }
 
     #[test]
     fn one_slow_turn_sets_the_rate_only_on_a_disk_with_credit() {
-        let put = |latencies, credit_ended| summarize(&[], &turns(latencies), credit_ended).etcd.put_us;
+        let put = |latencies, credit_ended| {
+            summarize(&Burst::default(), &turns(latencies), credit_ended).etcd.put_us
+        };
         assert_eq!([false, true].map(|credit_ended| put([2.0, 9.0, 2.0, 2.0], credit_ended)), [2e3, 9e3]);
         assert_eq!([put([4.0, 4.0, 7.0, 7.0], false), put([4.0, 5.0, 4.0, 5.0], false)], [7e3, 4.5e3]);
     }
@@ -213,7 +276,7 @@ mod tests {
         for turn in turns.iter_mut().flatten() {
             turn.commits = vec![span(turn.writes[0].from, 30.0)];
         }
-        let found = summarize(&[], &turns, false);
+        let found = summarize(&Burst::default(), &turns, false);
         assert_eq!([found.graven.p99_us, found.etcd.p99_us], [2e3, 30e3]);
     }
 
@@ -222,7 +285,7 @@ mod tests {
         let mut turns = turns([2.0; 4]);
         let others = [Span { paused: 2.99, ..span(20.0, 3e3) }, Span { bytes: 1 << 20, ..span(30.0, 2e3) }];
         turns[0][0].syncs.extend([span(5.5, 1500.0), span(6.0, 1000.0)].into_iter().chain(others));
-        let found = summarize(&[], &turns, false);
+        let found = summarize(&Burst::default(), &turns, false);
         assert_eq!((found.longest_stall_us, found.rare_stalls_us), (1.5e6, vec![1.5e6]));
     }
 
@@ -230,7 +293,36 @@ mod tests {
     fn the_end_of_a_credit_is_no_stall() {
         let burst: Vec<_> =
             (0..400).map(|at| span(f64::from(at), if at < 370 { 2.0 } else { 400.0 })).collect();
-        let found = summarize(&burst, &turns([2.0; 4]), true);
+        let found = summarize(&Burst { syncs: burst.clone(), puts: Vec::new() }, &turns([2.0; 4]), true);
         assert_eq!((has_credit_ended(&burst), found.longest_stall_us), (true, 0.0));
+    }
+
+    #[test]
+    fn a_slowdown_in_the_turn_of_one_program_counts_for_the_other() {
+        let found = |graven, etcd| {
+            let ([graven, _], [_, etcd]) = (turns(graven), turns(etcd));
+            let found = summarize(&Burst::default(), &[graven, etcd], false);
+            [found.graven.slowdown_p99_us, found.etcd.slowdown_p99_us]
+        };
+        assert_eq!(found([2.0; 4], [2.0, 2.0, 2.0, 300.0]), [100e3, 300e3]);
+        assert_eq!(found([2.0, 90.0, 2.0, 2.0], [2.0; 4]), [90e3, 180e3]);
+        assert_eq!(
+            found([2.0; 4], [200.0, 300.0, 250.0, 400.0]),
+            [0.0; 2],
+            "only etcd is at the disk's limit"
+        );
+    }
+
+    #[test]
+    fn a_slow_burst_counts_only_if_small_writes_are_slow_too() {
+        for (put_ms, p99_us) in [(2.0, 0.0), (300.0, 300e3)] {
+            let [syncs, puts] =
+                [300.0, put_ms].map(|ms| (0..200).map(|at| span(f64::from(at), ms)).collect());
+            let found = summarize(&Burst { syncs, puts }, &turns([2.0; 4]), false);
+            assert_eq!(
+                (found.graven.slowdown_p99_us, found.timeline.longest_us["burst"][0]),
+                (p99_us, 300e3)
+            );
+        }
     }
 }

@@ -8,13 +8,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use honesty::Durability;
 use measure::disks::DeviceStack;
-use measure::{Arrivals, BLOCK, Error, PauseMonitor, Progress, Result, Stop, WorkDir};
+use measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::{MAX_WRITES_IN_FLIGHT, Method};
 
 use super::files::{Files, SEGMENT_BYTES};
 use super::load::{COMMIT_INTERVAL, Clock, join, lock};
-use super::summary::{Span, Turn, has_credit_ended, quantile_us, summarize};
+use super::summary::{Burst, Turn, has_credit_ended, quantile_us, summarize};
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
 use crate::neighbors::Neighbors;
@@ -23,7 +24,7 @@ use crate::phase::Cost;
 /// The multiple of the normal load, as headroom for a rollout, a failing rack or a starting API server.
 const SPEED: f64 = 2.0;
 /// Fewer nodes would write too seldom for a p99.
-const MIN_NODES: u32 = 50;
+pub(super) const MIN_NODES: u32 = 50;
 /// The relative lengths of the turns. The last ones are short, so that both programs meet a late slowdown.
 const TURNS: [f64; 8] = [3.0, 3.0, 3.0, 3.0, 3.0, 3.0, 1.0, 1.0];
 const CHECKPOINT_TURN: usize = 4;
@@ -32,8 +33,10 @@ const BURST_END: f64 = 0.2;
 const END: f64 = 0.97;
 /// A batch of the burst, which becomes a write of 32 KiB.
 const BURST_BYTES: usize = 128 << 10;
+/// The seconds of the burst between two single puts.
+pub(super) const BURST_SLICE: f64 = 0.4;
 /// For each second of the whole time: the most writes of the burst, and the most puts of a single client in a turn.
-const BURST_WRITES: f64 = 100.0;
+pub(super) const BURST_WRITES: f64 = 100.0;
 const PUTS: f64 = 15.0;
 const SINGLE_CLIENT_SHARE: f64 = 0.15;
 /// Bounds what the probes of honesty, of the method and of concurrency write.
@@ -67,34 +70,63 @@ impl Plan {
     }
 
     pub(crate) fn measure(&self, work: &WorkDir, stop: &Stop) -> Result<Measurement> {
-        let clock = Clock { started: Instant::now(), pauses: PauseMonitor::start(), stop };
-        let (dir, mut progress) = (work.scratch_dir("check")?, Progress::new(1));
-        progress.stage("writing as Graven and etcd do");
-        thread::scope(|scope| {
-            let run = scope.spawn(|| self.run(dir.path(), &clock));
-            while !run.is_finished() {
-                progress.update(clock.now() / self.time.as_secs_f64(), None);
-                thread::sleep(Duration::from_millis(50));
+        self.measure_since(Instant::now(), work, stop)
+    }
+
+    /// The time since `started` is a part of the plan's time.
+    pub(super) fn measure_since(&self, started: Instant, work: &WorkDir, stop: &Stop) -> Result<Measurement> {
+        let clock = Clock { started, pauses: PauseMonitor::start(), stop };
+        let dir = work.scratch_dir("check")?;
+        clock.with_progress("writing as Graven and etcd do", self.time.as_secs_f64(), || {
+            self.run(dir.path(), &clock)
+        })
+    }
+
+    /// Chooses the method, and examines whether syncs are durable.
+    pub(super) fn probe(&self, dir: &Path, stop: &Stop) -> Result<(Method, Measurement)> {
+        let durability = honesty::examine(dir, Duration::from_millis(400), stop)?.durability;
+        let mut disk = Measurement {
+            in_memory: matches!(durability, Durability::InMemory(_)),
+            ..Measurement::default()
+        };
+        match durability {
+            Durability::Plausible => {}
+            Durability::Unknown(reason) => disk.unknown_durability = Some(reason),
+            Durability::InMemory(reason) | Durability::SyncsDropped(reason) => {
+                disk.lost_writes = Some(reason)
             }
-            join(run)
+        }
+        let method = match self.method {
+            Method::Auto => wal::probe(dir, &wal::OsIo::new(), Instant::now).picked,
+            method => method,
+        };
+        Ok((method, disk))
+    }
+
+    pub(super) fn prepare<'a>(&self, dir: &Path, method: Method, clock: &'a Clock<'a>) -> Result<Run<'a>> {
+        Ok(Run {
+            clock,
+            nodes: self.nodes,
+            neighbors: Neighbors::watch(dir),
+            files: Files::create(dir, method, self.file_bytes()).map_err(Error::io("write in", dir))?,
+            devices: DeviceStack::below(dir),
+            model: self.model(),
+            max_puts: (PUTS * self.time.as_secs_f64()) as usize,
         })
     }
 
     fn run(&self, dir: &Path, clock: &Clock<'_>) -> Result<Measurement> {
         let (stop, time) = (clock.stop, self.time.as_secs_f64());
-        let neighbors = Neighbors::watch(dir);
-        let lost_writes = honesty::suspicion(dir, Duration::from_millis(400), stop)?;
-        let method = match self.method {
-            Method::Auto => wal::probe(dir, &wal::OsIo::new(), Instant::now).picked,
-            method => method,
-        };
-        let files = Files::create(dir, method, self.file_bytes()).map_err(Error::io("write in", dir))?;
-        let (model, devices) = (self.model(), DeviceStack::below(dir));
-        let run = Run { clock, files, devices, model, max_puts: (PUTS * time) as usize };
+        let (method, mut disk) = self.probe(dir, stop)?;
+        let run = self.prepare(dir, method, clock)?;
         let (began, burst_writes) = (clock.now(), (BURST_WRITES * time) as usize);
-        let mut burst = run.burst(burst_writes, time * BURST_END).map_err(Error::io("write in", dir))?;
-        let credit_ended = has_credit_ended(&burst);
-        let spare_writes = if credit_ended { burst_writes - burst.len() } else { 0 };
+        let mut burst = Burst::default();
+        // Even after a slow preparation, the burst must give a rate.
+        let end = (time * BURST_END).max(began + time / 100.0);
+        run.burst(&mut burst, burst_writes, end).map_err(Error::io("write in", dir))?;
+        disk.burst_bytes_per_second = burst.bytes_per_second();
+        let credit_ended = has_credit_ended(&burst.syncs);
+        let spare_writes = if credit_ended { burst_writes - burst.syncs.len() } else { 0 };
         let mut turns = [Vec::new(), Vec::new()];
         for (number, length) in TURNS.iter().enumerate() {
             stop.check()?;
@@ -102,29 +134,23 @@ impl Plan {
             if program == Program::Etcd {
                 // Graven needs less than etcd, so the disk may have regained credit.
                 let end = (clock.now() + time / 100.0).min(time * END);
-                burst.extend(
-                    run.burst(2 * spare_writes / TURNS.len(), end).map_err(Error::io("write in", dir))?,
-                );
+                run.burst(&mut burst, 2 * spare_writes / TURNS.len(), end)
+                    .map_err(Error::io("write in", dir))?;
             }
             let length = (time * END - clock.now()) * length / TURNS[number..].iter().sum::<f64>();
-            let turn = run.turn(program, number, length.max(time / 100.0));
+            let checkpoint = (number == CHECKPOINT_TURN).then_some(CHECKPOINT_TURN / 2 + 1);
+            let turn = run.turn(program, number, checkpoint, length.max(time / 100.0));
             turns[program as usize].push(turn.map_err(Error::io("write in", dir))?);
         }
         stop.check()?;
-        Ok(Measurement {
-            nodes: self.nodes,
-            writes_per_second: model.iter().map(|(rate, _)| rate).sum(),
-            seconds: clock.now() - began,
-            lost_writes,
-            neighbors: neighbors.finish(),
-            pauses: clock.pauses.pauses(),
-            ..summarize(&burst, &turns, credit_ended)
-        })
+        Ok(run.finish(began, &disk, summarize(&burst, &turns, credit_ended)))
     }
 }
 
-struct Run<'a> {
+pub(super) struct Run<'a> {
     clock: &'a Clock<'a>,
+    nodes: u32,
+    neighbors: Neighbors,
     files: Files,
     devices: DeviceStack,
     model: [(f64, usize); 6],
@@ -132,11 +158,45 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn burst(&self, writes: usize, end: f64) -> io::Result<Vec<Span>> {
-        self.clock.closed_loop(self.files.graven_log(MAX_WRITES_IN_FLIGHT)?, BURST_BYTES, writes, end)
+    /// Joins what the probes found about the `disk` with the `summary` of a load that began at `load_from`.
+    pub(super) fn finish(self, load_from: f64, disk: &Measurement, summary: Measurement) -> Measurement {
+        Measurement {
+            nodes: self.nodes,
+            writes_per_second: self.model.iter().map(|(rate, _)| rate).sum(),
+            load_from,
+            seconds: self.clock.now() - load_from,
+            lost_writes: disk.lost_writes.clone(),
+            in_memory: disk.in_memory,
+            unknown_durability: disk.unknown_durability.clone(),
+            burst_bytes_per_second: disk.burst_bytes_per_second,
+            neighbors: self.neighbors.finish(),
+            pauses: self.clock.pauses.pauses(),
+            ..summary
+        }
     }
 
-    fn turn(&self, program: Program, number: usize, length: f64) -> io::Result<Turn> {
+    /// Adds at most `writes` to `burst`.
+    pub(super) fn burst(&self, burst: &mut Burst, mut writes: usize, end: f64) -> io::Result<()> {
+        let Run { clock, files, .. } = self;
+        while writes > 0 && clock.is_before(end) {
+            let writers = files.graven_log(MAX_WRITES_IN_FLIGHT)?;
+            let slice =
+                clock.closed_loop(writers, BURST_BYTES, writes, end.min(clock.now() + BURST_SLICE))?;
+            writes -= slice.len();
+            burst.syncs.extend(slice);
+            burst.puts.extend(clock.closed_loop(files.graven_log(1)?, RECORD_BYTES, 1, f64::INFINITY)?);
+        }
+        Ok(())
+    }
+
+    /// `number` decides the arrivals. Graven writes a `checkpoint` for the requests of that many turns.
+    pub(super) fn turn(
+        &self,
+        program: Program,
+        number: usize,
+        checkpoint: Option<usize>,
+        length: f64,
+    ) -> io::Result<Turn> {
         let Run { clock, files, .. } = self;
         let (mut turn, start) = (Turn::default(), clock.now());
         let depth = self.single_client(program, start + length * SINGLE_CLIENT_SHARE, &mut turn)?;
@@ -153,7 +213,7 @@ impl Run<'_> {
                 let writers = files.graven_log(depth)?;
                 let log = scope.spawn(|| clock.open_loop(writers, &requests));
                 let recent: usize = requests.iter().map(|(_, bytes)| bytes).sum();
-                let checkpoint = (number == CHECKPOINT_TURN).then_some(recent * (CHECKPOINT_TURN / 2 + 1));
+                let checkpoint = checkpoint.map(|turns| recent * turns);
                 clock.sleep_until(from + turn.seconds / 2.0);
                 let began = clock.now();
                 files.graven_database(recent, checkpoint, &|| clock.is_before(from + turn.seconds))?;

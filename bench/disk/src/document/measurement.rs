@@ -1,5 +1,8 @@
 //! What `check` measures: all that the rules of the verdict know about a disk.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use measure::Pauses;
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +15,7 @@ pub(crate) struct Measurement {
     pub(crate) seconds: f64,
     pub(crate) graven: Figures,
     pub(crate) etcd: Figures,
-    /// The longest stall during the writes of either program.
+    /// The longest stall at any moment of the run.
     pub(crate) longest_stall_us: f64,
     /// The lengths of the stalls, if they were so few that chance decided which program met them.
     pub(crate) rare_stalls_us: Vec<f64>,
@@ -23,6 +26,38 @@ pub(crate) struct Measurement {
     /// Other processes that wrote to the disk.
     pub(crate) neighbors: Vec<String>,
     pub(crate) pauses: Pauses,
+    /// Whether the reason for `lost_writes` is that the directory is in memory. Older reports lack this and the rest.
+    #[serde(default)]
+    pub(crate) in_memory: bool,
+    /// Why it is unknown whether syncs reach the medium.
+    pub(crate) unknown_durability: Option<String>,
+    /// Without the files of the test.
+    pub(crate) free_bytes: Option<u64>,
+    /// At the end of the burst. Larger writes are at least as fast.
+    pub(crate) burst_bytes_per_second: Option<f64>,
+    /// The seconds of preparation before the load.
+    #[serde(default)]
+    pub(crate) load_from: f64,
+    #[serde(default)]
+    pub(crate) timeline: LongestWaits,
+}
+
+/// For each kind of write, the longest one that was pending in each interval of the run, or 0.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct LongestWaits {
+    pub(crate) interval_seconds: f64,
+    pub(crate) longest_us: BTreeMap<String, Vec<f64>>,
+}
+
+impl LongestWaits {
+    pub(crate) fn record(&mut self, kind: &str, seconds: Range<f64>, us: f64) {
+        if self.interval_seconds > 0.0 {
+            let [first, last] = [seconds.start, seconds.end].map(|at| (at / self.interval_seconds) as usize);
+            let series = self.longest_us.entry(kind.to_owned()).or_default();
+            series.resize(series.len().max(last + 1), 0.0);
+            series.iter_mut().take(last + 1).skip(first).for_each(|longest| *longest = longest.max(us));
+        }
+    }
 }
 
 /// The results of one program's way of writing. Latencies of writes count from their due time.
@@ -31,6 +66,11 @@ pub(crate) struct Figures {
     pub(crate) writes: usize,
     /// Without the rare stalls, and at the slower level if there was a slowdown.
     pub(crate) p99_us: f64,
+    /// The 95 % confidence interval of `p99_us`.
+    pub(crate) p99_range_us: Option<[f64; 2]>,
+    /// The p99 that follows from the slow periods of the whole run, or 0 if they took less than 1 % of it.
+    #[serde(default)]
+    pub(crate) slowdown_p99_us: f64,
     pub(crate) longest_us: f64,
     pub(crate) sync_p50_us: f64,
     pub(crate) sync_p99_us: f64,

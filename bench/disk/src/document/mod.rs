@@ -1,6 +1,7 @@
 //! The JSON report of a run. All tables, HTML pages and comparisons are derived from it.
 
 mod measurement;
+mod node_search;
 mod verdict;
 
 use std::fs;
@@ -10,7 +11,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use measure::{Error, Format, Result};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use measurement::{Figures, Measurement};
+pub(crate) use measurement::{Figures, LongestWaits, Measurement};
+pub(crate) use node_search::{Capacity, NodeSearch, Step};
 pub(crate) use verdict::{Fitness, Judgment, Requirement, Size, Timeouts, Verdict};
 
 use super::commit::Commit;
@@ -90,6 +92,8 @@ pub(crate) struct Document {
     pub(crate) endurance: Option<Endurance>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) check: Option<Measurement>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) node_search: Option<NodeSearch>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) verdict: Option<Verdict>,
 }

@@ -102,6 +102,17 @@ pub(crate) fn findings(seconds: &[Second], long: &[SlowWrite]) -> Vec<Finding> {
     found
 }
 
+/// The median sync of the slowest 1 % of the seconds from `from` on, if the disk recovered from them, or else 0. A
+/// lasting slowdown may be the effect of this load, so the verdict measures it under its own.
+pub(crate) fn passing_slowdown_us(seconds: &[Second], from: f64) -> f64 {
+    const MIN_RATIO: f64 = 8.0;
+    let usable = seconds.iter().filter(|second| second.doubt.is_none() && f64::from(second.at) >= from);
+    let mut medians: Vec<f64> = usable.map(|second| second.p50_us).collect();
+    let last_us = medians.last().copied().unwrap_or(0.0);
+    medians.sort_by(|one, other| other.total_cmp(one));
+    medians.get(medians.len() / 100).copied().filter(|us| *us >= MIN_RATIO * last_us).unwrap_or(0.0)
+}
+
 impl Finding {
     /// The length of a stall, and 0 for other findings.
     pub(crate) fn stall_us(&self) -> f64 {

@@ -53,6 +53,24 @@ impl OverTime {
         self.pauses.as_ref()?.warning()
     }
 
+    /// A quantile of the steady load's writes, from their due time.
+    ///
+    /// Their own latencies include the pauses of the machine. The disk explains at most two syncs, the running one and
+    /// the next, of the length that syncs had for this share of the time.
+    pub(crate) fn write_us(&self, share: f64) -> f64 {
+        let mut left_us =
+            (1.0 - share) * self.steady.len() as f64 * self.steady.interval().as_secs_f64() * 1e6;
+        let syncs = self.sync.histogram().iter_recorded();
+        let syncs: Vec<_> =
+            syncs.map(|one| (one.value_iterated_to() as f64 / 1e3, one.count_at_value())).collect();
+        let slow = syncs.iter().rev().find(|(us, count)| {
+            left_us -= us * *count as f64;
+            left_us < 0.0
+        });
+        let sync_us = slow.map_or(0.0, |(us, _)| *us).max(self.sync.micros(share));
+        self.steady.total().micros(share).min(2.0 * sync_us)
+    }
+
     /// The share of seconds with this kind of interference. Seconds disturbed on purpose are not counted.
     pub(crate) fn unreliable(&self, doubt: Interference) -> f64 {
         let seconds = self.seconds.iter().filter(|second| second.doubt != Some(Interference::Disturbed));

@@ -281,3 +281,12 @@ fn rules_nothing_out_beside_a_neighbor_or_for_seconds_that_were_left_out() {
     time.seconds[..20].iter_mut().for_each(|second| second.doubt = Some(Interference::CpuMissing));
     assert!(!table(&time).contains("nothing found"));
 }
+
+#[test]
+fn a_slowdown_is_passing_if_the_disk_recovers() {
+    for (slow, expected_us) in [(20..25, 200e3), (50..60, 0.0), (0..5, 0.0)] {
+        let second =
+            |at| Second { at, p50_us: if slow.contains(&at) { 200e3 } else { 1e3 }, ..Second::default() };
+        assert_eq!(passing_slowdown_us(&Vec::from_iter((0..60).map(second)), 10.0), expected_us);
+    }
+}

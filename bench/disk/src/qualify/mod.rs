@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use measure::units::bytes;
-use measure::{DirOwner, Error, Result, Stop, WorkDir, check_outputs, free_bytes, guard, note};
+use measure::{DirOwner, Error, Result, Setup, Stop, check_outputs, free_bytes, guard, note};
 
 pub(crate) use arguments::{QualifyArguments, phases_help};
 use phases::{PHASES, Phase, Session};
@@ -16,7 +16,9 @@ use crate::document::{Document, Ending};
 use crate::outcome::Outcome;
 use crate::phase::{Context, Settings, Thresholds};
 use crate::report::{self, show, write_page};
+use crate::stall_monitor::StallMonitor;
 use crate::terminal::time_text;
+use crate::verdict;
 
 /// Determines the name of the work directory.
 const MAKER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
@@ -29,22 +31,34 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     let phases = selected(&arguments.phases)?;
     check_bounds(arguments, &phases)?;
     let settings = settings(arguments, &phases);
-    guard::check_dir(&arguments.dir, arguments.allow_tmpfs)?;
-    check_files(arguments, &phases)?;
+    let stalls = StallMonitor::start();
+    stalls.time(|| guard::check_dir(&arguments.dir, arguments.allow_tmpfs))?;
+    let outputs = [&arguments.json, &arguments.html, &arguments.hdr];
+    stalls.time_if_on_disk(&arguments.dir, outputs, || check_files(arguments, &phases))?;
     let stop = Stop::listen()?;
     // This comes first, because it frees the space that a killed run has left.
-    let dir = WorkDir::create(&arguments.dir, MAKER)?;
+    let dir = stalls.create_work_dir(&arguments.dir, MAKER)?;
     announce(&phases, &settings, &arguments.dir)?;
-    let document = Document::new(&arguments.dir, arguments.quick);
+    let mut document = Document::new(&arguments.dir, arguments.quick);
+    document.setup = Some(Setup::of(&arguments.dir));
+    let (free_bytes, thresholds) = (free_bytes(&arguments.dir)?, settings.thresholds);
     let mut session = Session::new(Context { settings, stop, dir }, document);
     match measure(&phases, &mut session, arguments.json.as_deref()) {
         Ok(()) => session.document.ending = Ending::Complete,
         Err((phase, Error::Interrupted)) => return interrupted(phase, session, arguments),
         Err((_, error)) => return Err(error),
     }
-    show(&session.document);
-    write_files(&session.document, arguments)?;
-    Ok(session.document.verdict.map_or(Outcome::Fit, |verdict| verdict.outcome.into()))
+    let mut document = stalls.time(|| session.finish());
+    if let Some(mut measurement) = document.check.take() {
+        measurement.free_bytes = Some(free_bytes);
+        stalls.add_to(&mut measurement);
+        document.verdict =
+            Some(verdict::conclude(&measurement, arguments.target.program(), &document, &thresholds));
+        document.check = Some(measurement);
+    }
+    show(&document);
+    write_files(&document, arguments)?;
+    Ok(document.verdict.map_or(Outcome::Fit, |verdict| verdict.outcome.into()))
 }
 
 /// Rejects a flag of the verdict that the selected phases could not judge.

@@ -7,7 +7,7 @@ use measure::Result;
 use crate::commit::{Knee, TestLog};
 use crate::document::Document;
 use crate::phase::{Context, Cost, Settings};
-use crate::{check, commit, disturb, environment, matrix, overtime, predict, recipes, verdict};
+use crate::{check, commit, disturb, environment, matrix, overtime, predict, recipes};
 
 pub(super) struct Phase {
     /// The name that `--phases` accepts.
@@ -96,11 +96,15 @@ pub(super) const PHASES: &[Phase] = &[
             session.log = None;
             let Session { context: Context { settings, stop, dir }, document, .. } = session;
             let mut found = check::Plan { method, ..verdict_plan(settings) }.measure(dir, stop)?;
-            let findings = document.over_time.iter().flat_map(|time| &time.findings);
-            found.longest_stall_us =
-                findings.map(overtime::Finding::stall_us).fold(found.longest_stall_us, f64::max);
-            document.verdict =
-                Some(verdict::conclude(&found, settings.target.program(), document, &settings.thresholds));
+            if let Some(time) = &document.over_time {
+                let stalls = time.findings.iter().map(overtime::Finding::stall_us);
+                found.longest_stall_us = stalls.fold(found.longest_stall_us, f64::max);
+                let from = time.spans.last().map_or(0.0, |span| span.from);
+                let slow_us = overtime::passing_slowdown_us(&time.seconds, from);
+                for figures in [&mut found.graven, &mut found.etcd] {
+                    figures.slowdown_p99_us = figures.slowdown_p99_us.max(slow_us);
+                }
+            }
             document.check = Some(found);
             Ok(())
         },

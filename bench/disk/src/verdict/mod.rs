@@ -1,5 +1,6 @@
 //! Builds the verdict of a report: the [`rules`] for each program, etcd's guidance, and the user's own bounds.
 
+mod nodes;
 #[cfg(test)]
 mod recorded;
 pub(crate) mod rules;
@@ -11,11 +12,12 @@ use std::time::Duration;
 use measure::Latencies;
 use measure::units::{micros, number, rounded};
 
+pub(crate) use nodes::conclude_search;
 pub(crate) use rules::judge;
 use rules::{COMMIT_P99_US, MIN_SAMPLES, P99_US, STALL_US, SYNC_P99_US};
 pub(crate) use show::{headline, judgment_lines, section, table};
 
-use crate::document::{Document, Figures, Fitness, Requirement, Size, Timeouts, Verdict};
+use crate::document::{Document, Figures, Fitness, Judgment, Requirement, Size, Timeouts, Verdict};
 pub(crate) use crate::document::{Measurement, Program};
 use crate::phase::Thresholds;
 use crate::terminal::counted;
@@ -28,37 +30,23 @@ pub(crate) fn conclude(
     thresholds: &Thresholds,
 ) -> Verdict {
     let judgments = Program::ALL.map(|program| judge(measurement, program));
-    let flushes = measurement
-        .lost_writes
-        .iter()
-        .map(|_| requirement("syncs reach the medium", "no".into(), "yes".into(), false));
-    let [graven, etcd] = Program::ALL.map(|program| {
-        let judgment = &judgments[program as usize];
-        let p99 = at_most("p99 of a write, from its due time", judgment.p99_us, P99_US);
-        let mut demands = [p99, at_most("longest write", judgment.longest_us, STALL_US)];
-        // Without writes no bound is met, but a stall can still miss one.
-        if measurement.of(program).writes == 0 {
-            for one in demands.iter_mut().filter(|one| one.fitness == Fitness::Fit) {
-                one.found.clear();
-                one.fitness = Fitness::CouldNotTell;
-            }
-        }
-        let demands = demands.into_iter().chain(flushes.clone());
-        let name = format!("{}, {}", program.name(), counted(measurement.nodes as usize, "node"));
-        Size { name, fitness: judgment.fitness, demands: demands.collect() }
-    });
+    let [graven, etcd] =
+        Program::ALL.map(|program| program_size(measurement, program, &judgments[program as usize]));
     let guidance = guidance(&measurement.etcd);
     let summary = show::lines(measurement, &judgments, &guidance, document.kind);
     let mut sizes = vec![graven, guidance, etcd];
     if program == Program::Etcd {
         sizes.reverse();
     }
-    let (mut own, longest_us) = (own_bounds(document, thresholds), judgments[program as usize].longest_us);
+    let Judgment { p99_us, longest_us, .. } = judgments[program as usize];
+    let mut own = own_bounds(document, thresholds, p99_us);
     if !own.is_empty() {
         // A percentile of syncs counts a stall only once, however long it is.
         let allowed_us = thresholds.p99.max(thresholds.p999).map_or(0.0, |bound| bound.as_secs_f64() * 1e6);
         own.extend(
-            [at_most("longest write", longest_us, STALL_US.max(allowed_us))].into_iter().chain(flushes),
+            [at_most("longest write", longest_us, STALL_US.max(allowed_us))]
+                .into_iter()
+                .chain(flushes(measurement)),
         );
         sizes.insert(0, size("your own bounds", own));
     }
@@ -73,6 +61,28 @@ pub(crate) fn conclude(
     Verdict { outcome: sizes[0].fitness, doubts, sizes, timeouts, graven, etcd, summary }
 }
 
+fn flushes(measurement: &Measurement) -> Option<Requirement> {
+    measurement
+        .lost_writes
+        .as_ref()
+        .map(|_| requirement("syncs reach the medium", "no".into(), "yes".into(), false))
+}
+
+fn program_size(measurement: &Measurement, program: Program, judgment: &Judgment) -> Size {
+    let p99 = at_most("p99 of a write, from its due time", judgment.p99_us, P99_US);
+    let mut demands = [p99, at_most("longest write", judgment.longest_us, STALL_US)];
+    // Without writes no bound is met, but a stall can still miss one.
+    if measurement.of(program).writes == 0 {
+        for one in demands.iter_mut().filter(|one| one.fitness == Fitness::Fit) {
+            one.found.clear();
+            one.fitness = Fitness::CouldNotTell;
+        }
+    }
+    let demands = demands.into_iter().chain(flushes(measurement));
+    let name = format!("{}, {}", program.name(), counted(measurement.nodes as usize, "node"));
+    Size { name, fitness: judgment.fitness, demands: demands.collect() }
+}
+
 fn guidance(etcd: &Figures) -> Size {
     let mut demands = vec![
         at_most("p99 of a sync of etcd's log", etcd.sync_p99_us, SYNC_P99_US),
@@ -85,14 +95,19 @@ fn guidance(etcd: &Figures) -> Size {
     size("etcd's guidance", demands)
 }
 
-fn own_bounds(document: &Document, thresholds: &Thresholds) -> Vec<Requirement> {
+/// `p99_us` is that of the control plane's load.
+fn own_bounds(document: &Document, thresholds: &Thresholds, p99_us: f64) -> Vec<Requirement> {
     let mut demands = Vec::new();
     if let Some(time) = &document.over_time {
-        demands
-            .extend(thresholds.p99.map(|bound| percentile("p99 of a sync (--p99)", &time.sync, 0.99, bound)));
-        demands.extend(
-            thresholds.p999.map(|bound| percentile("p99.9 of a sync (--p999)", &time.sync, 0.999, bound)),
-        );
+        for (name, flag, share, bound) in
+            [("p99", "--p99", 0.99, thresholds.p99), ("p99.9", "--p999", 0.999, thresholds.p999)]
+        {
+            let Some(bound) = bound else { continue };
+            demands.push(percentile(&format!("{name} of a sync ({flag})"), &time.sync, share, bound));
+            // A slow period has few syncs, but its full share of the writes.
+            let what = format!("{name} of a write, from its due time ({flag})");
+            demands.push(at_most(&what, time.write_us(share).max(p99_us), bound.as_secs_f64() * 1e6));
+        }
     }
     if let Some((bound, commit)) = thresholds.puts.zip(document.commit.as_ref()) {
         let knee = commit.knee.map_or(0.0, |knee| knee.per_second);
@@ -180,6 +195,45 @@ mod tests {
             let mut syncs = Latencies::new();
             syncs.record_many(Duration::from_millis(ms), count);
             assert_eq!(percentile("", &syncs, 0.99, Duration::from_millis(10)).fitness, fitness);
+        }
+    }
+
+    #[test]
+    fn the_users_bound_counts_from_the_due_time() {
+        let mut document: Document =
+            serde_json::from_str(include_str!("../../../../tools/tests/reports/qualify-2.json")).unwrap();
+        let thresholds = Thresholds { p99: Some(Duration::from_millis(10)), ..Thresholds::default() };
+        // 10 s of the phase `time` have slow syncs, or a pause of the machine; or the last phase is slow.
+        for (slow_syncs, p99_us, outcome) in [(50, 2e3, Unfit), (0, 2e3, Fit), (0, 40e3, Unfit)] {
+            let time = document.over_time.as_mut().unwrap();
+            time.sync.clear();
+            time.sync.record_many(Duration::from_millis(1), 20_000);
+            (0..slow_syncs).for_each(|_| time.sync.record(Duration::from_millis(200)));
+            time.steady = measure::Timeline::new();
+            for at in 0..30 {
+                time.steady
+                    .record_at(Duration::from_secs(at), Duration::from_millis(if at < 20 { 2 } else { 300 }));
+            }
+            let mut disk = Measurement { seconds: 60.0, ..Measurement::default() };
+            disk.graven.p99_us = p99_us;
+            assert_eq!(conclude(&disk, Program::Graven, &document, &thresholds).outcome, outcome);
+        }
+    }
+
+    #[test]
+    fn little_space_unknown_durability_and_a_close_verdict_each_get_a_line() {
+        let document = Document::new(std::path::Path::new("."), false);
+        let lines =
+            |disk: &Measurement| conclude(disk, Program::Graven, &document, &Thresholds::default()).summary;
+        let mut disk = Measurement { seconds: 60.0, free_bytes: Some(10 << 30), ..Measurement::default() };
+        disk.graven.writes = 600;
+        let plain = lines(&disk).len();
+        disk.free_bytes = Some(190 << 20);
+        disk.unknown_durability = Some("It is NFS.".to_owned());
+        disk.graven.p99_us = 45e3;
+        assert_eq!(lines(&disk).len(), plain + 3);
+        for part in ["190 MiB are free", "9.5 GiB", "It is NFS", "close: "] {
+            assert!(lines(&disk).concat().contains(part), "{part}");
         }
     }
 }

@@ -17,7 +17,7 @@ const REQUEST_US: [f64; 2] = [170.0, 400.0];
 /// A machine that pauses for more of the time can hide the disk's delays.
 const MAX_PAUSED_SHARE: f64 = 0.5;
 /// The known error of the model: the p99 of a real member is mostly within this factor, and at worst that much higher.
-const USUAL_ERROR: f64 = 1.3;
+pub(crate) const USUAL_ERROR: f64 = 1.3;
 const WORST_ERROR: f64 = 3.0;
 
 pub(crate) const STALL_REMEDY: &str =
@@ -45,13 +45,19 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
     let stalls: Vec<_> = measurement.rare_stalls_us.iter().map(|us| (1.0, *us)).collect();
     // A neighbor may have been busy only in Graven's turns. etcd, which syncs more, would have done no better then.
     let shared_us = if measurement.neighbors.is_empty() { 0.0 } else { measurement.graven.p99_us };
-    let p99_us =
-        figures.p99_us.max(shared_us).max(wait_p99_us(&stalls, all_us) + figures.sync_p50_us) + request_us;
+    let stalled_us = wait_p99_us(&stalls, all_us) + figures.sync_p50_us;
+    let predict =
+        |own_us: f64| own_us.max(shared_us).max(stalled_us).max(figures.slowdown_p99_us) + request_us;
+    let p99_us = predict(figures.p99_us);
     let longest_us = figures.longest_us.max(measurement.longest_stall_us).max(p99_us);
     let doubt = |cause: String, remedy: &'static str| (Fitness::CouldNotTell, (cause, remedy));
     let (fitness, (cause, remedy)) = if let Some(reason) = &measurement.lost_writes {
         let cause = format!("a power cut can lose acknowledged writes. {}", reason.trim_end_matches('.'));
-        let remedy = "let syncs flush the disk's cache; `graven-disk honesty check` shows whether they do";
+        let remedy = if measurement.in_memory {
+            "give a directory on a disk"
+        } else {
+            "let syncs flush the disk's cache; `graven-disk honesty check` shows whether they do"
+        };
         (Fitness::Unfit, (cause, remedy))
     } else if measurement.pauses.share > MAX_PAUSED_SHARE {
         let cause = "this program had no CPU for most of the time".to_owned();
@@ -76,7 +82,8 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
         close: false,
         p99_range_us: None,
     };
-    with_error(judgment, [p99_us; 2])
+    let judgment = with_error(judgment, figures.p99_range_us.map_or([p99_us; 2], |range| range.map(predict)));
+    Judgment { close: judgment.close && measurement.lost_writes.is_none(), ..judgment }
 }
 
 /// The p99 of the wait of a request that arrives at a random moment of `all_us`, if the disk is busy for these periods
@@ -119,6 +126,12 @@ fn explain(measurement: &Measurement, program: Program) -> (String, &'static str
                 micros(earlier_us)
             ),
             credit,
+        )
+    } else if figures.slowdown_p99_us > P99_US && figures.p99_us <= P99_US {
+        let slow = micros(figures.slowdown_p99_us);
+        (
+            format!("the disk is slow at times: a sync mostly takes {sync}, but then a write takes {slow}"),
+            STALL_REMEDY,
         )
     } else if measurement.credit_ended {
         (format!("the disk is fast only while its credit lasts; then the p99 of a sync is {tail}"), credit)
@@ -189,6 +202,7 @@ mod tests {
         expect([Unfit; 2], "other processes", |disk| {
             (disk.graven.p99_us, disk.neighbors) = (80e3, vec!["dd".into()])
         });
+        expect([Fit, Unfit], "slow at times", |disk| disk.etcd.slowdown_p99_us = 200e3);
         expect([Fit, CouldNotTell], "too few", |disk| disk.etcd.writes = 99);
         expect([CouldNotTell; 2], "no CPU", |disk| disk.pauses.share = 0.6);
     }
@@ -198,5 +212,21 @@ mod tests {
         assert_eq!(judged(|disk| disk.rare_stalls_us = vec![400e3])[0].fitness, Fit);
         assert_eq!(judged(|disk| disk.rare_stalls_us = vec![400e3; 3])[0].fitness, Unfit);
         assert_eq!(wait_p99_us(&[(5.0, 50e3), (3.0, 400e3)], 60e6), 200e3);
+    }
+
+    #[test]
+    fn a_verdict_within_the_error_is_close() {
+        let expect = |fitness, close, change| {
+            let [graven, _] = judged(change);
+            assert_eq!((graven.fitness, graven.close), (fitness, close), "{graven:?}");
+        };
+        expect(Fit, false, |disk| disk.graven.p99_us = 15e3);
+        expect(Fit, true, |disk| disk.graven.p99_us = 20e3);
+        expect(Fit, true, |disk| disk.graven.p99_range_us = Some([3e3, 60e3]));
+        expect(Fit, true, |disk| disk.longest_stall_us = 0.9e6);
+        expect(Unfit, true, |disk| disk.graven.p99_us = 60e3);
+        expect(Unfit, false, |disk| disk.graven.p99_us = 70e3);
+        expect(Unfit, false, |disk| (disk.graven.p99_us, disk.longest_stall_us) = (60e3, 2e6));
+        expect(Unfit, false, |disk| (disk.graven.p99_us, disk.lost_writes) = (60e3, Some(String::new())));
     }
 }

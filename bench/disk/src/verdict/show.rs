@@ -1,13 +1,20 @@
 //! Renders the verdict as a few lines, a table, an HTML section and the headline of the HTML page.
 
-use measure::report::{Bar, Bars, Fact, Figure, Section, Threshold, Verdict as PageVerdict};
-use measure::units::{micros, number, rounded};
+use measure::report::{
+    Bar, Bars, Fact, Figure, Line, Lines, Scale, Section, Threshold, Verdict as PageVerdict,
+};
+use measure::units::{bytes, micros, number, rounded};
 use measure::{Align, Cell, Table};
 
+use super::nodes;
 use super::rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US};
-use crate::document::{Document, Fitness, Judgment, Kind, Measurement, Program, Size, Verdict};
+use crate::document::{Document, Fitness, Judgment, Kind, LongestWaits, Measurement, Program, Size, Verdict};
 use crate::overtime;
 use crate::terminal::counted;
+
+/// The space that docs/INSTALL.md asks for: the log, and four times the default quota.
+const LOG_BYTES: u64 = 3 << 29;
+const NEEDED_BYTES: u64 = LOG_BYTES + 4 * (2 << 30);
 
 pub(super) fn lines(
     measurement: &Measurement,
@@ -37,6 +44,20 @@ pub(super) fn lines(
     let [sync, commit] = [0_usize, 1].map(|at| guidance.demands[at].found_text());
     let [max_sync, max_commit] = [SYNC_P99_US, COMMIT_P99_US].map(micros);
     lines.push(format!("etcd's guidance is {met}: p99 of a sync {sync} (at most {max_sync}), of a backend commit {commit} ({max_commit})"));
+    lines.extend(conditions(measurement, kind));
+    lines
+}
+
+/// What the reader must know besides the verdict.
+pub(super) fn conditions(measurement: &Measurement, kind: Kind) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(reason) = &measurement.unknown_durability {
+        lines.push(format!("Cannot tell whether syncs reach a disk. {reason}"));
+    }
+    if let Some(free) = measurement.free_bytes.filter(|free| *free < NEEDED_BYTES && !measurement.in_memory) {
+        let [free, log, all] = [free, LOG_BYTES, NEEDED_BYTES].map(bytes);
+        lines.push(format!("Little space: {free} are free; a member needs {log} for its log, and {all} with the default quota"));
+    }
     if !measurement.neighbors.is_empty() {
         lines.push(format!("The disk is shared with {}", measurement.neighbors.join(", ")));
     }
@@ -77,6 +98,9 @@ pub(crate) fn judgment_lines(judgments: [&Judgment; 2], figures: impl Fn(Program
 }
 
 pub(crate) fn table(document: &Document, verdict: &Verdict) -> String {
+    if let Some(search) = &document.node_search {
+        return format!("{}\n{}", nodes::table(search), verdict.summary.join("\n"));
+    }
     if document.kind != Kind::Qualify {
         return verdict.summary.join("\n");
     }
@@ -136,6 +160,9 @@ fn demands(verdict: &Verdict) -> Table {
 }
 
 pub(crate) fn section(document: &Document, verdict: &Verdict) -> Section {
+    if let Some(search) = &document.node_search {
+        return nodes::section(search);
+    }
     let mut section = Section::new("verdict", "Requirements").with(demands(verdict));
     if let (Some(graven), Some(etcd)) = (&verdict.graven, &verdict.etcd) {
         let bars = Vec::from_iter(Program::ALL.into_iter().zip([graven, etcd]).map(|(program, one)| Bar {
@@ -148,20 +175,56 @@ pub(crate) fn section(document: &Document, verdict: &Verdict) -> Section {
         let bars = Bars { unit: "us".to_owned(), bars, thresholds, ..Bars::default() };
         section = section.with(Figure::new("p99 of a write", bars));
     }
+    if let Some(check) = document.check.as_ref().filter(|check| !check.timeline.longest_us.is_empty()) {
+        section = section.with(latency_over_time(&check.timeline));
+    }
     match timeouts(document, verdict) {
         Some(line) => section.with(line.as_str()),
         None => section,
     }
 }
 
+fn latency_over_time(timeline: &LongestWaits) -> Figure {
+    let line = |(name, series): (&String, &Vec<f64>)| {
+        // Each interval is a horizontal step, so that a single one is visible too.
+        let points = series.iter().enumerate().flat_map(|(at, us)| {
+            [at, at + 1]
+                .map(|at| (at as f64 * timeline.interval_seconds, if *us > 0.0 { *us } else { f64::NAN }))
+        });
+        Line { name: name.clone(), points: points.collect() }
+    };
+    let mut lines: Vec<Line> = timeline.longest_us.iter().map(line).collect();
+    lines.sort_by_key(|line| Program::ALL.iter().all(|program| program.name() != line.name));
+    let bounds = [(P99_US, "the p99"), (STALL_US, "every write")];
+    let thresholds = bounds.map(|(at, what)| Threshold { at, label: format!("bound for {what}") }).into();
+    let lines = Lines {
+        x: "seconds".into(),
+        unit: "us".into(),
+        scale: Scale::Log,
+        lines,
+        thresholds,
+        ..Lines::default()
+    };
+    Figure::new("Latency over time", lines).caption(format!(
+        "The longest wait in each {}. A burst uses up the disk's credit, and then the programs take turns.",
+        micros(timeline.interval_seconds * 1e6)
+    ))
+}
+
 pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
     let requested = verdict.sizes.first().map_or("", |size| size.name.as_str());
-    let headline = match (verdict.outcome, exception(verdict)) {
+    let mut headline = match (verdict.outcome, exception(verdict)) {
         (Fitness::Fit, Some(size)) => format!("Fit for {requested}; unfit for {}", size.name),
         (Fitness::Fit, None) => format!("Fit for {requested}"),
         (Fitness::Unfit, _) => format!("Unfit for {requested}"),
         (Fitness::CouldNotTell, _) => format!("Could not tell whether it is fit for {requested}"),
     };
+    let mut judgments = Program::ALL.into_iter().zip([&verdict.graven, &verdict.etcd]);
+    if judgments.any(|(program, one)| {
+        requested.starts_with(program.name()) && one.as_ref().is_some_and(|one| one.close)
+    }) {
+        headline = headline.replacen(requested, &format!("{requested} (close)"), 1);
+    }
     let findings =
         document.over_time.iter().flat_map(|time| time.findings.iter().map(overtime::Finding::text));
     let failed = verdict.sizes.first().into_iter().flat_map(|size| &size.demands);
@@ -176,7 +239,7 @@ pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
         .replace("\n  cause", ". Cause")
         .replace("\n  remedy", ". Remedy")
         .replace("\n  ", " ");
-    let mut figures = Vec::new();
+    let mut figures = Vec::from_iter(document.node_search.iter().flat_map(nodes::figures));
     if let Some(time) = &document.over_time {
         figures.push(Fact::new("p99 of a sync", micros(time.sync.micros(0.99))));
     }
@@ -195,7 +258,7 @@ pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
         reasons: failed
             .chain(summary.lines().map(str::to_owned))
             .chain(findings)
-            .chain(verdict.doubts.iter().cloned())
+            .chain(verdict.doubts.iter().filter(|doubt| !summary.contains(*doubt)).cloned())
             .collect(),
         figures,
     }

@@ -23,18 +23,37 @@ fn judges_both_programs_and_saves_a_report() {
     );
     assert_eq!(entries(dir.path()), ["a.html", "a.json"], "{output:?}");
     let text = String::from_utf8_lossy(&output.stdout);
-    for part in ["2,000 nodes: 621 writes a second", "\nGraven: ", "\netcd: ", "cannot see"] {
-        assert!(text.contains(part) && text.lines().count() <= 12, "{part} in {text}");
+    for part in [
+        "2,000 nodes: 621 writes a second",
+        "\nGraven: ",
+        "\netcd: ",
+        "cannot see",
+        "remedy: give a directory on a disk",
+    ] {
+        assert!(text.contains(part) && text.lines().count() <= 13, "{part} in {text}");
     }
     assert!(String::from_utf8_lossy(&output.stderr).contains("writing as Graven and etcd do"));
     let report: Value = serde_json::from_slice(&fs::read(dir.path().join("a.json")).unwrap()).unwrap();
     let fitness = ["fit", "unfit", "could-not-tell"][output.status.code().unwrap() as usize];
     assert_eq!(report["verdict"]["etcd"]["fitness"], fitness);
+    assert!(fs::read_to_string(dir.path().join("a.html")).unwrap().contains("Latency over time"));
     assert_eq!(run(dir.path(), "report a.json").stdout, output.stdout);
     assert!(
         String::from_utf8_lossy(&run(dir.path(), "compare a.json a.json").stdout)
             .contains("p99 of a write, etcd")
     );
+}
+
+#[test]
+fn memory_carries_no_cluster() {
+    let dir = memory_dir();
+    let output = run(dir.path(), "check . --allow-tmpfs --find-nodes --duration 1s --json a.json");
+    assert_eq!((output.status.code(), entries(dir.path()).len()), (Some(1), 1), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("none with Graven, none with etcd"));
+    for part in ["writes up to", "etcd, step 1: confirming 50 nodes"] {
+        assert!(String::from_utf8_lossy(&output.stderr).contains(part), "{part}");
+    }
+    assert_eq!(run(dir.path(), "report a.json").stdout, output.stdout);
 }
 
 #[test]
@@ -60,6 +79,8 @@ fn rejects_what_cannot_be_judged() {
         ("check . --nodes 0", "--nodes"),
         ("check . --nodes 1,000", "with digits only"),
         ("check --from file:///metrics", "--from takes a file, not a URL"),
+        ("check . --find-nodes --nodes 49", "give 50 or more"),
+        ("check --from - --find-nodes", "cannot be used with"),
         ("check . --for consul", "graven, etcd"),
         ("check . --duration 2h", "between 1s and 1h"),
         ("check . --from -", "cannot be used with"),

@@ -37,15 +37,20 @@ impl FaultyDisk {
 
     /// Runs `qualify` with these phases for `seconds`. Calls `on_start` when the first phase starts.
     fn qualify(&self, phases: &str, seconds: u32, more: &[&str], on_start: impl Fn(&Child)) -> RunResult {
+        let mut command = disk(&["qualify", "--method", "dsync", "--phases", phases, "--duration"]);
+        command.arg(format!("{seconds}s")).args(more);
+        self.run(command, &format!("{}: ", phases.split(',').next().unwrap()), on_start)
+    }
+
+    /// Calls `on_start` at each line of progress that starts with `first`.
+    fn run(&self, mut command: Command, first: &str, on_start: impl Fn(&Child)) -> RunResult {
         let out = TempDir::new().unwrap();
         let json = out.path().join("disk.json");
-        let mut command = disk(&["qualify", "--method", "dsync", "--phases", phases, "--duration"]);
-        command.arg(format!("{seconds}s")).args(more).arg("--json").arg(&json).arg(self.mountpoint.path());
+        command.arg("--json").arg(&json).arg(self.mountpoint.path());
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let first = phases.split(',').next().unwrap();
         let mut progress = String::new();
         for line in BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok) {
-            if line.starts_with(&format!("{first}: ")) {
+            if line.starts_with(first) {
                 on_start(&child);
             }
             progress += &format!("{line}\n");
@@ -87,6 +92,25 @@ fn measure_with_priority(measure: fn() -> anyhow::Result<()>) {
 
 mod timed {
     use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_stall_outside_the_load_makes_the_disk_unfit() {
+        measure_with_priority(|| {
+            let faulty = FaultyDisk::new(&[("sync-latency", "1ms")]);
+            let stall = |_: &Child| {
+                faulty.layer.set("stall", "2s/2010ms").unwrap();
+                sleep(Duration::from_millis(1800));
+                faulty.layer.set("stall", "none").unwrap();
+            };
+            let check = faulty.run(disk(&["check", "--duration", "4s"]), "measuring ", stall);
+            for found in [check, faulty.qualify("recipes,verdict", 10, &[], stall)] {
+                let longest_us = found.document["verdict"]["graven"]["longest_us"].as_f64().unwrap();
+                ensure!(found.code == Some(1) && (1.5e6..2.5e6).contains(&longest_us), "{}", found.output);
+            }
+            Ok(())
+        });
+    }
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]

@@ -1,0 +1,110 @@
+//! Chooses the node counts of `--find-nodes`. Uses no clock and no file.
+//!
+//! Short steps raise the count until the disk is unfit, and then bisect. A longer step confirms a count below that
+//! limit, because the p99 of a real member is mostly higher than the predicted one.
+
+use super::turns::MIN_NODES;
+use crate::document::{Capacity, Fitness, Step};
+use crate::verdict::rules::{P99_US, USUAL_ERROR};
+
+pub(super) const MAX_SEARCH_STEPS: usize = 6;
+pub(super) const MAX_CONFIRMATIONS: usize = 4;
+/// The result is at most this share of the highest count that was fit.
+const MARGIN: f64 = 0.75;
+const GROWTH: f64 = 5.0;
+/// The bisection ends when the counts differ by this factor.
+const RESOLUTION: f64 = 1.25;
+
+/// The highest count that a search up to `top` measures.
+pub(super) fn ceiling(top: u32) -> u32 {
+    round(f64::from(top) / MARGIN)
+}
+
+/// To two digits, within the range.
+fn round(nodes: f64) -> u32 {
+    let unit = 10_f64.powf(nodes.max(100.0).log10().floor() - 1.0);
+    (((nodes / unit).round() * unit) as u32).max(MIN_NODES)
+}
+
+/// The nodes of the next step, and whether it is a confirmation.
+pub(super) fn next(steps: &[Step], top: u32) -> Option<(u32, bool)> {
+    let confirmations = steps.iter().filter(|step| step.confirms).count();
+    if let Some(Step { nodes, judgment, .. }) = steps.last().filter(|step| step.confirms) {
+        let share = match judgment.fitness {
+            _ if *nodes == MIN_NODES || confirmations == MAX_CONFIRMATIONS => return None,
+            // "None" must rest on the smallest count.
+            Fitness::Unfit if confirmations + 1 == MAX_CONFIRMATIONS => 0.0,
+            Fitness::Unfit => MARGIN * MARGIN,
+            Fitness::Fit if confirmations == 1 && judgment.p99_us * USUAL_ERROR > P99_US => MARGIN,
+            _ => return None,
+        };
+        return Some((round(f64::from(*nodes) * share), true));
+    }
+    let counts = |is_unfit: bool| {
+        let chosen = steps.iter().filter(move |step| (step.judgment.fitness == Fitness::Unfit) == is_unfit);
+        chosen.map(|step| step.nodes)
+    };
+    let passed = counts(false).max();
+    let Some(failed) = counts(true).min().map(f64::from) else {
+        let mut rising =
+            [2, 1, 0].into_iter().map(|power| round(f64::from(ceiling(top)) / GROWTH.powi(power)));
+        return Some(rising.find(|nodes| Some(*nodes) > passed).map_or((top, true), |nodes| (nodes, false)));
+    };
+    let passed = f64::from(passed.unwrap_or(MIN_NODES));
+    Some(if failed > passed * RESOLUTION && steps.len() < MAX_SEARCH_STEPS {
+        (round((passed * failed).sqrt()), false)
+    } else {
+        (round(passed * MARGIN).min(top), true)
+    })
+}
+
+pub(super) fn capacity(steps: Vec<Step>, top: u32) -> Capacity {
+    let nodes = steps.last().filter(|step| step.judgment.fitness == Fitness::Fit).map(|step| step.nodes);
+    let at_least = nodes == Some(top) && steps.iter().all(|step| step.judgment.fitness != Fitness::Unfit);
+    Capacity { nodes, at_least, steps }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::document::{Measurement, Program};
+    use crate::verdict::judge;
+
+    /// `limit` gives the most nodes that are fit in the step with that number.
+    fn search(top: u32, limit: impl Fn(usize) -> u32) -> Capacity {
+        let mut steps = Vec::new();
+        while let Some((nodes, confirms)) = next(&steps, top) {
+            let mut disk = Measurement { seconds: 60.0, ..Measurement::default() };
+            disk.graven.writes = 600;
+            disk.graven.p99_us = if nodes <= limit(steps.len()) { 5e3 } else { 90e3 };
+            steps.push(Step { nodes, seconds: 1.0, confirms, judgment: judge(&disk, Program::Graven) });
+            assert!(steps.len() <= MAX_SEARCH_STEPS + MAX_CONFIRMATIONS && nodes <= ceiling(top));
+        }
+        capacity(steps, top)
+    }
+
+    #[test]
+    fn the_result_is_fit_and_twice_as_many_nodes_are_not() {
+        for limit in (50..6_600).step_by(7) {
+            let Capacity { nodes, at_least, .. } = search(5_000, |_| limit);
+            assert!((limit / 2 + 1..=limit).contains(&nodes.unwrap()) && !at_least, "{nodes:?} of {limit}");
+        }
+    }
+
+    #[test]
+    fn both_ends_of_the_range_are_measured() {
+        for top in [50, 51, 1_234, 100_000] {
+            let [all, none] = [u32::MAX, 49].map(|limit| search(top, |_| limit));
+            assert_eq!((all.nodes, all.at_least), (Some(top), true));
+            assert_eq!((none.nodes, none.steps.last().unwrap().nodes), (None, MIN_NODES));
+        }
+    }
+
+    #[test]
+    fn counts_that_were_fit_only_with_credit_are_not_reported() {
+        for (steps, limit) in [(1, 100), (2, 600), (3, 2_000), (3, 60)] {
+            let found = search(5_000, |step| if step < steps { u32::MAX } else { limit });
+            assert!(found.nodes.unwrap() <= limit && !found.at_least, "{found:?}");
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! Finds stalls of the disk at any moment of a run, also in calls that no load times.
+//!
+//! A thread polls the bytes that this process and the device have written. If they stop rising, the process is idle or
+//! waits for the disk. One small sync, the test sync, then tells which. So a running load gets no additional I/O.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{self, Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use measure::disks::DeviceStack;
+use measure::{BLOCK, DirOwner, Error, PauseMonitor, Result, WorkDir, read_trimmed};
+
+use crate::document::Measurement;
+use crate::neighbors::io_counter;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// In seconds. A shorter gap is not recorded.
+const MIN_GAP: f64 = 0.075;
+/// The seconds without progress after which the test sync starts.
+const TEST_AFTER: f64 = 0.2;
+/// Less than this from the process is a line of output, and from the device it may be the test sync itself.
+const MIN_PROGRESS_BYTES: [u64; 2] = [256, 64 << 10];
+/// The writes of this many polls may still be in a cache or a queue. So may all those of `RECENT_SECONDS`.
+const RECENT_POLLS: usize = 2;
+const RECENT_SECONDS: f64 = 0.1;
+/// One call can need several syncs, so a gap must exceed this multiple of a put.
+const MIN_PUT_RATIO: f64 = 4.0;
+
+/// A time in which no write completed.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Gap {
+    /// Seconds since the start of the monitor.
+    pub(crate) from: f64,
+    /// Without the pauses of the machine.
+    pub(crate) seconds: f64,
+    /// Whether a small call is known to have waited for the disk. Otherwise the process may have been idle.
+    pub(crate) is_stall: bool,
+    /// What the disk may have been writing meanwhile.
+    pub(crate) bytes: u64,
+}
+
+impl Gap {
+    /// Whether the disk's ordinary latency or throughput explains most of the gap.
+    fn is_expected(&self, disk: &Measurement) -> bool {
+        let transfer = disk.burst_bytes_per_second.map_or(0.0, |rate| self.bytes as f64 / rate);
+        self.seconds < (2.0 * transfer).max(MIN_PUT_RATIO * disk.graven.put_us / 1e6).max(MIN_GAP)
+    }
+}
+
+/// Watches the disk until it is dropped.
+pub(crate) struct StallMonitor {
+    record: Arc<Record>,
+}
+
+struct Record {
+    started: Instant,
+    pauses: PauseMonitor,
+    /// The thread holds this lock during a test sync, and does nothing while another thread holds it.
+    gaps: Mutex<Vec<Gap>>,
+}
+
+impl Record {
+    fn now(&self) -> f64 {
+        self.started.elapsed().as_secs_f64()
+    }
+
+    fn gap_since(&self, from: f64, is_stall: bool, bytes: u64) -> Option<Gap> {
+        let whole = self.now() - from;
+        let paused = self.pauses.paused_since(self.started + Duration::from_secs_f64(from)).as_secs_f64();
+        let seconds = if paused > whole / 2.0 || !is_stall { whole - paused } else { whole };
+        (seconds >= MIN_GAP).then_some(Gap { from, seconds, is_stall, bytes })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Gap>> {
+        self.gaps.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StallMonitor {
+    pub(crate) fn start() -> StallMonitor {
+        let record =
+            Record { started: Instant::now(), pauses: PauseMonitor::start(), gaps: Mutex::default() };
+        StallMonitor { record: Arc::new(record) }
+    }
+
+    pub(crate) fn started(&self) -> Instant {
+        self.record.started
+    }
+
+    /// Counts all the time of a short `call` as a wait for the disk.
+    pub(crate) fn time<T>(&self, call: impl FnOnce() -> T) -> T {
+        let mut gaps = self.record.lock();
+        let from = self.record.now();
+        let result = call();
+        gaps.extend(self.record.gap_since(from, true, 0));
+        result
+    }
+
+    /// Times a `call` that uses `files`, unless one of them is on another file system than `dir`.
+    pub(crate) fn time_if_on_disk<'a, T>(
+        &self,
+        dir: &Path,
+        files: impl IntoIterator<Item = &'a Option<PathBuf>>,
+        call: impl FnOnce() -> T,
+    ) -> T {
+        let device = |path: &Path| {
+            Some(path::absolute(path).ok()?.ancestors().find_map(|path| path.metadata().ok())?.dev())
+        };
+        let own = self.time(|| device(dir));
+        if files.into_iter().flatten().all(|file| device(file) == own) { self.time(call) } else { call() }
+    }
+
+    /// Makes no test sync during `call`, and does not count its time.
+    pub(crate) fn while_idle<T>(&self, call: impl FnOnce() -> T) -> T {
+        let _held = self.record.lock();
+        call()
+    }
+
+    /// Creates the work directory, and watches its disk from then on.
+    pub(crate) fn create_work_dir(&self, dir: &Path, owner: DirOwner) -> Result<WorkDir> {
+        // A killed run may have left terabytes, whose removal is slow on any disk.
+        let has_leftover = self.time(|| dir.join(format!("{}.work", owner.program)).exists());
+        let create = || WorkDir::create(dir, owner);
+        let work = if has_leftover { self.while_idle(create) } else { self.time(create) }?;
+        let file = work.path().join("test-sync");
+        self.time(|| fs::write(&file, [0; BLOCK])).map_err(Error::io("write", &file))?;
+        let device = self.time(|| DeviceStack::below(dir)).top.map(|top| top.join("stat"));
+        let mut poller = Poller { device, totals: [0; 2], recent: VecDeque::new(), since: self.record.now() };
+        poller.totals = poller.read_totals();
+        let record = Arc::downgrade(&self.record);
+        thread::spawn(move || {
+            while let Some(record) = record.upgrade() {
+                poller.step(&record, &file);
+                thread::sleep(POLL_INTERVAL);
+            }
+        });
+        Ok(work)
+    }
+
+    /// The gaps so far that are too long for a disk of this speed.
+    pub(crate) fn gaps(&self, disk: &Measurement) -> Vec<Gap> {
+        self.record.lock().iter().filter(|gap| !gap.is_expected(disk)).copied().collect()
+    }
+
+    /// Raises the longest stall of `measurement` to that of the whole run.
+    pub(crate) fn add_to(&self, measurement: &mut Measurement) {
+        let stalls = self.gaps(measurement).into_iter().filter(|gap| gap.is_stall);
+        let longest = stalls.map(|gap| gap.seconds).fold(0.0, f64::max);
+        // A load that met the same stall has timed it more exactly.
+        if (longest - TEST_AFTER) * 1e6 > measurement.longest_stall_us {
+            measurement.longest_stall_us = (longest * 1e6).round();
+        }
+    }
+}
+
+struct Poller {
+    /// The counters of the block device, if there is one.
+    device: Option<PathBuf>,
+    /// The bytes that the process and the device have written.
+    totals: [u64; 2],
+    /// The time and the bytes of the last polls that found progress.
+    recent: VecDeque<(f64, u64)>,
+    /// The start of the current gap.
+    since: f64,
+}
+
+impl Poller {
+    fn read_totals(&self) -> [u64; 2] {
+        let sectors = || read_trimmed(self.device.as_ref()?)?.split_whitespace().nth(6)?.parse::<u64>().ok();
+        [io_counter(Path::new("/proc/self"), "wchar").unwrap_or(0), sectors().unwrap_or(0) * 512]
+    }
+
+    /// The bytes since the last poll, if they are progress.
+    fn poll(&mut self, min_bytes: [u64; 2]) -> Option<u64> {
+        let totals = self.read_totals();
+        let before = std::mem::replace(&mut self.totals, totals);
+        let increases = [0, 1].map(|at| totals[at].saturating_sub(before[at]));
+        increases.into_iter().zip(min_bytes).filter(|(bytes, min)| bytes >= min).map(|(bytes, _)| bytes).max()
+    }
+
+    fn end_gap(&mut self, record: &Record, is_stall: bool, bytes: u64) -> Option<Gap> {
+        let recent: u64 = self.recent.iter().map(|(_, bytes)| bytes).sum();
+        let gap = record.gap_since(self.since, is_stall, recent + bytes);
+        self.since = record.now();
+        self.recent.push_back((self.since, bytes));
+        while self.recent.len() > RECENT_POLLS && self.recent[0].0 < self.since - RECENT_SECONDS {
+            self.recent.pop_front();
+        }
+        // Some kernels and sandboxes do not count the bytes of a process.
+        gap.filter(|_| is_stall || self.totals[0] > 0)
+    }
+
+    fn step(&mut self, record: &Record, file: &Path) {
+        let Ok(mut gaps) = record.gaps.try_lock() else {
+            self.since = record.now();
+            return;
+        };
+        if let Some(bytes) = self.poll([MIN_PROGRESS_BYTES[0], 1]) {
+            gaps.extend(self.end_gap(record, false, bytes));
+        } else if record.now() - self.since >= TEST_AFTER {
+            thread::scope(|scope| {
+                let began = record.now();
+                // The load reports the errors of the disk.
+                let sync = scope.spawn(|| test_sync(file).is_ok());
+                let mut has_ended = false;
+                while !has_ended {
+                    thread::sleep(POLL_INTERVAL);
+                    has_ended = sync.is_finished();
+                    if let Some(bytes) = self.poll(MIN_PROGRESS_BYTES).or(has_ended.then_some(0)) {
+                        let is_stall = record.gap_since(began, true, 0).is_some();
+                        gaps.extend(self.end_gap(record, is_stall, bytes));
+                    }
+                }
+            });
+        }
+    }
+}
+
+fn test_sync(path: &Path) -> io::Result<()> {
+    let file = File::options().write(true).open(path)?;
+    file.write_all_at(&[1], 0)?;
+    file.sync_data()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_idle_time_nor_a_large_write_to_a_slow_disk_is_a_stall() {
+        for (is_stall, bytes, rate, longest_us) in
+            [(true, 0, 1e6, 6e6), (true, 4 << 20, 1e8, 6e6), (true, 4 << 20, 1e6, 0.0), (false, 0, 1e8, 0.0)]
+        {
+            let monitor = StallMonitor::start();
+            monitor.record.lock().push(Gap { from: 0.0, seconds: 6.0, is_stall, bytes });
+            let mut disk = Measurement { burst_bytes_per_second: Some(rate), ..Measurement::default() };
+            monitor.add_to(&mut disk);
+            assert_eq!(disk.longest_stall_us, longest_us);
+        }
+    }
+}
