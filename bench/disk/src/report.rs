@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use measure::report::Page;
+use measure::report::{Block, Page, Section, Verdict};
 use measure::{Error, Result, check_outputs_beside, hdr_log, print_line};
 
 use super::document::Document;
@@ -60,6 +60,7 @@ pub(crate) fn write_log(document: &Document, path: &Path) -> Result<()> {
 
 /// Prints the report as tables.
 pub(crate) fn show(document: &Document) {
+    document.setup_line().into_iter().for_each(print_line);
     if let Some(warning) = document.ending.warning() {
         print_line(format_args!("{warning}\n"));
     }
@@ -87,19 +88,17 @@ pub(crate) fn write_page(document: &Document, path: &Path) -> Result<()> {
 
 /// The whole report as one HTML page.
 fn page(document: &Document) -> Page {
+    let quick = "A quick run: this is a smoke test, and its results are not reliable.";
+    let setup = document.setup_line();
+    let notes = [document.ending.warning(), document.quick.then_some(quick), setup.as_deref()];
     let mut page = Page {
-        title: format!("Is the disk of {} fit for a control plane?", document.dir),
-        subtitle: {
-            let quick = "A quick run: this is a smoke test, and its results are not reliable.";
-            let notes = [document.ending.warning(), document.quick.then_some(quick)];
-            notes.into_iter().flatten().collect::<Vec<_>>().join(" ")
-        },
+        title: format!("Is {} fit for a control plane?", drive(document)),
+        subtitle: notes.into_iter().flatten().collect::<Vec<_>>().join(" "),
         verdict: document.verdict.as_ref().map(|found| verdict::headline(document, found)),
         footer: format!("Made by graven-disk {}.", document.program),
         ..Page::default()
     };
     let sections = [
-        document.endurance.as_ref().map(endurance::section),
         document.verdict.as_ref().map(|found| verdict::section(document, found)),
         document.environment.as_ref().map(environment::section),
         document.matrix.as_ref().map(matrix::section),
@@ -110,5 +109,27 @@ fn page(document: &Document) -> Page {
         document.prediction.as_ref().and_then(predict::section),
     ];
     page.sections = sections.into_iter().flatten().collect();
+    if let Some(endurance) = &document.endurance {
+        page.title = format!("Sustained writes on {}", drive(document));
+        lead_with(endurance, &mut page);
+    }
+    page.sections.push(Section::new("setup", "What was measured").with(document.facts()));
     page
+}
+
+fn drive(document: &Document) -> String {
+    let name = document.drive_name();
+    if name == document.dir { format!("the disk of {name}") } else { name }
+}
+
+/// Puts the three figures and the curve first. The reasons of the verdict move to its section.
+fn lead_with(endurance: &endurance::Endurance, page: &mut Page) {
+    let top = page
+        .verdict
+        .get_or_insert_with(|| Verdict { headline: "No verdict".to_owned(), ..Verdict::default() });
+    top.figures = endurance::figures(endurance);
+    if let Some(section) = page.sections.first_mut() {
+        section.blocks.splice(..0, top.reasons.drain(..).map(Block::Text));
+    }
+    page.sections.splice(..0, endurance::sections(endurance));
 }

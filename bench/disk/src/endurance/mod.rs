@@ -1,23 +1,51 @@
-//! The results of `endure`, and how they follow from the progress of a load over time.
+//! The results of `endure`. Older reports lack the fields that are optional or have a default.
 
+mod level;
+mod page;
 mod show;
 
+use measure::{Latencies, Summary};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use show::{lines, section};
+pub(crate) use level::{Level, MIN_SAMPLE_SHARE, Sample, cache_end, is_at_rate, last, rate};
+pub(crate) use page::{figures, sections};
+pub(crate) use show::lines;
 
-/// SNIA's Solid State Storage Performance Test Specification: in a steady state, five rounds differ by at most 20 % of
-/// their mean, and their line of best fit changes by at most 10 %.
-const ROUNDS: usize = 5;
-const MAX_RANGE: f64 = 0.2;
-const MAX_TREND: f64 = 0.1;
-/// A rate below this multiple of another may belong to the same steady state.
-pub(crate) const MIN_FALL: f64 = 1.25;
+use crate::phase::Program;
+
+const MIB: f64 = (1 << 20) as f64;
+/// The points of a curve: about so many for its time, or for its bytes.
+const POINTS: f64 = 100.0;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Endurance {
     pub(crate) loads: Vec<LoadResult>,
     pub(crate) wear: Vec<Wear>,
+    /// The terabytes written for which the drive is rated.
+    pub(crate) tbw: Option<f64>,
+    pub(crate) files: Option<TestFiles>,
+    /// By rising rate of writes.
+    #[serde(default)]
+    pub(crate) reads: Vec<Reads>,
+    /// The drive's own count for its whole life, before and after the run.
+    pub(crate) drive_written_bytes: Option<[u64; 2]>,
+}
+
+/// The files of a complete fill.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct TestFiles {
+    pub(crate) bytes: u64,
+    /// How full the file system was with them. `None` without `--fill`.
+    pub(crate) fill_percent: Option<f64>,
+}
+
+/// Random reads beside random overwrites.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Reads {
+    /// The intended share of the full rate of writes.
+    pub(crate) share: f64,
+    pub(crate) written_bytes_per_second: f64,
+    pub(crate) latency: Summary,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -27,13 +55,22 @@ pub(crate) enum Load {
     Bytes,
     /// Durable writes of 4 KiB, which use up a credit of operations.
     Syncs,
+    /// Random overwrites without syncs, which make an SSD collect garbage.
+    Random,
+    /// Writes of 1 MiB without syncs, which create the files to overwrite.
+    #[value(skip)]
+    Fill,
 }
 
 impl Load {
-    pub(crate) fn write_bytes(self) -> u64 {
+    pub(crate) fn is_durable(self) -> bool {
+        matches!(self, Load::Bytes | Load::Syncs)
+    }
+
+    pub(crate) fn default_write_bytes(self) -> u64 {
         match self {
-            Load::Bytes => 1 << 20,
-            Load::Syncs => 4 << 10,
+            Load::Bytes | Load::Fill => 1 << 20,
+            Load::Syncs | Load::Random => 4 << 10,
         }
     }
 }
@@ -42,29 +79,31 @@ impl Load {
 pub(crate) struct LoadResult {
     pub(crate) load: Load,
     pub(crate) writers: usize,
+    pub(crate) block_bytes: Option<u64>,
+    /// Whether the writes bypassed the page cache.
+    pub(crate) direct: Option<bool>,
+    pub(crate) ended_by: Option<EndedBy>,
+    /// Garbage collection may begin only after so many bytes, so no earlier level is steady.
+    #[serde(default)]
+    pub(crate) min_steady_bytes: u64,
     pub(crate) level: Level,
+    pub(crate) cache_bytes: Option<u64>,
     pub(crate) recovery: Option<Recovery>,
+    pub(crate) latencies: Option<Latencies>,
+    /// Of about the last fifth of the time.
+    pub(crate) last_latencies: Option<Latencies>,
     pub(crate) samples: Vec<Sample>,
 }
 
-/// Taken when a write completes, so that rates are exact even with few writes.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Sample {
-    /// Since the start of the load, like the next two.
-    pub(crate) seconds: f64,
-    pub(crate) writes: f64,
-    pub(crate) latency_sum_us: f64,
-    /// Since the previous sample.
-    pub(crate) longest_us: f64,
-}
-
-/// Where a load ended.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Level {
-    pub(crate) writes_per_second: f64,
-    pub(crate) steady: bool,
-    /// The last sample at a higher rate.
-    pub(crate) fall: Option<Sample>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum EndedBy {
+    /// The rate was steady, or the fill was complete.
+    Done,
+    Budget,
+    Time,
+    /// A signal or an error.
+    Stopped,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -86,103 +125,93 @@ pub(crate) struct Wear {
     pub(crate) years: Option<f64>,
 }
 
-impl Sample {
-    /// The writes beyond those that `rate` allows.
-    pub(crate) fn credit(&self, rate: f64) -> f64 {
-        self.writes - rate * self.seconds
+impl Endurance {
+    /// The first of these loads that has written something.
+    fn first_of(&self, loads: &[Load]) -> Option<&LoadResult> {
+        loads
+            .iter()
+            .find_map(|load| self.loads.iter().find(|one| one.load == *load && !one.samples.is_empty()))
+    }
+
+    /// The load that gives the steady rate.
+    pub(crate) fn main_load(&self) -> Option<&LoadResult> {
+        self.first_of(&[Load::Random, Load::Bytes, Load::Syncs])
+    }
+
+    /// The load that gives the size of the cache.
+    fn sequential_load(&self) -> Option<&LoadResult> {
+        self.first_of(&[Load::Fill, Load::Bytes])
+    }
+
+    /// `None` if the end of a cache was not seen.
+    pub(crate) fn cache_bytes(&self) -> Option<u64> {
+        self.sequential_load()?.cache()
+    }
+
+    pub(crate) fn years(&self, program: Program) -> Option<f64> {
+        self.wear.iter().find(|wear| wear.program == program.name())?.years
+    }
+
+    fn temperatures(&self) -> impl Iterator<Item = f64> {
+        self.loads.iter().flat_map(|load| &load.samples).filter_map(|sample| sample.celsius)
     }
 }
 
-impl Level {
-    /// `round` is in seconds.
-    pub(crate) fn of(samples: &[Sample], round: f64) -> Level {
-        let end = last(samples).seconds;
-        let (mean, window) = (rate(samples, 0.0, end), end - ROUNDS as f64 * round);
-        // The writes are furthest ahead of their mean rate where the rate falls below it.
-        let ahead = samples.iter().max_by(|one, other| one.credit(mean).total_cmp(&other.credit(mean)));
-        let fall = ahead.copied().filter(|at| {
-            let after = rate(samples, at.seconds.max(window), end);
-            // A smaller credit may be only the time between two stalls.
-            let is_large = at.credit(MIN_FALL * after) > 0.0 && at.credit(after) > after * round / 2.0;
-            is_large && at.seconds + round <= end
-        });
-        let since = fall.map_or(0.0, |at| at.seconds);
-        let start = |number: usize| window + number as f64 * round;
-        let steady =
-            since <= window && is_steady(std::array::from_fn(|n| rate(samples, start(n), start(n + 1))));
-        Level { writes_per_second: rate(samples, since.max(window), end), steady, fall }
+impl LoadResult {
+    pub(crate) fn write_bytes(&self) -> u64 {
+        self.block_bytes.unwrap_or(self.load.default_write_bytes())
     }
-}
 
-fn is_steady(rates: [f64; ROUNDS]) -> bool {
-    let mean = rates.iter().sum::<f64>() / ROUNDS as f64;
-    let range = rates.into_iter().fold(0.0, f64::max) - rates.into_iter().fold(f64::MAX, f64::min);
-    // The slope of least squares, over the four steps.
-    let trend = 4.0 * (2.0 * (rates[4] - rates[0]) + rates[3] - rates[1]) / 10.0;
-    range <= MAX_RANGE * mean && trend.abs() <= MAX_TREND * mean
-}
+    pub(crate) fn written_bytes(&self) -> f64 {
+        last(&self.samples).writes * self.write_bytes() as f64
+    }
 
-pub(crate) fn last(samples: &[Sample]) -> Sample {
-    samples.last().copied().unwrap_or_default()
-}
+    pub(crate) fn steady_bytes_per_second(&self) -> Option<f64> {
+        self.level.steady.then(|| self.level.writes_per_second * self.write_bytes() as f64)
+    }
 
-/// The writes a second between two times.
-pub(crate) fn rate(samples: &[Sample], from: f64, to: f64) -> f64 {
-    let writes_at = |seconds: f64| {
-        let (earlier, later) = samples.split_at(samples.partition_point(|sample| sample.seconds <= seconds));
-        let before = last(earlier);
-        let slope = later.first().map(|next| (next.writes - before.writes) / (next.seconds - before.seconds));
-        before.writes + slope.unwrap_or(0.0) * (seconds - before.seconds)
-    };
-    if to > from { (writes_at(to) - writes_at(from)) / (to - from) } else { 0.0 }
-}
+    fn cache(&self) -> Option<u64> {
+        let is_old_report = self.ended_by.is_none();
+        let fall = self.level.fall.filter(|_| is_old_report && self.load == Load::Bytes);
+        self.cache_bytes.or(fall.map(|at| (at.writes * MIB) as u64))
+    }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    /// The MiB a second against the bytes written, from 0.
+    pub(crate) fn curve(&self) -> Vec<(f64, f64)> {
+        let size = self.write_bytes() as f64;
+        let mut points = Vec::new();
+        for (before, end) in self.intervals() {
+            let rate = (end.writes - before.writes) * size / MIB / (end.seconds - before.seconds);
+            if points.is_empty() {
+                points.push((0.0, rate));
+            }
+            points.push((end.writes * size, rate));
+        }
+        points
+    }
 
-    /// The level at which `endure` stops on a disk that has these rates, each for so many seconds.
-    fn level(rates: &[(f64, usize)]) -> Level {
-        let mut samples = Vec::new();
-        for rate in rates.iter().flat_map(|&(rate, seconds)| std::iter::repeat_n(rate, seconds)) {
-            let before = last(&samples);
-            samples.push(Sample { seconds: before.seconds + 1.0, writes: before.writes + rate, ..before });
-            if let Level { steady: true, fall: Some(_), .. } = Level::of(&samples, 10.0) {
-                break;
+    /// The samples at the start and the end of each point of a chart. The second has the longest latency between them.
+    fn intervals(&self) -> Vec<(Sample, Sample)> {
+        let all = last(&self.samples);
+        // Concurrent writes often complete together, so the rate of a few says little.
+        let min_writes = (4.0 * self.writers as f64).min(all.writes / 4.0);
+        let (mut intervals, mut before, mut longest_us) = (Vec::new(), Sample::default(), 0.0);
+        for sample in &self.samples {
+            longest_us = sample.longest_us.max(longest_us);
+            let writes = sample.writes - before.writes;
+            let share = (writes / all.writes).max((sample.seconds - before.seconds) / all.seconds);
+            let is_complete = share * POINTS >= 1.0 && writes.min(all.writes - sample.writes) >= min_writes;
+            if is_complete || sample.seconds >= all.seconds {
+                intervals.push((before, Sample { longest_us: std::mem::take(&mut longest_us), ..*sample }));
+                before = *sample;
             }
         }
-        Level::of(&samples, 10.0)
+        intervals
     }
+}
 
-    #[test]
-    fn finds_the_size_and_the_rate_of_small_and_large_falls() {
-        for (seconds, after) in [(30, 2000.0), (300, 100.0), (2, 15.0), (300, 15.0)] {
-            let found = level(&[(3000.0, seconds), (after, 100)]);
-            assert_eq!(found.fall.unwrap().writes, 3000.0 * seconds as f64);
-            assert_eq!((found.writes_per_second, found.steady), (after, true));
-        }
-    }
-
-    #[test]
-    fn stalls_and_small_changes_are_no_fall() {
-        let periodic = [(100.0, 6), (0.1, 4)].repeat(20);
-        let single = [(100.0, 60), (0.1, 20), (100.0, 60)];
-        for rates in [&periodic[..], &single, &[(100.0, 60), (0.1, 5)], &[(100.0, 90), (85.0, 90)], &[]] {
-            assert!(level(rates).fall.is_none(), "{rates:?}");
-        }
-    }
-
-    #[test]
-    fn the_steady_state_needs_five_rounds_after_the_last_step() {
-        assert!(!level(&[(1000.0, 60), (100.0, 49)]).steady);
-        assert_eq!(level(&[(1000.0, 60), (500.0, 30), (50.0, 90)]).writes_per_second, 50.0);
-    }
-
-    #[test]
-    fn a_steady_state_has_a_small_range_and_a_small_trend() {
-        assert!(is_steady([100.0, 109.0, 91.0, 100.0, 100.0]));
-        assert!(!is_steady([100.0, 111.0, 89.0, 100.0, 100.0]));
-        assert!(is_steady([104.0, 102.0, 100.0, 98.0, 96.0]));
-        assert!(!is_steady([106.0, 103.0, 100.0, 97.0, 94.0]));
-    }
+/// The title of an axis of bytes written, and the bytes of its unit.
+pub(crate) fn written_axis(max_bytes: f64) -> (String, f64) {
+    let (unit, unit_bytes) = if max_bytes > 4e9 { ("GiB", 1024.0 * MIB) } else { ("MiB", MIB) };
+    (format!("{unit} written"), unit_bytes)
 }

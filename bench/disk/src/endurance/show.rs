@@ -1,89 +1,162 @@
-//! Renders the results of `endure` as lines and as an HTML section.
+//! States the results of `endure` in sentences, for the terminal and the page.
 
-use measure::report::{Block, Figure, Line, Lines, Scale, Section, Span};
-use measure::units::{bytes, number, rounded, seconds};
+use measure::Summary;
+use measure::units::{bytes, micros, number, rounded, seconds};
 
-use super::{Endurance, Level, Load, LoadResult, Recovery, Sample, Wear, last};
+use super::{EndedBy, Endurance, Load, LoadResult, Reads, Recovery, Sample, TestFiles, Wear, last};
 
-const MAX_POINTS: usize = 200;
+pub(super) const READS_TITLE: &str = "Random reads of 4 KiB, one at a time";
 
 pub(crate) fn lines(endurance: &Endurance) -> String {
-    let loads =
-        endurance.loads.iter().map(|one| format!("{}:\n  {}\n", one.title(), one.findings().join("\n  ")));
-    loads.chain(endurance.wear.iter().map(|wear| wear.text() + "\n")).collect()
+    let mut lines = Vec::new();
+    for load in &endurance.loads {
+        lines.push(format!("{}:\n  {}", load.title(), endurance.findings(load).join("\n  ")));
+        let latencies = load.latencies.iter().filter(|latencies| latencies.count() > 0);
+        lines.extend(latencies.map(|latencies| format!("  Latency: {}.", percentiles(latencies.summary()))));
+    }
+    if !endurance.reads.is_empty() {
+        lines.push(format!("{READS_TITLE}:"));
+    }
+    for reads in &endurance.reads {
+        lines.push(format!("  Beside {}: {}.", reads.writes_text(), percentiles(reads.latency)));
+    }
+    lines.into_iter().chain(endurance.wear_findings()).map(|line| line + "\n").collect()
 }
 
-pub(crate) fn section(endurance: &Endurance) -> Section {
-    let mut section = Section::new("endurance", "Sustained writes and wear");
-    for result in &endurance.loads {
-        section = section.with(Figure::new(result.title(), result.plot())).with(result.findings().join(" "));
+fn percentiles(latency: Summary) -> String {
+    format!(
+        "p50 {}, p99 {}, longest {}",
+        micros(latency.p50_us),
+        micros(latency.p99_us),
+        micros(latency.max_us)
+    )
+}
+
+impl Endurance {
+    pub(super) fn findings(&self, result: &LoadResult) -> Vec<String> {
+        if result.samples.is_empty() {
+            let advice =
+                if result.ended_by == Some(EndedBy::Stopped) { "" } else { ": give a larger --write" };
+            return vec![format!("Not measured{advice}.")];
+        }
+        let mut findings = vec![result.fall_text(), result.level_text()];
+        findings.extend(result.limit_text());
+        match (result.load, self.files) {
+            (Load::Fill, Some(TestFiles { fill_percent: Some(percent), .. })) => {
+                findings.push(format!("The file system was then {percent:.0} % full."));
+            }
+            (Load::Random, Some(files)) => {
+                let times = number(result.written_bytes() / files.bytes as f64);
+                findings.push(format!("Files of {} were overwritten {times} times.", bytes(files.bytes)));
+                if files.fill_percent.is_none() {
+                    findings.push("A full drive may be slower: give --fill.".to_owned());
+                }
+            }
+            (Load::Bytes | Load::Syncs, _) if result.level.fall.is_some() => {
+                let missing = || "The recovery was not measured.".to_owned();
+                findings.push(result.recovery.map_or_else(missing, Recovery::text));
+            }
+            _ => {}
+        }
+        if result.direct == Some(false) {
+            let reads = if result.load == Load::Random { ", and reads were not measured" } else { "" };
+            findings.push(format!(
+                "The file system has no direct I/O: each write was buffered and synced{reads}."
+            ));
+        }
+        findings
     }
-    section.blocks.extend(endurance.wear.iter().map(|wear| Block::Text(wear.text())));
-    section
+
+    pub(super) fn wear_findings(&self) -> Vec<String> {
+        let mut findings: Vec<_> = self.wear.iter().map(Wear::text).collect();
+        if let Some([before, after]) = self.drive_written_bytes {
+            let (run, life) = (bytes(after.saturating_sub(before)), number(after as f64 / 1e12));
+            findings.push(format!("The drive counted {run} written in this run, and {life} TB in its life."));
+        }
+        if let Some(first) = self.temperatures().next() {
+            let most = self.temperatures().fold(first, f64::max);
+            findings.push(format!(
+                "The drive had {first:.0} degrees Celsius at the start, and at most {most:.0}."
+            ));
+        }
+        findings
+    }
 }
 
 impl LoadResult {
-    fn title(&self) -> String {
-        format!("Durable writes of {}, {} at a time", bytes(self.load.write_bytes()), self.writers)
+    pub(crate) fn title(&self) -> String {
+        let kind = match self.load {
+            Load::Bytes | Load::Syncs => "Durable writes",
+            Load::Fill => "Fill with writes",
+            Load::Random => "Random overwrites",
+        };
+        format!("{kind} of {}, {} at a time", bytes(self.write_bytes()), self.writers)
+    }
+
+    /// A short label for a curve.
+    pub(super) fn name(&self) -> String {
+        match self.load {
+            Load::Bytes | Load::Syncs => format!("durable {}", bytes(self.write_bytes())),
+            Load::Fill => "fill".to_owned(),
+            Load::Random => format!("random {}", bytes(self.write_bytes())),
+        }
     }
 
     fn amount(&self, writes: f64) -> String {
         match self.load {
-            Load::Bytes => bytes((writes * self.load.write_bytes() as f64) as u64),
             Load::Syncs => format!("{} syncs", rounded(writes)),
+            _ => bytes((writes * self.write_bytes() as f64) as u64),
         }
     }
 
-    fn findings(&self) -> Vec<String> {
-        let Level { writes_per_second, steady, fall } = self.level;
-        let (end, rate) = (last(&self.samples), self.amount(writes_per_second));
-        if end.writes == 0.0 {
-            return vec!["Not measured: give a larger --write.".to_owned()];
-        }
-        let until = |at: Sample| format!("{} ({})", self.amount(at.writes), seconds(at.seconds));
-        let mut findings = vec![match fall {
-            Some(at) => {
-                format!("The rate fell after {} at {}/s.", until(at), self.amount(at.writes / at.seconds))
-            }
-            None => {
-                format!("The rate did not fall within {}. A cache or a credit may be larger.", until(end))
-            }
-        }];
-        findings.push(match steady {
-            true => format!("Steady state: {rate}/s."),
-            false => {
-                format!("No steady state; {rate}/s at the end. Give a larger --write, --max-time or --round.")
-            }
-        });
-        let missing = || "The recovery was not measured.".to_owned();
-        findings.extend(fall.map(|_| self.recovery.map_or_else(missing, Recovery::text)));
-        findings
+    fn until(&self, at: Sample) -> String {
+        format!("{} ({})", self.amount(at.writes), seconds(at.seconds))
     }
 
-    fn plot(&self) -> Lines {
-        let is_large = last(&self.samples).writes * self.load.write_bytes() as f64 > 4e9;
-        let (unit, unit_bytes) = if is_large { ("GiB", 1 << 30) } else { ("MiB", 1 << 20) };
-        let written = |at: Sample| at.writes * self.load.write_bytes() as f64 / f64::from(unit_bytes);
-        let [mut mean, mut longest] =
-            ["mean", "longest"].map(|name| Line { name: name.into(), points: Vec::new() });
-        let mut before = Sample::default();
-        for group in self.samples.chunks(self.samples.len().div_ceil(MAX_POINTS).max(1)) {
-            let end = last(group);
-            // An axis that does not begin at 0 would be logarithmic.
-            let x = if before.writes == 0.0 { 0.0 } else { written(end) };
-            mean.points
-                .push((x, (end.latency_sum_us - before.latency_sum_us) / (end.writes - before.writes)));
-            longest.points.push((x, group.iter().map(|sample| sample.longest_us).fold(0.0, f64::max)));
-            before = end;
+    fn fall_text(&self) -> String {
+        let cache_writes = self.cache_bytes.map(|size| size as f64 / self.write_bytes() as f64);
+        let cache_end = cache_writes.and_then(|writes| self.samples.iter().find(|at| at.writes >= writes));
+        let Some(at) = cache_end.copied().or(self.level.fall) else {
+            let cache = if self.load == Load::Random { "" } else { " A cache or a credit may be larger." };
+            return format!("The rate did not fall within {}.{cache}", self.until(last(&self.samples)));
+        };
+        format!("The rate fell after {} at {}/s.", self.until(at), self.amount(at.writes / at.seconds))
+    }
+
+    fn level_text(&self) -> String {
+        let mut rate = self.amount(self.level.writes_per_second) + "/s";
+        if self.load == Load::Random {
+            rate += &format!(" ({} IOPS)", rounded(self.level.writes_per_second));
         }
-        let fast = |at| Span { from: 0.0, to: written(at), label: "cache or credit".to_owned() };
-        Lines {
-            x: format!("{unit} written"),
-            unit: "us".to_owned(),
-            scale: Scale::Log,
-            lines: vec![mean, longest],
-            spans: self.level.fall.map(fast).into_iter().collect(),
-            thresholds: Vec::new(),
+        if self.load == Load::Fill {
+            format!("It ended at {rate} after {}.", self.until(last(&self.samples)))
+        } else if self.level.steady {
+            format!("Steady state: {rate}.")
+        } else if self.written_bytes() < self.min_steady_bytes as f64 {
+            let least = bytes(self.min_steady_bytes);
+            format!("No steady state; {rate} at the end. Garbage collection may begin only after {least}.")
+        } else {
+            format!("No steady state; {rate} at the end.")
+        }
+    }
+
+    /// Names the limit that ended the load.
+    fn limit_text(&self) -> Option<String> {
+        let (limit, flag) = match self.ended_by? {
+            EndedBy::Budget => ("budget", "--write"),
+            EndedBy::Time => ("time limit", "--max-time"),
+            EndedBy::Done | EndedBy::Stopped => return None,
+        };
+        let advice = if self.level.steady { format!(" ({flag})") } else { format!(": give a larger {flag}") };
+        Some(format!("The {limit} ended the load after {}{advice}.", seconds(last(&self.samples).seconds)))
+    }
+}
+
+impl Reads {
+    pub(super) fn writes_text(&self) -> String {
+        match self.written_bytes_per_second as u64 {
+            0 => "no writes".to_owned(),
+            rate => format!("writes of {}/s", bytes(rate)),
         }
     }
 }

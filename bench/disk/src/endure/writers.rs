@@ -1,165 +1,191 @@
-//! Durable writes at full speed, within a budget of bytes.
+//! The writes of a load, within a budget of bytes.
+//!
+//! Each write in flight has a thread. The threads share only a counter, so that they do not wait for each other. The
+//! calling thread collects their latencies, and decides when the load ends.
 
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Mutex, MutexGuard};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use measure::disks::{Counts, DeviceStack, WriteCache};
-use measure::{AlignedBuffer, BLOCK, Error, Result};
-use rand::{RngExt, SeedableRng};
+use measure::disks::{Counts, DeviceStack};
+use measure::{Error, Result};
+use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use rustix::fs::{OFlags, fcntl_setfl};
 
-use crate::endurance::{Load, Sample, last};
+use super::files::{Data, Files, TestFile};
+use super::recording::{Completions, Recording};
+use crate::endurance::{EndedBy, Load};
 
-/// The files of [`Load::Syncs`] are small, so that nearly all writes overwrite and need no metadata.
-pub(super) const SYNCS_SPACE_BYTES: u64 = 1 << 20;
+/// The random bytes of all writers of a load. Those of small writes should fit into the CPU's cache.
+const DATA_BYTES: u64 = 1 << 20;
+const FILL_DATA_BYTES: u64 = 64 << 20;
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 pub(super) struct Writers<'a> {
     dir: &'a Path,
+    pub(super) files: &'a Files,
+    pub(super) load: Load,
     pub(super) write_bytes: u64,
-    writers: Vec<Writer>,
+    writers: Vec<Writer<'a>>,
     /// What they may still write.
     pub(super) budget_bytes: u64,
+    /// `None` is full speed.
+    pub(super) writes_per_second: Option<f64>,
 }
 
-/// Has its own file, because appends to one file wait for each other.
-struct Writer {
-    file: File,
-    buffer: AlignedBuffer,
+struct Writer<'a> {
+    /// Other writers use them only in the fill, or if there are too few.
+    files: Vec<&'a TestFile>,
+    data: Data,
+    random: ChaCha8Rng,
     writes: u64,
-    writes_per_pass: u64,
 }
 
 /// What the threads of a run share.
-struct RunState<'a, F> {
-    samples: &'a mut Vec<Sample>,
-    current: Sample,
-    spent_bytes: u64,
-    is_done: F,
-    /// Whether `is_done` has ended the run, or the first error.
-    done: Result<bool>,
+struct Run<'a> {
+    files: &'a Files,
+    load: Load,
+    write_bytes: u64,
+    writes_per_second: Option<f64>,
+    started: Instant,
+    next_write: AtomicU64,
+    max_writes: AtomicU64,
+    ended: AtomicBool,
 }
 
 impl<'a> Writers<'a> {
-    pub(super) fn create(
+    pub(super) fn new(
         dir: &'a Path,
+        files: &'a Files,
         load: Load,
-        space_bytes: u64,
+        write_bytes: u64,
+        count: usize,
         budget_bytes: u64,
-    ) -> Result<Writers<'a>> {
-        let (count, file_bytes) = match (load, DeviceStack::below(dir).write_cache()) {
-            (Load::Bytes, _) => (4, space_bytes / 4),
-            // The kernel merges concurrent flushes, so more writers would count each several times.
-            (Load::Syncs, WriteCache::Volatile | WriteCache::Forced) => (1, SYNCS_SPACE_BYTES / 16),
-            (Load::Syncs, _) => (16, SYNCS_SPACE_BYTES / 16),
+    ) -> Writers<'a> {
+        let data_bytes = if load == Load::Fill { FILL_DATA_BYTES.min(files.bytes()) } else { DATA_BYTES };
+        let writer = |number: usize| {
+            let seed = ((load as u64) << 32) + number as u64;
+            Writer {
+                files: files.all.iter().skip(number % files.all.len()).step_by(count).collect(),
+                data: Data::new(data_bytes as usize / count, write_bytes as usize, seed),
+                random: ChaCha8Rng::seed_from_u64(seed),
+                writes: 0,
+            }
         };
-        let write_bytes = load.write_bytes();
-        let create = |number| {
-            let file = File::create_new(dir.join(format!("{load:?}-{number}")))
-                .map_err(Error::io("write in", dir))?;
-            // This spares the page cache of other programs. Without it, the syncs still reach the device.
-            let _ = fcntl_setfl(&file, OFlags::DIRECT);
-            let mut buffer = AlignedBuffer::new(write_bytes as usize);
-            ChaCha8Rng::seed_from_u64(write_bytes + number).fill(buffer.as_mut_slice());
-            Ok(Writer { file, buffer, writes: 0, writes_per_pass: file_bytes / write_bytes })
-        };
-        Ok(Writers {
-            dir,
-            write_bytes,
-            writers: (0..count).map(create).collect::<Result<_>>()?,
-            budget_bytes,
-        })
+        let writers = (0..count).map(writer).collect();
+        Writers { dir, files, load, write_bytes, writers, budget_bytes, writes_per_second: None }
     }
 
     pub(super) fn count(&self) -> usize {
         self.writers.len()
     }
 
-    /// Writes until the budget is spent, or `is_done` returns true. It is called after each new sample.
+    /// Writes until the budget is spent, the fill is complete, or `poll` ends the load. `poll` gets the time since the
+    /// start, and is also called while no write completes.
     pub(super) fn run(
         &mut self,
-        interval: Duration,
-        samples: &mut Vec<Sample>,
-        is_done: impl FnMut(&[Sample]) -> Result<bool> + Send,
-    ) -> Result<()> {
-        let Writers { dir, write_bytes, budget_bytes, .. } = *self;
-        let (started, counter) = (Instant::now(), DeviceCounter::start(dir));
-        let shared = Mutex::new(RunState {
-            samples,
-            current: Sample::default(),
-            spent_bytes: 0,
-            is_done,
-            done: Ok(false),
-        });
-        let lock = || shared.lock().expect("a writer does not panic");
-        let write = |writer: &mut Writer| {
-            while lock().spend(write_bytes, budget_bytes) {
-                let written = writer.write().map_err(Error::io("write in", dir));
-                let mut shared = lock();
-                if let Ok(false) = shared.done {
-                    shared.done =
-                        written.and_then(|took| shared.record(started.elapsed(), took, interval, &counter));
-                }
-            }
+        recording: &mut Recording,
+        mut poll: impl FnMut(&mut Recording, Duration) -> Result<Option<EndedBy>>,
+    ) -> Result<EndedBy> {
+        let Writers { dir, files, load, write_bytes, budget_bytes, writes_per_second, .. } = *self;
+        let all_writes = if load == Load::Fill { files.bytes() / write_bytes } else { u64::MAX };
+        let counter = DeviceCounter::start(dir);
+        let run = &Run {
+            files,
+            load,
+            write_bytes,
+            writes_per_second,
+            started: Instant::now(),
+            next_write: AtomicU64::new(0),
+            max_writes: AtomicU64::new(all_writes.min(budget_bytes / write_bytes)),
+            ended: AtomicBool::new(false),
         };
-        std::thread::scope(|scope| {
-            for writer in &mut self.writers {
-                if let Err(error) = std::thread::Builder::new().spawn_scoped(scope, || write(writer)) {
-                    lock().done = Err(Error::io("start a thread to write in", dir)(error));
+        let completions: Vec<Mutex<Completions>> = self.writers.iter().map(|_| Mutex::default()).collect();
+        let collect = || completions.iter().map(|one| std::mem::take(&mut *lock(one))).collect();
+        let (ended_by, writes) = thread::scope(|scope| {
+            let (mut threads, mut ended_by) = (Vec::new(), Ok(None));
+            for (writer, completions) in self.writers.iter_mut().zip(&completions) {
+                let write =
+                    move || writer.run(run, completions).inspect_err(|_| run.ended.store(true, Relaxed));
+                match thread::Builder::new().spawn_scoped(scope, write) {
+                    Ok(thread) => threads.push(thread),
+                    Err(error) => ended_by = Err(Error::io("start a thread to write in", dir)(error)),
                 }
             }
+            while matches!(ended_by, Ok(None)) && !threads.iter().all(|thread| thread.is_finished()) {
+                thread::sleep((run.started.elapsed() / 50).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
+                recording.add(collect());
+                let other_bytes = counter.bytes().saturating_sub(run.next_write.load(Relaxed) * write_bytes);
+                run.max_writes.fetch_min(budget_bytes.saturating_sub(other_bytes) / write_bytes, Relaxed);
+                ended_by = poll(recording, run.started.elapsed());
+            }
+            run.ended.store(true, Relaxed);
+            let writes = threads.into_iter().map(|thread| thread.join().expect("a writer does not panic"));
+            (ended_by, writes.sum::<io::Result<u64>>())
         });
-        let shared = shared.into_inner().expect("a writer does not panic");
-        self.budget_bytes = budget_bytes.saturating_sub(shared.spent_bytes);
-        shared.done.map(drop)
+        // Another sample could change the level that has ended the load.
+        if !matches!(ended_by, Ok(Some(EndedBy::Done))) {
+            recording.add(collect());
+            recording.sample();
+        }
+        let writes = writes.map_err(Error::io("write in", dir))?;
+        self.budget_bytes = budget_bytes.saturating_sub(counter.bytes().max(writes * write_bytes));
+        Ok(ended_by?.unwrap_or(if writes == all_writes { EndedBy::Done } else { EndedBy::Budget }))
     }
 }
 
-impl<F: FnMut(&[Sample]) -> Result<bool>> RunState<'_, F> {
-    fn spend(&mut self, bytes: u64, budget_bytes: u64) -> bool {
-        let may_write = matches!(self.done, Ok(false)) && self.spent_bytes + bytes <= budget_bytes;
-        self.spent_bytes += if may_write { bytes } else { 0 };
-        may_write
-    }
+fn lock(completions: &Mutex<Completions>) -> MutexGuard<'_, Completions> {
+    completions.lock().expect("a writer does not panic")
+}
 
-    fn record(
-        &mut self,
-        now: Duration,
-        took: Duration,
-        interval: Duration,
-        counter: &DeviceCounter,
-    ) -> Result<bool> {
-        let took_us = took.as_micros() as f64;
-        self.current.seconds = now.as_secs_f64();
-        self.current.writes += 1.0;
-        self.current.latency_sum_us += took_us;
-        self.current.longest_us = self.current.longest_us.max(took_us);
-        // Early samples are closer, so that the time of any fall is known within 2 %.
-        if self.current.seconds - last(self.samples).seconds < interval.min(now / 50).as_secs_f64() {
-            return Ok(false);
+impl Run<'_> {
+    /// Waits until the next write is due, and returns its number. `None` at the end of the run.
+    fn next(&self) -> Option<u64> {
+        let number = self.next_write.fetch_add(1, Relaxed);
+        while !self.ended.load(Relaxed) && number < self.max_writes.load(Relaxed) {
+            let wait = |rate: f64| number as f64 / rate - self.started.elapsed().as_secs_f64();
+            let Some(seconds) = self.writes_per_second.map(wait).filter(|seconds| *seconds > 0.0) else {
+                return Some(number);
+            };
+            thread::sleep(Duration::from_secs_f64(seconds.min(MAX_POLL_INTERVAL.as_secs_f64())));
         }
-        self.samples.push(self.current);
-        self.current.longest_us = 0.0;
-        self.spent_bytes = self.spent_bytes.max(counter.bytes());
-        (self.is_done)(self.samples)
+        None
     }
 }
 
-impl Writer {
-    fn write(&mut self) -> io::Result<Duration> {
-        // No two blocks are equal, in case the device deduplicates.
-        for block in self.buffer.as_mut_slice().chunks_mut(BLOCK) {
-            block[..8].copy_from_slice(&self.writes.to_le_bytes());
+impl Writer<'_> {
+    /// Returns the number of its writes.
+    fn run(&mut self, run: &Run<'_>, completions: &Mutex<Completions>) -> io::Result<u64> {
+        let Run { files, load, write_bytes, .. } = *run;
+        // Without direct I/O, only a sync makes a write reach the device.
+        let syncs = load.is_durable() || !files.direct;
+        let (count, writes_before) = (files.all.len() as u64, self.writes);
+        while let Some(number) = run.next() {
+            let own = self.files[self.writes as usize % self.files.len()];
+            let (TestFile { file, .. }, offset) = match load {
+                Load::Bytes | Load::Syncs => (own, self.writes * write_bytes % own.bytes),
+                Load::Fill => (&files.all[(number % count) as usize], number / count * write_bytes),
+                Load::Random => (own, own.random_offset(write_bytes, &mut self.random)),
+            };
+            let bytes = self.data.next_write();
+            let started = Instant::now();
+            file.write_all_at(bytes, offset)?;
+            if syncs {
+                file.sync_data()?;
+            }
+            let ended = Instant::now();
+            self.writes += 1;
+            let mut completions = lock(completions);
+            completions.latencies.push(ended - started);
+            completions.last = ended - run.started;
         }
-        let (bytes, started) = (self.buffer.as_slice(), Instant::now());
-        self.file.write_all_at(bytes, self.writes % self.writes_per_pass * bytes.len() as u64)?;
-        self.file.sync_data()?;
-        self.writes += 1;
-        Ok(started.elapsed())
+        Ok(self.writes - writes_before)
     }
 }
 

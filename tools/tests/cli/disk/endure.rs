@@ -1,10 +1,11 @@
 //! `graven-disk endure`. `bench/scripts/disk/endure` holds its figures to simulated credits and to real members.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use test_support::{memory_dir, wait_until};
 
 use super::bad_input::in_namespace;
@@ -43,6 +44,18 @@ fn rejects_bad_requests_and_writes_nothing() {
         ("--write 1GiB --space 1MiB", "from 4MiB"),
         ("--write 1GiB --tbw 0", "such as 600"),
         ("--write 1GiB --max-time 400ms", "longer --max-time"),
+        ("--fill 0", "--fill"),
+        ("--fill 91", "--fill"),
+        ("--fill -5", "--fill"),
+        ("--fill NaN", "--fill"),
+        ("--write 1G --depth 0", "--depth"),
+        ("--write 1G --depth 257", "--depth"),
+        ("--write 1G --block-size 0", "--block-size"),
+        ("--write 1G --block-size 6k", "--block-size"),
+        ("--write 1G --block-size 16M", "--block-size times --depth"),
+        ("--write 1G --block-size 8M --space 4M", "--space is too small"),
+        ("--write 1G --depth 4 --only syncs", "leave out --only"),
+        ("--write 8M --fill 1 --space 4M", "--fill and --space"),
         ("--write 1GiB --json /missing/report.json", "cannot be written"),
     ] {
         assert_rejected(&endure(dir.path(), flags).output().unwrap(), expected);
@@ -112,6 +125,118 @@ fn the_run_after_a_kill_removes_its_files_and_reports() {
     assert!(!text.contains("graven-disk endure)"), "{text}");
     assert_eq!(disk(&["report"]).arg(out.path().join("r.json")).output().unwrap().stdout, output.stdout);
     assert!(fs::read_to_string(out.path().join("r.html")).unwrap().contains("MiB written"));
+}
+
+#[test]
+fn the_fill_after_a_kill_reaches_its_level_within_the_budget() {
+    let out = memory_dir();
+    let script = format!(
+        r#"mount -t tmpfs -o size=200m none "$1"; fallocate -l 10MiB "$1/other"; cd {}
+        "$2" endure "$1" {SHORT} --fill 15 --only syncs --rest 1h 2>killed & pid=$!
+        until grep -qs resting killed; do kill -0 $pid; sleep 0.01; done
+        kill -KILL $pid; wait $pid || true; cat "$1"/graven-disk.work/Fill-* >data
+        sh -c '"$@" >text; sed -n "s/wchar: //p" /proc/$$/io >written' sh \
+            "$2" endure "$1" {SHORT} --fill 10 --write 80M --block-size 12k --depth 3 --json r.json
+        ls -A "$1""#,
+        out.path().display()
+    );
+    let output = in_namespace(&script);
+    assert_eq!(output.stdout, b"other\n", "{output:?}");
+    let text = |name| fs::read_to_string(out.path().join(name)).unwrap();
+    assert!(text("written").trim().parse::<u64>().unwrap() <= 80 << 20);
+    for expected in
+        ["was then 10 % full", "of 12 KiB, 3 at a time", "may begin only after", "a larger --write."]
+    {
+        assert!(text("text").contains(expected), "{expected} in {}", text("text"));
+    }
+    assert!(!text("text").contains("--max-time"));
+    let found = &read_json(&out.path().join("r.json"))["endurance"];
+    assert_eq!(found["loads"][0]["latencies"]["count"], 9);
+    // A tmpfs accepts direct I/O since Linux 6.6.
+    let steps = if found["loads"][1]["direct"] == true { 5 } else { 0 };
+    assert_eq!(found["reads"].as_array().unwrap().len(), steps);
+
+    let data = fs::read(out.path().join("data")).unwrap();
+    let distinct: BTreeSet<_> = data.chunks(4096).collect();
+    assert_eq!(distinct.len() * 4096, 19 << 20);
+}
+
+#[test]
+fn a_fill_is_removed_after_ctrl_c_and_on_a_full_disk() {
+    let fill_the_disk = r#"kill -STOP $pid; cat /dev/zero >>"$1/other" || true; kill -CONT $pid"#;
+    for (event, code) in [("kill -INT $pid", 130), (fill_the_disk, 2)] {
+        let output = in_namespace(&format!(
+            r#"mount -t tmpfs -o size=140m none "$1"; touch "$1/other"
+            "$2" endure "$1" {SHORT} --fill 10 --only syncs --rest 1h & pid=$!
+            until [ -s "$1/graven-disk.work/Fill-0" ]; do kill -0 $pid; sleep 0.01; done
+            {event}; wait $pid || echo "code $?"; ls -A "$1""#
+        ));
+        assert!(output.stdout.ends_with(format!("code {code}\nother\n").as_bytes()), "{output:?}");
+    }
+}
+
+#[test]
+fn a_failed_write_ends_the_fill_and_leaves_no_file() {
+    let output = in_namespace(&format!(
+        r#"mount -t tmpfs -o size=200m none "$1"; trap "" XFSZ; ulimit -f 2048
+        "$2" endure "$1" {SHORT} --fill 20 --depth 1 || echo "code $?"; ls -A "$1""#
+    ));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("cannot write in"), "{output:?}");
+    assert!(output.stdout.ends_with(b"code 2\n"), "{output:?}");
+}
+
+#[test]
+fn says_that_direct_io_is_missing_and_that_the_time_ended_the_load() {
+    let output = in_namespace(
+        r#"mount -t ramfs none "$1"
+        "$2" endure "$1" --allow-tmpfs --nodes 100 --round 1ms --max-time 5ms --write 1T --space 16M --depth 1"#,
+    );
+    for expected in ["no direct I/O", "reads were not measured", "The time limit ended the load"] {
+        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{expected} in {output:?}");
+    }
+}
+
+#[test]
+fn the_page_leads_with_the_drive_three_figures_and_the_curve() {
+    let out = memory_dir();
+    let mut report =
+        read_json(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/reports/endure-fill-2.json").as_ref());
+    let page = |report: &Value| {
+        fs::write(out.path().join("r.json"), report.to_string()).unwrap();
+        assert!(
+            disk(&["report", "r.json", "--html", "r.html"])
+                .current_dir(out.path())
+                .status()
+                .unwrap()
+                .success()
+        );
+        fs::read_to_string(out.path().join("r.html")).unwrap().replace("&nbsp;", " ")
+    };
+    report["setup"]["drives"] = json!([{"name": "nvme0n1", "model": "<b>SSD"}]);
+    report["endurance"]["drive_written_bytes"] = json!([1u64 << 40, 3u64 << 40]);
+    report["endurance"]["loads"][0]["samples"][0]["celsius"] = json!(41);
+    report["endurance"]["loads"][0]["samples"][9]["celsius"] = json!(70);
+    let in_order = [
+        "<h1>Sustained writes on &lt;b&gt;SSD",
+        "<dt>cache or credit",
+        "<dt>steady rate: random",
+        " years</dd>",
+        ">MiB/s</text>",
+        "<figcaption>Percentiles",
+        "<figcaption>Latency over time",
+        "<figcaption>Random reads",
+        "counted 2 TiB",
+        "41 degrees Celsius at the start, and at most 70",
+        "temperature during the loads",
+        ">kernel</th>",
+    ];
+    let text = page(&report);
+    assert!(in_order.map(|part| text.find(part).expect(part)).is_sorted());
+
+    report["endurance"]["loads"][0]["cache_bytes"] = Value::Null;
+    report["endurance"]["loads"][1]["level"]["steady"] = json!(false);
+    let text = page(&report);
+    assert!(text.contains("<dd>not seen") && text.contains("<dd>not reached"));
 }
 
 #[test]

@@ -1,0 +1,185 @@
+//! What all loads of a run use: the work directory, the limits that end a load, and the display of progress.
+
+use std::fs::File;
+use std::time::{Duration, Instant};
+
+use measure::units::{bytes, seconds};
+use measure::{DirOwner, DriveSensors, Error, Progress, Result, Stop, WorkDir, free_bytes, note};
+
+use super::arguments::Arguments;
+use super::budget::{Budget, Space};
+use super::recording::Recording;
+use super::writers::Writers;
+use crate::check::Plan;
+use crate::document::Measurement;
+use crate::endurance::{EndedBy, Level, Load, LoadResult, Sample, cache_end, last, rate};
+
+pub(super) const AFTER_VERDICT: &str = "using up what came back during the verdict";
+const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
+const SPACE_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_SPACE_POLLS: usize = 300;
+/// Reading the temperature is a command to the drive.
+const TEMPERATURE_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Session<'a> {
+    pub(super) arguments: &'a Arguments,
+    pub(super) work: WorkDir,
+    /// Before the first load.
+    pub(super) space: Space,
+    pub(super) budget: Budget,
+    pub(super) sensors: DriveSensors,
+    check: Plan,
+    stop: Stop,
+}
+
+impl Session<'_> {
+    /// Rejects a budget that is too small, or does not fit.
+    pub(super) fn begin(arguments: &Arguments) -> Result<Session<'_>> {
+        let Arguments { dir, round, .. } = arguments;
+        let time = round.saturating_mul(6).clamp(Duration::from_secs(1), Duration::from_secs(60));
+        let check = Plan { nodes: arguments.target.nodes(), time, method: wal::Method::Auto };
+        let was_killed = dir.join(format!("{}.work", OWNER.program)).exists();
+        // This comes first, because it frees the space that a killed run has left.
+        let (stop, work) = (Stop::listen()?, WorkDir::create(dir, OWNER)?);
+        if was_killed {
+            wait_for_freed_space(&work, &stop)?;
+        }
+        let space = Space::of(dir)?;
+        let budget = Budget::new(arguments, space, &check.cost())?;
+        note(format_args!("{}", budget.announcement));
+        Ok(Session { arguments, work, space, budget, sensors: DriveSensors::of(dir), check, stop })
+    }
+
+    pub(super) fn round_seconds(&self) -> f64 {
+        self.arguments.round.as_secs_f64()
+    }
+
+    /// Fails after Ctrl-C, or if `more_bytes` would leave too little free space.
+    pub(super) fn ensure_may_take(&self, more_bytes: u64) -> Result<()> {
+        self.stop.check()?;
+        let (dir, least) = (&self.arguments.dir, self.space.reserve() + more_bytes);
+        if free_bytes(dir)? < least {
+            let (dir, least) = (dir.display(), bytes(least));
+            return Err(Error::Wrong(format!(
+                "stopped to leave room for others: {dir} had less than {least} free"
+            )));
+        }
+        Ok(())
+    }
+
+    pub(super) fn measure_for_verdict(&self) -> Result<Measurement> {
+        self.ensure_may_take(self.check.cost().peak_bytes)?;
+        self.check.measure(&self.work, &self.stop)
+    }
+
+    pub(super) fn wait(&self, name: &str, time: Duration) -> Result<()> {
+        note(format_args!("{name} for {}", seconds(time.as_secs_f64())));
+        let started = Instant::now();
+        while let Some(left) = time.checked_sub(started.elapsed()) {
+            self.stop.sleep(left.min(SPACE_INTERVAL))?;
+            self.ensure_may_take(0)?;
+        }
+        Ok(())
+    }
+
+    /// Runs a load, and adds its result to `results`, also after an error. `is_done` gets each steady level, and the
+    /// bytes written. No level is steady before `min_steady_bytes` are written.
+    pub(super) fn run_load<'r>(
+        &self,
+        writers: &mut Writers<'_>,
+        results: &'r mut Vec<LoadResult>,
+        min_steady_bytes: u64,
+        is_done: impl Fn(Level, u64) -> bool,
+    ) -> Result<&'r mut LoadResult> {
+        let Writers { load, write_bytes, .. } = *writers;
+        let (name, max_time) = match load {
+            Load::Fill => ("fill".to_owned(), Duration::MAX),
+            Load::Random => (format!("random overwrites of {}", bytes(write_bytes)), self.arguments.max_time),
+            Load::Bytes | Load::Syncs => {
+                (format!("writes of {}", bytes(write_bytes)), self.arguments.max_time)
+            }
+        };
+        let written = |at: Sample| at.writes as u64 * write_bytes;
+        let level = |samples: &[Sample]| {
+            let level = Level::of(samples, self.round_seconds());
+            Level { steady: level.steady && written(last(samples)) >= min_steady_bytes, ..level }
+        };
+        let mut recording = Recording::new(self.arguments.round);
+        let ended_by = self.write(&name, writers, max_time, &mut recording, |samples| {
+            let level = level(samples);
+            level.steady && is_done(level, written(last(samples)))
+        });
+        let is_sequential = matches!(load, Load::Fill | Load::Bytes);
+        results.push(LoadResult {
+            load,
+            writers: writers.count(),
+            block_bytes: Some(write_bytes),
+            direct: Some(writers.files.direct),
+            ended_by: Some(*ended_by.as_ref().unwrap_or(&EndedBy::Stopped)),
+            min_steady_bytes,
+            level: level(&recording.samples),
+            cache_bytes: cache_end(&recording.samples, self.round_seconds())
+                .filter(|_| is_sequential)
+                .map(written),
+            recovery: None,
+            latencies: Some(recording.latencies()),
+            last_latencies: Some(recording.last_latencies()),
+            samples: recording.samples,
+        });
+        ended_by?;
+        Ok(results.last_mut().expect("it was just added"))
+    }
+
+    /// Writes until `is_done`, or the end of the budget or the time. Fails if the free space gets short.
+    pub(super) fn write(
+        &self,
+        name: &str,
+        writers: &mut Writers<'_>,
+        max_time: Duration,
+        recording: &mut Recording,
+        is_done: impl Fn(&[Sample]) -> bool,
+    ) -> Result<EndedBy> {
+        let max_bytes = if writers.load == Load::Fill { writers.files.bytes() } else { writers.budget_bytes };
+        let (write_bytes, max_writes) =
+            (writers.write_bytes as f64, (max_bytes / writers.write_bytes) as f64);
+        let (mut progress, mut judged_samples, mut temperature_due) = (Progress::new(1), 0, Duration::ZERO);
+        progress.stage(name);
+        writers.run(recording, |recording, now| {
+            self.ensure_may_take(0)?;
+            if now >= temperature_due {
+                temperature_due = now + TEMPERATURE_INTERVAL;
+                recording.current.celsius = self.sensors.celsius();
+            }
+            let samples = &recording.samples;
+            if let Some(end) = samples.last() {
+                progress.update_text(now.div_duration_f64(max_time).max(end.writes / max_writes), || {
+                    let rate = rate(samples, (end.seconds - 2.0).max(0.0), end.seconds);
+                    let left =
+                        ((max_writes - end.writes) / rate).min(max_time.saturating_sub(now).as_secs_f64());
+                    let [written, rate] =
+                        [end.writes, rate].map(|writes| bytes((writes * write_bytes) as u64));
+                    format!("{written}, now {rate}/s, {} left", seconds(left.ceil().max(1.0)))
+                });
+            }
+            let has_new_sample = std::mem::replace(&mut judged_samples, samples.len()) < samples.len();
+            if has_new_sample && is_done(samples) {
+                return Ok(Some(EndedBy::Done));
+            }
+            Ok((recording.current.seconds >= max_time.as_secs_f64()).then_some(EndedBy::Time))
+        })
+    }
+}
+
+/// XFS, btrfs and ZFS free the space of a removed file in the background.
+fn wait_for_freed_space(work: &WorkDir, stop: &Stop) -> Result<()> {
+    let dir = work.path();
+    for _ in 0..MAX_SPACE_POLLS {
+        let before = free_bytes(dir)?;
+        File::open(dir).and_then(|dir| Ok(rustix::fs::syncfs(dir)?)).map_err(Error::io("sync", dir))?;
+        stop.sleep(SPACE_INTERVAL)?;
+        if free_bytes(dir)? <= before {
+            break;
+        }
+    }
+    Ok(())
+}
