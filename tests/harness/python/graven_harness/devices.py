@@ -11,12 +11,27 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from . import disks
-from .processes import CommandFailed, ProcessGroup, temp_dir
+from .processes import CommandFailed, ProcessGroup, temp_dir, wait_until
 
 # The options keep a new file system from initializing itself during a measurement.
 FILE_SYSTEMS = {"ext4": ["-E", "lazy_itable_init=0,lazy_journal_init=0"], "xfs": [], "btrfs": []}
+IMAGE_BYTES = 4 << 30
 TRAITS = ["plain", "latency", "byte limit", "operation limit", "byte credit", "sync credit", "stalls", "slowdown",
           "neighbor", "ignored flushes"]
+# The file system, write-through, the trait, the KiB a second, and other settings. Each limits the bytes, because with
+# group commit the latency alone does not limit the nodes.
+SMALL_DISKS: list[tuple[str, str, str, int, dict[str, str]]] = [
+    ("ext4", "no", "byte limit", 1100, {}),
+    ("xfs", "yes", "byte limit", 900, {}),
+    ("btrfs", "no", "byte limit", 7500, {}),
+    ("ext4", "yes", "byte credit", 1000, {"byte-peak": "10MiB/s", "burst": "2s"}),
+    ("xfs", "no", "one sync at a time", 900, {"parallel-syncs": "no"}),
+    ("btrfs", "yes", "operation limit", 9000, {"sync-rate": "600/s"}),
+    ("ext4", "yes", "operation limit", 1100, {"sync-rate": "300/s"}),
+    ("xfs", "no", "latency", 900, {"sync-latency": "3ms", "jitter": "1ms"}),
+    ("ext4", "no", "neighbor", 1100, {"neighbor": "50/s:3ms"}),
+    ("xfs", "yes", "stalls", 1000, {"stall": "25ms/3s", "burst": "250ms"}),
+]
 
 
 @dataclass
@@ -80,6 +95,15 @@ def generate(seed: int) -> Disk:
     return disk
 
 
+def generate_small(seed: int) -> Disk:
+    """A disk that carries so few nodes that two cores suffice. Any ten consecutive seeds have each kind."""
+    rng = random.Random(f"small {seed}")
+    file_system, write_through, trait, kib, more = SMALL_DISKS[seed % len(SMALL_DISKS)]
+    settings = {"seed": str(seed), "sync-latency": f"{rng.randint(500, 1500)}us", "write-through": write_through,
+                "byte-rate": f"{kib * rng.uniform(0.9, 1.1):.0f}KiB/s", "burst": "1s"}
+    return Disk(file_system, {**settings, **more}, trait)
+
+
 class Device:
     """A mounted disk. It is as fast as memory, except within `limited`."""
 
@@ -93,6 +117,10 @@ class Device:
     def count(self, name: str) -> int:
         """One of the layer's counters, such as `bytes` or `syncs`."""
         return next(int(line.split()[2]) for line in self.status() if line.startswith(f"# {name} "))
+
+    def used_bytes(self) -> int:
+        """The size of the blocks that were ever written, and not discarded since."""
+        return self.control.with_name("image").stat().st_blocks * 512
 
     def change(self, settings: dict[str, str]) -> None:
         self.control.write_text("".join(f"{name} {value}\n" for name, value in settings.items()), encoding="utf-8")
@@ -117,22 +145,44 @@ class Device:
 
 
 @contextlib.contextmanager
-def mounted(disk: Disk, arguments: argparse.Namespace, layer: Path) -> Iterator[Device]:
-    if not shutil.which(f"mkfs.{disk.file_system}"):
-        raise CommandFailed(f"mkfs.{disk.file_system} is missing: install e2fsprogs, xfsprogs and btrfs-progs")
-    with contextlib.ExitStack() as stack:
-        below = stack.enter_context(disks.storage([], arguments, layer))
-        directory = stack.enter_context(temp_dir())
-        with (below / "image").open("wb") as image:
-            image.truncate(4 << 30)
+def mounted(disk: Disk, arguments: argparse.Namespace, layer: Path, size: int = IMAGE_BYTES) -> Iterator[Device]:
+    with contextlib.ExitStack() as cleanup:
+        below = cleanup.enter_context(disks.storage([], arguments, layer))
+        directory = cleanup.enter_context(temp_dir())
+        write_through = disk.settings.get("write-through") == "yes"
         # Without direct I/O, a loop device passes on one write at a time.
-        loop = disks.run(["losetup", "--find", "--show", "--direct-io=on", below / "image"]).strip()
-        stack.callback(disks.run, ["losetup", "--detach", loop])
-        # The kernel keeps this setting for the next user of the device.
-        cache = Path("/sys/block", Path(loop).name, "queue/write_cache")
-        stack.callback(cache.write_text, "write back")
-        cache.write_text("write through" if disk.settings.get("write-through") == "yes" else "write back")
-        disks.run([f"mkfs.{disk.file_system}", "-q", *FILE_SYSTEMS[disk.file_system], loop])
-        disks.run(["mount", "-o", disk.mount_options, loop, directory])
-        stack.callback(disks.run, ["umount", directory])
+        loop = attach(cleanup, below / "image", size, direct=True, write_through=write_through)
+        make_file_system(disk.file_system, loop)
+        mount(cleanup, ["-o", disk.mount_options, loop], directory)
         yield Device(disk, directory, below / ".layer")
+
+
+def attach(cleanup: contextlib.ExitStack, image: Path, size: int, *, direct: bool, write_through: bool) -> str:
+    """Creates a sparse image, and returns its loop device."""
+    with image.open("wb") as file:
+        file.truncate(size)
+    loop = disks.run(["losetup", "--find", "--show", f"--direct-io={'on' if direct else 'off'}", image]).strip()
+    cleanup.callback(disks.run, ["losetup", "--detach", loop])
+    # The kernel keeps this setting for the next user of the device.
+    cache = Path("/sys/block", Path(loop).name, "queue/write_cache")
+    cleanup.callback(cache.write_text, "write back")
+    cache.write_text("write through" if write_through else "write back")
+    return loop
+
+
+def make_file_system(file_system: str, device: str) -> None:
+    if not shutil.which(f"mkfs.{file_system}"):
+        raise CommandFailed(f"mkfs.{file_system} is missing: install e2fsprogs, xfsprogs and btrfs-progs")
+    disks.run([f"mkfs.{file_system}", "-q", *FILE_SYSTEMS[file_system], device])
+
+
+def mount(cleanup: contextlib.ExitStack, words: list[str], directory: Path) -> None:
+    directory.mkdir(exist_ok=True)
+    disks.run(["mount", *words, directory])
+    cleanup.callback(unmount, directory)
+
+
+def unmount(directory: Path) -> None:
+    # A detached loop device keeps its image open for as long as any process has the device open.
+    wait_until(f"{directory} is unmounted", lambda: disks.run(["umount", directory]) == "",
+               lambda error: "busy" in str(error))

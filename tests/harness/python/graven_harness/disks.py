@@ -127,19 +127,26 @@ def report(program: Path, words: Sequence[str | Path], arguments: argparse.Names
         return json.loads((out / "disk.json").read_text()), text
 
 
-def in_parallel(function: Callable[..., Any], jobs: Sequence[tuple[Any, ...]]) -> list[Any]:
+def in_parallel(function: Callable[..., Any], jobs: Sequence[tuple[Any, ...]], lanes: int = 0) -> list[Any]:
     """Calls a function in child processes. After Ctrl-C, each gets one SIGTERM from the pool and cleans up."""
 
     def set_signals() -> None:
         signal.signal(signal.SIGINT, lambda *_: None)
         signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 
-    with multiprocessing.get_context("fork").Pool(len(jobs), set_signals) as pool:
+    with multiprocessing.get_context("fork").Pool(lanes or len(jobs), set_signals) as pool:
         results = pool.starmap_async(function, jobs, chunksize=1)
-        # A child that is about to wait for a job can miss SIGTERM, so each exits after its job.
+        # A child that is about to wait for a job can miss SIGTERM, so each exits when no job is left.
         pool.close()
         pool.join()
         return results.get()
+
+
+def in_batches(function: Callable[..., Any], jobs: Sequence[tuple[Any, ...]], lanes: int) -> Iterator[Any]:
+    """Runs start together, because the setup of one would disturb the measurement of another."""
+    for at in range(0, len(jobs), lanes):
+        print(f"{at} of {len(jobs)} runs are done", file=sys.stderr)
+        yield from in_parallel(function, jobs[at:at + lanes])
 
 
 def server(program: Path, directory: Path, arguments: argparse.Namespace, launcher: Sequence[str] = ()) -> Member:

@@ -19,18 +19,24 @@ from .processes import ProcessGroup, temp_dir, wait_until
 # The load and the bounds of docs/reference/DISK.md.
 SPEED = 2
 BOUNDS = {"p99_us": 50e3, "longest_us": 1e6}
+FAILED_EXCESS = 10
 WRITES = ["lease renewal", "node status", "pod create", "pod update", "pod delete", "event create"]
 # Graven writes a checkpoint at least once in this time.
 SECONDS = 60
 WARM_UP_SECONDS = 4
 
 
-@contextlib.contextmanager
-def settled_member(program: Path, device: Device, arguments: argparse.Namespace) -> Iterator[Member]:
-    """A member that has chosen its write method on the limited disk, and has finished preallocating its log."""
+def new_member(program: Path, device: Device, arguments: argparse.Namespace) -> Member:
     member = disks.server(program, device.directory, arguments)
     # The write path of ordinary servers and of all clusters, whatever this machine has.
     member.flags = [] if program.name == "etcd" else ["--cores=8"]
+    return member
+
+
+@contextlib.contextmanager
+def settled_member(program: Path, device: Device, arguments: argparse.Namespace) -> Iterator[Member]:
+    """A member that has chosen its write method on the limited disk, and has finished preallocating its log."""
+    member = new_member(program, device, arguments)
     with contextlib.ExitStack() as stack:
         with device.limited(rested=True):
             stack.enter_context(member)
@@ -46,15 +52,21 @@ def settled_member(program: Path, device: Device, arguments: argparse.Namespace)
 
 
 def measure(program: Path, bench: Path, device: Device, arguments: argparse.Namespace) -> dict[str, Any]:
-    """`excess` is the highest ratio of a figure to its bound. A failed or unflushed write counts as 10."""
+    """The figures of `control_plane` in the long run, and the puts of one client. Unflushed writes count as failed."""
     with settled_member(program, device, arguments) as member:
         syncs = device.count("syncs") + device.count("durable-writes")
         rate = puts(member, bench, device, 1, arguments)
         # One client has no group commit, so several seconds of puts need more syncs than that.
         is_durable = device.count("syncs") + device.count("durable-writes") - syncs > rate
-        found = control_plane(member, bench, device, arguments)
-    excess = max(found[name] / bound for name, bound in BOUNDS.items()) if is_durable and not found["failures"] else 10
-    return {**found, "puts_per_second": round(rate, 1), "durable": is_durable, "excess": round(excess, 3)}
+        found = control_plane(member, bench, device, device.limited(rested=False), arguments)
+    excess = found["excess"] if is_durable else FAILED_EXCESS
+    return {**found, "puts_per_second": round(rate, 1), "durable": is_durable, "excess": excess}
+
+
+def first_minute(program: Path, bench: Path, device: Device, arguments: argparse.Namespace) -> dict[str, Any]:
+    """The disk is limited from the start, and the load does not wait until the member has preallocated its log."""
+    with device.limited(rested=True), new_member(program, device, arguments) as member:
+        return control_plane(member, bench, device, contextlib.nullcontext(), arguments)
 
 
 def puts(member: Member, bench: Path, device: Device, clients: int, arguments: argparse.Namespace) -> float:
@@ -64,7 +76,9 @@ def puts(member: Member, bench: Path, device: Device, clients: int, arguments: a
         return disks.puts(bench, member.endpoint, clients, seconds, arguments)
 
 
-def control_plane(member: Member, bench: Path, device: Device, arguments: argparse.Namespace) -> dict[str, Any]:
+def control_plane(member: Member, bench: Path, device: Device, limits: contextlib.AbstractContextManager[None],
+                  arguments: argparse.Namespace) -> dict[str, Any]:
+    """`limits` begin when the objects exist. `excess` is the highest ratio of a figure to its bound."""
     with temp_dir() as out, ProcessGroup() as group:
         # The rates do not depend on the pods, and long lists would measure the CPU.
         flags = [f"--nodes={device.disk.nodes}", "--pods-per-node=1", f"--speed={SPEED}", f"--duration={SECONDS}s",
@@ -73,7 +87,7 @@ def control_plane(member: Member, bench: Path, device: Device, arguments: argpar
         load = group.start("the load", command, **disks.OWN_SESSION)
         created_last = {"key": b64("/registry/configmaps/"), "range_end": b64("/registry/configmaps0")}
         wait_until("objects exist", lambda: member.request("kv/range", count_only=True, **created_last).get("count"))
-        with device.limited(rested=False):
+        with limits:
             time.sleep(WARM_UP_SECONDS - 1)
             before = recurring_bytes(member, device)
             time.sleep(SECONDS)
@@ -84,9 +98,11 @@ def control_plane(member: Member, bench: Path, device: Device, arguments: argpar
     seconds = [one for kind in results["kinds"] if kind["name"] in WRITES for one in kind["timeline"]["intervals"]]
     micros = sorted(nanos // 1000 for second in seconds for nanos in samples(second["hdr"]))
     assert len(micros) == sum(second["count"] for second in seconds)
-    return {"p50_us": micros[len(micros) // 2], "p99_us": micros[len(micros) * 99 // 100], "longest_us": micros[-1],
-            "failures": sum(failure["count"] for failure in results["failures"]),
-            "device_bytes_per_second": written // SECONDS}
+    found = {"p50_us": micros[len(micros) // 2], "p99_us": micros[len(micros) * 99 // 100], "longest_us": micros[-1],
+             "failures": sum(failure["count"] for failure in results["failures"]),
+             "device_bytes_per_second": written // SECONDS}
+    excess = FAILED_EXCESS if found["failures"] else max(found[name] / bound for name, bound in BOUNDS.items())
+    return {**found, "excess": round(excess, 3)}
 
 
 def recurring_bytes(member: Member, device: Device) -> int:
