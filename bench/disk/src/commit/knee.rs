@@ -17,7 +17,7 @@ const MAX_P99_RATIO: f64 = 4.0;
 /// A p99 up to this many microseconds always passes.
 const ALLOWED_P99_US: f64 = 1_000.0;
 /// The share of offered records that must be achieved.
-const MIN_ACHIEVED: f64 = 0.99;
+pub(crate) const MIN_ACHIEVED: f64 = 0.99;
 /// The search ends when the ratio of its bounds is this small.
 const RESOLUTION: f64 = 1.1;
 const MAX_BISECTIONS: usize = 4;

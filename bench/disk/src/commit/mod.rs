@@ -18,9 +18,10 @@ use measure::units::rounded;
 use measure::{Latencies, Progress, Result};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use knee::MIN_ACHIEVED;
 pub(crate) use load::{Load, LoadResult};
 pub(crate) use series::{Interference, Second, SlowWrite, Span};
-pub(crate) use show::{section, table};
+pub(crate) use show::{at_least, section, table};
 pub(crate) use test_log::{TestLog, load_cost, sync_file_system};
 
 use crate::phase::{Context, Cost, Settings};

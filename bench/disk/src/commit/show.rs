@@ -43,7 +43,7 @@ fn load_text(point: &Point) -> String {
 }
 
 /// Returns `at least ` if no rate above the knee was tried, so that the real knee may be higher.
-fn at_least(commit: &Commit, knee: Knee) -> &'static str {
+pub(crate) fn at_least(commit: &Commit, knee: Knee) -> &'static str {
     let offered = || commit.open.iter().filter_map(|point| Some((point.achieved, point.offered?)));
     let there = offered().find(|(achieved, _)| *achieved == knee.per_second);
     match there {

@@ -1,22 +1,26 @@
 //! `graven-disk compare`: compares the reports of several disks.
 //!
-//! A figure is marked as the best in its row only if it leads by more than the run-to-run noise of one disk. Reports
-//! with different settings, such as a quick and a full run or different record sizes, are rejected.
+//! A figure is marked as the best in its row only if all were measured alike, and it leads by more than their noise.
+//! Reports that have nothing in common, such as a quick and a full run, are rejected; other differences get a warning.
 
+mod disks;
+mod endurance;
 mod page;
+mod ranking;
 mod rows;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use measure::{Align, Cell, Error, Result, Table, Tone, check_outputs_beside, print_line};
+use measure::{Align, Cell, Error, Result, Table, Tone, check_outputs_beside, print_line, printable};
 
 use super::document::Document;
 use super::outcome::Outcome;
 use super::overtime::Finding;
 use super::terminal::wrapped;
-use rows::{Row, Value};
+use disks::{Disk, warnings};
+use ranking::{Row, Value};
 
 /// Options of `graven-disk compare`.
 #[derive(Args, Clone, Debug)]
@@ -31,20 +35,18 @@ pub(crate) struct Arguments {
 
 /// The terminal width.
 const WIDTH: usize = 80;
-
-/// A report and its column heading.
-pub(crate) struct Disk {
-    name: String,
-    document: Document,
-}
+const STAR: &str = "* best in its row by more than 10 %, beyond the error of each figure";
 
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let read_files = arguments.files.iter().map(PathBuf::as_path);
     check_outputs_beside(read_files, [("--html", arguments.html.as_deref())])?;
     let disks = read(&arguments.files)?;
-    print_line(table(&disks));
-    findings(&disks).iter().flat_map(|line| wrapped(line, WIDTH)).for_each(print_line);
-    print_line("* best in its row by more than 10 %, the variation between runs on one disk");
+    print_line(table(&disks, rows::all(&disks)));
+    let setups =
+        disks.iter().filter_map(|disk| Some(format!("{}: {}", disk.name, disk.document.setup_line()?)));
+    let lines = setups.chain(findings(&disks)).chain(warnings(&disks));
+    lines.flat_map(|line| wrapped(&line, WIDTH)).for_each(print_line);
+    print_line(STAR);
     if let Some(path) = &arguments.html {
         fs::write(path, page::page(&disks).html()).map_err(Error::io("write", path))?;
     }
@@ -53,10 +55,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 fn read(files: &[PathBuf]) -> Result<Vec<Disk>> {
     let documents: Vec<Document> = files.iter().map(|path| Document::read(path)).collect::<Result<_>>()?;
-    let first = documents.first().expect("clap requires two files");
-    for (path, document) in files.iter().zip(&documents) {
-        check_comparable(first, document).map_err(|difference| {
-            let (first, other) = (files[0].display(), path.display());
+    for (one, other) in (0..files.len()).flat_map(|other| (0..other).map(move |one| (one, other))) {
+        check_comparable(&documents[one], &documents[other]).map_err(|difference| {
+            let (first, other) = (files[one].display(), files[other].display());
             Error::Usage(format!(
                 "{first} and {other} cannot be compared: {difference}; measure both with the same options"
             ))
@@ -87,19 +88,18 @@ fn names(files: &[PathBuf]) -> Vec<String> {
     let stems: Vec<String> = files.iter().map(|path| stem(path)).collect();
     let is_ambiguous = |name: &String| stems.iter().filter(|other| *other == name).count() > 1;
     let name = |(path, stem): (&PathBuf, &String)| {
-        if is_ambiguous(stem) { path.display().to_string() } else { stem.clone() }
+        if is_ambiguous(stem) { measure::public_path(path) } else { printable(stem) }
     };
     files.iter().zip(&stems).map(name).collect()
 }
 
 /// One column per disk.
-fn table(disks: &[Disk]) -> Table {
+fn table(disks: &[Disk], rows: impl IntoIterator<Item = Row>) -> Table {
     let heads = disks.iter().map(|disk| (disk.name.clone(), Align::Right));
     let mut table = Table::new([(String::new(), Align::Left)].into_iter().chain(heads));
-    for row in rows::all(disks) {
+    for row in rows {
         let best = row.best();
-        let cells =
-            row.values.iter().enumerate().map(|(number, value)| cell(&row, value, best == Some(number)));
+        let cells = row.values.iter().enumerate().map(|(number, value)| cell(value, best == Some(number)));
         table.row([Cell::from(row.name.clone())].into_iter().chain(cells));
     }
     table
@@ -115,12 +115,12 @@ fn findings(disks: &[Disk]) -> Vec<String> {
     disks.iter().flat_map(of).collect()
 }
 
-fn cell(row: &Row, value: &Value, best: bool) -> Cell {
+fn cell(value: &Value, best: bool) -> Cell {
     match value {
         Value::None => Cell::new("not measured", Tone::Faint),
-        Value::Text(text, tone) => Cell::new(text.clone(), *tone),
-        Value::Figure(figure) if best => Cell::new(format!("{} *", (row.text)(*figure)), Tone::Strong),
-        Value::Figure(figure) => (row.text)(*figure).into(),
+        Value::Text(text, tone) => Cell::new(printable(text), *tone),
+        Value::Figure(text, _) if best => Cell::new(format!("{text} *"), Tone::Strong),
+        Value::Figure(text, _) => text.clone().into(),
     }
 }
 
@@ -146,7 +146,7 @@ mod tests {
         let disk =
             |name: &str| Disk { name: name.to_owned(), document: Document::new(Path::new("/a"), false) };
         let disks = [disk("one"), disk("two")];
-        let text = table(&disks).to_string();
+        let text = table(&disks, rows::all(&disks)).to_string();
         assert!(text.contains("| one |") || text.contains("one"), "{text}");
         assert!(text.contains("not measured"), "{text}");
         assert!(page::page(&disks).html().contains("not measured"));

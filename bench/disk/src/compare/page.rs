@@ -2,11 +2,14 @@
 
 use measure::Tone;
 use measure::report::{
-    Bar, Bars, Curve, Figure, Knee, KneeSeries, Load, Page, Percentiles, Section, Threshold, Verdict,
+    Bar, Bars, Block, Curve, Fact, Figure, Knee, KneeSeries, Load, Page, Percentiles, Section, Threshold,
+    Verdict,
 };
 use measure::units::{number, rounded};
 
-use super::{Disk, rows, table};
+use super::disks::{Disk, warnings};
+use super::ranking::Value;
+use super::{STAR, endurance, rows, table};
 use crate::document::Ending;
 use crate::terminal::counted;
 
@@ -14,16 +17,17 @@ use crate::terminal::counted;
 const CLIENTS: usize = 64;
 
 pub(super) fn page(disks: &[Disk]) -> Page {
-    let names: Vec<&str> = disks.iter().map(|disk| &*disk.name).collect();
+    let names: Vec<String> = disks.iter().map(Disk::title).collect();
     let pictures = [puts(disks), percentiles(disks), throughput(disks)];
-    let mut side_by_side = Section::new("table", "Side by side").with(table(disks));
-    side_by_side =
-        side_by_side.with("A star marks a result that is better than all others by more than 10 %.");
+    let mut side_by_side =
+        Section::new("table", "Side by side").with(table(disks, rows::all(disks))).with(STAR);
     for line in super::findings(disks) {
         side_by_side = side_by_side.with(line);
     }
-    let mut sections = vec![side_by_side];
+    let mut sections = Vec::from_iter(sustained(disks));
+    sections.push(side_by_side);
     sections.extend(pictures.into_iter().flatten());
+    sections.push(setups(disks));
     Page {
         title: "Disks side by side".to_owned(),
         subtitle: names.join(", "),
@@ -34,37 +38,61 @@ pub(super) fn page(disks: &[Disk]) -> Page {
     }
 }
 
+fn sustained(disks: &[Disk]) -> Option<Section> {
+    disks.iter().find(|disk| disk.document.endurance.is_some())?;
+    let section =
+        Section::new("endurance", "Sustained writes").with(table(disks, endurance::key_rows(disks)));
+    Some(endurance::with_charts(section, disks))
+}
+
+fn setups(disks: &[Disk]) -> Section {
+    let facts = |disk: &Disk| {
+        let heading = Fact::new("report", &disk.name).tone(Tone::Strong);
+        Block::Facts([vec![heading], disk.document.facts()].concat())
+    };
+    Section { blocks: disks.iter().map(facts).collect(), ..Section::new("setup", "What was measured") }
+}
+
 fn predicted(disk: &Disk) -> Option<f64> {
     Some(disk.document.prediction.as_ref()?.at(CLIENTS)?.per_second)
 }
 
 fn verdict(disks: &[Disk]) -> Verdict {
-    let mut ranked: Vec<(&Disk, f64)> =
-        disks.iter().filter_map(|disk| Some((disk, predicted(disk)?))).collect();
+    let puts = rows::puts(disks, CLIENTS);
+    let numbers = (0..disks.len()).filter(|at| matches!(puts.values[*at], Value::Figure(..)));
+    let mut ranked = Vec::from_iter(numbers.filter_map(|at| Some((at, predicted(&disks[at])?))));
     ranked.sort_by(|one, other| other.1.total_cmp(&one.1));
-    let headline = match &ranked[..] {
-        [(best, most), .., (worst, least)] if most > &(least * 1.1) => {
-            format!("{} sustains {} times the puts of {}", best.name, number(most / least), worst.name)
+    let headline = match ranked[..] {
+        [(best, most), .., (worst, least)] if puts.is_ahead(best, worst) => {
+            format!(
+                "{} sustains {} times the puts of {}",
+                disks[best].name,
+                number(most / least),
+                disks[worst].name
+            )
         }
-        [_, _, ..] => "The disks sustain about the same put rate".to_owned(),
+        [_, _, ..] if puts.better.is_some() => "The put rates of the disks are within the noise".to_owned(),
         _ if disks.iter().all(|disk| disk.document.endurance.is_some()) => {
             "The disks under sustained writes".to_owned()
         }
-        _ if disks.iter().all(|disk| disk.document.check.is_some()) => {
+        _ if disks
+            .iter()
+            .all(|disk| disk.document.check.is_some() || disk.document.node_search.is_some()) =>
+        {
             "The disks under the load of Kubernetes".to_owned()
         }
         _ => "Too little was measured to rank the disks".to_owned(),
     };
-    let figures = ranked
-        .iter()
-        .map(|(disk, puts)| measure::report::Fact::new(format!("puts/s, {}", disk.name), rounded(*puts)));
-    let mut reasons = Vec::new();
+    let figures =
+        ranked.iter().map(|(at, puts)| Fact::new(format!("puts/s, {}", disks[*at].name), rounded(*puts)));
+    let mut reasons = warnings(disks);
+    let tone = if reasons.is_empty() { Tone::Plain } else { Tone::Warn };
     if !ranked.is_empty() {
         reasons.push(format!("Predicted for {CLIENTS} clients in a closed loop."));
     }
     let early = disks.iter().filter(|disk| disk.document.ending != Ending::Complete);
     reasons.extend(early.map(|disk| format!("The run of {} did not finish.", disk.name)));
-    Verdict { tone: Tone::Plain, headline, reasons, figures: figures.collect() }
+    Verdict { tone, headline, reasons, figures: figures.collect() }
 }
 
 fn puts(disks: &[Disk]) -> Option<Section> {

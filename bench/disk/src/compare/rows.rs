@@ -1,189 +1,171 @@
 //! The rows of the comparison.
 
 use measure::Tone;
-use measure::units::{micros, rounded};
+use measure::units::{micros, number, rounded};
 
-use super::Disk;
+use super::disks::{Disk, difference, fact, row, text_row};
+use super::endurance;
+use super::ranking::Better::{Higher, Lower};
+use super::ranking::{Row, Value, error_of_mean};
+use crate::commit::{Commit, MIN_ACHIEVED, Point, at_least};
 use crate::document::{Document, Ending, Kind};
-use crate::endurance::{Level, Load};
 use crate::predict::CLIENTS;
 use crate::terminal::counted;
+use crate::verdict::rules::{MIN_SAMPLES, P99_US};
 use crate::verdict::{Program, judge};
 
-/// Repeated runs on one disk differ by less than this factor.
-const NOISE: f64 = 1.1;
 /// The writer counts whose rates are shown.
 const WRITERS: [usize; 3] = [1, 64, 1024];
-
-/// One metric for all disks.
-pub(super) struct Row {
-    pub(super) name: String,
-    pub(super) values: Vec<Value>,
-    pub(super) text: fn(f64) -> String,
-    better: Better,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub(super) enum Value {
-    None,
-    /// Not ranked.
-    Text(String, Tone),
-    Figure(f64),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Better {
-    Higher,
-    Lower,
-}
-
-impl Row {
-    /// The disk that beats all others by more than the noise.
-    pub(super) fn best(&self) -> Option<usize> {
-        let figures = || {
-            self.values.iter().enumerate().filter_map(|(number, value)| match value {
-                Value::Figure(figure) => Some((number, *figure)),
-                Value::None | Value::Text(..) => None,
-            })
-        };
-        let ahead = |one: f64, other: f64| match self.better {
-            Better::Higher => one > other * NOISE,
-            Better::Lower => one * NOISE < other,
-        };
-        figures().count().gt(&1).then_some(())?;
-        let wins =
-            |number: usize, figure| figures().all(|(other, than)| other == number || ahead(figure, than));
-        figures().find(|(number, figure)| wins(*number, *figure)).map(|(number, _)| number)
-    }
-}
+/// The p99 of `check` comes from a few slow writes, so it is uncertain by at least this factor.
+const CHECK_ERROR: f64 = 1.3;
 
 pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
-    let of = |name: &str, value: &dyn Fn(&Document) -> Option<Value>| Row {
-        name: name.to_owned(),
-        values: disks.iter().map(|disk| value(&disk.document).unwrap_or(Value::None)).collect(),
-        text: micros,
-        better: Better::Lower,
-    };
-    let rate = |row: Row| Row { text: rounded, better: Better::Higher, ..row };
-
-    let mut rows = vec![of("verdict", &verdict)];
-    for program in Program::ALL.into_iter().filter(|_| disks.iter().any(|disk| disk.document.check.is_some()))
-    {
-        rows.push(of(&format!("p99 of a write, {}", program.name()), &|document| {
-            let check = document.check.as_ref()?;
-            Some(match check.of(program).writes {
-                0 => Value::Text("no writes".to_owned(), Tone::Warn),
-                _ => Value::Figure(judge(check, program).p99_us),
-            })
-        }));
-    }
+    let mut rows = verdict_rows(disks);
     if disks.iter().any(|disk| disk.document.ending != Ending::Complete) {
-        rows.push(of("run", &|document| {
+        rows.push(row(disks, "run", Higher, |document| {
             Some(match document.ending {
-                Ending::Complete => Value::Text("complete".to_owned(), Tone::Plain),
+                Ending::Complete => Value::plain("complete"),
                 Ending::Interrupted => Value::Text("interrupted".to_owned(), Tone::Warn),
                 Ending::Unfinished => Value::Text("failed or killed".to_owned(), Tone::Warn),
             })
         }));
     }
-    for fact in ["device", "file_system"] {
-        rows.push(of(&fact.replace('_', " "), &|document| {
-            let found = document.environment.as_ref()?.facts.iter().find(|one| one.name == fact)?;
-            Some(Value::Text(found.value.clone(), Tone::Plain))
-        }));
-    }
-    rows.push(of("write method", &|document| {
-        Some(Value::Text(document.commit.as_ref()?.method.clone(), Tone::Plain))
+    let environment = |document: &Document, name: &str| {
+        Some(document.environment.as_ref()?.facts.iter().find(|one| one.name == name)?.value.clone())
+    };
+    rows.push(text_row(disks, "device", |document| {
+        environment(document, "device").or(document.setup.as_ref().map(|_| document.drive_name()))
     }));
-    for (name, share) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)] {
-        rows.push(of(&format!("{name} of a sync, 1 writer"), &|document| {
-            Some(Value::Figure(closed(document, 1)?.sync.micros(share)))
-        }));
-    }
-    for writers in WRITERS {
-        let name = format!("records/s, {}", counted(writers, "writer"));
-        rows.push(rate(of(&name, &|document| Some(Value::Figure(closed(document, writers)?.achieved)))));
-    }
-    rows.push(rate(of("records/s at the knee", &|document| {
-        Some(Value::Figure(document.commit.as_ref()?.knee?.per_second))
-    })));
-    for clients in CLIENTS {
-        let name = format!("predicted puts/s, {}", counted(clients, "client"));
-        rows.push(rate(of(&name, &|document| {
-            Some(Value::Figure(document.prediction.as_ref()?.at(clients)?.per_second))
-        })));
-    }
-    rows.push(of("p99 under the worst disturbance", &|document| {
-        let beside = document.disturbance.as_ref()?.beside.iter();
-        beside.map(|slices| slices.latency.micros(0.99)).max_by(f64::total_cmp).map(Value::Figure)
+    rows.push(text_row(disks, "file system", |document| {
+        environment(document, "file_system").or(fact(document, "file system"))
     }));
+    rows.extend(log_rows(disks));
+    rows.extend(CLIENTS.map(|clients| puts(disks, clients)));
+    rows.push(disturbance(disks));
     // Only the count. The sentences are printed below the table.
-    rows.push(of("findings over time", &|document| {
+    rows.push(row(disks, "findings over time", Lower, |document| {
         Some(match document.over_time.as_ref()?.findings.len() {
-            0 => Value::Text("none".to_owned(), Tone::Plain),
-            1 => Value::Text("1 finding".to_owned(), Tone::Warn),
-            some => Value::Text(format!("{some} findings"), Tone::Warn),
+            0 => Value::plain("none"),
+            some => Value::Text(counted(some, "finding"), Tone::Warn),
         })
     }));
-    if disks.iter().any(|disk| disk.document.endurance.is_some()) {
-        for (load, unit) in [(Load::Bytes, "MiB"), (Load::Syncs, "syncs")] {
-            rows.push(of(&format!("{unit} before the rate fell"), &|document| {
-                let amount = level(document, load)?.fall.map(|at| rounded(at.writes));
-                Some(Value::Text(amount.unwrap_or_else(|| "no fall".to_owned()), Tone::Plain))
-            }));
-            rows.push(rate(of(&format!("{unit}/s in the steady state"), &|document| {
-                Some(match level(document, load)? {
-                    Level { steady: true, writes_per_second, .. } => Value::Figure(writes_per_second),
-                    _ => Value::Text("not reached".to_owned(), Tone::Warn),
-                })
-            })));
-        }
-        for name in Program::ALL.map(Program::name) {
-            let row = of(&format!("GB a day, {name}"), &|document| {
-                let wear = document.endurance.as_ref()?.wear.iter().find(|wear| wear.program == name)?;
-                wear.counted_by_device.then_some(Value::Figure(wear.gigabytes_per_day))
-            });
-            rows.push(Row { text: rounded, ..row });
-        }
-    }
+    rows.extend(endurance::rows(disks));
     if disks.iter().all(|disk| disk.document.kind != Kind::Qualify) {
-        rows.retain(|row| row.values.iter().any(|value| !matches!(value, Value::None)));
+        rows.retain(|row| row.values.iter().any(|value| *value != Value::None));
     }
     rows
 }
 
-pub(super) fn closed(document: &Document, writers: usize) -> Option<&crate::commit::Point> {
+fn verdict_rows(disks: &[Disk]) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for program in Program::ALL {
+        rows.push(row(disks, &format!("p99 of a write, {}", program.name()), Lower, |document| {
+            let check = document.check.as_ref()?;
+            let (figures, us) = (check.of(program), judge(check, program).p99_us);
+            let [low, high] = figures.p99_range_us.unwrap_or([us; 2]);
+            Some(match figures.writes {
+                0 => Value::Text("no writes".to_owned(), Tone::Warn),
+                1..MIN_SAMPLES => Value::Figure(micros(us), [figures.sync_p50_us, f64::INFINITY]),
+                _ => Value::Figure(micros(us), [low.min(us / CHECK_ERROR), high.max(us * CHECK_ERROR)]),
+            })
+        }));
+        rows.push(text_row(disks, &format!("nodes, {}", program.name()), |document| {
+            let found = document.node_search.as_ref()?.of(program);
+            let at_least = if found.at_least { "at least " } else { "" };
+            Some(
+                found
+                    .nodes
+                    .map_or("none found".to_owned(), |nodes| format!("{at_least}{}", number(nodes.into()))),
+            )
+        }));
+    }
+    rows.retain(|row| row.values.iter().any(|value| *value != Value::None));
+    let verdict = row(disks, "verdict", Higher, |document| {
+        let outcome = document.verdict.as_ref()?.outcome;
+        Some(Value::Text(outcome.text().to_owned(), outcome.tone()))
+    });
+    rows.insert(0, verdict);
+    rows
+}
+
+fn log_rows(disks: &[Disk]) -> Vec<Row> {
+    let mut rows =
+        vec![text_row(disks, "write method", |document| Some(document.commit.as_ref()?.method.clone()))];
+    for (name, share) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)] {
+        rows.push(row(disks, &format!("{name} of a sync, 1 writer"), Lower, |document| {
+            let syncs = &closed(document, 1)?.sync;
+            Some(Value::percentile(syncs, share, syncs.count()))
+        }));
+    }
+    for writers in WRITERS {
+        rows.push(row(disks, &format!("records/s, {}", counted(writers, "writer")), Higher, |document| {
+            let point = closed(document, writers)?;
+            let (syncs, count) = (point.sync.histogram(), point.sync.count() as f64);
+            // The rate is as uncertain as the mean sync, and the last sync may or may not have counted.
+            Some(Value::around(
+                point.achieved,
+                2.0 * syncs.stdev() / syncs.mean() / count.sqrt() + 1.0 / count,
+            ))
+        }));
+    }
+    // Each knee has its own bound on the p99.
+    rows.push(text_row(disks, "records/s at the knee", |document| {
+        let commit = document.commit.as_ref()?;
+        commit.knee.map(|knee| format!("{}{}", at_least(commit, knee), rounded(knee.per_second)))
+    }));
+    rows.push(text_row(disks, "p99 at the knee", |document| {
+        Some(micros(document.commit.as_ref()?.knee?.p99_us))
+    }));
+    let name = format!("records/s, p99 within {}", micros(P99_US));
+    rows.push(row(disks, &name, Higher, |document| document.commit.as_ref().map(rate_within_bound)));
+    rows
+}
+
+/// The true rate is between the last one before a miss and the first one from which all have missed.
+fn rate_within_bound(commit: &Commit) -> Value {
+    let offered = |point: &Point| point.offered.unwrap_or(point.achieved);
+    let meets = |point: &&Point| {
+        point.achieved >= offered(point) * MIN_ACHIEVED && point.latency.micros(0.99) <= P99_US
+    };
+    let low = commit.open.iter().take_while(meets).last().map(|point| point.achieved);
+    // One stall can spoil a p99, and the search ends at the first miss. Only a slow median is a sure miss.
+    let high =
+        commit.open.iter().rev().take_while(|point| point.latency.micros(0.5) > P99_US).last().map(offered);
+    let text = match low {
+        Some(low) if commit.open.iter().all(|point| meets(&point)) => format!("at least {}", rounded(low)),
+        Some(low) => rounded(low),
+        None => "none found".to_owned(),
+    };
+    Value::Figure(text, [low.unwrap_or(0.0), high.unwrap_or(f64::INFINITY)])
+}
+
+pub(super) fn puts(disks: &[Disk], clients: usize) -> Row {
+    let puts = row(disks, &format!("predicted puts/s, {}", counted(clients, "client")), Higher, |document| {
+        let puts = document.prediction.as_ref()?.at(clients)?;
+        // The last second may be partial.
+        let seconds = Vec::from_iter(puts.by_second.iter().rev().skip(1).map(|count| *count as f64));
+        let error = if seconds.len() > 1 { error_of_mean(&seconds) } else { CHECK_ERROR - 1.0 };
+        Some(Value::around(puts.per_second, error))
+    });
+    // Reports of version 1 have figures from a model, and no connections.
+    puts.ranked_if(
+        difference(disks, |document| Some(format!("{:?}", document.prediction.as_ref()?.connections)))
+            .is_none(),
+    )
+}
+
+/// Each disk is disturbed at a rate of its own, so a lower p99 counts only at a rate that is no lower.
+fn disturbance(disks: &[Disk]) -> Row {
+    let p99 = row(disks, "p99 under the worst disturbance", Lower, |document| {
+        let beside = document.disturbance.as_ref()?.beside.iter();
+        let worst = beside.max_by_key(|slices| slices.latency.quantile(0.99))?;
+        Some(Value::percentile(&worst.latency, 0.99, worst.sync.count()))
+    });
+    let rate = |disk: &Disk| disk.document.disturbance.as_ref().map(|disturbance| disturbance.rate);
+    let is_fair = p99.best().is_some_and(|best| disks.iter().all(|other| rate(other) <= rate(&disks[best])));
+    p99.ranked_if(is_fair)
+}
+
+pub(super) fn closed(document: &Document, writers: usize) -> Option<&Point> {
     document.commit.as_ref()?.closed.iter().find(|point| point.writers == Some(writers))
-}
-
-fn level(document: &Document, load: Load) -> Option<Level> {
-    let result = document.endurance.as_ref()?.loads.iter().find(|result| result.load == load)?;
-    (!result.samples.is_empty()).then_some(result.level)
-}
-
-fn verdict(document: &Document) -> Option<Value> {
-    let outcome = document.verdict.as_ref()?.outcome;
-
-    Some(Value::Text(outcome.text().to_owned(), outcome.tone()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn row(better: Better, values: &[f64]) -> Row {
-        let values = values.iter().map(|value| Value::Figure(*value)).collect();
-        Row { name: String::new(), values, text: micros, better }
-    }
-
-    #[test]
-    fn the_best_must_lead_by_more_than_noise() {
-        assert_eq!(row(Better::Higher, &[100.0, 130.0, 90.0]).best(), Some(1));
-        assert_eq!(row(Better::Lower, &[100.0, 130.0, 80.0]).best(), Some(2));
-        assert_eq!(row(Better::Higher, &[100.0, 105.0]).best(), None, "that is noise");
-        assert_eq!(row(Better::Higher, &[100.0]).best(), None, "nothing to compare with");
-        let mut absent = row(Better::Lower, &[100.0, 10.0]);
-        absent.values[1] = Value::None;
-        assert_eq!(absent.best(), None);
-    }
 }

@@ -134,7 +134,55 @@ fn compares_steady_states_and_wear() {
     ] {
         assert!(text.contains(row), "{row} in {output:?}");
     }
-    assert!(!text.contains("MiB/s"), "no report has that load: {text}");
+    assert!(!text.contains("MiB/s in"), "no report has that load: {text}");
+}
+
+/// The output with single spaces, and the page.
+fn compared(one: &Value, other: &Value) -> (String, String) {
+    let dir = TempDir::new().unwrap();
+    let page = dir.path().join("page.html");
+    let output = disk(&["compare", "--html"], &[&page, &written(&dir, "a", one), &written(&dir, "b", other)]);
+    assert!(output.status.success(), "{output:?}");
+    let text = Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ");
+    (text, fs::read_to_string(page).unwrap())
+}
+
+#[test]
+fn figures_at_different_bounds_or_loads_get_no_star() {
+    let [mut one, mut other] = [report(), report()];
+    one["commit"]["knee"] = serde_json::json!({"per_second": 17900, "p99_us": 47e3, "low_p99_us": 12e3});
+    other["commit"]["knee"] = serde_json::json!({"per_second": 31500, "p99_us": 298e3, "low_p99_us": 80e3});
+    let (text, _) = compared(&one, &other);
+    assert!(text.contains("knee | 17,900 | 31,500 | | p99 at the knee | 47 ms | 298 ms |"), "{text}");
+    assert!(!text.contains("* |"), "{text}");
+    let (text, page) = compared(&read(REPORTS[0]), &one);
+    assert!(!page.contains("times the puts"), "a model is not compared with a measurement: {text}");
+}
+
+#[test]
+fn lays_the_curves_of_drives_over_each_other() {
+    let drive = |model: &str, rate: u32| {
+        let mut report = read("endure-fill-2");
+        report["setup"]["drives"] = serde_json::json!([{"name": "nvme0n1", "model": model}]);
+        report["endurance"]["loads"][1]["level"] =
+            serde_json::json!({"writes_per_second": rate, "steady": true});
+        report["endurance"]["loads"][1]["block_bytes"] = 4096.into();
+        report
+    };
+    let (slow, mut fast) = (drive("Slow <b>", 2560), drive("Fast", 7680));
+    let (text, page) = compared(&slow, &fast);
+    assert!(text.contains("| steady rate | 10 MiB/s | 30 MiB/s * |"), "{text}");
+    let chart = &page[page.find("<svg").unwrap()..page.find("</svg>").unwrap()];
+    for part in ["a: Slow &lt;b&gt;", "b: Fast", "iB written", "MiB/s"] {
+        assert!(chart.contains(part), "{part} in {chart}");
+    }
+    assert_eq!(page.matches(">firmware<").count(), 2);
+    fast["endurance"]["files"]["fill_percent"] = 7.into();
+    for other in [fast, read("endure-2")] {
+        let (text, page) = compared(&slow, &other);
+        assert!(text.contains("The loads differ") && page.contains("The loads differ"), "{text}");
+        assert!(!text.contains("/s * |"), "{text}");
+    }
 }
 
 /// Full sentences in the table would make a row 260 characters wide.

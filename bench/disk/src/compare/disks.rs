@@ -1,0 +1,88 @@
+//! The reports to compare, their names, and where their settings differ.
+
+use measure::printable;
+use measure::units::number;
+
+use super::ranking::{Better, Row, Value};
+use crate::document::Document;
+
+/// A report and its column heading.
+pub(super) struct Disk {
+    pub(super) name: String,
+    pub(super) document: Document,
+}
+
+impl Disk {
+    /// The heading, with the drive if the report names it.
+    pub(super) fn title(&self) -> String {
+        match self.document.setup {
+            Some(_) => format!("{}: {}", self.name, self.document.drive_name()),
+            None => self.name.clone(),
+        }
+    }
+
+    fn unreliability(&self) -> Option<&'static str> {
+        let loses_writes = self.document.check.as_ref().is_some_and(|check| check.lost_writes.is_some());
+        self.document
+            .quick
+            .then_some("is a quick run")
+            .or(loses_writes.then_some("can lose acknowledged writes"))
+    }
+}
+
+pub(super) fn row(
+    disks: &[Disk],
+    name: &str,
+    better: Better,
+    value: impl Fn(&Document) -> Option<Value>,
+) -> Row {
+    let values = disks.iter().map(|disk| match value(&disk.document) {
+        Some(Value::Figure(text, _)) if disk.unreliability().is_some() => Value::plain(text),
+        value => value.unwrap_or(Value::None),
+    });
+    Row { name: name.to_owned(), values: values.collect(), better: Some(better) }
+}
+
+/// A row that is not ranked.
+pub(super) fn text_row(disks: &[Disk], name: &str, text: impl Fn(&Document) -> Option<String>) -> Row {
+    row(disks, name, Better::Higher, |document| text(document).map(Value::plain))
+}
+
+/// The value for each disk that has one, unless all are the same.
+pub(super) fn difference(disks: &[Disk], setting: impl Fn(&Document) -> Option<String>) -> Option<String> {
+    let values = Vec::from_iter(disks.iter().filter_map(|disk| Some((&disk.name, setting(&disk.document)?))));
+    let listed = Vec::from_iter(values.iter().map(|(name, value)| format!("{name}: {value}")));
+    values.windows(2).any(|pair| pair[0].1 != pair[1].1).then(|| listed.join("; "))
+}
+
+/// What decides the rates of `endure`, beside the drive.
+pub(super) fn endure_settings(document: &Document) -> Option<String> {
+    let endurance = document.endurance.as_ref()?;
+    let load = endurance.main_load()?;
+    let files = endurance.files.map_or(String::new(), |files| match files.fill_percent {
+        Some(percent) => format!(", {} % full", number(percent.round())),
+        None => format!(", in {}", measure::units::bytes(files.bytes)),
+    });
+    let cached = if load.direct == Some(false) { ", without O_DIRECT" } else { "" };
+    Some(format!("{}{files}{cached}", load.title()))
+}
+
+pub(super) fn warnings(disks: &[Disk]) -> Vec<String> {
+    let unreliable =
+        |disk: &Disk| Some(format!("{} {}, so it is not ranked.", disk.name, disk.unreliability()?));
+    let mut lines = Vec::from_iter(disks.iter().filter_map(unreliable));
+    let loads = difference(disks, endure_settings);
+    lines.extend(loads.map(|loads| format!("The loads differ, so their rates get no star ({loads}).")));
+    let verdicts = difference(disks, |document| Some(document.verdict.as_ref()?.sizes.first()?.name.clone()));
+    lines.extend(verdicts.map(|names| format!("The verdicts are for different requirements ({names}).")));
+    let systems = difference(disks, |document| fact(document, "file system"));
+    lines.extend(
+        systems
+            .map(|names| format!("The file systems differ, and the figures include their work ({names}).")),
+    );
+    lines.iter().map(|line| printable(line)).collect()
+}
+
+pub(super) fn fact(document: &Document, name: &str) -> Option<String> {
+    document.facts().into_iter().find(|fact| fact.name == name).map(|fact| fact.value)
+}

@@ -1,0 +1,145 @@
+//! The rows and the charts for reports of `endure`.
+
+use measure::Tone;
+use measure::report::{Curve, Figure, Line, Lines, Percentiles, Section};
+use measure::units::{bytes, rounded};
+
+use super::disks::{Disk, difference, endure_settings, row, text_row};
+use super::ranking::Better::{Higher, Lower};
+use super::ranking::{Row, Value};
+use crate::document::{Document, Program};
+use crate::endurance::{Load, LoadResult, written_axis};
+
+const MIB: f64 = (1 << 20) as f64;
+/// The rate of a steady state may still change by twice this share.
+const STEADY_ERROR: f64 = 0.05;
+/// The size of a cache and the bytes a day are known within this share.
+const AMOUNT_ERROR: f64 = 0.15;
+
+fn result(document: &Document, load: Load) -> Option<&LoadResult> {
+    document.endurance.as_ref()?.loads.iter().find(|result| result.load == load && !result.samples.is_empty())
+}
+
+/// The cache, the steady rate and the years.
+pub(super) fn key_rows(disks: &[Disk]) -> [Row; 3] {
+    let amount = |amount: f64, unit: &str, error: f64| {
+        Value::Figure(bytes(amount as u64) + unit, [amount * (1.0 - error), amount * (1.0 + error)])
+    };
+    let cache = row(disks, "cache", Higher, |document| {
+        let written = result(document, Load::Fill).or(result(document, Load::Bytes))?.written_bytes();
+        Some(match document.endurance.as_ref()?.cache_bytes() {
+            Some(cache) => amount(cache as f64, "", AMOUNT_ERROR),
+            None => Value::Figure(format!("no end in {}", bytes(written as u64)), [0.0, f64::INFINITY]),
+        })
+    });
+    let steady = row(disks, "steady rate", Higher, |document| {
+        let rate = document.endurance.as_ref()?.main_load()?.steady_bytes_per_second();
+        Some(rate.map_or_else(not_steady, |rate| amount(rate, "/s", STEADY_ERROR)))
+    });
+    let years = row(disks, "years with Graven", Higher, |document| {
+        let endurance = document.endurance.as_ref().filter(|endurance| !endurance.wear.is_empty())?;
+        let years = endurance.years(Program::Graven).map(|years| Value::around(years, AMOUNT_ERROR));
+        Some(years.unwrap_or_else(|| Value::Text("needs --tbw".to_owned(), Tone::Faint)))
+    });
+    let counted =
+        |document: &Document| Some(document.endurance.as_ref()?.wear.first()?.counted_by_device.to_string());
+    let is_alike = difference(disks, endure_settings).is_none();
+    [
+        cache.ranked_if(is_alike),
+        steady.ranked_if(is_alike),
+        years.ranked_if(difference(disks, counted).is_none()),
+    ]
+}
+
+fn not_steady() -> Value {
+    Value::Text("not reached".to_owned(), Tone::Warn)
+}
+
+pub(super) fn rows(disks: &[Disk]) -> Vec<Row> {
+    let mut rows = Vec::from(key_rows(disks));
+    for (load, unit) in [(Load::Bytes, "MiB"), (Load::Syncs, "syncs"), (Load::Random, "overwrites")] {
+        rows.push(text_row(disks, &format!("{unit} before the rate fell"), |document| {
+            Some(
+                result(document, load)?
+                    .level
+                    .fall
+                    .map_or_else(|| "no fall".to_owned(), |at| rounded(at.writes)),
+            )
+        }));
+        let steady = row(disks, &format!("{unit}/s in the steady state"), Higher, |document| {
+            let level = result(document, load)?.level;
+            Some(if level.steady {
+                Value::around(level.writes_per_second, STEADY_ERROR)
+            } else {
+                not_steady()
+            })
+        });
+        rows.push(steady.ranked_if(difference(disks, endure_settings).is_none()));
+    }
+    let p99 = row(disks, "p99 of an overwrite in the steady state", Lower, |document| {
+        let random = result(document, Load::Random)?;
+        let latencies = random.last_latencies.as_ref()?;
+        let samples = latencies.count() / random.writers.max(1) as u64;
+        Some(if random.level.steady { Value::percentile(latencies, 0.99, samples) } else { not_steady() })
+    });
+    rows.push(p99.ranked_if(difference(disks, endure_settings).is_none()));
+    for name in Program::ALL.map(Program::name) {
+        rows.push(row(disks, &format!("GB a day, {name}"), Lower, |document| {
+            let wear = document.endurance.as_ref()?.wear.iter().find(|wear| wear.program == name)?;
+            wear.counted_by_device.then(|| Value::around(wear.gigabytes_per_day, AMOUNT_ERROR))
+        }));
+    }
+    rows.retain(|row| row.values.iter().any(|value| *value != Value::None));
+    rows
+}
+
+/// Appends a chart for each kind of load.
+pub(super) fn with_charts(mut section: Section, disks: &[Disk]) -> Section {
+    let kinds: [(&str, &[Load]); 3] = [
+        ("Random overwrites", &[Load::Random]),
+        ("Writes of 1 MiB", &[Load::Fill, Load::Bytes]),
+        ("Durable writes of 4 KiB", &[Load::Syncs]),
+    ];
+    for figure in kinds.into_iter().filter_map(|(title, loads)| curves(disks, title, loads)) {
+        section = section.with(figure);
+    }
+    let curve = |disk: &Disk| {
+        Some(Curve {
+            name: disk.title(),
+            latencies: result(&disk.document, Load::Random)?.last_latencies.clone()?,
+        })
+    };
+    match disks.iter().map(curve).collect() {
+        Some(curves) => {
+            let picture = Percentiles { curves, thresholds: Vec::new() };
+            section.with(Figure::new("Latency of the last overwrites by percentile", picture))
+        }
+        None => section,
+    }
+}
+
+fn curves(disks: &[Disk], title: &str, loads: &[Load]) -> Option<Figure> {
+    let results =
+        Vec::from_iter(disks.iter().map(|disk| loads.iter().find_map(|load| result(&disk.document, *load))));
+    let first = results.iter().flatten().next()?;
+    let (x, unit_bytes) =
+        written_axis(results.iter().flatten().map(|one| one.written_bytes()).fold(MIB, f64::max));
+    // A disk without this load gets an empty line, so that each disk has one color in all charts.
+    let lines = disks.iter().zip(&results).map(|(disk, result)| Line {
+        name: disk.title(),
+        points: result
+            .iter()
+            .flat_map(|one| one.curve())
+            .map(|(bytes, rate)| (bytes / unit_bytes, rate))
+            .collect(),
+    });
+    let picture = Lines { x, unit: "MiB/s".to_owned(), lines: lines.collect(), ..Lines::default() };
+    Some(
+        match difference(disks, |document| {
+            Some(loads.iter().find_map(|load| result(document, *load))?.title())
+        }) {
+            Some(titles) => Figure::new(title, picture).caption(format!("The loads differ ({titles}).")),
+            None => Figure::new(first.title(), picture),
+        },
+    )
+}

@@ -1,0 +1,119 @@
+//! A row of figures, each with its error, and which of them is the best.
+
+use measure::{Latencies, Tone};
+
+/// Repeated runs on one disk differ by less than this factor, beyond the error of their samples.
+const NOISE: f64 = 1.1;
+
+/// One metric for all disks.
+pub(super) struct Row {
+    pub(super) name: String,
+    pub(super) values: Vec<Value>,
+    /// `None` if the figures were measured in different ways.
+    pub(super) better: Option<Better>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Value {
+    None,
+    /// Not ranked.
+    Text(String, Tone),
+    /// With the lowest and the highest value that the samples allow.
+    Figure(String, [f64; 2]),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Better {
+    Higher,
+    Lower,
+}
+
+impl Row {
+    pub(super) fn ranked_if(self, is_comparable: bool) -> Row {
+        Row { better: self.better.filter(|_| is_comparable), ..self }
+    }
+
+    /// Whether the disk `one` beats the disk `other` by more than the noise.
+    pub(super) fn is_ahead(&self, one: usize, other: usize) -> bool {
+        match (self.better, &self.values[one], &self.values[other]) {
+            (Some(Better::Higher), Value::Figure(_, high), Value::Figure(_, low))
+            | (Some(Better::Lower), Value::Figure(_, low), Value::Figure(_, high)) => {
+                low[1] * NOISE < high[0]
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn best(&self) -> Option<usize> {
+        let ranked = || (0..self.values.len()).filter(|at| matches!(self.values[*at], Value::Figure(..)));
+        let wins = |one: &usize| ranked().all(|other| other == *one || self.is_ahead(*one, other));
+        ranked().find(wins).filter(|_| ranked().count() > 1)
+    }
+}
+
+impl Value {
+    pub(super) fn plain(text: impl Into<String>) -> Value {
+        Value::Text(text.into(), Tone::Plain)
+    }
+
+    /// `error` is a share of `figure`.
+    pub(super) fn around(figure: f64, error: f64) -> Value {
+        Value::Figure(measure::units::rounded(figure), [figure / (1.0 + error), figure * (1.0 + error)])
+    }
+
+    /// The range is two standard deviations of the percentile's rank. Records that share a sync are not independent, so
+    /// `samples` can be below the count.
+    pub(super) fn percentile(latencies: &Latencies, share: f64, samples: u64) -> Value {
+        if latencies.count() == 0 {
+            return Value::None;
+        }
+        let error = 2.0 * (share * (1.0 - share) / samples.max(1) as f64).sqrt();
+        let high = if share + error < 1.0 { latencies.micros(share + error) } else { f64::INFINITY };
+        Value::Figure(
+            measure::units::micros(latencies.micros(share)),
+            [latencies.micros((share - error).max(0.0)), high],
+        )
+    }
+}
+
+/// Two standard errors of the mean, as a share of it. Infinite for fewer than two values.
+pub(super) fn error_of_mean(values: &[f64]) -> f64 {
+    let count = values.len() as f64;
+    let mean = values.iter().sum::<f64>() / count;
+    let variance = values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1.0);
+    Some(2.0 * (variance / count).sqrt() / mean).filter(|error| error.is_finite()).unwrap_or(f64::INFINITY)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn best(better: Better, values: impl IntoIterator<Item = Value>) -> Option<usize> {
+        Row { name: String::new(), values: Vec::from_iter(values), better: Some(better) }.best()
+    }
+
+    #[test]
+    fn the_best_must_lead_by_more_than_noise() {
+        let exact = |figure| Value::around(figure, 0.0);
+        assert_eq!(best(Better::Higher, [100.0, 130.0, 90.0].map(exact)), Some(1));
+        assert_eq!(best(Better::Lower, [100.0, 130.0, 80.0].map(exact)), Some(2));
+        assert_eq!(best(Better::Higher, [100.0, 105.0].map(exact)), None);
+        assert_eq!(best(Better::Lower, [exact(100.0), Value::None]), None);
+        let uneven = Value::around(130.0, error_of_mean(&[90.0, 130.0, 170.0]));
+        assert_eq!(best(Better::Higher, [exact(100.0), uneven]), None);
+    }
+
+    #[test]
+    fn a_few_slow_samples_do_not_decide_a_percentile() {
+        let p99 = |fast, slow| {
+            let mut latencies = Latencies::new();
+            latencies.record_many(Duration::from_millis(1), fast);
+            latencies.record_many(Duration::from_millis(9), slow);
+            Value::percentile(&latencies, 0.99, fast + slow)
+        };
+        assert_eq!(best(Better::Lower, [p99(500, 3), p99(500, 7)]), None);
+        assert_eq!(best(Better::Lower, [p99(50_000, 300), p99(50_000, 700)]), Some(0));
+    }
+}
