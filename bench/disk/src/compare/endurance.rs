@@ -47,8 +47,14 @@ pub(super) fn key_rows(disks: &[Disk]) -> [Row; 3] {
     [
         cache.ranked_if(is_alike),
         steady.ranked_if(is_alike),
-        years.ranked_if(difference(disks, counted).is_none()),
+        years.ranked_if(difference(disks, counted).is_none() && have_similar_syncs(disks)),
     ]
+}
+
+/// With slower syncs, more writes share a block, so the slower disk would have less wear.
+fn have_similar_syncs(disks: &[Disk]) -> bool {
+    let medians = || disks.iter().filter_map(|disk| Some(disk.document.check.as_ref()?.graven.sync_p50_us));
+    medians().all(|one| medians().all(|other| one <= 2.0 * other))
 }
 
 fn not_steady() -> Value {
@@ -84,10 +90,11 @@ pub(super) fn rows(disks: &[Disk]) -> Vec<Row> {
     });
     rows.push(p99.ranked_if(difference(disks, endure_settings).is_none()));
     for name in Program::ALL.map(Program::name) {
-        rows.push(row(disks, &format!("GB a day, {name}"), Lower, |document| {
+        let wear = row(disks, &format!("GB a day, {name}"), Lower, |document| {
             let wear = document.endurance.as_ref()?.wear.iter().find(|wear| wear.program == name)?;
             wear.counted_by_device.then(|| Value::around(wear.gigabytes_per_day, AMOUNT_ERROR))
-        }));
+        });
+        rows.push(wear.ranked_if(have_similar_syncs(disks)));
     }
     rows.retain(|row| row.values.iter().any(|value| *value != Value::None));
     rows

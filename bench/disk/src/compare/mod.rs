@@ -42,8 +42,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     check_outputs_beside(read_files, [("--html", arguments.html.as_deref())])?;
     let disks = read(&arguments.files)?;
     print_line(table(&disks, rows::all(&disks)));
-    let setups =
-        disks.iter().filter_map(|disk| Some(format!("{}: {}", disk.name, disk.document.setup_line()?)));
+    let setups = disks.iter().filter_map(|disk| {
+        Some(format!("{}: {}", disk.name, disk.document.setup_line()?.trim_start_matches("Disk: ")))
+    });
     let lines = setups.chain(findings(&disks)).chain(warnings(&disks));
     lines.flat_map(|line| wrapped(&line, WIDTH)).for_each(print_line);
     print_line(STAR);

@@ -2,8 +2,7 @@
 
 use measure::Tone;
 use measure::report::{
-    Bar, Bars, Block, Curve, Fact, Figure, Knee, KneeSeries, Load, Page, Percentiles, Section, Threshold,
-    Verdict,
+    Bar, Bars, Curve, Fact, Figure, Knee, KneeSeries, Load, Page, Percentiles, Section, Threshold, Verdict,
 };
 use measure::units::{number, rounded};
 
@@ -27,7 +26,7 @@ pub(super) fn page(disks: &[Disk]) -> Page {
     let mut sections = Vec::from_iter(sustained(disks));
     sections.push(side_by_side);
     sections.extend(pictures.into_iter().flatten());
-    sections.push(setups(disks));
+    sections.extend(disks.iter().enumerate().map(setup));
     Page {
         title: "Disks side by side".to_owned(),
         subtitle: names.join(", "),
@@ -45,12 +44,9 @@ fn sustained(disks: &[Disk]) -> Option<Section> {
     Some(endurance::with_charts(section, disks))
 }
 
-fn setups(disks: &[Disk]) -> Section {
-    let facts = |disk: &Disk| {
-        let heading = Fact::new("report", &disk.name).tone(Tone::Strong);
-        Block::Facts([vec![heading], disk.document.facts()].concat())
-    };
-    Section { blocks: disks.iter().map(facts).collect(), ..Section::new("setup", "What was measured") }
+fn setup((number, disk): (usize, &Disk)) -> Section {
+    Section::new(format!("setup-{number}"), format!("What was measured: {}", disk.name))
+        .with(disk.document.facts())
 }
 
 fn predicted(disk: &Disk) -> Option<f64> {

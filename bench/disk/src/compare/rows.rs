@@ -33,9 +33,7 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
     let environment = |document: &Document, name: &str| {
         Some(document.environment.as_ref()?.facts.iter().find(|one| one.name == name)?.value.clone())
     };
-    rows.push(text_row(disks, "device", |document| {
-        environment(document, "device").or(document.setup.as_ref().map(|_| document.drive_name()))
-    }));
+    rows.push(text_row(disks, "device", |document| environment(document, "device")));
     rows.push(text_row(disks, "file system", |document| {
         environment(document, "file_system").or(fact(document, "file system"))
     }));
@@ -132,7 +130,7 @@ fn rate_within_bound(commit: &Commit) -> Value {
     let high =
         commit.open.iter().rev().take_while(|point| point.latency.micros(0.5) > P99_US).last().map(offered);
     let text = match low {
-        Some(low) if commit.open.iter().all(|point| meets(&point)) => format!("at least {}", rounded(low)),
+        Some(low) if high.is_none() => format!("at least {}", rounded(low)),
         Some(low) => rounded(low),
         None => "none found".to_owned(),
     };

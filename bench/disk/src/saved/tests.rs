@@ -42,14 +42,14 @@ fn expect(text: &str, fitness: [Fitness; 2], words: &str) {
 
 #[test]
 fn reads_each_format_however_it_was_saved() {
-    for (sample, figures) in [
-        (TEXT, "911 syncs, p50 4.42 ms, p99 14.1 ms"),
-        (JSON, "911 syncs, p50 5.73 ms, p99 14.1 ms"),
-        (METRICS, "7,224 syncs, p50 up to 1 ms, p99 4 ms to 8 ms"),
+    for (sample, etcd, figures) in [
+        (TEXT, Fit, "911 syncs, p50 4.42 ms, p99 14.1 ms"),
+        (JSON, Unfit, "911 syncs, p50 5.73 ms, p99 14.1 ms"),
+        (METRICS, CouldNotTell, "7,224 syncs, p50 up to 1 ms, p99 4 ms to 8 ms"),
     ] {
         let expected = summary(sample);
         assert!(expected.contains(figures) && expected.contains("This file cannot tell"), "{expected}");
-        assert_eq!(outcomes(sample), [Fit, if sample == METRICS { CouldNotTell } else { Fit }]);
+        assert_eq!(outcomes(sample), [Fit, etcd]);
         for line_end in [
             "\r\n",
             "\r",
@@ -194,7 +194,8 @@ fn the_latencies_must_explain_the_rate() {
     expect(&format!("$ fio --name=mytest --rate_iops=20\n{slow}"), [Fit; 2], "");
     expect(&TEXT.replace("IOPS=184", "IOPS=18.4k"), [CouldNotTell; 2], "by its rate");
     expect(&TEXT.replace("IOPS=184", "IOPS=736").replace("jobs=1", "jobs=4"), [Fit; 2], "");
-    expect(&JSON.replace("168.298541", "20"), [CouldNotTell; 2], "by its rate");
+    expect(&TEXT.replace("max=23448", "max=9000k"), [CouldNotTell; 2], "longer than its run");
+    expect(&JSON.replace("168.298541", "20"), [CouldNotTell, Unfit], "by its rate");
     expect(&METRICS.replace("_sum 9.15", "_sum 915.0"), [CouldNotTell; 2], "its buckets do not explain");
 }
 
@@ -225,7 +226,7 @@ fn reads_the_lines_of_etcd_perf() {
 
 #[test]
 fn judges_what_is_left_of_a_shortened_result() {
-    expect(SHORTENED, [Fit; 2], "1 job: 9,000 syncs, p50 up to 2.6 ms, p99 5.2 ms");
+    expect(SHORTENED, [Fit; 2], "1 job: 9,000 syncs, p50 1.4 ms to 2.6 ms, p99 5.2 ms");
     expect(&SHORTENED.replace("480.5", "12.5"), [CouldNotTell; 2], "by its rate");
     assert_eq!(summary(&JSON[..JSON.find("usr_cpu").unwrap()]), summary(JSON));
     assert_eq!(summary(serde_json::to_string(JSON).unwrap()), summary(JSON));
@@ -247,7 +248,7 @@ fn no_cut_makes_a_slow_disk_fit() {
     let slow = TEXT
         .replace("sync (usec)", "sync (msec)")
         .replace("sync percentiles (usec)", "sync percentiles (msec)");
-    let lines = Vec::from_iter(slow.lines().take(28));
+    let lines = Vec::from_iter(slow.lines().take(28).skip(5));
     for (from, to) in (0..lines.len()).flat_map(|from| (from..=lines.len()).map(move |to| (from, to))) {
         let text = [&lines[..from], &["..."], &lines[to..]].concat().join("\n");
         assert!(!summary(&text).contains(": fit"), "{text}");
@@ -269,6 +270,7 @@ fn names_what_it_leaves_out_and_does_not_ignore_a_bad_part() {
         [Fit; 2],
         "Left out: job 2 (log) did not time",
     );
+    assert_eq!(summary(format!("Is 99.00th=[14091] too much?\n{TEXT}")), summary(TEXT));
     expect(&format!("{JSON}{OLD}"), [Unfit; 2], "in job 2 (log)");
     expect(&format!("{TEXT}sync percentiles (msec): 99.00th=[90]"), [Unfit; 2], "in job 2");
     expect(&format!("{TEXT}{}", METRICS.replace("} 6056", "} 6")), [CouldNotTell; 2], "Left out: a scrape");

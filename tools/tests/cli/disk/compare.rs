@@ -182,6 +182,7 @@ fn lays_the_curves_of_drives_over_each_other() {
         let (text, page) = compared(&slow, &other);
         assert!(text.contains("The loads differ") && page.contains("The loads differ"), "{text}");
         assert!(!text.contains("/s * |"), "{text}");
+        assert!(!text.contains("31.4 *"), "slow syncs earn no star for their wear: {text}");
     }
 }
 

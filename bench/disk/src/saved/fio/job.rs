@@ -3,7 +3,7 @@
 use measure::units::{micros, rounded};
 
 use super::latencies::Latencies;
-use crate::saved::results::{Doubt, LeftOut, MEASURE, Source, Syncs};
+use crate::saved::results::{Doubt, LeftOut, Source, Syncs};
 use crate::verdict::rules::{P99_US, STALL_US};
 
 /// The syncs of larger writes measure throughput.
@@ -115,6 +115,13 @@ impl Job {
         let is_synchronous = self.options.has_synchronous_writes && !latencies.is_empty();
         if is_timed || (is_synchronous && latencies.bounds(0.5)[1] >= MIN_SYNC_US) {
             let syncs = latencies.syncs();
+            // With libaio and a deep queue, fio can report such a sync.
+            if self.runtime_ms.is_some_and(|ms| syncs.longest_us > (ms + 1.0) * 1.1e3) {
+                let why =
+                    format!("has a latency of {}, which is longer than its run", micros(syncs.longest_us));
+                let doubt = Doubt::implausible(why, RUN_AGAIN);
+                return Ok(Syncs { wait_us: syncs.p99_us, longest_us: syncs.p99_us[0], doubt, ..syncs });
+            }
             return Ok(Syncs { doubt: self.doubt(&syncs), ..syncs });
         }
         self.untimed(&latencies)
@@ -142,17 +149,15 @@ impl Job {
 
     /// Before version 3.5, fio did not time syncs. With libaio, some later versions time only their submission.
     fn untimed(&self, writes: &Latencies) -> Option<Syncs> {
-        let is_too_fast = |us: f64| us < 2.0 * MIN_SYNC_US;
+        let is_explained =
+            |us: f64| !self.syncs.is_empty() && us * MIN_EXPLAINED < writes.mean.unwrap_or(0.0) + MIN_SYNC_US;
         let mean_us = self.time_per_sync_us();
-        let doubt = match mean_us {
+        let doubt = match mean_us.filter(|us| !is_explained(*us)) {
             None if self.syncs.is_empty() => return None,
             None => Doubt::implausible(
                 "has syncs that were not timed, or too fast to have reached a disk",
                 RUN_AGAIN,
             ),
-            Some(us) if is_too_fast(us) => {
-                Doubt::implausible("has syncs that are too fast to have reached a disk", MEASURE)
-            }
             Some(us) => {
                 let (rate, mean) = (rounded(self.writes.per_second?), micros(us));
                 let why = format!(

@@ -79,7 +79,7 @@ fn latencies(section: &Value, name: &str) -> Latencies {
     let listed = figures["percentile"].as_object().into_iter().flatten().take(MAX_PERCENTILES);
     let mut percentiles = Vec::from_iter(listed.filter_map(|(key, value)| Some((share(key)?, us(value)?))));
     percentiles.sort_by(|one, other| one.0.total_cmp(&other.0));
-    Latencies { percentiles, max, mean, deviation }
+    Latencies { percentiles, max, mean, deviation, longest_part: None }
 }
 
 /// The share of a key such as `99.000000`.

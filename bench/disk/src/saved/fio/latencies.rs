@@ -16,6 +16,8 @@ pub(super) struct Latencies {
     pub(super) max: Option<f64>,
     pub(super) mean: Option<f64>,
     pub(super) deviation: Option<f64>,
+    /// Of a sum, the longest of either part: they need not have been slow at the same time.
+    pub(super) longest_part: Option<f64>,
 }
 
 impl Latencies {
@@ -28,7 +30,7 @@ impl Latencies {
     pub(super) fn longest(&self) -> f64 {
         let highest = self.percentiles.iter().map(|step| step.1).chain(self.mean).fold(0.0, f64::max);
         // Percentiles are rounded up, so they can exceed the maximum a little.
-        self.max.filter(|max| *max > highest * 0.9).unwrap_or(highest)
+        self.longest_part.or(self.max.filter(|max| *max > highest * 0.9)).unwrap_or(highest)
     }
 
     pub(super) fn percentile(&self, share: f64) -> Option<f64> {
@@ -45,9 +47,8 @@ impl Latencies {
                 *us += earlier.percentile(*share).unwrap_or(mean);
             }
         }
-        if self.max.is_some() || earlier.longest() > self.longest() {
-            sum.max = Some((self.longest() + mean).max(earlier.longest()));
-        }
+        sum.longest_part = Some(self.longest().max(earlier.longest()));
+        sum.max = self.max.map(|own| own + earlier.longest());
         sum.mean = self.mean.map(|own| own + mean);
         sum.deviation = self.deviation.map(|own| own.hypot(earlier.deviation.unwrap_or(0.0)));
         sum

@@ -1,6 +1,8 @@
 //! Reads the jobs from fio's normal output, of versions 2 and 3. It looks only for the headings and the fields after
 //! them, so that white space, prefixes of lines and missing lines do no harm.
 
+use std::collections::BTreeSet;
+
 use super::job::{Direction, Job, Options};
 use super::latencies::{Latencies, MAX_PERCENTILES};
 use crate::saved::results::MAX_RESULTS;
@@ -57,6 +59,10 @@ pub(super) fn jobs(text: &str) -> Vec<Job> {
         } else {
             job.options = command_options(part, "");
         }
+        let first = compact.char_indices().find(|(at, _)| heading(&compact[*at..]).is_some());
+        let start = &compact[..first.map_or(compact.len(), |(at, _)| at)];
+        job.has_stray_percentiles =
+            start.contains("0th=[") && (before.is_some() || !is_quotation(start, text));
         read_part(&compact, job, &mut jobs);
         if jobs.len() > MAX_RESULTS {
             break;
@@ -66,13 +72,22 @@ pub(super) fn jobs(text: &str) -> Vec<Job> {
     jobs
 }
 
+/// Whether `text` repeats each percentile of its `introduction`, which has no white space.
+fn is_quotation(introduction: &str, text: &str) -> bool {
+    fn values(text: &str) -> impl Iterator<Item = &str> {
+        text.split("th=[").skip(1).map(|entry| entry.split(']').next().unwrap_or(entry).trim())
+    }
+    let later = BTreeSet::from_iter(values(text).skip(values(introduction).count()));
+    values(introduction).all(|value| later.contains(value))
+}
+
 /// The options of the command line or job file in `text`. An option counts only if it surely belongs to the job `name`.
 fn command_options(text: &str, name: &str) -> Options {
     let text = text.rsplit("Run status").next().unwrap_or(text);
     let values = |option: &str| {
         let pairs = text.split_whitespace().filter_map(|word| word.trim_start_matches('-').split_once('='));
         let found = pairs.filter(|pair| pair.0 == option).map(|pair| pair.1.trim_matches(['"', '\'', ',']));
-        std::collections::BTreeSet::from_iter(found)
+        BTreeSet::from_iter(found)
     };
     let names = values("name");
     let is_only_job = names.len() <= 1 && (name.is_empty() || names.iter().all(|other| *other == name));
@@ -90,7 +105,6 @@ fn command_options(text: &str, name: &str) -> Options {
 /// Reads the text up to the next job's first line. Excerpts lack that line, so a heading out of order begins a job too.
 fn read_part(text: &str, mut job: Job, jobs: &mut Vec<Job>) {
     let mut headings = text.char_indices().filter_map(|(at, _)| Some((at, heading(&text[at..])?))).peekable();
-    job.has_stray_percentiles = text[..headings.peek().map_or(text.len(), |first| first.0)].contains("0th=[");
     let (mut last, mut is_reading) = (None, false);
     while let Some((start, heading)) = headings.next().filter(|_| jobs.len() <= MAX_RESULTS) {
         let text = &text[start..headings.peek().map_or(text.len(), |next| next.0)];
@@ -176,7 +190,7 @@ fn latencies(text: &str) -> Latencies {
     let line = text.split('(').nth(1).unwrap_or_default();
     let [max, mean, deviation] =
         ["max=", "avg=", "stdev="].map(|name| Some(field(line, name)? * unit_us(text)?));
-    Latencies { percentiles: Vec::new(), max, mean, deviation }
+    Latencies { percentiles: Vec::new(), max, mean, deviation, longest_part: None }
 }
 
 /// Reads `(usec):|1.00th=[245],5.00th=[383],|99.00th=[14091]`. Returns false if another list follows without a heading.
