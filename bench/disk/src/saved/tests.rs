@@ -203,6 +203,7 @@ fn the_latencies_must_explain_the_rate() {
 fn a_command_line_counts_only_for_its_own_job() {
     let synchronous = OLD.replace("--fdatasync=1", "--sync=1").replace("iops=25", "iops=4000");
     expect(&synchronous, [Fit; 2], "p99 450 us");
+    expect(&synchronous.replace("usec", "nsec"), [CouldNotTell; 2], "too fast to have reached a disk");
     assert!(summary(synchronous.replace("--name=log", "--name=other")).contains("no latencies of syncs"));
     expect(
         &format!("{synchronous}{}", synchronous.split_once('\n').unwrap().1),

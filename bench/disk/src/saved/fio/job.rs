@@ -113,7 +113,7 @@ impl Job {
         }
         let latencies = if is_timed { self.syncs.after(&writes) } else { writes };
         let is_synchronous = self.options.has_synchronous_writes && !latencies.is_empty();
-        if is_timed || (is_synchronous && latencies.bounds(0.5)[1] >= MIN_SYNC_US) {
+        if is_timed || is_synchronous {
             let syncs = latencies.syncs();
             // With libaio and a deep queue, fio can report such a sync.
             if self.runtime_ms.is_some_and(|ms| syncs.longest_us > (ms + 1.0) * 1.1e3) {
@@ -129,6 +129,9 @@ impl Job {
     }
 
     fn doubt(&self, syncs: &Syncs) -> Option<Doubt> {
+        if syncs.p50_us[1] < MIN_SYNC_US {
+            return Doubt::implausible("has writes that are too fast to have reached a disk", RUN_AGAIN);
+        }
         if let Some((taken_us, explained_us)) = self.time_per_sync_us().zip(self.explained_us()) {
             let is_too_slow = explained_us + MAX_OVERHEAD_US < taken_us * MIN_EXPLAINED;
             let depth = self.threads.and(self.options.depth);
