@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use measure::report::{Block, Page, Section, Verdict};
+use measure::report::{Block, Fact, Page, Section, Verdict};
 use measure::{Error, Result, check_outputs_beside, hdr_log, print_line};
 
 use super::document::Document;
@@ -109,11 +109,16 @@ fn page(document: &Document) -> Page {
         document.prediction.as_ref().and_then(predict::section),
     ];
     page.sections = sections.into_iter().flatten().collect();
+    let mut facts = document.facts();
     if let Some(endurance) = &document.endurance {
         page.title = format!("Sustained writes on {}", drive(document));
         lead_with(endurance, &mut page);
+        if let Some(percent) = endurance.files.and_then(|files| files.fill_percent) {
+            page.subtitle += &format!("; filled to {percent:.0} % for the test");
+            facts.push(Fact::new("fill level in the test", format!("{percent:.0} %")));
+        }
     }
-    page.sections.push(Section::new("setup", "What was measured").with(document.facts()));
+    page.sections.push(Section::new("setup", "What was measured").with(facts));
     page
 }
 

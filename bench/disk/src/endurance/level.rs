@@ -70,7 +70,7 @@ impl Level {
     }
 }
 
-/// The first sudden fall of the rate. A gradual decline is not the end of a cache.
+/// The first sudden and lasting fall of the rate. Neither a gradual decline nor a stall is the end of a cache.
 pub(crate) fn cache_end(samples: &[Sample], round: f64) -> Option<Sample> {
     let end = last(samples).seconds;
     let until = |at: &Sample| &samples[..samples.partition_point(|sample| sample.seconds <= at.seconds)];
@@ -81,8 +81,15 @@ pub(crate) fn cache_end(samples: &[Sample], round: f64) -> Option<Sample> {
         MIN_FALL * before > at.writes / at.seconds
             && before > MIN_FALL * rate(samples, at.seconds, at.seconds + time)
     };
-    let falls = std::iter::successors(Level::of(samples, round).fall, |at| Level::of(until(at), round).fall);
-    falls.filter(is_sudden).last()
+    let is_lasting = |at: &Sample| {
+        let time = at.seconds.min(round);
+        let mut later = samples.iter().map(|sample| sample.seconds).filter(|to| *to >= at.seconds + time);
+        let is_slower = |to: f64| rate(samples, to - time, to) < (1.0 - MAX_TREND) * at.writes / at.seconds;
+        at.seconds + round <= end && later.all(is_slower)
+    };
+    // A cache of a few gigabytes lasts for much less than a round.
+    let fall = |samples| Level::of(samples, round).fall.or_else(|| Level::of(samples, round / 5.0).fall);
+    std::iter::successors(fall(samples), |at| fall(until(at))).filter(is_sudden).filter(is_lasting).last()
 }
 
 /// Whether the last round was not clearly faster than `steady_rate`.
@@ -187,6 +194,14 @@ mod tests {
         };
         assert_eq!(cache_end(&samples(900, rate), 10.0).unwrap().writes, 150_000.0);
         assert!(cache_end(&samples(30, rate), 10.0).is_none());
+    }
+
+    #[test]
+    fn a_small_cache_is_found_and_stalls_are_none() {
+        let small = samples(600, |second| if second < 2.0 { 3000.0 } else { 1000.0 });
+        assert_eq!(cache_end(&small, 10.0).unwrap().writes, 6000.0);
+        let stalls = samples(600, |second| if second % 10.0 < 6.0 { 1000.0 } else { 1.0 });
+        assert!(cache_end(&stalls, 10.0).is_none());
     }
 
     #[test]

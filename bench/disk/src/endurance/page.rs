@@ -28,7 +28,7 @@ pub(crate) fn figures(endurance: &Endurance) -> Vec<Fact> {
     };
     let years = match Program::ALL.map(|program| endurance.years(program).map(number)) {
         [Some(graven), Some(etcd)] => {
-            Fact::new(format!("life with Graven ({etcd} with etcd)"), graven + " years")
+            Fact::new(format!("life with Graven (etcd: {etcd})"), graven + " years")
         }
         _ if endurance.wear.is_empty() => Fact::new("years of life", "not measured"),
         _ => Fact::new("years of life (needs --tbw)", "unknown"),
@@ -52,10 +52,8 @@ fn rates(endurance: &Endurance, loads: &[&LoadResult]) -> Section {
         };
         section = section.with(Figure::new(title, rate_plot(group)));
     }
-    for load in &endurance.loads {
-        section = section.with(format!("{}: {}", load.title(), endurance.findings(load).join(" ")));
-    }
-    section
+    let findings = |load: &LoadResult| Fact::new(load.title(), endurance.findings(load).join(" "));
+    section.with(endurance.loads.iter().map(findings).collect::<Vec<_>>())
 }
 
 fn rate_plot(loads: &[&LoadResult]) -> Lines {

@@ -69,6 +69,9 @@ impl Endurance {
 
     pub(super) fn wear_findings(&self) -> Vec<String> {
         let mut findings: Vec<_> = self.wear.iter().map(Wear::text).collect();
+        findings.extend(
+            self.tbw.map(|tbw| format!("The drive is rated for {} TB written (--tbw).", number(tbw))),
+        );
         if let Some([before, after]) = self.drive_written_bytes {
             let (run, life) = (bytes(after.saturating_sub(before)), number(after as f64 / 1e12));
             findings.push(format!("The drive counted {run} written in this run, and {life} TB in its life."));

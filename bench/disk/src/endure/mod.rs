@@ -21,21 +21,27 @@ use crate::document::{Document, Ending, Kind, Measurement, Program};
 use crate::endurance::{Endurance, Load, Wear};
 use crate::outcome::Outcome;
 use crate::phase::Thresholds;
+use crate::stall_monitor::StallMonitor;
 use crate::{report, verdict};
 
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let Arguments { dir, target, json, html, .. } = arguments;
     arguments.validate()?;
-    guard::check_dir(dir, arguments.allow_tmpfs)?;
-    guard::check_no_member(dir)?;
-    check_outputs([("--json", json.as_deref()), ("--html", html.as_deref())])?;
-    let session = Session::begin(arguments)?;
-    let mut document =
-        Document { kind: Kind::Endure, setup: Some(Setup::of(dir)), ..Document::new(dir, false) };
+    let stalls = StallMonitor::start();
+    stalls.time(|| guard::check_dir(dir, arguments.allow_tmpfs))?;
+    stalls.time(|| guard::check_no_member(dir))?;
+    let outputs = [("--json", json.as_deref()), ("--html", html.as_deref())];
+    stalls.time_if_on_disk(dir, [json, html], || check_outputs(outputs))?;
+    let session = Session::begin(arguments, stalls)?;
+    let mut document = Document { kind: Kind::Endure, ..Document::new(dir, false) };
+    document.setup = Some(Setup::of(dir));
     let mut endurance = Endurance { tbw: arguments.tbw, ..Endurance::default() };
     let written_before = session.sensors.written_bytes();
-    let measured = run_loads(&session, &mut endurance);
-    if measured.is_ok() {
+    let mut measured = run_loads(&session, &mut endurance);
+    if let Ok(measurement) = &mut measured {
+        // This precedes the removal of the files, because removing terabytes is slow on any disk.
+        session.stalls.add_to(measurement);
+        measurement.free_bytes = Some(session.space.free);
         endurance.drive_written_bytes =
             written_before.and_then(|before| Some([before, session.sensors.written_bytes()?]));
     }

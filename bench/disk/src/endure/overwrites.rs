@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use super::budget::Space;
 use super::files::Files;
 use super::recording::Recording;
-use super::session::{AFTER_VERDICT, Session};
+use super::session::{AFTER_VERDICT, Session, update_free_space};
 use super::writers::{DeviceCounter, Writers};
 use crate::document::Measurement;
 use crate::endurance::{EndedBy, Endurance, Load, Reads, TestFiles, is_at_rate, last};
@@ -34,6 +34,9 @@ pub(super) fn fill(session: &Session<'_>, left: &mut u64, endurance: &mut Endura
     for file in &files.all {
         session.ensure_may_take(file.bytes)?;
         file.preallocate();
+    }
+    if arguments.fill.is_some() {
+        session.stalls.while_idle(|| update_free_space(dir))?;
     }
     let mut writers = Writers::new(dir, &files, Load::Fill, write_bytes, FILL_WRITERS, *left);
     if session.run_load(&mut writers, &mut endurance.loads, 0, |_, _| false)?.ended_by != Some(EndedBy::Done)

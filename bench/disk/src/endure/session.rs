@@ -1,6 +1,7 @@
 //! What all loads of a run use: the work directory, the limits that end a load, and the display of progress.
 
 use std::fs::File;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use measure::units::{bytes, seconds};
@@ -13,6 +14,7 @@ use super::writers::Writers;
 use crate::check::Plan;
 use crate::document::Measurement;
 use crate::endurance::{EndedBy, Level, Load, LoadResult, Sample, cache_end, last, rate};
+use crate::stall_monitor::StallMonitor;
 
 pub(super) const AFTER_VERDICT: &str = "using up what came back during the verdict";
 const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
@@ -23,6 +25,7 @@ const TEMPERATURE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Session<'a> {
     pub(super) arguments: &'a Arguments,
+    pub(super) stalls: StallMonitor,
     pub(super) work: WorkDir,
     /// Before the first load.
     pub(super) space: Space,
@@ -34,20 +37,20 @@ pub(super) struct Session<'a> {
 
 impl Session<'_> {
     /// Rejects a budget that is too small, or does not fit.
-    pub(super) fn begin(arguments: &Arguments) -> Result<Session<'_>> {
+    pub(super) fn begin(arguments: &Arguments, stalls: StallMonitor) -> Result<Session<'_>> {
         let Arguments { dir, round, .. } = arguments;
         let time = round.saturating_mul(6).clamp(Duration::from_secs(1), Duration::from_secs(60));
         let check = Plan { nodes: arguments.target.nodes(), time, method: wal::Method::Auto };
-        let was_killed = dir.join(format!("{}.work", OWNER.program)).exists();
+        let was_killed = stalls.time(|| dir.join(format!("{}.work", OWNER.program)).exists());
         // This comes first, because it frees the space that a killed run has left.
-        let (stop, work) = (Stop::listen()?, WorkDir::create(dir, OWNER)?);
-        if was_killed {
-            wait_for_freed_space(&work, &stop)?;
+        let (stop, work) = (Stop::listen()?, stalls.create_work_dir(dir, OWNER)?);
+        if was_killed || arguments.fill.is_some() {
+            stalls.while_idle(|| wait_for_freed_space(&work, &stop))?;
         }
         let space = Space::of(dir)?;
         let budget = Budget::new(arguments, space, &check.cost())?;
         note(format_args!("{}", budget.announcement));
-        Ok(Session { arguments, work, space, budget, sensors: DriveSensors::of(dir), check, stop })
+        Ok(Session { arguments, stalls, work, space, budget, sensors: DriveSensors::of(dir), check, stop })
     }
 
     pub(super) fn round_seconds(&self) -> f64 {
@@ -75,11 +78,13 @@ impl Session<'_> {
     pub(super) fn wait(&self, name: &str, time: Duration) -> Result<()> {
         note(format_args!("{name} for {}", seconds(time.as_secs_f64())));
         let started = Instant::now();
-        while let Some(left) = time.checked_sub(started.elapsed()) {
-            self.stop.sleep(left.min(SPACE_INTERVAL))?;
-            self.ensure_may_take(0)?;
-        }
-        Ok(())
+        self.stalls.while_idle(|| {
+            while let Some(left) = time.checked_sub(started.elapsed()) {
+                self.stop.sleep(left.min(SPACE_INTERVAL))?;
+                self.ensure_may_take(0)?;
+            }
+            Ok(())
+        })
     }
 
     /// Runs a load, and adds its result to `results`, also after an error. `is_done` gets each steady level, and the
@@ -109,7 +114,8 @@ impl Session<'_> {
             let level = level(samples);
             level.steady && is_done(level, written(last(samples)))
         });
-        let is_sequential = matches!(load, Load::Fill | Load::Bytes);
+        let level = level(&recording.samples);
+        let shows_cache = load == Load::Fill || (load == Load::Bytes && level.fall.is_some());
         results.push(LoadResult {
             load,
             writers: writers.count(),
@@ -117,9 +123,9 @@ impl Session<'_> {
             direct: Some(writers.files.direct),
             ended_by: Some(*ended_by.as_ref().unwrap_or(&EndedBy::Stopped)),
             min_steady_bytes,
-            level: level(&recording.samples),
+            level,
             cache_bytes: cache_end(&recording.samples, self.round_seconds())
-                .filter(|_| is_sequential)
+                .filter(|_| shows_cache)
                 .map(written),
             recovery: None,
             latencies: Some(recording.latencies()),
@@ -151,7 +157,8 @@ impl Session<'_> {
                 recording.current.celsius = self.sensors.celsius();
             }
             let samples = &recording.samples;
-            if let Some(end) = samples.last() {
+            // The rate of the first few writes says little.
+            if let Some(end) = samples.last().filter(|end| end.seconds >= 0.5) {
                 progress.update_text(now.div_duration_f64(max_time).max(end.writes / max_writes), || {
                     let rate = rate(samples, (end.seconds - 2.0).max(0.0), end.seconds);
                     let left =
@@ -170,12 +177,17 @@ impl Session<'_> {
     }
 }
 
+/// btrfs reports a change of its free space only after a sync of the file system.
+pub(super) fn update_free_space(dir: &Path) -> Result<()> {
+    File::open(dir).and_then(|dir| Ok(rustix::fs::syncfs(dir)?)).map_err(Error::io("sync", dir))
+}
+
 /// XFS, btrfs and ZFS free the space of a removed file in the background.
 fn wait_for_freed_space(work: &WorkDir, stop: &Stop) -> Result<()> {
     let dir = work.path();
     for _ in 0..MAX_SPACE_POLLS {
         let before = free_bytes(dir)?;
-        File::open(dir).and_then(|dir| Ok(rustix::fs::syncfs(dir)?)).map_err(Error::io("sync", dir))?;
+        update_free_space(dir)?;
         stop.sleep(SPACE_INTERVAL)?;
         if free_bytes(dir)? <= before {
             break;

@@ -251,3 +251,21 @@ fn writes_most_of_the_budget_and_no_more() {
     let fell = String::from_utf8_lossy(&output.stderr).contains("The rate fell");
     assert!(written <= 128 << 20 && (fell || written > 80 << 20), "{output:?}");
 }
+
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn overwrites_take_no_more_space_on_btrfs() {
+        let output = in_namespace(
+            r#"cd "$1"; truncate -s 400M image; mkfs.btrfs -q image >&2; mkdir disk
+            mount -o loop,compress-force image disk
+            "$2" endure disk --nodes 100 --round 100ms --fill 50 --write 700M --block-size 256k --json r.json >&2 || true
+            ls -A disk; cat r.json"#,
+        );
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(report["ending"], "complete");
+        assert_eq!(report["endurance"]["files"]["fill_percent"].as_f64().unwrap().round(), 50.0);
+    }
+}
