@@ -123,8 +123,12 @@ fn page(document: &Document) -> Page {
 }
 
 fn drive(document: &Document) -> String {
-    let name = document.drive_name();
-    if name == document.dir { format!("the disk of {name}") } else { name }
+    match document.drive_name() {
+        // A result that was read from standard input.
+        name if name == "-" => "the disk".to_owned(),
+        name if name == document.dir => format!("the disk of {name}"),
+        name => name,
+    }
 }
 
 /// Puts the three figures and the curve first. The reasons of the verdict move to its section.

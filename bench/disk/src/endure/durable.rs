@@ -38,7 +38,7 @@ pub(super) fn measure(
         let kept = if load == Load::Bytes && only.is_none() { left / 4 } else { 0 };
         let files = Files::create(dir, load, count, files_bytes)?;
         let mut writers =
-            Writers::new(dir, &files, load, load.default_write_bytes(), count as usize, left - kept);
+            Writers::new(dir, &files, load, load.default_write_bytes(), count as usize, left - kept)?;
         let result = session.run_load(&mut writers, results, 0, |level, _| level.fall.is_some())?;
         if let Some(fall) = result.level.fall {
             let counter = DeviceCounter::start(dir);

@@ -1,11 +1,11 @@
 //! The test files of a load, and the data that is written to them.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::path::Path;
 
 use measure::{AlignedBuffer, BLOCK, Error, Result};
-use rand::{RngExt, SeedableRng};
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::{FallocateFlags, IFlags, OFlags, fallocate, fcntl_setfl, ioctl_getflags, ioctl_setflags};
 
@@ -71,10 +71,13 @@ pub(super) struct Data {
 
 impl Data {
     /// The writes take turns in a buffer of about `bytes`, in case the device compresses several of them together.
-    pub(super) fn new(bytes: usize, write_bytes: usize, seed: u64) -> Data {
+    pub(super) fn new(bytes: usize, write_bytes: usize) -> Result<Data> {
         let mut buffer = AlignedBuffer::new(bytes.next_multiple_of(write_bytes));
-        ChaCha8Rng::seed_from_u64(seed).fill(buffer.as_mut_slice());
-        Data { buffer, write_bytes, writes: 0 }
+        let source = Path::new("/dev/urandom");
+        File::open(source)
+            .and_then(|mut file| file.read_exact(buffer.as_mut_slice()))
+            .map_err(Error::io("read", source))?;
+        Ok(Data { buffer, write_bytes, writes: 0 })
     }
 
     pub(super) fn next_write(&mut self) -> &[u8] {

@@ -38,14 +38,15 @@ pub(super) fn fill(session: &Session<'_>, left: &mut u64, endurance: &mut Endura
     if arguments.fill.is_some() {
         session.stalls.while_idle(|| update_free_space(dir))?;
     }
-    let mut writers = Writers::new(dir, &files, Load::Fill, write_bytes, FILL_WRITERS, *left);
+    let mut writers = Writers::new(dir, &files, Load::Fill, write_bytes, FILL_WRITERS, *left)?;
     if session.run_load(&mut writers, &mut endurance.loads, 0, |_, _| false)?.ended_by != Some(EndedBy::Done)
     {
         let problem = "metadata or other programs used up the budget during the fill: give a larger --write";
         return Err(Error::Wrong(problem.to_owned()));
     }
     *left = writers.budget_bytes;
-    files.sync().map_err(Error::io("write in", dir))?;
+    // A large cache takes long to flush, which is no stall.
+    session.stalls.while_idle(|| files.sync()).map_err(Error::io("write in", dir))?;
     let reached = Space::of(dir)?.percent_with(0);
     endurance.files = Some(TestFiles { bytes, fill_percent: arguments.fill.map(|_| reached) });
     Ok(files)
@@ -67,7 +68,7 @@ pub(super) fn measure(
         arguments.block_bytes(),
         arguments.depth(),
         left - kept_for_reads,
-    );
+    )?;
     // A drive need not collect garbage until it has used the free space and its spare area, of about a tenth.
     let unused_bytes = space.size.saturating_sub(space.used + files.bytes()) + space.size / 10;
     let min_steady_bytes = arguments.fill.map_or(0, |_| unused_bytes);
@@ -80,7 +81,7 @@ pub(super) fn measure(
             }
         })?;
     let rate = result.level.writes_per_second;
-    files.sync().map_err(Error::io("write in", dir))?;
+    session.stalls.while_idle(|| files.sync()).map_err(Error::io("write in", dir))?;
 
     let counter = DeviceCounter::start(dir);
     let mut measurement = session.measure_for_verdict()?;

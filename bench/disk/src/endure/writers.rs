@@ -67,19 +67,18 @@ impl<'a> Writers<'a> {
         write_bytes: u64,
         count: usize,
         budget_bytes: u64,
-    ) -> Writers<'a> {
+    ) -> Result<Writers<'a>> {
         let data_bytes = if load == Load::Fill { FILL_DATA_BYTES.min(files.bytes()) } else { DATA_BYTES };
         let writer = |number: usize| {
-            let seed = ((load as u64) << 32) + number as u64;
-            Writer {
+            Ok(Writer {
                 files: files.all.iter().skip(number % files.all.len()).step_by(count).collect(),
-                data: Data::new(data_bytes as usize / count, write_bytes as usize, seed),
-                random: ChaCha8Rng::seed_from_u64(seed),
+                data: Data::new(data_bytes as usize / count, write_bytes as usize)?,
+                random: ChaCha8Rng::seed_from_u64(number as u64),
                 writes: 0,
-            }
+            })
         };
-        let writers = (0..count).map(writer).collect();
-        Writers { dir, files, load, write_bytes, writers, budget_bytes, writes_per_second: None }
+        let writers = (0..count).map(writer).collect::<Result<_>>()?;
+        Ok(Writers { dir, files, load, write_bytes, writers, budget_bytes, writes_per_second: None })
     }
 
     pub(super) fn count(&self) -> usize {
