@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use measure::disks::DeviceStack;
-use measure::{BLOCK, DirOwner, Error, PauseMonitor, Result, WorkDir, read_trimmed};
+use measure::{BLOCK, DirOwner, Error, PauseMonitor, Result, WorkDir, cpu, read_trimmed};
 
 use crate::document::Measurement;
 use crate::neighbors::io_counter;
@@ -24,14 +24,21 @@ const MIN_GAP: f64 = 0.075;
 const TEST_AFTER: f64 = 0.2;
 /// Less than this from the process is a line of output, and from the device it may be the test sync itself.
 const MIN_PROGRESS_BYTES: [u64; 2] = [256, 64 << 10];
-/// The writes of this many polls may still be in a cache or a queue. So may all those of `RECENT_SECONDS`.
-const RECENT_POLLS: usize = 2;
-const RECENT_SECONDS: f64 = 0.1;
+/// The writes of this many polls may still be in a queue.
+const QUEUED_POLLS: usize = 2;
+/// The seconds before a gap in which a cache may have taken writes faster than the disk does.
+const CACHE_WINDOWS: [f64; 4] = [0.1, 0.5, 2.0, 8.0];
+/// The most that a phase of `qualify` writes between two syncs.
+const MAX_CACHED_BYTES: f64 = (128 << 20) as f64;
+/// With more CPU time, the process was computing and not waiting.
+const MAX_CPU_SHARE: f64 = 0.25;
+/// In seconds. A shorter stall may be mostly the idle time before the test sync.
+const MIN_LONGEST_STALL: f64 = 0.5;
 /// One call can need several syncs, so a gap must exceed this multiple of a put.
 const MIN_PUT_RATIO: f64 = 4.0;
 
 /// A time in which no write completed.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Gap {
     /// Seconds since the start of the monitor.
     pub(crate) from: f64,
@@ -39,14 +46,26 @@ pub(crate) struct Gap {
     pub(crate) seconds: f64,
     /// Whether a small call is known to have waited for the disk. Otherwise the process may have been idle.
     pub(crate) is_stall: bool,
-    /// What the disk may have been writing meanwhile.
-    pub(crate) bytes: u64,
+    /// The bytes of the writes just before and just after the gap.
+    pub(crate) queued_bytes: f64,
+    /// The bytes in each of `CACHE_WINDOWS`.
+    pub(crate) recent_bytes: [f64; 4],
 }
 
 impl Gap {
+    /// The time for the bytes that were pending, on a disk with at least this rate.
+    fn transfer_seconds(&self, rate: f64) -> f64 {
+        let windows = CACHE_WINDOWS.into_iter().zip(self.recent_bytes);
+        // What exceeds the cache has reached the disk.
+        let bulk_rate =
+            windows.clone().map(|(seconds, bytes)| (bytes - MAX_CACHED_BYTES) / seconds).fold(rate, f64::max);
+        let cached = windows.map(|(seconds, bytes)| bytes.min(MAX_CACHED_BYTES) / bulk_rate - seconds);
+        cached.fold(self.queued_bytes / rate, f64::max)
+    }
+
     /// Whether the disk's ordinary latency or throughput explains most of the gap.
     fn is_expected(&self, disk: &Measurement) -> bool {
-        let transfer = disk.burst_bytes_per_second.map_or(0.0, |rate| self.bytes as f64 / rate);
+        let transfer = disk.burst_bytes_per_second.map_or(0.0, |rate| self.transfer_seconds(rate));
         self.seconds < (2.0 * transfer).max(MIN_PUT_RATIO * disk.graven.put_us / 1e6).max(MIN_GAP)
     }
 }
@@ -68,11 +87,11 @@ impl Record {
         self.started.elapsed().as_secs_f64()
     }
 
-    fn gap_since(&self, from: f64, is_stall: bool, bytes: u64) -> Option<Gap> {
+    fn gap_since(&self, from: f64, is_stall: bool) -> Option<Gap> {
         let whole = self.now() - from;
         let paused = self.pauses.paused_since(self.started + Duration::from_secs_f64(from)).as_secs_f64();
         let seconds = if paused > whole / 2.0 || !is_stall { whole - paused } else { whole };
-        (seconds >= MIN_GAP).then_some(Gap { from, seconds, is_stall, bytes })
+        (seconds >= MIN_GAP).then_some(Gap { from, seconds, is_stall, ..Gap::default() })
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Gap>> {
@@ -94,9 +113,10 @@ impl StallMonitor {
     /// Counts all the time of a short `call` as a wait for the disk.
     pub(crate) fn time<T>(&self, call: impl FnOnce() -> T) -> T {
         let mut gaps = self.record.lock();
-        let from = self.record.now();
+        let cpu_seconds = || (cpu::of_thread() + cpu::wait_of_thread()).as_secs_f64();
+        let (from, cpu_before) = (self.record.now(), cpu_seconds());
         let result = call();
-        gaps.extend(self.record.gap_since(from, true, 0));
+        gaps.extend(self.record.gap_since(from + (cpu_seconds() - cpu_before).max(0.0), true));
         result
     }
 
@@ -129,7 +149,13 @@ impl StallMonitor {
         let file = work.path().join("test-sync");
         self.time(|| fs::write(&file, [0; BLOCK])).map_err(Error::io("write", &file))?;
         let device = self.time(|| DeviceStack::below(dir)).top.map(|top| top.join("stat"));
-        let mut poller = Poller { device, totals: [0; 2], recent: VecDeque::new(), since: self.record.now() };
+        let mut poller = Poller {
+            device,
+            totals: [0; 2],
+            recent: VecDeque::new(),
+            since: self.record.now(),
+            cpu_before: cpu::of_process(),
+        };
         poller.totals = poller.read_totals();
         let record = Arc::downgrade(&self.record);
         thread::spawn(move || {
@@ -148,7 +174,8 @@ impl StallMonitor {
 
     /// Raises the longest stall of `measurement` to that of the whole run.
     pub(crate) fn add_to(&self, measurement: &mut Measurement) {
-        let stalls = self.gaps(measurement).into_iter().filter(|gap| gap.is_stall);
+        let stalls =
+            self.gaps(measurement).into_iter().filter(|gap| gap.is_stall && gap.seconds >= MIN_LONGEST_STALL);
         let longest = stalls.map(|gap| gap.seconds).fold(0.0, f64::max);
         // A load that met the same stall has timed it more exactly.
         if (longest - TEST_AFTER) * 1e6 > measurement.longest_stall_us {
@@ -166,6 +193,8 @@ struct Poller {
     recent: VecDeque<(f64, u64)>,
     /// The start of the current gap.
     since: f64,
+    /// The CPU time of the process at that moment.
+    cpu_before: Duration,
 }
 
 impl Poller {
@@ -182,26 +211,48 @@ impl Poller {
         increases.into_iter().zip(min_bytes).filter(|(bytes, min)| bytes >= min).map(|(bytes, _)| bytes).max()
     }
 
-    fn end_gap(&mut self, record: &Record, is_stall: bool, bytes: u64) -> Option<Gap> {
-        let recent: u64 = self.recent.iter().map(|(_, bytes)| bytes).sum();
-        let gap = record.gap_since(self.since, is_stall, recent + bytes);
+    fn begin_gap(&mut self, record: &Record) {
         self.since = record.now();
+        self.cpu_before = cpu::of_process();
+    }
+
+    fn was_computing(&self, record: &Record) -> bool {
+        cpu::of_process().saturating_sub(self.cpu_before).as_secs_f64()
+            > (record.now() - self.since) * MAX_CPU_SHARE
+    }
+
+    fn end_gap(&mut self, record: &Record, is_stall: bool, bytes: u64) -> Option<Gap> {
+        // Some kernels and sandboxes do not count the bytes of a process.
+        let counts = is_stall || (self.totals[0] > 0 && !self.was_computing(record));
+        let last_bytes =
+            |polls| self.recent.iter().rev().take(polls).map(|(_, bytes)| *bytes as f64).sum::<f64>();
+        let polls_in =
+            |seconds: f64| self.recent.iter().filter(|(at, _)| *at >= self.since - seconds).count();
+        let gap = record.gap_since(self.since, is_stall).filter(|_| counts).map(|gap| Gap {
+            queued_bytes: last_bytes(QUEUED_POLLS) + bytes as f64,
+            recent_bytes: CACHE_WINDOWS.map(polls_in).map(last_bytes),
+            ..gap
+        });
+        self.begin_gap(record);
         self.recent.push_back((self.since, bytes));
-        while self.recent.len() > RECENT_POLLS && self.recent[0].0 < self.since - RECENT_SECONDS {
+        let [.., longest_window] = CACHE_WINDOWS;
+        while self.recent.len() > QUEUED_POLLS && self.recent[0].0 < self.since - longest_window {
             self.recent.pop_front();
         }
-        // Some kernels and sandboxes do not count the bytes of a process.
-        gap.filter(|_| is_stall || self.totals[0] > 0)
+        gap
     }
 
     fn step(&mut self, record: &Record, file: &Path) {
         let Ok(mut gaps) = record.gaps.try_lock() else {
-            self.since = record.now();
+            self.begin_gap(record);
             return;
         };
         if let Some(bytes) = self.poll([MIN_PROGRESS_BYTES[0], 1]) {
             gaps.extend(self.end_gap(record, false, bytes));
         } else if record.now() - self.since >= TEST_AFTER {
+            if self.was_computing(record) {
+                self.begin_gap(record);
+            }
             thread::scope(|scope| {
                 let began = record.now();
                 // The load reports the errors of the disk.
@@ -211,7 +262,7 @@ impl Poller {
                     thread::sleep(POLL_INTERVAL);
                     has_ended = sync.is_finished();
                     if let Some(bytes) = self.poll(MIN_PROGRESS_BYTES).or(has_ended.then_some(0)) {
-                        let is_stall = record.gap_since(began, true, 0).is_some();
+                        let is_stall = record.gap_since(began, true).is_some();
                         gaps.extend(self.end_gap(record, is_stall, bytes));
                     }
                 }
@@ -232,11 +283,19 @@ mod tests {
 
     #[test]
     fn neither_idle_time_nor_a_large_write_to_a_slow_disk_is_a_stall() {
-        for (is_stall, bytes, rate, longest_us) in
-            [(true, 0, 1e6, 6e6), (true, 4 << 20, 1e8, 6e6), (true, 4 << 20, 1e6, 0.0), (false, 0, 1e8, 0.0)]
-        {
+        let stall = Gap { seconds: 6.0, is_stall: true, ..Gap::default() };
+        let steady = |rate: f64| Gap { recent_bytes: CACHE_WINDOWS.map(|seconds| seconds * rate), ..stall };
+        for (gap, rate, longest_us) in [
+            (stall, 1e6, 6e6),
+            (Gap { is_stall: false, ..stall }, 1e6, 0.0),
+            (Gap { queued_bytes: 4e6, ..stall }, 1e8, 6e6),
+            (Gap { queued_bytes: 4e6, ..stall }, 1e6, 0.0),
+            (Gap { recent_bytes: [4e6, 20e6, 32e6, 32e6], ..stall }, 5e6, 0.0),
+            (steady(5e6), 5e6, 6e6),
+            (steady(500e6), 5e6, 6e6),
+        ] {
             let monitor = StallMonitor::start();
-            monitor.record.lock().push(Gap { from: 0.0, seconds: 6.0, is_stall, bytes });
+            monitor.record.lock().push(gap);
             let mut disk = Measurement { burst_bytes_per_second: Some(rate), ..Measurement::default() };
             monitor.add_to(&mut disk);
             assert_eq!(disk.longest_stall_us, longest_us);

@@ -27,6 +27,10 @@ const ALL_UNITS: usize = 2 + 2 * (MAX_SEARCH_STEPS + MAX_CONFIRMATIONS * CONFIRM
 const FIRST_BURST_WRITES: f64 = 5.0 * BURST_WRITES;
 /// The most time of a step that uses up credit.
 const BURST_SHARE: f64 = 0.3;
+/// The single client only decides whether writes may overlap.
+const SINGLE_CLIENT_SHARE: f64 = 0.03;
+/// The writes just after the burst do not count: under a load below its limit, a disk always has a little credit.
+const WARM_UP_SHARE: f64 = 0.12;
 /// The credit is used up when the burst is at most this much faster than it was without credit.
 const MAX_RATE_RATIO: f64 = 1.5;
 /// A rare stall counts as if its step had this many units. Otherwise chance would direct the search.
@@ -138,12 +142,15 @@ impl<'a> Session<'a> {
         let end = self.clock.now() + seconds;
         let scratch = self.work.scratch_dir("step")?;
         let dir = scratch.path();
-        let run = plan.prepare(dir, self.method, self.clock)?;
+        let mut run = plan.prepare(dir, self.method, self.clock)?;
+        run.single_client_share = SINGLE_CLIENT_SHARE;
         self.use_up_credit(&run, seconds).map_err(Error::io("write in", dir))?;
         let from = self.clock.now();
         let turn = run.turn(program, 0, Some(1), (end - from).max(seconds / 2.0));
+        let mut turn = turn.map_err(Error::io("write in", dir))?;
+        turn.writes.retain(|write| write.from >= from + seconds * WARM_UP_SHARE);
         let mut turns = [Vec::new(), Vec::new()];
-        turns[program as usize].push(turn.map_err(Error::io("write in", dir))?);
+        turns[program as usize].push(turn);
         self.clock.stop.check()?;
         Ok(run.finish(from, &self.disk, summarize(&Burst::default(), &turns, self.disk.credit_ended)))
     }

@@ -11,6 +11,8 @@ pub(super) const MAX_SEARCH_STEPS: usize = 6;
 pub(super) const MAX_CONFIRMATIONS: usize = 4;
 /// The result is at most this share of the highest count that was fit.
 const MARGIN: f64 = 0.75;
+/// The share of the nodes that remains after a failed confirmation.
+const BACKOFF: f64 = 0.65;
 const GROWTH: f64 = 5.0;
 /// The bisection ends when the counts differ by this factor.
 const RESOLUTION: f64 = 1.25;
@@ -34,7 +36,7 @@ pub(super) fn next(steps: &[Step], top: u32) -> Option<(u32, bool)> {
             _ if *nodes == MIN_NODES || confirmations == MAX_CONFIRMATIONS => return None,
             // "None" must rest on the smallest count.
             Fitness::Unfit if confirmations + 1 == MAX_CONFIRMATIONS => 0.0,
-            Fitness::Unfit => MARGIN * MARGIN,
+            Fitness::Unfit => BACKOFF,
             Fitness::Fit if confirmations == 1 && judgment.p99_us * USUAL_ERROR > P99_US => MARGIN,
             _ => return None,
         };

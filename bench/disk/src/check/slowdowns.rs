@@ -20,7 +20,7 @@ const ETCD_RATIO: f64 = 3.0;
 const MAX_BURST_RATIO: f64 = 10.0;
 /// Below this time for each write of the burst, the limit may be one that puts do not reach.
 const MIN_BURST_US: f64 = 100e3;
-/// Fewer gaps may be this program's own computation.
+/// Fewer gaps are no slow period.
 const MIN_GAPS: usize = 3;
 
 /// For `seconds`, a write would have taken `us`.
@@ -113,15 +113,20 @@ fn burst_periods(burst: &Burst, stalls: &[Span], usual_put_us: f64) -> Vec<Perio
     all.filter(|period| period.us >= MIN_RATIO * usual_put_us).collect()
 }
 
-/// Counts the `gaps` before and after the load, when `check` is never idle.
+/// Counts the stalls before and after the load, and all `gaps` in the probes, which write without a break.
 pub(super) fn add_other_calls(measurement: &mut Measurement, gaps: &[Gap]) {
     let load = measurement.load_from..measurement.load_from + measurement.seconds;
-    let gaps: Vec<&Gap> = gaps.iter().filter(|gap| !load.contains(&(gap.from + gap.seconds / 2.0))).collect();
-    let periods = gaps.iter().map(|gap| Period { seconds: gap.seconds, us: gap.seconds * 1e6 });
+    let counts = |gap: &&Gap| {
+        let middle = gap.from + gap.seconds / 2.0;
+        middle < measurement.probes_until || (gap.is_stall && !load.contains(&middle))
+    };
+    let mut gaps: Vec<&Gap> = gaps.iter().filter(counts).collect();
+    gaps.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
+    let periods = gaps.iter().map(|gap| Period { seconds: gap.seconds, us: (gap.seconds * 1e6).round() });
     let periods: Vec<_> = periods.filter(|period| period.us >= MIN_RATIO * measurement.etcd.put_us).collect();
     let is_slowdown = periods.len() >= MIN_GAPS;
     if is_slowdown {
-        let us = p99_us(periods, load.end);
+        let us = periods[MIN_GAPS - 1].us.min(p99_us(periods, load.end));
         for figures in [&mut measurement.graven, &mut measurement.etcd] {
             figures.slowdown_p99_us = figures.slowdown_p99_us.max(us);
         }
@@ -143,13 +148,15 @@ mod tests {
     #[test]
     fn waits_before_and_after_the_load_count() {
         let added = |gaps: &[(f64, bool)]| {
-            let mut disk = Measurement { load_from: 5.0, seconds: 50.0, ..Measurement::default() };
-            let gaps = gaps.iter().map(|&(from, is_stall)| Gap { from, seconds: 0.25, is_stall, bytes: 0 });
+            let mut disk =
+                Measurement { probes_until: 3.0, load_from: 5.0, seconds: 50.0, ..Measurement::default() };
+            let gaps =
+                gaps.iter().map(|&(from, is_stall)| Gap { from, seconds: 0.25, is_stall, ..Gap::default() });
             add_other_calls(&mut disk, &Vec::from_iter(gaps));
             (disk.rare_stalls_us.len(), disk.graven.slowdown_p99_us)
         };
         assert_eq!(added(&[(0.0, true), (20.0, true), (55.0, true)]), (2, 0.0));
         assert_eq!(added(&[(0.0, false), (1.0, false), (2.0, false)]), (0, 250e3));
-        assert_eq!(added(&[(0.0, false), (10.0, false), (20.0, false)]), (0, 0.0));
+        assert_eq!(added(&[(0.0, false), (1.0, false), (4.0, false), (20.0, false)]), (0, 0.0));
     }
 }

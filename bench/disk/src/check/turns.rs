@@ -28,6 +28,8 @@ pub(super) const MIN_NODES: u32 = 50;
 /// The relative lengths of the turns. The last ones are short, so that both programs meet a late slowdown.
 const TURNS: [f64; 8] = [3.0, 3.0, 3.0, 3.0, 3.0, 3.0, 1.0, 1.0];
 const CHECKPOINT_TURN: usize = 4;
+/// Graven writes to its database about once in this many seconds, however long a turn is.
+const DATABASE_INTERVAL: f64 = 9.0;
 /// The shares of the whole time after which the burst and the last turn end. The rest is for removing the files.
 const BURST_END: f64 = 0.2;
 const END: f64 = 0.97;
@@ -111,6 +113,7 @@ impl Plan {
             files: Files::create(dir, method, self.file_bytes()).map_err(Error::io("write in", dir))?,
             devices: DeviceStack::below(dir),
             model: self.model(),
+            single_client_share: SINGLE_CLIENT_SHARE,
             max_puts: (PUTS * self.time.as_secs_f64()) as usize,
         })
     }
@@ -118,6 +121,7 @@ impl Plan {
     fn run(&self, dir: &Path, clock: &Clock<'_>) -> Result<Measurement> {
         let (stop, time) = (clock.stop, self.time.as_secs_f64());
         let (method, mut disk) = self.probe(dir, stop)?;
+        let probes_until = clock.now();
         let run = self.prepare(dir, method, clock)?;
         let (began, burst_writes) = (clock.now(), (BURST_WRITES * time) as usize);
         let mut burst = Burst::default();
@@ -143,7 +147,7 @@ impl Plan {
             turns[program as usize].push(turn.map_err(Error::io("write in", dir))?);
         }
         stop.check()?;
-        Ok(run.finish(began, &disk, summarize(&burst, &turns, credit_ended)))
+        Ok(run.finish(began, &disk, Measurement { probes_until, ..summarize(&burst, &turns, credit_ended) }))
     }
 }
 
@@ -155,6 +159,7 @@ pub(super) struct Run<'a> {
     devices: DeviceStack,
     model: [(f64, usize); 6],
     max_puts: usize,
+    pub(super) single_client_share: f64,
 }
 
 impl Run<'_> {
@@ -199,7 +204,7 @@ impl Run<'_> {
     ) -> io::Result<Turn> {
         let Run { clock, files, .. } = self;
         let (mut turn, start) = (Turn::default(), clock.now());
-        let depth = self.single_client(program, start + length * SINGLE_CLIENT_SHARE, &mut turn)?;
+        let depth = self.single_client(program, start + length * self.single_client_share, &mut turn)?;
         // A mirror's disks each get all bytes.
         let device_bytes = || self.devices.counts()?.iter().map(|counts| counts.written_bytes).max();
         let (device_before, before, from) = (device_bytes(), files.written_bytes.load(Relaxed), clock.now());
@@ -212,13 +217,17 @@ impl Run<'_> {
             Program::Graven => thread::scope(|scope| -> io::Result<_> {
                 let writers = files.graven_log(depth)?;
                 let log = scope.spawn(|| clock.open_loop(writers, &requests));
-                let recent: usize = requests.iter().map(|(_, bytes)| bytes).sum();
+                let count = (turn.seconds / DATABASE_INTERVAL).round().max(1.0) as usize;
+                let recent = requests.iter().map(|(_, bytes)| bytes).sum::<usize>() / count;
                 let checkpoint = checkpoint.map(|turns| recent * turns);
-                clock.sleep_until(from + turn.seconds / 2.0);
-                let began = clock.now();
-                files.graven_database(recent, checkpoint, &|| clock.is_before(from + turn.seconds))?;
-                let commit = clock.since(began, recent + checkpoint.unwrap_or(0));
-                Ok((join(log)?, vec![commit]))
+                let (go_on, mut commits) = (|| clock.is_before(from + turn.seconds), Vec::new());
+                for at in (0..count).take_while(|_| go_on()) {
+                    clock.sleep_until(from + turn.seconds * (at as f64 + 0.5) / count as f64);
+                    let began = clock.now();
+                    files.graven_database(recent, checkpoint, &go_on)?;
+                    commits.push(clock.since(began, recent + checkpoint.unwrap_or(0)));
+                }
+                Ok((join(log)?, commits))
             })?,
         };
         turn.bytes = (files.written_bytes.load(Relaxed) - before) as u64;

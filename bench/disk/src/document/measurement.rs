@@ -35,7 +35,10 @@ pub(crate) struct Measurement {
     pub(crate) free_bytes: Option<u64>,
     /// At the end of the burst. Larger writes are at least as fast.
     pub(crate) burst_bytes_per_second: Option<f64>,
-    /// The seconds of preparation before the load.
+    /// The seconds from the start to the end of the probes.
+    #[serde(skip)]
+    pub(crate) probes_until: f64,
+    /// The seconds from the start to the load.
     #[serde(default)]
     pub(crate) load_from: f64,
     #[serde(default)]

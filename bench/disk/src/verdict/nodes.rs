@@ -98,7 +98,7 @@ pub(super) fn section(search: &NodeSearch) -> Section {
         unit: "us".to_owned(),
         scale: Scale::Log,
         lines: Program::ALL.map(line).into(),
-        thresholds: vec![Threshold { at: P99_US, label: format!("bound: {}", micros(P99_US)) }],
+        thresholds: vec![Threshold { at: P99_US, label: "bound".to_owned() }],
         ..Lines::default()
     };
     let mut section = Section::new("verdict", "The search for the largest cluster");
