@@ -10,7 +10,7 @@ use measure::{Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::Method;
 
 use super::load::Clock;
-use super::search::{self, MAX_CONFIRMATIONS, MAX_SEARCH_STEPS};
+use super::search::{self, MAX_CONFIRMATIONS, MAX_SEARCH_STEPS, RareStalls};
 use super::summary::{Burst, has_credit_ended, summarize};
 use super::turns::{BURST_SLICE, BURST_WRITES, MIN_NODES, Plan, Run};
 use crate::document::{Measurement, NodeSearch, Program, Step};
@@ -33,8 +33,6 @@ const SINGLE_CLIENT_SHARE: f64 = 0.03;
 const WARM_UP_SHARE: f64 = 0.12;
 /// The credit is used up when the burst is at most this much faster than it was without credit.
 const MAX_RATE_RATIO: f64 = 1.5;
-/// A rare stall counts as if its step had this many units. Otherwise chance would direct the search.
-const STALL_UNITS: f64 = 5.0;
 
 pub(super) struct Finder {
     pub(super) top: u32,
@@ -68,7 +66,13 @@ impl Finder {
     ) -> Result<(NodeSearch, [Measurement; 2])> {
         let clock = Clock { started: stalls.started(), pauses: PauseMonitor::start(), stop };
         let mut session = Session::begin(self, &work, &clock)?;
-        let mut found = [session.search(Program::Graven, stalls)?, session.search(Program::Etcd, stalls)?];
+        let mut found: [(Vec<Step>, Measurement); 2] = Default::default();
+        // The confirmations come last, so that both programs meet a late slowdown.
+        for (programs, may_confirm) in [(Program::ALL, false), ([Program::Etcd, Program::Graven], true)] {
+            for program in programs {
+                session.run_steps(program, may_confirm, stalls, &mut found[program as usize])?;
+            }
+        }
         let mut disk = session.disk;
         stalls.time(|| drop(work));
         // A stall at any moment counts for both programs.
@@ -92,6 +96,7 @@ struct Session<'a> {
     method: Method,
     /// What holds for all steps.
     disk: Measurement,
+    rare_stalls: RareStalls,
 }
 
 impl<'a> Session<'a> {
@@ -107,18 +112,26 @@ impl<'a> Session<'a> {
                 .map_err(Error::io("write in", dir))?;
             disk.credit_ended = has_credit_ended(&burst.syncs);
             disk.burst_bytes_per_second = burst.bytes_per_second();
-            Ok(Session { finder, work, clock, method, disk })
+            Ok(Session { finder, work, clock, method, disk, rare_stalls: RareStalls::default() })
         })
     }
 
-    fn search(&mut self, program: Program, stalls: &StallMonitor) -> Result<(Vec<Step>, Measurement)> {
-        let (mut steps, mut last) = (Vec::new(), Measurement::default());
-        while let Some(next) = search::next(&steps, self.finder.top) {
+    fn run_steps(
+        &mut self,
+        program: Program,
+        may_confirm: bool,
+        stalls: &StallMonitor,
+        (steps, last): &mut (Vec<Step>, Measurement),
+    ) -> Result<()> {
+        while let Some(next) = search::next(steps, self.finder.top) {
             self.clock.stop.check()?;
             let mut disk = self.disk.clone();
             stalls.add_to(&mut disk);
             let is_never_fit = disk.lost_writes.is_some() || disk.longest_stall_us > STALL_US;
             let (nodes, confirms) = if is_never_fit { (MIN_NODES, true) } else { next };
+            if confirms && !may_confirm {
+                break;
+            }
             let units = if confirms { CONFIRMATION_UNITS } else { 1 };
             let seconds = self.finder.unit() * units as f64;
             let verb = if confirms { "confirming" } else { "trying" };
@@ -129,13 +142,11 @@ impl<'a> Session<'a> {
                 counted(nodes as usize, "node")
             );
             let (clock, plan) = (self.clock, self.finder.plan(nodes, units, self.method));
-            last = clock.with_progress(&stage, seconds, || self.step(&plan, program, seconds))?;
-            if !confirms && last.rare_stalls_us.len() == 1 {
-                last.seconds *= STALL_UNITS;
-            }
-            steps.push(Step { nodes, seconds, confirms, judgment: judge(&last, program) });
+            *last = clock.with_progress(&stage, seconds, || self.step(&plan, program, seconds))?;
+            self.rare_stalls.apply(last, program, confirms);
+            steps.push(Step { nodes, seconds, confirms, judgment: judge(last, program) });
         }
-        Ok((steps, last))
+        Ok(())
     }
 
     fn step(&mut self, plan: &Plan, program: Program, seconds: f64) -> Result<Measurement> {

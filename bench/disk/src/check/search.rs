@@ -4,8 +4,8 @@
 //! limit, because the p99 of a real member is mostly higher than the predicted one.
 
 use super::turns::MIN_NODES;
-use crate::document::{Capacity, Fitness, Step};
-use crate::verdict::rules::{P99_US, USUAL_ERROR};
+use crate::document::{Capacity, Fitness, Measurement, Program, Step};
+use crate::verdict::rules::{P99_US, USUAL_ERROR, wait_p99_us};
 
 pub(super) const MAX_SEARCH_STEPS: usize = 6;
 pub(super) const MAX_CONFIRMATIONS: usize = 4;
@@ -16,6 +16,30 @@ const BACKOFF: f64 = 0.65;
 const GROWTH: f64 = 5.0;
 /// The bisection ends when the counts differ by this factor.
 const RESOLUTION: f64 = 1.25;
+/// A single stall counts as if a short step were this many times as long. Otherwise chance would direct the search.
+const STALL_STEPS: f64 = 5.0;
+
+/// The stalls of all steps that did not overload the disk. One step is too short to tell how frequent they are.
+#[derive(Default)]
+pub(super) struct RareStalls {
+    periods: Vec<(f64, f64)>,
+    seconds: f64,
+}
+
+impl RareStalls {
+    /// Collects the stalls of `step`. A confirmation is judged by all stalls so far.
+    pub(super) fn apply(&mut self, step: &mut Measurement, program: Program, confirms: bool) {
+        if step.of(program).p99_us <= P99_US {
+            self.periods.extend(step.rare_stalls_us.iter().map(|us| (1.0, *us)));
+            self.seconds += step.seconds;
+        }
+        if confirms {
+            step.add_slowdown(wait_p99_us(&self.periods, self.seconds * 1e6));
+        } else if step.rare_stalls_us.len() == 1 {
+            step.seconds *= STALL_STEPS;
+        }
+    }
+}
 
 /// The highest count that a search up to `top` measures.
 pub(super) fn ceiling(top: u32) -> u32 {
@@ -69,7 +93,6 @@ pub(super) fn capacity(steps: Vec<Step>, top: u32) -> Capacity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document::{Measurement, Program};
     use crate::verdict::judge;
 
     /// `limit` gives the most nodes that are fit in the step with that number.
@@ -108,5 +131,18 @@ mod tests {
             let found = search(5_000, |step| if step < steps { u32::MAX } else { limit });
             assert!(found.nodes.unwrap() <= limit && !found.at_least, "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_confirmation_between_two_stalls_still_counts_them() {
+        let mut stalls = RareStalls::default();
+        let verdicts = [false, false, false, true].map(|confirms| {
+            let mut step = Measurement { seconds: 12.0, ..Measurement::default() };
+            step.graven.writes = 600;
+            step.rare_stalls_us.extend((!confirms).then_some(500e3));
+            stalls.apply(&mut step, Program::Graven, confirms);
+            judge(&step, Program::Graven).fitness
+        });
+        assert_eq!(verdicts, [Fitness::Fit, Fitness::Fit, Fitness::Fit, Fitness::Unfit]);
     }
 }

@@ -127,9 +127,7 @@ pub(super) fn add_other_calls(measurement: &mut Measurement, gaps: &[Gap]) {
     let is_slowdown = periods.len() >= MIN_GAPS;
     if is_slowdown {
         let us = periods[MIN_GAPS - 1].us.min(p99_us(periods, load.end));
-        for figures in [&mut measurement.graven, &mut measurement.etcd] {
-            figures.slowdown_p99_us = figures.slowdown_p99_us.max(us);
-        }
+        measurement.add_slowdown(us);
     }
     for gap in gaps.into_iter().filter(|gap| gap.is_stall || is_slowdown) {
         let us = (gap.seconds * 1e6).round();

@@ -93,4 +93,11 @@ impl Measurement {
     pub(crate) fn of(&self, program: Program) -> &Figures {
         [&self.graven, &self.etcd][program as usize]
     }
+
+    /// Counts slow periods that give both programs this p99.
+    pub(crate) fn add_slowdown(&mut self, p99_us: f64) {
+        for figures in [&mut self.graven, &mut self.etcd] {
+            figures.slowdown_p99_us = figures.slowdown_p99_us.max(p99_us);
+        }
+    }
 }

@@ -100,10 +100,7 @@ pub(super) const PHASES: &[Phase] = &[
                 let stalls = time.findings.iter().map(overtime::Finding::stall_us);
                 found.longest_stall_us = stalls.fold(found.longest_stall_us, f64::max);
                 let from = time.spans.last().map_or(0.0, |span| span.from);
-                let slow_us = overtime::passing_slowdown_us(&time.seconds, from);
-                for figures in [&mut found.graven, &mut found.etcd] {
-                    figures.slowdown_p99_us = figures.slowdown_p99_us.max(slow_us);
-                }
+                found.add_slowdown(overtime::passing_slowdown_us(&time.seconds, from));
             }
             document.check = Some(found);
             Ok(())
