@@ -1,6 +1,7 @@
 //! The JSON report of a run. All tables, HTML pages and comparisons are derived from it.
 
 mod measurement;
+mod node_search;
 mod verdict;
 
 use std::fs;
@@ -11,7 +12,8 @@ use measure::report::Fact;
 use measure::{Error, Format, Result, Setup, printable, public_command, public_path, run_facts};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use measurement::{Figures, Measurement};
+pub(crate) use measurement::{Figures, LongestWaits, Measurement};
+pub(crate) use node_search::{Capacity, NodeSearch, Step};
 pub(crate) use verdict::{Fitness, Judgment, Requirement, Size, Timeouts, Verdict};
 
 use super::commit::Commit;
@@ -96,6 +98,8 @@ pub(crate) struct Document {
     pub(crate) endurance: Option<Endurance>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) check: Option<Measurement>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) node_search: Option<NodeSearch>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) verdict: Option<Verdict>,
 }
