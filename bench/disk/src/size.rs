@@ -84,7 +84,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let free = free_bytes(&arguments.dir)?;
     note(format_args!("measuring {}: writes {}", public_path(&arguments.dir), units::bytes(file_bytes)));
     let setup = Setup::of(&arguments.dir);
-    let durability = honesty::examine(dir.path(), SYNC_TIME, &stop)?.durability;
+    let durability = honesty::examine(dir.path(), SYNC_TIME, &stop)?;
     let found = measure_rates(&dir.path().join("reads"), file_bytes, arguments.duration, &stop)?;
     let needed = arguments.needed_rates();
     // A member keeps its old database while it receives a snapshot, and the log takes up to 1.5 GiB.

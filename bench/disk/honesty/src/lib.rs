@@ -14,7 +14,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use measure::{Error, Format, Result, guard, parse_duration};
 
 #[doc(hidden)]
-pub use check::{Durability, Examination, examine, suspicion};
+pub use check::{Durability, examine};
 use conclusion::{VerifyOptions, judge};
 use cut::reporter::fetch;
 use cut::{record, witness, write};

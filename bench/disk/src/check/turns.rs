@@ -84,7 +84,7 @@ impl Plan {
 
     /// Chooses the method, and examines whether syncs are durable.
     pub(super) fn probe(&self, dir: &Path, stop: &Stop) -> Result<(Method, Measurement)> {
-        let durability = honesty::examine(dir, Duration::from_millis(400), stop)?.durability;
+        let durability = honesty::examine(dir, Duration::from_millis(400), stop)?;
         let mut disk = Measurement {
             in_memory: matches!(durability, Durability::InMemory(_)),
             ..Measurement::default()

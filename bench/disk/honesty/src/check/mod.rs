@@ -13,7 +13,7 @@ mod probe;
 mod tests;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use measure::{
     DirLocation, DirOwner, Result, Root, Setup, Stop, WorkDir, guard, note, print_line, public_path,
@@ -22,18 +22,8 @@ use measure::{
 use super::Judgment;
 use evidence::Evidence;
 use judge::{Plausibility, judge};
-use probe::Waits;
 
 const MAKER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
-
-/// The result of a short check, for the commands that give a verdict.
-#[derive(Clone, Debug)]
-pub struct Examination {
-    /// What happens to synced data.
-    pub durability: Durability,
-    /// The start and the length of each call that could wait for the disk.
-    pub waits: Vec<(Instant, Duration)>,
-}
 
 /// Whether synced data survives a power cut. Each reason is printable, and ends with a period.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,30 +39,20 @@ pub enum Durability {
 }
 
 /// Syncs for at most `time`, and leaves a file in `dir`.
-pub fn examine(dir: &Path, time: Duration, stop: &Stop) -> Result<Examination> {
-    let waits = Waits::default();
-    let verdict = judge(&measure(dir, time, stop, &waits)?);
+pub fn examine(dir: &Path, time: Duration, stop: &Stop) -> Result<Durability> {
+    let verdict = judge(&measure(dir, time, stop)?);
     let reason = verdict.reasons.join(" ");
-    let durability = match verdict.result {
+    Ok(match verdict.result {
         Plausibility::Plausible => Durability::Plausible,
         Plausibility::CannotTell => Durability::Unknown(reason),
         Plausibility::InMemory => Durability::InMemory(reason),
         Plausibility::Suspicious => Durability::SyncsDropped(reason),
-    };
-    Ok(Examination { durability, waits: waits.into_spans() })
-}
-
-/// Why syncs do not seem to reach the medium, if so.
-pub fn suspicion(dir: &Path, time: Duration, stop: &Stop) -> Result<Option<String>> {
-    Ok(match examine(dir, time, stop)?.durability {
-        Durability::InMemory(reason) | Durability::SyncsDropped(reason) => Some(reason),
-        Durability::Plausible | Durability::Unknown(_) => None,
     })
 }
 
-fn measure(dir: &Path, time: Duration, stop: &Stop, waits: &Waits) -> Result<Evidence> {
-    let mut evidence = waits.time(|| Evidence::gather(&Root::real(), &DirLocation::of(dir)));
-    let (probe, counted) = probe::run(dir, time, stop, &|| evidence.counts(), waits)?;
+fn measure(dir: &Path, time: Duration, stop: &Stop) -> Result<Evidence> {
+    let mut evidence = Evidence::gather(&Root::real(), &DirLocation::of(dir));
+    let (probe, counted) = probe::run(dir, time, stop, &|| evidence.counts())?;
     evidence.measured(&counted, probe);
     Ok(evidence)
 }
@@ -87,7 +67,7 @@ pub(super) fn run(dir: &Path) -> Result<Judgment> {
         public_path(dir)
     ));
     let work = WorkDir::create(dir, MAKER)?;
-    let evidence = measure(work.path(), Duration::from_secs(4), &stop, &Waits::default())?;
+    let evidence = measure(work.path(), Duration::from_secs(4), &stop)?;
     drop(work);
     let verdict = judge(&evidence);
     print_line(Setup::of(dir).lines(MAKER.program));

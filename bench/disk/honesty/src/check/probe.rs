@@ -1,6 +1,5 @@
 //! Measures the latency of a buffered write, a direct write and a sync.
 
-use std::cell::RefCell;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -34,23 +33,6 @@ pub(super) struct Probe {
     pub(super) context_switches: Option<u64>,
 }
 
-/// The start and the length of each call on the disk.
-#[derive(Default)]
-pub(super) struct Waits(RefCell<Vec<(Instant, Duration)>>);
-
-impl Waits {
-    pub(super) fn time<T>(&self, call: impl FnOnce() -> T) -> T {
-        let start = Instant::now();
-        let result = call();
-        self.0.borrow_mut().push((start, start.elapsed()));
-        result
-    }
-
-    pub(super) fn into_spans(self) -> Vec<(Instant, Duration)> {
-        self.0.into_inner()
-    }
-}
-
 #[derive(Clone, Debug, Default)]
 pub(super) struct IoCounts {
     /// While this process was idle.
@@ -65,35 +47,29 @@ pub(super) fn run(
     time: Duration,
     stop: &Stop,
     counts: &dyn Fn() -> DeviceCounts,
-    waits: &Waits,
 ) -> Result<(Probe, IoCounts)> {
     let path = dir.join("honesty");
     let fail = || Error::io("write", &path);
-    let file =
-        waits.time(|| File::options().create_new(true).read(true).write(true).open(&path)).map_err(fail())?;
+    let file = File::options().create_new(true).read(true).write(true).open(&path).map_err(fail())?;
     let mut block = AlignedBuffer::new(BLOCK);
     for at in 0..BLOCKS {
-        waits.time(|| file.write_all_at(block.as_slice(), at * BLOCK as u64)).map_err(fail())?;
+        file.write_all_at(block.as_slice(), at * BLOCK as u64).map_err(fail())?;
     }
-    waits.time(|| file.sync_all()).map_err(fail())?;
-    let copy =
-        median(stop, waits, time, |at| file.write_all_at(block.as_slice(), at % BLOCKS * BLOCK as u64))?;
-    waits.time(|| file.sync_all()).map_err(fail())?;
-    let direct = waits
-        .time(|| File::options().write(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path));
+    file.sync_all().map_err(fail())?;
+    let copy = median(stop, time, |at| file.write_all_at(block.as_slice(), at % BLOCKS * BLOCK as u64))?;
+    file.sync_all().map_err(fail())?;
+    let direct = File::options().write(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path);
     let direct = match direct {
         Ok(direct) => {
             // Some file systems reject O_DIRECT only at the first write.
-            let latency = match waits.time(|| direct.write_all_at(block.as_slice(), 0)) {
-                Ok(()) => Some(median(stop, waits, time, |_| direct.write_all_at(block.as_slice(), 0))?),
+            match direct.write_all_at(block.as_slice(), 0) {
+                Ok(()) => Some(median(stop, time, |_| direct.write_all_at(block.as_slice(), 0))?),
                 Err(_) => None,
-            };
-            waits.time(|| drop(direct));
-            latency
+            }
         }
         Err(_) => None,
     };
-    waits.time(|| file.sync_all()).map_err(fail())?;
+    file.sync_all().map_err(fail())?;
     let mut counted = IoCounts::default();
     let mut latencies = Latencies::new();
     let switches_before = context_switches();
@@ -101,7 +77,7 @@ pub(super) fn run(
         counted.idle.measure_during(counts, || stop.sleep(time / (4 * SLICES as u32)))?;
         let bounds = (MAX_SAMPLES / SLICES, time / SLICES as u32);
         counted.syncs.measure_during(counts, || {
-            sample(stop, waits, bounds, &mut latencies, |at| {
+            sample(stop, bounds, &mut latencies, |at| {
                 // Change the contents every time, so that no layer can skip the write.
                 block.as_mut_slice()[..8].copy_from_slice(&(at + 1).to_le_bytes());
                 file.write_all_at(block.as_slice(), 0)?;
@@ -112,7 +88,6 @@ pub(super) fn run(
     let (sync, syncs) = (latencies.quantile(0.5), latencies.count());
     let context_switches =
         context_switches().zip(switches_before).map(|(after, before)| after.saturating_sub(before));
-    waits.time(|| drop(file));
     Ok((Probe { copy, direct, sync, syncs, context_switches }, counted))
 }
 
@@ -124,21 +99,15 @@ fn context_switches() -> Option<u64> {
     counts.reduce(u64::saturating_add)
 }
 
-fn median(
-    stop: &Stop,
-    waits: &Waits,
-    time: Duration,
-    call: impl FnMut(u64) -> io::Result<()>,
-) -> Result<Duration> {
+fn median(stop: &Stop, time: Duration, call: impl FnMut(u64) -> io::Result<()>) -> Result<Duration> {
     let mut latencies = Latencies::new();
-    sample(stop, waits, (MAX_SAMPLES, time), &mut latencies, call)?;
+    sample(stop, (MAX_SAMPLES, time), &mut latencies, call)?;
     Ok(latencies.quantile(0.5))
 }
 
 /// Calls `call` up to `times` times within `time`, passing it the number of earlier samples.
 fn sample(
     stop: &Stop,
-    waits: &Waits,
     (times, time): (u64, Duration),
     latencies: &mut Latencies,
     mut call: impl FnMut(u64) -> io::Result<()>,
@@ -147,7 +116,7 @@ fn sample(
     while latencies.count() - before < times && started.elapsed() < time {
         stop.check()?;
         let start = Instant::now();
-        waits.time(|| call(latencies.count())).map_err(Error::io("write", Path::new("the test file")))?;
+        call(latencies.count()).map_err(Error::io("write", Path::new("the test file")))?;
         latencies.record(start.elapsed());
     }
     Ok(())
