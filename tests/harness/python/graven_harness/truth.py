@@ -28,8 +28,12 @@ WARM_UP_SECONDS = 4
 
 def new_member(program: Path, device: Device, arguments: argparse.Namespace) -> Member:
     member = disks.server(program, device.directory, arguments)
-    # The write path of ordinary servers and of all clusters, whatever this machine has.
-    member.flags = [] if program.name == "etcd" else ["--cores=8"]
+    if program.name == "etcd":
+        # With real-time priority, etcd can hang at its start and keep all cores busy.
+        member.launcher = []
+    else:
+        # The write path of ordinary servers and of all clusters, whatever this machine has.
+        member.flags = ["--cores=8"]
     return member
 
 
