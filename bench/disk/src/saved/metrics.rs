@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use measure::units::micros;
 use text::Series;
 
 use super::histogram::{COMMIT_INTERVAL_US, Histogram};
 use super::results::{LeftOut, MAX_RESULTS, Results, Source, Syncs};
-use crate::verdict::rules::SYNC_P99_US;
+use crate::verdict::rules::{COMMIT_P99_US, SYNC_P99_US};
 
 pub(super) const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
 pub(super) const COMMITS: &str = "etcd_disk_backend_commit_duration_seconds";
+/// The name of [`SYNCS`] in etcd 2.
+const OLD_SYNCS: &str = "etcd_wal_fsync_durations_seconds";
 /// etcd may also commit after a delete.
 const MIN_COMMIT_INTERVAL_US: f64 = COMMIT_INTERVAL_US / 2.0;
 const START: &str = "process_start_time_seconds ";
@@ -22,7 +25,7 @@ pub(super) fn is_of_graven(text: &str) -> bool {
 }
 
 pub(super) fn read(text: &str, results: &mut Results) {
-    let syncs = processes(text, SYNCS, results);
+    let syncs = processes(&text.replace(OLD_SYNCS, SYNCS), SYNCS, results);
     // Graven's metric of that name measures its checkpoints, which no write waits for.
     let commits = if is_of_graven(text) { Vec::new() } else { processes(text, COMMITS, results) };
     let member = |index: usize, all: usize| match all {
@@ -112,6 +115,8 @@ fn process_marks(text: &str) -> Vec<Vec<&str>> {
 fn scrapes(text: &str, name: &str, results: &mut Results) -> BTreeMap<String, Vec<Histogram>> {
     let (mut all, mut histograms) = (BTreeMap::<String, Vec<Histogram>>::new(), 0);
     let mut invalid = None;
+    // The sums that belong to no histogram, by their labels.
+    let mut stray_sums_us = BTreeMap::new();
     for rest in text.split(name).skip(1) {
         let line = rest.lines().next().unwrap_or_default();
         // Prometheus' own pages have spaces after the commas, and a tab before the value.
@@ -131,13 +136,19 @@ fn scrapes(text: &str, name: &str, results: &mut Results) -> BTreeMap<String, Ve
                 }
             }
             (Some(series), None) if series.name != "_bucket" => {
-                let Some(last) = all.get_mut(&labels(&line)).and_then(|scrapes| scrapes.last_mut()) else {
-                    continue;
-                };
+                let labels = labels(&line);
+                let last = all.get_mut(&labels).and_then(|scrapes| scrapes.last_mut());
                 if series.name == "_sum" {
-                    last.sum_us.get_or_insert(series.value * 1e6);
-                } else if series.name == "_count" && continues(last, f64::INFINITY) {
-                    last.buckets.push((f64::INFINITY, series.value));
+                    let sum_us = series.value * 1e6;
+                    if last.is_none_or(|last| *last.sum_us.get_or_insert(sum_us) != sum_us) {
+                        stray_sums_us.insert(labels, sum_us);
+                    }
+                } else if series.name == "_count" {
+                    if let Some(sum_us) = stray_sums_us.remove(&labels) {
+                        results.left_out.push(without_buckets(name, sum_us / series.value.max(1.0)));
+                    } else if let Some(last) = last.filter(|last| continues(last, f64::INFINITY)) {
+                        last.buckets.push((f64::INFINITY, series.value));
+                    }
                 }
             }
             // A query or a command line can have the name too.
@@ -157,6 +168,14 @@ fn scrapes(text: &str, name: &str, results: &mut Results) -> BTreeMap<String, Ve
     }
     results.left_out.extend(invalid.map(|why| LeftOut { name: "a scrape".to_owned(), why, looks_bad: true }));
     all
+}
+
+fn without_buckets(name: &str, mean_us: f64) -> LeftOut {
+    LeftOut {
+        name: "a scrape".to_owned(),
+        why: format!("has no lines of {name}_bucket, only a mean of {}", micros(mean_us)),
+        looks_bad: mean_us > if name == SYNCS { SYNC_P99_US } else { COMMIT_P99_US },
+    }
 }
 
 /// Whether a bucket belongs to this scrape and not to the next. Sorted lines begin with `+Inf`.

@@ -12,6 +12,7 @@ mod results;
 mod show;
 #[cfg(test)]
 mod tests;
+mod unread;
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -82,6 +83,7 @@ fn read(text: &str) -> std::result::Result<Results, String> {
             format!("cannot be judged: {}", parts.join("; "))
         });
     }
+    unread::add_to(&mut results, text);
     judge::select(&mut results);
     Ok(results)
 }

@@ -327,3 +327,61 @@ fn the_guidance_of_etcd_does_not_decide() {
     expect(&with_commits(&[(980, 7.0), (20, 40.0)]), [Fit; 2], "etcd's guidance is missed");
     expect(&with_commits(&[(1000, 100.0)]), [Fit, Unfit], "the p99 of a backend commit is 64 ms to 128 ms");
 }
+
+const FAST: &str = "sync percentiles (usec): | 50.00th=[ 800], 99.00th=[ 2400]\n";
+
+#[test]
+fn names_the_parts_in_other_formats() {
+    for (part, fitness, name) in [
+        (
+            r#"{"msg":"slow fdatasync","took":"3.2s","expected-duration":"1s"}"#,
+            CouldNotTell,
+            "a member's log",
+        ),
+        ("wal: sync duration of 2.5s, expected less than 1s", CouldNotTell, "a member's log"),
+        ("fio: io_u error on file a: Input/output error", CouldNotTell, "a message of fio"),
+        ("99th percentile of the fsync is greater than the recommended value", CouldNotTell, "a warning"),
+        ("3;fio-3.33;job;0;0", Fit, "fio's terse output"),
+        (r#"{"__name__":"etcd_disk_wal_fsync_duration_seconds_bucket"}"#, Fit, "a response of Prometheus"),
+    ] {
+        expect(&format!("{FAST}{part}"), [fitness; 2], &format!("Left out: {name}"));
+    }
+}
+
+#[test]
+fn a_sum_and_a_count_without_buckets_give_a_mean() {
+    let totals = |seconds: f64| format!("{0}_sum {seconds}\n{0}_count 1000\n", metrics::SYNCS);
+    for fit in [FAST.to_owned(), histogram("", 1000, 1.0) + &totals(0.5)] {
+        expect(&format!("{fit}{}", totals(80.0)), [CouldNotTell; 2], "only a mean of 80 ms");
+        expect(&format!("{fit}{}", totals(2.0)), [Fit; 2], "only a mean of 2 ms");
+    }
+}
+
+#[test]
+fn reads_the_metric_of_etcd_2() {
+    let old = histogram("", 900, 40.0).replace(metrics::SYNCS, "etcd_wal_fsync_durations_seconds");
+    expect(&old, [Unfit; 2], "900 syncs");
+}
+
+#[test]
+fn a_requirement_is_no_result() {
+    assert!(summary("Make sure that the 99th percentile of fsync is 10 ms or less.").contains("is neither"));
+}
+
+#[test]
+fn two_runs_of_the_same_name_and_length_both_count() {
+    let json = r#"{"jobs": [{"jobname": "mytest", "write": {"runtime": 4947, "total_ios": 5000},
+                  "sync": {"lat_ns": {"percentile": {"99.000000": 2000000}}}}]}"#;
+    expect(&format!("{json}{}", TEXT.replace("max=23448", "max=3000k")), [Unfit; 2], "2 jobs");
+    expect(&format!("{}{TEXT}", json.replace("5000", "911")), [Fit; 2], "1 job");
+}
+
+#[test]
+fn an_edited_excerpt_keeps_its_signs_of_a_slow_disk() {
+    expect("sync percentiles (usec): | 50.00th=[ 40,100], 99.00th=[ 95,000]", [Unfit; 2], "p99 95 ms");
+    let writes = "clat percentiles (usec): | 50.00th=[ 10], 99.00th=[ 300000]";
+    expect(&format!("{writes}\n{FAST}"), [Unfit; 2], "p99 302 ms");
+    let end = &TEXT[TEXT.find("sync (usec)").unwrap()..];
+    expect(end, [Fit; 2], "911 syncs");
+    expect(&end.replace("4947", "91100"), [CouldNotTell; 2], "took 100 ms for each sync by its rate");
+}

@@ -45,6 +45,10 @@ fn latency(text: &str) -> Option<(f64, &'static str)> {
     let rest = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || ".,".contains(letter));
     let (unit, nanos) =
         [("ns", 1.0), ("us", 1e3), ("ms", 1e6)].into_iter().find(|unit| rest.starts_with(unit.0))?;
+    // A manual states its requirement in the same words.
+    if ["orless", "orlower", "orbelow", "atmost"].iter().any(|words| rest[unit.len()..].starts_with(words)) {
+        return None;
+    }
     // Nanoseconds have no fraction, so their commas separate thousands.
     let digits = text[..text.len() - rest.len()].replace(',', if unit == "ns" { "" } else { "," });
     let value: f64 = digits.parse().ok().filter(|value| *value < 1e15)?;

@@ -37,11 +37,17 @@ impl Latencies {
         self.percentiles.iter().find(|step| step.0 == share).map(|step| step.1)
     }
 
+    /// The median, unless the tail alone gives a higher mean.
+    fn estimated_mean(&self) -> f64 {
+        let tails = self.percentiles.iter().map(|(share, us)| (1.0 - share) * us);
+        tails.chain(self.percentile(0.5)).fold(0.0, f64::max)
+    }
+
     /// Adds the write before each sync. With `--direct=1`, or on a frozen file system, it is the write that waits.
     /// Likewise adds the submission before each completion, which is where libaio waits.
     pub(super) fn after(&self, earlier: &Latencies) -> Latencies {
         let mut sum = self.clone();
-        let mean = earlier.mean.or(earlier.percentile(0.5)).unwrap_or(0.0);
+        let mean = earlier.mean.unwrap_or_else(|| earlier.estimated_mean());
         if mean > MAX_CACHED_WRITE_US {
             for (share, us) in &mut sum.percentiles {
                 *us += earlier.percentile(*share).unwrap_or(mean);

@@ -13,9 +13,9 @@ use super::results::Results;
 use job::Job;
 
 pub(super) fn read(text: &str, results: &mut Results) {
-    // A text can have the same job in several formats.
+    // A text can have the same job in several formats. With --runtime, only the count tells two runs apart.
     let mut jobs = json::jobs(text);
-    let run = |job: &Job| Some((job.name.clone(), job.runtime_ms? as u64));
+    let run = |job: &Job| Some((job.name.clone(), job.runtime_ms? as u64, job.writes.count? as u64));
     let runs = BTreeSet::from_iter(jobs.iter().filter_map(run));
     jobs.extend(
         normal::jobs(text).into_iter().filter(|job| !run(job).is_some_and(|run| runs.contains(&run))),

@@ -137,6 +137,7 @@ fn read_part(text: &str, mut job: Job, jobs: &mut Vec<Job>) {
             Heading::Target => job.options.depth = field(text, ",depth=").filter(|depth| *depth >= 1.0),
         }
         job.has_stray_percentiles |= !is_listed;
+        job.writes.per_second = job.writes.per_second.or_else(|| rate_in_status(text, job.writes.count?));
     }
     if last.is_some() || !job.name.is_empty() || job.has_stray_percentiles {
         jobs.push(job);
@@ -165,6 +166,12 @@ fn read_rate(text: &str, direction: &mut Direction) -> Option<f64> {
     direction.per_second = field(text, ":IOPS=").or(field(text, ",iops=")).map(|rate| rate.max(0.5));
     direction.bytes = field(text, "/s)(").or(field(text, ":io="));
     field(text, ",runt=").or_else(|| field(text.split_once("/s)(")?.1, "/"))
+}
+
+/// The rate of `writes` by the summary `WRITE:bw=414KiB/s,...,run=4947-4947msec`, if the job's own line was cut.
+fn rate_in_status(text: &str, writes: f64) -> Option<f64> {
+    let ms = field(text.split_once("WRITE:")?.1, ",run=").filter(|ms| *ms > 0.0)?;
+    Some(writes * 1e3 / ms)
 }
 
 /// The shares of the depths count the syncs too, so they add up to 200 % with a sync after each write.
@@ -201,7 +208,7 @@ fn read_percentiles(text: &str, listed: &mut Vec<(f64, f64)>) -> bool {
         let (before, value) = entry.strip_suffix(']')?.rsplit_once("th=[")?;
         let percent = before.rsplit(|letter| !is_numeric(letter)).next()?.trim_start_matches('.');
         let share = number(percent).filter(|percent| *percent > 0.0 && *percent <= 100.0)? / 100.0;
-        Some((share, number(value)? * unit_us))
+        Some((share, number(&value.replace(',', ""))? * unit_us))
     });
     for entry in entries.take(MAX_PERCENTILES) {
         if listed.last().is_none_or(|last| last.0 < entry.0) {
