@@ -1,10 +1,13 @@
 //! The reports to compare, their names, and where their settings differ.
 
 use measure::printable;
-use measure::units::number;
+use measure::units::{number, percent};
 
 use super::ranking::{Better, Row, Value};
 use crate::document::Document;
+
+/// A run that had no CPU for more of its time shows only how fast its disk is at least.
+const MAX_PAUSED_SHARE: f64 = 0.1;
 
 /// A report and its column heading.
 pub(super) struct Disk {
@@ -19,6 +22,14 @@ impl Disk {
             Some(_) => format!("{}: {}", self.name, self.document.drive_name()),
             None => self.name.clone(),
         }
+    }
+
+    /// The share of the time without a CPU, if it is too large.
+    fn starved_share(&self) -> Option<f64> {
+        let check = self.document.check.as_ref().map(|check| &check.pauses);
+        let over_time = self.document.over_time.as_ref().and_then(|time| time.pauses.as_ref());
+        let share = check.into_iter().chain(over_time).map(|pauses| pauses.share).fold(0.0, f64::max);
+        (share > MAX_PAUSED_SHARE).then_some(share)
     }
 
     fn unreliability(&self) -> Option<&'static str> {
@@ -38,6 +49,10 @@ pub(super) fn row(
 ) -> Row {
     let values = disks.iter().map(|disk| match value(&disk.document) {
         Some(Value::Figure(text, _)) if disk.unreliability().is_some() => Value::plain(text),
+        Some(Value::Figure(text, [low, high])) if disk.starved_share().is_some() => match better {
+            Better::Higher => Value::Figure(text, [low, f64::INFINITY]),
+            Better::Lower => Value::Figure(text, [0.0, high]),
+        },
         value => value.unwrap_or(Value::None),
     });
     Row { name: name.to_owned(), values: values.collect(), better: Some(better) }
@@ -71,6 +86,10 @@ pub(super) fn warnings(disks: &[Disk]) -> Vec<String> {
     let unreliable =
         |disk: &Disk| Some(format!("{} {}, so it is not ranked.", disk.name, disk.unreliability()?));
     let mut lines = Vec::from_iter(disks.iter().filter_map(unreliable));
+    lines.extend(disks.iter().filter_map(|disk| {
+        let share = percent(disk.starved_share()?);
+        Some(format!("{} had no CPU for {share} of the time, so no other disk gets a star.", disk.name))
+    }));
     let loads = difference(disks, endure_settings);
     lines.extend(loads.map(|loads| format!("The loads differ, so their rates get no star ({loads}).")));
     let verdicts = difference(disks, |document| Some(document.verdict.as_ref()?.sizes.first()?.name.clone()));

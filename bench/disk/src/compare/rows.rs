@@ -61,6 +61,8 @@ fn verdict_rows(disks: &[Disk]) -> Vec<Row> {
             let check = document.check.as_ref()?;
             let (figures, us) = (check.of(program), judge(check, program).p99_us);
             let [low, high] = figures.p99_range_us.unwrap_or([us; 2]);
+            // A pause of the machine may be part of the p99.
+            let low = low - check.pauses.warning().map_or(0.0, |_| check.pauses.longest_ms * 1e3);
             Some(match figures.writes {
                 0 => Value::Text("no writes".to_owned(), Tone::Warn),
                 1..MIN_SAMPLES => Value::Figure(micros(us), [figures.sync_p50_us, f64::INFINITY]),

@@ -160,6 +160,25 @@ fn figures_at_different_bounds_or_loads_get_no_star() {
 }
 
 #[test]
+fn a_run_that_lacked_cpu_time_does_not_lose() {
+    let run = |p99_us: f64, paused_share: f64, longest_ms: f64| {
+        let mut report = read("check-2");
+        report["check"]["graven"]["p99_us"] = p99_us.into();
+        report["check"]["graven"]["p99_range_us"] = Value::Null;
+        report["check"]["pauses"]["share"] = paused_share.into();
+        report["check"]["pauses"]["longest_ms"] = longest_ms.into();
+        report
+    };
+    for (p99_us, share, longest_ms, has_star) in
+        [(9e6, 0.02, 10.0, true), (9e6, 0.02, 8e3, false), (9e6, 0.4, 10.0, false), (1e6, 0.4, 10.0, true)]
+    {
+        let (text, _) = compared(&run(3e6, 0.0, 0.0), &run(p99_us, share, longest_ms));
+        assert_eq!(text.contains("* |"), has_star, "{text}");
+        assert_eq!(text.contains("b had no CPU"), share == 0.4, "{text}");
+    }
+}
+
+#[test]
 fn lays_the_curves_of_drives_over_each_other() {
     let drive = |model: &str, rate: u32| {
         let mut report = read("endure-fill-2");
