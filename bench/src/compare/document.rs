@@ -84,6 +84,9 @@ pub(super) struct Server {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) cores: Option<usize>,
     pub(super) version: String,
+    /// The program and its own version, if its metrics could be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) program: Option<String>,
     pub(super) durability: Durability,
     /// The number of rounds in which the disk baseline was stable. The medians cover these rounds.
     pub(super) quiet_rounds: usize,

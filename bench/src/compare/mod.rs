@@ -44,7 +44,7 @@ use measure::report::Page;
 use measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, median, units};
 use measure::{note, print_line};
 use placement::ClientsAt;
-use rounds::Rounds;
+use rounds::{Rounds, Version};
 
 use crate::document::{Document as _, FORMAT, VERSION, write_json, write_page};
 use crate::error::{Error, Result};
@@ -90,7 +90,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         client_threads: 1,
     };
     let mut turns = Vec::new();
-    let mut versions = vec![String::new(); commands.len()];
+    let mut versions = vec![Version::default(); commands.len()];
     let measured = measure_all(&mut rounds, &commands, &mut turns, &mut versions);
     drop(rounds);
     // There is nothing to compare unless every server had a turn.
@@ -225,7 +225,7 @@ fn measure_all(
     rounds: &mut Rounds<'_>,
     commands: &[Command],
     turns: &mut Vec<RoundResult>,
-    versions: &mut [String],
+    versions: &mut [Version],
 ) -> Result<()> {
     for round in 0..rounds.arguments.rounds {
         let mut order: Vec<usize> = (0..commands.len()).collect();
@@ -274,7 +274,7 @@ fn member_sync_us(turns: &[RoundResult]) -> Vec<f64> {
 
 fn servers(
     commands: &[Command],
-    versions: &[String],
+    versions: &[Version],
     turns: &[RoundResult],
     cache: WriteCache,
     fastest_us: f64,
@@ -297,7 +297,8 @@ fn servers(
             name: command.name.clone(),
             command: command.line().to_owned(),
             cores: command.cores.as_ref().map(|cores| cores.server.len()),
-            version: version.clone(),
+            version: version.api.clone(),
+            program: version.program.clone(),
             durability: parity::judge(&parity, cache, fastest_us),
             quiet_rounds: if is_disturbed { 0 } else { counted.len() },
             is_disturbed,

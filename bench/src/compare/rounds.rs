@@ -53,9 +53,18 @@ pub(super) struct Rounds<'a> {
     pub(super) client_threads: usize,
 }
 
+/// What a server reports about itself.
+#[derive(Clone, Default)]
+pub(super) struct Version {
+    /// The version of etcd in its status.
+    pub(super) api: String,
+    /// Such as `Graven 0.4.0`, if its metrics could be read.
+    pub(super) program: Option<String>,
+}
+
 impl Rounds<'_> {
     /// Measures one server in a new directory. Also returns the version that it reports.
-    pub(super) fn turn(&mut self, round: u32, command: &Command) -> Result<(RoundResult, String)> {
+    pub(super) fn turn(&mut self, round: u32, command: &Command) -> Result<(RoundResult, Version)> {
         self.client_threads = command.cores.as_ref().map_or(1, |cores| cores.client_threads);
         let stage =
             |what: &str| format!("round {round} of {}, {}: {what}", self.arguments.rounds, command.name);
@@ -73,6 +82,7 @@ impl Rounds<'_> {
         drop(affinity);
         let affinity = cores.map(|cores| Affinity::set(&cores.client)).transpose()?;
         let leader = self.leader(&mut server)?;
+        let program = ActivityMeter::start(&server.target(&[leader])).and_then(|meter| meter.server_name());
         let parity = self.parity(&mut server, leader, if round == 1 { PARITY_SAMPLES } else { 1 })?;
         let steal_share = measure::steal_meter();
         let (mut samples, mut failovers, mut bytes) = (Vec::new(), Vec::new(), None);
@@ -105,7 +115,7 @@ impl Rounds<'_> {
         }
         let steal_share = Some(steal_share()).filter(|share| *share > MAX_STEAL_SHARE);
         server.check()?;
-        let version = server.first().version.clone();
+        let version = Version { api: server.first().version.clone(), program };
         drop(server);
         drop(affinity);
         self.disks.cool_down(self.stop)?;

@@ -156,7 +156,7 @@ pub(super) fn durability(document: &Document) -> Table {
         };
         table.row([
             Cell::from(server.name.clone()),
-            Cell::from(server.version.clone()),
+            Cell::from(server.program.as_ref().unwrap_or(&server.version).clone()),
             verdict,
             Cell::from(server.durability.how.clone()),
         ]);

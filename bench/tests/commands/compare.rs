@@ -233,6 +233,7 @@ mod timed {
         assert!(!is_doubted || stdout.contains("CAUTION: "), "{stdout}");
         assert_eq!(is_caught, stderr.contains("acknowledges puts before they are durable"), "{stderr}");
 
+        assert!(stdout.contains(concat!("| Graven ", env!("CARGO_PKG_VERSION"))), "{stdout}");
         for (server, name) in servers.iter().zip(["honest", "liar"]) {
             assert_eq!(server["name"], name);
             assert!(server["version"].as_str().unwrap().starts_with("3."), "{server}");
