@@ -59,7 +59,11 @@ impl Level {
             is_large && at.seconds + round <= end
         });
         let since = fall.map_or(0.0, |at| at.seconds);
-        let from = window.min(end - STEADY_SHARE * (end - since));
+        let mut from = window.min(end - STEADY_SHARE * (end - since));
+        if fall.is_some_and(|at| !is_sudden(samples, at)) {
+            // The fall of an even decline is in its middle, and less than half of the decline can look flat.
+            from = from.min(end / 2.0);
+        }
         let start = |number: usize| from + (end - from) * number as f64 / ROUNDS as f64;
         let (level, recent) = (rate(samples, from.max(since), end), rate(samples, since.max(window), end));
         // Long rounds would hide a fall that has just begun.
@@ -70,17 +74,18 @@ impl Level {
     }
 }
 
+/// Whether the rate was still near its mean just before `at`, and clearly lower just after it.
+fn is_sudden(samples: &[Sample], at: Sample) -> bool {
+    let time = (at.seconds / 5.0).min(last(samples).seconds - at.seconds);
+    let before = rate(samples, at.seconds - time, at.seconds);
+    let after = rate(samples, at.seconds, at.seconds + time);
+    MIN_FALL * before > at.writes / at.seconds && before > MIN_FALL * after
+}
+
 /// The first sudden and lasting fall of the rate. Neither a gradual decline nor a stall is the end of a cache.
 pub(crate) fn cache_end(samples: &[Sample], round: f64) -> Option<Sample> {
     let end = last(samples).seconds;
     let until = |at: &Sample| &samples[..samples.partition_point(|sample| sample.seconds <= at.seconds)];
-    let is_sudden = |at: &Sample| {
-        let time = (at.seconds / 5.0).min(end - at.seconds);
-        let before = rate(samples, at.seconds - time, at.seconds);
-        // The rate was still near its mean, and then it fell.
-        MIN_FALL * before > at.writes / at.seconds
-            && before > MIN_FALL * rate(samples, at.seconds, at.seconds + time)
-    };
     let is_lasting = |at: &Sample| {
         let time = at.seconds.min(round);
         let mut later = samples.iter().map(|sample| sample.seconds).filter(|to| *to >= at.seconds + time);
@@ -89,7 +94,10 @@ pub(crate) fn cache_end(samples: &[Sample], round: f64) -> Option<Sample> {
     };
     // A cache of a few gigabytes lasts for much less than a round.
     let fall = |samples| Level::of(samples, round).fall.or_else(|| Level::of(samples, round / 5.0).fall);
-    std::iter::successors(fall(samples), |at| fall(until(at))).filter(is_sudden).filter(is_lasting).last()
+    std::iter::successors(fall(samples), |at| fall(until(at)))
+        .filter(|at| is_sudden(samples, *at))
+        .filter(is_lasting)
+        .last()
 }
 
 /// Whether the last round was not clearly faster than `steady_rate`.
@@ -175,7 +183,7 @@ mod tests {
     #[test]
     fn a_slow_decline_is_neither_steady_nor_a_cache() {
         let rate = |second: f64| 100.0 + 900.0 * (-second / 500.0).exp();
-        for seconds in [200, 500, 1000, 2000] {
+        for seconds in (120..2000).step_by(20) {
             assert!(!Level::of(&samples(seconds, rate), 10.0).steady, "{seconds}");
         }
         let found = Level::of(&samples(5000, rate), 10.0);
