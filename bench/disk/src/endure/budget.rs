@@ -42,6 +42,11 @@ impl Space {
         self.size / 10
     }
 
+    /// A drive need not collect garbage until it has used the free space and its spare area, of about a tenth.
+    pub(super) fn min_steady_bytes(self, fill_bytes: u64) -> u64 {
+        self.size.saturating_sub(self.used + fill_bytes) + self.size / 10
+    }
+
     /// The fill level with `more` bytes, as `df` computes it.
     pub(super) fn percent_with(self, more: u64) -> f64 {
         100.0 * (self.used + more) as f64 / (self.used as f64 + self.free as f64)
@@ -98,9 +103,10 @@ impl Budget {
         }
         let announcement = format!(
             "measuring {dir}: writes up to {write} and takes {takes}; {} and slows other users of the disk; \
-             everything is removed at the end{}",
+             everything is removed at the end{}{}",
             duration_text(arguments, check),
-            fill_text(arguments, space, fill_bytes)
+            fill_text(arguments, space, fill_bytes),
+            steady_text(arguments, space.min_steady_bytes(fill_bytes))
         );
         // The margin is for metadata, which is known only afterwards.
         let check_bytes = check.written + (write_bytes - fill_bytes - check.written) / 20;
@@ -153,6 +159,18 @@ fn fill_text(arguments: &Arguments, space: Space, fill_bytes: u64) -> String {
     format!("\nthe fill writes {size}{level}: that takes {fast} at 1 GiB/s, or {slow} at 100 MiB/s")
 }
 
+/// On a large drive, the default time can be too short. The user should know that before the fill wears the drive.
+fn steady_text(arguments: &Arguments, min_bytes: u64) -> String {
+    if arguments.fill.is_none() || !arguments.loads().contains(&Load::Random) {
+        return String::new();
+    }
+    let (least, rate) =
+        (bytes(min_bytes), bytes((min_bytes as f64 / arguments.max_time.as_secs_f64()) as u64));
+    format!(
+        "\na steady rate needs over {least} of overwrites: if they are slower than {rate}/s, give a longer --max-time"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -179,6 +197,10 @@ mod tests {
         {
             assert!(found.announcement.contains(expected), "{found:?}");
         }
+        assert!(
+            found.announcement.contains("355 GiB of overwrites: if they are slower than 101 MiB/s"),
+            "{found:?}"
+        );
         let found = budget("--fill 90%", 200).unwrap();
         assert!(found.announcement.contains("to 88 % full (less than --fill"), "{found:?}");
         assert_eq!(budget("--depth 8 --write 200G", 0).unwrap().fill_bytes, 50 << 30);

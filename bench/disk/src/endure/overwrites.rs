@@ -69,9 +69,7 @@ pub(super) fn measure(
         arguments.depth(),
         left - kept_for_reads,
     )?;
-    // A drive need not collect garbage until it has used the free space and its spare area, of about a tenth.
-    let unused_bytes = space.size.saturating_sub(space.used + files.bytes()) + space.size / 10;
-    let min_steady_bytes = arguments.fill.map_or(0, |_| unused_bytes);
+    let min_steady_bytes = arguments.fill.map_or(0, |_| space.min_steady_bytes(files.bytes()));
     let result =
         session.run_load(&mut writers, &mut endurance.loads, min_steady_bytes, |level, written| {
             // SNIA's test also writes twice the capacity.

@@ -9,6 +9,7 @@ use measure::{DirOwner, DriveSensors, Error, Progress, Result, Stop, WorkDir, fr
 
 use super::arguments::Arguments;
 use super::budget::{Budget, Space};
+use super::images;
 use super::recording::Recording;
 use super::writers::Writers;
 use crate::check::Plan;
@@ -49,6 +50,10 @@ impl Session<'_> {
         }
         let space = Space::of(dir)?;
         let budget = Budget::new(arguments, space, &check.cost())?;
+        if budget.fill_bytes > 0 {
+            let flag = if arguments.fill.is_some() { "--fill" } else { "--space" };
+            stalls.time(|| images::ensure_room(dir, budget.fill_bytes + check.cost().peak_bytes, flag))?;
+        }
         note(format_args!("{}", budget.announcement));
         Ok(Session { arguments, stalls, work, space, budget, sensors: DriveSensors::of(dir), check, stop })
     }

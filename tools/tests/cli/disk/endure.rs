@@ -257,6 +257,16 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn a_fill_must_fit_below_a_sparse_image() {
+        let output = in_namespace(&format!(
+            r#"mount -t tmpfs -o size=100m none "$1"; cd "$1"; truncate -s 1G image; mkdir disk
+            mkfs.ext4 -q -O ^has_journal image; mount -o loop image disk; exec "$2" endure disk {SHORT} --fill 60"#
+        ));
+        assert_rejected(&output, "give a smaller --fill");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn overwrites_take_no_more_space_on_btrfs() {
         let output = in_namespace(
             r#"cd "$1"; truncate -s 400M image; mkfs.btrfs -q image >&2; mkdir disk
