@@ -124,9 +124,19 @@ impl Store for Graven {
         Ok(self.0.defragment()?)
     }
 
-    /// Closing would leave an automatic compaction unfinished, and its cost uncounted.
+    /// Closing would leave compaction and compression unfinished, and their cost uncounted.
     fn close(self: Box<Self>) -> Result<()> {
         self.0.member().wait_for_compaction()?;
+        // This also brings the status up to date.
+        self.0.member().checkpoint()?;
+        self.wait_until_idle()?;
         Ok(self.0.close()?)
+    }
+
+    fn is_busy(&self) -> Result<bool> {
+        let member = self.0.member();
+        // The status of a store that has failed never changes.
+        member.check()?;
+        Ok(member.maintenance().is_compressing)
     }
 }

@@ -307,6 +307,12 @@ impl Store {
             && self.has_enough_new_extents()
     }
 
+    /// Whether compression has a backlog, which it processes even if no write follows. Cheap.
+    #[doc(hidden)]
+    pub fn has_compression_backlog(&self) -> bool {
+        self.compressor.running.is_some() || self.compressor.is_behind || self.is_rewriting_values()
+    }
+
     /// Whether values from before [`Store::set_compression`] or [`Store::rewrite_values`] remain to be visited.
     pub fn is_rewriting_values(&self) -> bool {
         self.compressor.rewrite.is_some()

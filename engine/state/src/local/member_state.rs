@@ -27,6 +27,9 @@ pub struct MaintenanceStatus {
     pub compacted_revision: i64,
     /// Whether a defragmentation is running.
     pub is_defragmenting: bool,
+    /// Whether values are being compressed in the background. For measurements.
+    #[doc(hidden)]
+    pub is_compressing: bool,
     /// The memory of the changes that wait for a checkpoint.
     #[doc(hidden)]
     pub changed_bytes: usize,
@@ -97,6 +100,7 @@ impl MemberState {
             checkpoints: 0,
             compacted_revision: 0,
             is_defragmenting: false,
+            is_compressing: store.has_compression_backlog(),
             changed_bytes: 0,
             is_disk_full: false,
             is_out_of_space: false,

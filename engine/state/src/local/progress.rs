@@ -129,6 +129,7 @@ impl Progress {
         status.sizes = state.store().sizes();
         status.changed_bytes = state.store().checkpoint_backlog().dirty_bytes;
         status.is_disk_full = state.store().room_on_full_disk().is_some();
+        status.is_compressing = state.store().has_compression_backlog();
         status.is_out_of_space = maintainer.is_out_of_space();
         status.is_defragmenting = maintainer.is_defragmenting();
         if !status.is_defragmenting {
