@@ -3,7 +3,7 @@
 //! The file also holds the index of the keys, free pages, pages that wait for a checkpoint, and pages that old views pin.
 //! All of those depend on the timing of maintenance, or have no counterpart in etcd's file.
 
-use super::records::revision_of;
+use super::records::{record_in, revision_of};
 use crate::btree::{Cursor, Tree};
 use crate::error::Error;
 use crate::mvcc::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};
@@ -88,7 +88,8 @@ impl Store {
 impl Contents<'_> {
     /// A revision from the compact one on, after which the history has at least `bytes`, and little more. `None` if the
     /// history is shorter. Bytes count before compression. In a store without compressed values it reads no records,
-    /// and one page per hundred extents. In others it reads only the records up to the result.
+    /// and one page per hundred extents. In others it reads the records before or after the result, whichever
+    /// are fewer.
     pub fn revision_before_last_bytes(&self, bytes: u64) -> Result<Option<i64>, Error> {
         if let Some(recent) = self.recent() {
             return self.revision_before_last_plain_bytes(recent, bytes);
@@ -117,16 +118,50 @@ impl Contents<'_> {
 
     /// Reads the headers of the records, because one compressed extent may hold many megabytes.
     fn revision_before_last_plain_bytes(&self, recent: Recent, bytes: u64) -> Result<Option<i64>, Error> {
+        let is_near_end = bytes < recent.bytes / 2;
+        let first_kept = if is_near_end {
+            self.search_backward(recent, bytes)?
+        } else {
+            self.search_forward(recent, bytes)?
+        };
+        Ok(first_kept.map(|main| main - 1).filter(|revision| *revision >= self.compact_revision()))
+    }
+
+    /// The main revision of the last record from which on the history has `bytes`.
+    fn search_forward(&self, recent: Recent, bytes: u64) -> Result<Option<i64>, Error> {
         let mut records = self.records(recent.from);
         let mut total = recent.bytes;
-        let mut revision = None;
+        let mut main = None;
         while total >= bytes
             && let Some(record) = records.try_next()?
         {
-            revision = Some(record.revision.main - 1);
+            main = Some(record.revision.main);
             total = total.saturating_sub(recent.bytes_of(&record)?);
         }
-        Ok(revision.filter(|revision| *revision >= self.compact_revision()))
+        Ok(main)
+    }
+
+    /// Like [`Contents::search_forward`], if `recent` has at least `bytes`. It stops at the oldest revision, which may
+    /// be a load of any size that no compaction can split.
+    fn search_backward(&self, recent: Recent, bytes: u64) -> Result<Option<i64>, Error> {
+        let Some(oldest) = self.records(recent.from).try_next()? else { return Ok(None) };
+        let mut total = 0;
+        let mut last = Revision::END;
+        while let Some(extent) = self.for_scan().extent_of(last)?.filter(|extent| extent.first <= last) {
+            for index in (0..extent.len()).rev() {
+                let record = record_in(&extent, index)?;
+                total += recent.bytes_of(&record)?;
+                if total >= bytes || record.revision.main <= oldest.revision.main {
+                    return Ok(Some(record.revision.main));
+                }
+            }
+            last = match extent.first {
+                Revision { main: 0, .. } => break,
+                Revision { main, sub: 0 } => Revision::new(main - 1, i64::MAX),
+                Revision { main, sub } => Revision::new(main, sub - 1),
+            };
+        }
+        Ok(None)
     }
 }
 
