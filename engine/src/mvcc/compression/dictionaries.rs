@@ -65,6 +65,25 @@ impl Usage {
     }
 }
 
+/// The dictionary of the previous value of a range, which the next value often has too.
+#[derive(Default)]
+pub(crate) struct LastDictionary<'v> {
+    id: u64,
+    content: Option<&'v [u8]>,
+}
+
+impl<'v> LastDictionary<'v> {
+    /// A dictionary for decompression. All calls must pass the same contents.
+    #[inline]
+    pub(super) fn get(&mut self, contents: &Contents<'v>, id: u64) -> Result<Option<&'v [u8]>, Error> {
+        if self.content.is_none() || self.id != id {
+            // The value's checksum detects wrong bytes from the dictionary, so its pages need no new verification.
+            *self = LastDictionary { id, content: contents.trusting().dictionary(id)? };
+        }
+        Ok(self.content)
+    }
+}
+
 impl<'v> Contents<'v> {
     pub(super) fn dictionary(&self, id: u64) -> Result<Option<&'v [u8]>, Error> {
         self.lookup(schema::DICTIONARIES, &key(id, CONTENT))

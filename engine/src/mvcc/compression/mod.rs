@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use mutants::fault;
 
-pub(crate) use dictionaries::{Usage, check_entry};
+pub(crate) use dictionaries::{LastDictionary, Usage, check_entry};
 pub(crate) use job::{Job, JobDone};
 pub(crate) use progress::Progress;
 pub(crate) use retained::Retained;

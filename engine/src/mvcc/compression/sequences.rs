@@ -19,6 +19,7 @@
 //! Numbers are little endian. An object differs from a similar one in names, ids and times, so most copies keep the
 //! alignment or change it a little.
 
+use crate::mmap::prefetch_line;
 use crate::mvcc::layout::varint;
 
 pub(super) const MAX_COPY_BYTES: usize = u16::MAX as usize;
@@ -37,6 +38,10 @@ const LONG_COPY: usize = 255;
 
 /// The decoder copies this many bytes at once where they fit, and then overwrites the excess.
 const WIDE_BYTES: usize = 32;
+
+// Most sequences of a text have at most these lengths.
+const SHORT_LITERALS: usize = 16;
+const SHORT_COPY: usize = 48;
 
 // The kinds of source, by the length of the field.
 const ALIGNED: usize = 0;
@@ -126,12 +131,13 @@ pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start
     let mut at = start;
     let mut alignment = 0_usize;
     while !input.is_empty() {
-        let header = first_word(input) as usize;
-        let kind = header & KIND_MASK;
-        let mut literals = (header >> LITERALS_SHIFT) & LONG_LITERALS;
-        let mut len = (header >> COPY_SHIFT) & LONG_COPY;
-        // This also has the bytes after the source field, which each kind masks.
-        let field = header >> SOURCE_SHIFT;
+        if let Some(next) = decode_short(input, dictionary, text, at, alignment) {
+            (input, at, alignment) = next;
+            continue;
+        }
+
+        let header = Header::of(input);
+        let Header { kind, mut literals, mut len, .. } = header;
         input = input.get(HEADER_BYTES + kind..)?;
         if literals == LONG_LITERALS {
             literals = usize::try_from(varint::take(&mut input)?).ok()?;
@@ -147,17 +153,103 @@ pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start
         at += literals;
 
         if kind == BACK {
-            copy_back(text, at, field & 0xffff, len)?;
+            copy_back(text, at, header.distance(), len)?;
         } else if len > 0 {
-            let shifted = alignment.wrapping_add_signed((field as i8).into());
-            let absolute = (field & 0xff_ffff).wrapping_sub(at);
-            // This is a table, because a branch on the kind would often be mispredicted. `BACK` does not get here.
-            alignment = [alignment, shifted, 0, absolute][kind];
+            alignment = header.alignment(alignment, at);
             copy(text.get_mut(at..)?, dictionary.get(at.wrapping_add(alignment)..)?, len)?;
         }
         at += len;
     }
     (at == text.len()).then_some(())
+}
+
+/// Decodes one sequence with two copies of fixed lengths, and returns the next `input`, `at` and `alignment`. `None` if
+/// it is long, overlaps its source, or is near the end of a buffer. It changes no byte before `at`.
+#[inline(always)]
+fn decode_short<'i>(
+    input: &'i [u8],
+    dictionary: &[u8],
+    text: &mut [u8],
+    at: usize,
+    alignment: usize,
+) -> Option<(&'i [u8], usize, usize)> {
+    let sequence = input.get(..HEADER_BYTES + ABSOLUTE + SHORT_LITERALS)?;
+    let header = Header::of(sequence);
+    let Header { kind, literals, len, .. } = header;
+    if literals > SHORT_LITERALS || !(1..=SHORT_COPY).contains(&len) {
+        return None;
+    }
+    let literals_at = HEADER_BYTES + kind;
+    let to = text.get_mut(at..)?.get_mut(..SHORT_LITERALS + SHORT_COPY)?;
+    to[..SHORT_LITERALS].copy_from_slice(&sequence[literals_at..][..SHORT_LITERALS]);
+
+    let at = at + literals;
+    let alignment = header.alignment(alignment, at);
+    let source = match kind {
+        BACK if len > header.distance() => return None,
+        BACK => text.get(at.checked_sub(header.distance())?..)?,
+        _ => dictionary.get(at.wrapping_add(alignment)..)?,
+    };
+    let copied: [u8; SHORT_COPY] = *source.first_chunk()?;
+    *text.get_mut(at..)?.first_chunk_mut()? = copied;
+    Some((&input[literals_at + literals..], at + len, alignment))
+}
+
+/// Prefetches the sources at absolute offsets into the CPU cache, up to the first sequence with a long length.
+pub(super) fn prefetch_sources(mut input: &[u8], dictionary: &[u8]) {
+    while input.len() >= size_of::<u64>() {
+        let header = Header::of(input);
+        let offset = if header.kind == ABSOLUTE { header.offset() } else { 0 };
+        prefetch_line(dictionary.as_ptr().wrapping_add(offset));
+        if header.literals == LONG_LITERALS || header.len == LONG_COPY {
+            return;
+        }
+        input = input.get(HEADER_BYTES + header.kind + header.literals..).unwrap_or_default();
+    }
+}
+
+/// The start of a sequence.
+#[derive(Clone, Copy)]
+struct Header {
+    kind: usize,
+    literals: usize,
+    len: usize,
+    /// This also has the bytes after the source field, which each kind masks.
+    field: usize,
+}
+
+impl Header {
+    #[inline(always)]
+    fn of(sequence: &[u8]) -> Header {
+        let word = first_word(sequence) as usize;
+        Header {
+            kind: word & KIND_MASK,
+            literals: (word >> LITERALS_SHIFT) & LONG_LITERALS,
+            len: (word >> COPY_SHIFT) & LONG_COPY,
+            field: word >> SOURCE_SHIFT,
+        }
+    }
+
+    /// Only for the kind `BACK`.
+    #[inline(always)]
+    fn distance(self) -> usize {
+        self.field & 0xffff
+    }
+
+    /// Only for the kind `ABSOLUTE`.
+    #[inline(always)]
+    fn offset(self) -> usize {
+        self.field & 0xff_ffff
+    }
+
+    /// The alignment after a copy to `at`.
+    #[inline(always)]
+    fn alignment(self, previous: usize, at: usize) -> usize {
+        let shifted = previous.wrapping_add_signed((self.field as i8).into());
+        let absolute = self.offset().wrapping_sub(at);
+        // This is a table, because a branch on the kind would often be mispredicted.
+        [previous, shifted, previous, absolute][self.kind]
+    }
 }
 
 /// The first eight bytes, padded with zeros.
@@ -202,6 +294,39 @@ fn copy_back(text: &mut [u8], mut at: usize, distance: usize, len: usize) -> Opt
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Each kind of source, around the limits of a short sequence and near the ends of all buffers.
+    #[test]
+    fn short_and_long_sequences_decode_alike() {
+        let dictionary = Vec::from_iter((0..500_u32).map(|at| (at % 251) as u8));
+        for literals in [0, 1, SHORT_LITERALS, SHORT_LITERALS + 1] {
+            for len in 1..=SHORT_COPY + 1 {
+                let offsets = [60 + literals, 50, 300, 500 - len].map(Source::Dictionary);
+                let distances = [1, 20, 48, 60].map(Source::Back);
+                for source in offsets.into_iter().chain(distances) {
+                    let mut text = Vec::from_iter((0..=255).rev().take(60 + literals));
+                    for at in 0..len {
+                        text.push(match source {
+                            Source::Dictionary(offset) => dictionary[offset + at],
+                            Source::Back(distance) => text[text.len() - usize::from(distance)],
+                        });
+                    }
+                    for tail in [0, 20, 60] {
+                        text.extend(0..tail);
+                        let mut out = Vec::new();
+                        let mut writer = Writer::new(&text, 60, &mut out);
+                        writer.copy(60 + literals, len, source);
+                        writer.finish();
+                        let mut decoded = text.clone();
+                        decoded[60..].fill(0);
+                        prefetch_sources(&out[..out.len() / 2], &[]);
+                        assert_eq!(decode(&out, &dictionary, &mut decoded, 60), Some(()));
+                        assert_eq!(decoded, text);
+                    }
+                }
+            }
+        }
+    }
 
     #[test]
     fn matches_the_documented_format() {

@@ -38,7 +38,7 @@ pub fn fuzz_compressed_value(input: &[u8]) {
         // Buffers are reused, so no byte of an earlier value may remain.
         let [one, other] = [0, 0xff].map(|earlier| {
             let mut out = vec![earlier; event.plain_len().min(1 << 16)];
-            let result = event.decompress(DICTIONARY, &mut out);
+            let result = event.decompress(DICTIONARY, event.resize(&mut out));
             assert!(out.len() == event.plain_len() && out.capacity() <= input.len() * MAX_RATIO);
             matches!(result, Ok(()) | Err("has the wrong checksum")).then_some(out)
         });
@@ -67,7 +67,7 @@ fn round_trip(value: &[u8]) -> Option<Vec<u8>> {
     event.extend_from_slice(LEASE);
     let parsed = CompressedEvent::of(stored(&event)).ok().flatten();
     let mut out = Vec::new();
-    assert_eq!(parsed.map(|parsed| parsed.decompress(DICTIONARY, &mut out)), Some(Ok(())));
+    assert_eq!(parsed.map(|parsed| parsed.decompress(DICTIONARY, parsed.resize(&mut out))), Some(Ok(())));
     assert!(out == plain, "the value has changed");
     Some(event)
 }

@@ -576,6 +576,74 @@ fn retention_counts_bytes_before_compression() {
     }
 }
 
+#[test]
+fn retention_reads_little_of_a_large_revision() {
+    let mut fixture = Fixture::new(settings());
+    for keys in [3000, 1, 150, 2] {
+        let mut write = fixture.store.begin();
+        for number in 0..keys {
+            let value = [random(number, 150), vec![b'v'; 450]].concat();
+            write.put(&number.to_be_bytes(), &value, 0).unwrap();
+        }
+        write.finish().unwrap();
+    }
+    fixture.store.publish();
+    fixture.settle();
+    // These records stay in the open extent.
+    fixture.put_all("short/", |_| vec![b'v']);
+    let view = fixture.store.reader().view();
+    let contents = view.contents();
+    assert!(contents.has_compressed_values());
+
+    let mut rest = view.data_bytes();
+    let mut previous = None;
+    let mut records = contents.records(crate::Revision::default());
+    while let Some(record) = records.try_next().unwrap() {
+        if record.revision.sub == 0 {
+            assert_eq!(contents.revision_before_last_bytes(rest + 1).unwrap(), previous);
+            previous = Some(record.revision.main - 1);
+            assert_eq!(contents.revision_before_last_bytes(rest).unwrap(), previous);
+        }
+        rest -= record.data_bytes().unwrap();
+    }
+
+    fixture.store.expire_verifications();
+    let search = || assert_eq!(contents.revision_before_last_bytes(800_000).unwrap(), Some(1));
+    let pages = crate::page_counts::count_pages(search);
+    assert!((1..=48).contains(&pages.values), "{pages:?}");
+}
+
+#[test]
+fn a_range_reads_values_of_alternating_dictionaries() {
+    let mut fixture = Fixture::new(settings());
+    // Each value occurs twice, so it joins a dictionary. The probe sees only the zeros.
+    let value = |number: u64| [vec![0; 4096], random(number / 2, 56_000)].concat();
+    let mut write = fixture.store.begin();
+    for number in 0..48_u8 {
+        write.put(&[number % 3, number], &value(number.into()), 0).unwrap();
+    }
+    write.finish().unwrap();
+    fixture.store.publish();
+    fixture.settle();
+    assert!(fixture.dictionaries().len() > 1);
+    let view = fixture.store.reader().view();
+    let found = Vec::from_iter(view.range(&KeyRange::all(), 0).key_values().map(Result::unwrap));
+    assert_eq!(found.len(), 48);
+    assert!(found.iter().all(|found| found.value == value(found.key[1].into())));
+}
+
+#[test]
+fn the_backlog_lasts_until_old_values_are_compressed() {
+    let mut fixture = Fixture::new(None);
+    fixture.put_all("pod/", |number| similar(1, number));
+    fixture.settle();
+    assert!(!fixture.store.has_compression_backlog());
+    fixture.store.set_compression(settings());
+    assert!(fixture.store.has_compression_backlog());
+    fixture.settle();
+    assert!(!fixture.store.has_compression_backlog() && fixture.is_compressed("pod/100"));
+}
+
 /// A dictionary grows and loses records, and a compaction runs during a job. `settle` audits the store.
 fn compress_beside_compactions() {
     let mut fixture = Fixture::new(settings());

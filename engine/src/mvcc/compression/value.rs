@@ -18,6 +18,7 @@ use std::cell::RefCell;
 use bytes::BufMut;
 use zstd_safe::{CCtx, DCtx};
 
+use super::dictionaries::LastDictionary;
 use super::encoder::Encoder;
 use super::sequences;
 use crate::error::Error;
@@ -36,6 +37,8 @@ const MAX_EXCESS_BYTES: usize = 16;
 /// for sequences of this length that are more than a quarter of their value.
 const MIN_ZSTD_BYTES: usize = 2 << 10;
 const ZSTD_LEVEL: i32 = 1;
+/// A dictionary of this length seldom stays in the cache of a core.
+const LARGE_DICTIONARY_BYTES: usize = 256 << 10;
 
 thread_local! {
     static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
@@ -92,12 +95,23 @@ impl<'v> CompressedEvent<'v> {
         self.before.len() + field_len + self.after.len()
     }
 
-    /// Replaces `out` with the plain event. The error says what is wrong.
-    pub(super) fn decompress(&self, dictionary: &[u8], out: &mut Vec<u8>) -> Result<(), &'static str> {
+    /// Lets the cache misses in a large dictionary overlap.
+    fn prefetch_sources(&self, dictionary: &[u8]) {
+        if self.sequences_len == 0 && dictionary.len() >= LARGE_DICTIONARY_BYTES {
+            sequences::prefetch_sources(self.payload, dictionary);
+        }
+    }
+
+    /// Gives a buffer the length of the plain event.
+    pub(super) fn resize<'b>(&self, out: &'b mut Vec<u8>) -> &'b mut [u8] {
         // Only the bytes that a reused buffer lacks are cleared.
         out.reserve_exact(self.plain_len().saturating_sub(out.len()));
         out.resize(self.plain_len(), 0);
+        out
+    }
 
+    /// Writes the plain event to `out`, which has its length. The error says what is wrong.
+    pub(super) fn decompress(&self, dictionary: &[u8], out: &mut [u8]) -> Result<(), &'static str> {
         // The bytes before the value are written first, because its sequences may copy from them.
         let mut rest = &mut out[..];
         rest.put_slice(self.before);
@@ -254,7 +268,9 @@ impl<'v> Contents<'v> {
         buffer: &'b mut Vec<u8>,
     ) -> Result<&'b [u8], Error> {
         let Some(event) = CompressedEvent::of(record)? else { return Ok(record.event) };
-        self.decompress(record.revision, &event, buffer)?;
+        let result =
+            self.decompress(record.revision, &event, &mut LastDictionary::default(), event.resize(buffer));
+        result.inspect_err(|_| buffer.clear())?;
         Ok(buffer)
     }
 
@@ -262,23 +278,54 @@ impl<'v> Contents<'v> {
     #[inline]
     pub(crate) fn retain_record(&self, record: StoredRecord<'v>) -> Result<&'v [u8], Error> {
         let Some(event) = CompressedEvent::of(record)? else { return Ok(record.event) };
-        self.retained().get_or_insert(record.revision, |copy| self.decompress(record.revision, &event, copy))
+        self.retain(record.revision, &event, &mut LastDictionary::default())
+    }
+
+    /// Like [`Contents::retain_record`], but returns only the value, which must be compressed.
+    pub(crate) fn retain_value(
+        &self,
+        record: StoredRecord<'v>,
+        last: &mut LastDictionary<'v>,
+    ) -> Result<&'v [u8], Error> {
+        let changed = || invalid(record.revision, "has changed while it was read");
+        let event = CompressedEvent::of(record)?.ok_or_else(changed)?;
+        let plain = self.retain(record.revision, &event, last)?;
+        if plain.len() != event.plain_len() {
+            return Err(changed());
+        }
+        let end = plain.len() - event.after.len();
+        Ok(&plain[end - event.value_len..end])
+    }
+
+    fn retain(
+        &self,
+        revision: Revision,
+        event: &CompressedEvent<'_>,
+        last: &mut LastDictionary<'v>,
+    ) -> Result<&'v [u8], Error> {
+        let decompress = |copy: &mut [u8]| {
+            // Decompression reports a missing or corrupt dictionary.
+            if let Ok(Some(dictionary)) = last.get(self, event.dictionary) {
+                event.prefetch_sources(dictionary);
+            }
+            self.decompress(revision, event, last, copy)
+        };
+        self.retained().get_or_insert(revision, event.plain_len(), decompress)
     }
 
     fn decompress(
         &self,
         revision: Revision,
         event: &CompressedEvent<'_>,
-        out: &mut Vec<u8>,
+        last: &mut LastDictionary<'v>,
+        out: &mut [u8],
     ) -> Result<(), Error> {
-        // The value's checksum detects wrong bytes from the dictionary, so its pages need no new verification.
-        let result = match self.trusting().dictionary(event.dictionary) {
+        let result = match last.get(self, event.dictionary) {
             Ok(Some(dictionary)) => event.decompress(dictionary, out).map_err(|what| invalid(revision, what)),
             Ok(None) => Err(invalid(revision, "its dictionary is missing")),
             Err(error) => Err(error),
         };
         if result.is_err() {
-            out.clear();
             // If a page has changed since it was verified, report that page.
             let contents = self.verifying();
             contents.dictionary(event.dictionary)?;

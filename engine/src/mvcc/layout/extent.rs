@@ -293,6 +293,16 @@ impl<'v> Extent<'v> {
         &self.directory[end.saturating_sub(2 * DIR_ENTRY_BYTES)..end]
     }
 
+    /// Like [`Extent::first_probe`], without reading the header of the extent's `bytes`. It assumes that no revision
+    /// is missing, and that all records have the same main revision or each has its own.
+    #[inline]
+    pub(crate) fn likely_entries(first: Revision, bytes: &[u8], revision: Revision) -> &[u8] {
+        let wanted = dir_entry(first, revision, 0).unwrap_or(0);
+        let index = main_distance(wanted).max(sub_distance(wanted).into()) as usize;
+        let end = bytes.len().saturating_sub(index.saturating_mul(DIR_ENTRY_BYTES));
+        &bytes[end.saturating_sub(2 * DIR_ENTRY_BYTES)..end]
+    }
+
     /// Validates the directory and every record.
     pub(crate) fn check(&self) -> Result<(), String> {
         let mut before = None;

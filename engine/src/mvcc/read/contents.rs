@@ -13,9 +13,10 @@ use crate::btree::{
     BucketView, CopyingCursor, Cursor, OpenBytes, ReadContext, ReadMode, ReadTxn, Tree, Trust, Value,
 };
 use crate::error::Error;
+use crate::mmap::prefetch;
 use crate::mvcc::compression::Retained;
 use crate::mvcc::inconsistencies::{malformed_head, malformed_record, misplaced_record};
-use crate::mvcc::layout::extent::Location;
+use crate::mvcc::layout::extent::{Extent, Location};
 use crate::mvcc::layout::head::StoredHead;
 use crate::mvcc::layout::record::{Event, Record};
 use crate::mvcc::layout::state::State;
@@ -327,7 +328,11 @@ impl<'v> Contents<'v> {
             }
             Located::Parsed(extent) => record_of(&extent, revision)?,
             Located::Extent(first, value) => {
-                let extent = parse_extent(first, finder.value(value)?)?;
+                // These cache misses would otherwise follow each other.
+                prefetch(finder.pager().first_bytes(value));
+                let bytes = finder.value(value)?;
+                prefetch(Extent::likely_entries(first, bytes, revision));
+                let extent = parse_extent(first, bytes)?;
                 record_of(&extent, revision)?
             }
         };

@@ -3,6 +3,7 @@
 use super::contents::Contents;
 use super::key_state::Stored;
 use crate::error::Error;
+use crate::mvcc::compression::LastDictionary;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::record::Event;
 use crate::mvcc::{Head, KeyValueRef, StoredRecord};
@@ -109,8 +110,8 @@ impl<'k, 'v> Item<'k, 'v> {
     pub fn key_value(&self) -> Result<KeyValueRef<'v>, Error> {
         let mut event = self.event()?;
         if event.is_compressed {
-            let plain = self.contents.retain_record(self.as_stored(event.bytes))?;
-            event = self.parse(plain)?;
+            event.value =
+                self.contents.retain_value(self.as_stored(event.bytes), &mut LastDictionary::default())?;
         }
         Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
     }

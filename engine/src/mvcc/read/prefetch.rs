@@ -18,10 +18,11 @@ use crate::btree::Page;
 use crate::error::Error;
 use crate::inline_vec::InlineVec;
 use crate::mmap::{prefetch, prefetch_line};
+use crate::mvcc::compression::LastDictionary;
 use crate::mvcc::layout::extent::{Extent, Location};
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::{Event, Record};
-use crate::mvcc::{Head, KeyValueRef, Revision};
+use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord};
 use crate::short_bytes::{is_equal, strip_prefix};
 
 /// A whole record is prefetched this many keys before the caller reads it.
@@ -103,6 +104,7 @@ pub(crate) struct Prefetch<'v> {
     key: Vec<u8>,
     /// The index in the batch and the extent of each record that must be searched in a directory.
     searches: InlineVec<(usize, Located<'v>), 1>,
+    dictionary: LastDictionary<'v>,
 }
 
 /// An existing key in the batch, identified by its leaf and index.
@@ -237,10 +239,13 @@ impl<'v> Prefetch<'v> {
     ) -> Result<Option<KeyValueRef<'v>>, Error> {
         self.prefetch_records();
         if let Some(key) = self.keys.get(self.next)
-            && let Some(event) = key.event()
-            && !event.is_compressed
+            && let Some(mut event) = key.event()
         {
             self.next += 1;
+            if event.is_compressed {
+                let record = StoredRecord { revision: key.head.revision(), event: event.bytes };
+                event.value = contents.retain_value(record, &mut self.dictionary)?;
+            }
             return Ok(Some(KeyValueRef { key: event.key, value: event.value, head: key.head }));
         }
         let Some(item) = self.take(contents)? else { return Ok(None) };
