@@ -9,12 +9,11 @@ use rustix::fs::{FlockOperation, flock, statvfs};
 
 use crate::cleanup::{PanicCleanup, remove_with_retries};
 use crate::error::{Error, Result};
+use crate::public_text::printable;
+use crate::storage::Storage;
 
 /// Marks a work directory as ours. Its user holds a lock on this file.
 const MARKER_FILE: &str = "made-by-graven";
-
-/// The `statfs` magic numbers of in-memory file systems.
-const IN_MEMORY: [(u64, &str); 2] = [(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
 
 /// The binary that creates a work directory. It determines the directory's name and the error messages.
 #[derive(Clone, Copy, Debug)]
@@ -91,6 +90,7 @@ impl WorkDir {
 impl Drop for WorkDir {
     fn drop(&mut self) {
         // If this fails, the next run removes the rest.
+        remove_all_but_marker(&self.path);
         remove_with_retries(&self.path);
     }
 }
@@ -122,18 +122,10 @@ impl Drop for ScratchDir {
 /// The bytes available in `dir`. `u64::MAX` on an in-memory file system without a size limit.
 pub fn free_bytes(dir: &Path) -> Result<u64> {
     let found = statvfs(dir).map_err(|error| Error::io("get the free space of", dir)(error.into()))?;
-    if found.f_blocks == 0 && in_memory(dir).is_some() {
+    if found.f_blocks == 0 && Storage::of(dir).memory.is_some() {
         return Ok(u64::MAX);
     }
     Ok(found.f_bavail.saturating_mul(found.f_frsize))
-}
-
-/// The name of the file system, if it is an in-memory one.
-pub(crate) fn in_memory(dir: &Path) -> Option<&'static str> {
-    let found = rustix::fs::statfs(dir).ok()?;
-    // The type of `f_type` is signed on some architectures and 32 bits wide on others.
-    let magic = found.f_type as u64 & 0xffff_ffff;
-    IN_MEMORY.iter().find(|(known, _)| *known == magic).map(|(_, name)| *name)
 }
 
 fn remove_leftover(path: &Path, owner: DirOwner) -> Result<()> {
@@ -143,7 +135,19 @@ fn remove_leftover(path: &Path, owner: DirOwner) -> Result<()> {
     };
     lock(&mark)
         .map_err(|_| usage(path, &format!("is in use by another {program}: wait or give {option}")))?;
+    remove_all_but_marker(path);
     fs::remove_dir_all(path).map_err(|error| usage(path, &format!("cannot be removed: {error}")))
+}
+
+/// Removing large files takes long. If the process is killed meanwhile, the next run needs the marker to continue.
+fn remove_all_but_marker(dir: &Path) {
+    if dir.is_symlink() {
+        return;
+    }
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    for path in entries.map(|entry| entry.path()).filter(|path| !path.ends_with(MARKER_FILE)) {
+        let _ = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));
+    }
 }
 
 fn lock(mark: &File) -> io::Result<()> {
@@ -151,7 +155,7 @@ fn lock(mark: &File) -> io::Result<()> {
 }
 
 pub(crate) fn usage(path: &Path, what: &str) -> Error {
-    Error::Usage(format!("{} {what}", path.display()))
+    Error::Usage(printable(&format!("{} {what}", path.display())))
 }
 
 #[cfg(test)]
@@ -170,6 +174,23 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "only the marker is left");
         drop(dir);
         assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn removes_the_marker_last() {
+        use rustix::fs::inotify;
+
+        let parent = tempfile::tempdir().unwrap();
+        let dir = WorkDir::create(parent.path(), DIR_OWNER).unwrap();
+        (0..50).for_each(|number| fs::write(dir.path().join(number.to_string()), "").unwrap());
+        let events = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
+        inotify::add_watch(&events, dir.path(), inotify::WatchFlags::DELETE).unwrap();
+        drop(dir);
+        let mut buffer = [std::mem::MaybeUninit::uninit(); 512];
+        let mut reader = inotify::Reader::new(events, &mut buffer);
+        for _ in 0..50 {
+            assert_ne!(reader.next().unwrap().file_name().unwrap().to_str(), Ok(MARKER_FILE));
+        }
     }
 
     #[test]
