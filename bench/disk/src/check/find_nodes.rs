@@ -123,7 +123,7 @@ impl<'a> Session<'a> {
         stalls: &StallMonitor,
         (steps, last): &mut (Vec<Step>, Measurement),
     ) -> Result<()> {
-        while let Some(next) = search::next(steps, self.finder.top) {
+        while let Some(next) = search::next(steps, program, self.finder.top) {
             self.clock.stop.check()?;
             let mut disk = self.disk.clone();
             stalls.add_to(&mut disk);

@@ -11,6 +11,8 @@ pub(super) const MAX_SEARCH_STEPS: usize = 6;
 pub(super) const MAX_CONFIRMATIONS: usize = 4;
 /// The result is at most this share of the highest count that was fit.
 const MARGIN: f64 = 0.75;
+/// The p99 of etcd rises earlier before the limit.
+const ETCD_MARGIN: f64 = 0.65;
 /// The share of the nodes that remains after a failed confirmation.
 const BACKOFF: f64 = 0.65;
 const GROWTH: f64 = 5.0;
@@ -53,7 +55,7 @@ fn round(nodes: f64) -> u32 {
 }
 
 /// The nodes of the next step, and whether it is a confirmation.
-pub(super) fn next(steps: &[Step], top: u32) -> Option<(u32, bool)> {
+pub(super) fn next(steps: &[Step], program: Program, top: u32) -> Option<(u32, bool)> {
     let confirmations = steps.iter().filter(|step| step.confirms).count();
     if let Some(Step { nodes, judgment, .. }) = steps.last().filter(|step| step.confirms) {
         let share = match judgment.fitness {
@@ -80,7 +82,7 @@ pub(super) fn next(steps: &[Step], top: u32) -> Option<(u32, bool)> {
     Some(if failed > passed * RESOLUTION && steps.len() < MAX_SEARCH_STEPS {
         (round((passed * failed).sqrt()), false)
     } else {
-        (round(passed * MARGIN).min(top), true)
+        (round(passed * [MARGIN, ETCD_MARGIN][program as usize]).min(top), true)
     })
 }
 
@@ -98,7 +100,7 @@ mod tests {
     /// `limit` gives the most nodes that are fit in the step with that number.
     fn search(top: u32, limit: impl Fn(usize) -> u32) -> Capacity {
         let mut steps = Vec::new();
-        while let Some((nodes, confirms)) = next(&steps, top) {
+        while let Some((nodes, confirms)) = next(&steps, Program::Graven, top) {
             let mut disk = Measurement { seconds: 60.0, ..Measurement::default() };
             disk.graven.writes = 600;
             disk.graven.p99_us = if nodes <= limit(steps.len()) { 5e3 } else { 90e3 };

@@ -125,11 +125,19 @@ impl Plan {
         let run = self.prepare(dir, method, clock)?;
         let (began, burst_writes) = (clock.now(), (BURST_WRITES * time) as usize);
         let mut burst = Burst::default();
-        // Even after a slow preparation, the burst must give a rate.
-        let end = (time * BURST_END).max(began + time / 100.0);
-        run.burst(&mut burst, burst_writes, end).map_err(Error::io("write in", dir))?;
-        disk.burst_bytes_per_second = burst.bytes_per_second();
+        run.burst(&mut burst, burst_writes, time * BURST_END).map_err(Error::io("write in", dir))?;
         let credit_ended = has_credit_ended(&burst.syncs);
+        if burst.syncs.is_empty() {
+            // Even after a slow preparation there must be a rate, which tells a large write from a stall.
+            burst.syncs = run
+                .files
+                .graven_log(MAX_WRITES_IN_FLIGHT)
+                .and_then(|writers| {
+                    clock.closed_loop(writers, BURST_BYTES, MAX_WRITES_IN_FLIGHT, f64::INFINITY)
+                })
+                .map_err(Error::io("write in", dir))?;
+        }
+        disk.burst_bytes_per_second = burst.bytes_per_second();
         let spare_writes = if credit_ended { burst_writes - burst.syncs.len() } else { 0 };
         let mut turns = [Vec::new(), Vec::new()];
         for (number, length) in TURNS.iter().enumerate() {
