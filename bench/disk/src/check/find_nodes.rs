@@ -153,7 +153,9 @@ impl<'a> Session<'a> {
         let end = self.clock.now() + seconds;
         let scratch = self.work.scratch_dir("step")?;
         let dir = scratch.path();
-        let mut run = plan.prepare(dir, self.method, self.clock)?;
+        // A pause of the machine in one step says nothing about the next.
+        let clock = Clock { pauses: PauseMonitor::start(), ..*self.clock };
+        let mut run = plan.prepare(dir, self.method, &clock)?;
         run.single_client_share = SINGLE_CLIENT_SHARE;
         self.use_up_credit(&run, seconds).map_err(Error::io("write in", dir))?;
         let from = self.clock.now();

@@ -5,7 +5,7 @@
 
 use super::turns::MIN_NODES;
 use crate::document::{Capacity, Fitness, Measurement, Program, Step};
-use crate::verdict::rules::{P99_US, USUAL_ERROR, wait_p99_us};
+use crate::verdict::rules::{P99_US, USUAL_ERROR, fitness, wait_p99_us};
 
 pub(super) const MAX_SEARCH_STEPS: usize = 6;
 pub(super) const MAX_CONFIRMATIONS: usize = 4;
@@ -54,6 +54,11 @@ fn round(nodes: f64) -> u32 {
     (((nodes / unit).round() * unit) as u32).max(MIN_NODES)
 }
 
+/// A step without a verdict directs the search by its latencies too.
+fn misses_a_bound(step: &Step) -> bool {
+    fitness(step.judgment.p99_us, step.judgment.longest_us) == Fitness::Unfit
+}
+
 /// The nodes of the next step, and whether it is a confirmation.
 pub(super) fn next(steps: &[Step], program: Program, top: u32) -> Option<(u32, bool)> {
     let confirmations = steps.iter().filter(|step| step.confirms).count();
@@ -69,7 +74,7 @@ pub(super) fn next(steps: &[Step], program: Program, top: u32) -> Option<(u32, b
         return Some((round(f64::from(*nodes) * share), true));
     }
     let counts = |is_unfit: bool| {
-        let chosen = steps.iter().filter(move |step| (step.judgment.fitness == Fitness::Unfit) == is_unfit);
+        let chosen = steps.iter().filter(move |step| misses_a_bound(step) == is_unfit);
         chosen.map(|step| step.nodes)
     };
     let passed = counts(false).max();
@@ -88,7 +93,7 @@ pub(super) fn next(steps: &[Step], program: Program, top: u32) -> Option<(u32, b
 
 pub(super) fn capacity(steps: Vec<Step>, top: u32) -> Capacity {
     let nodes = steps.last().filter(|step| step.judgment.fitness == Fitness::Fit).map(|step| step.nodes);
-    let at_least = nodes == Some(top) && steps.iter().all(|step| step.judgment.fitness != Fitness::Unfit);
+    let at_least = nodes == Some(top) && !steps.iter().any(misses_a_bound);
     Capacity { nodes, at_least, steps }
 }
 
@@ -103,6 +108,8 @@ mod tests {
         while let Some((nodes, confirms)) = next(&steps, Program::Graven, top) {
             let mut disk = Measurement { seconds: 60.0, ..Measurement::default() };
             disk.graven.writes = 600;
+            // The second step has no verdict.
+            disk.pauses.share = if steps.len() == 1 && !confirms { 0.9 } else { 0.0 };
             disk.graven.p99_us = if nodes <= limit(steps.len()) { 5e3 } else { 90e3 };
             steps.push(Step { nodes, seconds: 1.0, confirms, judgment: judge(&disk, Program::Graven) });
             assert!(steps.len() <= MAX_SEARCH_STEPS + MAX_CONFIRMATIONS && nodes <= ceiling(top));
