@@ -4,18 +4,44 @@
 //! limit, because the p99 of a real member is mostly higher than the predicted one.
 
 use super::turns::MIN_NODES;
-use crate::document::{Capacity, Fitness, Step};
-use crate::verdict::rules::{P99_US, USUAL_ERROR};
+use crate::document::{Capacity, Fitness, Measurement, Program, Step};
+use crate::verdict::rules::{P99_US, USUAL_ERROR, fitness, wait_p99_us};
 
 pub(super) const MAX_SEARCH_STEPS: usize = 6;
 pub(super) const MAX_CONFIRMATIONS: usize = 4;
 /// The result is at most this share of the highest count that was fit.
 const MARGIN: f64 = 0.75;
+/// The p99 of etcd rises earlier before the limit.
+const ETCD_MARGIN: f64 = 0.65;
 /// The share of the nodes that remains after a failed confirmation.
 const BACKOFF: f64 = 0.65;
 const GROWTH: f64 = 5.0;
 /// The bisection ends when the counts differ by this factor.
 const RESOLUTION: f64 = 1.25;
+/// A single stall counts as if a short step were this many times as long. Otherwise chance would direct the search.
+const STALL_STEPS: f64 = 5.0;
+
+/// The stalls of all steps that did not overload the disk. One step is too short to tell how frequent they are.
+#[derive(Default)]
+pub(super) struct RareStalls {
+    periods: Vec<(f64, f64)>,
+    seconds: f64,
+}
+
+impl RareStalls {
+    /// Collects the stalls of `step`. A confirmation is judged by all stalls so far.
+    pub(super) fn apply(&mut self, step: &mut Measurement, program: Program, confirms: bool) {
+        if step.of(program).p99_us <= P99_US {
+            self.periods.extend(step.rare_stalls_us.iter().map(|us| (1.0, *us)));
+            self.seconds += step.seconds;
+        }
+        if confirms {
+            step.add_slowdown(wait_p99_us(&self.periods, self.seconds * 1e6));
+        } else if step.rare_stalls_us.len() == 1 {
+            step.seconds *= STALL_STEPS;
+        }
+    }
+}
 
 /// The highest count that a search up to `top` measures.
 pub(super) fn ceiling(top: u32) -> u32 {
@@ -28,8 +54,13 @@ fn round(nodes: f64) -> u32 {
     (((nodes / unit).round() * unit) as u32).max(MIN_NODES)
 }
 
+/// A step without a verdict directs the search by its latencies too.
+fn misses_a_bound(step: &Step) -> bool {
+    fitness(step.judgment.p99_us, step.judgment.longest_us) == Fitness::Unfit
+}
+
 /// The nodes of the next step, and whether it is a confirmation.
-pub(super) fn next(steps: &[Step], top: u32) -> Option<(u32, bool)> {
+pub(super) fn next(steps: &[Step], program: Program, top: u32) -> Option<(u32, bool)> {
     let confirmations = steps.iter().filter(|step| step.confirms).count();
     if let Some(Step { nodes, judgment, .. }) = steps.last().filter(|step| step.confirms) {
         let share = match judgment.fitness {
@@ -43,7 +74,7 @@ pub(super) fn next(steps: &[Step], top: u32) -> Option<(u32, bool)> {
         return Some((round(f64::from(*nodes) * share), true));
     }
     let counts = |is_unfit: bool| {
-        let chosen = steps.iter().filter(move |step| (step.judgment.fitness == Fitness::Unfit) == is_unfit);
+        let chosen = steps.iter().filter(move |step| misses_a_bound(step) == is_unfit);
         chosen.map(|step| step.nodes)
     };
     let passed = counts(false).max();
@@ -56,28 +87,29 @@ pub(super) fn next(steps: &[Step], top: u32) -> Option<(u32, bool)> {
     Some(if failed > passed * RESOLUTION && steps.len() < MAX_SEARCH_STEPS {
         (round((passed * failed).sqrt()), false)
     } else {
-        (round(passed * MARGIN).min(top), true)
+        (round(passed * [MARGIN, ETCD_MARGIN][program as usize]).min(top), true)
     })
 }
 
 pub(super) fn capacity(steps: Vec<Step>, top: u32) -> Capacity {
     let nodes = steps.last().filter(|step| step.judgment.fitness == Fitness::Fit).map(|step| step.nodes);
-    let at_least = nodes == Some(top) && steps.iter().all(|step| step.judgment.fitness != Fitness::Unfit);
+    let at_least = nodes == Some(top) && !steps.iter().any(misses_a_bound);
     Capacity { nodes, at_least, steps }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document::{Measurement, Program};
     use crate::verdict::judge;
 
     /// `limit` gives the most nodes that are fit in the step with that number.
     fn search(top: u32, limit: impl Fn(usize) -> u32) -> Capacity {
         let mut steps = Vec::new();
-        while let Some((nodes, confirms)) = next(&steps, top) {
+        while let Some((nodes, confirms)) = next(&steps, Program::Graven, top) {
             let mut disk = Measurement { seconds: 60.0, ..Measurement::default() };
             disk.graven.writes = 600;
+            // The second step has no verdict.
+            disk.pauses.share = if steps.len() == 1 && !confirms { 0.9 } else { 0.0 };
             disk.graven.p99_us = if nodes <= limit(steps.len()) { 5e3 } else { 90e3 };
             steps.push(Step { nodes, seconds: 1.0, confirms, judgment: judge(&disk, Program::Graven) });
             assert!(steps.len() <= MAX_SEARCH_STEPS + MAX_CONFIRMATIONS && nodes <= ceiling(top));
@@ -108,5 +140,18 @@ mod tests {
             let found = search(5_000, |step| if step < steps { u32::MAX } else { limit });
             assert!(found.nodes.unwrap() <= limit && !found.at_least, "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_confirmation_between_two_stalls_still_counts_them() {
+        let mut stalls = RareStalls::default();
+        let verdicts = [false, false, false, true].map(|confirms| {
+            let mut step = Measurement { seconds: 12.0, ..Measurement::default() };
+            step.graven.writes = 600;
+            step.rare_stalls_us.extend((!confirms).then_some(500e3));
+            stalls.apply(&mut step, Program::Graven, confirms);
+            judge(&step, Program::Graven).fitness
+        });
+        assert_eq!(verdicts, [Fitness::Fit, Fitness::Fit, Fitness::Fit, Fitness::Unfit]);
     }
 }
