@@ -33,6 +33,7 @@ jobs:
           - tests/campaigns compat
           - tests/campaigns clients
           - tests/campaigns limits
+          - .ci/run disks && tests/campaigns disks
           - tests/campaigns soak
           # The parts of `tests/campaigns cluster`.
           - tests/cluster/run faults
