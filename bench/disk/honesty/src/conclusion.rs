@@ -50,8 +50,8 @@ pub(super) fn judge(dir: &Path, runs: &Runs, options: &VerifyOptions<'_>) -> Res
     let conclusion = Conclusion::of(&verdict, &later, was_up);
     let judgment = conclusion.judgment();
     let setup = Setup::of(dir);
-    print_line(setup.line());
     print_findings(&verdict, recorded, exists);
+    print_line(setup.line());
     print_line(conclusion.text(&verdict));
     if let Some(json) = options.json {
         let document = document(&verdict, recorded, &conclusion, &setup, options.format);
@@ -92,12 +92,8 @@ fn select<'r>(dir: &Path, runs: &'r Runs, run: Option<u64>, stored: Option<u64>)
 fn print_findings(verdict: &Verdict, recorded: &RecordedRun, exists: bool) {
     let run = &recorded.run;
     print_line(format_args!(
-        "run {:016x} in {}: {} acknowledged writes, of which {} must still exist; {} more were in flight",
-        run.id,
-        public_location(&run.dir),
-        verdict.acknowledged,
-        verdict.looked_at,
-        verdict.beyond
+        "run {:016x} on {}, {}: {} acknowledged writes, of which {} must still exist; {} more were in flight",
+        run.id, run.host, run.dir, verdict.acknowledged, verdict.looked_at, verdict.beyond
     ));
     if recorded.ended {
         note("this run finished; if the power was cut afterwards, its recorded writes must still exist");

@@ -316,6 +316,8 @@ fn detects_a_rollback_to_an_earlier_run() {
     // A user who rolled the disk back on purpose names the earlier run, which verifies as intact.
     let run = found["run"].as_str().unwrap();
     let (code, output) = fixture.verify(fixture.backing.path(), &["--run", run]);
+    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    assert!(output.starts_with(&format!("run {run} on {}, /", host.trim())), "{output}");
     assert_eq!(code, Some(0), "{output}");
 }
 
