@@ -151,21 +151,37 @@ impl Disk {
     pub fn counts(&self) -> Option<Counts> {
         let own = counts_of(&self.path)?;
         // A multipath NVMe disk counts its flushes on the paths.
-        let Some(all) = self.path.parent() else { return Some(own) };
+        let devices = self.nvme_paths();
+        // The counters then exist, but never change.
+        let is_disabled = |device: &PathBuf| read(&device.join("queue/iostats")).as_deref() == Some("0");
+        if devices.iter().any(is_disabled) || (devices.is_empty() && is_disabled(&self.path)) {
+            return None;
+        }
         let mut paths = Counts::default();
-        for entry in fs::read_dir(all).into_iter().flatten().flatten() {
-            let is_path = entry.file_name().to_str().is_some_and(|name| is_path_of(name, &self.name));
-            if is_path && let Some(found) = counts_of(&entry.path()) {
-                paths.writes += found.writes;
-                paths.written_bytes += found.written_bytes;
-                paths.flushes = Some(paths.flushes.unwrap_or(0) + found.flushes?);
-            }
+        for found in devices.iter().filter_map(|device| counts_of(device)) {
+            paths.writes += found.writes;
+            paths.written_bytes += found.written_bytes;
+            paths.flushes = found.flushes.map(|flushes| flushes + paths.flushes.unwrap_or(0));
         }
         Some(Counts {
             writes: own.writes.max(paths.writes),
             written_bytes: own.written_bytes.max(paths.written_bytes),
             flushes: own.flushes.max(paths.flushes),
         })
+    }
+
+    /// A multipath NVMe disk is in the directory of its subsystem, beside links to the controllers that have its paths.
+    fn nvme_paths(&self) -> Vec<PathBuf> {
+        let Some(subsystem) = self.path.parent().filter(|_| self.name.starts_with("nvme")) else {
+            return Vec::new();
+        };
+        let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
+        list(subsystem)
+            .filter(|entry| entry.file_name().as_bytes().starts_with(b"nvme"))
+            .flat_map(|controller| list(&controller.path()))
+            .filter(|entry| is_path_of(&entry.file_name().to_string_lossy(), &self.name))
+            .map(|entry| entry.path())
+            .collect()
     }
 
     /// Reads and trims a file in the disk's `/sys` directory. `None` if it is missing or empty.
@@ -373,6 +389,20 @@ mod tests {
         let part = machine.stack((8, 2));
         assert_eq!(part.counts().unwrap()[0].writes, 100);
         assert_eq!(part.write_cache(), WriteCache::Volatile);
+    }
+
+    #[test]
+    fn a_multipath_nvme_disk_is_counted_at_its_controllers() {
+        let machine = Machine::new();
+        machine.stat("nvme-subsys0/nvme0n1", 0, 0);
+        machine.write("nvme-subsys0/nvme0n1/queue/iostats", "0");
+        symlink(machine.block("nvme-subsys0/nvme0n1"), machine.0.path().join("sys/dev/block/259:0")).unwrap();
+        for (controller, path) in [("nvme0", "nvme0c0n1"), ("nvme1", "nvme0c1n1")] {
+            machine.stat(&format!("{controller}/{path}"), 10, 4);
+            symlink(machine.block(controller), machine.block("nvme-subsys0").join(controller)).unwrap();
+        }
+        let counts = machine.stack((259, 0)).counts().unwrap();
+        assert_eq!((counts[0].writes, counts[0].flushes), (20, Some(8)));
     }
 
     #[test]

@@ -94,6 +94,11 @@ fn missing_writes(evidence: &Evidence) -> RuleResult {
     let writes: Option<u64> = evidence.devices.iter().map(|device| Some(device.counts?.writes)).sum();
     let syncs = evidence.probe.syncs;
     let Some(writes) = writes else {
+        // A write to persistent memory is a copy.
+        let is_persistent_memory = evidence.devices.iter().any(|device| device.name.starts_with("pmem"));
+        if waits_for_no_device(evidence) && !is_persistent_memory {
+            return Some(too_fast(evidence));
+        }
         return Some((Plausibility::CannotTell, "The kernel has no I/O counters for the device.".to_owned()));
     };
     if writes < syncs / 2 {
@@ -116,14 +121,16 @@ fn missing_writes(evidence: &Evidence) -> RuleResult {
         );
         return Some((Plausibility::CannotTell, text));
     }
-    (is_hidden || evidence.probe.sync < MIN_DEVICE_LATENCY).then(|| {
-        let text = format!(
-            "A sync takes {}, about as long as a copy in memory ({}): no device is that fast.",
-            micros(evidence.probe.sync),
-            micros(evidence.probe.copy)
-        );
-        (Plausibility::Suspicious, text)
-    })
+    (is_hidden || evidence.probe.sync < MIN_DEVICE_LATENCY).then(|| too_fast(evidence))
+}
+
+fn too_fast(evidence: &Evidence) -> (Plausibility, String) {
+    let text = format!(
+        "A sync takes {}, about as long as a copy in memory ({}): no device is that fast.",
+        micros(evidence.probe.sync),
+        micros(evidence.probe.copy)
+    );
+    (Plausibility::Suspicious, text)
 }
 
 /// A device with a volatile cache needs about one flush per sync.

@@ -33,6 +33,7 @@ struct Machine {
     others: f64,
     context_switches: u64,
     old_kernel: bool,
+    iostats: &'static str,
     partition: bool,
     micros: (f64, Option<f64>, f64),
 }
@@ -54,6 +55,7 @@ const NVME: Machine = Machine {
     others: 0.0,
     context_switches: SYNCS,
     old_kernel: false,
+    iostats: "1",
     partition: true,
     micros: (1.5, Some(20.0), 900.0),
 };
@@ -98,6 +100,7 @@ impl Machine {
         };
         write(&disk.join("queue/rotational"), if self.rotational { "1" } else { "0" });
         write(&disk.join("dev"), "8:0");
+        write(&disk.join("queue/iostats"), self.iostats);
         let optional = [("queue/write_cache", self.cache), ("device/vendor", self.vendor)];
         for (file, text) in optional.into_iter().filter_map(|(file, text)| Some((file, text?))) {
             write(&disk.join(file), text);
@@ -203,6 +206,16 @@ fn is_inconclusive_without_kernel_counters() {
         .expect(CannotTell, "does not report whether the device has a volatile cache");
     Machine { bus: "pci0/usb1/1-1/host6", cache: Some("write through"), flushes: 0.0, ..NVME }
         .expect(CannotTell, "USB adapters");
+}
+
+#[test]
+fn disabled_counters_are_no_evidence() {
+    use Plausibility::{CannotTell, Suspicious};
+    let uncounted = Machine { iostats: "0", writes: 0.0, ..NVME };
+    uncounted.expect(CannotTell, "no I/O counters");
+    let copying = Machine { context_switches: 0, micros: (1.5, None, 3.0), ..uncounted };
+    copying.expect(Suspicious, "a copy in memory");
+    Machine { disk: "pmem0", ..copying }.expect(CannotTell, "no I/O counters");
 }
 
 #[test]
