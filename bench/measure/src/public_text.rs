@@ -43,14 +43,20 @@ fn command(program: &str, arguments: impl Iterator<Item = OsString>, host: &str)
             HOST.to_owned()
         } else if argument.starts_with("--witness=") {
             format!("--witness={HOST}")
-        } else if argument.contains(['/', '.']) {
-            without_host(&argument, host)
-        } else {
+        } else if is_keyword(&argument, &words) {
             argument.into_owned()
+        } else {
+            without_host(&argument, host)
         };
         words.push(quoted(printable(&word)));
     }
     words.join(" ")
+}
+
+/// A flag or the name of a program stays as it is, also on a machine that is called `etcd`.
+fn is_keyword(argument: &str, before: &[String]) -> bool {
+    let is_flag = argument.starts_with("--") && !argument.contains('=');
+    is_flag || argument.starts_with("--for=") || before.last().is_some_and(|flag| flag == "--for")
 }
 
 fn quoted(word: String) -> String {
@@ -90,6 +96,7 @@ mod tests {
                 "/etcd3/etcd|--for|etcd|--html=etcd.example.org.html",
                 "/etcd3/HOST --for etcd --html=HOST.html",
             ),
+            ("etcd|--json|etcd-report|--for=etcd", "HOST --json HOST-report --for=etcd"),
             ("--witness|w:1|--witness=w:1", "--witness HOST --witness=HOST"),
             ("a b|it's||\x1b[2J\n\u{202e}", r"'a b' 'it'\''s' '' '\u{1b}[2J\n\u{202e}'"),
         ] {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use measure::units::{bytes, number, seconds};
-use measure::{Error, Result, free_bytes};
+use measure::{Error, Result, free_bytes, public_path};
 
 use super::arguments::Arguments;
 use crate::endurance::Load;
@@ -78,7 +78,7 @@ impl Budget {
         let least = fill_bytes + check.written + MIN_LOAD_BYTES;
         let write_bytes =
             arguments.write.unwrap_or(space.size.saturating_mul(DEFAULT_PASSES).saturating_add(least));
-        let (dir, write) = (arguments.dir.display(), bytes(write_bytes));
+        let (dir, write) = (public_path(&arguments.dir), bytes(write_bytes));
         if write_bytes < least {
             let files =
                 if fill_bytes > 0 { format!(" and files of {}", bytes(fill_bytes)) } else { String::new() };

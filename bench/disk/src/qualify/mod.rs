@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use measure::units::bytes;
-use measure::{DirOwner, Error, Result, Setup, Stop, check_outputs, free_bytes, guard, note};
+use measure::{DirOwner, Error, Result, Setup, Stop, check_outputs, free_bytes, guard, note, public_path};
 
 pub(crate) use arguments::{QualifyArguments, phases_help};
 use phases::{PHASES, Phase, Session};
@@ -100,7 +100,7 @@ fn measure(
 fn interrupted(phase: &str, mut session: Session, arguments: &QualifyArguments) -> Result<Outcome> {
     session.document.ending = Ending::Interrupted;
     let document = session.finish();
-    let clean = format!("the temporary files in {} were removed", arguments.dir.display());
+    let clean = format!("the temporary files in {} were removed", public_path(&arguments.dir));
     if document.is_empty() {
         note(format_args!("graven-disk: interrupted before anything was measured; {clean}"));
         return Ok(Outcome::Interrupted);
@@ -185,7 +185,7 @@ fn announce(phases: &[&Phase], settings: &Settings, dir: &Path) -> Result<()> {
     note(format_args!(
         "measuring {}: writes up to {}, at most {} at one time ({} free); this takes about {}, or twice as long or \
          more on a slow disk; everything is removed at the end",
-        dir.display(),
+        public_path(dir),
         bytes(written),
         bytes(peak_bytes),
         bytes(free_bytes(dir)?),

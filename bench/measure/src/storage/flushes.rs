@@ -11,8 +11,12 @@ const NO_BARRIER: [&str; 4] = ["nobarrier", "barrier=0", "barrier=none", "fsync_
 const MAX_DEPTH: usize = 8;
 
 /// Such an option is harmless without a volatile cache.
-pub(super) fn disabled_by_option(mount: &Mount, devices: &DeviceStack) -> Option<String> {
-    let option = NO_BARRIER.into_iter().find(|option| mount.has(option))?;
+pub(super) fn disabled_by_option(root: &Path, mount: &Mount, devices: &DeviceStack) -> Option<String> {
+    // The mount table leaves out the default options of an ext4 superblock (`tune2fs -o`).
+    let ext4 = root.join("proc/fs/ext4").join(devices.top.as_ref()?.file_name()?);
+    let ext4_options = read_trimmed(&ext4.join("options")).unwrap_or_default();
+    let is_set = |option: &&str| mount.has(option) || ext4_options.lines().any(|line| line == *option);
+    let option = NO_BARRIER.into_iter().find(is_set)?;
     let name = &devices.disks.iter().find(|disk| is_write_back(&disk.path))?.name;
     Some(format!("Mounted with {option}, while {name} has a volatile write cache: syncs do not flush it."))
 }

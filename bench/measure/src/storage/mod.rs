@@ -103,7 +103,7 @@ impl Storage {
         }
         let devices = DeviceStack::of(root, place.device, mount.as_ref());
         match &mount {
-            Some(mount) => self.note_dropped(flushes::disabled_by_option(mount, &devices)),
+            Some(mount) => self.note_dropped(flushes::disabled_by_option(root, mount, &devices)),
             None => self.note_unknown(&kind, "its mount is not visible here"),
         }
         if let Some(reason) = opaque_reason(&kind) {

@@ -85,6 +85,7 @@ mod timed {
             ("memory lower; overlay $PWD o ,volatile; image o d; rm o/image", "syncs do nothing"),
             ("image . a ,nobarrier; overlay a d", "Mounted with nobarrier"),
             ("image . a ,nobarrier; image a d", "Mounted with nobarrier"),
+            ("image . a; umount a; tune2fs -o nobarrier image; mount image a; image a d", "with nobarrier"),
             ("image . a; write_through a; image a d", "syncs do not flush its file"),
         ] {
             expect(script, SIZE, 1, cause);
@@ -121,6 +122,15 @@ mod timed {
         ] {
             let (_, text) = run(&script, CHECK);
             assert!(text.matches(line).count() == 1 && !text.contains("can lose"), "{script}: {text}");
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn the_announcement_does_not_name_the_host() {
+        for command in [QUALIFY, ENDURE] {
+            let (_, text) = run("hostname d; mkdir d", command);
+            assert!(text.contains(" HOST") && !text.contains(" d:"), "{text}");
         }
     }
 
