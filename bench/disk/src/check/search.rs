@@ -5,12 +5,14 @@
 
 use super::turns::MIN_NODES;
 use crate::document::{Capacity, Fitness, Measurement, Program, Step};
-use crate::verdict::rules::{P99_US, USUAL_ERROR, wait_p99_us};
+use crate::verdict::rules::{P99_US, USUAL_ERROR, fitness, wait_p99_us};
 
 pub(super) const MAX_SEARCH_STEPS: usize = 6;
 pub(super) const MAX_CONFIRMATIONS: usize = 4;
 /// The result is at most this share of the highest count that was fit.
 const MARGIN: f64 = 0.75;
+/// The p99 of etcd rises earlier before the limit.
+const ETCD_MARGIN: f64 = 0.65;
 /// The share of the nodes that remains after a failed confirmation.
 const BACKOFF: f64 = 0.65;
 const GROWTH: f64 = 5.0;
@@ -52,8 +54,13 @@ fn round(nodes: f64) -> u32 {
     (((nodes / unit).round() * unit) as u32).max(MIN_NODES)
 }
 
+/// A step without a verdict directs the search by its latencies too.
+fn misses_a_bound(step: &Step) -> bool {
+    fitness(step.judgment.p99_us, step.judgment.longest_us) == Fitness::Unfit
+}
+
 /// The nodes of the next step, and whether it is a confirmation.
-pub(super) fn next(steps: &[Step], top: u32) -> Option<(u32, bool)> {
+pub(super) fn next(steps: &[Step], program: Program, top: u32) -> Option<(u32, bool)> {
     let confirmations = steps.iter().filter(|step| step.confirms).count();
     if let Some(Step { nodes, judgment, .. }) = steps.last().filter(|step| step.confirms) {
         let share = match judgment.fitness {
@@ -67,7 +74,7 @@ pub(super) fn next(steps: &[Step], top: u32) -> Option<(u32, bool)> {
         return Some((round(f64::from(*nodes) * share), true));
     }
     let counts = |is_unfit: bool| {
-        let chosen = steps.iter().filter(move |step| (step.judgment.fitness == Fitness::Unfit) == is_unfit);
+        let chosen = steps.iter().filter(move |step| misses_a_bound(step) == is_unfit);
         chosen.map(|step| step.nodes)
     };
     let passed = counts(false).max();
@@ -80,13 +87,13 @@ pub(super) fn next(steps: &[Step], top: u32) -> Option<(u32, bool)> {
     Some(if failed > passed * RESOLUTION && steps.len() < MAX_SEARCH_STEPS {
         (round((passed * failed).sqrt()), false)
     } else {
-        (round(passed * MARGIN).min(top), true)
+        (round(passed * [MARGIN, ETCD_MARGIN][program as usize]).min(top), true)
     })
 }
 
 pub(super) fn capacity(steps: Vec<Step>, top: u32) -> Capacity {
     let nodes = steps.last().filter(|step| step.judgment.fitness == Fitness::Fit).map(|step| step.nodes);
-    let at_least = nodes == Some(top) && steps.iter().all(|step| step.judgment.fitness != Fitness::Unfit);
+    let at_least = nodes == Some(top) && !steps.iter().any(misses_a_bound);
     Capacity { nodes, at_least, steps }
 }
 
@@ -98,9 +105,11 @@ mod tests {
     /// `limit` gives the most nodes that are fit in the step with that number.
     fn search(top: u32, limit: impl Fn(usize) -> u32) -> Capacity {
         let mut steps = Vec::new();
-        while let Some((nodes, confirms)) = next(&steps, top) {
+        while let Some((nodes, confirms)) = next(&steps, Program::Graven, top) {
             let mut disk = Measurement { seconds: 60.0, ..Measurement::default() };
             disk.graven.writes = 600;
+            // The second step has no verdict.
+            disk.pauses.share = if steps.len() == 1 && !confirms { 0.9 } else { 0.0 };
             disk.graven.p99_us = if nodes <= limit(steps.len()) { 5e3 } else { 90e3 };
             steps.push(Step { nodes, seconds: 1.0, confirms, judgment: judge(&disk, Program::Graven) });
             assert!(steps.len() <= MAX_SEARCH_STEPS + MAX_CONFIRMATIONS && nodes <= ceiling(top));
