@@ -50,6 +50,10 @@ pub(crate) struct Gap {
     pub(crate) queued_bytes: f64,
     /// The bytes in each of `CACHE_WINDOWS`.
     pub(crate) recent_bytes: [f64; 4],
+    /// The bytes a second of the load that was running, or 0. Large writes can be much faster than the burst.
+    pub(crate) load_rate: f64,
+    /// The usual seconds of one of its writes. They can also be much slower than a burst that had credit.
+    pub(crate) load_latency: f64,
 }
 
 impl Gap {
@@ -65,7 +69,9 @@ impl Gap {
 
     /// Whether the disk's ordinary latency or throughput explains most of the gap.
     fn is_expected(&self, disk: &Measurement) -> bool {
-        let transfer = disk.burst_bytes_per_second.map_or(0.0, |rate| self.transfer_seconds(rate));
+        let transfer =
+            disk.burst_bytes_per_second.map_or(0.0, |rate| self.transfer_seconds(rate.max(self.load_rate)));
+        let transfer = transfer.max(self.load_latency);
         self.seconds < (2.0 * transfer).max(MIN_PUT_RATIO * disk.graven.put_us / 1e6).max(MIN_GAP)
     }
 }
@@ -165,6 +171,18 @@ impl StallMonitor {
             }
         });
         Ok(work)
+    }
+
+    /// Records the speed of a load that has just ended. Durable writes leave nothing in a cache.
+    pub(crate) fn describe_load(&self, began: Instant, bytes_in_flight: f64, latency: f64, is_durable: bool) {
+        let from = began.saturating_duration_since(self.record.started).as_secs_f64();
+        for gap in self.record.lock().iter_mut().filter(|gap| gap.from + gap.seconds / 2.0 >= from) {
+            gap.load_rate = bytes_in_flight / latency;
+            gap.load_latency = latency;
+            if is_durable {
+                gap.recent_bytes.fill(0.0);
+            }
+        }
     }
 
     /// The gaps so far that are too long for a disk of this speed.
@@ -280,6 +298,26 @@ fn test_sync(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stall_in_a_load_is_judged_by_the_rate_of_that_load() {
+        let stall = Gap { from: 10.0, seconds: 4.0, is_stall: true, queued_bytes: 8e6, ..Gap::default() };
+        let stall = Gap { recent_bytes: [2e6, 10e6, 120e6, 120e6], ..stall };
+        for (began, latency, is_durable, burst_rate, longest_us) in [
+            (5, 0.07, false, 2e6, 4e6),
+            (5, 0.4, true, 2e6, 4e6),
+            (5, 0.4, false, 2e6, 0.0),
+            (5, 5.0, true, 1e8, 0.0),
+            (15, 0.07, true, 2e6, 0.0),
+        ] {
+            let monitor = StallMonitor::start();
+            monitor.record.lock().push(stall);
+            monitor.describe_load(monitor.started() + Duration::from_secs(began), 4e6, latency, is_durable);
+            let mut disk = Measurement { burst_bytes_per_second: Some(burst_rate), ..Measurement::default() };
+            monitor.add_to(&mut disk);
+            assert_eq!(disk.longest_stall_us, longest_us);
+        }
+    }
 
     #[test]
     fn neither_idle_time_nor_a_large_write_to_a_slow_disk_is_a_stall() {

@@ -150,7 +150,8 @@ impl Session<'_> {
             (writers.write_bytes as f64, (max_bytes / writers.write_bytes) as f64);
         let (mut progress, mut judged_samples, mut temperature_due) = (Progress::new(1), 0, Duration::ZERO);
         progress.stage(name);
-        writers.run(recording, |recording, now| {
+        let began = Instant::now();
+        let ended_by = writers.run(recording, |recording, now| {
             self.ensure_may_take(0)?;
             if now >= temperature_due {
                 temperature_due = now + TEMPERATURE_INTERVAL;
@@ -173,7 +174,14 @@ impl Session<'_> {
                 return Ok(Some(EndedBy::Done));
             }
             Ok((recording.current.seconds >= max_time.as_secs_f64()).then_some(EndedBy::Time))
-        })
+        })?;
+        // A stall lowers the mean rate, but does not change the median latency.
+        let median = recording.last_latencies().quantile(0.5).as_secs_f64();
+        if median > 0.0 && writers.writes_per_second.is_none() {
+            let bytes_in_flight = write_bytes * writers.count() as f64;
+            self.stalls.describe_load(began, bytes_in_flight, median, writers.load.is_durable());
+        }
+        Ok(ended_by)
     }
 }
 
