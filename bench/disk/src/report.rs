@@ -60,13 +60,13 @@ pub(crate) fn write_log(document: &Document, path: &Path) -> Result<()> {
 
 /// Prints the report as tables.
 pub(crate) fn show(document: &Document) {
-    document.setup_line().into_iter().for_each(print_line);
     if let Some(warning) = document.ending.warning() {
         print_line(format_args!("{warning}\n"));
     }
     if document.quick {
         print_line("A quick run: this is a smoke test, and its results are not reliable.\n");
     }
+    document.setup_line().into_iter().for_each(print_line);
     let tables = [
         document.endurance.as_ref().map(endurance::lines),
         document.environment.as_ref().map(environment::table),
