@@ -27,7 +27,8 @@ mod timed {
     "#;
     const SIZE: &str = "size --store-gib 1 --memory-gib 2 --copy-time 24h --file-mib 1 --duration 10ms";
     const CHECK: &str = "check --nodes 100 --duration 1s";
-    const ENDURE: &str = "endure --nodes 100 --round 100ms --write 150MiB --space 4MiB --max-time 1s";
+    const ENDURE: &str =
+        "endure --nodes 100 --round 100ms --rest 100ms --write 150MiB --space 4MiB --max-time 1s";
     const QUALIFY: &str = "qualify --nodes 100 --phases verdict --quick";
 
     /// Runs `script` in new namespaces, and then the command on the directory `d`. Returns the exit code and all output.
