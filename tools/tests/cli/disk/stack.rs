@@ -27,7 +27,8 @@ mod timed {
     "#;
     const SIZE: &str = "size --store-gib 1 --memory-gib 2 --copy-time 24h --file-mib 1 --duration 10ms";
     const CHECK: &str = "check --nodes 100 --duration 1s";
-    const ENDURE: &str = "endure --nodes 100 --round 100ms --write 150MiB --space 4MiB --max-time 1s";
+    const ENDURE: &str =
+        "endure --nodes 100 --round 100ms --rest 100ms --write 150MiB --space 4MiB --max-time 1s";
     const QUALIFY: &str = "qualify --nodes 100 --phases verdict --quick";
 
     /// Runs `script` in new namespaces, and then the command on the directory `d`. Returns the exit code and all output.
@@ -85,6 +86,7 @@ mod timed {
             ("memory lower; overlay $PWD o ,volatile; image o d; rm o/image", "syncs do nothing"),
             ("image . a ,nobarrier; overlay a d", "Mounted with nobarrier"),
             ("image . a ,nobarrier; image a d", "Mounted with nobarrier"),
+            ("image . a; umount a; tune2fs -o nobarrier image; mount image a; image a d", "with nobarrier"),
             ("image . a; write_through a; image a d", "syncs do not flush its file"),
         ] {
             expect(script, SIZE, 1, cause);
@@ -121,6 +123,15 @@ mod timed {
         ] {
             let (_, text) = run(&script, CHECK);
             assert!(text.matches(line).count() == 1 && !text.contains("can lose"), "{script}: {text}");
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn the_announcement_does_not_name_the_host() {
+        for command in [QUALIFY, ENDURE] {
+            let (_, text) = run("hostname d; mkdir d", command);
+            assert!(text.contains(" HOST") && !text.contains(" d:"), "{text}");
         }
     }
 
