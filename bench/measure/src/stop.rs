@@ -18,10 +18,11 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// Installs handlers for SIGINT, SIGTERM and SIGHUP.
+    /// Installs handlers for SIGINT and SIGTERM, and for SIGHUP unless the process runs under `nohup`.
     pub fn listen() -> Result<Stop> {
         let stop = Stop::default();
-        for signal in [SIGINT, SIGTERM, SIGHUP] {
+        let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
+        for signal in [SIGINT, SIGTERM].into_iter().chain(hangup) {
             signal_hook::flag::register(signal, Arc::clone(&stop.requested))
                 .map_err(|error| Error::Wrong(format!("cannot listen for signals: {error}")))?;
         }
@@ -42,4 +43,10 @@ impl Stop {
         }
         self.check()
     }
+}
+
+fn is_ignored(signal: i32) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap_or_default();
+    u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & (1 << (signal - 1)) != 0)
 }

@@ -95,6 +95,17 @@ fn stops_when_others_need_the_space() {
 }
 
 #[test]
+fn a_run_under_nohup_survives_a_logout() {
+    let output = in_namespace(&format!(
+        r#"mount -t tmpfs -o size=200m none "$1"
+        nohup "$2" endure "$1" {SHORT} --write 48MiB --rest 1h & pid=$!
+        until [ -e "$1/graven-disk.work/Bytes-0" ]; do kill -0 $pid; sleep 0.01; done
+        echo $((0x$(sed -n 's/SigIgn:.//p' /proc/$pid/status) & 1)); kill -KILL $pid; wait $pid || true"#
+    ));
+    assert_eq!(output.stdout, b"1\n", "SIGHUP is still ignored: {output:?}");
+}
+
+#[test]
 fn ctrl_c_leaves_only_the_report() {
     let dir = memory_dir();
     let json = dir.path().join("report.json");
