@@ -9,8 +9,9 @@ use rustix::fs::{FlockOperation, flock, statvfs};
 
 use crate::cleanup::{PanicCleanup, remove_with_retries};
 use crate::error::{Error, Result};
-use crate::public_text::printable;
+use crate::public_text::{printable, public_path};
 use crate::storage::Storage;
+use crate::terminal::note;
 
 /// Marks a work directory as ours. Its user holds a lock on this file.
 const MARKER_FILE: &str = "made-by-graven";
@@ -89,9 +90,11 @@ impl WorkDir {
 
 impl Drop for WorkDir {
     fn drop(&mut self) {
-        // If this fails, the next run removes the rest.
         remove_all_but_marker(&self.path);
         remove_with_retries(&self.path);
+        if self.path.try_exists().unwrap_or(true) {
+            note(format_args!("{} could not be removed; the next run removes it", public_path(&self.path)));
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Finds where the file of a loop device is stored.
 
+use std::io::ErrorKind;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
@@ -24,7 +25,9 @@ impl Backing {
     /// `None` if the file's storage is not visible to this process.
     pub(super) fn of(root: &Path, disk: &Disk) -> Option<Backing> {
         let path = disk.backing_file()?;
-        let found = path.metadata().ok();
+        let found = path.metadata();
+        let is_forbidden = found.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+        let found = found.ok();
         if let Some(node) = found.as_ref().filter(|found| found.file_type().is_block_device()) {
             let devices = DeviceStack::of(root, (major(node.rdev()), minor(node.rdev())), None);
             return devices.top.is_some().then_some(Backing::Device(devices));
@@ -47,6 +50,11 @@ impl Backing {
                 // An overlay of several file systems gives its files other device numbers than its directories.
                 None if is_deleted_there && Mount::of(root, &nearest.path)?.kind == "overlay" => nearest,
                 None => return None,
+            },
+            // Every user may read the mount table.
+            None if is_forbidden => match Mount::of(root, &path)? {
+                mount if nearest.path.starts_with(&mount.point) => nearest,
+                mount => return Some(Backing::Mount(mount, (0, 0))),
             },
             None if is_deleted_there => nearest,
             None => return None,

@@ -69,6 +69,25 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn memory_in_a_directory_of_another_user_is_found() {
+        let as_user = r#"chmod 700 m; chmod 777 d; cp "$0" d/program; mount --bind d /mnt
+            exec setpriv --reuid=65534 --regid=65534 --clear-groups /mnt/program check /mnt --duration 1s"#;
+        for script in ["memory m; image m d", "memory m/x; image m/x d"] {
+            expect(&format!("{script}; {as_user}"), CHECK, 2, "fs, which is in memory (");
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn files_that_a_failed_disk_cannot_remove_are_named() {
+        let script = "image . d; errors=/sys/fs/ext4/$(basename $(device d))/trigger_fs_error
+            mount -o remount,errors=remount-ro d
+            { until [ -e d/graven-disk.work/check ]; do kill -0 $$; sleep 0.01; done; echo test >$errors; } & :";
+        expect(script, "check --nodes 100", 2, "graven-disk.work could not be removed");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn memory_and_a_volatile_overlay_are_unfit_in_every_command() {
         let allowed = [SIZE, CHECK, QUALIFY, ENDURE].map(|command| format!("{command} --allow-tmpfs"));
         for command in allowed.iter().map(String::as_str).chain(["honesty check"]) {
