@@ -28,7 +28,7 @@ const MIN_PROGRESS_BYTES: [u64; 2] = [256, 64 << 10];
 const QUEUED_POLLS: usize = 2;
 /// The seconds before a gap in which a cache may have taken writes faster than the disk does.
 const CACHE_WINDOWS: [f64; 4] = [0.1, 0.5, 2.0, 8.0];
-/// The most that a phase of `qualify` writes between two syncs.
+/// The most unsynced bytes that a cache is assumed to hold.
 const MAX_CACHED_BYTES: f64 = (128 << 20) as f64;
 /// With more CPU time, the process was computing and not waiting.
 const MAX_CPU_SHARE: f64 = 0.25;
@@ -76,7 +76,8 @@ impl Gap {
     }
 }
 
-/// Watches the disk until it is dropped.
+/// Watches the disk until its last clone is dropped.
+#[derive(Clone)]
 pub(crate) struct StallMonitor {
     record: Arc<Record>,
 }

@@ -12,7 +12,7 @@ use crate::document::{Document, Ending, Kind};
 use crate::predict::CLIENTS;
 use crate::terminal::counted;
 use crate::verdict::rules::{MIN_SAMPLES, P99_US};
-use crate::verdict::{Program, judge};
+use crate::verdict::{Program, count_text, judge};
 
 /// The writer counts whose rates are shown.
 const WRITERS: [usize; 3] = [1, 64, 1024];
@@ -70,13 +70,7 @@ fn verdict_rows(disks: &[Disk]) -> Vec<Row> {
             })
         }));
         rows.push(text_row(disks, &format!("nodes, {}", program.name()), |document| {
-            let found = document.node_search.as_ref()?.of(program);
-            let at_least = if found.at_least { "at least " } else { "" };
-            Some(
-                found
-                    .nodes
-                    .map_or("none found".to_owned(), |nodes| format!("{at_least}{}", number(nodes.into()))),
-            )
+            Some(count_text(document.node_search.as_ref()?.of(program)))
         }));
     }
     rows.retain(|row| row.values.iter().any(|value| *value != Value::None));

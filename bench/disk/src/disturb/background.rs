@@ -17,10 +17,11 @@ const CHUNK_BYTES: usize = 256 << 10;
 const CHECKPOINT_RATE: f64 = 100e6;
 /// A good network sends a snapshot at this rate. A faster reader would mostly test memory.
 const READ_RATE: f64 = 500e6;
-const CHECKPOINT_BYTES: u64 = 16 << 20;
+/// The most that this phase writes between two syncs.
+pub(crate) const CHECKPOINT_BYTES: u64 = 16 << 20;
 /// After a delay by the disk, the pacer catches up by at most this much.
 const MAX_CATCH_UP: Duration = Duration::from_millis(50);
-const READ_FILE_BYTES: u64 = 128 << 20;
+const READ_FILE_BYTES: u64 = 8 * CHECKPOINT_BYTES;
 /// The size of the neighbor's appends, and the file size at which it starts over.
 const APPEND_BYTES: usize = 4096;
 const NEIGHBOR_FILE_BYTES: u64 = 16 << 20;
@@ -69,8 +70,10 @@ impl BackgroundLoad {
             for offset in (0..size).step_by(CHUNK_BYTES) {
                 stop.check()?;
                 file.write(offset, chunk.as_slice()).map_err(failed)?;
+                if (offset + CHUNK_BYTES as u64).is_multiple_of(CHECKPOINT_BYTES) {
+                    file.sync().map_err(failed)?;
+                }
             }
-            file.sync().map_err(failed)?;
         }
         Ok(all.into())
     }

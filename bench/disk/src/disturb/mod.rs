@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::commit::{Knee, Load, TestLog, load_cost};
 use crate::phase::{Context, Cost, Settings};
-use background::BackgroundLoad;
+pub(crate) use background::CHECKPOINT_BYTES;
+use background::{BackgroundLoad, Kind};
 pub(crate) use show::{section, table};
 
 const SLICE: Duration = Duration::from_secs(2);
@@ -47,6 +48,14 @@ pub(crate) struct Slices {
     pub(crate) sync: Latencies,
     /// The throughput of the background load in bytes per second.
     pub(crate) companion_bytes: f64,
+}
+
+impl Disturbance {
+    /// The mean time to write and sync [`CHECKPOINT_BYTES`].
+    pub(crate) fn checkpoint_seconds(&self) -> Option<f64> {
+        let slices = self.beside.iter().find(|slices| slices.name == Kind::Checkpoint.name())?;
+        (slices.companion_bytes > 0.0).then(|| CHECKPOINT_BYTES as f64 / slices.companion_bytes)
+    }
 }
 
 impl Slices {

@@ -56,7 +56,8 @@ impl Level {
             let after = rate(samples, at.seconds.max(window), end);
             // A smaller credit may be only the time between two stalls.
             let is_large = at.credit(MIN_FALL * after) > 0.0 && at.credit(after) > after * round / 2.0;
-            is_large && at.seconds + round <= end
+            let has_recovered = rate(samples, end - round, end) > (1.0 - MAX_TREND) * at.writes / at.seconds;
+            is_large && !has_recovered && at.seconds + round <= end
         });
         let since = fall.map_or(0.0, |at| at.seconds);
         let mut from = window.min(end - STEADY_SHARE * (end - since));
@@ -159,7 +160,10 @@ mod tests {
     fn stalls_and_small_changes_are_no_fall() {
         let periodic = [(100.0, 6), (0.1, 4)].repeat(20);
         let single = [(100.0, 60), (0.1, 20), (100.0, 60)];
-        for rates in [&periodic[..], &single, &[(100.0, 60), (0.1, 5)], &[(100.0, 90), (85.0, 90)], &[]] {
+        let late = [(100.0, 10), (0.1, 40), (100.0, 15)];
+        for rates in
+            [&periodic[..], &single, &late, &[(100.0, 60), (0.1, 5)], &[(100.0, 90), (85.0, 90)], &[]]
+        {
             assert!(level(rates).fall.is_none(), "{rates:?}");
         }
     }

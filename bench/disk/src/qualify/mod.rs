@@ -42,7 +42,7 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     let mut document = Document::new(&arguments.dir, arguments.quick);
     document.setup = Some(Setup::of(&arguments.dir));
     let (free_bytes, thresholds) = (free_bytes(&arguments.dir)?, settings.thresholds);
-    let mut session = Session::new(Context { settings, stop, dir }, document);
+    let mut session = Session::new(Context { settings, stop, dir }, stalls.clone(), document);
     match measure(&phases, &mut session, arguments.json.as_deref()) {
         Ok(()) => session.document.ending = Ending::Complete,
         Err((phase, Error::Interrupted)) => return interrupted(phase, session, arguments),

@@ -7,6 +7,7 @@ use measure::Result;
 use crate::commit::{Knee, TestLog};
 use crate::document::Document;
 use crate::phase::{Context, Cost, Settings};
+use crate::stall_monitor::StallMonitor;
 use crate::{check, commit, disturb, environment, matrix, overtime, predict, recipes};
 
 pub(super) struct Phase {
@@ -61,7 +62,13 @@ pub(super) const PHASES: &[Phase] = &[
         about: "the log alone, and with a checkpoint, a reader and a neighbor that syncs",
         cost: disturb::cost,
         run: |session| {
-            session.document.disturbance = Some(session.with_log(disturb::run)?);
+            let began = Instant::now();
+            let found = session.with_log(disturb::run)?;
+            // The time of a checkpoint tells a long flush from a stall.
+            if let Some(seconds) = found.checkpoint_seconds() {
+                session.stalls.describe_load(began, disturb::CHECKPOINT_BYTES as f64, seconds, true);
+            }
+            session.document.disturbance = Some(found);
             Ok(())
         },
     },
@@ -119,6 +126,7 @@ pub(super) struct Session {
     /// Created by the first phase that needs it. Declared first so that it drops before the work directory.
     log: Option<TestLog>,
     context: Context,
+    stalls: StallMonitor,
     pub(super) document: Document,
     /// The cached result of the log's own sync-method probe.
     probed: Option<wal::Method>,
@@ -127,8 +135,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(context: Context, document: Document) -> Session {
-        Session { log: None, context, document, probed: None, started: Instant::now() }
+    pub(super) fn new(context: Context, stalls: StallMonitor, document: Document) -> Session {
+        Session { log: None, context, stalls, document, probed: None, started: Instant::now() }
     }
 
     /// Runs `phase`, unless the user has interrupted the run.

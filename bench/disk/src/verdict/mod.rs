@@ -12,7 +12,7 @@ use std::time::Duration;
 use measure::Latencies;
 use measure::units::{micros, number, rounded};
 
-pub(crate) use nodes::conclude_search;
+pub(crate) use nodes::{conclude_search, count_text};
 pub(crate) use rules::judge;
 use rules::{COMMIT_P99_US, MIN_SAMPLES, P99_US, STALL_US, SYNC_P99_US};
 pub(crate) use show::{headline, judgment_lines, section, table};

@@ -43,7 +43,7 @@ pub(crate) fn conclude_search(search: &NodeSearch, last: &[Measurement; 2], prog
     }
 }
 
-fn count_text(capacity: &Capacity) -> String {
+pub(crate) fn count_text(capacity: &Capacity) -> String {
     let is_unfit = capacity.steps.last().is_some_and(|step| step.judgment.fitness == Fitness::Unfit);
     match capacity.nodes {
         Some(nodes) if capacity.at_least => format!("at least {}", counted(nodes as usize, "node")),

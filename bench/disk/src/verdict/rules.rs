@@ -16,10 +16,13 @@ pub(crate) const MIN_SAMPLES: usize = 100;
 const REQUEST_US: [f64; 2] = [170.0, 400.0];
 /// A machine that pauses for more of the time can hide the disk's delays.
 const MAX_PAUSED_SHARE: f64 = 0.5;
+/// With more pauses, a burst can slow down on a disk that has no credit.
+const MAX_PAUSED_SHARE_FOR_CREDIT: f64 = 0.2;
 /// The known error of the model: the p99 of a real member is mostly within this factor, and at worst that much higher.
 pub(crate) const USUAL_ERROR: f64 = 1.3;
 const WORST_ERROR: f64 = 3.0;
 
+const SAMPLES_REMEDY: &str = "give a longer --duration, or a longer --round for endure";
 pub(crate) const STALL_REMEDY: &str =
     "find what stops the disk (snapshots, backups, a migration, discards), or use a local SSD";
 pub(crate) const LATENCY_REMEDY: &str =
@@ -65,7 +68,7 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
     } else if fitness(p99_us, longest_us) == Fitness::Unfit {
         (Fitness::Unfit, explain(measurement, program))
     } else if figures.writes < MIN_SAMPLES {
-        doubt(format!("{} writes are too few for a p99", figures.writes), "give a longer --duration")
+        doubt(format!("{} writes are too few for a p99", figures.writes), SAMPLES_REMEDY)
     } else {
         (Fitness::Fit, (String::new(), ""))
     };
@@ -133,7 +136,7 @@ fn explain(measurement: &Measurement, program: Program) -> (String, &'static str
             format!("the disk is slow at times: a sync mostly takes {sync}, but then a write takes {slow}"),
             STALL_REMEDY,
         )
-    } else if measurement.credit_ended {
+    } else if measurement.credit_ended && measurement.pauses.share <= MAX_PAUSED_SHARE_FOR_CREDIT {
         (format!("the disk is fast only while its credit lasts; then the p99 of a sync is {tail}"), credit)
     } else if measurement.etcd.sync_p50_us > 3.0 * measurement.etcd.put_us && measurement.etcd.put_us > 0.0 {
         // Syncs are much slower under the load than for one client. The larger writes of etcd show that first.
@@ -193,6 +196,9 @@ mod tests {
         });
         expect([Fit, Unfit], "at its limit", |disk| (disk.etcd.p99_us, disk.etcd.sync_p50_us) = (80e3, 20e3));
         expect([Fit, Unfit], "credit", |disk| (disk.etcd.p99_us, disk.credit_ended) = (80e3, true));
+        expect([Fit, Unfit], "uneven", |disk| {
+            (disk.etcd.p99_us, disk.credit_ended, disk.pauses.share) = (80e3, true, 0.45)
+        });
         expect([Fit, Unfit], "slowed down", |disk| {
             (disk.etcd.p99_us, disk.etcd.earlier_sync_us) = (80e3, Some(1.0))
         });

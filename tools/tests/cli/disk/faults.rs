@@ -95,6 +95,24 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn a_stall_while_a_large_file_is_written_makes_the_disk_unfit() {
+        measure_with_priority(|| {
+            let faulty = FaultyDisk::new(&[("sync-latency", "5ms")]);
+            let file = faulty.mountpoint.path().join("graven-disk.work/companions/reader");
+            let stall = |_: &Child| {
+                test_support::wait_until("the large file is created", || file.exists());
+                faulty.layer.set("stall", "3s/3010ms").unwrap();
+                sleep(Duration::from_secs(2));
+                faulty.layer.set("stall", "none").unwrap();
+            };
+            let found = faulty.qualify("disturbance,verdict", 10, &[], stall);
+            ensure!(found.code == Some(1) && found.output.contains("stalls for up to"), "{}", found.output);
+            Ok(())
+        });
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn a_stall_outside_the_load_makes_the_disk_unfit() {
         measure_with_priority(|| {
             let faulty = FaultyDisk::new(&[("sync-latency", "1ms")]);
