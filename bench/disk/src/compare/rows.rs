@@ -1,7 +1,7 @@
 //! The rows of the comparison.
 
 use measure::Tone;
-use measure::units::{micros, number, rounded};
+use measure::units::{micros, rounded};
 
 use super::disks::{Disk, difference, fact, row, text_row};
 use super::endurance;
