@@ -12,7 +12,7 @@ use wal::Method;
 use super::load::Clock;
 use super::search::{self, MAX_CONFIRMATIONS, MAX_SEARCH_STEPS, RareStalls};
 use super::summary::{Burst, has_credit_ended, summarize};
-use super::turns::{BURST_SLICE, BURST_WRITES, MIN_NODES, Plan, Run};
+use super::turns::{BURST_SLICE, BURST_WRITES, Checkpoint, MIN_NODES, Plan, Run};
 use crate::document::{Measurement, NodeSearch, Program, Step};
 use crate::phase::Cost;
 use crate::stall_monitor::StallMonitor;
@@ -33,6 +33,10 @@ const SINGLE_CLIENT_SHARE: f64 = 0.03;
 const WARM_UP_SHARE: f64 = 0.12;
 /// The credit is used up when the burst is at most this much faster than it was without credit.
 const MAX_RATE_RATIO: f64 = 1.5;
+/// A member writes the requests of about this time to its database at once, which can exceed a disk's credit.
+const CHECKPOINT_SECONDS: f64 = 28.0;
+/// Keeps a very short step within the announced bytes.
+const MAX_CHECKPOINT_STEPS: f64 = 4.0;
 
 pub(super) struct Finder {
     pub(super) top: u32,
@@ -159,7 +163,8 @@ impl<'a> Session<'a> {
         run.single_client_share = SINGLE_CLIENT_SHARE;
         self.use_up_credit(&run, seconds).map_err(Error::io("write in", dir))?;
         let from = self.clock.now();
-        let turn = run.turn(program, 0, Some(1), (end - from).max(seconds / 2.0));
+        let checkpoint = Checkpoint::Seconds(CHECKPOINT_SECONDS.min(MAX_CHECKPOINT_STEPS * seconds));
+        let turn = run.turn(program, 0, Some(checkpoint), (end - from).max(seconds / 2.0));
         let mut turn = turn.map_err(Error::io("write in", dir))?;
         turn.writes.retain(|write| write.from >= from + seconds * WARM_UP_SHARE);
         let mut turns = [Vec::new(), Vec::new()];

@@ -150,12 +150,30 @@ impl Plan {
                     .map_err(Error::io("write in", dir))?;
             }
             let length = (time * END - clock.now()) * length / TURNS[number..].iter().sum::<f64>();
-            let checkpoint = (number == CHECKPOINT_TURN).then_some(CHECKPOINT_TURN / 2 + 1);
+            let checkpoint =
+                (number == CHECKPOINT_TURN).then_some(Checkpoint::Turns(CHECKPOINT_TURN / 2 + 1));
             let turn = run.turn(program, number, checkpoint, length.max(time / 100.0));
             turns[program as usize].push(turn.map_err(Error::io("write in", dir))?);
         }
         stop.check()?;
         Ok(run.finish(began, &disk, Measurement { probes_until, ..summarize(&burst, &turns, credit_ended) }))
+    }
+}
+
+/// The requests for which Graven writes a checkpoint.
+#[derive(Clone, Copy)]
+pub(super) enum Checkpoint {
+    Turns(usize),
+    /// Including the recent requests, whose values are written just before it.
+    Seconds(f64),
+}
+
+impl Checkpoint {
+    fn bytes(self, recent_bytes: usize, recent_seconds: f64) -> usize {
+        match self {
+            Checkpoint::Turns(turns) => recent_bytes * turns,
+            Checkpoint::Seconds(seconds) => (recent_bytes as f64 * (seconds / recent_seconds - 1.0)) as usize,
+        }
     }
 }
 
@@ -202,12 +220,12 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// `number` decides the arrivals. Graven writes a `checkpoint` for the requests of that many turns.
+    /// `number` decides the arrivals.
     pub(super) fn turn(
         &self,
         program: Program,
         number: usize,
-        checkpoint: Option<usize>,
+        checkpoint: Option<Checkpoint>,
         length: f64,
     ) -> io::Result<Turn> {
         let Run { clock, files, .. } = self;
@@ -227,7 +245,7 @@ impl Run<'_> {
                 let log = scope.spawn(|| clock.open_loop(writers, &requests));
                 let count = (turn.seconds / DATABASE_INTERVAL).round().max(1.0) as usize;
                 let recent = requests.iter().map(|(_, bytes)| bytes).sum::<usize>() / count;
-                let checkpoint = checkpoint.map(|turns| recent * turns);
+                let checkpoint = checkpoint.map(|size| size.bytes(recent, turn.seconds / count as f64));
                 let (go_on, mut commits) = (|| clock.is_before(from + turn.seconds), Vec::new());
                 for at in (0..count).take_while(|_| go_on()) {
                     clock.sleep_until(from + turn.seconds * (at as f64 + 0.5) / count as f64);
