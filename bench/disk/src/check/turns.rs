@@ -15,7 +15,7 @@ use wal::{MAX_WRITES_IN_FLIGHT, Method};
 
 use super::files::{Files, SEGMENT_BYTES};
 use super::load::{COMMIT_INTERVAL, Clock, join, lock};
-use super::summary::{Burst, Turn, has_credit_ended, quantile_us, summarize};
+use super::summary::{Burst, Span, Turn, has_credit_ended, quantile_us, summarize};
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
 use crate::neighbors::Neighbors;
@@ -124,7 +124,9 @@ impl Plan {
         let probes_until = clock.now();
         let run = self.prepare(dir, method, clock)?;
         let (began, burst_writes) = (clock.now(), (BURST_WRITES * time) as usize);
-        let mut burst = Burst::default();
+        // Without this put, slow syncs that end with a short burst would look like a limit on the bytes.
+        let puts = run.single_put().map_err(Error::io("write in", dir))?;
+        let mut burst = Burst { puts, ..Burst::default() };
         run.burst(&mut burst, burst_writes, time * BURST_END).map_err(Error::io("write in", dir))?;
         let credit_ended = has_credit_ended(&burst.syncs);
         if burst.syncs.is_empty() {
@@ -215,9 +217,13 @@ impl Run<'_> {
                 clock.closed_loop(writers, BURST_BYTES, writes, end.min(clock.now() + BURST_SLICE))?;
             writes -= slice.len();
             burst.syncs.extend(slice);
-            burst.puts.extend(clock.closed_loop(files.graven_log(1)?, RECORD_BYTES, 1, f64::INFINITY)?);
+            burst.puts.extend(self.single_put()?);
         }
         Ok(())
+    }
+
+    fn single_put(&self) -> io::Result<Vec<Span>> {
+        self.clock.closed_loop(self.files.graven_log(1)?, RECORD_BYTES, 1, f64::INFINITY)
     }
 
     /// `number` decides the arrivals.
