@@ -34,9 +34,9 @@ const WARM_UP_SHARE: f64 = 0.12;
 /// The credit is used up when the burst is at most this much faster than it was without credit.
 const MAX_RATE_RATIO: f64 = 1.5;
 /// A member writes the requests of about this time to its database at once, which can exceed a disk's credit.
-const CHECKPOINT_SECONDS: f64 = 28.0;
+const CHECKPOINT_SECONDS: f64 = 40.0;
 /// Keeps a very short step within the announced bytes.
-const MAX_CHECKPOINT_STEPS: f64 = 4.0;
+const MAX_CHECKPOINT_STEPS: f64 = 5.0;
 
 pub(super) struct Finder {
     pub(super) top: u32,
