@@ -209,7 +209,9 @@ fn a_stopped_reader_is_reported_and_holds_bounded_space_until_it_is_killed() {
         }
     }
     writer.defragment().unwrap();
-    let [report] = writer.readers().unwrap()[..] else { panic!("{:?}", writer.readers()) };
+    // If the reader has ended, this fails with its exit status and its output.
+    reader.signal(Signal::STOP).unwrap();
+    let [report] = writer.readers().unwrap()[..] else { panic!("{:?}: {}", writer.readers(), reader.log()) };
     assert_eq!(report.process_id, reader.pid());
     assert!((KEYS * 200..=pinned_bytes).contains(&report.held_bytes), "{report:?} of {pinned_bytes}");
     assert!(writer.database_bytes().unwrap() <= 4 * pinned_bytes);
