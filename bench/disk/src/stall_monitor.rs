@@ -219,7 +219,7 @@ struct Poller {
 impl Poller {
     fn read_totals(&self) -> [u64; 2] {
         let sectors = || read_trimmed(self.device.as_ref()?)?.split_whitespace().nth(6)?.parse::<u64>().ok();
-        [io_counter(Path::new("/proc/self"), "wchar").unwrap_or(0), sectors().unwrap_or(0) * 512]
+        [written_with_children(), sectors().unwrap_or(0) * 512]
     }
 
     /// The bytes since the last poll, if they are progress.
@@ -288,6 +288,15 @@ impl Poller {
             });
         }
     }
+}
+
+/// The bytes of this process and of the children of its main thread, such as the member of a prediction. The kernel adds
+/// those of a child that has ended to its parent's.
+fn written_with_children() -> u64 {
+    let list = format!("/proc/self/task/{}/children", std::process::id());
+    let children = read_trimmed(Path::new(&list)).unwrap_or_default();
+    let processes = ["self"].into_iter().chain(children.split_whitespace());
+    processes.filter_map(|process| io_counter(&Path::new("/proc").join(process), "wchar")).sum()
 }
 
 fn test_sync(path: &Path) -> io::Result<()> {
