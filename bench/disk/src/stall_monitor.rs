@@ -150,7 +150,7 @@ impl StallMonitor {
     /// Creates the work directory, and watches its disk from then on.
     pub(crate) fn create_work_dir(&self, dir: &Path, owner: DirOwner) -> Result<WorkDir> {
         // A killed run may have left terabytes, whose removal is slow on any disk.
-        let has_leftover = self.time(|| dir.join(format!("{}.work", owner.program)).exists());
+        let has_leftover = self.time(|| dir.join(owner.directory()).exists());
         let create = || WorkDir::create(dir, owner);
         let work = if has_leftover { self.while_idle(create) } else { self.time(create) }?;
         let file = work.path().join("test-sync");

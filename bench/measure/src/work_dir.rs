@@ -26,7 +26,9 @@ pub struct DirOwner {
 }
 
 impl DirOwner {
-    fn directory(self) -> String {
+    /// The name of the work directory.
+    #[doc(hidden)]
+    pub fn directory(self) -> String {
         format!("{}.work", self.program)
     }
 }

@@ -42,7 +42,7 @@ impl Session<'_> {
         let Arguments { dir, round, .. } = arguments;
         let time = round.saturating_mul(6).clamp(Duration::from_secs(1), Duration::from_secs(60));
         let check = Plan { nodes: arguments.target.nodes(), time, method: wal::Method::Auto };
-        let was_killed = stalls.time(|| dir.join(format!("{}.work", OWNER.program)).exists());
+        let was_killed = stalls.time(|| dir.join(OWNER.directory()).exists());
         // This comes first, because it frees the space that a killed run has left.
         let (stop, work) = (Stop::listen()?, stalls.create_work_dir(dir, OWNER)?);
         if was_killed || arguments.fill.is_some() {
