@@ -17,7 +17,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "engine/library/tests/library/workload.rs",
             "engine/src/btree/tests/readers.rs",
             "engine/src/btree/tests/swap.rs",
-            "engine/src/mvcc/compression/tests.rs",
+            "engine/src/mvcc/compression/tests/mod.rs",
             "engine/src/tests/exclusive.rs",
             "engine/src/tests/schedules.rs",
             "engine/tests/store/fault_tests/readers.rs",
