@@ -38,7 +38,8 @@ pub enum WriteDepth {
 
 /// Whether a write had the device to itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Overlap {
+pub enum Overlap {
+    /// No other write was in flight during it.
     Exclusive,
     /// It began alone, and another began during it.
     Leading,
@@ -46,7 +47,8 @@ pub(crate) enum Overlap {
     Following,
 }
 
-pub(crate) struct DepthPolicy {
+/// The policy of one log. `graven-disk` also applies it to the writes that imitate a log.
+pub struct DepthPolicy {
     setting: WriteDepth,
     depth: usize,
     /// Of all writes.
@@ -68,7 +70,8 @@ pub(crate) struct DepthPolicy {
 }
 
 impl DepthPolicy {
-    pub(crate) fn new(setting: WriteDepth) -> Self {
+    /// An adaptive policy starts with one write at a time.
+    pub fn new(setting: WriteDepth) -> Self {
         Self {
             setting,
             depth: match setting {
@@ -88,7 +91,8 @@ impl DepthPolicy {
         }
     }
 
-    pub(crate) fn depth(&self) -> usize {
+    /// The most writes that may be in flight now.
+    pub fn depth(&self) -> usize {
         self.depth
     }
 
@@ -104,18 +108,18 @@ impl DepthPolicy {
 
     /// Whether the next frame should end at a block boundary, so that another write can overlap it. A caller that waits
     /// for each write is spared the padding.
-    pub(crate) fn wants_padding(&self) -> bool {
+    pub fn wants_padding(&self) -> bool {
         let has_demand = !self.is_adaptive() || self.padded_writes_left > 0;
         self.depth > 1 && has_demand
     }
 
     /// Records that a batch arrived during a write.
-    pub(crate) fn record_demand(&mut self) {
+    pub fn record_demand(&mut self) {
         self.padded_writes_left = PADDED_WRITES;
     }
 
     /// Records a successful write.
-    pub(crate) fn record(&mut self, latency: Duration, overlap: Overlap) {
+    pub fn record(&mut self, latency: Duration, overlap: Overlap) {
         self.recent.push(latency);
         if !self.is_adaptive() {
             return;

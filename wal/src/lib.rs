@@ -192,6 +192,8 @@ pub use compression::{CompressedBlock, CompressionFilter, Compressor, Decompress
 #[doc(hidden)]
 pub use compression_policy::{CompressionPolicy, CpuShortage};
 pub use deprecated::*;
+#[doc(hidden)]
+pub use depth::{DepthPolicy, Overlap};
 pub use depth::{MAX_WRITES_IN_FLIGHT, WriteDepth};
 pub use error::{Corruption, Error, Evidence};
 pub use inspect::{
