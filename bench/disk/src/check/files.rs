@@ -82,22 +82,25 @@ impl Files {
 
     /// A writer for each of `depth` concurrent writes to Graven's log.
     pub(super) fn graven_log(&self, depth: usize) -> io::Result<Vec<Writer<'_>>> {
-        let writer = |_| {
-            let mut file = OsIo::new().open(&self.dir.join("log"), Access::Write, self.method)?;
-            Ok(Box::new(move |bytes: usize| {
-                // Short batches are not compressed, and concurrent ones are padded so that they share no block.
-                let bytes = bytes.min(1024).max(bytes / COMPRESSION).next_multiple_of(if depth > 1 {
-                    BLOCK
-                } else {
-                    1
-                });
-                let start = self.log_ends[0].fetch_add(bytes, Relaxed) % self.graven_log_bytes;
-                let length = if depth > 1 { bytes } else { (start % BLOCK + bytes).next_multiple_of(BLOCK) };
-                let offset = (start - start % BLOCK).min(self.graven_log_bytes - length);
-                whole(file.write_durable(offset as u64, self.data(offset, length))?, length)
-            }) as Writer<'_>)
-        };
-        (0..depth).map(writer).collect()
+        (0..depth).map(|_| self.graven_writer(move || depth > 1)).collect()
+    }
+
+    /// Concurrent batches are padded, so that they share no block.
+    pub(super) fn graven_writer<'a>(
+        &'a self,
+        wants_padding: impl Fn() -> bool + Send + 'a,
+    ) -> io::Result<Writer<'a>> {
+        let mut file = OsIo::new().open(&self.dir.join("log"), Access::Write, self.method)?;
+        Ok(Box::new(move |bytes: usize| {
+            // Short batches are not compressed.
+            let bytes = bytes.min(1024).max(bytes / COMPRESSION);
+            let is_padded = wants_padding();
+            let bytes = if is_padded { bytes.next_multiple_of(BLOCK) } else { bytes };
+            let start = self.log_ends[0].fetch_add(bytes, Relaxed) % self.graven_log_bytes;
+            let length = if is_padded { bytes } else { (start % BLOCK + bytes).next_multiple_of(BLOCK) };
+            let offset = (start - start % BLOCK).min(self.graven_log_bytes - length);
+            whole(file.write_durable(offset as u64, self.data(offset, length))?, length)
+        }))
     }
 
     /// Stores the values of `recent` bytes of requests. With `checkpoint`, also the tree for that many bytes.

@@ -27,7 +27,7 @@ const ALL_UNITS: usize = 2 + 2 * (MAX_SEARCH_STEPS + MAX_CONFIRMATIONS * CONFIRM
 const FIRST_BURST_WRITES: f64 = 5.0 * BURST_WRITES;
 /// The most time of a step that uses up credit.
 const BURST_SHARE: f64 = 0.3;
-/// The single client only decides whether writes may overlap.
+/// The single client only gives the latency of a write that runs alone.
 const SINGLE_CLIENT_SHARE: f64 = 0.03;
 /// The writes just after the burst do not count: under a load below its limit, a disk always has a little credit.
 const WARM_UP_SHARE: f64 = 0.12;

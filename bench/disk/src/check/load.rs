@@ -11,6 +11,7 @@ use measure::{PauseMonitor, Progress, Stop};
 
 use super::files::{Files, MAX_BATCH_BYTES, Writer};
 use super::summary::Span;
+use super::write_slots::WriteSlots;
 
 /// etcd's `--backend-batch-interval`, in seconds. It counts from the end of the previous commit.
 pub(super) const COMMIT_INTERVAL: f64 = 0.1;
@@ -89,10 +90,11 @@ impl Clock<'_> {
         Ok(spans.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// A free writer takes all `requests` (due time, bytes) that are due. Returns their spans, and those of the syncs.
+    /// A writer with a slot takes all due `requests` (due time, bytes). Returns their spans, and those of the syncs.
     pub(super) fn open_loop(
         &self,
         writers: Vec<Writer<'_>>,
+        slots: &WriteSlots,
         requests: &[(f64, usize)],
     ) -> io::Result<(Vec<Span>, Vec<Span>)> {
         let end = requests.last().map_or(0.0, |(due, _)| due + DRAIN_TIME);
@@ -100,22 +102,28 @@ impl Clock<'_> {
         let next_batch = || {
             let mut pending = lock(&pending);
             self.sleep_until(pending.first()?.0);
+            let slot = slots.acquire();
             let (now, mut total) = (self.now(), 0);
             let count = pending.iter().take_while(|(due, bytes)| {
                 total += bytes;
                 *due <= now && total <= MAX_BATCH_BYTES
             });
             let count = count.count().max(1);
-            self.is_before(end).then(|| pending.split_off(..count))?
+            if !self.is_before(end) {
+                return None;
+            }
+            Some((pending.split_off(..count)?, slot))
         };
         let record = |batch: &[(f64, usize)]| {
             lock(&spans).0.extend(batch.iter().map(|&(due, bytes)| self.since(due, bytes)))
         };
         in_parallel(writers, |write| {
-            while let Some(batch) = next_batch() {
+            while let Some((batch, slot)) = next_batch() {
                 let (from, bytes) = (self.now(), batch.iter().map(|(_, bytes)| bytes).sum());
                 write(bytes)?;
-                lock(&spans).1.push(self.since(from, bytes));
+                let sync = self.since(from, bytes);
+                slot.finish(sync.duration());
+                lock(&spans).1.push(sync);
                 record(batch);
             }
             Ok(())
@@ -185,7 +193,9 @@ mod tests {
     fn requests_that_were_never_written_count_from_their_due_time() {
         let started = Instant::now() - Duration::from_secs(10);
         let clock = Clock { started, pauses: PauseMonitor::start(), stop: &Stop::default() };
-        let (writes, syncs) = clock.open_loop(vec![Box::new(|_| Ok(()))], &[(1.0, 9), (2.0, 9)]).unwrap();
+        let slots = WriteSlots::new(wal::WriteDepth::Fixed(1));
+        let (writes, syncs) =
+            clock.open_loop(vec![Box::new(|_| Ok(()))], &slots, &[(1.0, 9), (2.0, 9)]).unwrap();
         assert_eq!((writes.len(), syncs.len()), (2, 0));
         assert!(writes[0].from == 1.0 && writes[0].to >= 10.0);
     }

@@ -11,6 +11,7 @@ mod search;
 mod slowdowns;
 mod summary;
 mod turns;
+mod write_slots;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! Reduces the times of all writes to a [`Measurement`]. Uses no clock and no file.
 
+use std::time::Duration;
+
 use wal::MAX_WRITES_IN_FLIGHT;
 
 use super::files::COMPRESSION;
@@ -37,8 +39,6 @@ pub(super) struct Span {
 pub(super) struct Turn {
     /// Those of a single client.
     pub(super) puts: Vec<Span>,
-    /// The syncs that tested whether writes may overlap.
-    pub(super) probes: Vec<Span>,
     /// This and the following fields are about the load of the control plane. A write ends with its sync.
     pub(super) writes: Vec<Span>,
     pub(super) syncs: Vec<Span>,
@@ -67,6 +67,11 @@ impl Burst {
 }
 
 impl Span {
+    /// Including pauses of the machine.
+    pub(super) fn duration(&self) -> Duration {
+        Duration::from_secs_f64(self.to - self.from)
+    }
+
     pub(super) fn micros(&self) -> f64 {
         ((self.to - self.from - self.paused) * 1e6).round().max(0.0)
     }
@@ -123,7 +128,7 @@ pub(super) fn summarize(burst: &Burst, turns: &[Vec<Turn>; 2], credit_ended: boo
         for turn in turns {
             let commit = |sync: &Span| turn.commit_at(sync.from).filter(|_| sync.micros() <= STALL_US);
             let bytes = |sync: &Span| sync.bytes + commit(sync).map_or(0, |commit| commit.bytes);
-            let syncs = turn.puts.iter().chain(&turn.probes).chain(&turn.syncs);
+            let syncs = turn.puts.iter().chain(&turn.syncs);
             stalls.extend(syncs.filter(|sync| sync.micros() >= limit_us && bytes(sync) < LARGE_BYTES));
         }
     }
@@ -160,7 +165,7 @@ fn timeline(burst: &Burst, turns: &[Vec<Turn>; 2]) -> LongestWaits {
     burst.syncs.iter().chain(&burst.puts).for_each(|span| record("burst", *span));
     for program in Program::ALL {
         for turn in &turns[program as usize] {
-            let spans = turn.puts.iter().chain(&turn.probes).copied().chain(turn.responses(program));
+            let spans = turn.puts.iter().copied().chain(turn.responses(program));
             spans.for_each(|span| record(program.name(), span));
         }
     }

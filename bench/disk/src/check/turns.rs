@@ -11,11 +11,12 @@ use std::{io, thread};
 use honesty::Durability;
 use measure::disks::DeviceStack;
 use measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
-use wal::{MAX_WRITES_IN_FLIGHT, Method};
+use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
 use super::files::{Files, SEGMENT_BYTES};
 use super::load::{COMMIT_INTERVAL, Clock, join, lock};
-use super::summary::{Burst, Span, Turn, has_credit_ended, quantile_us, summarize};
+use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
+use super::write_slots::WriteSlots;
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
 use crate::neighbors::Neighbors;
@@ -41,7 +42,7 @@ pub(super) const BURST_SLICE: f64 = 0.4;
 pub(super) const BURST_WRITES: f64 = 100.0;
 const PUTS: f64 = 15.0;
 const SINGLE_CLIENT_SHARE: f64 = 0.15;
-/// Bounds what the probes of honesty, of the method and of concurrency write.
+/// Bounds what the probes of honesty and of the method write.
 const PROBE_BYTES: u64 = 12 << 20;
 
 pub(crate) struct Plan {
@@ -111,6 +112,7 @@ impl Plan {
             nodes: self.nodes,
             neighbors: Neighbors::watch(dir),
             files: Files::create(dir, method, self.file_bytes()).map_err(Error::io("write in", dir))?,
+            graven_slots: WriteSlots::new(WriteDepth::Adaptive),
             devices: DeviceStack::below(dir),
             model: self.model(),
             single_client_share: SINGLE_CLIENT_SHARE,
@@ -184,6 +186,7 @@ pub(super) struct Run<'a> {
     nodes: u32,
     neighbors: Neighbors,
     files: Files,
+    graven_slots: WriteSlots,
     devices: DeviceStack,
     model: [(f64, usize); 6],
     max_puts: usize,
@@ -236,7 +239,7 @@ impl Run<'_> {
     ) -> io::Result<Turn> {
         let Run { clock, files, .. } = self;
         let (mut turn, start) = (Turn::default(), clock.now());
-        let depth = self.single_client(program, start + length * self.single_client_share, &mut turn)?;
+        turn.puts = self.single_client(program, start + length * self.single_client_share)?;
         // A mirror's disks each get all bytes.
         let device_bytes = || self.devices.counts()?.iter().map(|counts| counts.written_bytes).max();
         let (device_before, before, from) = (device_bytes(), files.written_bytes.load(Relaxed), clock.now());
@@ -244,11 +247,14 @@ impl Run<'_> {
         let requests = self.requests(number, from, turn.seconds);
         ((turn.writes, turn.syncs), turn.commits) = match program {
             Program::Etcd => {
-                clock.with_backend(files, |writer, _| clock.open_loop(vec![writer], &requests))?
+                let slots = WriteSlots::new(WriteDepth::Fixed(1));
+                clock.with_backend(files, |writer, _| clock.open_loop(vec![writer], &slots, &requests))?
             }
             Program::Graven => thread::scope(|scope| -> io::Result<_> {
-                let writers = files.graven_log(depth)?;
-                let log = scope.spawn(|| clock.open_loop(writers, &requests));
+                let slots = &self.graven_slots;
+                let writer = |_| files.graven_writer(|| slots.wants_padding());
+                let writers = (0..MAX_WRITES_IN_FLIGHT).map(writer).collect::<io::Result<_>>()?;
+                let log = scope.spawn(|| clock.open_loop(writers, slots, &requests));
                 let count = (turn.seconds / DATABASE_INTERVAL).round().max(1.0) as usize;
                 let recent = requests.iter().map(|(_, bytes)| bytes).sum::<usize>() / count;
                 let checkpoint = checkpoint.map(|size| size.bytes(recent, turn.seconds / count as f64));
@@ -268,25 +274,22 @@ impl Run<'_> {
         Ok(turn)
     }
 
-    /// Measures the puts of one client. Returns how many writes the log would have in flight.
-    fn single_client(&self, program: Program, end: f64, turn: &mut Turn) -> io::Result<usize> {
+    /// Measures the puts of one client.
+    fn single_client(&self, program: Program, end: f64) -> io::Result<Vec<Span>> {
         let Run { clock, files, .. } = self;
         if program == Program::Etcd {
-            (turn.puts, _) = clock.with_backend(files, |mut append, committing| {
+            let (puts, _) = clock.with_backend(files, |mut append, committing| {
                 let put = |bytes| append(bytes).map(|()| drop(lock(committing)));
                 clock.closed_loop(vec![Box::new(put)], RECORD_BYTES, self.max_puts, end)
             })?;
-            return Ok(1);
+            return Ok(puts);
         }
-        turn.puts = clock.closed_loop(files.graven_log(1)?, RECORD_BYTES, self.max_puts, end)?;
-        // The rule of `wal::WriteDepth::Adaptive`: writes overlap on a slow disk, if that does not make them slower.
-        let alone_us = quantile_us(&turn.puts, 0.5);
-        let gap = alone_us.min(100e3) / 3e6;
-        let from = clock.now();
-        let requests: Vec<_> = (0..15).map(|at| (from + gap * f64::from(at), RECORD_BYTES)).collect();
-        (_, turn.probes) = clock.open_loop(files.graven_log(4)?, &requests)?;
-        let overlaps = alone_us >= 500.0 && quantile_us(&turn.probes, 0.5) <= 1.3 * alone_us;
-        Ok(if overlaps { MAX_WRITES_IN_FLIGHT } else { 1 })
+        let puts = clock.closed_loop(files.graven_log(1)?, RECORD_BYTES, self.max_puts, end)?;
+        // The policy compares overlapping writes with these.
+        for put in &puts {
+            self.graven_slots.acquire().finish(put.duration());
+        }
+        Ok(puts)
     }
 
     /// The due time and the size of each request of a turn, in order.
