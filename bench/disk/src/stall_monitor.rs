@@ -7,16 +7,20 @@ use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{self, Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use measure::disks::DeviceStack;
+use measure::units::seconds;
 use measure::{BLOCK, DirOwner, Error, PauseMonitor, Result, WorkDir, cpu, read_trimmed};
 
 use crate::document::Measurement;
 use crate::neighbors::io_counter;
+use crate::verdict::rules::STALL_US;
 
+const TEST_FILE: &str = "test-sync";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// In seconds. A shorter gap is not recorded.
 const MIN_GAP: f64 = 0.075;
@@ -87,6 +91,10 @@ struct Record {
     pauses: PauseMonitor,
     /// The thread holds this lock during a test sync, and does nothing while another thread holds it.
     gaps: Mutex<Vec<Gap>>,
+    /// The thread also does nothing while this is set.
+    is_idle: AtomicBool,
+    /// A sentence for each long wait that may or may not have been a stall.
+    doubts: Mutex<Vec<String>>,
 }
 
 impl Record {
@@ -108,8 +116,13 @@ impl Record {
 
 impl StallMonitor {
     pub(crate) fn start() -> StallMonitor {
-        let record =
-            Record { started: Instant::now(), pauses: PauseMonitor::start(), gaps: Mutex::default() };
+        let record = Record {
+            started: Instant::now(),
+            pauses: PauseMonitor::start(),
+            gaps: Mutex::default(),
+            is_idle: AtomicBool::new(false),
+            doubts: Mutex::default(),
+        };
         StallMonitor { record: Arc::new(record) }
     }
 
@@ -143,8 +156,42 @@ impl StallMonitor {
 
     /// Makes no test sync during `call`, and does not count its time.
     pub(crate) fn while_idle<T>(&self, call: impl FnOnce() -> T) -> T {
-        let _held = self.record.lock();
-        call()
+        let was_idle = self.record.is_idle.swap(true, Ordering::Relaxed);
+        // Waits for a test sync that has already begun.
+        drop(self.record.lock());
+        let result = call();
+        self.record.is_idle.store(was_idle, Ordering::Relaxed);
+        result
+    }
+
+    /// Runs a `call` that can be slow on a good disk. If it lasts as long as a stall, that is only a doubt.
+    pub(crate) fn time_bulk<T>(&self, name: &str, call: impl FnOnce() -> T) -> T {
+        let from = self.record.now();
+        let result = self.while_idle(call);
+        if let Some(gap) = self.record.gap_since(from, false).filter(|gap| gap.seconds * 1e6 > STALL_US) {
+            let time = seconds(gap.seconds);
+            let doubt =
+                format!("{name} took {time}; it can be slow on a good disk, so it is not counted as a stall");
+            self.record.doubts.lock().unwrap_or_else(PoisonError::into_inner).push(doubt);
+        }
+        result
+    }
+
+    pub(crate) fn doubts(&self) -> Vec<String> {
+        self.record.doubts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Counts the `latency` of a small call that has just ended.
+    pub(crate) fn add_wait(&self, latency: Duration) {
+        if latency.as_secs_f64() >= MIN_GAP {
+            let gap = self.record.gap_since(self.record.now() - latency.as_secs_f64(), true);
+            self.record.lock().extend(gap);
+        }
+    }
+
+    /// Makes a test sync now, and counts its time.
+    pub(crate) fn time_test_sync(&self, work: &WorkDir) -> Result<()> {
+        self.time(|| test_sync(&work.path().join(TEST_FILE))).map_err(Error::io("write in", work.path()))
     }
 
     /// Creates the work directory, and watches its disk from then on.
@@ -152,8 +199,12 @@ impl StallMonitor {
         // A killed run may have left terabytes, whose removal is slow on any disk.
         let has_leftover = self.time(|| dir.join(owner.directory()).exists());
         let create = || WorkDir::create(dir, owner);
-        let work = if has_leftover { self.while_idle(create) } else { self.time(create) }?;
-        let file = work.path().join("test-sync");
+        let work = if has_leftover {
+            self.time_bulk("removing the files of an earlier run", create)
+        } else {
+            self.time(create)
+        }?;
+        let file = work.path().join(TEST_FILE);
         self.time(|| fs::write(&file, [0; BLOCK])).map_err(Error::io("write", &file))?;
         let device = self.time(|| DeviceStack::below(dir)).top.map(|top| top.join("stat"));
         let mut poller = Poller {
@@ -224,7 +275,9 @@ impl Poller {
 
     /// The bytes since the last poll, if they are progress.
     fn poll(&mut self, min_bytes: [u64; 2]) -> Option<u64> {
-        let totals = self.read_totals();
+        let mut totals = self.read_totals();
+        // The bytes of a child can be missing while it ends. Their return is no progress.
+        totals[0] = totals[0].max(self.totals[0]);
         let before = std::mem::replace(&mut self.totals, totals);
         let increases = [0, 1].map(|at| totals[at].saturating_sub(before[at]));
         increases.into_iter().zip(min_bytes).filter(|(bytes, min)| bytes >= min).map(|(bytes, _)| bytes).max()
@@ -262,7 +315,8 @@ impl Poller {
     }
 
     fn step(&mut self, record: &Record, file: &Path) {
-        let Ok(mut gaps) = record.gaps.try_lock() else {
+        let Some(mut gaps) = record.gaps.try_lock().ok().filter(|_| !record.is_idle.load(Ordering::Relaxed))
+        else {
             self.begin_gap(record);
             return;
         };
@@ -308,6 +362,15 @@ fn test_sync(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bytes_that_are_missing_in_one_poll_do_not_count_again() {
+        let totals = [1 << 60, 0];
+        let mut poller =
+            Poller { device: None, totals, recent: VecDeque::new(), since: 0.0, cpu_before: Duration::ZERO };
+        assert_eq!(poller.poll(MIN_PROGRESS_BYTES), None);
+        assert_eq!(poller.totals, totals);
+    }
 
     #[test]
     fn a_stall_in_a_load_is_judged_by_the_rate_of_that_load() {

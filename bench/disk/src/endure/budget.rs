@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use measure::units::{bytes, number, seconds};
+use measure::units::{bytes, seconds};
 use measure::{Error, Result, free_bytes, public_path};
 
 use super::arguments::Arguments;
@@ -122,8 +122,14 @@ fn fill_bytes(arguments: &Arguments, percent: f64, space: Space, other_bytes: u6
     let possible = space.free.saturating_sub(kept);
     let problem = if space.size == 0 {
         "does not report its size".to_owned()
+    } else if wanted == 0 {
+        format!("is already {:.0} % full", space.percent_with(0))
     } else if wanted < arguments.min_files_bytes() {
-        format!("is already {} % full", number(space.percent_with(0)))
+        format!(
+            "reaches that level after {}, and they need {}",
+            bytes(wanted),
+            bytes(arguments.min_files_bytes())
+        )
     } else if possible < arguments.min_files_bytes() {
         format!("has only {} free, and the fill must leave {}", bytes(space.free), bytes(kept))
     } else {

@@ -10,11 +10,14 @@ use super::arguments::Arguments;
 use super::budget::SYNCS_SPACE_BYTES;
 use super::files::Files;
 use super::recording::Recording;
-use super::session::{AFTER_VERDICT, Session};
+use super::session::{AFTER_VERDICT, REST_SYNC_SECONDS, Session, unless_interrupted};
 use super::writers::{DeviceCounter, Writers};
 use crate::document::{Fitness, Measurement};
 use crate::endurance::{EndedBy, Load, LoadResult, Recovery, Sample, is_at_rate, last};
 use crate::verdict;
+
+/// The test syncs before the recovery take at most this share of the steady rate, at which a credit returns.
+const MAX_REST_SHARE: f64 = 0.05;
 
 /// `left` is the budget without one verdict.
 pub(super) fn measure(
@@ -27,7 +30,7 @@ pub(super) fn measure(
     let mut measurements = Vec::new();
     for load in session.arguments.loads() {
         if !results.is_empty() {
-            session.wait("resting", session.arguments.rest)?;
+            session.rest(REST_SYNC_SECONDS)?;
         }
         let (count, files_bytes) = match (load, DeviceStack::below(dir).write_cache()) {
             (Load::Bytes, _) => (4, space.unwrap_or(session.budget.write_bytes)),
@@ -45,7 +48,8 @@ pub(super) fn measure(
             measurements.push(Measurement { credit_ended: true, ..session.measure_for_verdict()? });
             writers.budget_bytes =
                 writers.budget_bytes.saturating_sub(counter.bytes().saturating_sub(check_bytes));
-            result.recovery = recovery(session, &mut writers, fall, result.level.writes_per_second)?;
+            let recovered = recovery(session, &mut writers, fall, result.level.writes_per_second);
+            result.recovery = unless_interrupted(recovered)?.flatten();
         }
         // The next load may need a verdict too.
         left = (kept + writers.budget_bytes).saturating_sub(result.level.fall.map_or(0, |_| check_bytes));
@@ -70,7 +74,7 @@ fn recovery(
     {
         return Ok(None);
     }
-    session.wait("resting", rest)?;
+    session.rest(REST_SYNC_SECONDS.max(1.0 / (MAX_REST_SHARE * steady_rate)))?;
     let mut after = Recording::new(round);
     let ended_by = session.write("recovery", writers, max_time, &mut after, is_slow)?;
     let share = (last(&after.samples).credit(steady_rate) / fall.credit(steady_rate)).clamp(0.0, 1.0);

@@ -33,36 +33,38 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     stalls.time(|| guard::check_no_member(dir))?;
     let outputs = [("--json", json.as_deref()), ("--html", html.as_deref())];
     stalls.time_if_on_disk(dir, [json, html], || check_outputs(outputs))?;
-    let session = Session::begin(arguments, stalls)?;
+    let session = Session::begin(arguments, stalls.clone())?;
     let mut document = Document { kind: Kind::Endure, ..Document::new(dir, false) };
     document.setup = Some(Setup::of(dir));
     let mut endurance = Endurance { tbw: arguments.tbw, ..Endurance::default() };
     let written_before = session.sensors.written_bytes();
     let mut measured = run_loads(&session, &mut endurance);
+    document.ending = match &measured {
+        Ok(_) if !session.is_interrupted() => Ending::Complete,
+        Ok(_) | Err(Error::Interrupted) => Ending::Interrupted,
+        Err(_) => Ending::Unfinished,
+    };
     if let Ok(measurement) = &mut measured {
-        // This precedes the removal of the files, because removing terabytes is slow on any disk.
-        session.stalls.add_to(measurement);
         measurement.free_bytes = Some(session.space.free);
         endurance.drive_written_bytes =
             written_before.and_then(|before| Some([before, session.sensors.written_bytes()?]));
     }
     // The reports may need the space of the test files.
-    drop(session);
-    if let Err(Error::Interrupted) = measured {
-        document.ending = Ending::Interrupted;
-    }
-    let outcome = measured.map(|measurement| {
+    session.remove_files();
+    let outcome = measured.map(|mut measurement| {
+        stalls.add_to(&mut measurement);
         endurance.wear = Program::ALL.map(|program| wear(&measurement, program, arguments.tbw)).into();
-        let verdict = verdict::conclude(&measurement, target.program(), &document, &Thresholds::default());
+        let mut verdict =
+            verdict::conclude(&measurement, target.program(), &document, &Thresholds::default());
+        verdict.summary.extend(stalls.doubts().iter().map(|doubt| format!("but: {doubt}")));
         document.check = Some(measurement);
-        document.ending = Ending::Complete;
         document.verdict.insert(verdict).outcome.into()
     });
     document.endurance = Some(endurance);
     report::show(&document);
     json.iter().try_for_each(|path| document.write(path))?;
     html.iter().try_for_each(|path| report::write_page(&document, path))?;
-    outcome
+    if document.ending == Ending::Interrupted { Err(Error::Interrupted) } else { outcome }
 }
 
 /// `endurance` has what was measured, also after an error.

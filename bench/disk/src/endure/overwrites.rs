@@ -13,10 +13,11 @@ use rand_chacha::ChaCha8Rng;
 use super::budget::Space;
 use super::files::Files;
 use super::recording::Recording;
-use super::session::{AFTER_VERDICT, Session, update_free_space};
+use super::session::{AFTER_VERDICT, Session, unless_interrupted, update_free_space};
 use super::writers::{DeviceCounter, Writers};
 use crate::document::Measurement;
 use crate::endurance::{EndedBy, Endurance, Load, Reads, TestFiles, is_at_rate, last};
+use crate::stall_monitor::StallMonitor;
 
 const FILL_WRITERS: usize = 4;
 /// The rates of writes beside the reads, as shares of the last level. They fall, so that the drive cannot recover
@@ -36,7 +37,7 @@ pub(super) fn fill(session: &Session<'_>, left: &mut u64, endurance: &mut Endura
         file.preallocate();
     }
     if arguments.fill.is_some() {
-        session.stalls.while_idle(|| update_free_space(dir))?;
+        update_free_space(dir, &session.stalls)?;
     }
     let mut writers = Writers::new(dir, &files, Load::Fill, write_bytes, FILL_WRITERS, *left)?;
     if session.run_load(&mut writers, &mut endurance.loads, 0, |_, _| false)?.ended_by != Some(EndedBy::Done)
@@ -45,8 +46,7 @@ pub(super) fn fill(session: &Session<'_>, left: &mut u64, endurance: &mut Endura
         return Err(Error::Wrong(problem.to_owned()));
     }
     *left = writers.budget_bytes;
-    // A large cache takes long to flush, which is no stall.
-    session.stalls.while_idle(|| files.sync()).map_err(Error::io("write in", dir))?;
+    session.sync("the sync after the fill", &files)?;
     let reached = Space::of(dir)?.percent_with(0);
     endurance.files = Some(TestFiles { bytes, fill_percent: arguments.fill.map(|_| reached) });
     Ok(files)
@@ -79,7 +79,7 @@ pub(super) fn measure(
             }
         })?;
     let rate = result.level.writes_per_second;
-    session.stalls.while_idle(|| files.sync()).map_err(Error::io("write in", dir))?;
+    session.sync("the sync after the overwrites", files)?;
 
     let counter = DeviceCounter::start(dir);
     let mut measurement = session.measure_for_verdict()?;
@@ -88,7 +88,7 @@ pub(super) fn measure(
     writers.budget_bytes = (writers.budget_bytes + kept_for_reads).saturating_sub(excess_bytes);
     // Without direct I/O, the page cache would serve the reads.
     if files.direct && rate > 0.0 {
-        measure_reads(session, &mut writers, rate, &mut endurance.reads)?;
+        unless_interrupted(measure_reads(session, &mut writers, rate, &mut endurance.reads))?;
     }
     Ok(measurement)
 }
@@ -117,15 +117,20 @@ fn measure_reads(
         if share > 0.0 && writers.budget_bytes < write_bytes * writers.count() as u64 {
             continue;
         }
+        if share == 0.0 {
+            session.sync("the sync before the last reads", files)?;
+        }
+        // Beside writes, a read may wait in a long queue, and the writes show a stall.
+        let stalls = (share == 0.0).then_some(&session.stalls);
         let (mut recording, ended) = (Recording::new(round), AtomicBool::new(false));
         let latencies = thread::scope(|scope| {
-            let reader =
-                thread::Builder::new().spawn_scoped(scope, || read_until(files, share.to_bits(), &ended));
+            let reader = thread::Builder::new()
+                .spawn_scoped(scope, || read_until(files, share.to_bits(), stalls, &ended));
             let written = if share > 0.0 {
                 let name = format!("reads beside {} % of the writes", share * 100.0);
                 session.write(&name, writers, round, &mut recording, |_| false).map(drop)
             } else {
-                session.wait("reading without writes", round)
+                session.wait("reading without writes", round, || Ok(()))
             };
             ended.store(true, Ordering::Relaxed);
             let read = reader.and_then(|reader| reader.join().expect("the reader does not panic"));
@@ -136,18 +141,28 @@ fn measure_reads(
             if end.writes > 0.0 { end.writes * write_bytes as f64 / end.seconds } else { 0.0 };
         results.insert(0, Reads { share, written_bytes_per_second, latency: latencies.summary() });
     }
-    Ok(())
+    // The last reads do not show a stall that stops only writes.
+    session.stalls.time_test_sync(&session.work)
 }
 
 /// Reads random blocks, one at a time and at least one.
-fn read_until(files: &Files, seed: u64, ended: &AtomicBool) -> io::Result<Latencies> {
+fn read_until(
+    files: &Files,
+    seed: u64,
+    stalls: Option<&StallMonitor>,
+    ended: &AtomicBool,
+) -> io::Result<Latencies> {
     let (mut buffer, mut latencies) = (AlignedBuffer::new(BLOCK), Latencies::new());
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     for one in files.all.iter().cycle() {
         let offset = one.random_offset(BLOCK as u64, &mut random);
         let started = Instant::now();
         one.file.read_exact_at(buffer.as_mut_slice(), offset)?;
-        latencies.record(started.elapsed());
+        let latency = started.elapsed();
+        latencies.record(latency);
+        if let Some(stalls) = stalls {
+            stalls.add_wait(latency);
+        }
         if ended.load(Ordering::Relaxed) {
             break;
         }

@@ -1,14 +1,16 @@
 //! What all loads of a run use: the work directory, the limits that end a load, and the display of progress.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use measure::disks::{DeviceStack, WriteCache};
 use measure::units::{bytes, seconds};
 use measure::{DirOwner, DriveSensors, Error, Progress, Result, Stop, WorkDir, free_bytes, note};
 
 use super::arguments::Arguments;
 use super::budget::{Budget, Space};
+use super::files::Files;
 use super::images;
 use super::recording::Recording;
 use super::writers::Writers;
@@ -23,6 +25,12 @@ const SPACE_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_SPACE_POLLS: usize = 300;
 /// Reading the temperature is a command to the drive.
 const TEMPERATURE_INTERVAL: Duration = Duration::from_secs(5);
+/// The least seconds between the test syncs of a rest.
+pub(super) const REST_SYNC_SECONDS: f64 = 1.0;
+/// Keeps the bytes of a long rest small.
+const MAX_REST_SYNCS: f64 = 300.0;
+/// A good disk removes files of this size at once.
+const MAX_TIMED_REMOVAL_BYTES: u64 = 256 << 20;
 
 pub(super) struct Session<'a> {
     pub(super) arguments: &'a Arguments,
@@ -46,7 +54,7 @@ impl Session<'_> {
         // This comes first, because it frees the space that a killed run has left.
         let (stop, work) = (Stop::listen()?, stalls.create_work_dir(dir, OWNER)?);
         if was_killed || arguments.fill.is_some() {
-            stalls.while_idle(|| wait_for_freed_space(&work, &stop))?;
+            stalls.while_idle(|| wait_for_freed_space(&work, &stalls, &stop))?;
         }
         let space = Space::of(dir)?;
         let budget = Budget::new(arguments, space, &check.cost())?;
@@ -80,13 +88,62 @@ impl Session<'_> {
         self.check.measure(&self.work, &self.stop)
     }
 
-    pub(super) fn wait(&self, name: &str, time: Duration) -> Result<()> {
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.stop.check().is_err()
+    }
+
+    /// Lets the disk recover. A test sync every `sync_seconds` finds the stalls.
+    pub(super) fn rest(&self, sync_seconds: f64) -> Result<()> {
+        let time = self.arguments.rest;
+        let sync_seconds = sync_seconds.max(time.as_secs_f64() / MAX_REST_SYNCS);
+        let mut synced = Instant::now();
+        self.wait("resting", time, || {
+            if synced.elapsed().as_secs_f64() >= sync_seconds {
+                self.stalls.time_test_sync(&self.work)?;
+                synced = Instant::now();
+            }
+            Ok(())
+        })
+    }
+
+    /// Syncs the files of a load. A volatile cache may hold gigabytes of them, whose flush is no stall.
+    pub(super) fn sync(&self, name: &str, files: &Files) -> Result<()> {
+        let dir = self.work.path();
+        let may_be_cached = files.direct && DeviceStack::below(dir).write_cache() != WriteCache::Safe;
+        let synced = if may_be_cached { self.stalls.time_bulk(name, || files.sync()) } else { files.sync() };
+        synced.map_err(Error::io("write in", dir))
+    }
+
+    pub(super) fn remove_files(self) {
+        let bytes: u64 = self.stalls.time(|| {
+            let entries = fs::read_dir(self.work.path()).into_iter().flatten().flatten();
+            entries.filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum()
+        });
+        // An interrupted load leaves unsynced writes.
+        let is_small = bytes <= MAX_TIMED_REMOVAL_BYTES && !self.is_interrupted();
+        let Session { stalls, work, .. } = self;
+        if is_small {
+            stalls.time(|| drop(work));
+        } else {
+            stalls.time_bulk("removing the test files", || drop(work));
+        }
+    }
+
+    /// Writes nothing for `time`, and calls `poll` several times a second.
+    pub(super) fn wait(
+        &self,
+        name: &str,
+        time: Duration,
+        mut poll: impl FnMut() -> Result<()>,
+    ) -> Result<()> {
+        self.stop.check()?;
         note(format_args!("{name} for {}", seconds(time.as_secs_f64())));
         let started = Instant::now();
         self.stalls.while_idle(|| {
             while let Some(left) = time.checked_sub(started.elapsed()) {
                 self.stop.sleep(left.min(SPACE_INTERVAL))?;
-                self.ensure_may_take(0)?;
+                self.stalls.time(|| self.ensure_may_take(0))?;
+                poll()?;
             }
             Ok(())
         })
@@ -190,17 +247,26 @@ impl Session<'_> {
     }
 }
 
+/// `None` after Ctrl-C. It is for the steps after a verdict, which stays valid without them.
+pub(super) fn unless_interrupted<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Error::Interrupted) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
 /// btrfs reports a change of its free space only after a sync of the file system.
-pub(super) fn update_free_space(dir: &Path) -> Result<()> {
-    File::open(dir).and_then(|dir| Ok(rustix::fs::syncfs(dir)?)).map_err(Error::io("sync", dir))
+pub(super) fn update_free_space(dir: &Path, stalls: &StallMonitor) -> Result<()> {
+    let sync = || File::open(dir).and_then(|dir| Ok(rustix::fs::syncfs(dir)?));
+    stalls.time_bulk("syncing the whole file system", sync).map_err(Error::io("sync", dir))
 }
 
 /// XFS, btrfs and ZFS free the space of a removed file in the background.
-fn wait_for_freed_space(work: &WorkDir, stop: &Stop) -> Result<()> {
+fn wait_for_freed_space(work: &WorkDir, stalls: &StallMonitor, stop: &Stop) -> Result<()> {
     let dir = work.path();
     for _ in 0..MAX_SPACE_POLLS {
         let before = free_bytes(dir)?;
-        update_free_space(dir)?;
+        update_free_space(dir, stalls)?;
         stop.sleep(SPACE_INTERVAL)?;
         if free_bytes(dir)? <= before {
             break;

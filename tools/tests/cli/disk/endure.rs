@@ -82,6 +82,12 @@ fn a_tenth_of_the_file_system_stays_free() {
 }
 
 #[test]
+fn a_fill_that_is_too_small_is_explained_in_bytes() {
+    let script = format!(r#"mount -t tmpfs -o size=200m none "$1"; exec "$2" endure "$1" {SHORT} --fill 1"#);
+    assert_rejected(&in_namespace(&script), "reaches that level after 1.99 MiB, and they need 4 MiB");
+}
+
+#[test]
 fn stops_when_others_need_the_space() {
     // The other file is created while the program is stopped, and leaves less than a tenth.
     let script = r#"mount -t tmpfs -o size=200m none "$1"
@@ -265,6 +271,18 @@ fn writes_most_of_the_budget_and_no_more() {
 
 mod timed {
     use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_stall_in_the_removal_of_small_files_counts() {
+        let output = in_namespace(&format!(
+            r#"strace -f --seccomp-bpf -o /dev/null -P "$1/graven-disk.work/Syncs-0" -e trace=/^unlink \
+                -e inject=/^unlink:delay_enter=5s "$2" endure "$1" {SHORT} --write 48M --only syncs --max-time 1s \
+                --rest 1ms --json "$1/r.json" >&2 || true; cat "$1/r.json""#
+        ));
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert!(report["verdict"]["graven"]["longest_us"].as_f64().unwrap() > 2e6, "{}", report["verdict"]);
+    }
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]

@@ -42,6 +42,21 @@ impl FaultyDisk {
         self.run(command, &format!("{}: ", phases.split(',').next().unwrap()), on_start)
     }
 
+    /// Runs a short `endure`. Calls `on_start` when `step` starts.
+    fn endure(&self, flags: &str, step: &str, on_start: impl Fn(&Child)) -> RunResult {
+        let mut command =
+            disk(&["endure", "--nodes=200", "--write=1G", "--space=4M", "--round=400ms", "--max-time=2s"]);
+        command.args(flags.split(' '));
+        self.run(command, step, on_start)
+    }
+
+    /// Blocks the operations of `freeze` or `freeze-reads` for three seconds.
+    fn block(&self, command: &str) {
+        self.layer.control(command).unwrap();
+        sleep(Duration::from_secs(3));
+        self.layer.control("thaw").unwrap();
+    }
+
     /// Calls `on_start` at each line of progress that starts with `first`.
     fn run(&self, mut command: Command, first: &str, on_start: impl Fn(&Child)) -> RunResult {
         let out = TempDir::new().unwrap();
@@ -92,6 +107,57 @@ fn measure_with_priority(measure: fn() -> anyhow::Result<()>) {
 
 mod timed {
     use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn endure_counts_a_stall_while_it_does_not_write() {
+        measure_with_priority(|| {
+            let faulty = FaultyDisk::new(&[("latency", "5ms")]);
+            for (flags, step, command) in [
+                ("--rest=4s", "resting", "freeze"),
+                ("--depth=1", "reading without writes", "freeze-reads"),
+                ("--depth=1", "reading without writes", "freeze"),
+            ] {
+                let found = faulty.endure(flags, step, |_| faulty.block(command));
+                let is_unfit = found.code == Some(1) && found.output.contains("stalls for up to");
+                ensure!(is_unfit, "{command} while {step}: {}", found.output);
+            }
+            Ok(())
+        });
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn endure_names_a_long_flush_and_does_not_count_it() {
+        measure_with_priority(|| {
+            let faulty = FaultyDisk::new(&[("latency", "2ms")]);
+            let slow_syncs = |_: &Child| {
+                faulty.layer.set("sync-latency", "3s").unwrap();
+                sleep(Duration::from_secs(4));
+                faulty.layer.set("sync-latency", "0ms").unwrap();
+            };
+            let found = faulty.endure("--depth=1", "random overwrites", slow_syncs);
+            ensure!(found.output.contains("but: the sync after the overwrites took 3"), "{}", found.output);
+            ensure!(found.code != Some(1), "{}", found.output);
+            Ok(())
+        });
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn endure_keeps_its_verdict_after_ctrl_c_in_the_reads() {
+        measure_with_priority(|| {
+            let faulty = FaultyDisk::new(&[("latency", "2ms")]);
+            let found = faulty.endure("--depth=1", "reads beside 75", |child| signal(child, "INT"));
+            ensure!(found.code == Some(130) && found.document["ending"] == "interrupted", "{}", found.output);
+            ensure!(
+                found.document["verdict"].is_object() && found.output.contains("GB a day"),
+                "{}",
+                found.output
+            );
+            Ok(())
+        });
+    }
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
