@@ -344,8 +344,8 @@ impl Poller {
     }
 }
 
-/// The bytes of this process and of the children of its main thread, such as the member of a prediction. The kernel adds
-/// those of a child that has ended to its parent's.
+/// The bytes of this process and of the children of its main thread, such as the member of a prediction. The kernel
+/// adds those of a child that has ended to its parent's.
 fn written_with_children() -> u64 {
     let list = format!("/proc/self/task/{}/children", std::process::id());
     let children = read_trimmed(Path::new(&list)).unwrap_or_default();
