@@ -14,6 +14,8 @@ pub(super) struct Histogram {
     /// Upper bounds in microseconds, each with the count up to it.
     pub(super) buckets: Vec<(f64, f64)>,
     pub(super) sum_us: Option<f64>,
+    /// Whether the sum is the metric's last line in the text, and so may lack digits.
+    pub(super) ends_with_sum: bool,
 }
 
 impl Histogram {
@@ -31,7 +33,8 @@ impl Histogram {
         let pairs = self.buckets.iter().zip(&earlier.buckets);
         let buckets = pairs.map(|(now, then)| (now.0 == then.0).then_some((now.0, now.1 - then.1)));
         let sum_us = self.sum_us.zip(earlier.sum_us).map(|(now, then)| now - then);
-        let growth = Histogram { buckets: buckets.collect::<Option<_>>()?, sum_us };
+        let sum_us = sum_us.filter(|us| *us >= 0.0 || !self.ends_with_sum);
+        let growth = Histogram { buckets: buckets.collect::<Option<_>>()?, sum_us, ends_with_sum: false };
         let is_later = growth.is_valid() && sum_us.is_none_or(|us| us >= 0.0);
         (is_later && self.buckets.len() == earlier.buckets.len()).then_some(growth)
     }
@@ -68,11 +71,9 @@ impl Histogram {
             self.ranges().filter(|range| range.0 > 0.0).map(|(count, us)| count * us[1]).sum();
         let is_cut = buckets.last().is_some_and(|last| last.0.is_finite());
         let doubt = match self.sum_us {
+            // The slow syncs are in the lines that are missing.
             _ if is_cut => {
-                // Counts that still rise at the last line suggest slower syncs after it.
-                let looks_bad = self.ranges().last().is_some_and(|last| last.0 >= count / 100.0);
-                let why = "has only a part of its histogram, without le=\"+Inf\"".to_owned();
-                Some(Doubt { why, remedy: ALL_LINES, looks_bad })
+                Doubt::implausible("has only a part of its histogram, without le=\"+Inf\"", ALL_LINES)
             }
             _ if count > 0.0 && longest_us[0] < STALL_US && longest_us[1] > 2.0 * STALL_US => {
                 Doubt::incomplete(format!("lacks the buckets above {}", micros(longest_us[0])), ALL_LINES)

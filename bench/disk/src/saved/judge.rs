@@ -32,7 +32,10 @@ pub(super) fn select(results: &mut Results) {
         return;
     }
     for syncs in std::mem::take(&mut results.syncs) {
-        let is_fast = fitness(write_us(&syncs, 3.0)[0], syncs.longest_us) == Fitness::Fit;
+        // A long maximum is a bad sign, if nothing shows that it was rare.
+        let [low_us, high_us] = write_us(&syncs, 3.0);
+        let p99_us = if syncs.source == Source::Fio && high_us.is_finite() { high_us } else { low_us };
+        let is_fast = fitness(p99_us, syncs.longest_us) == Fitness::Fit;
         match syncs.doubt {
             Some(Doubt { why, looks_bad: false, .. }) if is_fast => {
                 results.left_out.push(LeftOut { name: syncs.name, why, looks_bad: false });

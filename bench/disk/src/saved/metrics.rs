@@ -43,9 +43,12 @@ pub(super) fn read(text: &str, results: &mut Results) {
             results.left_out.push(LeftOut { name, why, looks_bad: false });
         }
     }
-    for (index, (histogram, source)) in commits.iter().enumerate().filter(|(_, one)| one.0.count() > 0.0) {
+    for (index, (histogram, source)) in commits.iter().enumerate() {
+        let found = histogram.commits();
         let name = format!("the backend of {}", member(index, commits.len()));
-        results.commits.push(Syncs { name, source: *source, ..histogram.commits() });
+        if histogram.count() > 0.0 || found.doubt.is_some() {
+            results.commits.push(Syncs { name, source: *source, ..found });
+        }
     }
 }
 
@@ -117,7 +120,8 @@ fn scrapes(text: &str, name: &str, results: &mut Results) -> BTreeMap<String, Ve
     let mut invalid = None;
     // The sums that belong to no histogram, by their labels.
     let mut stray_sums_us = BTreeMap::new();
-    for rest in text.split(name).skip(1) {
+    let mut parts = text.split(name).skip(1).peekable();
+    while let Some(rest) = parts.next() {
         let line = rest.lines().next().unwrap_or_default();
         // Prometheus' own pages have spaces after the commas, and a tab before the value.
         let line = line.replace("\", ", "\",").replace('\t', " ");
@@ -130,7 +134,7 @@ fn scrapes(text: &str, name: &str, results: &mut Results) -> BTreeMap<String, Ve
                 match scrapes.last_mut().filter(|last| continues(last, bucket.0)) {
                     Some(last) => last.buckets.push(bucket),
                     None => {
-                        scrapes.push(Histogram { buckets: vec![bucket], sum_us: None });
+                        scrapes.push(Histogram { buckets: vec![bucket], ..Histogram::default() });
                         histograms += 1;
                     }
                 }
@@ -140,7 +144,10 @@ fn scrapes(text: &str, name: &str, results: &mut Results) -> BTreeMap<String, Ve
                 let last = all.get_mut(&labels).and_then(|scrapes| scrapes.last_mut());
                 if series.name == "_sum" {
                     let sum_us = series.value * 1e6;
-                    if last.is_none_or(|last| *last.sum_us.get_or_insert(sum_us) != sum_us) {
+                    if let Some(last) = last.filter(|last| last.sum_us.is_none_or(|us| us == sum_us)) {
+                        last.sum_us = Some(sum_us);
+                        last.ends_with_sum = parts.peek().is_none();
+                    } else {
                         stray_sums_us.insert(labels, sum_us);
                     }
                 } else if series.name == "_count" {
@@ -163,6 +170,10 @@ fn scrapes(text: &str, name: &str, results: &mut Results) -> BTreeMap<String, Ve
         scrapes.iter_mut().for_each(|one| one.buckets.sort_by(|one, other| one.0.total_cmp(&other.0)));
         if !scrapes.iter().all(Histogram::is_valid) {
             invalid = Some(format!("has a damaged {name}: it needs counts that do not fall"));
+        }
+        // If only the last count is cut off, the others can still show a slow disk.
+        for scrape in scrapes.iter_mut().filter(|scrape| !scrape.is_valid()) {
+            scrape.buckets.pop();
         }
         scrapes.retain(Histogram::is_valid);
     }

@@ -8,6 +8,7 @@ mod histogram;
 mod judge;
 mod metrics;
 mod paste;
+mod remarks;
 mod results;
 mod show;
 #[cfg(test)]
@@ -83,8 +84,8 @@ fn read(text: &str) -> std::result::Result<Results, String> {
             format!("cannot be judged: {}", parts.join("; "))
         });
     }
-    unread::add_to(&mut results, text);
     judge::select(&mut results);
+    unread::add_to(&mut results, text);
     Ok(results)
 }
 

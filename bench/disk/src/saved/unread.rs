@@ -1,7 +1,7 @@
 //! Names the parts of a text that are about the disk, but that no reader understands.
 
-use super::results::{LeftOut, Results, worst};
-use crate::verdict::rules::SYNC_P99_US;
+use super::remarks;
+use super::results::{LeftOut, Results};
 
 pub(super) fn add_to(results: &mut Results, text: &str) {
     let has_line = |words: &[&str]| text.lines().any(|line| words.iter().all(|word| line.contains(word)));
@@ -16,9 +16,12 @@ pub(super) fn add_to(results: &mut Results, text: &str) {
     if text.contains("io_u error on file") {
         add("a message of fio", "reports an I/O error", true);
     }
-    let [_, p99_us] = worst(&results.syncs, |syncs| syncs.p99_us);
-    if p99_us < SYNC_P99_US && text.contains("fsync is greater than the") {
+    if remarks::has_unexplained_warning(text, &results.syncs) {
         add("a warning of etcd-perf", "belongs to none of the results", true);
+    }
+    if let Some(line) = remarks::slower_line(text, &results.syncs) {
+        let name = format!("the line \"{:.80}\"", line.trim().replace(char::is_control, " "));
+        add(&name, "has a latency that belongs to none of the results", true);
     }
     if text.contains(";fio-") {
         add("fio's terse output", "has no latencies of syncs: use --output-format=json", false);

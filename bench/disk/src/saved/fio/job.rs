@@ -20,6 +20,7 @@ const RUN_AGAIN: &str =
     "run fio 3.5 or later with --ioengine=sync --fdatasync=1 --bs=2300, and give all of its output";
 const NO_SYNCS: &str =
     "has no latencies of syncs, which fio 3.5 or later reports with --ioengine=sync --fdatasync=1";
+const CUT: &str = "has a latency that is cut off or unreadable";
 const TOO_LARGE: &str =
     "has more than 64 KiB of writes for each sync, and a log has a few: use --bs=2300 --fdatasync=1";
 
@@ -37,6 +38,8 @@ pub(super) struct Job {
     pub(super) sync_count: Option<f64>,
     /// Whether the text has percentiles whose heading, and so their kind and unit, was cut.
     pub(super) has_stray_percentiles: bool,
+    /// Whether a latency may lack digits or its unit, and no other figure limits it.
+    pub(super) has_cut_latency: bool,
 }
 
 /// The reads or the writes of a job.
@@ -88,9 +91,12 @@ impl Job {
         } else if self.options.has_sync_file_range && !self.options.has_synchronous_writes {
             Err("uses --sync_file_range, which makes nothing durable")
         } else {
-            self.durable_writes()
+            self.durable_writes().map_err(|why| if self.has_cut_latency { CUT } else { why })
         };
         match syncs {
+            Ok(syncs) if self.has_cut_latency => {
+                Ok(Syncs { name, count: self.count(), doubt: Doubt::implausible(CUT, RUN_AGAIN), ..syncs })
+            }
             Ok(syncs) => Ok(Syncs { name, count: self.count(), ..syncs }),
             Err(why) => Err(LeftOut { name, why: why.to_owned(), looks_bad: self.looks_bad() }),
         }
@@ -143,11 +149,18 @@ impl Job {
         }
         if !self.syncs.percentiles.is_sorted_by_key(|step| step.1) || self.has_stray_percentiles {
             Doubt::implausible("has percentiles that do not belong together", RUN_AGAIN)
-        } else if syncs.wait_us[1].is_infinite() {
+        } else if syncs.wait_us[1].is_infinite() || self.lacks_typical_latency() {
             Doubt::incomplete("lacks the 99th percentile of its syncs", RUN_AGAIN)
         } else {
             None
         }
+    }
+
+    /// A maximum alone cannot be checked against the rate. Synchronous writes do not show the syncs after them.
+    fn lacks_typical_latency(&self) -> bool {
+        let has_syncs = !self.syncs.is_empty() || self.options.writes_per_sync.is_some();
+        let latencies = if has_syncs { &self.syncs } else { &self.writes.completion };
+        latencies.mean.is_none() && latencies.percentiles.is_empty()
     }
 
     /// Before version 3.5, fio did not time syncs. With libaio, some later versions time only their submission.
@@ -234,7 +247,7 @@ impl Job {
         // Without a mean, the p99 is a generous estimate of it.
         let mean = |latencies: &Latencies| match latencies.is_empty() {
             true => Some(0.0),
-            false => latencies.mean.or(latencies.percentile(0.99)),
+            false => latencies.mean.or(latencies.percentile(0.99)).or(latencies.max),
         };
         Some(mean(&self.syncs)? + mean(&self.writes.latencies())? * self.writes_per_sync())
     }
@@ -247,6 +260,7 @@ impl Job {
         let max_mean_us = if self.is_large() { P99_US } else { P99_US / 4.0 };
         self.has_failed
             || self.has_stray_percentiles
+            || self.has_cut_latency
             || [&self.syncs, &self.writes.latencies(), &self.reads.latencies()].into_iter().any(is_slow)
             || self.time_per_sync_us().is_some_and(|us| us > max_mean_us)
     }

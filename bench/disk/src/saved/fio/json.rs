@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::job::{Direction, Job, Options};
 use super::latencies::{Latencies, MAX_PERCENTILES};
 use crate::saved::results::MAX_RESULTS;
+use crate::verdict::rules::P99_US;
 
 /// The objects of a job, in fio's order.
 const SECTIONS: [&str; 5] = ["job options", "read", "write", "trim", "sync"];
@@ -51,6 +52,7 @@ fn job(job: &Value, global: &Value) -> Job {
         syncs: latencies(sync, "lat"),
         sync_count: positive(&sync["lat_ns"]["N"]).or(positive(&sync["total_ios"])),
         has_stray_percentiles: job["has_stray_percentiles"] == true,
+        has_cut_latency: job["has_cut_latency"] == true,
     }
 }
 
@@ -100,6 +102,31 @@ fn positive(value: &Value) -> Option<f64> {
     number(value).filter(|number| *number > 0.0)
 }
 
+fn is_percentile(key: &str) -> bool {
+    key.contains('.') && key.ends_with("0000") && share(key).is_some()
+}
+
+/// The number at the start of `text`, and the rest.
+fn split_number(text: &str) -> (&str, &str) {
+    let rest = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || ".eE+".contains(letter));
+    text.split_at(text[..text.len() - rest.len()].trim_end_matches('.').len())
+}
+
+/// Whether a number surely has all of its digits. The end of a line does not show that: editors add one after a cut.
+fn is_whole(digits: &str, rest: &str) -> bool {
+    let mut lines = rest.lines().map(str::trim);
+    match lines.next().unwrap_or_default().as_bytes() {
+        _ if digits.contains('.') => true,
+        [b',', b'0'..=b'9', ..] => false,
+        // An arrow begins a comment.
+        [b',' | b'}', ..] | [b'<', b'-' | b'=', ..] => true,
+        [] => {
+            lines.find(|line| !line.is_empty()).is_some_and(|line| line.trim_end_matches(',').ends_with('}'))
+        }
+        _ => false,
+    }
+}
+
 /// Puts each key of invalid JSON into the object that was opened last.
 #[derive(Default)]
 struct Excerpt<'a> {
@@ -116,11 +143,15 @@ impl<'a> Excerpt<'a> {
         let mut pieces = text.split('"').peekable();
         while let Some(piece) = pieces.next().filter(|_| excerpt.jobs.len() <= MAX_RESULTS) {
             match piece.trim_start().strip_prefix(':').map(str::trim_start) {
-                Some("") => excerpt.set(key, pieces.peek().copied().unwrap_or_default()),
+                Some("") => match pieces.peek() {
+                    Some(string) if !string.contains('\n') => excerpt.set(key, string),
+                    string => excerpt.set_cut(key, string.copied().unwrap_or_default()),
+                },
                 Some(value) if value.starts_with('{') => excerpt.open(key),
-                Some(value) => {
-                    excerpt.set(key, value.split([',', '}', ' ', '\t', '\n']).next().unwrap_or_default())
-                }
+                Some(value) => match split_number(value) {
+                    (digits, rest) if is_whole(digits, rest) => excerpt.set(key, digits),
+                    (digits, _) => excerpt.set_cut(key, digits),
+                },
                 None => {}
             }
             // A command such as `jq .jobs[0].sync` names the object that follows it.
@@ -147,7 +178,6 @@ impl<'a> Excerpt<'a> {
     }
 
     fn set(&mut self, key: &str, value: &str) {
-        let is_percentile = key.contains('.') && key.ends_with("0000") && share(key).is_some();
         let place = match (self.section, key) {
             (_, "fio version") => {
                 self.end_job();
@@ -159,7 +189,7 @@ impl<'a> Excerpt<'a> {
                 &mut self.job[key]
             }
             (_, "error" | "job_runtime") if !self.job.is_null() => &mut self.job[key],
-            (section, _) if is_percentile => {
+            (section, _) if is_percentile(key) => {
                 let is_known = SECTIONS[1..].contains(&section) && !self.latency.is_empty();
                 if !is_known || !self.job[section][self.latency]["percentile"][key].is_null() {
                     self.job["has_stray_percentiles"] = json!(true);
@@ -178,6 +208,27 @@ impl<'a> Excerpt<'a> {
         // A second value belongs to an object whose first line was cut.
         if place.is_null() {
             *place = json!(value);
+        }
+    }
+
+    /// For a value that may lack its last digits, and so is only a lower bound.
+    fn set_cut(&mut self, key: &str, digits: &str) {
+        let is_latency = is_percentile(key) || ["max", "mean"].contains(&key);
+        let value = digits.trim().parse().unwrap_or(0.0);
+        let figures = &self.job[self.section][self.latency];
+        let is_stray = figures["percentile"].get(key).is_some() || self.latency.is_empty();
+        let is_usable = match number(&figures["max"]) {
+            _ if !is_latency => key == "error",
+            _ if is_stray => is_percentile(key),
+            // One more digit would exceed the maximum, even after fio's rounding.
+            Some(max) => value * 9.0 > max,
+            None => {
+                self.job["has_cut_latency"] = json!(true);
+                value / 1e3 > P99_US
+            }
+        };
+        if is_usable {
+            self.set(key, digits);
         }
     }
 

@@ -5,6 +5,8 @@ use crate::verdict::rules::wait_p99_us;
 
 /// On average, writes to the page cache are faster than this.
 const MAX_CACHED_WRITE_US: f64 = 200.0;
+/// fio's list of percentiles ends above this share, at 99.99 %.
+const FULL_LIST_SHARE: f64 = 0.9998;
 /// fio prints at most 20.
 pub(super) const MAX_PERCENTILES: usize = 100;
 
@@ -82,21 +84,29 @@ impl Latencies {
     pub(super) fn syncs(&self) -> Syncs {
         let (p50_us, p99_us) = (self.bounds(0.5), self.bounds(0.99));
         let mean = self.mean.unwrap_or(0.0);
-        let wait_us = if self.percentiles.last().is_some_and(|last| last.0 >= 0.99) {
-            [self.wait_us(self.mean.unwrap_or(p50_us[1])); 2]
-        } else {
-            // On average, a latency exceeds the mean plus x by at most the variance divided by 4x.
-            let by_variance = self.deviation.map(|deviation| mean + 25.0 * deviation.powi(2) / mean);
-            [0.0, by_variance.into_iter().chain(self.max).fold(f64::INFINITY, f64::min)]
+        // On average, a latency exceeds the mean plus x by at most the variance divided by 4x.
+        let by_variance = self.deviation.map(|deviation| mean + 25.0 * deviation.powi(2) / mean);
+        let max_wait_us = by_variance.into_iter().chain(self.max).fold(f64::INFINITY, f64::min);
+        let wait_us = match self.percentiles.last() {
+            Some(&(share, last_us)) if share >= 0.99 => {
+                // Where the list was shortened, the latencies after its end can be as long as the maximum.
+                let tail_us = self.max.filter(|_| share < FULL_LIST_SHARE).unwrap_or(last_us);
+                let [low, high] =
+                    [last_us, tail_us].map(|us| self.wait_us(self.mean.unwrap_or(p50_us[1]), us));
+                [low, high.min(max_wait_us).max(low)]
+            }
+            _ => [0.0, max_wait_us],
         };
         let wait_us = [0, 1].map(|end| wait_us[end].max(p99_us[end]).max(mean));
         Syncs { p50_us, p99_us, wait_us, longest_us: self.longest(), ..Syncs::default() }
     }
 
-    fn wait_us(&self, mean: f64) -> f64 {
+    /// The latencies above the last percentile are taken to be `tail_us`.
+    fn wait_us(&self, mean: f64, tail_us: f64) -> f64 {
         let mut steps = self.percentiles.clone();
-        steps.extend(self.percentiles.last().map(|last| (1.0, last.1)));
         let mut periods: Vec<_> = steps.windows(2).map(|pair| (pair[1].0 - pair[0].0, pair[0].1)).collect();
+        periods.extend(self.percentiles.last().map(|last| (1.0 - last.0, tail_us)));
+        steps.extend(self.percentiles.last().map(|last| (1.0, last.1)));
         // Stalls can be too few for any percentile. Their share follows from the variance that the others leave.
         steps.insert(0, (0.0, mean));
         let explained: f64 = steps

@@ -1,11 +1,12 @@
 //! Reads the jobs from fio's normal output, of versions 2 and 3. It looks only for the headings and the fields after
 //! them, so that white space, prefixes of lines and missing lines do no harm.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::job::{Direction, Job, Options};
 use super::latencies::{Latencies, MAX_PERCENTILES};
 use crate::saved::results::MAX_RESULTS;
+use crate::verdict::rules::STALL_US;
 
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 enum Heading {
@@ -41,6 +42,7 @@ const HEADINGS: [(&str, Heading); 14] = [
 
 pub(super) fn jobs(text: &str) -> Vec<Job> {
     let (mut jobs, mut before, mut options) = (Vec::<Job>::new(), None::<&str>, Options::default());
+    let values = percentile_values(text);
     for part in text.split("(groupid=") {
         let compact: String = part.split_whitespace().collect();
         let mut job = Job::default();
@@ -62,8 +64,8 @@ pub(super) fn jobs(text: &str) -> Vec<Job> {
         let first = compact.char_indices().find(|(at, _)| heading(&compact[*at..]).is_some());
         let start = &compact[..first.map_or(compact.len(), |(at, _)| at)];
         job.has_stray_percentiles =
-            start.contains("0th=[") && (before.is_some() || !is_quotation(start, text));
-        read_part(&compact, job, &mut jobs);
+            start.contains("0th=[") && (before.is_some() || !is_quotation(start, &values));
+        read_part(&compact, &values, job, &mut jobs);
         if jobs.len() > MAX_RESULTS {
             break;
         }
@@ -72,13 +74,22 @@ pub(super) fn jobs(text: &str) -> Vec<Job> {
     jobs
 }
 
-/// Whether `text` repeats each percentile of its `introduction`, which has no white space.
-fn is_quotation(introduction: &str, text: &str) -> bool {
-    fn values(text: &str) -> impl Iterator<Item = &str> {
-        text.split("th=[").skip(1).map(|entry| entry.split(']').next().unwrap_or(entry).trim())
+/// How often a text has each value of a percentile.
+type Values<'a> = BTreeMap<&'a str, usize>;
+
+fn percentile_values(text: &str) -> Values<'_> {
+    let mut values = Values::new();
+    for entry in text.split("th=[").skip(1) {
+        *values.entry(entry.split(']').next().unwrap_or(entry).trim()).or_default() += 1;
     }
-    let later = BTreeSet::from_iter(values(text).skip(values(introduction).count()));
-    values(introduction).all(|value| later.contains(value))
+    values
+}
+
+/// Whether each percentile of `part` is also in another part of the text.
+fn is_quotation(part: &str, all: &Values<'_>) -> bool {
+    percentile_values(part)
+        .into_iter()
+        .all(|(value, count)| all.get(value).is_some_and(|total| *total > count))
 }
 
 /// The options of the command line or job file in `text`. An option counts only if it surely belongs to the job `name`.
@@ -103,7 +114,7 @@ fn command_options(text: &str, name: &str) -> Options {
 }
 
 /// Reads the text up to the next job's first line. Excerpts lack that line, so a heading out of order begins a job too.
-fn read_part(text: &str, mut job: Job, jobs: &mut Vec<Job>) {
+fn read_part(text: &str, values: &Values<'_>, mut job: Job, jobs: &mut Vec<Job>) {
     let mut headings = text.char_indices().filter_map(|(at, _)| Some((at, heading(&text[at..])?))).peekable();
     let (mut last, mut is_reading) = (None, false);
     while let Some((start, heading)) = headings.next().filter(|_| jobs.len() <= MAX_RESULTS) {
@@ -120,18 +131,33 @@ fn read_part(text: &str, mut job: Job, jobs: &mut Vec<Job>) {
         is_reading = heading == Heading::Read || (is_reading && continues && heading != Heading::Write);
         last = Some(heading);
         let direction = if is_reading { &mut job.reads } else { &mut job.writes };
-        let mut is_listed = heading >= Heading::Syncs || !text.contains("0th=[");
+        let mut is_listed = match heading {
+            Heading::Syncs => true,
+            Heading::Depths | Heading::Issued | Heading::Target => is_quotation(text, values),
+            _ => !text.contains("0th=["),
+        };
+        let next = headings.peek().map(|next| next.1);
         match heading {
+            // The text ends inside the rate.
+            Heading::Read | Heading::Write
+                if next.is_none() && !text.contains("BW=") && !text.contains("runt=") => {}
             Heading::Read | Heading::Write => job.runtime_ms = read_rate(text, direction),
-            Heading::Submission => direction.submission = latencies(text),
-            Heading::Completion => direction.completion = latencies(text),
+            Heading::Submission => direction.submission = latencies(text, next),
+            Heading::Completion => direction.completion = latencies(text, next),
             Heading::Percentiles => is_listed = read_percentiles(text, &mut direction.completion.percentiles),
             Heading::Syncs => {
-                job.syncs = latencies(text);
+                job.syncs = latencies(text, next);
+                job.has_cut_latency = text.contains("max=") && job.syncs.max.is_none();
                 // Percentiles before this line are those of the writes.
                 job.has_stray_percentiles = false;
             }
-            Heading::SyncPercentiles => is_listed = read_percentiles(text, &mut job.syncs.percentiles),
+            Heading::SyncPercentiles => {
+                is_listed = read_percentiles(text, &mut job.syncs.percentiles);
+                let is_cut = |entry: &str| {
+                    !entry.trim_start_matches(|letter| is_numeric(letter) || letter == ',').starts_with(']')
+                };
+                job.has_cut_latency |= job.syncs.max.is_none() && text.split("th=[").skip(1).any(is_cut);
+            }
             Heading::Depths => read_depths(text, &mut job),
             Heading::Issued => read_counts(text, &mut job),
             Heading::Target => job.options.depth = field(text, ",depth=").filter(|depth| *depth >= 1.0),
@@ -165,12 +191,12 @@ fn read_rate(text: &str, direction: &mut Direction) -> Option<f64> {
     // fio rounds down, also to 0.
     direction.per_second = field(text, ":IOPS=").or(field(text, ",iops=")).map(|rate| rate.max(0.5));
     direction.bytes = field(text, "/s)(").or(field(text, ":io="));
-    field(text, ",runt=").or_else(|| field(text.split_once("/s)(")?.1, "/"))
+    whole_field(text, ",runt=", "m").or_else(|| whole_field(text.split_once("/s)(")?.1, "/", "m"))
 }
 
 /// The rate of `writes` by the summary `WRITE:bw=414KiB/s,...,run=4947-4947msec`, if the job's own line was cut.
 fn rate_in_status(text: &str, writes: f64) -> Option<f64> {
-    let ms = field(text.split_once("WRITE:")?.1, ",run=").filter(|ms| *ms > 0.0)?;
+    let ms = whole_field(text.split_once("WRITE:")?.1, ",run=", "-").filter(|ms| *ms > 0.0)?;
     Some(writes * 1e3 / ms)
 }
 
@@ -184,19 +210,33 @@ fn read_depths(text: &str, job: &mut Job) {
 
 /// Reads `total=0,911,0,0short=911,0,0,0` or `total=r=0/w=911/d=0`.
 fn read_counts(text: &str, job: &mut Job) {
-    let totals = text.split("short=").next().unwrap_or(text);
+    // Without the next field, a total may be cut off.
+    let Some((totals, _)) = text.split_once("short=") else { return };
     let total = |at| totals.split(',').nth(at).and_then(number).filter(|count| *count > 0.0);
     job.writes.count = total(1).or(field(totals, "/w="));
     // Some versions count each fdatasync as a short read.
-    job.sync_count =
-        total(3).or(field(text, "short=").or(field(text, "short=r=")).filter(|count| *count > 0.0));
+    let short_reads = whole_field(text, "short=", ",").or(whole_field(text, "short=r=", "/"));
+    job.sync_count = total(3).or(short_reads.filter(|count| *count > 0.0));
 }
 
-fn latencies(text: &str) -> Latencies {
+/// Reads `(usec):min=161,max=23448,avg=5397.68,stdev=3455.73`, without the figures that may lack digits.
+fn latencies(text: &str, next: Option<Heading>) -> Latencies {
     // A later line has the same fields in another unit.
     let line = text.split('(').nth(1).unwrap_or_default();
-    let [max, mean, deviation] =
-        ["max=", "avg=", "stdev="].map(|name| Some(field(line, name)? * unit_us(text)?));
+    let has_percentiles = matches!(next, Some(Heading::Percentiles | Heading::SyncPercentiles));
+    let [max, mean, deviation] = ["max=", "avg=", "stdev="].map(|name| {
+        let us = field(line, name)? * unit_us(text)?;
+        let rest = line.split_once(name)?.1.trim_start_matches(|letter: char| letter.is_ascii_digit());
+        let is_whole = match rest.as_bytes() {
+            [] => has_percentiles,
+            [b',', b'0'..=b'9', ..] => false,
+            // A maximum has a fraction only before a unit, as in `4000.1k`.
+            [b'.', b'0'..=b'9', ..] if name != "max=" => true,
+            _ => whole_field(line, name, ",").is_some(),
+        };
+        // More digits would only make a stall longer.
+        (is_whole || us > STALL_US).then_some(us)
+    });
     Latencies { percentiles: Vec::new(), max, mean, deviation, longest_part: None }
 }
 
@@ -230,6 +270,13 @@ fn unit_us(heading: &str) -> Option<f64> {
 
 fn field(text: &str, name: &str) -> Option<f64> {
     number(text.split_once(name)?.1)
+}
+
+/// `None` unless `end` follows the number and its unit, which shows that neither was cut off.
+fn whole_field(text: &str, name: &str, end: &str) -> Option<f64> {
+    let (value, _) = text.split_once(name)?.1.split_once(end)?;
+    value.trim_end_matches(['k', 'K', 'M', 'G', 'T']).parse::<f64>().ok()?;
+    number(value)
 }
 
 fn is_numeric(letter: char) -> bool {

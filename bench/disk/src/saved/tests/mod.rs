@@ -1,16 +1,18 @@
 //! The samples are from fio 3.33 and etcd 3.7.
 
+mod damaged;
+
 use super::*;
 use crate::document::Fitness;
 use Fitness::{CouldNotTell, Fit, Unfit};
 
-const TEXT: &str = include_str!("../../samples/fio.txt");
+const TEXT: &str = include_str!("../../../samples/fio.txt");
 /// Begins with a warning.
-const JSON: &str = include_str!("../../samples/fio.json");
+const JSON: &str = include_str!("../../../samples/fio.json");
 /// Written in the format of fio 2.
-const OLD: &str = include_str!("../../samples/fio-2.txt");
-const SHORTENED: &str = include_str!("../../samples/etcd-perf.txt");
-const METRICS: &str = include_str!("../../samples/etcd-metrics.txt");
+const OLD: &str = include_str!("../../../samples/fio-2.txt");
+const SHORTENED: &str = include_str!("../../../samples/etcd-perf.txt");
+const METRICS: &str = include_str!("../../../samples/etcd-metrics.txt");
 
 fn summary(bytes: impl AsRef<[u8]>) -> String {
     judge_bytes(bytes.as_ref(), Program::Graven).map_or_else(|why| why, |verdict| verdict.summary.join("\n"))
@@ -59,7 +61,7 @@ fn reads_each_format_however_it_was_saved() {
             "\n\t",
             "\x1b[0m\n",
             "\n2025-01-02T03:04:05.678Z ",
-            "\n[pod/fio-1/fio] ",
+            "\n[pod/disk-1/fio] ",
             "\nMar  4 10:00:00 node1 sh[77]: ",
             "\n# ",
         ] {
