@@ -125,7 +125,8 @@ fn scrapes(text: &str, name: &str, results: &mut Results) -> BTreeMap<String, Ve
         let line = rest.lines().next().unwrap_or_default();
         // Prometheus' own pages have spaces after the commas, and a tab before the value.
         let line = line.replace("\", ", "\",").replace('\t', " ");
-        let series = Series::parse(&line).filter(|series| (0.0..1e18).contains(&series.value));
+        let series =
+            Series::parse(without_markup(&line)).filter(|series| (0.0..1e18).contains(&series.value));
         let bound = series.as_ref().and_then(|series| series.label("le").parse::<f64>().ok());
         match (series, bound) {
             (Some(series), Some(bound)) if bound > 0.0 && histograms < MAX_RESULTS => {
@@ -179,6 +180,12 @@ fn scrapes(text: &str, name: &str, results: &mut Results) -> BTreeMap<String, Ve
     }
     results.left_out.extend(invalid.map(|why| LeftOut { name: "a scrape".to_owned(), why, looks_bad: true }));
     all
+}
+
+/// Removes the end of a JSON string, as in Ansible's lists of lines, or an HTML tag after the value.
+fn without_markup(line: &str) -> &str {
+    let labels_end = line.find('}').unwrap_or(0);
+    line[labels_end..].find(['"', '<']).map_or(line, |end| &line[..labels_end + end])
 }
 
 fn without_buckets(name: &str, mean_us: f64) -> LeftOut {

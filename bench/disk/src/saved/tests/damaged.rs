@@ -129,3 +129,9 @@ fn reads_cut_and_mixed_encodings() {
     assert_eq!(summary(Vec::from_iter(latin1)), summary(TEXT));
     assert_eq!(summary(TEXT.replace('=', "=3D").replace("14091", "14=\r\n091")), summary(TEXT));
 }
+
+#[test]
+fn reads_metrics_from_a_list_of_lines() {
+    let list = serde_json::to_string_pretty(&Vec::from_iter(METRICS.lines())).unwrap();
+    assert_eq!(summary(list), summary(METRICS));
+}

@@ -64,6 +64,7 @@ fn reads_each_format_however_it_was_saved() {
             "\n[pod/disk-1/fio] ",
             "\nMar  4 10:00:00 node1 sh[77]: ",
             "\n# ",
+            "<br>\n",
         ] {
             assert_eq!(summary(sample.replace('\n', line_end)), expected, "{line_end:?}");
         }
