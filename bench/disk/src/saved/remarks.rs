@@ -5,11 +5,13 @@
 use super::results::{Syncs, worst};
 use crate::verdict::rules::{COMMIT_P99_US, P99_US, SYNC_P99_US};
 
-const PERCENTILE_WORDS: [&str; 6] = ["percentile", "quantile", "p99", "99p", "99th", "99%"];
+const PERCENTILE_WORDS: [&str; 7] = ["percentile", "quantile", "p99", "99p", "99th", "99.00th", "99%"];
 const SYNC_WORDS: [&str; 3] = ["sync", "disk", " ns"];
 /// These mark fio's own lines and those of metrics.
 const OUTPUT_WORDS: [&str; 7] =
     ["percentiles (", "th=[", "percentile\"", "percentile=100", "percentile_list", ".99%", "_bucket"];
+/// After these words, a time is no latency.
+const DURATION_WORDS: [&str; 5] = ["for", "every", "last", "heartbeat", "timeout"];
 /// Some versions of etcd-perf warn only above this p99.
 const LENIENT_P99_US: f64 = 20e3;
 /// Manuals and scripts quote these limits.
@@ -34,13 +36,15 @@ pub(super) fn has_unexplained_warning(text: &str, results: &[Syncs]) -> bool {
     has_warning && worst(results, |syncs| syncs.p99_us)[1] < limit_us
 }
 
-pub(super) fn slower_line<'a>(text: &'a str, results: &[Syncs]) -> Option<&'a str> {
+pub(super) fn slower_line<'a>(text: &'a str, results: &[Syncs], commits: &[Syncs]) -> Option<&'a str> {
+    let [_, commit_us] = worst(commits, |commits| commits.p99_us);
     let [_, p99_us] = worst(results, |syncs| syncs.p99_us);
     let longest_us = results.iter().map(|syncs| syncs.longest_us).fold(p99_us, f64::max);
     text.lines().find(|line| {
         let line = line.to_ascii_lowercase();
         let is_about_tail = ["99.5", "99.9", "p999", "max"].iter().any(|word| line.contains(word));
         let known_us = if is_about_tail { longest_us } else { p99_us };
+        let known_us = if line.contains("commit") { known_us.max(commit_us) } else { known_us };
         is_remark(&line) && has_slower_latency(&line, known_us)
     })
 }
@@ -55,6 +59,9 @@ fn has_slower_latency(line: &str, known_us: f64) -> bool {
     while let Some(start) = rest.find(|letter: char| letter.is_ascii_digit()) {
         let (before, number) = rest.split_at(start);
         rest = number.trim_start_matches(|letter: char| letter.is_ascii_digit() || ".,".contains(letter));
+        if !may_precede_latency(&line[..line.len() - number.len()]) {
+            continue;
+        }
         let value = value(&number[..number.len() - rest.len()]);
         let is_slower = match unit_us(rest) {
             // A write of etcd can wait for four syncs.
@@ -64,7 +71,7 @@ fn has_slower_latency(line: &str, known_us: f64) -> bool {
             // Without a unit, a figure at the end of the line is harmless only if it repeats the result.
             None => {
                 let is_figure =
-                    [":", "=", " is", " was"].iter().any(|word| before.trim_end().ends_with(word));
+                    [":", "=", "}", " is", " was"].iter().any(|word| before.trim_end().ends_with(word));
                 let repeats = |us: f64| (known_us / ROUNDING..=known_us * ROUNDING).contains(&(value * us));
                 is_figure && rest.trim().is_empty() && !UNITS.iter().any(|unit| repeats(unit.0))
             }
@@ -74,6 +81,18 @@ fn has_slower_latency(line: &str, known_us: f64) -> bool {
         }
     }
     false
+}
+
+/// False for the numbers in `k8s`, `--fdatasync=1`, `10:42` and `for 60 seconds`.
+fn may_precede_latency(before: &str) -> bool {
+    // The limit keeps the time for a long line linear.
+    let before = &before[before.floor_char_boundary(before.len().saturating_sub(40))..];
+    let same_word = before.rsplit(' ').next().unwrap_or_default();
+    let is_in_name = same_word.ends_with(char::is_alphabetic) || same_word.starts_with("--");
+    let is_in_time =
+        same_word.split_once(':').is_some_and(|(hour, _)| matches!(hour.parse::<u8>(), Ok(0..24)));
+    let subject = before.split_whitespace().rfind(|word| !["is", "of", "interval"].contains(word));
+    !is_in_name && !is_in_time && !subject.is_some_and(|word| DURATION_WORDS.contains(&word))
 }
 
 /// Reads `84.5`, `84,5`, `84,500` and `84.500.000`.

@@ -19,7 +19,7 @@ pub(super) fn add_to(results: &mut Results, text: &str) {
     if remarks::has_unexplained_warning(text, &results.syncs) {
         add("a warning of etcd-perf", "belongs to none of the results", true);
     }
-    if let Some(line) = remarks::slower_line(text, &results.syncs) {
+    if let Some(line) = remarks::slower_line(text, &results.syncs, &results.commits) {
         let name = format!("the line \"{:.80}\"", line.trim().replace(char::is_control, " "));
         add(&name, "has a latency that belongs to none of the results", true);
     }

@@ -85,6 +85,12 @@ fn a_slow_line_counts_in_any_words() {
         ("WARN: 99th percentile of the fsync exceeds the limit", CouldNotTell),
         ("99th percentile of the fsync is within the recommended threshold: - 20 ms", Fit),
         ("The 99th percentile of fsync is below 10 ms, and that of commits should be below 25ms", Fit),
+        ("fsync_duration_seconds:histogram_quantile{quantile=\"0.99\"} 0.25", CouldNotTell),
+        ("node2 fsync 99.00th: 184 ms", CouldNotTell),
+        ("Is this fsync p99 good enough for k3s on Standard_D4s_v3?", Fit),
+        ("I ran fio for 60 seconds to get the p99 with --fdatasync=1", Fit),
+        ("Sync p99 pasted at 10:42", Fit),
+        ("Disk p99 looks fine, heartbeat is 100ms", Fit),
         ("So my fsync p99 is 4.", Fit),
         ("The network has a p99 of 84 ms", Fit),
     ] {
