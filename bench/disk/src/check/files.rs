@@ -26,7 +26,8 @@ pub(super) const COMPRESSION: usize = 4;
 /// Stands in for Graven's recycled segments, which a slow disk would take the whole minute to fill.
 const RECYCLED_BYTES: usize = 1 << 20;
 /// The branch pages, the freelist and the bucket `meta`, which each commit of etcd writes to reused pages.
-const REUSED_BYTES: usize = 4 * BLOCK;
+/// The commits take turns between two sets of pages, of which one is scattered.
+const REUSED_PAGES: [[usize; 4]; 2] = [[3, 4, 5, 6], [8, 10, 12, 14]];
 
 /// Makes a batch of that many bytes durable.
 pub(super) type Writer<'a> = Box<dyn FnMut(usize) -> io::Result<()> + Send + 'a>;
@@ -85,7 +86,7 @@ impl Files {
         (0..depth).map(|_| self.graven_writer(move || depth > 1)).collect()
     }
 
-    /// Concurrent batches are padded, so that they share no block.
+    /// The log pads its batches to whole blocks while they overlap.
     pub(super) fn graven_writer<'a>(
         &'a self,
         wants_padding: impl Fn() -> bool + Send + 'a,
@@ -136,7 +137,9 @@ impl Files {
     /// The backend commit with this `number`, for that many bytes of requests.
     pub(super) fn etcd_commit(&self, number: usize, bytes: usize) -> io::Result<()> {
         let (file, leaves) = (&self.etcd_database, bytes + bytes / 5);
-        self.write(file, (1 + number % 2) * REUSED_BYTES, REUSED_BYTES)?;
+        for page in REUSED_PAGES[number % 2] {
+            self.write(file, page * BLOCK, BLOCK)?;
+        }
         self.write(file, self.database_ends[1].fetch_add(leaves, Relaxed), leaves)?;
         file.sync_data()?;
         self.write(file, number % 2 * BLOCK, BLOCK)?;

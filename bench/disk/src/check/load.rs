@@ -190,6 +190,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn requests_wait_for_a_slot_although_writers_are_free() {
+        let clock = Clock { started: Instant::now(), pauses: PauseMonitor::start(), stop: &Stop::default() };
+        let writer = |_| -> Writer<'_> {
+            Box::new(|_| {
+                thread::sleep(Duration::from_millis(2));
+                Ok(())
+            })
+        };
+        let slots = WriteSlots::new(wal::WriteDepth::Fixed(1));
+        let requests = [(0.0, MAX_BATCH_BYTES); 8];
+        let (writes, mut syncs) = clock.open_loop((0..4).map(writer).collect(), &slots, &requests).unwrap();
+        syncs.sort_by(|one, other| one.from.total_cmp(&other.from));
+        assert_eq!(writes.len(), requests.len());
+        assert!(syncs.windows(2).all(|pair| pair[0].to <= pair[1].from), "{syncs:?}");
+    }
+
+    #[test]
     fn requests_that_were_never_written_count_from_their_due_time() {
         let started = Instant::now() - Duration::from_secs(10);
         let clock = Clock { started, pauses: PauseMonitor::start(), stop: &Stop::default() };

@@ -12,7 +12,7 @@ pub(super) const MAX_CONFIRMATIONS: usize = 4;
 /// The result is at most this share of the highest count that was fit.
 const MARGIN: f64 = 0.75;
 /// The p99 of etcd rises earlier before the limit.
-const ETCD_MARGIN: f64 = 0.65;
+const ETCD_MARGIN: f64 = 0.55;
 /// The share of the nodes that remains after a failed confirmation.
 const BACKOFF: f64 = 0.65;
 const GROWTH: f64 = 5.0;
