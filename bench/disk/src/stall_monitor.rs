@@ -16,7 +16,7 @@ use measure::disks::DeviceStack;
 use measure::units::seconds;
 use measure::{BLOCK, DirOwner, Error, PauseMonitor, Result, WorkDir, cpu, read_trimmed};
 
-use crate::document::Measurement;
+use crate::document::{Kind, Measurement, Verdict};
 use crate::neighbors::io_counter;
 use crate::verdict::rules::STALL_US;
 
@@ -177,8 +177,15 @@ impl StallMonitor {
         result
     }
 
-    pub(crate) fn doubts(&self) -> Vec<String> {
-        self.record.doubts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// Names the long waits that were not counted.
+    pub(crate) fn with_doubts(&self, mut verdict: Verdict, kind: Kind) -> Verdict {
+        let doubts = self.record.doubts.lock().unwrap_or_else(PoisonError::into_inner);
+        verdict.doubts.extend_from_slice(&doubts);
+        // The other commands print only the summary.
+        if kind != Kind::Qualify {
+            verdict.summary.extend(doubts.iter().map(|doubt| format!("but: {doubt}")));
+        }
+        verdict
     }
 
     /// Counts the `latency` of a small call that has just ended.

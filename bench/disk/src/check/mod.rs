@@ -86,7 +86,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let verdict = if from.is_some() {
         saved::judge(path, target.program())?
     } else {
-        measure(path, arguments, &stalls, &mut document)?
+        let verdict = measure(path, arguments, &stalls, &mut document)?;
+        stalls.with_doubts(verdict, document.kind)
     };
     let outcome = document.verdict.insert(verdict).outcome;
     report::show(&document);

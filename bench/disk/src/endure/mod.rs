@@ -54,9 +54,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let outcome = measured.map(|mut measurement| {
         stalls.add_to(&mut measurement);
         endurance.wear = Program::ALL.map(|program| wear(&measurement, program, arguments.tbw)).into();
-        let mut verdict =
-            verdict::conclude(&measurement, target.program(), &document, &Thresholds::default());
-        verdict.summary.extend(stalls.doubts().iter().map(|doubt| format!("but: {doubt}")));
+        let verdict = verdict::conclude(&measurement, target.program(), &document, &Thresholds::default());
+        let verdict = stalls.with_doubts(verdict, document.kind);
         document.check = Some(measurement);
         document.verdict.insert(verdict).outcome.into()
     });

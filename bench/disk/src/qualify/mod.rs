@@ -52,8 +52,8 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     if let Some(mut measurement) = document.check.take() {
         measurement.free_bytes = Some(free_bytes);
         stalls.add_to(&mut measurement);
-        document.verdict =
-            Some(verdict::conclude(&measurement, arguments.target.program(), &document, &thresholds));
+        let verdict = verdict::conclude(&measurement, arguments.target.program(), &document, &thresholds);
+        document.verdict = Some(stalls.with_doubts(verdict, document.kind));
         document.check = Some(measurement);
     }
     show(&document);

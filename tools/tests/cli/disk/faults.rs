@@ -141,6 +141,7 @@ mod timed {
             let found = faulty.endure("--depth=1", "random overwrites", slow_syncs);
             ensure!(found.output.contains("but: the sync after the overwrites took "), "{}", found.output);
             ensure!(found.code != Some(1), "{}", found.output);
+            ensure!(found.document["verdict"]["doubts"].to_string().contains("the sync after"));
             Ok(())
         });
     }
