@@ -18,6 +18,8 @@ use rand_chacha::ChaCha8Rng;
 use rustix::fs::{FallocateFlags, fallocate};
 use wal::{Access, Io, Method, OsIo, Overwriting};
 
+/// It has the extension of a segment, so that storage with rules for file names treats it as one.
+const GRAVEN_LOG: &str = "log.wal";
 /// Both programs limit a batch to about this size.
 pub(super) const MAX_BATCH_BYTES: usize = 1 << 20;
 pub(super) const SEGMENT_BYTES: usize = 64 << 20;
@@ -51,7 +53,7 @@ impl Files {
     pub(super) fn create(dir: &Path, method: Method, etcd_bytes: u64) -> io::Result<Files> {
         let mut noise = AlignedBuffer::new(RECYCLED_BYTES);
         ChaCha8Rng::seed_from_u64(1).fill(noise.as_mut_slice());
-        let mut log = OsIo::new().open(&dir.join("log"), Access::Create, Method::DirectDsync)?;
+        let mut log = OsIo::new().open(&dir.join(GRAVEN_LOG), Access::Create, Method::DirectDsync)?;
         log.allocate(RECYCLED_BYTES as u64)?;
         // On a copy-on-write file system, Graven neither fills nor recycles its segments.
         let graven_log_bytes = match log.keep_space(0)? {
@@ -91,7 +93,7 @@ impl Files {
         &'a self,
         wants_padding: impl Fn() -> bool + Send + 'a,
     ) -> io::Result<Writer<'a>> {
-        let mut file = OsIo::new().open(&self.dir.join("log"), Access::Write, self.method)?;
+        let mut file = OsIo::new().open(&self.dir.join(GRAVEN_LOG), Access::Write, self.method)?;
         Ok(Box::new(move |bytes: usize| {
             // Short batches are not compressed.
             let bytes = bytes.min(1024).max(bytes / COMPRESSION);
