@@ -18,7 +18,7 @@ use rand_chacha::ChaCha8Rng;
 use rustix::fs::{FallocateFlags, fallocate};
 use wal::{Access, Io, Method, OsIo, Overwriting};
 
-/// It has the extension of a segment, so that storage with rules for file names treats it as one.
+/// It is named like a segment, because the simulated disk overlaps syncs only for such files.
 const GRAVEN_LOG: &str = "log.wal";
 /// Both programs limit a batch to about this size.
 pub(super) const MAX_BATCH_BYTES: usize = 1 << 20;

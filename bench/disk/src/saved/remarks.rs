@@ -10,8 +10,6 @@ const SYNC_WORDS: [&str; 3] = ["sync", "disk", " ns"];
 /// These mark fio's own lines and those of metrics.
 const OUTPUT_WORDS: [&str; 7] =
     ["percentiles (", "th=[", "percentile\"", "percentile=100", "percentile_list", ".99%", "_bucket"];
-/// After these words, a time is no latency.
-const DURATION_WORDS: [&str; 5] = ["for", "every", "last", "heartbeat", "timeout"];
 /// Some versions of etcd-perf warn only above this p99.
 const LENIENT_P99_US: f64 = 20e3;
 /// Manuals and scripts quote these limits.
@@ -44,7 +42,8 @@ pub(super) fn slower_line<'a>(text: &'a str, results: &[Syncs], commits: &[Syncs
         let line = line.to_ascii_lowercase();
         let is_about_tail = ["99.5", "99.9", "p999", "max"].iter().any(|word| line.contains(word));
         let known_us = if is_about_tail { longest_us } else { p99_us };
-        let known_us = if line.contains("commit") { known_us.max(commit_us) } else { known_us };
+        let is_about_commits = line.contains("commit") && !line.contains("sync");
+        let known_us = if is_about_commits { known_us.max(commit_us) } else { known_us };
         is_remark(&line) && has_slower_latency(&line, known_us)
     })
 }
@@ -59,7 +58,7 @@ fn has_slower_latency(line: &str, known_us: f64) -> bool {
     while let Some(start) = rest.find(|letter: char| letter.is_ascii_digit()) {
         let (before, number) = rest.split_at(start);
         rest = number.trim_start_matches(|letter: char| letter.is_ascii_digit() || ".,".contains(letter));
-        if !may_precede_latency(&line[..line.len() - number.len()]) {
+        if !may_be_latency(&line[..line.len() - number.len()], unit_us(rest)) {
             continue;
         }
         let value = value(&number[..number.len() - rest.len()]);
@@ -83,16 +82,24 @@ fn has_slower_latency(line: &str, known_us: f64) -> bool {
     false
 }
 
-/// False for the numbers in `k8s`, `--fdatasync=1`, `10:42` and `for 60 seconds`.
-fn may_precede_latency(before: &str) -> bool {
+/// False for the numbers in `k8s`, `--fdatasync=1`, `10:42`, `for 60 seconds` and `heartbeat is 100ms`.
+fn may_be_latency(before: &str, unit_us: Option<f64>) -> bool {
     // The limit keeps the time for a long line linear.
     let before = &before[before.floor_char_boundary(before.len().saturating_sub(40))..];
-    let same_word = before.rsplit(' ').next().unwrap_or_default();
-    let is_in_name = same_word.ends_with(char::is_alphabetic) || same_word.starts_with("--");
-    let is_in_time =
-        same_word.split_once(':').is_some_and(|(hour, _)| matches!(hour.parse::<u8>(), Ok(0..24)));
-    let subject = before.split_whitespace().rfind(|word| !["is", "of", "interval"].contains(word));
-    !is_in_name && !is_in_time && !subject.is_some_and(|word| DURATION_WORDS.contains(&word))
+    if before.ends_with(char::is_alphabetic) {
+        return false;
+    }
+    let Some(unit_us) = unit_us else {
+        let word = before.rsplit(char::is_whitespace).next().unwrap_or_default();
+        let is_in_time =
+            word.ends_with(':') && word.chars().all(|letter| letter.is_ascii_digit() || letter == ':');
+        return !is_in_time && !word.starts_with("--");
+    };
+    match before.split_whitespace().rfind(|word| !["is", "of", "interval"].contains(word)) {
+        Some("heartbeat" | "timeout") => false,
+        Some("for" | "every" | "last") => unit_us < 1e6,
+        _ => true,
+    }
 }
 
 /// Reads `84.5`, `84,5`, `84,500` and `84.500.000`.
@@ -107,4 +114,16 @@ fn unit_us(text: &str) -> Option<f64> {
     let word = text.trim_start().split(|letter: char| !letter.is_ascii_alphabetic()).next()?;
     let singular = word.strip_suffix('s').unwrap_or(word);
     UNITS.iter().find(|(_, names)| names.contains(&word) || names.contains(&singular)).map(|unit| unit.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_for_commits_explains_no_remark_on_syncs() {
+        let [syncs, commits] = [4e3, 22e3].map(|us| [Syncs { p99_us: [us; 2], ..Syncs::default() }]);
+        assert!(slower_line("backend commit disk p99 is 21 ms", &syncs, &commits).is_none());
+        assert!(slower_line("fsync p99 21 ms, commit p99 18 ms", &syncs, &commits).is_some());
+    }
 }
