@@ -57,6 +57,11 @@ fn has_slower_latency(line: &str, known_us: f64) -> bool {
     let mut rest = line;
     while let Some(start) = rest.find(|letter: char| letter.is_ascii_digit()) {
         let (before, number) = rest.split_at(start);
+        // These digits are a part of a name, such as `k8s` or `p99`.
+        if before.ends_with(char::is_alphabetic) {
+            rest = number.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+            continue;
+        }
         rest = number.trim_start_matches(|letter: char| letter.is_ascii_digit() || ".,".contains(letter));
         if !may_be_latency(&line[..line.len() - number.len()], unit_us(rest)) {
             continue;
@@ -82,13 +87,10 @@ fn has_slower_latency(line: &str, known_us: f64) -> bool {
     false
 }
 
-/// False for the numbers in `k8s`, `--fdatasync=1`, `10:42`, `for 60 seconds` and `heartbeat is 100ms`.
+/// False for the numbers in `--fdatasync=1`, `10:42`, `for 60 seconds` and `heartbeat is 100ms`.
 fn may_be_latency(before: &str, unit_us: Option<f64>) -> bool {
     // The limit keeps the time for a long line linear.
     let before = &before[before.floor_char_boundary(before.len().saturating_sub(40))..];
-    if before.ends_with(char::is_alphabetic) {
-        return false;
-    }
     let Some(unit_us) = unit_us else {
         let word = before.rsplit(char::is_whitespace).next().unwrap_or_default();
         let is_in_time =
