@@ -502,9 +502,12 @@ mod long {
             .args(["--witness", &fixture.address])
             .output()
             .unwrap();
+        // Other tests change the disk's fill level.
+        let without_disk =
+            |text: &str| String::from_iter(text.lines().filter(|line| !line.starts_with("Disk: ")));
         assert_eq!(
-            String::from_utf8(again.stdout).unwrap(),
-            output,
+            without_disk(&String::from_utf8(again.stdout).unwrap()),
+            without_disk(&output),
             "the downloaded record gives the same result"
         );
         let acknowledged: u64 =
