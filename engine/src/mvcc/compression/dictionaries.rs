@@ -11,7 +11,7 @@ use mutants::fault;
 
 use super::value::CompressedEvent;
 use super::{MAX_DICTIONARY_BYTES, StoredRecord};
-use crate::btree::Weight;
+use crate::btree::{RunRef, Weight};
 use crate::error::Error;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::extent::Extent;
@@ -65,28 +65,13 @@ impl Usage {
     }
 }
 
-/// The dictionary of the previous value of a range, which the next value often has too.
-#[derive(Default)]
-pub(crate) struct LastDictionary<'v> {
-    id: u64,
-    content: Option<&'v [u8]>,
-}
-
-impl<'v> LastDictionary<'v> {
-    /// A dictionary for decompression. All calls must pass the same contents.
-    #[inline]
-    pub(super) fn get(&mut self, contents: &Contents<'v>, id: u64) -> Result<Option<&'v [u8]>, Error> {
-        if self.content.is_none() || self.id != id {
-            // The value's checksum detects wrong bytes from the dictionary, so its pages need no new verification.
-            *self = LastDictionary { id, content: contents.trusting().dictionary(id)? };
-        }
-        Ok(self.content)
-    }
-}
-
 impl<'v> Contents<'v> {
     pub(super) fn dictionary(&self, id: u64) -> Result<Option<&'v [u8]>, Error> {
         self.lookup(schema::DICTIONARIES, &key(id, CONTENT))
+    }
+
+    pub(super) fn dictionary_run(&self, id: u64) -> Result<Option<RunRef>, Error> {
+        self.bucket(schema::DICTIONARIES).run(&key(id, CONTENT))
     }
 
     /// Reads the dictionary of a compressed record, so that decompressing it does not wait for the device.

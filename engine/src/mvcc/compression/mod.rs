@@ -8,7 +8,7 @@
 //! A value is stored as literals and copies from its dictionary (`sequences.rs`). A dictionary is a series of sample
 //! values (`encoder.rs`). It only grows at its end, while new kinds of values appear, so earlier values stay readable.
 //! A full dictionary is followed by a new one. A reader uses a dictionary in place, in the tree of its own view, so
-//! there is no cache and an old view keeps its dictionaries.
+//! it makes no copy, and an old view keeps its dictionaries.
 //!
 //! # Crash safety
 //!
@@ -17,6 +17,7 @@
 //! position of the jobs is in the same checkpoint, so a restart resumes there.
 
 mod dictionaries;
+mod dictionary_cache;
 mod encoder;
 mod job;
 mod progress;
@@ -33,7 +34,8 @@ use std::sync::Arc;
 
 use mutants::fault;
 
-pub(crate) use dictionaries::{LastDictionary, Usage, check_entry};
+pub(crate) use dictionaries::{Usage, check_entry};
+pub(crate) use dictionary_cache::LastDictionary;
 pub(crate) use job::{Job, JobDone};
 pub(crate) use progress::Progress;
 pub(crate) use retained::Retained;

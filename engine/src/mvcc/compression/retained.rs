@@ -7,6 +7,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use bytes::BytesMut;
 
+use super::dictionary_cache::DictionaryRuns;
 use crate::error::Error;
 use crate::mmap::{LINE_BYTES, prefetch_line};
 use crate::mvcc::Revision;
@@ -31,6 +32,7 @@ struct Records {
     allocator: Mutex<Allocator>,
     /// Level `n` has the cells from `2^n` to before `2^(n + 1)`, so no cell ever moves.
     levels: [OnceLock<Box<[RecordCell]>>; 32],
+    dictionary_runs: OnceLock<Box<DictionaryRuns>>,
 }
 
 impl Retained {
@@ -51,11 +53,20 @@ impl Retained {
         if let Some(record) = cell.get() {
             return Ok(record);
         }
+        if number > UNSHARED_RECORDS {
+            records.dictionary_runs.get_or_init(Box::default);
+        }
         record.resize(len, 0);
         decompress(&mut record)?;
         #[cfg(feature = "testing")]
         super::testing::RETAINED_RECORDS.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         Ok(cell.get_or_init(|| record))
+    }
+
+    /// `None` while few records are kept, so that a short-lived view does not allocate this cache.
+    #[inline]
+    pub(super) fn dictionary_runs(&self) -> Option<&DictionaryRuns> {
+        Some(self.0.get()?.dictionary_runs.get()?)
     }
 
     #[inline]

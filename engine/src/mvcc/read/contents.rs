@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::data_bytes::Recent;
 use super::item::Item;
 use super::prefetch::prefetch_record;
-use super::records::{Located, RecordFinder, missing, parse_extent, record_in, record_of};
+use super::records::{Located, RecordFinder, encoded_record_in, missing, parse_extent, record_in};
 use crate::btree::{
     BucketView, CopyingCursor, Cursor, OpenBytes, ReadContext, ReadMode, ReadTxn, Tree, Trust, Value,
 };
@@ -321,21 +321,24 @@ impl<'v> Contents<'v> {
     pub(crate) fn newest_event(&self, head: &Head, location: Location) -> Result<Option<Event<'v>>, Error> {
         let revision = head.revision();
         let finder = RecordFinder::new(self);
-        let record = match finder.locate(revision, location)? {
+        let extent = match finder.locate(revision, location)? {
             Located::Record(bytes) => {
                 prefetch_record(bytes);
                 return Ok(Record::event_of(bytes, head.modified));
             }
-            Located::Parsed(extent) => record_of(&extent, revision)?,
+            Located::Parsed(extent) => extent,
             Located::Extent(first, value) => {
                 // These cache misses would otherwise follow each other.
                 prefetch(finder.pager().first_bytes(value));
                 let bytes = finder.value(value)?;
                 prefetch(Extent::likely_entries(first, bytes, revision));
-                let extent = parse_extent(first, bytes)?;
-                record_of(&extent, revision)?
+                parse_extent(first, bytes)?
             }
         };
+        let index = extent.find(revision).ok_or_else(|| missing(revision))?;
+        let (_, bytes) = encoded_record_in(&extent, index)?;
+        prefetch_record(bytes);
+        let record = parse_record(revision, bytes)?;
         Ok(Event::parse(record.event(), head.modified))
     }
 

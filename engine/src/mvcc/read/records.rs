@@ -175,11 +175,6 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
     }
 }
 
-pub(crate) fn record_of<'v>(extent: &Extent<'v>, revision: Revision) -> Result<Record<'v>, Error> {
-    let index = extent.find(revision).ok_or_else(|| missing(revision))?;
-    record_in(extent, index)
-}
-
 pub(crate) fn missing(revision: Revision) -> Error {
     inconsistent(format_args!("revision {revision:?} is missing"))
 }
@@ -211,11 +206,19 @@ pub(crate) fn revision_of(key: &[u8]) -> Result<Revision, Error> {
 
 #[inline]
 pub(crate) fn record_in<'v>(extent: &Extent<'v>, index: usize) -> Result<Record<'v>, Error> {
-    let first = extent.first;
-    let (revision, bytes) = extent
-        .record(index)
-        .ok_or_else(|| inconsistent(format_args!("the directory of the extent of {first:?} is malformed")))?;
+    let (revision, bytes) = encoded_record_in(extent, index)?;
     parse_record(revision, bytes)
+}
+
+#[inline]
+pub(super) fn encoded_record_in<'v>(
+    extent: &Extent<'v>,
+    index: usize,
+) -> Result<(Revision, &'v [u8]), Error> {
+    let first = extent.first;
+    extent
+        .record(index)
+        .ok_or_else(|| inconsistent(format_args!("the directory of the extent of {first:?} is malformed")))
 }
 
 /// An iterator over records, extent by extent. It keeps no reference to an extent after moving on.

@@ -1,6 +1,7 @@
 //! What compression saves, what it leaves alone, and what a reader gets from forged records. The model and the fault
 //! tests in `tests/store` also run with compression.
 
+mod dictionary_cache;
 mod retention;
 
 use std::sync::Arc;

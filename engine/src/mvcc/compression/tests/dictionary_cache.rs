@@ -1,0 +1,67 @@
+//! A view searches once for each dictionary, and never gets the wrong one.
+
+use super::*;
+use crate::mvcc::compression::dictionary_cache::CACHED_DICTIONARIES;
+use crate::{Contents, count_pages};
+
+/// Has these dictionaries besides the one of its values.
+fn fixture_with(dictionaries: &[(u64, Vec<u8>)]) -> Fixture {
+    let mut fixture = Fixture::new(settings());
+    fixture.put_all("pod/", |number| similar(1, number));
+    fixture.settle();
+    for (id, content) in dictionaries {
+        fixture.store.put_dictionary(*id, content).unwrap();
+    }
+    fixture.store.publish();
+    fixture
+}
+
+/// Reads enough values for the cache to be allocated.
+fn read_all(contents: Contents<'_>) {
+    for number in 0..KEYS {
+        let found = contents.get_key_value(format!("pod/{number:03}").as_bytes(), 0).unwrap();
+        assert_eq!(found.unwrap().value, similar(1, number));
+    }
+}
+
+fn dictionary(contents: Contents<'_>, id: u64) -> Option<&[u8]> {
+    LastDictionary::default().get(&contents, id).unwrap()
+}
+
+#[test]
+fn a_view_that_has_read_many_values_does_not_search_for_their_dictionary() {
+    let fixture = fixture_with(&[]);
+    let view = fixture.store.reader().view();
+    let id = view.contents().newest_dictionary().unwrap();
+    let pages = || count_pages(|| assert!(dictionary(view.contents(), id).is_some())).index;
+    assert_eq!(pages(), 1);
+    read_all(view.contents());
+    assert_eq!(pages(), 0);
+}
+
+#[test]
+fn colliding_short_and_missing_dictionaries_are_told_apart() {
+    let colliding = 10 + CACHED_DICTIONARIES as u64;
+    let dictionaries = [(10, random(1, 9000)), (colliding, random(2, 9000)), (11, random(3, 20))];
+    let fixture = fixture_with(&dictionaries);
+    let view = fixture.store.reader().view();
+    read_all(view.contents());
+    for (id, content) in dictionaries.iter().chain(&dictionaries) {
+        assert_eq!(dictionary(view.contents(), *id), Some(&content[..]));
+        assert_eq!(dictionary(view.contents(), 12), None);
+    }
+}
+
+#[test]
+fn the_writer_sees_a_dictionary_grow_and_an_older_view_does_not() {
+    let [old, new] = [9000, 20_000].map(|bytes| random(1, bytes));
+    let mut fixture = fixture_with(&[(10, old.clone())]);
+    let view = fixture.store.reader().view();
+    for contents in [view.contents(), fixture.store.contents()] {
+        read_all(contents);
+        assert_eq!(dictionary(contents, 10), Some(&old[..]));
+    }
+    fixture.store.put_dictionary(10, &new).unwrap();
+    assert_eq!(dictionary(fixture.store.contents(), 10), Some(&new[..]));
+    assert_eq!(dictionary(view.contents(), 10), Some(&old[..]));
+}
