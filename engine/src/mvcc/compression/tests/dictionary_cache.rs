@@ -33,7 +33,10 @@ fn a_view_that_has_read_many_values_does_not_search_for_their_dictionary() {
     let fixture = fixture_with(&[]);
     let view = fixture.store.reader().view();
     let id = view.contents().newest_dictionary().unwrap();
-    let pages = || count_pages(|| assert!(dictionary(view.contents(), id).is_some())).index;
+    let pages = || {
+        fixture.store.expire_verifications();
+        count_pages(|| assert!(dictionary(view.contents(), id).is_some())).index
+    };
     assert_eq!(pages(), 1);
     read_all(view.contents());
     assert_eq!(pages(), 0);
