@@ -1,4 +1,4 @@
-//! Caches that save a read of a compressed value the search for its dictionary.
+//! Caches that avoid the search for a compressed value's dictionary.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,5 @@
-//! Decompressed records, for reads that return slices with the lifetime of their view.
+//! Decompressed records, for reads that return slices with the lifetime of their view. A view with many of them also
+//! gets a cache of its dictionaries' locations.
 
 use std::collections::hash_map::{Entry, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};

@@ -202,7 +202,7 @@ pub(super) fn prefetch_sources(mut input: &[u8], dictionary: &[u8]) {
         let offset = if header.kind == ABSOLUTE { header.offset() } else { 0 };
         let source = dictionary.as_ptr().wrapping_add(offset);
         prefetch_line(source);
-        // `decode_short` reads this far even for a shorter copy, which is usually in the next cache line.
+        // `decode_short` always reads `SHORT_COPY` bytes. The last one is usually in the next cache line.
         prefetch_line(source.wrapping_add(SHORT_COPY - 1));
         if header.literals == LONG_LITERALS || header.len == LONG_COPY {
             return;

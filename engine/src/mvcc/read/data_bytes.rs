@@ -89,7 +89,7 @@ impl Contents<'_> {
     /// A revision from the compact one on, after which the history has at least `bytes`, and little more. `None` if the
     /// history is shorter. Bytes count before compression. In a store without compressed values it reads no records,
     /// and one page per hundred extents. In others it reads the records before or after the result, whichever
-    /// are fewer.
+    /// have fewer bytes.
     pub fn revision_before_last_bytes(&self, bytes: u64) -> Result<Option<i64>, Error> {
         if let Some(recent) = self.recent() {
             return self.revision_before_last_plain_bytes(recent, bytes);
@@ -127,7 +127,7 @@ impl Contents<'_> {
         Ok(first_kept.map(|main| main - 1).filter(|revision| *revision >= self.compact_revision()))
     }
 
-    /// The main revision of the last record from which on the history has `bytes`.
+    /// The main revision at which the last `bytes` of the history begin.
     fn search_forward(&self, recent: Recent, bytes: u64) -> Result<Option<i64>, Error> {
         let mut records = self.records(recent.from);
         let mut total = recent.bytes;

@@ -1,6 +1,7 @@
-//! A view searches once for each dictionary, and never gets the wrong one.
+//! The cache of the dictionaries' locations saves searches, and never returns wrong bytes.
 
 use super::*;
+use crate::btree::RunRef;
 use crate::mvcc::compression::dictionary_cache::CACHED_DICTIONARIES;
 use crate::{Contents, count_pages};
 
@@ -67,4 +68,35 @@ fn the_writer_sees_a_dictionary_grow_and_an_older_view_does_not() {
     fixture.store.put_dictionary(10, &new).unwrap();
     assert_eq!(dictionary(fixture.store.contents(), 10), Some(&new[..]));
     assert_eq!(dictionary(view.contents(), 10), Some(&old[..]));
+}
+
+#[test]
+fn a_cached_location_stays_valid_after_a_defragmentation() {
+    let mut fixture = fixture_with(&[]);
+    let view = fixture.store.reader().view();
+    let id = view.contents().newest_dictionary().unwrap();
+    let expected = fixture.dictionaries().pop().unwrap();
+    read_all(view.contents());
+
+    fixture.put_all("pod/", |number| similar(2, number));
+    fixture.store.compact(fixture.store.revision()).unwrap();
+    fixture.maintainer.defragment();
+    fixture.settle();
+    assert!(!fixture.dictionaries().contains(&expected));
+    assert_eq!(dictionary(view.contents(), id), Some(&expected[..]));
+}
+
+#[test]
+fn corruption_at_a_cached_location_is_reported() {
+    let fixture = fixture_with(&[]);
+    let view = fixture.store.reader().view();
+    let contents = view.contents();
+    read_all(contents);
+    let run = contents.dictionary_run(contents.newest_dictionary().unwrap()).unwrap();
+    let Some(RunRef::File(run)) = run else { panic!("the dictionary is not in the file") };
+    fixture.file.write_at(run.first.offset() + 100, &vec![0; run.len as usize - 100]).unwrap();
+
+    let record = contents.get(b"pod/199", 0).unwrap().unwrap().stored_record().unwrap();
+    let error = contents.read_record(record, &mut Vec::new()).unwrap_err();
+    assert!(matches!(error, Error::Corrupt { .. }), "{error}");
 }
