@@ -98,5 +98,5 @@ fn corruption_at_a_cached_location_is_reported() {
 
     let record = contents.get(b"pod/199", 0).unwrap().unwrap().stored_record().unwrap();
     let error = contents.read_record(record, &mut Vec::new()).unwrap_err();
-    assert!(matches!(error, Error::Corrupt { .. }), "{error}");
+    assert!(matches!(error, Error::Damaged { .. }), "{error}");
 }
