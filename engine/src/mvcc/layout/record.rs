@@ -340,7 +340,9 @@ pub(crate) fn key_of(mut event: &[u8]) -> Option<&[u8]> {
 }
 
 /// Consumes the field with this tag, if it is the next one. An omitted field is empty, and `None` means malformed.
-#[inline]
+///
+/// A single call that is not inlined would keep `rest` on the stack for the whole event.
+#[inline(always)]
 fn take_bytes<'v>(rest: &mut &'v [u8], tag: u8) -> Option<&'v [u8]> {
     if !take_tag(rest, tag) {
         return Some(&[]);
@@ -352,7 +354,7 @@ fn take_bytes<'v>(rest: &mut &'v [u8], tag: u8) -> Option<&'v [u8]> {
 }
 
 /// Like [`take_bytes`]. An omitted number is 0.
-#[inline]
+#[inline(always)]
 fn take_number(rest: &mut &[u8], tag: u8) -> Option<i64> {
     if !take_tag(rest, tag) {
         return Some(0);

@@ -58,7 +58,7 @@ impl<const N: usize> Fields<N> {
 }
 
 /// Consumes one integer from the front of `bytes`; `None` if it is truncated or overflows 64 bits.
-#[inline]
+#[inline(always)]
 pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let (&first, rest) = bytes.split_first()?;
     *bytes = rest;
