@@ -106,7 +106,7 @@ fn run(flags: &Flags, config: &MemberConfig) -> Result<Option<i32>> {
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
     server::program::probe_system_calls();
     server::program::allow_repair(config);
-    let server = Server::open(config)?;
+    let server = Server::open_with(config, &|| signals.end_startup())?;
     manager.ready();
     manager.watch(server.liveness_probe())?;
     let signal = signals.wait(&server.removal());
@@ -123,6 +123,7 @@ fn run_proxy(command: &proxy::Command) -> Result<ExitCode> {
         .map_err(anyhow::Error::msg)?;
     server::raise_descriptor_limit();
     let proxy = command.start_with_loops(server::program::default_loops(CoreCount::from_environment()))?;
+    signals.end_startup();
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
     manager.ready();
     let signal = signals.next();
@@ -162,6 +163,11 @@ impl StopSignals {
         Ok(StopSignals { exit_immediately, signals: Signals::new([SIGINT, SIGTERM])? })
     }
 
+    /// Makes the next signal start a graceful shutdown. Call it before announcing readiness.
+    fn end_startup(&self) {
+        self.exit_immediately.store(false, Ordering::SeqCst);
+    }
+
     /// Waits for the signal that starts a graceful shutdown. `None` if the member is removed first.
     fn wait(&mut self, removal: &Removal) -> Option<i32> {
         let waiting = self.signals.handle();
@@ -174,7 +180,6 @@ impl StopSignals {
     }
 
     fn next(&mut self) -> Option<i32> {
-        self.exit_immediately.store(false, Ordering::SeqCst);
         let signal = self.signals.forever().next()?;
         let name = if signal == SIGINT { "interrupt" } else { "terminated" };
         info!(signal = name, "received signal; shutting down");

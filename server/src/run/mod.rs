@@ -96,6 +96,12 @@ impl Server {
     /// # Errors
     /// The error may be [`Removed`].
     pub fn open(config: &Config) -> Result<Server> {
+        Server::open_with(config, &|| {})
+    }
+
+    /// Like [`Server::open`]. It calls `on_ready` before it logs that the member is ready.
+    #[doc(hidden)]
+    pub fn open_with(config: &Config, on_ready: &dyn Fn()) -> Result<Server> {
         let record = RecordedRun::of_process();
         let record_failure = |error: &anyhow::Error| {
             if error.is::<Removed>() {
@@ -107,15 +113,15 @@ impl Server {
         let join = AutoJoin::new(config).inspect_err(record_failure)?;
         // Bind first, so that an address in use fails before any file is touched.
         let sockets = Sockets::bind(config).inspect_err(record_failure)?;
-        Server::try_start(config, join.as_ref(), (sockets, None), &Hosting::Standalone, &record).inspect_err(
-            |error| {
-                record_failure(error);
-                match &join {
-                    Some(join) if error.is::<Removed>() => join.restart_after_removal(),
-                    _ => repair::attempt(error.as_ref()),
-                }
-            },
-        )
+        let hosting = Hosting::Standalone;
+        let started = Server::try_start(config, join.as_ref(), (sockets, None), &hosting, &record, on_ready);
+        started.inspect_err(|error| {
+            record_failure(error);
+            match &join {
+                Some(join) if error.is::<Removed>() => join.restart_after_removal(),
+                _ => repair::attempt(error.as_ref()),
+            }
+        })
     }
 
     /// `admitted` is the cluster of a new member that needs no bootstrap.
@@ -125,6 +131,7 @@ impl Server {
         (mut sockets, admitted): (Sockets, Option<InitialPeers>),
         hosting: &Hosting,
         record: &Arc<RecordedRun>,
+        on_ready: &dyn Fn(),
     ) -> Result<Server> {
         let (_reserve, mut pools) = required_threads::start(config, hosting)?;
         crate::logging::queue::release_start_writer();
@@ -185,6 +192,7 @@ impl Server {
         server.backup = backup_setup.start(config, &server.assembled.member)?;
         server.assembled.member.health.availability().set_start_phase(StartPhase::Serving);
         server.assembled.member.record_serving();
+        on_ready();
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);
         server.loops.listen(sockets.take(Audience::Clients, &listener_tls));

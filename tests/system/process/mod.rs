@@ -51,6 +51,29 @@ fn notifies_systemd_of_readiness_liveness_and_shutdown() {
     assert_eq!(member.exit_code(), TERMINATED);
 }
 
+/// The full socket keeps the member between its announcement and its wait for signals.
+#[test]
+fn a_signal_right_after_the_start_is_a_graceful_shutdown() {
+    let dir = memory_dir();
+    let path = dir.path().join("notify");
+    let systemd = UnixDatagram::bind(&path).unwrap();
+    // A send also fails if the sender's own buffer is full, so each has a new socket.
+    let is_accepted = || {
+        let sender = UnixDatagram::unbound().unwrap();
+        sender.set_nonblocking(true).unwrap();
+        sender.send_to(b"x", &path).is_ok()
+    };
+    while is_accepted() {}
+    let mut command = graven(&dir.path().join("data"));
+    command.env("NOTIFY_SOCKET", &path);
+    let mut member = Member::start(command);
+    member.line("ready to serve client requests");
+    member.signal(Signal::TERM).unwrap();
+    drop(systemd);
+    member.line("received signal; shutting down");
+    assert_eq!(member.exit_code(), TERMINATED);
+}
+
 /// Startup hangs here because the member reads a FIFO that has no writer.
 #[test]
 fn a_signal_stops_a_member_during_startup() {

@@ -28,10 +28,12 @@ fn a_config_file_overrides_the_environment_and_sets_several_log_outputs() {
     let mut member = with_file(&file);
     assert!(member.line("settings beside the configuration file are ignored").contains("ETCD_NAME"));
     assert!(member.line("starting an etcd server").contains(r#""name":"m1""#));
-    member.address();
+    member.line("ready to serve client requests");
     member.signal(Signal::TERM).unwrap();
     assert_eq!(member.exit_code(), 128 + 15, "{}", member.log());
-    assert_eq!(fs::read_to_string(&log).unwrap(), member.log());
+    // A later line of another thread may reach only one output before the exit.
+    let until_closed = |log: String| log.split_once("closed etcd server").expect(&log).0.to_owned();
+    assert_eq!(until_closed(fs::read_to_string(&log).unwrap()), until_closed(member.log()));
     for line in member.log().lines() {
         serde_json::from_str::<serde_json::Value>(line).unwrap_or_else(|error| panic!("{error}: {line}"));
     }

@@ -137,7 +137,7 @@ fn start(
 ) -> Result<Option<Server>, EmbeddedError> {
     let join = AutoJoin::new(config).map_err(EmbeddedError::start)?;
     let hosting = Hosting::Embedded(Arc::clone(state));
-    match Server::try_start(config, join.as_ref(), (sockets, admitted), &hosting, record) {
+    match Server::try_start(config, join.as_ref(), (sockets, admitted), &hosting, record, &|| {}) {
         Ok(server) => Ok(Some(server)),
         Err(error) if error.is::<Interrupted>() => Ok(None),
         Err(error) if error.is::<Removed>() => {
