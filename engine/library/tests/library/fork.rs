@@ -8,6 +8,7 @@ use rustix::process::{Pid, WaitOptions, waitpid};
 use test_support::{Process, child_argument, child_command, memory_dir};
 
 use crate::setup::small;
+use crate::transactions::ascending::{Load, put};
 
 unsafe extern "C" {
     fn fork() -> i32;
@@ -36,12 +37,21 @@ fn use_in_child(store: Store, view: View, mut watcher: Watcher) -> i32 {
     errors.iter().position(|error| !matches!(error, Some(Error::Forked { .. }))).map_or(0, |at| at as i32 + 1)
 }
 
+/// Runs a test again in a process of its own, because a child would keep the files of other tests open.
+fn run_alone(name: &str) {
+    let test = Process::spawn(&mut child_command(&format!("fork::{name}"), "")).unwrap();
+    assert!(test.wait().unwrap().success() && test.log().contains("1 passed"), "{}", test.log());
+}
+
+fn assert_success(child: i32) {
+    let (_, status) = waitpid(Pid::from_raw(child), WaitOptions::empty()).unwrap().unwrap();
+    assert_eq!(status.exit_status(), Some(0), "{status:?}");
+}
+
 #[test]
 fn every_call_fails_in_the_child() {
-    // The child would keep the files of other tests open.
     if child_argument().is_none() {
-        let test = Process::spawn(&mut child_command("fork::every_call_fails_in_the_child", "")).unwrap();
-        return assert!(test.wait().unwrap().success() && test.log().contains("1 passed"), "{}", test.log());
+        return run_alone("every_call_fails_in_the_child");
     }
     let dir = memory_dir();
     let store = small().open(&dir).unwrap();
@@ -54,8 +64,7 @@ fn every_call_fails_in_the_child() {
         alarm(30);
         _exit(use_in_child(store, view, watcher));
     }
-    let (_, status) = waitpid(Pid::from_raw(child), WaitOptions::empty()).unwrap().unwrap();
-    assert_eq!(status.exit_status(), Some(0), "{status:?}");
+    assert_success(child);
 
     assert!(matches!(small().open(&dir), Err(Error::Locked { .. })), "the child has unlocked the directory");
     store.put("key", "after").unwrap();
@@ -63,4 +72,27 @@ fn every_call_fails_in_the_child() {
     drop((store, view, watcher));
     let store = small().open(&dir).unwrap();
     assert_eq!((store.get("key").unwrap().unwrap(), store.get("child").unwrap()), (b"after".to_vec(), None));
+}
+
+#[test]
+fn the_child_does_not_wait_for_the_thread_of_a_transaction() {
+    if child_argument().is_none() {
+        return run_alone("the_child_does_not_wait_for_the_thread_of_a_transaction");
+    }
+    let mut load = Load::begin();
+    // Each write to the database waits for this lock.
+    let writes = load.file.load_hints.lock().unwrap();
+    put(&mut load.txn, 3).unwrap();
+    // SAFETY: as above.
+    let child = unsafe { fork() };
+    if child == 0 {
+        alarm(30);
+        let is_rejected = matches!(load.txn.commit(), Err(Error::Forked { .. }));
+        _exit(if is_rejected { 0 } else { 1 });
+    }
+    assert_success(child);
+
+    drop(writes);
+    assert_eq!(load.txn.commit(), Ok(2));
+    assert_eq!(load.store.view().unwrap().count(..), Ok(3));
 }

@@ -8,15 +8,16 @@
 
 use api::mvccpb::KeyValue;
 use prost::Message as _;
-use state::local;
 
 use super::cursor::Cursors;
 use super::spill::Spilled;
-use super::writes::Write;
+use super::writer::{Writer, apply_puts};
+use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::{Error, Result};
 
-/// The tree gets the puts in parts of this size. Another thread writes the history of one part during the next.
+/// The tree gets the puts in parts of this size. While the caller fills one part, a second thread applies the one before
+/// (`writer.rs`), and a third writes the history of the one before that.
 const PART_BYTES: usize = 8 << 20;
 
 /// Follows the first writes of a transaction, as long as they are ascending puts without a lease.
@@ -25,7 +26,7 @@ pub(super) struct AscendingPuts {
     has_ended: bool,
     /// Empty before the first put, which no key is.
     last_key: Vec<u8>,
-    /// The size of the puts that are in the tree, as a batch.
+    /// The size of the puts that have left the buffer, as a batch.
     pub(super) applied_bytes: usize,
 }
 
@@ -48,14 +49,22 @@ impl Transaction {
     /// Moves the buffer to the tree if it has a whole part. The transaction must be exclusive.
     pub(super) fn apply_ascending_puts(&self, state: &mut State) -> Result<()> {
         let State { mode, writes, ascending, .. } = state;
-        if writes.memory_bytes() <= self.buffer_bytes().min(PART_BYTES) {
+        // Two parts are in memory at a time.
+        let part_bytes = (self.buffer_bytes() / 2).min(PART_BYTES);
+        if writes.memory_bytes() <= part_bytes {
             return Ok(());
         }
-        let written = writer_of(mode)
-            .write_keys(|keys| writes.puts().try_for_each(|(key, value)| keys.put(key, value, 0)));
-        written.flatten().map_err(Error::from_member)?;
-        ascending.applied_bytes += writes.bytes;
-        writes.clear();
+
+        let bytes = writes.bytes;
+        let is_first = ascending.applied_bytes == 0;
+        if is_first || writes.memory_bytes() > 2 * part_bytes {
+            // This part may have filled the memory of both.
+            apply_puts(writer_of(mode).exclusive()?, writes)?;
+            *writes = Writes::default();
+        } else {
+            writer_of(mode).begin_puts(writes)?;
+        }
+        ascending.applied_bytes += bytes;
         Ok(())
     }
 
@@ -65,7 +74,7 @@ impl Transaction {
         if state.ascending.applied_bytes == 0 {
             return Ok(());
         }
-        let writer = writer_of(&mut state.mode);
+        let writer = writer_of(&mut state.mode).exclusive()?;
         self.spill_last_revision(&writer.view().map_err(Error::from_member)?, &mut state.spilled)?;
         writer.discard().map_err(Error::from_member)?;
         state.ascending.applied_bytes = 0;
@@ -91,7 +100,7 @@ fn decode(change: engine::StoredChange<'_>) -> Result<KeyValue, engine::Error> {
     })
 }
 
-fn writer_of(mode: &mut Mode) -> &mut local::Exclusive {
+fn writer_of(mode: &mut Mode) -> &mut Writer {
     let Mode::Exclusive(ownership) = mode else {
         unreachable!("only an exclusive transaction changes the tree")
     };

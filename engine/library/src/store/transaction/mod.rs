@@ -44,6 +44,7 @@ mod spill;
 #[cfg(test)]
 mod tests;
 mod turns;
+mod writer;
 mod writes;
 
 use std::fmt;

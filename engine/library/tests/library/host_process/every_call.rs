@@ -56,6 +56,10 @@ fn run_transactions(store: &Store) {
     (0..300_u16).for_each(|key| txn.put(format!("spilled/{key}"), vec![0; 8192]).unwrap());
     assert_eq!(txn.prefix("spilled/").rev().count(), 300);
     txn.commit().unwrap();
+    let mut txn = store.begin_exclusive().unwrap();
+    (0..100_u8).for_each(|key| txn.put(format!("ascending/{key:02}"), vec![0; 8192]).unwrap());
+    txn.commit().unwrap();
+    assert_eq!(store.prefix("ascending/").unwrap().count(), 100);
     let mut txn = store.begin().unwrap();
     txn.delete("key").and_then(|()| txn.commit()).unwrap();
 }

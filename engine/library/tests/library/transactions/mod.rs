@@ -1,5 +1,6 @@
 //! Transactions: their results and limits. `model/transactions.rs` checks their reads and conflicts.
 
+pub(crate) mod ascending;
 mod contention;
 mod exclusive;
 mod pending;
