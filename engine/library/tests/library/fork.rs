@@ -1,6 +1,7 @@
 //! The child of a `fork` gets errors from its parent's store, and leaves that store alone.
 #![expect(unsafe_code, reason = "the standard library has no fork")]
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use graven::{Error, Store, View, Watcher};
@@ -80,19 +81,20 @@ fn the_child_does_not_wait_for_the_thread_of_a_transaction() {
         return run_alone("the_child_does_not_wait_for_the_thread_of_a_transaction");
     }
     let mut load = Load::begin();
-    // Each write to the database waits for this lock.
+    // The read-back of each write to the database waits for this lock.
     let writes = load.file.load_hints.lock().unwrap();
     put(&mut load.txn, 3).unwrap();
     // SAFETY: as above.
     let child = unsafe { fork() };
     if child == 0 {
         alarm(30);
-        let is_rejected = matches!(load.txn.commit(), Err(Error::Forked { .. }));
-        _exit(if is_rejected { 0 } else { 1 });
+        // After a panic, the test's thread would end, and the child would exit with 0.
+        let committed = catch_unwind(AssertUnwindSafe(|| load.txn.commit()));
+        _exit(if matches!(committed, Ok(Err(Error::Forked { .. }))) { 0 } else { 1 });
     }
     assert_success(child);
 
     drop(writes);
     assert_eq!(load.txn.commit(), Ok(2));
-    assert_eq!(load.store.view().unwrap().count(..), Ok(3));
+    assert_eq!(load.store.view().unwrap().count(..), Ok(4));
 }

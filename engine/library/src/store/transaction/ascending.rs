@@ -16,8 +16,8 @@ use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::{Error, Result};
 
-/// The tree gets the puts in parts of this size. While the caller fills one part, a second thread applies the one before
-/// (`writer.rs`), and a third writes the history of the one before that.
+/// The tree gets the puts in parts of this size. While the caller fills part n, a second thread applies part n - 1
+/// (`writer.rs`), and a third writes the history of part n - 2.
 const PART_BYTES: usize = 8 << 20;
 
 /// Follows the first writes of a transaction, as long as they are ascending puts without a lease.
@@ -49,16 +49,15 @@ impl Transaction {
     /// Moves the buffer to the tree if it has a whole part. The transaction must be exclusive.
     pub(super) fn apply_ascending_puts(&self, state: &mut State) -> Result<()> {
         let State { mode, writes, ascending, .. } = state;
-        // Two parts are in memory at a time.
-        let part_bytes = (self.buffer_bytes() / 2).min(PART_BYTES);
+        // Two parts are in memory at a time, and each may have twice this size.
+        let part_bytes = (self.buffer_bytes() / 4).min(PART_BYTES);
         if writes.memory_bytes() <= part_bytes {
             return Ok(());
         }
 
         let bytes = writes.bytes;
-        let is_first = ascending.applied_bytes == 0;
-        if is_first || writes.memory_bytes() > 2 * part_bytes {
-            // This part may have filled the memory of both.
+        if writes.memory_bytes() > 2 * part_bytes {
+            // The first part, or one with a large value, may fill the whole buffer. Apply it now and free its memory.
             apply_puts(writer_of(mode).exclusive()?, writes)?;
             *writes = Writes::default();
         } else {

@@ -38,7 +38,7 @@ impl Writer {
         Ok(Writer { thread, work: Arc::new(Mutex::new(work)) })
     }
 
-    /// Exchanges `puts` for an empty buffer, and begins to apply them. The next call returns their error.
+    /// Exchanges `puts` for an empty buffer, and begins to apply them. The next call of any method returns their error.
     pub(super) fn begin_puts(&mut self, puts: &mut Writes) -> Result<()> {
         mem::swap(&mut self.wait()?.puts, puts);
         let work = Arc::clone(&self.work);
@@ -49,9 +49,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Waits for the puts in progress.
+    /// Waits for the puts in progress, and frees their buffer.
     pub(super) fn exclusive(&mut self) -> Result<&mut local::Exclusive> {
-        Ok(&mut self.wait()?.exclusive)
+        let work = self.wait()?;
+        work.puts = Writes::default();
+        Ok(&mut work.exclusive)
     }
 
     /// Waits for the puts in progress.
@@ -97,7 +99,7 @@ impl Drop for PutThread {
             // The child of a `fork` does not have the thread.
             return mem::forget(handle);
         }
-        // The puts are discarded anyway. A storage failure or a panic has poisoned the store.
+        // The puts are discarded anyway. After a storage failure or a panic, the store is already poisoned.
         let _ = handle.join();
     }
 }
