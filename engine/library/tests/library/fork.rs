@@ -1,7 +1,6 @@
 //! The child of a `fork` gets errors from its parent's store, and leaves that store alone.
 #![expect(unsafe_code, reason = "the standard library has no fork")]
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use graven::{Error, Store, View, Watcher};
@@ -44,6 +43,18 @@ fn run_alone(name: &str) {
     assert!(test.wait().unwrap().success() && test.log().contains("1 passed"), "{}", test.log());
 }
 
+/// Returns 0 in the child, and its id in the parent.
+fn fork_child() -> i32 {
+    // SAFETY: the child only calls the library and allocates, which the C library allows after a fork.
+    let child = unsafe { fork() };
+    if child == 0 {
+        alarm(30);
+        // Otherwise a panic would end the child's only thread, and the child would exit with 0.
+        std::panic::set_hook(Box::new(|_| _exit(101)));
+    }
+    child
+}
+
 fn assert_success(child: i32) {
     let (_, status) = waitpid(Pid::from_raw(child), WaitOptions::empty()).unwrap().unwrap();
     assert_eq!(status.exit_status(), Some(0), "{status:?}");
@@ -59,10 +70,8 @@ fn every_call_fails_in_the_child() {
     store.put("key", "before").unwrap();
     let view = store.view().unwrap();
     let mut watcher = store.watch(..).unwrap();
-    // SAFETY: the child only calls the library and allocates, which the C library allows after a fork.
-    let child = unsafe { fork() };
+    let child = fork_child();
     if child == 0 {
-        alarm(30);
         _exit(use_in_child(store, view, watcher));
     }
     assert_success(child);
@@ -84,13 +93,10 @@ fn the_child_does_not_wait_for_the_thread_of_a_transaction() {
     // The read-back of each write to the database waits for this lock.
     let writes = load.file.load_hints.lock().unwrap();
     put(&mut load.txn, 3).unwrap();
-    // SAFETY: as above.
-    let child = unsafe { fork() };
+    let child = fork_child();
     if child == 0 {
-        alarm(30);
-        // After a panic, the test's thread would end, and the child would exit with 0.
-        let committed = catch_unwind(AssertUnwindSafe(|| load.txn.commit()));
-        _exit(if matches!(committed, Ok(Err(Error::Forked { .. }))) { 0 } else { 1 });
+        let is_rejected = matches!(load.txn.commit(), Err(Error::Forked { .. }));
+        _exit(if is_rejected { 0 } else { 1 });
     }
     assert_success(child);
 
