@@ -128,9 +128,9 @@ class Process:
     def tail(self) -> str:
         return f"the end of {self.name}'s log:\n{''.join(list(self.log)[-40:])}"
 
-    def proc_value(self, name: str, file: str = "status") -> int:
+    def proc_value(self, name: str) -> int:
         """A number from /proc, such as `RssAnon`. Memory is in KiB there."""
-        text = Path(f"/proc/{self.child.pid}/{file}").read_text()
+        text = Path(f"/proc/{self.child.pid}/status").read_text()
         return int(re.findall(rf"^{name}:\s+(\d+)", text, re.MULTILINE)[0])
 
     def cpu_seconds(self) -> float:
