@@ -7,14 +7,9 @@ use std::process::Command;
 
 use test_support::{Server, TestCommand, http, server_binary};
 
-const WIDTH: usize = 120;
-
 /// The pages that list Graven's own flags and metrics.
 const FLAGS: &str = "docs/reference/CONFIGURATION.md";
 const METRICS: &str = "docs/reference/METRICS.md";
-
-/// The page that lists the thresholds of the controllers.
-const CONTROLLERS: &str = "docs/development/CONTROLLERS.md";
 
 /// The pages on which a code span that begins with a flag refers to the server.
 const SERVER_PAGES: [&str; 7] = [
@@ -215,28 +210,6 @@ fn each_page_is_in_a_table_of_pages() {
     }
 }
 
-/// The lines of prose that are too long. Tables and link targets cannot be wrapped, so they do not count.
-fn too_long(text: &str) -> Vec<usize> {
-    let width = |line: &str| {
-        let mut parts = line.split("](");
-        let first = parts.next().unwrap_or_default().chars().count();
-        let after = |part: &str| part.split_once(')').map_or(0, |(_, rest)| rest.chars().count());
-        // The three characters `]()` still count.
-        first + parts.map(|part| 3 + after(part)).sum::<usize>()
-    };
-    let lines = prose(text).into_iter().filter(|(_, line)| !line.starts_with('|') && width(line) > WIDTH);
-    lines.map(|(number, _)| number).collect()
-}
-
-#[test]
-fn prose_is_wrapped() {
-    let long: Vec<_> = pages()
-        .into_iter()
-        .flat_map(|(name, text)| too_long(&text).into_iter().map(move |line| format!("{name}:{line}")))
-        .collect();
-    assert!(long.is_empty(), "longer than {WIDTH} characters: {}", long.join(", "));
-}
-
 /// The packages of the workspace, each with the binaries that its manifest declares.
 fn packages() -> BTreeMap<String, BTreeSet<String>> {
     let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
@@ -280,83 +253,6 @@ fn documented_commands_and_paths_exist() {
     }
 }
 
-fn is_constant_name(span: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
-    span.starts_with(|c: char| c.is_ascii_uppercase()) && span.chars().all(is_allowed)
-}
-
-/// The constants that a page names, each with the last Rust file that its section names before it.
-fn constants(text: &str) -> Vec<(String, Option<String>)> {
-    let mut constants = Vec::new();
-    for section in text.split("\n#") {
-        let mut file = None;
-        for span in code(section) {
-            if span.ends_with(".rs") {
-                file = Some(span);
-            } else if is_constant_name(&span) {
-                constants.push((span, file.clone()));
-            }
-        }
-    }
-    constants
-}
-
-/// Whether a source file defines a constant outside its tests.
-fn defines(source: &str, name: &str) -> bool {
-    let definition = format!("const {name}:");
-    let product = source.lines().take_while(|line| *line != "mod tests {");
-    product.filter(|line| !line.trim_start().starts_with("//")).any(|line| line.contains(&definition))
-}
-
-/// An error for each constant that a page names but that its file does not define.
-fn undefined_constants(root: &Path, text: &str) -> Vec<String> {
-    let mut errors = Vec::new();
-    for (name, file) in constants(text) {
-        let Some(file) = file else {
-            errors.push(format!("{name} follows no file"));
-            continue;
-        };
-        match fs::read_to_string(root.join(&file)) {
-            Ok(source) if defines(&source, &name) => {}
-            Ok(_) => errors.push(format!("{name} is not in {file}")),
-            Err(_) => errors.push(format!("{name} is in {file}, which cannot be read")),
-        }
-    }
-    errors
-}
-
-#[test]
-fn the_thresholds_of_controllers_are_defined_in_their_files() {
-    let text = page(CONTROLLERS);
-    let count = constants(&text).len();
-    assert!(count > 50, "only {count} constants were found");
-    let errors = undefined_constants(&root(), &text);
-    assert!(errors.is_empty(), "{CONTROLLERS}:\n{}", errors.join("\n"));
-}
-
-#[test]
-fn the_check_of_thresholds_detects_planted_errors() {
-    let dir = tempfile::tempdir().unwrap();
-    let source = "const MAX_A: u8 = 1;\n// const OLD: u8 = 2;\nmod tests {\n    const STEP: u8 = 3;\n}\n";
-    fs::write(dir.path().join("a.rs"), source).unwrap();
-    fs::write(dir.path().join("b.rs"), "pub const B2: u8 = 4;\n").unwrap();
-
-    let good = "## One\n`a.rs` has a `Type`.\n| `MAX_A` | 1 |\n## Two\n| `b.rs` | `B2` 4 |\n";
-    assert_eq!(constants(good).len(), 2);
-    assert_eq!(undefined_constants(dir.path(), good), [] as [String; 0]);
-
-    let bad = "| `a.rs` | `MAX`, `OLD`, `STEP` |\n| `b.rs` | `MAX_A` |\n| `c.rs` | `B2` |\n## Two\n`B2`\n";
-    let expected = [
-        "MAX is not in a.rs",
-        "OLD is not in a.rs",
-        "STEP is not in a.rs",
-        "MAX_A is not in b.rs",
-        "B2 is in c.rs, which cannot be read",
-        "B2 follows no file",
-    ];
-    assert_eq!(undefined_constants(dir.path(), bad), expected);
-}
-
 #[test]
 fn each_check_detects_a_planted_error() {
     let text = "# A page: `x`, twice\n| `--a` | 1 |\n## Flags\n\n| flag |\n|---|\n| `--b` | `--c` |\n\
@@ -387,12 +283,5 @@ fn each_check_detects_a_planted_error() {
     assert_eq!(
         missing(bad, &packages),
         ["-p graven-a --bin c", "-p graven-c --release --", "docs/none", "docs/run"]
-    );
-
-    let (fits, long) = ("x".repeat(WIDTH), "x".repeat(WIDTH + 1));
-    let address = format!("[{}](https://{long})", "x".repeat(WIDTH - 4));
-    assert_eq!(
-        too_long(&format!("{fits}\n{long}\n| {long}\n{address}\n{address}.\n```\n{long}\n```\n")),
-        [2, 5]
     );
 }

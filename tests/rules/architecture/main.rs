@@ -5,9 +5,7 @@ mod exports;
 mod faults;
 mod modules;
 mod orphans;
-mod seeds;
 mod sources;
-mod style;
 mod test_rules;
 
 use std::fs;

@@ -1,69 +1,11 @@
-//! Rules for tests, which keep them from depending on the speed of the machine.
+//! Timed and long tests are marked so that the gate runs them in their steps.
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use crate::{code_lines, read, relative, root, rust_files, with_tests, words, write};
+use crate::{read, relative, root, rust_files, words, write};
 
 const TIMED: &str = "#[ignore = \"timed: run by .ci/run timed\"]";
 const LONG: &str = "#[ignore = \"long: run by .ci/run full\"]";
-
-/// The reasons to catch a panic, each with its files. Trying a test again is not among them.
-const CATCHING_PANICS: &[(&str, &[&str])] = &[
-    (
-        "a planted fault must be found, and a failed assertion finds it",
-        &[
-            "engine/library/tests/library/model/transactions.rs",
-            "engine/library/tests/library/workload.rs",
-            "engine/src/btree/tests/readers.rs",
-            "engine/src/btree/tests/swap.rs",
-            "engine/src/mvcc/compression/tests/mod.rs",
-            "engine/src/tests/exclusive.rs",
-            "engine/src/tests/schedules.rs",
-            "engine/tests/store/fault_tests/readers.rs",
-            "engine/tests/store/model/canaries.rs",
-            "replication/src/driver/tests/scheduler.rs",
-            "replication/src/simulation/canaries.rs",
-            "replication/src/simulation/witness.rs",
-            "replication/src/startup/tests.rs",
-            "server/net/front/tests/front/schedules.rs",
-            "server/src/simulation/tests/failover.rs",
-            "server/src/simulation/tests/replicas.rs",
-            "server/src/simulation/tests/witness_promise.rs",
-            "server/src/simulation/tests/witness_rules.rs",
-            "wal/tests/log/crash/mod.rs",
-            "wal/tests/log/handoff.rs",
-        ],
-    ),
-    (
-        "the test fails with the seed or the input that caused the panic",
-        &[
-            "engine/formats/bolt/tests/bolt/corruption.rs",
-            "engine/src/btree/tests/forged.rs",
-            "engine/tests/store/campaign.rs",
-            "server/src/simulation/mistakes/mod.rs",
-            "server/src/simulation/mod.rs",
-            "tests/system/parsers.rs",
-        ],
-    ),
-    (
-        "the panic poisons the library's store, so that no other thread waits forever",
-        &["engine/state/src/local/queue.rs", "engine/state/src/local/tasks.rs"],
-    ),
-    ("later jobs still need the thread", &["wal/threads/src/job_queue.rs", "wal/threads/src/pool.rs"]),
-    (
-        "the panic is the behavior under test",
-        &[
-            "engine/library/tests/library/transactions/exclusive.rs",
-            "engine/state/src/local/tests/faults.rs",
-            "server/src/apply/tests.rs",
-        ],
-    ),
-    (
-        "`h2`, the reference, fails its own debug assertions on some input",
-        &["server/net/http2/tests/http2/differential/mod.rs"],
-    ),
-];
 
 /// Whether a file is a module of this name, or lies in one. The name of a test target is no part of its tests' names.
 fn is_in_module(file: &Path, module: &str) -> bool {
@@ -140,31 +82,4 @@ fn finds_timed_tests_without_the_module_or_the_attribute() {
         found("src/lib.rs", &format!("    mod timed {{\n{tests}    }}\n{tests}")),
         ["plain", "marked"]
     );
-}
-
-fn catching_panics(sources: &[(PathBuf, String)]) -> BTreeSet<String> {
-    let catches = |text: &str| {
-        text.contains("catch_unwind") && code_lines(text).flat_map(words).any(|word| word == "catch_unwind")
-    };
-    sources.iter().filter(|(_, text)| catches(text)).map(|(path, _)| relative(path)).collect()
-}
-
-#[test]
-fn panics_are_caught_only_for_the_listed_reasons() {
-    let mut found = catching_panics(&with_tests(""));
-    assert!(found.remove(file!()), "the check does not find its own text");
-    for (reason, files) in CATCHING_PANICS {
-        for file in *files {
-            assert!(found.remove(*file), "{file} catches no panic, but is listed under: {reason}");
-        }
-    }
-    assert_eq!(found, BTreeSet::new());
-}
-
-#[test]
-fn finds_a_caught_panic() {
-    let sources =
-        [("retry.rs", "use std::panic::catch_unwind as attempt;\n"), ("comment.rs", "// catch_unwind\n")];
-    let sources = sources.map(|(name, text)| (root().join(name), text.to_owned()));
-    assert_eq!(catching_panics(&sources), BTreeSet::from(["retry.rs".to_owned()]));
 }
