@@ -22,7 +22,6 @@ mod import_export;
 mod kill9;
 mod library;
 mod max_size;
-mod member;
 mod page_cache;
 mod parsers;
 mod process;

@@ -4,19 +4,17 @@ use std::path::Path;
 
 use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
-use test_support::{incompressible, memory_dir};
+use test_support::{Process, incompressible, member_command, memory_dir, wrapped};
 use tests::Clients;
 use tonic::Code;
-
-use crate::member::{Member, graven, wrapped};
 
 const MAX_BYTES: usize = 384 << 20;
 const VALUE_BYTES: usize = 1 << 20;
 
-async fn start(data: &Path) -> (Member, Clients) {
+async fn start(data: &Path) -> (Process, Clients) {
     let limit = format!("ulimit -v {} && MALLOC_ARENA_MAX=1 exec \"$@\"", 2 * MAX_BYTES / 1024);
     let flags = ["--quota-backend-bytes=-1", "--compression=false"];
-    let mut member = Member::start(wrapped(&["sh", "-c", &limit, "sh"], graven(data).args(flags)));
+    let mut member = Process::start(wrapped(&["sh", "-c", &limit, "sh"], member_command(data).args(flags)));
     let clients = Clients::connect(&member.address().to_string()).await.unwrap();
     (member, clients)
 }

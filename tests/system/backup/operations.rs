@@ -9,11 +9,10 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
-use test_support::{Server, memory_dir, wait_until};
+use test_support::{Process, Server, member_command, memory_dir, wait_until, with_memory_limit, wrapped};
 use tests::{Clients, VisibleState, dir_contents, enable_auth, visible_state};
 
 use super::{BackupStore, KEY, metric, succeeds, wait_for_metric};
-use crate::member::{Launcher, Outcome};
 
 async fn put(endpoint: &str, bytes: usize, lease: i64) {
     let (key, value) = (format!("key{lease}").into(), vec![b'v'; bytes].into());
@@ -107,11 +106,9 @@ async fn an_unresponsive_store_blocks_neither_startup_nor_writes_nor_shutdown() 
     let endpoint = format!("AWS_ENDPOINT=http://{}", silent.local_addr().unwrap());
     let wrapper =
         test_support::env_wrapper([&*endpoint, "AWS_ACCESS_KEY_ID=dummy", "AWS_SECRET_ACCESS_KEY=dummy"]);
-    let launcher = Launcher { wrapper, flags: vec!["--backup-url=s3://bucket".into()] };
-    let Outcome::Serving(member, endpoint) = launcher.serve(dir.path()).unwrap() else {
-        panic!("the member exited")
-    };
-    put(&endpoint, 10, 0).await;
+    let mut member =
+        Process::start(wrapped(&wrapper, member_command(dir.path()).arg("--backup-url=s3://bucket")));
+    put(&member.address().to_string(), 10, 0).await;
     assert_eq!(member.terminate().unwrap().signal(), Some(15));
 }
 
@@ -132,10 +129,9 @@ fn a_member_without_system_cas_starts_and_signs_with_its_profiles_key() {
         format!("SSL_CERT_DIR={home}/none"),
     ];
     let wrapper = test_support::env_wrapper(variables);
-    let launcher = Launcher { wrapper, flags: vec!["--backup-url=s3://bucket".into()] };
-    let Outcome::Serving(_member, _) = launcher.serve(&dir.path().join("data")).unwrap() else {
-        panic!("the member exited")
-    };
+    let command = wrapped(&wrapper, member_command(&dir.path().join("data")).arg("--backup-url=s3://bucket"));
+    let mut member = Process::start(command);
+    member.address();
     store.set_nonblocking(true).unwrap();
     let (connection, _) = test_support::poll(|| store.accept().ok()).expect("a request");
     let lines = BufReader::new(connection).lines().map(Result::unwrap);
@@ -206,10 +202,10 @@ fn rejects_invalid_settings_before_creating_anything() {
         ("--backup-buffer-bytes=1", "--backup-buffer-bytes must be from"),
         ("--backup-key-file=/dev/zero", "expected 64 hexadecimal digits"),
     ] {
-        let launcher = Launcher { flags: vec![format!("{url}/backups"), flag.into()], ..Launcher::default() };
-        let Outcome::Exited(_, stderr) = launcher.serve(&data).unwrap() else {
-            panic!("{flag} was accepted")
-        };
+        let command = with_memory_limit(&[], member_command(&data).arg(format!("{url}/backups")).arg(flag));
+        let mut member = Process::start(command);
+        assert_eq!(member.find_address().unwrap(), None, "{flag} was accepted");
+        let stderr = member.log();
         assert!(stderr.contains(words) && !stderr.contains("hush"), "{flag}: {stderr}");
         assert_eq!(dir_contents(dir.path()).len(), 1, "{flag}");
     }

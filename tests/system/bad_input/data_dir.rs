@@ -4,15 +4,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use test_support::{Server, is_graven, memory_dir};
+use test_support::{Process, Server, is_graven, member_command, memory_dir};
 use tests::dir_contents;
-
-use crate::member::{Member, graven};
 
 /// Starts the server on `data`. It must exit with code 1, log `message` and change nothing.
 fn rejected(name: &str, data: &Path, message: &str) {
     let before = dir_contents(data);
-    let member = Member::start(graven(data));
+    let member = Process::start(member_command(data));
     let (code, log) = (member.exit_code(), member.log());
     assert_eq!(code, 1, "{name}: {log}");
     assert!(log.contains(message), "{name}: expected {message:?}: {log}");
@@ -57,7 +55,7 @@ fn rejects_unusable_data_directories_without_changing_them() {
     // A valid data directory, which is then corrupted in several ways.
     let mut server = Server::start(&[]).unwrap();
     let own = server.data_dir();
-    let second = Member::start(graven(&own));
+    let second = Process::start(member_command(&own));
     assert_eq!(second.exit_code(), 1);
     assert!(second.log().contains("in use by another process"));
     server.terminate().unwrap();

@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use anyhow::{Result, ensure};
 use api::etcdserverpb::*;
 use cluster_tests::{Client, Plan, Role, eventually};
-use test_support::{MetricsPage, TestCommand, binary, http, incompressible, memory_dir, server_binary};
-
-use crate::member::{Member, graven, wrapped};
+use test_support::{
+    MetricsPage, Process, TestCommand, binary, http, incompressible, member_command, memory_dir,
+    server_binary, wrapped,
+};
 
 /// With the default flags, as CONFIGURATION.md says.
 pub(super) const REQUIRED_THREADS: usize = 20;
@@ -109,9 +110,9 @@ async fn a_member_names_the_threads_that_it_needs_and_exactly_those_suffice() ->
     ] {
         let dir = memory_dir();
         let start = |threads| {
-            let mut command = limited(threads, &graven(&dir.path().join("data")));
+            let mut command = limited(threads, &member_command(&dir.path().join("data")));
             command.current_dir(dir.path()).arg("--bcrypt-cost=4").args(flags.split(' '));
-            Member::start(command)
+            Process::start(command)
         };
         for threads in [1, needed - 1] {
             let mut refused = start(threads);
@@ -150,7 +151,7 @@ async fn a_write_at_the_quota_waits_for_no_long_job() -> Result<()> {
     let rotated = dir.path().join("member-2025-01-01T00-00-00.000.log");
     fs::write(&rotated, "")?;
     rustix::fs::mkfifoat(rustix::fs::CWD, rotated.with_extension("log.gz.new"), rustix::fs::Mode::RWXU)?;
-    let mut command = limited(REQUIRED_THREADS, &graven(&dir.path().join("data")));
+    let mut command = limited(REQUIRED_THREADS, &member_command(&dir.path().join("data")));
     command.current_dir(dir.path()).args([
         "--quota-backend-bytes=4000000",
         "--auto-compaction-before-quota",
@@ -158,7 +159,7 @@ async fn a_write_at_the_quota_waits_for_no_long_job() -> Result<()> {
         r#"--log-rotation-config-json={"compress":true}"#,
         "--log-outputs=stderr,member.log",
     ]);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let (client, value) = (Client::at(member.address()), "v".repeat(400_000));
     for _ in 0..14 {
         client.put("key", &value).await?;
@@ -173,9 +174,9 @@ async fn a_write_at_the_quota_waits_for_no_long_job() -> Result<()> {
 async fn a_waiting_job_gets_a_thread_once_threads_can_start_again() -> Result<()> {
     let dir = memory_dir();
     let failing = dir.path().join("failing");
-    let mut command = graven(&dir.path().join("data"));
+    let mut command = member_command(&dir.path().join("data"));
     command.env("GRAVEN_TEST_FAIL_THREADS", &failing);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let address = member.address();
     fs::write(&failing, "1")?;
     for key in 0..4 {

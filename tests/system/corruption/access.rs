@@ -9,7 +9,6 @@ use std::process::{Command, Stdio};
 use test_support::TestCommand;
 
 use super::{Case, Expect, Origin};
-use crate::member::Launcher;
 
 const WITHOUT_CAPABILITIES: [&str; 4] =
     ["setpriv", "--bounding-set=-all", "--inh-caps=-all", "--ambient-caps=-all"];
@@ -59,19 +58,15 @@ pub(crate) fn cases() -> Vec<Case> {
     } else {
         test_size::skip("only root can give a directory to another user");
     }
-    cases
-        .into_iter()
-        .map(|case| Case { launcher: Launcher { wrapper: wrapper.clone(), ..Launcher::default() }, ..case })
-        .collect()
+    cases.into_iter().map(|case| Case { wrapper: wrapper.clone(), ..case }).collect()
 }
 
-/// A launcher under which `data` is read-only. `None` if this machine does not permit the mount.
-pub(crate) fn read_only(data: &Path) -> Option<Launcher> {
+/// A wrapper under which `data` is read-only. `None` if this machine does not permit the mount.
+pub(crate) fn read_only(data: &Path) -> Option<Vec<String>> {
     let data = data.to_str()?;
     let mut words = ["unshare", "--mount", "sh", "-c", READ_ONLY, data].map(str::to_owned).to_vec();
     if !is_root() {
         words.insert(1, "--map-root-user".to_owned());
     }
-    works(Command::for_test(&words[0]).args(&words[1..]).arg("true"))
-        .then(|| Launcher { wrapper: words, ..Launcher::default() })
+    works(Command::for_test(&words[0]).args(&words[1..]).arg("true")).then_some(words)
 }

@@ -11,12 +11,11 @@ use api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest,
 };
 use tempfile::TempDir;
-use test_support::memory_dir;
+use test_support::{Process, member_command, memory_dir, with_memory_limit};
 use tests::Clients;
 
 use super::Origin;
 use super::served_state::ServedState;
-use crate::member::{Launcher, Member, Outcome};
 
 /// Small segments, so that there are several.
 const FLAGS: [&str; 6] =
@@ -69,24 +68,19 @@ impl Base {
     }
 }
 
-/// The launcher with the flags that all these directories need.
-pub(crate) fn launcher() -> Launcher {
-    Launcher { flags: FLAGS.map(str::to_owned).to_vec(), ..Launcher::default() }
+/// Starts a member with the flags that all these directories need.
+pub(crate) fn start(wrapper: &[String], data: &Path, flags: &[&str]) -> Process {
+    Process::start(with_memory_limit(wrapper, member_command(data).args(FLAGS).args(flags)))
 }
 
 /// Runs `steps` with checkpoints and then more without, so that the database lags behind a WAL of several segments.
 fn make(data: &Path, steps: i64, token: &str) -> anyhow::Result<Base> {
-    let mut launcher = launcher();
-    launcher.flags.extend(["--initial-cluster-token", token].map(str::to_owned));
-    let with_checkpoints = Launcher {
-        flags: [launcher.flags.clone(), CHECKPOINTS.map(str::to_owned).to_vec()].concat(),
-        ..Launcher::default()
-    };
-    let (server, endpoint) = serve(&with_checkpoints, data)?;
+    let flags = ["--initial-cluster-token", token];
+    let (server, endpoint) = serve(data, &[flags, CHECKPOINTS].concat())?;
     run(load(&endpoint, 0, steps))?;
     ensure!(server.terminate()?.code().is_none_or(|code| code == 0), "the server did not stop cleanly");
     let earlier = fs::read(data.join("member/db"))?;
-    let (server, endpoint) = serve(&launcher, data)?;
+    let (server, endpoint) = serve(data, &flags)?;
     run(load(&endpoint, 1, 150))?;
     let served_state = run(ServedState::of(&endpoint))?;
     server.terminate()?;
@@ -106,11 +100,10 @@ pub(crate) fn run<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::R
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }
 
-fn serve(launcher: &Launcher, data: &Path) -> anyhow::Result<(Member, String)> {
-    match launcher.serve(data)? {
-        Outcome::Serving(member, endpoint) => Ok((member, endpoint)),
-        Outcome::Exited(_, log) => anyhow::bail!("the server exited: {log}"),
-    }
+fn serve(data: &Path, flags: &[&str]) -> anyhow::Result<(Process, String)> {
+    let mut member = start(&[], data, flags);
+    let address = member.find_address()?.with_context(|| format!("the server exited: {}", member.log()))?;
+    Ok((member, address.to_string()))
 }
 
 /// Puts of all sizes, txns, leases, deletes and a compaction: about 8 KB per step.

@@ -5,13 +5,12 @@ use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
-use test_support::{TestCommand, binary, memory_dir};
+use test_support::{TestCommand, binary, memory_dir, with_memory_limit};
 use tests::dir_contents;
 
 use super::base::{self, Base, Bases};
 use super::served_state::ServedState;
 use super::{Case, Expect};
-use crate::member::{Launcher, Outcome};
 
 /// The real `gravenutl check`, or one with a planted fault.
 #[derive(Clone, Copy, Debug)]
@@ -44,13 +43,10 @@ pub(crate) fn run_case(bases: &Bases, case: &Case, checker: Checker) -> anyhow::
     base::copy(&base.data, &data)?;
     (case.corrupt)(&data);
     let before = dir_contents(&data);
-    let mut launcher = base::launcher();
-    launcher.wrapper.clone_from(&case.launcher.wrapper);
-    launcher.flags.extend(case.launcher.flags.iter().cloned());
-    let report = check("check", &launcher, &data, checker)?;
+    let report = check("check", &case.wrapper, &data, checker)?;
     as_expected(&case.expect, &report)?;
     if case.serve {
-        let inspected = check("inspect", &launcher, &data, checker)?;
+        let inspected = check("inspect", &case.wrapper, &data, checker)?;
         ensure!(
             (inspected.code, &inspected.findings) == (report.code, &report.findings),
             "check reports {}: {}, inspect {}: {}",
@@ -62,7 +58,7 @@ pub(crate) fn run_case(bases: &Bases, case: &Case, checker: Checker) -> anyhow::
     }
     ensure!(dir_contents(&data) == before, "check or inspect changed something");
     if case.serve {
-        let rejected = serve(&launcher, &data, base, &report)?;
+        let rejected = serve(&case.wrapper, &data, base, &report)?;
         // A start caches its measurement of the disk if the earlier starts ran out of time for theirs.
         let mut after = dir_contents(&data);
         after.retain(|path, _| before.contains_key(path) || !path.ends_with("wal-method"));
@@ -71,10 +67,10 @@ pub(crate) fn run_case(bases: &Bases, case: &Case, checker: Checker) -> anyhow::
     Ok(())
 }
 
-fn check(command: &str, launcher: &Launcher, data: &Path, checker: Checker) -> anyhow::Result<CheckReport> {
-    let output = launcher
-        .wrap(Command::for_test(binary("gravenutl")).args([command, "--write-out=json"]).arg(data))
-        .output()?;
+fn check(command: &str, wrapper: &[String], data: &Path, checker: Checker) -> anyhow::Result<CheckReport> {
+    let mut gravenutl = Command::for_test(binary("gravenutl"));
+    gravenutl.args([command, "--write-out=json"]).arg(data);
+    let output = with_memory_limit(wrapper, &gravenutl).output()?;
     let (out, err) =
         (String::from_utf8(output.stdout)?, String::from_utf8_lossy(&output.stderr).into_owned());
     let code = output.status.code().with_context(|| format!("{command}: {} {err}", output.status))?;
@@ -129,30 +125,29 @@ fn as_expected(expect: &Expect, report: &CheckReport) -> anyhow::Result<()> {
 
 /// Starts the server. Returns whether it rejected the directory at startup, in which case it must not have changed
 /// anything.
-fn serve(launcher: &Launcher, data: &Path, base: &Base, report: &CheckReport) -> anyhow::Result<bool> {
-    let (status, log, at_start) = match launcher.serve(data)? {
-        Outcome::Exited(status, log) => (status, log, true),
-        Outcome::Serving(member, endpoint) => {
-            let served_state = base::run(ServedState::of(&endpoint));
-            if let Ok(served_state) = served_state {
-                ensure!(served_state == base.served_state, "the server serves a different state");
-                ensure!(
-                    report.code == 0,
-                    "the server serves everything, check reports {}: {}",
-                    report.code,
-                    report.text
-                );
-                return Ok(false);
-            }
-            (member.wait().context("the server neither responds nor exits")?, member.log(), false)
-        }
-    };
+fn serve(wrapper: &[String], data: &Path, base: &Base, report: &CheckReport) -> anyhow::Result<bool> {
+    let mut member = base::start(wrapper, data, &[]);
+    let address = member.find_address()?;
+    if let Some(address) = address
+        && let Ok(served_state) = base::run(ServedState::of(&address.to_string()))
+    {
+        ensure!(served_state == base.served_state, "the server serves a different state");
+        ensure!(
+            report.code == 0,
+            "the server serves everything, check reports {}: {}",
+            report.code,
+            report.text
+        );
+        return Ok(false);
+    }
+    let status = member.wait().context("the server neither responds nor exits")?;
+    let log = member.log();
     ensure!(!log.contains("panicked"), "the server panicked: {log}");
     ensure!(status.code() == Some(1), "the server exited with {status}: {log}");
     ensure!(report.code != 0, "check finds nothing, the server: {log}");
     agree(report, &log)?;
     // Corruption found only during WAL replay stops a member that is already running and may have written.
-    Ok(at_start && !log.contains("storage failed; the member stops"))
+    Ok(address.is_none() && !log.contains("storage failed; the member stops"))
 }
 
 /// The server must name a file that `check` names, and the same page or offset if `check` gives one.

@@ -36,10 +36,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use test_size::{sized, variable};
-use test_support::{TestCommand, binary, memory_dir};
+use test_support::{TestCommand, binary, memory_dir, with_memory_limit};
 use tests::{SeededRng, dir_contents};
 
-use crate::member::{Launcher, Outcome};
 use base::{Base, Bases};
 use invariants::Checker;
 
@@ -80,7 +79,8 @@ pub(crate) struct Case {
     pub(crate) corrupt: Corruption,
     pub(crate) expect: Expect,
     pub(crate) serve: bool,
-    pub(crate) launcher: Launcher,
+    /// The words before each program, such as `setpriv` and its flags.
+    pub(crate) wrapper: Vec<String>,
 }
 
 impl Case {
@@ -92,7 +92,7 @@ impl Case {
         corrupt: impl Fn(&Path) + Send + Sync + 'static,
     ) -> Case {
         let (what, corrupt) = (what.into(), Box::new(corrupt));
-        Case { kind, what, origin, corrupt, expect, serve: true, launcher: Launcher::default() }
+        Case { kind, what, origin, corrupt, expect, serve: true, wrapper: Vec::new() }
     }
 
     /// Marks a bulk case, of which only a sample runs the server.
@@ -202,17 +202,14 @@ mod long {
             return test_size::skip("cannot create a read-only mount");
         };
         let before = dir_contents(data);
-        let launcher = Launcher { wrapper: read_only.wrapper, ..base::launcher() };
-        let output =
-            launcher.wrap(Command::for_test(binary("gravenutl")).arg("check").arg(data)).output().unwrap();
+        let mut check = Command::for_test(binary("gravenutl"));
+        let output = with_memory_limit(&read_only, check.arg("check").arg(data)).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        match launcher.serve(data).unwrap() {
-            Outcome::Exited(status, log) => {
-                assert_eq!(status.code(), Some(1), "{log}");
-                assert!(log.contains("Read-only file system"), "{log}");
-            }
-            Outcome::Serving(..) => panic!("the server started on a read-only file system"),
-        }
+        let mut member = base::start(&read_only, data, &[]);
+        assert_eq!(member.find_address().unwrap(), None, "the server started on a read-only file system");
+        let log = member.log();
+        assert_eq!(member.exit_code(), 1, "{log}");
+        assert!(log.contains("Read-only file system"), "{log}");
         assert!(dir_contents(data) == before, "something changed");
     }
 }

@@ -3,17 +3,15 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use test_support::{TestCommand, binary, memory_dir};
+use test_support::{Process, TestCommand, binary, member_command, memory_dir};
 use tls::testing::TestCa;
 
-use crate::member::{Member, graven};
-
 /// Starts a member that serves only TLS. Returns it with its HOST:PORT.
-fn start(dir: &Path, flags: &[&str]) -> (Member, String) {
-    let mut command = graven(Path::new("data"));
+fn start(dir: &Path, flags: &[&str]) -> (Process, String) {
+    let mut command = member_command(Path::new("data"));
     command.args(["--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1"]);
     command.args(flags).current_dir(dir);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let address = member.address().to_string();
     (member, address)
 }

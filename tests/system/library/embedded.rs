@@ -13,7 +13,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use test_support::{Port, assert_process_unchanged, memory_dir};
 use tests::{dir_contents, enable_auth};
 
-use crate::member::{LONG_ELECTION, connect_to_all_loops, loop_threads};
+use crate::process::loops::{connect_to_all_loops, loop_threads};
+
+/// Raises the request timeout to 35 s, so that no write times out on a busy machine. A single member starts at once.
+pub(super) const LONG_ELECTION: &str = "--election-timeout=15000";
 
 pub(super) fn address(server: &Server) -> SocketAddr {
     server.endpoint().trim_start_matches("http://").parse().unwrap()

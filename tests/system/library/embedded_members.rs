@@ -7,8 +7,7 @@ use cluster_tests::{Client, eventually};
 use graven::{Server, ServerError};
 use test_support::{Port, TIMEOUT, http, memory_dir, wait_until};
 
-use super::embedded::{address, block_on, corrupt, data_dir, in_own_process, with_cores};
-use crate::member::LONG_ELECTION;
+use super::embedded::{LONG_ELECTION, address, block_on, corrupt, data_dir, in_own_process, with_cores};
 
 fn put(server: &Server, key: &str, value: &str) {
     block_on(async {

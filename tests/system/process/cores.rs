@@ -4,9 +4,9 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use test_support::{Port, TestCommand, http, memory_dir, server_binary};
+use test_support::{Port, Process, TestCommand, http, member_command, memory_dir, server_binary};
 
-use crate::member::{Member, graven, loop_threads};
+use super::loops::loop_threads;
 
 fn machine_cores() -> usize {
     threads::current_cores().get()
@@ -15,9 +15,9 @@ fn machine_cores() -> usize {
 /// Starts a member and writes to it. Returns the log line in which its parts report their threads.
 fn threads(flags: &[&str], variables: &[(&str, &str)]) -> Value {
     let dir = memory_dir();
-    let mut command = graven(&dir.path().join("data"));
+    let mut command = member_command(&dir.path().join("data"));
     command.args(flags).env_remove("GOMAXPROCS").envs(variables.iter().copied());
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let [settings, threads] = ["starting an etcd server", "configured threads"]
         .map(|text| serde_json::from_str::<Value>(&member.line(text)).unwrap());
     assert_eq!(settings["max-cpu-set"], threads["cores"]);
@@ -75,9 +75,9 @@ fn a_huge_count_is_lowered() {
 fn a_count_that_is_not_positive_is_rejected_with_the_name_of_the_flag() {
     for value in ["0", "-1", "", "1.5", "many", "18446744073709551616"] {
         let dir = memory_dir();
-        let mut command = graven(dir.path());
+        let mut command = member_command(dir.path());
         command.arg(format!("--cores={value}"));
-        let mut member = Member::start(command);
+        let mut member = Process::start(command);
         member.line(if value == "0" { "--cores must be >0" } else { "for flag -cores" });
         assert!([1, 2].contains(&member.exit_code()), "{}", member.log());
     }
@@ -90,7 +90,7 @@ fn the_grpc_proxy_has_gomaxprocs_loops() {
         let mut command = Command::for_test(server_binary());
         command.args(["grpc-proxy", "start", "--listen-addr=127.0.0.1:0"]);
         command.arg(format!("--endpoints={}", upstream.address())).env("GOMAXPROCS", count.to_string());
-        let mut proxy = Member::start(command);
+        let mut proxy = Process::start(command);
         proxy.line("started gRPC proxy");
         assert_eq!(loop_threads(proxy.pid()), count);
     }

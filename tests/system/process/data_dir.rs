@@ -5,9 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{TestCommand, binary, memory_dir, server_binary};
-
-use crate::member::{Member, graven};
+use test_support::{Process, TestCommand, binary, member_command, memory_dir, server_binary};
 
 fn gravenctl(address: SocketAddr, args: &[&str]) -> String {
     let mut command = Command::for_test(binary("gravenctl"));
@@ -19,7 +17,7 @@ fn gravenctl(address: SocketAddr, args: &[&str]) -> String {
 
 /// Starts a member, checks that it has the keys of `steps` earlier starts, adds one and kills it. Returns its log.
 fn next_step(data: &Path, steps: usize) -> String {
-    let mut member = Member::start(graven(data));
+    let mut member = Process::start(member_command(data));
     let address = member.address();
     let keys = gravenctl(address, &["get", "step", "--prefix", "--keys-only"]);
     assert_eq!(keys.split_whitespace().count(), steps, "{keys}");
@@ -67,8 +65,8 @@ fn a_member_does_not_start_empty_beside_etcds_default_directory() {
     fs::create_dir_all(dir.path().join("m1.etcd/member/snap")).unwrap();
     fs::write(dir.path().join("m1.etcd/member/snap/db"), "bolt").unwrap();
     let mut command = Command::for_test(server_binary());
-    command.args(graven(Path::new("")).get_args()).arg("--name=m1").current_dir(dir.path());
-    let member = Member::start(command);
+    command.args(member_command(Path::new("")).get_args()).arg("--name=m1").current_dir(dir.path());
+    let member = Process::start(command);
     assert_eq!(member.exit_code(), 1);
     assert!(member.log().contains("gravenutl import --from m1.etcd"), "{}", member.log());
     assert!(!dir.path().join("m1.graven").exists());
@@ -80,9 +78,9 @@ fn a_restored_database_does_not_take_the_log_from_before() {
     let path = |name: &str| dir.path().join(name).display().to_string();
     let (data, wal_dir) = (path("data"), format!("--wal-dir={}", path("log")));
     let start = || {
-        let mut command = graven(Path::new(&data));
+        let mut command = member_command(Path::new(&data));
         command.arg(&wal_dir);
-        Member::start(command)
+        Process::start(command)
     };
     let mut member = start();
     let address = member.address();
@@ -113,7 +111,7 @@ fn a_member_does_not_start_empty_inside_etcds_member_directory() {
         ["--listen-client-urls", "--advertise-client-urls", "--listen-peer-urls"]
             .map(|flag| format!("{flag}=http://127.0.0.1:0")),
     );
-    let process = test_support::Process::spawn(command.arg("--data-dir").arg(dir.path())).unwrap();
+    let process = Process::spawn(command.arg("--data-dir").arg(dir.path())).unwrap();
     assert_eq!(process.wait().unwrap().code(), Some(1));
     assert!(process.log().contains("give its parent as the data directory"), "{}", process.log());
     assert!(!dir.path().join("member").exists());

@@ -4,9 +4,7 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{TestCommand, binary, memory_dir};
-
-use crate::member::{Member, graven};
+use test_support::{Process, TestCommand, binary, member_command, memory_dir};
 
 const WAITING: &str = "waiting for a write of an earlier process";
 
@@ -19,20 +17,20 @@ fn gravenutl(args: &[&str], data: &Path) -> Command {
 #[test]
 fn the_member_and_the_tools_wait_for_the_write() {
     let data = memory_dir();
-    let mut killed = Member::start(graven(data.path()));
+    let mut killed = Process::start(member_command(data.path()));
     killed.address();
     killed.kill().unwrap();
     let segment = File::open(data.path().join("member/wal/0000000000000001.wal")).unwrap();
     let start_waiting = |command| {
         segment.lock_shared().unwrap();
-        let mut process = Member::start(command);
+        let mut process = Process::start(command);
         let line = process.line(WAITING);
         assert!(line.contains("0000000000000001.wal"), "{line}");
         assert!(!process.log().contains("opened data directory"));
         segment.unlock().unwrap();
         process
     };
-    let mut member = start_waiting(graven(data.path()));
+    let mut member = start_waiting(member_command(data.path()));
     member.address();
     member.terminate().unwrap();
     for args in [&["check"][..], &["defrag", "--data-dir"]] {

@@ -4,9 +4,7 @@ use std::process::Command;
 use std::{env, fs};
 
 use cluster_tests::Plan;
-use test_support::{Server, TestCommand, cores, env_wrapper};
-
-use crate::member::wrapped;
+use test_support::{Server, TestCommand, cores, env_wrapper, wrapped};
 
 const HARNESS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/harness");
 

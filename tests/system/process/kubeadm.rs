@@ -6,11 +6,10 @@ use std::process::Command;
 use std::sync::Arc;
 
 use rustls::{ClientConnection, DEFAULT_VERSIONS, StreamOwned};
-use test_support::{Signal, TIMEOUT, TestCommand, http, memory_dir, server_binary};
+use test_support::{Process, Signal, TIMEOUT, TestCommand, address_in, http, memory_dir, server_binary};
 use tls::testing::{Identity, TestCa, client_config};
 
 use super::listeners::status;
-use crate::member::{Member, address_in};
 
 /// The arguments of kubeadm 1.37.3, in its order, with the test's addresses and directories.
 const ARGUMENTS: [&str; 19] = [
@@ -57,7 +56,7 @@ fn the_kubeadm_pod_starts_and_passes_its_probes() {
     let mut command = Command::for_test(server_binary());
     let [data, pki] = [&data, &pki].map(|path| path.to_str().unwrap());
     command.args(ARGUMENTS.map(|argument| argument.replace("{dir}", data).replace("{pki}", pki)));
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let metrics = address_in(&member.line("serving metrics"));
     let clients = [member.address(), member.address()];
     for probe in ["/readyz", "/livez", "/health?serializable=true", "/metrics"] {

@@ -3,9 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use test_support::{TIMEOUT, http, memory_dir};
-
-use crate::member::{Member, address_in, graven};
+use test_support::{Process, TIMEOUT, address_in, http, member_command, memory_dir};
 
 /// `None` if the listener does not speak HTTP/1.
 pub(super) fn status(address: SocketAddr, path: &str) -> Option<u16> {
@@ -29,9 +27,9 @@ fn speaks_grpc(address: SocketAddr) -> bool {
 #[test]
 fn metrics_and_health_have_their_own_listeners() {
     let dir = memory_dir();
-    let mut command = graven(dir.path());
+    let mut command = member_command(dir.path());
     command.args(["--listen-metrics-urls", "http://127.0.0.1:0,http://127.0.0.1:0"]);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let metrics = [0; 2].map(|_| address_in(&member.line("serving metrics")));
     let clients = member.address();
     for address in metrics {
@@ -52,9 +50,9 @@ fn metrics_and_health_have_their_own_listeners() {
 #[test]
 fn http_and_grpc_can_use_separate_listeners() {
     let dir = memory_dir();
-    let mut command = graven(dir.path());
+    let mut command = member_command(dir.path());
     command.args(["--listen-client-http-urls", "http://127.0.0.1:0"]);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let grpc = member.line("serving client traffic");
     let http = member.line("serving client traffic");
     assert!(grpc.contains(r#""traffic":"grpc""#) && http.contains(r#""traffic":"http""#), "{grpc}\n{http}");

@@ -1,19 +1,33 @@
 //! The event loops of a member: when they start, and what clients see while their connections move.
 
 use std::fs;
+use std::net::SocketAddr;
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, WatchCreateRequest, WatchRequest,
 };
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
-use test_support::{TIMEOUT, http, memory_dir};
+use test_support::{Process, TIMEOUT, http, member_command, memory_dir};
 use tests::Clients;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 use tonic::codegen::tokio_stream::{self, wrappers::UnboundedReceiverStream};
 
-use crate::member::{Member, connect_to_all_loops, graven, loop_threads};
+/// Starts up to 16 event loops, which run while the result lives.
+pub(crate) fn connect_to_all_loops(address: SocketAddr) -> impl Sized {
+    [(); 16].map(|()| {
+        let mut connection = http::Connection::open(address).unwrap();
+        connection.exchange(http::request("GET", "/version", &[("Connection", "keep-alive")], "")).unwrap();
+        connection
+    })
+}
+
+pub(crate) fn loop_threads(pid: u32) -> usize {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let names = threads.flat_map(|thread| fs::read_to_string(thread.path().join("comm")));
+    names.filter(|name| name.starts_with("loop-")).count()
+}
 
 /// Writes, watches and renews a lease on one connection, as an API server does, until `is_done` for a round.
 async fn write_and_watch(endpoint: String, key: &'static str, mut is_done: impl FnMut(i64) -> bool) {
@@ -53,9 +67,9 @@ async fn write_and_watch(endpoint: String, key: &'static str, mut is_done: impl 
 #[tokio::test]
 async fn connections_that_move_all_the_time_lose_nothing() {
     let dir = memory_dir();
-    let mut command = graven(&dir.path().join("data"));
+    let mut command = member_command(&dir.path().join("data"));
     command.arg("--cores=4").env("GRAVEN_TEST_MOVES", "2");
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let address = member.address();
     let client = |key| write_and_watch(address.to_string(), key, |round| round > test_size::sized(50, 1000));
     JoinSet::from_iter(["a", "b", "c", "d"].map(client)).join_all().await;
@@ -66,9 +80,9 @@ fn idle_connections_start_loops_only_with_the_flag() {
     // On a slow machine, accepting them keeps the first loop busy.
     for (flag, expected) in [("--cores=16", 1..=2), ("--loops=9", 9..=9)] {
         let dir = memory_dir();
-        let mut command = graven(&dir.path().join("data"));
+        let mut command = member_command(&dir.path().join("data"));
         command.arg(flag).env_remove("GRAVEN_TEST_MOVES");
-        let mut member = Member::start(command);
+        let mut member = Process::start(command);
         let _connections = connect_to_all_loops(member.address());
         assert!(expected.contains(&loop_threads(member.pid())), "{flag}");
     }
@@ -77,9 +91,9 @@ fn idle_connections_start_loops_only_with_the_flag() {
 #[tokio::test]
 async fn a_loop_that_cannot_start_changes_nothing_and_starts_later() {
     let dir = memory_dir();
-    let (mut command, failing) = (graven(&dir.path().join("data")), dir.path().join("failing"));
+    let (mut command, failing) = (member_command(&dir.path().join("data")), dir.path().join("failing"));
     command.arg("--cores=16").env_remove("GRAVEN_TEST_MOVES").env("GRAVEN_TEST_FAIL_THREADS", &failing);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let (address, pid) = (member.address(), member.pid());
     fs::write(&failing, "1").unwrap();
     let _idle = connect_to_all_loops(address);
@@ -104,9 +118,9 @@ fn without_free_descriptors_connections_stay_on_their_loops() {
     for (turns, line) in [("2", "cannot move to another event loop"), ("", "cannot start another event loop")]
     {
         let dir = memory_dir();
-        let mut command = graven(&dir.path().join("data"));
+        let mut command = member_command(&dir.path().join("data"));
         command.args(["--cores=4", "--log-level=debug"]).env("GRAVEN_TEST_MOVES", turns);
-        let mut member = Member::start(command);
+        let mut member = Process::start(command);
         let address = member.address();
         let mut connections = [(); 2].map(|()| http::Connection::open(address).unwrap());
         let mut exchange = || {

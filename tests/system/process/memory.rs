@@ -4,13 +4,13 @@ mod long {
     use std::process::Command;
 
     use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
-    use test_support::{TestCommand, incompressible, memory_dir, poll, server_binary};
+    use test_support::{
+        Process, TestCommand, address_in, incompressible, member_command, memory_dir, poll, server_binary,
+    };
     use tests::Clients;
     use tokio::task::JoinSet;
 
-    use crate::member::{Member, address_in, graven};
-
-    fn anonymous_mib(member: &Member) -> u64 {
+    fn anonymous_mib(member: &Process) -> u64 {
         member.proc_status("RssAnon").trim_end_matches(" kB").parse::<u64>().unwrap() >> 10
     }
 
@@ -19,9 +19,9 @@ mod long {
     #[ignore = "long: run by .ci/run full"]
     async fn memory_returns_after_large_requests_on_many_loops() {
         let dir = memory_dir();
-        let mut command = graven(&dir.path().join("data"));
+        let mut command = member_command(&dir.path().join("data"));
         command.args(["--cores=192", "--loops=32"]).env("MALLOC_ARENA_MAX", "1536");
-        let mut member = Member::start(command);
+        let mut member = Process::start(command);
         let (address, fresh) = (member.address().to_string(), anonymous_mib(&member));
         let mut connections = Vec::new();
         for number in 0..32 {
@@ -47,12 +47,12 @@ mod long {
     #[ignore = "long: run by .ci/run full"]
     async fn the_proxy_returns_memory_after_large_requests_on_many_loops() {
         let dir = memory_dir();
-        let mut member = Member::start(graven(&dir.path().join("data")));
+        let mut member = Process::start(member_command(&dir.path().join("data")));
         let mut command = Command::for_test(server_binary());
         command.args(["grpc-proxy", "start", "--listen-addr=127.0.0.1:0"]);
         command.arg(format!("--endpoints={}", member.address()));
         command.env("GOMAXPROCS", "32").env("MALLOC_ARENA_MAX", "256");
-        let mut proxy = Member::start(command);
+        let mut proxy = Process::start(command);
         let address = address_in(&proxy.line("started gRPC proxy")).to_string();
         let fresh = anonymous_mib(&proxy);
         let mut puts = JoinSet::new();

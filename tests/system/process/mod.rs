@@ -6,7 +6,7 @@ mod earlier_writes;
 mod harness;
 mod kubeadm;
 mod listeners;
-mod loops;
+pub(crate) mod loops;
 mod memory;
 mod moved_directory;
 mod settings;
@@ -22,9 +22,7 @@ use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
 use rustix::process::{Pid, kill_process};
-use test_support::{Signal, TIMEOUT, memory_dir, poll};
-
-use crate::member::{Member, graven, wrapped};
+use test_support::{Process, Signal, TIMEOUT, member_command, memory_dir, poll, wrapped};
 
 const TERMINATED: i32 = 128 + 15;
 
@@ -39,9 +37,9 @@ fn notifies_systemd_of_readiness_liveness_and_shutdown() {
         let bytes = systemd.recv(&mut buffer).unwrap();
         String::from_utf8_lossy(&buffer[..bytes]).into_owned()
     };
-    let mut command = graven(&dir.path().join("data"));
+    let mut command = member_command(&dir.path().join("data"));
     command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "30000");
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     assert_eq!(next_notification(), "READY=1");
     TcpStream::connect(member.address()).unwrap();
     assert_eq!([next_notification(), next_notification(), next_notification()], ["WATCHDOG=1"; 3]);
@@ -64,9 +62,9 @@ fn a_signal_right_after_the_start_is_a_graceful_shutdown() {
         sender.send_to(b"x", &path).is_ok()
     };
     while is_accepted() {}
-    let mut command = graven(&dir.path().join("data"));
+    let mut command = member_command(&dir.path().join("data"));
     command.env("NOTIFY_SOCKET", &path);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     member.line("ready to serve client requests");
     member.signal(Signal::TERM).unwrap();
     drop(systemd);
@@ -83,7 +81,7 @@ fn a_signal_stops_a_member_during_startup() {
     fs::write(data.join("member/GRAVEN"), "graven data directory\nformat 1\n").unwrap();
     assert!(Command::new("mkfifo").arg(data.join("member/wal-method")).status().unwrap().success());
     for (signal, code) in [(Signal::TERM, TERMINATED), (Signal::INT, 128 + 2)] {
-        let mut member = Member::start(graven(data));
+        let mut member = Process::start(member_command(data));
         member.line("starting an etcd server");
         member.signal(signal).unwrap();
         assert_eq!(member.exit_code(), code, "{}", member.log());
@@ -103,10 +101,10 @@ const UNFINISHED_CALL: &[&[u8]] = &[
 #[test]
 fn a_second_signal_does_not_wait_for_clients() {
     let dir = memory_dir();
-    let mut command = graven(dir.path());
+    let mut command = member_command(dir.path());
     // This makes the shutdown grace period 105 s.
     command.args(["--election-timeout", "50000"]);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let mut client = TcpStream::connect(member.address()).unwrap();
     client.set_read_timeout(Some(TIMEOUT)).unwrap();
     client.write_all(&UNFINISHED_CALL.concat()).unwrap();
@@ -134,7 +132,7 @@ fn pid_1_exits_with_success_on_sigterm() {
     }
     // A signal right after the address is logged may still count as one during startup.
     let stop_after_startup = || {
-        let mut member = Member::start(wrapped(&unshare, &graven(dir.path())));
+        let mut member = Process::start(wrapped(&unshare, &member_command(dir.path())));
         member.address();
         let children = format!("/proc/{0}/task/{0}/children", member.pid());
         let child = fs::read_to_string(children).unwrap();

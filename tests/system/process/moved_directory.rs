@@ -3,14 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use test_support::{Signal, http, memory_dir};
+use test_support::{Process, Signal, http, member_command, memory_dir};
 
-use crate::member::{Member, graven};
-
-fn start(parent: &Path, flags: &[&str]) -> Member {
-    let mut command = graven(Path::new("data"));
+fn start(parent: &Path, flags: &[&str]) -> Process {
+    let mut command = member_command(Path::new("data"));
     command.args(flags).current_dir(parent);
-    Member::start(command)
+    Process::start(command)
 }
 
 fn post(address: std::net::SocketAddr, path: &str, body: &str) -> String {
@@ -32,7 +30,7 @@ fn a_moved_directory_keeps_its_data_and_its_successor_is_untouched() {
     for empty in ["member/wal", "member"] {
         fs::remove_dir(data.join(empty)).unwrap();
     }
-    let mut again = Member::start(graven(&moved));
+    let mut again = Process::start(member_command(&moved));
     assert!(post(again.address(), "/v3/kv/range", r#"{"key":"aw=="}"#).contains("a2VwdA=="));
 }
 
@@ -53,9 +51,9 @@ fn a_member_stops_without_its_log_directory_or_its_database() {
 #[test]
 fn the_unit_does_not_restart_a_member_whose_directory_was_moved() {
     let parent = memory_dir();
-    let mut command = graven(&parent.path().join("data"));
+    let mut command = member_command(&parent.path().join("data"));
     command.env("NOTIFY_SOCKET", parent.path().join("notify"));
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     member.address();
     fs::rename(parent.path().join("data"), parent.path().join("moved")).unwrap();
     let unit = include_str!("../../../tools/package/files/graven.service");

@@ -4,14 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{Signal, TestCommand, memory_dir, server_binary};
+use test_support::{Process, Signal, TestCommand, member_command, memory_dir, server_binary};
 
-use crate::member::{Member, graven};
-
-fn with_file(path: &Path) -> Member {
+fn with_file(path: &Path) -> Process {
     let mut command = Command::for_test(server_binary());
     command.arg("--config-file").arg(path).env("ETCD_NAME", "ignored");
-    Member::start(command)
+    Process::start(command)
 }
 
 #[test]
@@ -51,9 +49,9 @@ fn a_config_file_overrides_the_environment_and_sets_several_log_outputs() {
 #[test]
 fn memory_mlock_locks_the_database_or_fails_the_start() {
     let dir = memory_dir();
-    let mut command = graven(dir.path());
+    let mut command = member_command(dir.path());
     command.arg("--memory-mlock");
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let line =
         member.find_line(&["ready to serve client requests", "failed to start or run"]).unwrap().unwrap();
     if line.contains("failed") {
@@ -67,7 +65,7 @@ fn memory_mlock_locks_the_database_or_fails_the_start() {
 #[test]
 fn a_member_starts_with_enable_pprof() {
     let dir = memory_dir();
-    let mut command = graven(dir.path());
+    let mut command = member_command(dir.path());
     command.arg("--enable-pprof");
-    Member::start(command).line("ready to serve client requests");
+    Process::start(command).line("ready to serve client requests");
 }

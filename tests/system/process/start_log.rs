@@ -4,15 +4,13 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use test_support::memory_dir;
-
-use crate::member::{Member, graven};
+use test_support::{Process, member_command, memory_dir};
 
 /// Runs a member until it serves or exits, and returns its log entries.
 fn entries(data: &Path, flags: &[&str]) -> Vec<Value> {
-    let mut command = graven(data);
+    let mut command = member_command(data);
     command.args(flags);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     if member.find_line(&["serving client traffic"]).unwrap().is_some() {
         member.terminate().unwrap();
     }

@@ -5,9 +5,10 @@ use std::process::Command;
 use std::{env, fs, thread};
 
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
-use test_support::{Signal, TestCommand, binary, child_argument, child_command, memory_dir, wait_until};
-
-use crate::member::{Member, graven, wrapped};
+use test_support::{
+    Process, Signal, TestCommand, binary, child_argument, child_command, member_command, memory_dir,
+    wait_until, wrapped,
+};
 
 const SETPRIORITY: i64 = if cfg!(target_arch = "x86_64") { 141 } else { 140 };
 const MINCORE: i64 = if cfg!(target_arch = "x86_64") { 27 } else { 232 };
@@ -15,7 +16,7 @@ const IO_URING: [i64; 3] = [425, 426, 427];
 const WITHOUT: &str = "running without an optional system call";
 
 /// A child process inherits the filter of the thread that starts it.
-fn start_filtered(command: Command, calls: &[i64]) -> Member {
+fn start_filtered(command: Command, calls: &[i64]) -> Process {
     let (rules, arch) =
         (calls.iter().map(|call| (*call, Vec::new())), TargetArch::try_from(env::consts::ARCH));
     let filter =
@@ -23,7 +24,7 @@ fn start_filtered(command: Command, calls: &[i64]) -> Member {
     let filter = BpfProgram::try_from(filter.unwrap()).unwrap();
     let start = move || {
         seccompiler::apply_filter(&filter).unwrap();
-        Member::start(command)
+        Process::start(command)
     };
     thread::spawn(start).join().unwrap()
 }
@@ -31,7 +32,7 @@ fn start_filtered(command: Command, calls: &[i64]) -> Member {
 #[test]
 fn only_background_threads_have_a_lower_priority_than_the_process() {
     let dir = memory_dir();
-    let mut member = Member::start(wrapped(&["nice", "-n2"], &graven(&dir.path().join("data"))));
+    let mut member = Process::start(wrapped(&["nice", "-n2"], &member_command(&dir.path().join("data"))));
     let endpoint = format!("--endpoints={}", member.address());
     let value = "v".repeat(100 << 10);
     for args in
@@ -44,7 +45,7 @@ fn only_background_threads_have_a_lower_priority_than_the_process() {
     wait_until("the priorities are relative", || has_relative_priorities(&member));
 }
 
-fn has_relative_priorities(member: &Member) -> bool {
+fn has_relative_priorities(member: &Process) -> bool {
     let niceness = |stat: &str| stat.split(' ').nth(18).unwrap().parse::<i32>().unwrap();
     let own = niceness(&fs::read_to_string(format!("/proc/{}/stat", member.pid())).unwrap());
     let threads = fs::read_dir(format!("/proc/{}/task", member.pid())).unwrap().flatten();
@@ -83,7 +84,7 @@ mod long {
             (&IO_URING[1..2], "io_uring"),
         ] {
             let dir = memory_dir();
-            let mut command = graven(&dir.path().join("data"));
+            let mut command = member_command(&dir.path().join("data"));
             command.arg("--wal-sync-method=ring").arg("--backup-url").arg(dir.path().join("backup"));
             command.arg("--scrub-interval=1s");
             let mut member = start_filtered(command, calls);

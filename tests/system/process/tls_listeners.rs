@@ -9,9 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::{ClientConnection, StreamOwned};
-use test_support::{http, memory_dir};
-
-use crate::member::{Member, graven};
+use test_support::{Process, http, member_command, memory_dir};
 
 /// A client that does not verify the certificate, as is usual with `--auto-tls`.
 fn tls_stream(socket: TcpStream) -> StreamOwned<ClientConnection, TcpStream> {
@@ -26,11 +24,11 @@ fn is_healthy(stream: impl Read + Write) -> bool {
     response.body.contains("{\"health\":\"true\"")
 }
 
-fn start(dir: &Path) -> Member {
+fn start(dir: &Path) -> Process {
     let urls = format!("https://127.0.0.1:0,http://127.0.0.1:0,unix://{}/socket", dir.display());
-    let mut command = graven(&dir.join("data"));
+    let mut command = member_command(&dir.join("data"));
     command.args(["--auto-tls", "--listen-client-urls", &urls]);
-    Member::start(command)
+    Process::start(command)
 }
 
 #[test]

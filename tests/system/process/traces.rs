@@ -8,11 +8,9 @@ use std::sync::mpsc::{Receiver, channel};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::{PutRequest, RangeRequest};
 use bytes::Bytes;
-use test_support::{Signal, TIMEOUT, memory_dir};
+use test_support::{Process, Signal, TIMEOUT, member_command, memory_dir};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
-
-use crate::member::{Member, graven};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER: &str = "00f067aa0ba902b7";
@@ -172,16 +170,16 @@ fn collect() -> (SocketAddr, Receiver<Bytes>) {
     (address, requests)
 }
 
-fn start_traced(data: &Path, collector: SocketAddr) -> Member {
-    let mut command = graven(data);
+fn start_traced(data: &Path, collector: SocketAddr) -> Process {
+    let mut command = member_command(data);
     command
         .args(["--enable-distributed-tracing", "--distributed-tracing-address", &collector.to_string()])
         .args(["--distributed-tracing-service-name", "store", "--distributed-tracing-instance-id", "m1"]);
-    Member::start(command)
+    Process::start(command)
 }
 
 /// Runs `work` with a client and then disconnects it, because a member's shutdown waits for connected clients.
-fn with_client(member: &mut Member, work: impl AsyncFnOnce(KvClient<Channel>)) {
+fn with_client(member: &mut Process, work: impl AsyncFnOnce(KvClient<Channel>)) {
     let address = format!("http://{}", member.address());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -220,7 +218,7 @@ fn decode_request(request: &[u8]) -> Vec<Span> {
 /// Stops the member, which flushes its spans, and returns all exported spans. The flush may time out on a busy machine,
 /// so the member runs until the collector `has_enough` spans.
 fn stop_and_collect_spans(
-    member: Member,
+    member: Process,
     requests: &Receiver<Bytes>,
     has_enough: impl Fn(&[Span]) -> bool,
 ) -> Vec<Span> {

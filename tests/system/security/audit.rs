@@ -2,9 +2,7 @@
 
 use std::net::SocketAddr;
 
-use test_support::{http, memory_dir};
-
-use crate::member::{Member, graven};
+use test_support::{Process, http, member_command, memory_dir};
 
 fn post(address: SocketAddr, path: &str, token: &str, body: &str) -> String {
     let headers = Vec::from_iter((!token.is_empty()).then_some(("Authorization", token)));
@@ -22,9 +20,9 @@ fn s23_the_log_names_callers_and_causes() {
     const ALICE: &str = r#"{"name":"alice","password":"short"}"#;
     const FROM: &str = r#""remote-addr":"127.0.0.1""#;
     let dir = memory_dir();
-    let mut command = graven(&dir.path().join("data"));
+    let mut command = member_command(&dir.path().join("data"));
     command.args(["--bcrypt-cost", "4"]);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let address = member.address();
     let mut expect = |message: &str, parts: &[&str]| {
         let line = member.line(message);

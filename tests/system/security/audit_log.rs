@@ -14,33 +14,34 @@ use prost::encoding::bytes::encode;
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Value, json};
-use test_support::{MetricsPage, Process, Signal, http, memory_dir, wait_until};
+use test_support::{
+    MetricsPage, Process, Signal, address_in, http, member_command, memory_dir, wait_until, wrapped,
+};
 use tls::testing::{TestCa, client_config};
 
 use super::client::{Client, PUT, RANGE, framed, tls_connect};
-use crate::member::{Member, address_in, graven, wrapped};
 
 const SECRET: &str = "planted-secret";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-fn spawn(dir: &Path, flags: &str) -> Member {
+fn spawn(dir: &Path, flags: &str) -> Process {
     // Under `nohup`, a member would inherit that SIGHUP is ignored.
-    let mut command = wrapped(&["env", "--default-signal=HUP"], &graven(Path::new("data")));
+    let mut command = wrapped(&["env", "--default-signal=HUP"], &member_command(Path::new("data")));
     command
         .current_dir(dir)
         .args(["--audit-log-path=audit", "--bcrypt-cost=4"])
         .args(flags.split_whitespace());
-    Member::start(command)
+    Process::start(command)
 }
 
-async fn start(dir: &Path, flags: &str) -> (Member, SocketAddr, Client) {
+async fn start(dir: &Path, flags: &str) -> (Process, SocketAddr, Client) {
     let mut member = spawn(dir, flags);
     let address = member.address();
     (member, address, Client::connect(address).await)
 }
 
-fn stop(member: &Member) {
+fn stop(member: &Process) {
     member.signal(Signal::TERM).unwrap();
     member.exit_code();
 }
@@ -51,7 +52,7 @@ fn parse(text: &str) -> Vec<Value> {
 }
 
 /// Stops the member, and returns the lines between its start and its stop.
-fn lines(member: &Member, dir: &Path) -> Vec<Value> {
+fn lines(member: &Process, dir: &Path) -> Vec<Value> {
     stop(member);
     let mut lines = parse(&fs::read_to_string(dir.join("audit")).unwrap());
     assert_eq!(lines.remove(0)["event"], "start");
@@ -326,9 +327,9 @@ fn s23_bad_flags_stop_the_start() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn s23_spaces_around_prefixes_are_ignored() {
     let dir = memory_dir();
-    let mut command = graven(Path::new("data"));
+    let mut command = member_command(Path::new("data"));
     command.current_dir(dir.path()).args(["--audit-log-path=audit", "--audit-log-prefixes=/a/, /b/"]);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let client = Client::connect(member.address()).await;
     client.put("/b/1", "").await.unwrap();
     assert_lines(&lines(&member, dir.path()), &[json!({"method": PUT})]);
@@ -379,7 +380,7 @@ async fn s23_a_truncation_is_a_gap_and_a_compression_is_none() {
 async fn s23_the_members_log_overwrites_no_line_of_a_shared_file() {
     for path in ["/dev/stdout", "/dev/stderr", "/dev/fd/1", "-", "stderr", "out"] {
         let dir = memory_dir();
-        let mut command = graven(Path::new("data"));
+        let mut command = member_command(Path::new("data"));
         command.current_dir(dir.path()).arg(format!("--audit-log-path={path}"));
         let out = fs::File::create_new(dir.path().join("out")).unwrap();
         let mut process = Process::spawn_with_log(&mut command, out).unwrap();
@@ -397,7 +398,7 @@ async fn s23_the_members_log_overwrites_no_line_of_a_shared_file() {
 #[test]
 fn s23_standard_output_may_be_a_socket() {
     let (dir, (reader, writer)) = (memory_dir(), UnixStream::pair().unwrap());
-    let mut command = graven(&dir.path().join("data"));
+    let mut command = member_command(&dir.path().join("data"));
     command.arg("--audit-log-path=/dev/stdout");
     let _process =
         Process::spawn_with_output(&mut command, tempfile::tempfile().unwrap(), writer.into()).unwrap();

@@ -6,20 +6,19 @@ use std::path::Path;
 
 use rcgen::date_time_ymd;
 use rustls::DEFAULT_VERSIONS;
-use test_support::{MetricsPage, http, memory_dir};
+use test_support::{MetricsPage, Process, address_in, http, member_command, memory_dir};
 use tls::testing::{TestCa, client_config};
 
 use super::client::https;
-use crate::member::{Member, address_in, graven};
 
 const MUTUAL_TLS: [&str; 3] = ["--cert-file=server.crt", "--key-file=server.key", "--trusted-ca-file=ca.crt"];
 
 /// Returns the member with its addresses for metrics and for clients.
-fn start(dir: &Path, flags: &[&str]) -> (Member, SocketAddr, SocketAddr) {
-    let mut command = graven(Path::new("data"));
+fn start(dir: &Path, flags: &[&str]) -> (Process, SocketAddr, SocketAddr) {
+    let mut command = member_command(Path::new("data"));
     command.args(["--listen-client-urls=https://127.0.0.1:0", "--listen-metrics-urls=http://127.0.0.1:0"]);
     command.args(flags).current_dir(dir);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let (metrics, clients) = (address_in(&member.line("serving metrics")), member.address());
     (member, metrics, clients)
 }
@@ -34,7 +33,7 @@ fn expiries(metrics: SocketAddr, file: &str) -> Vec<i64> {
     series.map(|(_, seconds)| seconds as i64).collect()
 }
 
-fn has_warning(member: &Member, texts: &[&str]) -> bool {
+fn has_warning(member: &Process, texts: &[&str]) -> bool {
     let log = member.log();
     log.lines().any(|line| line.contains(r#""level":"warn""#) && texts.iter().all(|text| line.contains(text)))
 }

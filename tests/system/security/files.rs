@@ -9,10 +9,9 @@ use std::process::Command;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
-use test_support::{Signal, TestCommand, memory_dir};
+use test_support::{Process, Signal, TestCommand, member_command, memory_dir, wrapped};
 
 use super::client::{Client, RANGE};
-use crate::member::{Member, graven, wrapped};
 
 /// The mode of a path and of everything below it.
 fn modes(dir: &Path) -> Vec<(PathBuf, u32)> {
@@ -29,11 +28,11 @@ fn modes(dir: &Path) -> Vec<(PathBuf, u32)> {
 async fn s24_only_the_owner_can_read_stored_files() {
     let dir = memory_dir();
     let [data, wal] = ["data", "wal"].map(|name| dir.path().join(name));
-    let mut plain = graven(&data);
+    let mut plain = member_command(&data);
     plain.args(["--auto-tls", "--listen-client-urls", "http://127.0.0.1:0,https://127.0.0.1:0"]);
     plain.arg("--wal-dir").arg(&wal);
     // The most permissive umask.
-    let mut member = Member::start(wrapped(&["sh", "-c", "umask 0 && exec \"$@\"", "sh"], &plain));
+    let mut member = Process::start(wrapped(&["sh", "-c", "umask 0 && exec \"$@\"", "sh"], &plain));
     Client::connect(member.address()).await.put("k", "v").await.unwrap();
     member.signal(Signal::TERM).unwrap();
     member.exit_code();
@@ -48,7 +47,7 @@ async fn s24_only_the_owner_can_read_stored_files() {
     }
 
     fs::set_permissions(&data, fs::Permissions::from_mode(0o755)).unwrap();
-    let mut member = Member::start(graven(&data));
+    let mut member = Process::start(member_command(&data));
     assert!(member.line("open to group or others").contains("\"mode\":\"0755\""));
 }
 
@@ -65,7 +64,7 @@ async fn s31_a_member_needs_no_privileges_and_no_io_uring() {
     let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
     fs::set_permissions(&data, fs::Permissions::from_mode(0o700)).unwrap();
-    let plain = graven(&data);
+    let plain = member_command(&data);
     // The build directory may not be accessible to other users.
     let program = dir.path().join("graven");
     // Not `fs::copy`: a child that another test forks would inherit the open file, and the start would fail with ETXTBSY.
@@ -86,7 +85,7 @@ async fn s31_a_member_needs_no_privileges_and_no_io_uring() {
     let filter: BpfProgram = filter.unwrap().try_into().unwrap();
     let start = move || {
         seccompiler::apply_filter(&filter).unwrap();
-        Member::start(command)
+        Process::start(command)
     };
     // A child process inherits the seccomp filter of the thread that starts it.
     let mut member = std::thread::spawn(start).join().unwrap();

@@ -5,10 +5,9 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use test_support::memory_dir;
+use test_support::{Process, member_command, memory_dir};
 
 use super::client::Client;
-use crate::member::{Member, graven};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -151,7 +150,7 @@ fn send_flood(address: SocketAddr, flood: &Flood, reads: bool) -> FloodResult {
 #[tokio::test]
 async fn s15_frame_floods_affect_only_their_connection() {
     let dir = memory_dir();
-    let mut member = Member::start(graven(dir.path()));
+    let mut member = Process::start(member_command(dir.path()));
     let address = member.address();
     let other = Client::connect(address).await;
     other.put("k", &"v".repeat(100 << 10)).await.unwrap();
@@ -182,7 +181,7 @@ async fn s15_frame_floods_affect_only_their_connection() {
 #[test]
 fn s06_a_path_without_its_slash_reaches_no_method() {
     let dir = memory_dir();
-    let mut member = Member::start(graven(dir.path()));
+    let mut member = Process::start(member_command(dir.path()));
     let mut socket = TcpStream::connect(member.address()).unwrap();
     let wire = [
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use api::etcdserverpb::AuthUserListRequest;
 use rustls::DEFAULT_VERSIONS;
-use test_support::{http, memory_dir};
+use test_support::{Process, http, member_command, memory_dir};
 use tls::testing::{TestCa, client_config};
 
 use super::client::{Client, framed, https, tls_connect};
-use crate::member::{Member, graven};
 
 #[tokio::test]
 async fn s13_the_token_identifies_the_client_or_else_its_certificate() {
@@ -17,11 +16,11 @@ async fn s13_the_token_identifies_the_client_or_else_its_certificate() {
     // CVE-2018-16886: etcd's gateway authenticated its clients with the member's own certificate.
     ca.identity("root").write(dir.path(), "server");
     std::fs::write(dir.path().join("ca.crt"), ca.pem()).unwrap();
-    let mut command = graven(Path::new("data"));
+    let mut command = member_command(Path::new("data"));
     command.args(["--listen-client-urls=https://127.0.0.1:0", "--client-cert-auth", "--bcrypt-cost=4"]);
     command.args(["--cert-file=server.crt", "--key-file=server.key", "--trusted-ca-file=ca.crt"]);
     command.arg("--cors=https://console.example:8443").current_dir(dir.path());
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let address = member.address();
     let config = |name: &str| client_config(&[&ca], Some(&ca.identity(name)), DEFAULT_VERSIONS);
     let post = |name: &str, path: &str, headers: &[(&str, &str)], body: &str| {

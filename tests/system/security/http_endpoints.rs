@@ -3,15 +3,14 @@
 use std::net::SocketAddr;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
-use test_support::{http, memory_dir};
+use test_support::{Process, address_in, http, member_command, memory_dir};
 
 use super::client::{Client, RANGE, framed};
-use crate::member::{Member, address_in, graven};
 
-fn start(dir: &std::path::Path, flags: &[&str]) -> (Member, [SocketAddr; 3]) {
-    let mut command = graven(dir);
+fn start(dir: &std::path::Path, flags: &[&str]) -> (Process, [SocketAddr; 3]) {
+    let mut command = member_command(dir);
     command.args(["--listen-metrics-urls", "http://127.0.0.1:0"]).args(flags);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let [peers, metrics, clients] = ["serving peer traffic", "serving metrics", "serving client traffic"]
         .map(|line| address_in(&member.line(line)));
     (member, [clients, metrics, peers])

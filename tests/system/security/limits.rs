@@ -11,10 +11,9 @@ use api::etcdserverpb::{
 };
 use prost::Message;
 use test_size::sized;
-use test_support::{TestCommand, http, memory_dir, wait_until};
+use test_support::{Process, TestCommand, http, member_command, memory_dir, wait_until, wrapped};
 
 use super::client::{Client, PUT, RANGE, Rejected, framed};
-use crate::member::{Member, graven, wrapped};
 
 /// The default of `--max-request-bytes`. The gRPC message limit adds etcd's allowance for overhead.
 const MAX_REQUEST_BYTES: usize = 1536 << 10;
@@ -44,7 +43,7 @@ async fn largest(mut low: usize, mut high: usize, mut passes: impl AsyncFnMut(us
 #[tokio::test]
 async fn s16_request_limits_are_exact() {
     let dir = memory_dir();
-    let mut member = Member::start(graven(dir.path()));
+    let mut member = Process::start(member_command(dir.path()));
     let client = Client::connect(member.address()).await;
 
     // A proposal adds a few bytes to the request.
@@ -82,7 +81,7 @@ async fn s16_request_limits_are_exact() {
 #[tokio::test]
 async fn s16_grpc_headers_have_a_limit() {
     let dir = memory_dir();
-    let mut member = Member::start(graven(dir.path()));
+    let mut member = Process::start(member_command(dir.path()));
     let client = Client::connect(member.address()).await;
     let range = framed(&RangeRequest { key: "k".into(), ..RangeRequest::default() });
     let fits = largest(0, 65 << 10, async |bytes| {
@@ -101,7 +100,7 @@ fn status(address: SocketAddr, request: &[u8]) -> Option<u16> {
 #[test]
 fn s16_http_headers_and_bodies_have_a_limit() {
     let dir = memory_dir();
-    let mut member = Member::start(graven(dir.path()));
+    let mut member = Process::start(member_command(dir.path()));
     let address = member.address();
     let head = |bytes: usize| {
         let overhead = "GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX: \r\n\r\n".len();
@@ -138,8 +137,8 @@ fn s16_http_headers_and_bodies_have_a_limit() {
 async fn s16_connections_leave_descriptors_for_storage() {
     let dir = memory_dir();
     super::raise_open_file_limit();
-    let command = wrapped(&["sh", "-c", "ulimit -n 200 && exec \"$@\"", "sh"], &graven(dir.path()));
-    let mut member = Member::start(command);
+    let command = wrapped(&["sh", "-c", "ulimit -n 200 && exec \"$@\"", "sh"], &member_command(dir.path()));
+    let mut member = Process::start(command);
     let address = member.address();
     let client = Client::connect(address).await;
     client.put("before", "1").await.unwrap();
@@ -170,7 +169,7 @@ fn is_closed(mut stream: &TcpStream) -> bool {
 async fn s16_expensive_txns_use_bounded_memory() {
     let (clients, rounds) = sized((10, 1), (100, 2));
     let dir = memory_dir();
-    let mut member = Member::start(graven(dir.path()));
+    let mut member = Process::start(member_command(dir.path()));
     let address = member.address();
     let other = Client::connect(address).await;
     other.put("k", &"v".repeat(1 << 20)).await.unwrap();
@@ -220,7 +219,7 @@ async fn s16_expensive_txns_use_bounded_memory() {
 async fn s16_many_watchers_on_one_stream_use_little_memory_and_time() {
     let (watchers, batch): (i64, i64) = sized((12_000, 4000), (200_000, 20_000));
     let dir = memory_dir();
-    let mut member = Member::start(graven(dir.path()));
+    let mut member = Process::start(member_command(dir.path()));
     let client = Client::connect(member.address()).await;
     let before = member.resident_bytes();
     let (mut responses, mut sending) = client.open("/etcdserverpb.Watch/Watch", &[]).await.unwrap();
@@ -250,7 +249,7 @@ fn a_memory_budget_that_is_too_small_is_rejected_by_name() {
     let dir = memory_dir();
     let mut command = std::process::Command::for_test(test_support::server_binary());
     command.args(["--response-memory-bytes", "4096"]).current_dir(dir.path());
-    let process = test_support::Process::spawn(&mut command).unwrap();
+    let process = Process::spawn(&mut command).unwrap();
     assert_eq!(process.wait().unwrap().code(), Some(1));
     assert!(process.log().contains("--response-memory-bytes must be 0 or at least 16777216"));
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -268,9 +267,9 @@ mod long {
         const VALUES: usize = 8;
         const BUDGET: usize = 384 << 20;
         let dir = memory_dir();
-        let mut command = graven(dir.path());
+        let mut command = member_command(dir.path());
         command.arg(format!("--response-memory-bytes={BUDGET}"));
-        let mut member = Member::start(command);
+        let mut member = Process::start(command);
         let address = member.address();
         let other = Client::connect(address).await;
         for number in 0..VALUES {

@@ -8,12 +8,11 @@ use std::sync::Arc;
 
 use rcgen::{SanType, date_time_ymd};
 use rustls::DEFAULT_VERSIONS;
-use test_support::{TIMEOUT, memory_dir};
+use test_support::{Process, TIMEOUT, address_in, member_command, memory_dir};
 use tls::testing::{Identity, TestCa, client_config};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::client::{tls_connect, with_timeout};
-use crate::member::{Member, address_in, graven};
 
 const REVOKED: u64 = 66;
 
@@ -47,12 +46,12 @@ fn callers(ca: &TestCa) -> [(&'static str, Option<Identity>, &'static str); 6] {
 }
 
 /// Starts a member that requires TLS and an allowed certificate on its gRPC, HTTP, metrics and peer listeners.
-fn with_client_auth(dir: &Path, ca: &TestCa) -> Member {
+fn with_client_auth(dir: &Path, ca: &TestCa) -> Process {
     ca.identity("server").write(dir, "server");
     fs::write(dir.join("ca.crt"), ca.pem()).unwrap();
     fs::write(dir.join("crl"), ca.crl(&[REVOKED])).unwrap();
     let path = |name: &str| dir.join(name).display().to_string();
-    let mut command = graven(&dir.join("data"));
+    let mut command = member_command(&dir.join("data"));
     for listener in ["client", "client-http", "metrics", "peer"] {
         command.args([format!("--listen-{listener}-urls"), "https://127.0.0.1:0".to_owned()]);
     }
@@ -65,7 +64,7 @@ fn with_client_auth(dir: &Path, ca: &TestCa) -> Member {
             command.args([format!("--{prefix}{flag}-file"), path(file)]);
         }
     }
-    Member::start(command)
+    Process::start(command)
 }
 
 /// Whether a client gets a response: the SETTINGS frame if `path` is empty, otherwise status 200 for that path.
@@ -188,9 +187,9 @@ fn s10_rejects_old_tls_versions_and_weak_cipher_suites() {
     ];
     for (flags, hellos) in cases {
         let dir = memory_dir();
-        let mut command = graven(&dir.path().join("data"));
+        let mut command = member_command(&dir.path().join("data"));
         command.args(["--auto-tls", "--listen-client-urls", "https://127.0.0.1:0"]).args(flags);
-        let mut member = Member::start(command);
+        let mut member = Process::start(command);
         let address = member.address();
         let has_warned = member.log().contains(r#""cipher-suites":"TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA""#);
         assert_eq!(has_warned, flags.concat().contains("CBC"), "{}", member.log());

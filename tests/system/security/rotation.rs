@@ -14,11 +14,10 @@ use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, DEFAULT_VERSIONS, HandshakeKind, version};
-use test_support::memory_dir;
+use test_support::{Process, member_command, memory_dir};
 use tls::testing::{Identity, TestCa, client_config};
 
 use super::client::{Client, RANGE, framed, tls_connect};
-use crate::member::{Member, graven};
 
 /// The number of clients that reconnect after every few calls.
 const RECONNECTING_CLIENTS: usize = 6;
@@ -36,8 +35,8 @@ impl Files {
         self.0.join(name)
     }
 
-    fn member(&self) -> Member {
-        let mut command = graven(&self.path("data"));
+    fn member(&self) -> Process {
+        let mut command = member_command(&self.path("data"));
         command.args(["--listen-client-urls", "https://127.0.0.1:0", "--client-cert-auth"]);
         for (flag, name) in [
             ("--cert-file", "server.crt"),
@@ -47,7 +46,7 @@ impl Files {
         ] {
             command.arg(flag).arg(self.path(name));
         }
-        Member::start(command)
+        Process::start(command)
     }
 }
 
@@ -149,10 +148,10 @@ async fn resumes_sessions_only_without_client_certificates() {
     ca.identity("server").write(dir.path(), "server");
     fs::write(files.path("ca.crt"), ca.pem()).unwrap();
     fs::write(files.path("crl"), ca.crl(&[1])).unwrap();
-    let mut open = graven(&files.path("open"));
+    let mut open = member_command(&files.path("open"));
     open.args(["--listen-client-urls", "https://127.0.0.1:0"]);
     open.arg("--cert-file").arg(files.path("server.crt")).arg("--key-file").arg(files.path("server.key"));
-    let (mut open, mut with_client_auth) = (Member::start(open), files.member());
+    let (mut open, mut with_client_auth) = (Process::start(open), files.member());
     let (open, with_client_auth) = (open.address(), with_client_auth.address());
     let client = ca.identity("client");
     for version in [&version::TLS13, &version::TLS12] {

@@ -4,11 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use api::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest};
-use test_support::{Signal, memory_dir};
+use test_support::{Process, Signal, address_in, member_command, memory_dir};
 use tls::testing::{TestCa, client_config};
 
 use super::client::{Client, framed, tls_connect};
-use crate::member::{Member, address_in, graven};
 
 /// The files below a directory that contain one of the secrets.
 fn leaks(dir: &Path, secrets: &[&str]) -> Vec<String> {
@@ -37,7 +36,7 @@ async fn s22_secrets_reach_neither_log_nor_disk() {
     let (dir, ca) = (memory_dir(), TestCa::new());
     let identity = ca.identity("server");
     identity.write(dir.path(), "server");
-    let mut command = graven(&dir.path().join("data"));
+    let mut command = member_command(&dir.path().join("data"));
     command
         .args(["--listen-client-urls", "https://127.0.0.1:0", "--log-level", "debug"])
         .args(["--wal-segment-bytes", "4194304"])
@@ -49,7 +48,7 @@ async fn s22_secrets_reach_neither_log_nor_disk() {
         .arg(dir.path().join("server.key"))
         // Container images and tools for etcd set such variables.
         .env("ETCD_APP_PASSWORD", PASSWORD);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     let address = address_in(&member.line("serving client traffic securely"));
     let trusting = client_config(&[&ca], None, rustls::DEFAULT_VERSIONS);
     let client = Client::over(tls_connect(address, trusting.into()).await.unwrap()).await.unwrap();
@@ -90,12 +89,12 @@ async fn s22_secrets_reach_neither_log_nor_disk() {
 fn s22_the_root_password_reaches_neither_log_nor_disk() {
     const PASSWORD: &str = "planted-password";
     let dir = memory_dir();
-    let mut command = graven(&dir.path().join("data"));
+    let mut command = member_command(&dir.path().join("data"));
     command
         .args(["--log-level", "debug", "--wal-segment-bytes", "4194304", "--bcrypt-cost", "4"])
         .args(["--warning-apply-duration", "1ns", "--compression=false"])
         .env("ETCD_ROOT_PASSWORD", PASSWORD);
-    let mut member = Member::start(command);
+    let mut member = Process::start(command);
     member.line("serving client traffic");
     member.signal(Signal::TERM).unwrap();
     member.exit_code();
@@ -116,9 +115,9 @@ fn s22_errors_about_settings_hide_passwords() {
         ("--initial-cluster", "default=http://user:planted-password@127.0.0.1:1"),
     ] {
         let dir = memory_dir();
-        let mut command = graven(&dir.path().join("data"));
+        let mut command = member_command(&dir.path().join("data"));
         command.args([flag, url]);
-        let member = Member::start(command);
+        let member = Process::start(command);
         assert_ne!(member.exit_code(), 0);
         assert!(member.log().contains("127.0.0.1"), "{flag} {url}: {}", member.log());
         assert!(!member.log().contains(PASSWORD), "{flag} {url}: {}", member.log());

@@ -7,10 +7,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
-use test_support::{TestCommand, http, memory_dir, until};
+use test_support::{Process, TestCommand, address_in, http, member_command, memory_dir, until, wrapped};
 
 use super::client::Client;
-use crate::member::{Member, address_in, graven, wrapped};
 
 /// The number of connections that one member must withstand. It rejects those for which it has no file descriptors.
 const SILENT_CONNECTIONS: usize = 20_000;
@@ -89,14 +88,14 @@ mod timed {
             return run_client_process(&addresses);
         }
         let dir = memory_dir();
-        let mut command = graven(&dir.path().join("data"));
+        let mut command = member_command(&dir.path().join("data"));
         command.args([
             "--auto-tls",
             "--listen-client-urls",
             "http://127.0.0.1:0,https://127.0.0.1:0",
             "--loops=2",
         ]);
-        let mut member = Member::start(command);
+        let mut member = Process::start(command);
         let plain = address_in(&member.line("serving client traffic insecurely"));
         let secure = address_in(&member.line("serving client traffic securely"));
         // Each loop opens its descriptors with its first connection.
@@ -142,8 +141,9 @@ mod timed {
     /// Uses up a member's descriptors with clients that send `first`, and then single bytes.
     async fn new_client_is_served_after(first: &[u8]) {
         let dir = memory_dir();
-        let limited = wrapped(&["sh", "-c", "ulimit -n 140 && exec \"$@\"", "sh"], &graven(dir.path()));
-        let mut member = Member::start(limited);
+        let limited =
+            wrapped(&["sh", "-c", "ulimit -n 140 && exec \"$@\"", "sh"], &member_command(dir.path()));
+        let mut member = Process::start(limited);
         let address = member.address();
         let good = Client::connect(address).await;
         good.put("k", "before").await.unwrap();

@@ -1,11 +1,10 @@
 //! Clients that request snapshots and do not read them.
 
 use api::etcdserverpb::SnapshotRequest;
-use test_support::{MetricsPage, memory_dir, until};
+use test_support::{MetricsPage, Process, member_command, memory_dir, until};
 use tokio::net::TcpStream;
 
 use super::client::{Client, Messages, Rejected, framed};
-use crate::member::{Member, graven};
 
 const MAX_SNAPSHOTS: usize = 64;
 
@@ -25,7 +24,7 @@ mod long {
     #[ignore = "long: run by .ci/run full"]
     async fn s28_concurrent_snapshots_are_limited_and_a_disconnect_frees_a_slot() {
         let dir = memory_dir();
-        let mut member = Member::start(graven(dir.path()));
+        let mut member = Process::start(member_command(dir.path()));
         let address = member.address();
         let other = Client::connect(address).await;
         for number in 0..6 {

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 const MIN_FREE_BYTES: u64 = 1 << 30;
 
 /// A member fills each segment with zeros first, which for the default of 64 MiB takes most of its start.
-const SEGMENT_BYTES: u64 = 8 << 20;
+pub(crate) const SEGMENT_BYTES: u64 = 8 << 20;
 
 /// A leader transfers leadership after a write that took five times this long.
 const STALL_WARNING: &str = "30s";

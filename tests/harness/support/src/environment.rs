@@ -59,6 +59,19 @@ pub fn env_wrapper(more: impl IntoIterator<Item = impl Into<String>>) -> Vec<Str
         .collect()
 }
 
+/// Runs the program and arguments of `command` through a wrapper, such as `unshare` and its flags.
+pub fn wrapped(wrapper: &[impl AsRef<OsStr>], command: &Command) -> Command {
+    let mut wrapped = Command::for_test(&wrapper[0]);
+    wrapped.args(&wrapper[1..]).arg(command.get_program()).args(command.get_args());
+    wrapped
+}
+
+/// Like [`wrapped`], with 1 GiB of anonymous memory: bad input must not become an allocation. `wrapper` may be empty.
+pub fn with_memory_limit(wrapper: &[String], command: &Command) -> Command {
+    let limit = ["sh", "-c", "ulimit -d 1048576; exec \"$@\"", "sh"].map(str::to_owned);
+    wrapped(&[&limit, wrapper].concat(), command)
+}
+
 fn variables() -> impl Iterator<Item = (&'static str, String)> {
     let endpoints = include_str!("../../metadata.env").lines().filter_map(|line| line.split_once('='));
     endpoints

@@ -1,9 +1,10 @@
 //! A child process and its log.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -123,6 +124,42 @@ impl Process {
         let mut bytes = vec![0; self.log.metadata()?.len().saturating_sub(offset) as usize];
         self.log.read_exact_at(&mut bytes, offset)?;
         Ok(bytes)
+    }
+}
+
+/// These methods panic on failure.
+impl Process {
+    /// See [`Process::spawn`].
+    pub fn start(mut command: Command) -> Self {
+        Self::spawn(&mut command).expect("the program starts")
+    }
+
+    /// See [`Process::wait_for_line`].
+    pub fn line(&mut self, text: &str) -> String {
+        self.wait_for_line(text).expect("the line is logged")
+    }
+
+    /// Waits for the exit and returns the code as a shell shows it: 128 plus the number of a fatal signal.
+    pub fn exit_code(&self) -> i32 {
+        let status = self.wait().expect("the process exits");
+        status.code().unwrap_or_else(|| 128 + status.signal().expect("a signal has ended it"))
+    }
+
+    /// A field of `/proc/PID/status`.
+    pub fn proc_status(&self, name: &str) -> String {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the process runs");
+        let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        value.expect("the field exists").trim().to_owned()
+    }
+
+    /// The resident memory, with mapped files.
+    pub fn resident_bytes(&self) -> u64 {
+        self.proc_status("VmRSS").trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
+    }
+
+    /// The number of file descriptors.
+    pub fn open_files(&self) -> usize {
+        fs::read_dir(format!("/proc/{}/fd", self.pid())).expect("the process runs").count()
     }
 }
 

@@ -1,5 +1,6 @@
 //! A single-member cluster.
 
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,10 +9,14 @@ use std::time::Duration;
 use anyhow::ensure;
 use tempfile::TempDir;
 
+use crate::conditions::SEGMENT_BYTES;
 use crate::{Port, Process, Storage, TestCommand, Timers, server_binary};
 
 /// Graven and etcd both log this when they accept clients.
 const READY: &str = "ready to serve client requests";
+
+/// Logged with the address of each client listener.
+const SERVING: &str = "serving client traffic";
 
 const LOG_LINES_SHOWN: usize = 30;
 
@@ -134,12 +139,10 @@ impl ServerBuilder {
         let scheme = if flags.iter().any(|flag| flag.starts_with("--cert-file")) { "https" } else { "http" };
         let client_url = format!("{scheme}://{}", client_port.address());
         let peer_url = format!("http://{}", peer_port.address());
-        let mut command = Command::for_test(self.binary);
+        let mut command = base_command(&self.binary, &dir.path().join("data"), &client_url, &peer_url);
         command
-            .args(["--name", "default", "--data-dir"])
-            .arg(dir.path().join("data"))
-            .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
-            .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
+            .args(["--name", "default", "--advertise-client-urls", &client_url])
+            .args(["--initial-advertise-peer-urls", &peer_url])
             .args(["--initial-cluster", &format!("default={peer_url}")])
             .args(flags);
         self.timers.apply(&mut command, LONG_ELECTION);
@@ -148,4 +151,41 @@ impl ServerBuilder {
         process.wait_for_line(READY)?;
         Ok(Server { process, command, dir, client_port, _peer_port: peer_port })
     }
+}
+
+/// The command of a member, for a test that controls its start. Flags that the test adds override these.
+///
+/// The member listens on port 0, and [`Process::address`] reads the address in its log.
+pub fn member_command(data: &Path) -> Command {
+    let mut command = base_command(server_binary(), data, "http://127.0.0.1:0", "http://127.0.0.1:0");
+    command
+        .arg("--advertise-client-urls=http://127.0.0.1:1")
+        .arg(format!("--election-timeout={}", LONG_ELECTION.as_millis()))
+        .arg(format!("--wal-segment-bytes={SEGMENT_BYTES}"));
+    command
+}
+
+fn base_command(binary: &Path, data: &Path, client_url: &str, peer_url: &str) -> Command {
+    let mut command = Command::for_test(binary);
+    command.arg("--data-dir").arg(data);
+    command.args(["--listen-client-urls", client_url, "--listen-peer-urls", peer_url]);
+    command
+}
+
+impl Process {
+    /// Waits for the address of a member's next client listener. Returns `None` if the member exits first.
+    pub fn find_address(&mut self) -> anyhow::Result<Option<SocketAddr>> {
+        Ok(self.find_line(&[SERVING])?.as_deref().map(address_in))
+    }
+
+    /// Like [`Process::find_address`], but panics if there is none.
+    pub fn address(&mut self) -> SocketAddr {
+        address_in(&self.line(SERVING))
+    }
+}
+
+/// The first address in a log line, with or without a URL scheme. Panics if there is none.
+pub fn address_in(line: &str) -> SocketAddr {
+    let words = line.split('"').map(|word| word.rsplit_once("://").map_or(word, |(_, address)| address));
+    words.flat_map(str::parse).next().expect("the line has an address")
 }
