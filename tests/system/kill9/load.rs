@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
@@ -26,6 +27,7 @@ const TTL: i64 = 100_000;
 /// A load that runs until the server is killed.
 pub(crate) struct Load {
     tasks: JoinSet<(Vec<Ack>, Option<Write>)>,
+    acknowledged: Arc<AtomicU64>,
 }
 
 /// Starts the clients. `rng` determines their requests, but not how many each sends.
@@ -40,6 +42,7 @@ pub(crate) async fn start(
         connections.push(Clients::connect(endpoint).await?);
     }
     let leases = Arc::new(Mutex::new(base.leases.keys().copied().collect::<Vec<_>>()));
+    let acknowledged = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     tasks.spawn(lease_client(connections[0].clone(), leases.clone(), round));
     for client in 0..CLIENTS {
@@ -51,15 +54,21 @@ pub(crate) async fn start(
         tasks.spawn(key_client(
             connection,
             leases.clone(),
+            acknowledged.clone(),
             SeededRng::new(rng.next_u64()),
             exists,
             format!("{round}.{client}"),
         ));
     }
-    Ok(Load { tasks })
+    Ok(Load { tasks, acknowledged })
 }
 
 impl Load {
+    /// The number of writes to keys that the server has acknowledged so far.
+    pub(crate) fn acknowledged(&self) -> u64 {
+        self.acknowledged.load(Ordering::Relaxed)
+    }
+
     /// Waits for all clients after the kill. Returns the acknowledged writes and those that were in flight.
     pub(crate) async fn finish(mut self) -> anyhow::Result<(Vec<Ack>, Vec<Write>)> {
         let (mut acks, mut pending) = (Vec::new(), Vec::new());
@@ -75,6 +84,7 @@ impl Load {
 async fn key_client(
     mut clients: Clients,
     leases: Arc<Mutex<Vec<i64>>>,
+    acknowledged: Arc<AtomicU64>,
     mut rng: SeededRng,
     mut exists: BTreeMap<Bytes, bool>,
     name: String,
@@ -109,6 +119,7 @@ async fn key_client(
                     Write::Grant(_) | Write::Revoke(_) => {}
                 }
                 acks.push(Ack { revision, write });
+                acknowledged.fetch_add(1, Ordering::Relaxed);
             }
             Ok(None) => {}
             // The lease was revoked meanwhile, so the write was rejected and had no effect.

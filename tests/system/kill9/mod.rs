@@ -4,13 +4,12 @@
 //! Meanwhile the server checkpoints, compacts the history of earlier rounds and defragments, so that kills interrupt
 //! each of these.
 //!
-//! `GRAVEN_KILL_ROUNDS` (default 3) is the number of rounds. `GRAVEN_KILL_RATE` (default 0) is the minimum of
-//! acknowledged writes per second for a run to pass.
+//! `GRAVEN_KILL_ROUNDS` (default 3) is the number of rounds.
 
 mod check;
 mod load;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use api::etcdserverpb::{
@@ -18,7 +17,7 @@ use api::etcdserverpb::{
     WatchResponse, watch_request,
 };
 use api::mvccpb::Event;
-use test_support::{Server, TIMEOUT, is_graven, server_binary};
+use test_support::{Server, TIMEOUT, is_graven, server_binary, until};
 use tests::{Clients, FREQUENT_CHECKPOINTS, MaintenanceLoop, SeededRng};
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -26,33 +25,35 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 use check::{Round, State, modified};
 
-/// Returns the number of acknowledged writes, the numbers of compactions and defragmentations, and the duration of the
-/// load. History up to `compacted` may have been compacted.
+/// A round waits for a random number of acknowledged writes below this, so a slow machine does not weaken the test.
+const MAX_AWAITED_WRITES: u64 = 2500;
+/// The kill follows after a random delay below this, so that it can interrupt any step of a write.
+const MAX_KILL_DELAY_MS: u64 = 250;
+
+/// Returns the number of acknowledged writes, and the numbers of compactions and defragmentations. History up to
+/// `compacted` may have been compacted.
 async fn one_round(
     server: &mut Server,
     rng: &mut SeededRng,
     base: &mut State,
     compacted: &mut i64,
     round: usize,
-) -> anyhow::Result<(usize, [usize; 2], Duration)> {
+) -> anyhow::Result<(usize, [usize; 2])> {
     let endpoint = server.endpoint();
     let follower = tokio::spawn(follow(watch(&endpoint, base.revision + 1).await?));
     let maintenance_loop = MaintenanceLoop::start(&endpoint, *compacted, base.revision).await?;
     let compacts = base.revision > *compacted;
     *compacted = base.revision;
     let load = load::start(&endpoint, base, rng, round).await?;
-    let started = Instant::now();
-    let run = Duration::from_millis(rng.next_u64() % 500);
-    tokio::time::sleep(run).await;
+    let writes = rng.next_u64() % MAX_AWAITED_WRITES;
+    until("the writes are acknowledged", async || Ok(load.acknowledged() >= writes)).await?;
     // The first rounds wait for a compaction and a defragmentation, so that even a slow machine covers both.
-    while round <= 2
-        && (maintenance_loop.defragmentations() == 0 || compacts && maintenance_loop.compactions() == 0)
-    {
-        ensure!(started.elapsed() < TIMEOUT, "no compaction or defragmentation finished");
-        tokio::time::sleep(Duration::from_millis(1)).await;
+    if round <= 2 {
+        until("a defragmentation ends", async || Ok(maintenance_loop.defragmentations() > 0)).await?;
+        until("a compaction ends", async || Ok(!compacts || maintenance_loop.compactions() > 0)).await?;
     }
+    tokio::time::sleep(Duration::from_millis(rng.next_u64() % MAX_KILL_DELAY_MS)).await;
     server.kill()?;
-    let time = started.elapsed();
     let maintenance_counts = [maintenance_loop.compactions(), maintenance_loop.defragmentations()];
     drop(maintenance_loop);
     let (acks, pending) = load.finish().await?;
@@ -74,7 +75,7 @@ async fn one_round(
     let count = acks.len();
     check::check_round(base, &Round { acks, pending, resumed, replayed, after: after.clone() })?;
     *base = after;
-    Ok((count, maintenance_counts, time))
+    Ok((count, maintenance_counts))
 }
 
 fn tail(log: &str) -> String {
@@ -157,33 +158,28 @@ mod timed {
         let mut server = Server::builder(server_binary()).on_disk().start(flags).unwrap();
         let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
         let mut base = state(&mut clients).await.unwrap();
-        let (mut acknowledged, mut maintenance_counts, mut loaded) = (0, [0, 0], Duration::ZERO);
+        let mut acknowledged = 0;
+        let mut maintenance_counts = [0, 0];
         let mut compacted = 0;
         for round in 1..=rounds {
             let outcome = one_round(&mut server, &mut rng, &mut base, &mut compacted, round).await;
             match outcome {
-                Ok((acks, maintenance_loop, time)) => {
+                Ok((acks, maintenance_loop)) => {
                     acknowledged += acks;
                     maintenance_counts = [
                         maintenance_counts[0] + maintenance_loop[0],
                         maintenance_counts[1] + maintenance_loop[1],
                     ];
-                    loaded += time;
                 }
                 Err(error) => {
                     panic!("seed {seed}, round {round}: {error:#}\nend of the log:\n{}", tail(&server.log()))
                 }
             }
         }
-        let rate = acknowledged as f64 / loaded.as_secs_f64();
         let [compactions, defragmentations] = maintenance_counts;
         println!(
-            "{rounds} kills, {acknowledged} acknowledged writes, {rate:.0} per second, {compactions} compactions, \
+            "{rounds} kills, {acknowledged} acknowledged writes, {compactions} compactions, \
              {defragmentations} times defragmented"
-        );
-        assert!(
-            rate >= test_size::variable::<usize>("GRAVEN_KILL_RATE").unwrap_or(0) as f64,
-            "the load was too light: {rate:.0} writes per second"
         );
         assert!(
             defragmentations > 0 && (rounds < 2 || compactions > 0),
