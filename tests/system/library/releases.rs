@@ -67,7 +67,9 @@ async fn opens_the_data_of_each_released_library() -> Result<()> {
         }
     }
     releases.sort();
-    ensure!(releases.iter().any(|release| release == "9e0a2d2f"), "found only {releases:?}");
+    for required in ["7e8ac7ac", "5a591823", "9e0a2d2f", "8e3eabf9"] {
+        ensure!(releases.iter().any(|release| release == required), "{required} is not among {releases:?}");
+    }
     for release in releases {
         for name in ["library", "library-killed"] {
             open_with_the_library_and_then_the_server(&format!("{release}/{name}")).await?;
