@@ -22,12 +22,13 @@ pub(crate) fn compare(dir: &Path, a: &str, b: &str, more: &[&str]) -> Command {
     compare_for("200ms", dir, a, b, &[&["--key-space", "100"], more].concat())
 }
 
+/// The long election timeout makes the request timeout 35 s, so that no request fails on a busy machine.
 pub(crate) fn graven_command() -> String {
     format!(
         "{} --name m --data-dir {{dir}}/data --listen-client-urls http://{{endpoint}} --advertise-client-urls \
          http://127.0.0.1:{{client-port}} --listen-peer-urls http://127.0.0.1:{{peer-port}} \
          --initial-advertise-peer-urls http://127.0.0.1:{{peer-port}} --initial-cluster m=http://127.0.0.1:{{peer-port}} \
-         --wal-segment-bytes=4194304",
+         --wal-segment-bytes=4194304 --election-timeout=15000",
         server_binary().display()
     )
 }

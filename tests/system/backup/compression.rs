@@ -9,6 +9,7 @@ use test_support::{Server, TestCommand, binary, incompressible, server_binary};
 use tests::Clients;
 
 use super::{BackupStore, SMALL, succeeds, wait_for_metric};
+use crate::ctl::TIMEOUTS;
 
 const PREFIXES: [&str; 3] = ["/pods/", "/vault/", "/registry/secrets/"];
 /// For each prefix. All of them are more than a restore keeps in memory.
@@ -67,6 +68,7 @@ mod long {
         wait_for_metric(&server, "revision", 3 * PUTS as i64 + 6);
         let (expected, snapshot) = (everything(&server).await, store.dir.path().join("snapshot"));
         let mut save = Command::for_test(binary("gravenctl"));
+        save.args(TIMEOUTS);
         succeeds(save.args(["--endpoints", &server.endpoint(), "snapshot", "save"]).arg(&snapshot));
         let mut from_file = Command::for_test(binary("gravenutl"));
         from_file.args(["snapshot", "restore"]).arg(&snapshot);

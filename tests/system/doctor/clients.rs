@@ -79,7 +79,7 @@ async fn refusals_below_grpc() -> Result<()> {
         exchange(&frames)?;
         exchange(b"GET /v2/secret/a HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
     }
-    let found = super::report(&cluster, &[0], &[]).await?.0["findings"].to_string();
+    let found = super::report(&cluster, &[0], &crate::ctl::TIMEOUTS).await?.0["findings"].to_string();
     let texts = ["127.0.0.1 (too_many_pings)", "--max-concurrent-streams was reached", "starts with /v2)"];
     assert!(texts.iter().all(|text| found.contains(text)) && !found.contains("secret"), "{found}");
     Ok(())

@@ -10,6 +10,7 @@ use test_support::{Port, TestCommand, http};
 use tls::testing::TestCa;
 
 use super::{doctor, expect_first, expect_none, fill, repeat};
+use crate::ctl::TIMEOUTS;
 
 #[tokio::test]
 async fn crash_loop() -> Result<()> {
@@ -43,10 +44,10 @@ async fn a_truncated_record_shows_no_crash_and_evidence_needs_its_flag() -> Resu
     file.set_len(file.metadata()?.len() + 100)?;
     cluster.start().await?;
     expect_first(&cluster, &[0], &[], "member-restarted", &["unknown reason"]).await?;
-    let short = doctor(&cluster, &[0], &[]).await?.stdout;
+    let short = doctor(&cluster, &[0], &TIMEOUTS).await?.stdout;
     let finding = short.split("\n\n").find(|part| part.starts_with("NOTE member-restarted"));
     assert_eq!(finding.map(|lines| lines.lines().count()), Some(3), "{short}");
-    let long = doctor(&cluster, &[0], &["--evidence"]).await?.stdout;
+    let long = doctor(&cluster, &[0], &[&TIMEOUTS[..], &["--evidence"]].concat()).await?.stdout;
     assert!(long.contains("partly corrupt") && !short.contains("partly corrupt"), "{short}{long}");
     Ok(())
 }
@@ -160,8 +161,8 @@ mod timed {
         let words =
             remedy.split('`').find_map(|part| part.strip_prefix("gravenctl ")).unwrap_or_default().split(' ');
         let mut command = std::process::Command::for_test(test_support::binary("gravenctl"));
-        let output =
-            command.env_reset().args(["--endpoints", &cluster[0].endpoint()]).args(words).output()?;
+        command.env_reset().args(["--endpoints", &cluster[0].endpoint()]).args(TIMEOUTS);
+        let output = command.args(words).output()?;
         ensure!(output.status.success(), "{output:?}");
         let mut round = 0;
         while client.put(&format!("/registry/configmaps/team-0/more-{round}"), &value).await.is_ok() {

@@ -574,12 +574,19 @@ mod long {
             fs::File::options().read(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()).open(&path);
         let (member, address, client) = start(dir.path(), "").await;
         read_long_keys(&client, CALLS).await;
-        let (counted, mut pipe, mut text) = (dropped(address), fs::File::open(&path).unwrap(), String::new());
-        thread::scope(|scope| {
-            scope.spawn(|| pipe.read_to_string(&mut text).unwrap());
-            stop(&member);
-        });
-        let lines = parse(&text);
+        let pipe = BufReader::new(fs::File::open(&path).unwrap());
+        let (sender, received) = std::sync::mpsc::channel();
+        thread::spawn(move || pipe.lines().try_for_each(|line| sender.send(line.unwrap())));
+        // A stop waits only a few seconds for the queued lines, so the test reads them first.
+        let mut lines = Vec::new();
+        let calls_in = |line: &Value| line["dropped"].as_u64().unwrap_or(u64::from(line["method"] == RANGE));
+        while lines.iter().map(calls_in).sum::<u64>() < CALLS {
+            let line = received.recv_timeout(test_support::TIMEOUT).expect("each call is in a line or a gap");
+            lines.extend(parse(&line));
+        }
+        let counted = dropped(address);
+        stop(&member);
+        lines.extend(received.iter().flat_map(|line| parse(&line)));
         assert!(counted > 0);
         assert_eq!(lines.iter().filter_map(|line| line["dropped"].as_u64()).sum::<u64>(), counted);
         assert_eq!(lines.iter().filter(|line| line["method"] == RANGE).count() as u64, CALLS - counted);

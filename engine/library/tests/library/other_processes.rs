@@ -348,12 +348,12 @@ fn a_refresh_shows_each_write_that_has_returned() {
         assert_eq!(round_of(&reader.view().unwrap()), Ok(round));
     }
 
-    let lease = writer.grant_lease(std::time::Duration::from_secs(100)).unwrap();
+    let lease = writer.grant_lease(std::time::Duration::from_secs(10_000)).unwrap();
     writer.put_with_lease("leased", "", lease).unwrap();
     writer.delete_range("key/".."key0").unwrap();
     assert_eq!(reader.refresh(), writer.refresh());
     assert_eq!(contents(&reader), contents(&writer));
-    assert!(reader.member().lease_time(reader.member().leases()[0]).unwrap().remaining_seconds > 90);
+    assert!(reader.member().lease_time(reader.member().leases()[0]).unwrap().remaining_seconds > 9000);
     // A checkpoint may follow a refresh, and the child process of another test keeps the old pin until its exec.
     wait_until("a reader that has refreshed holds nothing", || {
         reader.refresh().unwrap();

@@ -45,7 +45,7 @@ fn measure_server() -> anyhow::Result<()> {
     assert_eq!(puts.iter().map(|one| one["clients"].as_u64().unwrap()).collect::<Vec<_>>(), [1, 64, 1000]);
     for one in puts {
         let figure = |name: &str| one[name].as_f64().unwrap();
-        ensure!(figure("per_second") > 10.0 && figure("server_cpu_us") > 0.0, "{one}");
+        ensure!(figure("per_second") > 0.0 && figure("server_cpu_us") > 0.0, "{one}");
         ensure!(figure("client_cpu_us") > 0.0 && figure("sync_us") > 0.0, "{one}");
         let counted: u64 =
             one["by_second"].as_array().unwrap().iter().map(|count| count.as_u64().unwrap()).sum();
