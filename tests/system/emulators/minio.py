@@ -2,7 +2,7 @@
 """Backs up to MinIO over HTTPS, with a private CA and a versioned bucket under Object Lock, and restores from it.
 Then keeps a witness there.
 
-Needs openssl, and curl 7.75 or later. Installs MinIO from conda-forge with micromamba, unless --minio names it.
+Needs `tests/build`, openssl, and curl 7.75 or later. Installs MinIO with micromamba, unless --minio names it.
 Every process gets made-up keys and an endpoint on loopback.
 """
 
@@ -26,11 +26,11 @@ from xml.etree import ElementTree
 from graven_harness import size
 from graven_harness.environment import TEST_ENV
 from graven_harness.member import Member, b64
-from graven_harness.paths import REPOSITORY
 from graven_harness.processes import Process, ProcessGroup, free_ports, wait_until
 from graven_harness.witness import survive_either_kill
-from stores import BUCKET, SECRET
+from stores import BUCKET, SECRET, TARGET
 
+PACKAGE = "minio-server=2025.01.20.14.49.07"
 KEY_ID = "dummy"
 LOCK = (
     "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
@@ -192,14 +192,14 @@ def keeps_a_witness(site: Site) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--programs", type=Path, default=REPOSITORY / "target/release", help="graven and its tools")
+    parser.add_argument("--programs", type=Path, default=TARGET / "release", help="graven and its tools")
     parser.add_argument("--earlier", type=Path, help="the programs of an earlier release, whose backup is continued")
     parser.add_argument("--minio", type=Path)
     parser.add_argument("--seed", type=int, default=size.seed(1))
     options = parser.parse_args()
-    minio = options.minio or REPOSITORY / "target/emulators/minio/bin/minio"
+    minio = options.minio or TARGET / "emulators/minio/bin/minio"
     if not options.minio and not minio.exists():
-        subprocess.run(["micromamba", "create", "-y", "-p", minio.parents[1], "-c", "conda-forge", "minio-server"], check=True)
+        subprocess.run(["micromamba", "create", "-y", "-p", minio.parents[1], "-c", "conda-forge", PACKAGE], check=True)
     print(f"seed {options.seed}")
     rng = random.Random(options.seed)
     with tempfile.TemporaryDirectory() as directory:

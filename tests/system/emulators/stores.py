@@ -6,6 +6,7 @@ Endpoints are explicit and credentials are fake, so that no client contacts a cl
 import base64
 import hmac
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Callable
@@ -13,6 +14,9 @@ from dataclasses import dataclass, field
 from email.utils import formatdate
 from pathlib import Path
 
+from graven_harness.paths import REPOSITORY
+
+TARGET = REPOSITORY / os.environ.get("CARGO_TARGET_DIR", "target")
 BUCKET = "backups"
 SECRET = base64.b64encode(b"not a secret of anybody's").decode()
 
