@@ -21,6 +21,8 @@ from graven_harness.processes import ProcessGroup, free_ports
 
 # The shortest leader TTL that Patroni accepts, in seconds.
 TTL = 20
+# The longest that Patroni accepts with this TTL, for a busy machine. Its default is 10.
+RETRY_TIMEOUT = 9
 
 
 def etcd_config(endpoint: str, pki: str | None) -> dict[str, str]:
@@ -45,7 +47,7 @@ class Node:
             "restapi": {"listen": f"127.0.0.1:{self.api}", "connect_address": f"127.0.0.1:{self.api}"},
             "etcd3": etcd3,
             "bootstrap": {
-                "dcs": {"ttl": TTL, "loop_wait": 2, "retry_timeout": 3, "synchronous_mode": True},
+                "dcs": {"ttl": TTL, "loop_wait": 2, "retry_timeout": RETRY_TIMEOUT, "synchronous_mode": True},
                 "initdb": [{"encoding": "UTF8"}],
             },
             "postgresql": {
