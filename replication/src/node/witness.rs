@@ -121,6 +121,12 @@ impl Node {
         self.has_witness() && (self.is_acking_for_witness() || !self.witness.requests.has_failed())
     }
 
+    /// Whether this member has been alone, and its peer may still lack the committed entry at `index`.
+    #[inline]
+    pub(crate) fn may_have_only_copy(&self, index: u64) -> bool {
+        self.witness.alone_from != 0 && self.peer_matched().is_some_and(|matched| matched < index)
+    }
+
     pub(crate) fn witness_status(&self) -> WitnessStatus {
         let Witness { id, alone_from, times_alone, .. } = self.witness;
         let is_alone = alone_from != 0 && self.is_leader();

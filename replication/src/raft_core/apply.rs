@@ -12,7 +12,7 @@ use entries::{
 use mutants::fault;
 
 use super::RaftCore;
-use super::permissions::HeldChanges;
+use super::held_changes::HeldChanges;
 use crate::apply_stage::{AppliedChange, ApplyBatch, ApplyStage, Entries, Notices};
 use crate::policy::MAX_SHORT_ENTRIES;
 use crate::storage::job::NewLog;

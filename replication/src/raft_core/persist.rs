@@ -5,7 +5,7 @@ use std::mem;
 use entries::{Entry, Error, ReplicatedState};
 
 use super::RaftCore;
-use super::permissions::is_held;
+use super::held_changes::is_held;
 use crate::extension::Extension;
 use crate::node::ready::Output;
 use crate::node::witness::WitnessInputs;
@@ -40,7 +40,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if output.changes_membership() {
             self.apply.change_barrier = output.number;
         }
-        self.hold_permission_changes(&mut output);
+        self.hold_changes(&mut output);
         self.apply.extend(output.committed);
 
         self.state.appended(&output.persist.entries);
@@ -60,7 +60,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Committed entries are durable on a quorum, so their callers and readers need not wait for this member's disk. A
-    /// membership change does, because raft must find it in the log after a crash. So does a change of permissions.
+    /// membership change does, because raft must find it in the log after a crash. So does a held change.
     fn queue_committed_elsewhere(&mut self) {
         let next = self.apply.next_index();
         let count = (self.node.commit() + 1).saturating_sub(next) as usize;

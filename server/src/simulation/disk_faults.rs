@@ -113,7 +113,16 @@ impl Disk {
 
     /// A new disk with what the worst power cut would leave.
     pub(super) fn durable_copy(&self) -> Disk {
+        self.copy_with(self.fake.durable_image())
+    }
+
+    /// A new disk with what the end of the process would leave.
+    pub(super) fn written_copy(&self) -> Disk {
+        self.copy_with(self.fake.image())
+    }
+
+    fn copy_with(&self, image: Image) -> Disk {
         let witness_files = Arc::new(Mutex::new(*self.witness_files.lock().unwrap()));
-        Disk { witness_files, ..Disk::new(self.fake.durable_image(), false) }
+        Disk { witness_files, ..Disk::new(image, false) }
     }
 }

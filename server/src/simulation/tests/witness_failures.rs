@@ -1,17 +1,19 @@
 //! Two members and a witness carry on without either member, and without the witness.
 
 use bytes::Bytes;
+use mutants::AdmissionFault;
 use rand::RngExt as _;
 use test_size::sized;
 
 use super::Result;
+use crate::simulation::disk_faults::Disk;
 use crate::simulation::plan::{ELECTION, Kind, Millis, TICK};
 use crate::simulation::request::{KEYS, Request};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scenario_clients::{get_request, put_request};
 use crate::simulation::scenario_witness::{pair, pair_with};
 use crate::simulation::seed_count;
-use crate::simulation::witness_store::{Behavior, WITNESS};
+use crate::simulation::witness_store::{Behavior, Hold, WITNESS};
 
 /// The longest times without a write: after a process has ended, and after a member has become silent.
 const KILL_GOAL: Millis = 200;
@@ -359,5 +361,72 @@ fn a_member_that_has_lost_its_log_while_alone_does_not_lead() -> Result {
     cluster.end_faults();
     cluster.run_until_idle();
     assert_eq!(cluster.world.leader(), None);
+    Ok(())
+}
+
+/// Member 1 fails right after its response to a write made alone, and a restored record elects member 2. Returns
+/// whether member 1 then stops, and refuses to start again.
+fn keeps_only_copy(disk_after_failure: fn(&Disk) -> Disk) -> bool {
+    let original = &mut pair(1);
+    original.kill_process(2);
+    original.run_until_alone(1);
+    original.put(1, "key", "one copy").unwrap();
+    let disk = disk_after_failure(&original.world.host(1).disk);
+
+    // The oracle knows only one history, so an equal cluster has the earlier record.
+    let restored = &mut pair(1);
+    restored.kill(1);
+    restored.restart(&[2]);
+    restored.run_until_alone(2);
+    restored.put(2, "key", "other").unwrap();
+    restored.run_for(TICK);
+
+    restored.replace_disk(1, disk);
+    let host = restored.world.host(1);
+    host.missing_index = Some(u64::MAX);
+    host.divergence_stops = Some(0);
+    host.busy_until = 0;
+    let has_joined =
+        |cluster: &Scenario| cluster.status(2).matched(1) == Some(cluster.status(2).last_index());
+    restored.run_until("a refused start, or a replaced log", |cluster| {
+        cluster.world.host(1).divergence_stops > Some(1) || has_joined(cluster)
+    });
+    !has_joined(restored)
+}
+
+#[test]
+fn a_member_that_fails_right_after_a_write_alone_keeps_it_although_the_record_is_restored() {
+    let after_kill_and_power_cut = || [Disk::written_copy, Disk::durable_copy].map(keeps_only_copy);
+    assert_eq!(after_kill_and_power_cut(), [true, true]);
+
+    // With this fault, no change waits for its commit index.
+    AdmissionFault::ForgetsPermissions.plant();
+    let with_fault = after_kill_and_power_cut();
+    AdmissionFault::clear();
+    assert_eq!(with_fault, [false, false]);
+}
+
+/// The last record that it has seen names it as alone, but its last entry is not committed.
+#[test]
+fn a_member_that_fails_during_its_return_follows_its_peer() -> Result {
+    let cluster = &mut pair(1);
+    cluster.cut_peer_link();
+    cluster.put(1, "key", "acknowledged")?;
+    cluster.world.witness.hold = Some(Hold::Delayed(|record| record.alone == 0));
+    cluster.heal();
+    cluster.run_until("a return", |cluster| !cluster.world.witness.held.is_empty());
+
+    cluster.cut_peer_link();
+    let _put = cluster.send(1, put_request("key", "uncommitted"));
+    cluster.run_for(TICK);
+    assert!(cluster.status(1).last_index() > cluster.status(2).last_index());
+    cluster.kill(1);
+    cluster.world.release_witness_writes();
+    cluster.run_until_alone(2);
+
+    cluster.heal();
+    cluster.start(1);
+    cluster.run_until_two_copies();
+    assert_eq!(cluster.get(1, "key")?.as_deref(), Some("acknowledged"));
     Ok(())
 }

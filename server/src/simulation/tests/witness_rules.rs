@@ -247,9 +247,14 @@ fn candidate_has_a_restored_disk(cluster: &mut Scenario) -> Result {
     assert_waits_for(cluster, 1)
 }
 
+/// The write that raises the mark is lost, so the peer's log reaches the mark.
 fn leader_fails_while_alone(cluster: &mut Scenario) -> Result {
-    write_alone(cluster)?;
+    cluster.cut_peer_link();
+    cluster.run_until_alone(1);
+    cluster.world.witness.hold = Some(Hold::Delayed(|_| true));
+    cluster.put(1, "key", "one copy")?;
     cluster.kill(1);
+    cluster.world.witness.hold = None;
     assert_waits_for(cluster, 1)
 }
 
@@ -431,8 +436,16 @@ fn old_copy_starts_before_the_witness_responds(cluster: &mut Scenario) -> Result
 
 /// The append is that of a leader whom an old copy has elected while the witness was down.
 fn only_copy_meets_a_later_leader(cluster: &mut Scenario) -> Result {
-    let latest = restore_member_that_was_alone(cluster);
-    cluster.replace_disk(1, latest);
+    // The mark includes the put, but the stored commit index does not.
+    cluster.world.witness.hold = Some(Hold::Delayed(|record| record.alone != 0));
+    cluster.kill(2);
+    let _put = cluster.send(1, put_request("key", "one copy"));
+    run_until_held(cluster);
+    cluster.world.begin_fault(1, Kind::StalledDisk, Millis::MAX / 2);
+    cluster.world.release_witness_writes();
+    cluster.run_until_alone(1);
+    cluster.replace_disk(1, cluster.copy_disk(1));
+    cluster.world.lasting.clear();
     cluster.world.witness.is_down = true;
     cluster.start(1);
     cluster.run_for(TICK);

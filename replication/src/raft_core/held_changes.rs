@@ -1,8 +1,13 @@
-//! A member never forgets a change of users or permissions that it has enforced.
+//! Changes that are applied only when a commit index that includes them is durable, which costs one more write.
 //!
-//! The commit index is usually written late, so a member that restarts without a leader lacks the last entries that it
-//! had applied. A replica serves clients in that state, and so does a member that waits for its peer. Therefore such a
-//! change is applied only when a commit index that includes it is durable. That costs one more write for each change.
+//! The commit index is usually written late, so a member that restarts does not know that its last entries are
+//! committed. That matters for two kinds of changes:
+//!
+//! - A change of users or permissions. A replica serves clients without a leader, and so does a member that waits for
+//!   its peer. Neither may forget a change that it has enforced.
+//! - A write that a leader has committed alone. A restored witness can elect the peer, and only the commit index then
+//!   protects the only copy (`divergence.rs`). It is not enough that the member remembers being alone: it may have
+//!   sent its return just before the crash, and then its last entries are uncommitted and may be replaced.
 
 use std::collections::VecDeque;
 
@@ -45,12 +50,14 @@ pub(super) fn is_held(node: &Node, inspect: &dyn Inspect, entry: &Entry) -> bool
         }
     );
     let may_be_forgotten = entry.index > node.initial_commit() && !node.is_sole_voter();
-    may_be_forgotten && entry.is_request() && inspect.changes_permissions(&entry.data)
+    may_be_forgotten
+        && entry.is_request()
+        && (node.may_have_only_copy(entry.index) || inspect.changes_permissions(&entry.data))
 }
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// If the output commits such a change, makes it write the commit index, and holds the change until then.
-    pub(super) fn hold_permission_changes(&mut self, output: &mut Output) {
+    pub(super) fn hold_changes(&mut self, output: &mut Output) {
         let inspect = self.state.inspect();
         let Some(first) = output.committed.iter().find(|entry| is_held(&self.node, inspect, entry)) else {
             return;
