@@ -61,6 +61,8 @@ pub(super) struct Budget {
     pub(super) check_bytes: u64,
     /// The size of the files of [`Load::Fill`]. 0 without that load.
     pub(super) fill_bytes: u64,
+    /// The most space that all files of the run take.
+    pub(super) peak_bytes: u64,
     pub(super) announcement: String,
 }
 
@@ -110,7 +112,7 @@ impl Budget {
         );
         // The margin is for metadata, which is known only afterwards.
         let check_bytes = check.written + (write_bytes - fill_bytes - check.written) / 20;
-        Ok(Budget { write_bytes, check_bytes, fill_bytes, announcement })
+        Ok(Budget { write_bytes, check_bytes, fill_bytes, peak_bytes: needed, announcement })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Keeps a fill from using up the file system that holds the sparse image of a loop device.
+//! Keeps a run from using up the file system that holds the sparse image of a loop device.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

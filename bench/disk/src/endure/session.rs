@@ -58,10 +58,8 @@ impl Session<'_> {
         }
         let space = Space::of(dir)?;
         let budget = Budget::new(arguments, space, &check.cost())?;
-        if budget.fill_bytes > 0 {
-            let flag = if arguments.fill.is_some() { "--fill" } else { "--space" };
-            stalls.time(|| images::ensure_room(dir, budget.fill_bytes + check.cost().peak_bytes, flag))?;
-        }
+        let flag = if arguments.fill.is_some() { "--fill" } else { "--space" };
+        stalls.time(|| images::ensure_room(dir, budget.peak_bytes, flag))?;
         note(format_args!("{}", budget.announcement));
         Ok(Session { arguments, stalls, work, space, budget, sensors: DriveSensors::of(dir), check, stop })
     }

@@ -286,12 +286,18 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
-    fn a_fill_must_fit_below_a_sparse_image() {
-        let output = in_namespace(&format!(
-            r#"mount -t tmpfs -o size=100m none "$1"; cd "$1"; truncate -s 1G image; mkdir disk
-            mkfs.ext4 -q -O ^has_journal image; mount -o loop image disk; exec "$2" endure disk {SHORT} --fill 60"#
-        ));
-        assert_rejected(&output, "give a smaller --fill");
+    fn every_load_must_fit_below_a_sparse_image() {
+        for (flags, expected) in [
+            ("--fill 60", "give a smaller --fill"),
+            ("--write 600MiB --rest 1ms", "give a smaller --space"),
+            ("--write 600MiB --only random", "give a smaller --space"),
+        ] {
+            let output = in_namespace(&format!(
+                r#"mount -t tmpfs -o size=100m none "$1"; cd "$1"; truncate -s 1G image; mkdir disk
+                mkfs.ext4 -q -O ^has_journal image; mount -o loop image disk; exec "$2" endure disk {SHORT} {flags}"#
+            ));
+            assert_rejected(&output, expected);
+        }
     }
 
     #[test]
