@@ -16,39 +16,28 @@ jobs:
     with:
       level: release
 
-  run:
-    name: ${{ matrix.command }}
+  parts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        shell: bash
+        run: |
+          names=$(tests/campaigns --names | jq -Rnc '[inputs]')
+          echo "names=$names" >>"$GITHUB_OUTPUT"
+
+  campaign:
+    name: ${{ matrix.part }}
+    needs: parts
     strategy:
       fail-fast: false
       matrix:
-        command:
-          - .ci/deny advisories
-          - tests/campaigns storage
-          - tests/campaigns system
-          - tests/system/doctor/run
-          - tests/campaigns library
-          - tests/campaigns simulation
-          - tests/campaigns model
-          - tests/campaigns http2
-          - tests/campaigns compat
-          - tests/campaigns clients
-          - tests/campaigns limits
-          - .ci/run disks && tests/campaigns disks
-          - tests/campaigns soak
-          # The parts of `tests/campaigns cluster`.
-          - tests/cluster/run faults
-          - tests/cluster/run mixed
-          - tests/cluster/run migration
-          - tests/cluster/run takeover
-          - tests/cluster/run upgrade
-          - tests/cluster/run drills
-          - tests/compat/kubernetes/run
-          - tests/compat/kubernetes/run --undo
-          - tests/compat/kubernetes/run --deletions
-          - tests/compat/kubernetes/run --graphs
-          - tests/compat/kubernetes/run --healthy
-          - tests/compat/kubernetes/run --replica
-          - tests/release/run
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 355
     container:
@@ -65,6 +54,4 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: .ci/run tools packages
-      - if: matrix.command == 'tests/campaigns clients'
-        run: apt-get update -q && apt-get install -y -q --no-install-recommends python3-pip maven default-jdk-headless
-      - run: ${{ matrix.command }}
+      - run: tests/campaigns ${{ matrix.part }}
