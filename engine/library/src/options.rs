@@ -140,11 +140,18 @@ impl Options {
     /// each such lease. A [read-only](Options::read_only) store deletes them only in memory. A reader of a
     /// [shared](Options::shared) store cannot do that, so it rejects this option.
     ///
-    /// - A crash changes nothing, because each grant and each [`Store::keep_alive`](crate::Store::keep_alive) stores
-    ///   its deadline. So a keep-alive costs as much as a put.
-    /// - An open store follows the monotonic clock, and ignores jumps of the wall clock.
-    /// - If the wall clock jumps forward while the store is closed, leases expire that much earlier, and their keys do
-    ///   not return. If it jumps back, they live that much longer, but never longer than without this option.
+    /// - Leases also age after a crash, because each grant and each [`Store::keep_alive`](crate::Store::keep_alive)
+    ///   stores its deadline. So a keep-alive costs as much as a put.
+    /// - An open store follows the monotonic clock. It records the wall time for the next opening, but never a time
+    ///   before its own opening or before the end of the previous run. So a wall clock that falls behind shortens no
+    ///   lease.
+    /// - While the wall clock is behind the recorded time, no lease ages in a closed store, not even a new one. That
+    ///   also happens after a run that began or ended with a clock that was ahead. An opening that finds no lease
+    ///   forgets the recorded time.
+    /// - If the wall clock is ahead at an opening, leases expire that much earlier, and their keys do not return.
+    /// - If it is behind at an opening, the leases that this run grants or renews can expire up to that much earlier,
+    ///   unless the run's last record has the right time. The store records a corrected clock when it closes, with a
+    ///   grant or a renewal, soon after another write, and otherwise every five minutes or more often.
     /// - After a server or Graven 0.4.0 has written to the directory, leases age only from the next opening on.
     ///
     /// ```

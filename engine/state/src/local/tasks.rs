@@ -141,7 +141,7 @@ impl Tasks {
     }
 
     fn next_lease_checkpoint(&self) -> Option<Instant> {
-        self.leases.lessor.next_checkpoint(self.last_lease_checkpoint)
+        self.leases.next_checkpoint(self.last_lease_checkpoint)
     }
 
     fn checkpoint_leases(&mut self, now: Instant) {

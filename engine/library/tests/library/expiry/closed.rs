@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use fake_disk::{Disk, Image};
 use graven::{Options, Retention, Store};
-use test_support::memory_dir;
+use test_support::{memory_dir, poll};
 
 use super::lease_of;
 use crate::setup::{contents, small};
 use crate::workload;
 
 const SECOND: Duration = Duration::from_secs(1);
+const YEAR_SECONDS: i64 = 365 * 24 * 3600;
 
 /// A monotonic clock and a wall clock that stand still, in milliseconds.
 struct Clocks {
@@ -118,7 +119,7 @@ fn only_a_closed_store_follows_the_wall_clock_and_never_backward() {
     clocks.jump(10_000);
     store.close().unwrap();
 
-    for (jump, left) in [(0, 500), (-50_000, 500), (200, 300)] {
+    for (jump, left) in [(0, 500), (-50_000, 500), (200, 500), (50_000, 300)] {
         clocks.jump(jump);
         let store = clocks.aging().open(&dir).unwrap();
         assert_eq!(seconds_left(&store, "key"), left);
@@ -156,6 +157,98 @@ fn leases_age_across_power_cuts_and_keep_their_renewals() {
     let (store, _dir) = open(&disk);
     assert_eq!(contents(&store), [("renewed".into(), String::new())]);
     drop(store);
+}
+
+/// Opens a copy of the disk and calls `run`. Returns what a power cut then leaves, and what closing leaves.
+fn run_on(disk: &Disk, clocks: &Clocks, run: impl FnOnce(&Store, &Disk)) -> [Disk; 2] {
+    let disk = disk.fork();
+    let dir = memory_dir();
+    let store = clocks.add_to(workload::options_on(&disk)).age_leases_while_closed(true).open(&dir).unwrap();
+    run(&store, &disk);
+    let crashed = disk.power_cut(0);
+    store.close().unwrap();
+    [crashed, disk]
+}
+
+fn put_token(store: &Store) {
+    store.put_with_ttl("token", "", 1000 * SECOND).unwrap();
+}
+
+/// The seconds that an opening would now leave to the token.
+fn token_seconds(disk: &Disk, clocks: &Clocks) -> Option<u64> {
+    let mut left = None;
+    run_on(disk, clocks, |store, _| {
+        left = store.contains("token").unwrap().then(|| seconds_left(store, "token"));
+    });
+    left
+}
+
+#[test]
+fn openings_with_a_clock_that_is_behind_shorten_no_lease() {
+    let clocks = Clocks::new();
+    let [_, disk] = run_on(&Disk::default(), &clocks, |store, _| put_token(store));
+    clocks.jump(-YEAR_SECONDS);
+    let after_one_run = run_on(&disk, &clocks, |_, _| clocks.advance(10 * SECOND));
+    let after_two_runs = after_one_run.each_ref().map(|disk| run_on(disk, &clocks, |_, _| ()));
+
+    clocks.jump(YEAR_SECONDS);
+    clocks.advance(100 * SECOND);
+    for disk in after_one_run.iter().chain(after_two_runs.as_flattened()) {
+        assert_eq!(token_seconds(disk, &clocks), Some(890));
+    }
+}
+
+#[test]
+fn a_clock_that_falls_behind_during_a_run_shortens_no_lease() {
+    let clocks = Clocks::new();
+    let disks = run_on(&Disk::default(), &clocks, |store, _| {
+        clocks.jump(-YEAR_SECONDS);
+        clocks.advance(10 * SECOND);
+        put_token(store);
+    });
+    clocks.jump(YEAR_SECONDS);
+    clocks.advance(100 * SECOND);
+    assert_eq!(disks.map(|disk| token_seconds(&disk, &clocks)), [Some(900); 2]);
+}
+
+/// The monotonic clock stands still, so no regular reading is due.
+#[test]
+fn a_clock_that_is_corrected_during_the_first_run_is_recorded() {
+    let clocks = Clocks::new();
+    clocks.jump(-YEAR_SECONDS);
+    run_on(&Disk::default(), &clocks, |store, disk| {
+        put_token(store);
+        clocks.jump(YEAR_SECONDS);
+        let left =
+            poll(|| token_seconds(&disk.power_cut(0), &clocks)).expect("the token survives a power cut");
+        assert_eq!(left, 1000);
+    });
+}
+
+#[test]
+fn a_clock_that_is_ahead_for_a_part_of_a_run_changes_nothing() {
+    let clocks = Clocks::new();
+    let [_, disk] = run_on(&Disk::default(), &clocks, |store, _| {
+        clocks.jump(YEAR_SECONDS);
+        put_token(store);
+        clocks.jump(-YEAR_SECONDS);
+    });
+    clocks.advance(100 * SECOND);
+    assert_eq!(token_seconds(&disk, &clocks), Some(900));
+}
+
+#[test]
+fn an_opening_without_leases_forgets_a_clock_that_was_ahead() {
+    let clocks = Clocks::new();
+    clocks.jump(YEAR_SECONDS);
+    let [_, disk] = run_on(&Disk::default(), &clocks, |store, _| {
+        let lease = store.grant_lease(1000 * SECOND).unwrap();
+        store.revoke_lease(lease).unwrap();
+    });
+    clocks.jump(-YEAR_SECONDS);
+    let [_, disk] = run_on(&disk, &clocks, |store, _| put_token(store));
+    clocks.advance(100 * SECOND);
+    assert_eq!(token_seconds(&disk, &clocks), Some(900));
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! renewal instead.
 
 use std::sync::MutexGuard;
+use std::time::Instant;
 
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
 use entries::SpaceEffect;
@@ -37,6 +38,14 @@ impl Leases {
         };
         let ids = self.lessor.without_exact_deadline();
         unless_full(ids.chunks(self.checkpoints_per_entry).try_for_each(store))
+    }
+
+    /// When [`Leases::checkpoint`] is due after its call at `last`. A jump of the wall clock makes it due at once,
+    /// because the opening after a crash would count the jump as time that has passed.
+    pub(in crate::local) fn next_checkpoint(&self, last: Instant) -> Option<Instant> {
+        let scheduled = self.lessor.next_checkpoint(last)?;
+        let has_jumped = self.ages_while_closed && self.clock.has_jumped(self.lessor.now());
+        Some(if has_jumped { last } else { scheduled })
     }
 
     /// Writes one entry with a reading of the clock, and with as many of the checkpoints that are due as fit.
