@@ -15,6 +15,7 @@ mod audit;
 mod backup;
 mod batch;
 mod cancellation;
+mod commit;
 mod compaction;
 mod driver;
 mod engine;
@@ -50,6 +51,8 @@ pub use backup::BackupFault;
 pub use batch::BatchFault;
 #[doc(hidden)]
 pub use cancellation::CancellationFault;
+#[doc(hidden)]
+pub use commit::CommitFault;
 #[doc(hidden)]
 pub use compaction::CompactionFault;
 pub use driver::DriverFault;

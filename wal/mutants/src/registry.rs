@@ -91,6 +91,7 @@ registry! {
         Audit(AuditFault),
         Batch(BatchFault),
         Cancellation(CancellationFault),
+        Commit(CommitFault),
         Compaction(CompactionFault),
         Erasure(ErasureFault),
         Exclusive(ExclusiveFault),

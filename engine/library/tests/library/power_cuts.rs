@@ -72,12 +72,15 @@ fn cut_power(adjust: fn(Options) -> Options) {
                 let sampling = Sampling { exhaustive_up_to: 0, samples: 1 };
                 point.images(&mut rng, sampling, |image| {
                     println!("seed {seed}, life {life}, crash point {} of {points}", point.number);
-                    let store = workload::options_on(&Disk::new(image.clone())).open(&dir)?;
+                    let disk = Disk::new(image.clone());
+                    let store = workload::options_on(&disk).open(&dir)?;
                     workload::check(&store, &records[..known])?;
                     if point.number == heir {
                         next = Some((image.clone(), known));
                     }
-                    store.close()
+                    store.close()?;
+                    workload::check_database(&disk);
+                    Ok::<(), Error>(())
                 })?;
                 Ok::<(), Error>(())
             })

@@ -82,7 +82,8 @@ pub(crate) fn run(store: &Store, steps: u64, record: &(dyn Fn(Record) + Sync)) -
     })
 }
 
-fn write(store: &Store, writer: u64, steps: u64, record: &dyn Fn(Record)) -> Result<(), Error> {
+/// Lets one writer take `steps` more steps on this thread.
+pub(crate) fn write(store: &Store, writer: u64, steps: u64, record: &dyn Fn(Record)) -> Result<(), Error> {
     let (last, revision) = store.view().and_then(|view| Ok((last_step(&view, writer)?, view.revision())))?;
     // What a read has returned must stay, like a write.
     record(Record::Step { writer, step: last, revision });
@@ -222,6 +223,12 @@ pub(crate) fn check(store: &Store, records: &[Record]) -> Result<Vec<Record>, Er
         found.push(Record::Step { writer, step, revision: view.revision() });
     }
     Ok(found)
+}
+
+/// Asserts that the database of a closed store is consistent.
+pub(crate) fn check_database(disk: &Disk) {
+    assert_eq!(engine::check(&disk.database()).unwrap().findings, []);
+    assert_eq!(engine::audit(Arc::new(disk.database())).unwrap(), [""; 0]);
 }
 
 fn check_leases(store: &Store, records: &[Record]) -> Result<(), Error> {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use entries::{EntryKind, Position, SoleLog, SpaceEffect};
+use mutants::fault;
 
 use super::Error;
 use super::failures::{io_error, unavailable};
@@ -151,6 +152,7 @@ impl Log {
         };
         let failed = |error| shared.paths.of_wal(error);
         while let Err(error) = written {
+            fault!(CommitFault::IgnoresFailedAppend, break);
             let wal::Error::NoSegment { source, .. } = error else { return Err(failed(error)) };
             free_space(&mut self.wal).map_err(failed)?;
             if shared.sleep(RETRY_INTERVAL).is_err() {
