@@ -11,7 +11,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 /// The maximum number of crashes in a row.
-pub(crate) const DEPTH: usize = 3;
+const DEPTH: usize = 3;
 
 /// The number of states tried, by the number of earlier crashes.
 pub(crate) type Tried = [u64; DEPTH];

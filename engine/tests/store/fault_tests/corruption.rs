@@ -12,7 +12,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Extents, Slice, Slices};
 use super::script::Values::{Large, LongKeys, Mixed, Small};
-use super::script::{NoLog, Runner, fingerprint, options};
+use super::script::{Runner, fingerprint, options};
 use crate::campaign::{by_size, memory_file, on_all_cores, plant, scaled};
 use crate::crash_loop::ImageLoader;
 
@@ -69,7 +69,7 @@ enum Outcome {
 fn sample(script: &[Step], seed: u64) -> Sample {
     let disk = Disk::default();
     let store = Store::open(Arc::new(disk.database()), options()).unwrap();
-    let mut runner = Runner::new(disk.clone(), store, NoLog, seed);
+    let mut runner = Runner::new(disk.clone(), store, seed);
     let mut before = Vec::new();
     let mut checksums = Vec::new();
     for step in script {

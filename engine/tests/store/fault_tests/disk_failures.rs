@@ -11,7 +11,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::power_cuts::{open, recover};
-use super::script::{NoLog, Runner, Step, fingerprint};
+use super::script::{Runner, Step, fingerprint};
 use super::scripts::SCRIPTS;
 use crate::campaign::{by_size, on_all_cores, plant};
 use crate::crash_loop::ImageLoader;
@@ -21,12 +21,12 @@ const SAMPLING: Sampling = Sampling { exhaustive_up_to: 2, samples: 4 };
 /// The result of a run: the fingerprints by state, and the error with the store that returned it.
 struct RunResult {
     states: BTreeMap<u64, u32>,
-    failure: Option<(Error, Option<Runner<NoLog>>)>,
+    failure: Option<(Error, Option<Runner>)>,
 }
 
 fn drive(disk: &Disk, script: &[Step], seed: u64) -> RunResult {
     let mut left = RunResult { states: BTreeMap::from([(0, 0)]), failure: None };
-    let begin = |seed| open(disk).map(|store| Runner::new(disk.clone(), store, NoLog, seed));
+    let begin = |seed| open(disk).map(|store| Runner::new(disk.clone(), store, seed));
     let mut runner = match begin(seed) {
         Ok(runner) => runner,
         Err(e) => {
@@ -115,7 +115,7 @@ fn fail(loader: &mut ImageLoader, script: &[Step], number: u64, fault: Fault) ->
 
 /// Checks that writing has stopped and reading continues, even after the kernel drops the unsynced writes. Only extents
 /// that were written `early` may then be reported as corrupt.
-fn poisoned(disk: &Disk, mut runner: Runner<NoLog>, failed: &Op, early: bool) -> Result<(), String> {
+fn poisoned(disk: &Disk, mut runner: Runner, failed: &Op, early: bool) -> Result<(), String> {
     let view = runner.store.reader().view();
     let before = fingerprint(&view).map_err(|e| format!("after the failure: {e}"))?;
     let rejected = runner.store.begin().put(b"k", b"v", 0).map(drop);

@@ -16,7 +16,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Extents, Repack, Slice, Slices};
 use super::script::Values::{Large, LongKeys, Mixed, Small};
-use super::script::{NoLog, Runner, fingerprint, options};
+use super::script::{Runner, fingerprint, options};
 use crate::campaign::{on_all_cores, scaled};
 
 const PAGE: usize = 4096;
@@ -57,7 +57,7 @@ enum Use {
 
 /// An open store in which every page has been read.
 struct Trial {
-    runner: Runner<NoLog>,
+    runner: Runner,
     /// The offset and the mask of the bit to flip.
     flip: (usize, u8),
 }
@@ -65,7 +65,7 @@ struct Trial {
 fn sample(script: &[Step], seed: u64) -> Image {
     let disk = Disk::default();
     let store = Store::open(Arc::new(disk.file(NAME)), options()).unwrap();
-    let mut runner = Runner::new(disk.clone(), store, NoLog, seed);
+    let mut runner = Runner::new(disk.clone(), store, seed);
     for id in 0..200_u8 {
         let bytes = if id == 7 { 5000 } else { 20 };
         runner.store.system_put(SystemBucket::Lease, &[id; 8], &vec![id; bytes]).unwrap();
@@ -81,7 +81,7 @@ impl Trial {
         let disk = Disk::new(image.clone());
         let store = Store::open(Arc::new(disk.file(NAME)), options()).unwrap();
         read(&store.reader().view()).unwrap();
-        Trial { runner: Runner::new(disk, store, NoLog, 0), flip }
+        Trial { runner: Runner::new(disk, store, 0), flip }
     }
 
     fn flip(&self) {

@@ -5,13 +5,13 @@
 //!
 //! - opening finds exactly the last complete checkpoint or the one in progress: keys, records, leases and history;
 //! - opening writes nothing, unless it creates a file, and then a second opening writes nothing. It may sync;
-//! - `engine::check` has no findings, and in a sample of the states `View::audit` has none;
-//! - with the log, the last entry is the last acknowledged one or one that was in flight, the log begins no later than
-//!   the checkpoint ends, and clients see the same data as when that entry was applied.
+//! - `engine::check` has no findings, and in a sample of the states `View::audit` has none.
 //!
 //! After a failed write or sync, views must return the same data even if the kernel has dropped unsynced pages. Their
 //! only permitted error is that an extent written ahead of its checkpoint is lost. Lack of space is no failure: the
-//! script continues if the file cannot grow, if its free pages cannot be written, or if the log has no space.
+//! script continues if the file cannot grow, or if its free pages cannot be written.
+//!
+//! The library's `power_cuts.rs` and `disk_faults.rs` test the store together with the log.
 
 // The other faults have these criteria:
 //
@@ -31,7 +31,6 @@ mod replay;
 mod restart;
 mod script;
 mod scripts;
-mod with_wal;
 
 /// Settings that compress even the little data of a test.
 pub(crate) fn compression() -> engine::Compression {

@@ -1,5 +1,5 @@
 //! Each planted fault of the store, and the campaign that must find it. The faults that only the tree's tests find are
-//! in `src/btree/tests`, and those between WAL and store are in `with_wal`.
+//! in `src/btree/tests`.
 
 use mutants::EngineFault;
 

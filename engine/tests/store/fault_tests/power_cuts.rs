@@ -11,7 +11,7 @@ use mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::script::{NoLog, Runner, Step, fingerprint, options, random_script};
+use super::script::{Runner, Step, fingerprint, options, random_script};
 use crate::campaign::{on_all_cores, plant, scaled};
 use crate::crash_loop::{ImageLoader, Recorded, Subject, Tried, crash, sum};
 
@@ -35,7 +35,7 @@ fn record(
 ) -> Result<Recorded<States>, Error> {
     let disk = Disk::recording(start.clone());
     disk.note(Note::Durable(opened));
-    let mut runner = Runner::new(disk.clone(), open(&disk)?, NoLog, random.random());
+    let mut runner = Runner::new(disk.clone(), open(&disk)?, random.random());
     for step in random_script(random, steps) {
         runner.step(step)?;
         if step == Step::Reopen {
@@ -44,7 +44,7 @@ fn record(
             // Drop the views and the store before the file is mapped again.
             runner.step(Step::Release)?;
             drop(runner);
-            runner = Runner::new(disk.clone(), open(&disk)?, NoLog, seed);
+            runner = Runner::new(disk.clone(), open(&disk)?, seed);
             runner.states.extend(states);
         }
     }

@@ -11,17 +11,17 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::power_cuts::recover;
-use super::script::{NoLog, Runner, Step, options, random_script};
+use super::script::{Runner, Step, options, random_script};
 use crate::campaign::{on_all_cores, plant, scaled};
 use crate::crash_loop::ImageLoader;
 
 const RUNS: u64 = 30;
 const SAMPLING: Sampling = Sampling { exhaustive_up_to: 2, samples: 5 };
 
-fn open(disk: &Disk, seed: u64) -> Result<Runner<NoLog>, Error> {
+fn open(disk: &Disk, seed: u64) -> Result<Runner, Error> {
     let store = Store::open(Arc::new(disk.database()), options())?;
     disk.note(Note::Durable(store.applied().term));
-    Ok(Runner::new(disk.clone(), store, NoLog, seed))
+    Ok(Runner::new(disk.clone(), store, seed))
 }
 
 fn run(disk: &Disk, script: &[Step]) -> Result<(), Error> {

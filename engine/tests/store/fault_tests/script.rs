@@ -1,5 +1,5 @@
-//! Scripts that drive a store with batches of log entries and maintenance. Entries are deterministic, so a store that
-//! has lost its newest state recovers it by replaying them.
+//! Scripts that drive a store with batches of log entries and maintenance. There is no log, so a crash loses the
+//! changes after the last checkpoint.
 
 use engine::{Applied, CompactError, Defragment, Error, KeyRange, Options, Store, View};
 use fake_disk::{Disk, Note};
@@ -21,7 +21,7 @@ pub(crate) enum Values {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Entry {
+enum Entry {
     /// A few puts and deletions derived from the seed.
     Write(u64, Values),
     /// Deletes a range derived from the seed.
@@ -32,7 +32,7 @@ pub(crate) enum Entry {
 
 impl Entry {
     /// Applies the entry at `index`. The applied term stores `state`, the number of the resulting state.
-    pub(crate) fn apply(self, store: &mut Store, index: u64, state: u64) -> Result<(), Error> {
+    fn apply(self, store: &mut Store, index: u64, state: u64) -> Result<(), Error> {
         match self {
             Entry::Write(seed, values) => {
                 let random = &mut ChaCha8Rng::seed_from_u64(seed);
@@ -121,35 +121,9 @@ pub(crate) enum Step {
     Reopen,
 }
 
-/// The log in which entries become durable before they are applied.
-pub(crate) trait Log {
-    type Failure: From<Error>;
-
-    fn append(&mut self, first: u64, entries: &[Entry]) -> Result<(), Self::Failure>;
-    /// Called when a checkpoint up to `index` is durable.
-    fn checkpointed(&mut self, index: u64) -> Result<(), Self::Failure>;
-    fn published(&mut self, _view: &View) {}
-}
-
-/// No log: changes after the last checkpoint are lost.
-pub(crate) struct NoLog;
-
-impl Log for NoLog {
-    type Failure = Error;
-
-    fn append(&mut self, _: u64, _: &[Entry]) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn checkpointed(&mut self, _: u64) -> Result<(), Error> {
-        Ok(())
-    }
-}
-
-pub(crate) struct Runner<L> {
+pub(crate) struct Runner {
     pub(crate) disk: Disk,
     pub(crate) store: Store,
-    pub(crate) log: L,
     pub(crate) random: ChaCha8Rng,
     /// The fingerprints of the states that a checkpoint may hold, by state number.
     pub(crate) states: std::collections::BTreeMap<u64, u32>,
@@ -162,9 +136,9 @@ pub(crate) fn options() -> Options {
     Options { reserve_bytes: 64 << 20, grow_bytes: 16 << 10 }
 }
 
-impl<L: Log> Runner<L> {
+impl Runner {
     /// Wraps an open store, whose applied term is its state number.
-    pub(crate) fn new(disk: Disk, mut store: Store, log: L, seed: u64) -> Runner<L> {
+    pub(crate) fn new(disk: Disk, mut store: Store, seed: u64) -> Runner {
         // Plain extents are written early in other ways than compressed ones, so a third of the runs has them.
         let compresses = seed % 3 != 1;
         store.set_compression(compresses.then(super::compression));
@@ -172,7 +146,6 @@ impl<L: Log> Runner<L> {
         let mut runner = Runner {
             disk,
             store,
-            log,
             random: ChaCha8Rng::seed_from_u64(seed),
             states: Default::default(),
             held: Vec::new(),
@@ -188,7 +161,7 @@ impl<L: Log> Runner<L> {
         assert_eq!(self.store.saved_bytes() > 0, self.compresses && script.contains(&Step::Extents(0)));
     }
 
-    pub(crate) fn step(&mut self, step: Step) -> Result<(), L::Failure> {
+    pub(crate) fn step(&mut self, step: Step) -> Result<(), Error> {
         match step {
             Step::Batch(entries, values) => {
                 let entries: Vec<_> =
@@ -206,18 +179,21 @@ impl<L: Log> Runner<L> {
             }
             Step::Slice(records) => {
                 self.store.compact_slice(records)?;
-                self.publish()
+                self.publish();
+                Ok(())
             }
             Step::Slices => {
                 while !self.store.compact_slice(7)?.done {}
-                self.publish()
+                self.publish();
+                Ok(())
             }
             Step::Checkpoint => self.checkpoint(0),
             Step::CheckpointUnderLoad(batches) => self.checkpoint(batches),
             Step::Extents(batches) => self.extents(batches),
             Step::Repack(percent) => {
                 while !self.store.repack_slice(percent, 20_000)?.done {}
-                self.publish()
+                self.publish();
+                Ok(())
             }
             Step::Defragment(pages) => self.defragment(pages),
             Step::Hold => {
@@ -241,34 +217,23 @@ impl<L: Log> Runner<L> {
         }
     }
 
-    fn batch(&mut self, entries: &[Entry]) -> Result<(), L::Failure> {
+    fn batch(&mut self, entries: &[Entry]) -> Result<(), Error> {
         let first = self.store.applied().index + 1;
-        self.log.append(first, entries)?;
         for (index, entry) in (first..).zip(entries) {
             entry.apply(&mut self.store, index, self.state)?;
         }
-        self.publish()
-    }
-
-    pub(crate) fn replay(&mut self, index: u64, entry: Entry) -> Result<(), L::Failure> {
-        Ok(entry.apply(&mut self.store, index, self.state)?)
-    }
-
-    pub(crate) fn publish_replayed(&mut self) -> Result<(), L::Failure> {
-        self.publish()
-    }
-
-    fn publish(&mut self) -> Result<(), L::Failure> {
-        self.state += 1;
-        self.store.set_applied(Applied { term: self.state, ..self.store.applied() });
-        self.store.publish();
-        self.log.published(&self.store.reader().view());
+        self.publish();
         Ok(())
     }
 
-    fn checkpoint(&mut self, batches: u64) -> Result<(), L::Failure> {
+    fn publish(&mut self) {
+        self.state += 1;
+        self.store.set_applied(Applied { term: self.state, ..self.store.applied() });
+        self.store.publish();
+    }
+
+    fn checkpoint(&mut self, batches: u64) -> Result<(), Error> {
         let state = self.state;
-        let index = self.store.applied().index;
         let Some(checkpoint) = self.store.begin_checkpoint() else { return Ok(()) };
         self.remember();
         self.disk.note(Note::Begun(state));
@@ -292,11 +257,11 @@ impl<L: Log> Runner<L> {
                 self.concurrent(1)?;
             }
         }
-        self.publish()?;
-        self.log.checkpointed(index)
+        self.publish();
+        Ok(())
     }
 
-    fn extents(&mut self, batches: u64) -> Result<(), L::Failure> {
+    fn extents(&mut self, batches: u64) -> Result<(), Error> {
         let Some(extents) = self.store.begin_extents(usize::MAX) else { return Ok(()) };
         let mut left = batches;
         let mut concurrent = Ok(());
@@ -310,26 +275,28 @@ impl<L: Log> Runner<L> {
         });
         concurrent?;
         self.store.end_extents(done?)?;
-        self.publish()
+        self.publish();
+        Ok(())
     }
 
-    fn defragment(&mut self, pages: usize) -> Result<(), L::Failure> {
+    fn defragment(&mut self, pages: usize) -> Result<(), Error> {
         self.store.defragment_begin()?;
         // Held views can keep it from finishing. Give up then, like the server.
         for _ in 0..60 {
             match self.store.defragment_slice(pages)? {
                 Defragment::Done { .. } => break,
-                Defragment::More => self.publish()?,
+                Defragment::More => self.publish(),
                 Defragment::NeedsCheckpoint => {
-                    self.publish()?;
+                    self.publish();
                     self.checkpoint(1)?;
                 }
             }
         }
-        self.publish()
+        self.publish();
+        Ok(())
     }
 
-    fn concurrent(&mut self, batches: u64) -> Result<(), L::Failure> {
+    fn concurrent(&mut self, batches: u64) -> Result<(), Error> {
         (0..batches).try_for_each(|_| self.step(Step::Batch(2, Values::Mixed)))
     }
 

@@ -107,10 +107,6 @@ pub enum Note {
     Begun(u64),
     /// The checkpoint is complete: a power cut must not leave an older state.
     Durable(u64),
-    /// An append up to this index began.
-    Offered(u64),
-    /// The append was acknowledged.
-    Acknowledged(u64),
     /// An index into the test's own list of expectations.
     Expectation(usize),
 }
