@@ -27,7 +27,7 @@ pub struct Options {
     is_read_only: bool,
     creates: bool,
     memory_bytes: Option<usize>,
-    pub(crate) spill_bytes: Option<usize>,
+    pub(crate) buffer_bytes: Option<usize>,
     cores: Option<usize>,
     member: local::Options,
 }
@@ -43,7 +43,7 @@ impl Options {
             is_read_only: false,
             creates: true,
             memory_bytes: None,
-            spill_bytes: None,
+            buffer_bytes: None,
             cores: None,
             member,
         }
@@ -222,11 +222,11 @@ impl Options {
         self
     }
 
-    /// For Graven's own tests: a transaction spills when its writes need more memory than this. This is not part of the
+    /// For Graven's own tests: the memory for the writes of a transaction. This is not part of the
     /// stable API.
     #[doc(hidden)]
-    pub fn spill_bytes(mut self, bytes: usize) -> Options {
-        self.spill_bytes = Some(bytes);
+    pub fn buffer_bytes(mut self, bytes: usize) -> Options {
+        self.buffer_bytes = Some(bytes);
         self
     }
 

@@ -204,17 +204,17 @@ mod long {
     /// The log never has the transaction's writes, so new members must get them in a snapshot.
     #[tokio::test]
     #[ignore = "long: run by .ci/run full"]
-    async fn a_store_that_a_spilled_transaction_has_filled_grows_into_a_cluster() -> Result<()> {
+    async fn a_store_that_a_large_transaction_has_filled_grows_into_a_cluster() -> Result<()> {
         let mut cluster = Plan::of(1).flags(&["--strict-reconfig-check=false"]).prepare()?;
-        let store = graven::Options::new().spill_bytes(10_000).open(cluster[0].data_dir())?;
+        let store = graven::Options::new().buffer_bytes(10_000).open(cluster[0].data_dir())?;
         fill(&store, "before")?;
         let lease = store.grant_lease(DAY)?;
         store.transaction(|txn| {
             txn.delete_range(KeyRange::prefix("before/a"))?;
             for number in 0..2000_u32 {
-                txn.put(format!("spilled/{}", number * 7 % 1500), number.to_string())?;
+                txn.put(format!("sorted/{}", number * 7 % 1500), number.to_string())?;
             }
-            txn.put_with_lease("spilled/leased", "", lease)
+            txn.put_with_lease("sorted/leased", "", lease)
         })?;
         let revision = store.put("after", "")?;
         let written = Contents::of_store(&store)?;

@@ -14,8 +14,8 @@ pub enum ExclusiveFault {
     KeepsEmptyEntry,
     /// A transaction becomes exclusive although what it has read has changed.
     BecomesExclusiveUnchecked,
-    /// Of two spilled writes of a key, the older one wins.
-    PrefersOlderRun,
-    /// A deleted range that is spilled keeps the keys of earlier runs.
-    KeepsSpilledKeyInRange,
+    /// Of two writes of a key in sorted files, the older one wins.
+    PrefersOlderFile,
+    /// A deleted range that leaves the buffer keeps the keys of earlier sorted files.
+    KeepsFileKeyInRange,
 }

@@ -86,7 +86,7 @@ impl Options {
         directories::check_new(&dir, options.wal_dir.as_deref())?;
         let load_bytes = loader::batch_memory_bytes(&options);
         // A transaction gets an eighth of the memory limit for its writes, and as much again for its reads.
-        let buffer_bytes = self.spill_bytes.unwrap_or(load_bytes / 2);
+        let buffer_bytes = self.buffer_bytes.unwrap_or(load_bytes / 2);
         let wal_dir = options.wal_dir.clone();
         let may_write = options.mode != OpenMode::ReadOnly;
         if let Some(wal_dir) = &wal_dir {

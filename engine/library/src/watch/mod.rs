@@ -14,8 +14,8 @@
 //! Only a change in a watcher's range touches its state. So a watcher on a quiet range costs a write nothing, and has
 //! no cursor that a compaction could overtake.
 //!
-//! The changes of a spilled transaction are not published. The hub reads their keys from the history, and adds the
-//! revision to the unread ones of their watchers.
+//! The changes of a transaction that bypasses the log are not published. The hub reads their keys from the history, and
+//! adds the revision to the unread ones of their watchers.
 //!
 //! A watcher registers under the hub's lock. The hub then knows the last revision that it has published: earlier
 //! changes are in the history, and later ones will be published to the watcher. A view is published before its changes,

@@ -281,7 +281,7 @@ fn large_deletions_and_clearing_continue_on_a_full_disk() {
         |store, range| store.delete_range(range).map(drop),
         |store, range| store.write(Batch::new().delete_range(range)).map(drop),
         |store, range| store.transaction(|txn| txn.delete_range(&range)),
-        // The deletions of absent keys outgrow the buffer, so the closure spills.
+        // The deletions of absent keys outgrow the buffer, so the closure writes sorted files.
         |store, range| {
             store.transaction(|txn| {
                 txn.delete_range(&range)?;
@@ -299,7 +299,7 @@ fn large_deletions_and_clearing_continue_on_a_full_disk() {
     let value = test_support::incompressible(20_000);
     for (call, delete) in deletions.into_iter().enumerate() {
         let disk = disk.fork();
-        let store = options(&disk).spill_bytes(8 << 10).open(&dir).unwrap();
+        let store = options(&disk).buffer_bytes(8 << 10).open(&dir).unwrap();
         store.put("the first write restores the reserve", "").unwrap();
         store.member().checkpoint().unwrap();
         disk.configure(|behavior| behavior.full = true);

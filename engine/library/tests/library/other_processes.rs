@@ -18,7 +18,7 @@ use crate::setup::{contents, small};
 const KEYS: u64 = 100;
 
 fn writer_options() -> Options {
-    small().shared(true).retention(Retention::All).compression(false).spill_bytes(32 << 10)
+    small().shared(true).retention(Retention::All).compression(false).buffer_bytes(32 << 10)
 }
 
 fn reader_options() -> Options {

@@ -34,10 +34,10 @@ fn nothing_acknowledged_is_lost() {
     cut_power(|options| options);
 }
 
-/// Each transaction of the load spills at least once.
+/// Each transaction of the load fills its buffer at least once.
 #[test]
-fn nothing_acknowledged_is_lost_if_transactions_spill() {
-    cut_power(|options| options.spill_bytes(100));
+fn nothing_acknowledged_is_lost_if_transactions_outgrow_their_buffers() {
+    cut_power(|options| options.buffer_bytes(100));
 }
 
 #[expect(clippy::print_stdout, reason = "a failed test shows its seed and crash point")]

@@ -1,16 +1,16 @@
 //! A large transaction that only puts ascending keys passes them to the tree before its commit.
 //!
-//! Temporary files (`spill/`) sort the writes and keep the last one of each key. Ascending puts need neither. No reader
-//! sees them in the tree before the commit, and dropping the transaction discards them.
+//! Sorted files (`sorted_files/`) order the writes and keep the last one of each key. Ascending puts need neither. No
+//! reader sees them in the tree before the commit, and dropping the transaction discards them.
 //!
 //! Any other write, or a read after the first put, ends this for the rest of the transaction. The puts are then moved from
-//! the tree to a run, as if they had been spilled.
+//! the tree to a sorted file.
 
 use api::mvccpb::KeyValue;
 use prost::Message as _;
 
 use super::cursor::Cursors;
-use super::spill::Spilled;
+use super::sorted_files::SortedFiles;
 use super::writer::{Writer, apply_puts};
 use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
@@ -74,21 +74,21 @@ impl Transaction {
             return Ok(());
         }
         let writer = writer_of(&mut state.mode).exclusive()?;
-        self.spill_last_revision(&writer.view().map_err(Error::from_member)?, &mut state.spilled)?;
+        self.copy_last_revision(&writer.view().map_err(Error::from_member)?, &mut state.sorted_files)?;
         writer.discard().map_err(Error::from_member)?;
         state.ascending.applied_bytes = 0;
         state.cursors = Cursors::default();
         Ok(())
     }
 
-    fn spill_last_revision(&self, view: &engine::View, spilled: &mut Spilled) -> Result<()> {
-        let mut run = spilled.begin_run(&self.store);
+    fn copy_last_revision(&self, view: &engine::View, sorted_files: &mut SortedFiles) -> Result<()> {
+        let mut file = sorted_files.begin_file(&self.store);
         // The values will get new checksums, so no earlier verification counts.
         for change in view.contents().verifying().changes(view.revision()) {
             let put = change.and_then(decode).map_err(|error| self.read_failed(error))?;
-            run.push(&put.key, &Write { value: Some(put.value[..].into()), lease: None })?;
+            file.push(&put.key, &Write { value: Some(put.value[..].into()), lease: None })?;
         }
-        run.finish()
+        file.finish()
     }
 }
 

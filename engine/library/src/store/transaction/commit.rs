@@ -74,7 +74,7 @@ impl Store {
     pub(super) fn check_may_write(&self) -> Result<()> {
         // In the child of a `fork`, the locks may be held forever.
         self.shared.member.check().map_err(Error::from_member)?;
-        // In a second run this write would wait for itself. It fails in the first too, so that a test finds it.
+        // In a second attempt this write would wait for itself. It fails in the first too, so that a test finds it.
         if self.shared.sequencer.is_in_closure() {
             let reason =
                 "the closure of a transaction must write through its argument, not through the store";
@@ -132,7 +132,7 @@ pub(super) fn run<T, E: From<Error>>(
     commit_large(store, txn, result, body)?.ok_or_else(|| Error::Conflict.into())
 }
 
-/// Commits a closure's run that is exclusive or must become so. Returns `None` after a conflict.
+/// Commits a closure's attempt that is exclusive or must become so. Returns `None` after a conflict.
 fn commit_large<T, E: From<Error>>(
     store: &Store,
     txn: Transaction,
@@ -186,7 +186,8 @@ fn run_optimistically<T, E: From<Error>>(
     store: &Store,
     body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
 ) -> Result<Option<T>, E> {
-    // The first run blocks no other write while it is small. Without writes it has read one view, and needs no commit.
+    // The first attempt blocks no other write while it is small. Without writes it has read one view, and needs no
+    // commit.
     let mut txn = store.begin_for_closure()?;
     let result = call(&mut txn, body);
     if txn.has_conflict() {
@@ -200,14 +201,14 @@ fn run_optimistically<T, E: From<Error>>(
         return Ok(Some(value));
     }
 
-    let mut first_run = Some((txn, value));
+    let mut first_attempt = Some((txn, value));
     let mut is_repeated = false;
     loop {
         let in_flight = store.begin_write(Phase::Transactions)?;
         let mut turn = store.shared.sequencer.turns.take();
 
         let mut attempt = None;
-        if let Some((txn, value)) = first_run.take() {
+        if let Some((txn, value)) = first_attempt.take() {
             match try_submit(store, txn, &mut turn) {
                 Err(error) if exceeds_log_entry(&error) => return Ok(None),
                 submitted => attempt = submitted?.map(|submitted| (submitted, value)),
@@ -259,7 +260,7 @@ fn exceeds_log_entry(error: &Error) -> bool {
     matches!(error, Error::TooLarge { .. } | Error::TooManyOperations { .. })
 }
 
-/// For a run within a turn that commits nothing. Ends the turn, and waits for the writes that were pending in it.
+/// For an attempt within a turn that commits nothing. Ends the turn, and waits for the writes that were pending in it.
 fn has_read_one_revision(store: &Store, txn: Transaction, turn: Turn<'_, Pending>) -> Result<bool> {
     let reads = txn.into_state().reads;
     let seen = turn.outcomes();
@@ -336,7 +337,7 @@ fn try_submit<'s>(
     let on_pending_leases = reads.pending_lease_conditions(&pending.values);
     let conditions: Vec<_> = on_values.chain(on_leases).chain(on_pending_leases).collect();
     let request = match ValidRequest::txn(&conditions, &batch) {
-        // The next run needs no conditions on pending values.
+        // The next attempt needs no conditions on pending values.
         Err(Error::TooLarge { .. } | Error::TooManyOperations { .. }) if has_read_values => return Ok(None),
         request => request?,
     };

@@ -3,7 +3,7 @@
 use engine::KeyRange;
 
 use super::range_set::{half_open, intersection};
-use super::spill::Spilled;
+use super::sorted_files::SortedFiles;
 use super::writes::Writes;
 use super::{State, Transaction, count_step};
 use crate::Result;
@@ -26,9 +26,9 @@ impl Transaction {
             return Ok(*count);
         }
 
-        let count_before_writes = self.count_before_writes(&state.spilled, &range)?;
+        let count_before_writes = self.count_before_writes(&state.sorted_files, &range)?;
         state.reads.add_count(range.clone(), count_before_writes);
-        let count = self.count_after_writes(&state.spilled, &state.writes, &range)?;
+        let count = self.count_after_writes(&state.sorted_files, &state.writes, &range)?;
         state.counts.truncate(MAX_CACHED_COUNTS - 1);
         state.counts.insert(0, (range, count));
         Ok(count)
@@ -38,27 +38,32 @@ impl Transaction {
     pub(super) fn update_counts(&self, state: &mut State, written: &KeyRange, keys: u64) -> Result<()> {
         for (range, count) in &mut state.counts {
             if let Some(part) = intersection(range, written) {
-                let replaced_keys = self.count_after_writes(&state.spilled, &state.writes, &part)?;
+                let replaced_keys = self.count_after_writes(&state.sorted_files, &state.writes, &part)?;
                 *count = *count + keys - replaced_keys;
             }
         }
         Ok(())
     }
 
-    fn count_after_writes(&self, spilled: &Spilled, writes: &Writes, range: &KeyRange) -> Result<u64> {
-        let mut count = self.count_before_writes(spilled, range)?;
+    fn count_after_writes(
+        &self,
+        sorted_files: &SortedFiles,
+        writes: &Writes,
+        range: &KeyRange,
+    ) -> Result<u64> {
+        let mut count = self.count_before_writes(sorted_files, range)?;
         for deleted in writes.deleted.within(range) {
-            count -= self.count_before_writes(spilled, &deleted)?;
+            count -= self.count_before_writes(sorted_files, &deleted)?;
         }
         for (key, write) in writes.in_range(range) {
-            let existed = !writes.deleted.contains(key) && self.exists_before_writes(spilled, key)?;
+            let existed = !writes.deleted.contains(key) && self.exists_before_writes(sorted_files, key)?;
             count = count_after_write(count, existed, write.value.is_some());
         }
         Ok(count)
     }
 
-    /// The count in the view with the pending and the spilled writes.
-    fn count_before_writes(&self, spilled: &Spilled, range: &KeyRange) -> Result<u64> {
+    /// The count in the view with the pending writes and the sorted files.
+    fn count_before_writes(&self, sorted_files: &SortedFiles, range: &KeyRange) -> Result<u64> {
         count_step();
         let mut count = self.view().count(crate::KeyRange(range.clone()))?;
         if let Some(pending) = &self.pending {
@@ -67,7 +72,7 @@ impl Transaction {
                 count = count_after_write(count, existed, write.value.is_some());
             }
         }
-        let mut written = spilled.range(range, Side::Front)?;
+        let mut written = sorted_files.range(range, Side::Front)?;
         while let Some(key) = written.key() {
             count = count_after_write(count, self.is_stored(key)?, !written.is_deletion());
             written.advance()?;
@@ -75,8 +80,8 @@ impl Transaction {
         Ok(count)
     }
 
-    fn exists_before_writes(&self, spilled: &Spilled, key: &[u8]) -> Result<bool> {
-        if let Some(write) = spilled.get(key)? {
+    fn exists_before_writes(&self, sorted_files: &SortedFiles, key: &[u8]) -> Result<bool> {
+        if let Some(write) = sorted_files.get(key)? {
             return Ok(write.value.is_some());
         }
         match self.pending_value(key) {

@@ -1,11 +1,11 @@
-//! Finds the next key of the view and of the pending or spilled writes that the transaction's buffer does not have.
+//! Finds the next key of the view, the pending writes and the sorted files that the transaction's buffer does not have.
 //!
 //! The cursors belong to the transaction, and not to its iterators. An iterator that begins where an earlier one has
 //! stopped continues with the same cursor, as when a transaction takes the keys of a queue one by one.
 //!
-//! A key that the buffer deletes or overwrites is *hidden*, and does not become visible again before the next spill. So
-//! a cursor records the longer ranges of hidden keys that it has skipped, and later cursors seek past them. The work is
-//! then linear, however many iterators begin before such a range.
+//! A key that the buffer deletes or overwrites is *hidden*, and does not become visible again until the buffer is
+//! emptied. So a cursor records the longer ranges of hidden keys that it has skipped, and later cursors seek past them.
+//! The work is then linear, however many iterators begin before such a range.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use engine::{End, KeyRange};
 
 use super::range_set::{RangeSet, reaches};
-use super::spill::{Merge, Spilled};
+use super::sorted_files::{Merge, SortedFiles};
 use super::writes::Writes;
 use super::{Transaction, count_step};
 use crate::key_range::{bounds, successor};
@@ -28,7 +28,7 @@ const KEYS_PER_RECORD: usize = 16;
 const MIN_SKIPPED_BYTES: usize = 64 << 10;
 
 /// The cursors for each [`Side`], with the most recently used one last. They are valid until the view changes or the
-/// buffer is spilled.
+/// buffer moves to a sorted file.
 #[derive(Default)]
 pub(super) struct Cursors([Vec<Cursor>; 2]);
 
@@ -36,7 +36,7 @@ pub(super) struct Cursors([Vec<Cursor>; 2]);
 pub(super) struct Context<'t> {
     pub(super) txn: &'t Transaction,
     pub(super) writes: &'t Writes,
-    pub(super) spilled: &'t Spilled,
+    pub(super) sorted_files: &'t SortedFiles,
     pub(super) skipped: &'t mut RangeSet,
 }
 
@@ -73,7 +73,7 @@ struct Sources {
     stored: OwnedIter,
     /// The part of the range that may have further pending writes.
     pending: Option<KeyRange>,
-    spilled: Option<Merge>,
+    sorted_files: Option<Merge>,
 }
 
 impl Cursors {
@@ -213,11 +213,12 @@ impl Sources {
     fn new(context: &Context<'_>, range: KeyRange, side: Side, copied: Copied) -> Result<Sources> {
         #[cfg(test)]
         super::tests::SEEKS.set(super::tests::SEEKS.get() + 1);
-        let Context { txn, spilled, .. } = context;
+        let Context { txn, sorted_files, .. } = context;
         let pending = txn.pending.as_ref().map(|_| range.clone());
-        let spilled = if spilled.is_empty() { None } else { Some(spilled.range(&range, side)?) };
+        let sorted_files =
+            if sorted_files.is_empty() { None } else { Some(sorted_files.range(&range, side)?) };
         let stored = txn.view().clone().into_range(crate::KeyRange(range)).copying(copied);
-        Ok(Sources { stored, pending, spilled })
+        Ok(Sources { stored, pending, sorted_files })
     }
 
     /// Passes the next key in all sources.
@@ -225,24 +226,24 @@ impl Sources {
         let stored_key = self.stored.peek(side)?;
         let comes_first = |key: &[u8]| stored_key.is_none_or(|stored_key| !precedes(stored_key, key, side));
 
-        // A transaction with pending writes below it never spills.
+        // A transaction with pending writes below it has no sorted files.
         let written = if let Some((values, rest)) = txn.pending.as_ref().zip(self.pending.as_ref())
             && let Some((key, write)) = first_in(values, rest, side)
             && comes_first(key)
         {
             self.pending = beyond(rest.clone(), key, side);
             Some((key.to_vec(), write.value.as_ref().map(|value| copied.value(value))))
-        } else if let Some(spilled) = &mut self.spilled
-            && let Some(key) = spilled.key()
+        } else if let Some(sorted_files) = &mut self.sorted_files
+            && let Some(key) = sorted_files.key()
             && comes_first(key)
         {
             let key = key.to_vec();
             let value = match copied {
-                _ if spilled.is_deletion() => None,
+                _ if sorted_files.is_deletion() => None,
                 Copied::OnlyKeys => Some(Vec::new()),
-                Copied::Entries => spilled.write()?.value.map(Vec::from),
+                Copied::Entries => sorted_files.write()?.value.map(Vec::from),
             };
-            spilled.advance()?;
+            sorted_files.advance()?;
             Some((key, value))
         } else {
             None

@@ -1,8 +1,8 @@
-//! Exclusive transactions: how a transaction becomes one, spills its buffer, and commits.
+//! Exclusive transactions: how a transaction becomes one, empties its buffer, and commits.
 //!
 //! No other write happens during an exclusive transaction (`owner.rs`), so its view stays current and it need not record
-//! its reads. Its writes stay in the buffer and in temporary files (`spill/`). The store sees them only at the commit, so
-//! there is nothing to undo before that. `ascending.rs` has the one exception.
+//! its reads. Its writes stay in the buffer and in sorted files (`sorted_files/`). The store sees them only at the
+//! commit, so there is nothing to undo before that. `ascending.rs` has the one exception.
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
@@ -13,7 +13,7 @@ use super::cursor::Cursors;
 use super::owner::Ownership;
 use super::range_set::{RangeSet, half_open};
 use super::reads::Reads;
-use super::spill::{Merge, Spilled};
+use super::sorted_files::{Merge, SortedFiles};
 use super::writes::{MAX_MEMORY_BYTES, Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::key_range::successor;
@@ -71,7 +71,7 @@ impl Store {
 }
 
 impl Transaction {
-    /// Call it after each write. It spills a full buffer, unless the transaction has the limits of a batch.
+    /// Call it after each write. It empties a full buffer, unless the transaction has the limits of a batch.
     pub(super) fn make_room(&self, state: &mut State) -> Result<()> {
         if matches!(state.mode, Mode::Limited) {
             return state.writes.check_size();
@@ -85,7 +85,7 @@ impl Transaction {
             return self.apply_ascending_puts(state);
         }
         if state.writes.memory_bytes() > self.buffer_bytes().min(MAX_MEMORY_BYTES) {
-            self.spill(state)?;
+            self.move_buffer_to_files(state)?;
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ impl Transaction {
             return Ok(());
         }
         if self.pending.is_some() {
-            // A run within a turn would wait for itself.
+            // An attempt within a turn would wait for itself.
             return Err(Error::Conflict);
         }
 
@@ -136,48 +136,48 @@ impl Transaction {
         Ok(())
     }
 
-    /// Moves the buffer to new runs. What the transaction reads stays the same.
-    fn spill(&self, state: &mut State) -> Result<()> {
+    /// Moves the buffer to sorted files. What the transaction reads stays the same.
+    fn move_buffer_to_files(&self, state: &mut State) -> Result<()> {
         let writes = &state.writes;
         state.cursors = Cursors::default();
         // The puts are now below the buffer, where cursors must find them.
         state.skipped.exclude(writes);
 
-        self.spill_deleted_ranges(&mut state.spilled, &writes.deleted)?;
-        let mut run = state.spilled.begin_run(&self.store);
+        self.write_deleted_ranges(&mut state.sorted_files, &writes.deleted)?;
+        let mut file = state.sorted_files.begin_file(&self.store);
         for (key, write) in writes.in_key_order() {
-            run.push(key, &write)?;
+            file.push(key, &write)?;
         }
-        run.finish()?;
+        file.finish()?;
         state.writes.clear();
         Ok(())
     }
 
-    /// Runs have no ranges, so each key in one gets a deletion. No other write can add a key any more.
-    fn spill_deleted_ranges(&self, spilled: &mut Spilled, ranges: &RangeSet) -> Result<()> {
-        let older = spilled.runs();
-        let mut run = spilled.begin_run(&self.store);
+    /// Sorted files have no ranges, so each key of a range gets a deletion. No other write can add a key any more.
+    fn write_deleted_ranges(&self, sorted_files: &mut SortedFiles, ranges: &RangeSet) -> Result<()> {
+        let older = sorted_files.frozen();
+        let mut file = sorted_files.begin_file(&self.store);
         for range in ranges.iter() {
-            fault!(ExclusiveFault::KeepsSpilledKeyInRange, continue);
+            fault!(ExclusiveFault::KeepsFileKeyInRange, continue);
             let mut written = older.range(&range, Side::Front)?;
             while let Some(key) = written.key() {
                 if !written.is_deletion() {
-                    run.push(key, &Write::DELETION)?;
+                    file.push(key, &Write::DELETION)?;
                 }
                 written.advance()?;
             }
         }
-        run.finish()?;
+        file.finish()?;
         drop(older);
 
-        let mut run = spilled.begin_run(&self.store);
+        let mut file = sorted_files.begin_file(&self.store);
         for range in ranges.iter() {
             let mut stored = self.view().stored().range(&range, 0).heads_only();
             while let Some(item) = stored.try_next().map_err(|error| self.read_failed(error))? {
-                run.push(item.key, &Write::DELETION)?;
+                file.push(item.key, &Write::DELETION)?;
             }
         }
-        run.finish()
+        file.finish()
     }
 
     fn deletes_many_keys(&self, writes: &Writes) -> Result<bool> {
@@ -195,7 +195,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     };
     let store = txn.store.clone();
     // This drops the views, which would keep the pages that the commit replaces.
-    let State { mode, writes, spilled, ascending, .. } = txn.into_state();
+    let State { mode, writes, sorted_files, ascending, .. } = txn.into_state();
     let Mode::Exclusive(ownership) = mode else { unreachable!("the transaction has just become exclusive") };
 
     if is_small {
@@ -210,14 +210,14 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
 
     let mut applied = Applied { bytes: ascending.applied_bytes, has_deletion: false };
     let revision = ownership.end(|mut writer| {
-        let mut spilled = spilled.into_merge()?;
+        let mut sorted_files = sorted_files.into_merge()?;
         let written = writer.write_keys(|keys| {
             applied.delete_ranges(keys, &writes)?;
-            applied.write_keys(keys, &writes, &mut spilled)
+            applied.write_keys(keys, &writes, &mut sorted_files)
         });
         written.map_err(Error::from_member)??;
         // The rest of the commit may need their memory and their disk space.
-        drop((writes, spilled));
+        drop((writes, sorted_files));
         writer.commit().map_err(Error::from_member)
     })?;
     // These may compact, which would wait for the transaction.
@@ -254,19 +254,19 @@ impl Applied {
         &mut self,
         writer: &mut KeyWriter<'_, '_>,
         writes: &Writes,
-        spilled: &mut Merge,
+        sorted_files: &mut Merge,
     ) -> Result<()> {
         let mut buffered = writes.in_key_order().peekable();
-        while let Some(key) = spilled.key() {
+        while let Some(key) = sorted_files.key() {
             let mut is_hidden = writes.deleted.contains(key);
             while let Some((newer_key, write)) = buffered.next_if(|(newer_key, _)| *newer_key <= key) {
                 is_hidden |= newer_key == key;
                 self.write_key(writer, newer_key, &write)?;
             }
             if !is_hidden {
-                self.write_key(writer, key, &spilled.write()?)?;
+                self.write_key(writer, key, &sorted_files.write()?)?;
             }
-            spilled.advance()?;
+            sorted_files.advance()?;
         }
         for (key, write) in buffered {
             self.write_key(writer, key, &write)?;

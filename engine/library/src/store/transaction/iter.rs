@@ -76,8 +76,8 @@ impl<'t> TransactionIter<'t> {
 
     /// The nearer of the next own put and the cursor's next key, which are never the same.
     fn next_pair(&self, state: &mut State, rest: &engine::KeyRange, side: Side) -> Result<Option<Pair>> {
-        let State { cursors, writes, spilled, skipped, reads, .. } = state;
-        let mut context = Context { txn: self.txn, writes, spilled, skipped };
+        let State { cursors, writes, sorted_files, skipped, reads, .. } = state;
+        let mut context = Context { txn: self.txn, writes, sorted_files, skipped };
         let unwritten = cursors.first(&mut context, rest, side, self.copied)?;
         let own = writes.first_put(rest, side);
 

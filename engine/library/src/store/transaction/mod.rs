@@ -9,7 +9,7 @@
 //! and needs no history, so a compaction does not affect it.
 //!
 //! A closure that has a conflict runs again within its turn, and reads the pending writes too. No write can come between
-//! that run and its commit, so it does not starve, and the transactions on one key form a chain within one sync:
+//! that attempt and its commit, so it does not starve, and the transactions on one key form a chain within one sync:
 //!
 //! ```text
 //!   view: n = 5     turn of A: reads 5, submits 6     B: reads the pending 6, submits 7     one sync
@@ -24,8 +24,8 @@
 //! pending write. Otherwise, and if a pending write has a lease, the closure runs again without them.
 //!
 //! A transaction that outgrows its memory or a log entry takes none of these steps. It becomes *exclusive*
-//! (`exclusive.rs`): all other writes wait, and its full buffers go to temporary files (`spill/`), or to the tree if they
-//! have only ascending puts (`ascending.rs`).
+//! (`exclusive.rs`): all other writes wait, and its full buffers go to sorted files (`sorted_files/`), or to the tree
+//! if they have only ascending puts (`ascending.rs`).
 
 mod ascending;
 mod commit;
@@ -40,7 +40,7 @@ mod pending;
 mod phases;
 mod range_set;
 mod reads;
-mod spill;
+mod sorted_files;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -66,7 +66,7 @@ use pending::PendingValues;
 pub(super) use phases::Phase;
 use range_set::{RangeSet, half_open};
 use reads::Reads;
-use spill::Spilled;
+use sorted_files::SortedFiles;
 use writes::{Write, Writes};
 
 /// About the memory of an entry of a map beyond its bytes: its handles, its share of a node, and its allocations.
@@ -87,7 +87,7 @@ pub struct Transaction {
     first_view: View,
     /// The newest view, if the transaction has become exclusive after its beginning.
     exclusive_view: OnceLock<Box<View>>,
-    /// Between the view and the own writes. Only in a run within a turn.
+    /// Between the view and the own writes. Only in an attempt within a turn.
     pending: Option<Arc<PendingValues>>,
     /// A lock rather than a cell, because a `TransactionKeyspace` writes through a shared reference, and is `Send`.
     /// Boxed, because a debug build keeps many copies of a transaction on the caller's stack.
@@ -97,10 +97,10 @@ pub struct Transaction {
 #[derive(Default)]
 struct State {
     mode: Mode,
-    /// The buffer: the writes since the last spill.
+    /// The buffer: the writes that have not moved to a sorted file or the tree.
     writes: Writes,
     /// Between the view and the buffer. Only in an exclusive transaction.
-    spilled: Spilled,
+    sorted_files: SortedFiles,
     ascending: AscendingPuts,
     cursors: Cursors,
     reads: Reads,
@@ -120,7 +120,7 @@ enum Mode {
     Limited,
     /// It becomes exclusive.
     Growing,
-    /// It spills.
+    /// It moves them to sorted files, or to the tree if they are ascending puts.
     Exclusive(Box<Ownership>),
 }
 
@@ -130,8 +130,8 @@ impl Store {
     /// those of [`Store::put`]. If the closure returns `Err` or panics, nothing is written.
     ///
     /// If another write changes what the closure has read, it runs again, so it should have no other effects. Other
-    /// writes wait during that second run. A further run is rare: a lease or a count is involved, or an earlier write
-    /// was rejected. The result that is returned, also an error, is from a run that has read one revision.
+    /// writes wait during that second attempt. A further attempt is rare: a lease or a count is involved, or an earlier
+    /// write was rejected. The result that is returned, also an error, is from an attempt that has read one revision.
     ///
     /// The transaction may have any size. Once its writes outgrow a log entry or an eighth of
     /// [`Options::memory_bytes`](crate::Options::memory_bytes), it becomes [exclusive](Store::begin_exclusive). If what
@@ -333,7 +333,7 @@ impl Transaction {
         let mut state = self.state();
         if let Mode::Exclusive(ownership) = &mut state.mode {
             ownership.guard.move_to_this_thread();
-            state.spilled.merge_for_reads(&self.store);
+            state.sorted_files.merge_for_reads(&self.store);
         }
         if let Some(error) = &state.failure {
             return Err(error.clone());
@@ -341,7 +341,7 @@ impl Transaction {
         Ok(state)
     }
 
-    /// Like [`Transaction::checked_state`]. All own writes are then in the buffer or spilled.
+    /// Like [`Transaction::checked_state`]. All own writes are then in the buffer or a sorted file.
     fn state_for_read(&self) -> Result<MutexGuard<'_, State>> {
         let mut state = self.checked_state()?;
         if state.ascending.is_active() {
@@ -371,15 +371,15 @@ impl Transaction {
 
 impl State {
     fn has_writes_outside_buffer(&self) -> bool {
-        !self.spilled.is_empty() || self.ascending.applied_bytes > 0
+        !self.sorted_files.is_empty() || self.ascending.applied_bytes > 0
     }
 
-    /// The transaction's last write of a key, in the buffer or spilled. Only without one does the view count.
+    /// The transaction's last write of a key, in the buffer or a sorted file. Only without one does the view count.
     fn own_write(&self, key: &[u8]) -> Result<Option<Write<'_>>> {
         if let Some(write) = self.writes.get(key) {
             return Ok(Some(write));
         }
-        self.spilled.get(key)
+        self.sorted_files.get(key)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{Batch, KeyRange, Options, Store};
 thread_local! {
     /// The keys and ranges that this thread has visited.
     pub(super) static STEPS: Cell<u32> = const { Cell::new(0) };
-    /// The searches that this thread's cursors have begun in the view and the spilled writes.
+    /// The searches that this thread's cursors have begun in the view and the sorted files.
     pub(super) static SEEKS: Cell<u32> = const { Cell::new(0) };
 }
 
@@ -93,10 +93,10 @@ fn emptying_a_queue_takes_linear_work() {
 
 #[test]
 fn iterators_that_begin_where_others_have_stopped_need_no_search() {
-    // The second size spills about ten times.
-    for (spill_bytes, max_seeks) in [(1 << 20, 3), (8 << 10, 30)] {
+    // The second size fills the buffer about ten times.
+    for (buffer_bytes, max_seeks) in [(1 << 20, 3), (8 << 10, 30)] {
         let dir = test_support::memory_dir();
-        let store = Options::new().spill_bytes(spill_bytes).open(&dir).unwrap();
+        let store = Options::new().buffer_bytes(buffer_bytes).open(&dir).unwrap();
         let mut batch = Batch::new();
         (0..KEYS).for_each(|number| _ = batch.put(key(number), key(number)));
         store.write(&batch).unwrap();
@@ -119,7 +119,7 @@ fn iterators_that_begin_where_others_have_stopped_need_no_search() {
             }
         }
         assert_eq!(first(&txn, false), None);
-        assert_eq!(txn.state().spilled.is_empty(), max_seeks == 3);
+        assert_eq!(txn.state().sorted_files.is_empty(), max_seeks == 3);
         assert!(SEEKS.get() <= max_seeks, "{} searches", SEEKS.get());
     }
 }
@@ -173,7 +173,7 @@ fn keys_that_are_overwritten_or_deleted_by_pending_writes_are_skipped_once() {
 }
 
 #[test]
-fn ascending_puts_are_spilled_only_for_another_call() {
+fn ascending_puts_move_to_a_sorted_file_only_for_another_call() {
     type Call = fn(&mut Transaction) -> crate::Result<()>;
     let calls: [Call; 11] = [
         |_| Ok(()),
@@ -189,18 +189,22 @@ fn ascending_puts_are_spilled_only_for_another_call() {
         |txn| txn.prefix("queue/").next().unwrap().map(|pair| assert_eq!(pair, (key(0), key(0)))),
     ];
     for (number, call) in calls.into_iter().enumerate() {
-        let [large, small] = [1000, 1 << 20].map(|spill_bytes| {
+        let [large, small] = [1000, 1 << 20].map(|buffer_bytes| {
             let dir = test_support::memory_dir();
-            let store = Options::new().spill_bytes(spill_bytes).open(&dir).unwrap();
+            let store = Options::new().buffer_bytes(buffer_bytes).open(&dir).unwrap();
             store.put_with_ttl(key(1), "old", std::time::Duration::from_secs(10_000)).unwrap();
             let mut txn = store.begin_exclusive().unwrap();
             assert_eq!(first(&txn, false), Some(key(1)));
             (0..KEYS).for_each(|number| txn.put(key(number), key(number)).unwrap());
-            assert!(txn.state().spilled.is_empty());
+            assert!(txn.state().sorted_files.is_empty());
             assert_eq!(store.get(key(0)), Ok(None));
 
             call(&mut txn).unwrap();
-            assert_eq!(txn.state().spilled.is_empty(), number == 0 || spill_bytes > 1000, "call {number}");
+            assert_eq!(
+                txn.state().sorted_files.is_empty(),
+                number == 0 || buffer_bytes > 1000,
+                "call {number}"
+            );
             txn.commit().and(store.close()).unwrap();
             Vec::from_iter(Store::open(&dir).unwrap().range(..).unwrap().map(Result::unwrap))
         });

@@ -13,7 +13,7 @@ pub(crate) fn make_every_call(dir: &Path, allow_threads: &dyn Fn(bool)) {
             .retention(Retention::Bytes(1 << 20))
             .file_mode(0o640)
             .memory_bytes(16 << 20)
-            .spill_bytes(200_000)
+            .buffer_bytes(200_000)
     };
     let store = open(&|| options().sync_writes(false).open(dir.join("store")));
     allow_threads(false);
@@ -53,8 +53,8 @@ fn run_transactions(store: &Store) {
     });
     assert!(matches!(direct, Ok(Err(Error::InvalidArgument { .. }))), "{direct:?}");
     let mut txn = store.begin_exclusive().unwrap();
-    (0..300_u16).for_each(|key| txn.put(format!("spilled/{key}"), vec![0; 8192]).unwrap());
-    assert_eq!(txn.prefix("spilled/").rev().count(), 300);
+    (0..300_u16).for_each(|key| txn.put(format!("sorted/{key}"), vec![0; 8192]).unwrap());
+    assert_eq!(txn.prefix("sorted/").rev().count(), 300);
     txn.commit().unwrap();
     let mut txn = store.begin_exclusive().unwrap();
     (0..100_u8).for_each(|key| txn.put(format!("ascending/{key:02}"), vec![0; 8192]).unwrap());

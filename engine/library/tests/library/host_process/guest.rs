@@ -218,31 +218,31 @@ fn a_store_goes_on_after_chroot_and_setuid() {
     }
     in_program("a_store_goes_on_after_chroot_and_setuid", |dir| {
         system::give_to_service(dir);
-        // Each write of a transaction spills.
-        let store = options().sync_writes(false).spill_bytes(0).open(dir).unwrap();
-        let spill = |key: &str| {
+        // Each write of a transaction leaves its buffer.
+        let store = options().sync_writes(false).buffer_bytes(0).open(dir).unwrap();
+        let write_exclusively = |key: &str| {
             let mut txn = store.begin_exclusive().unwrap();
-            txn.put(key, "spilled").unwrap();
-            assert_eq!(txn.get(key).unwrap().unwrap(), b"spilled");
+            txn.put(key, "written").unwrap();
+            assert_eq!(txn.get(key).unwrap().unwrap(), b"written");
             txn.commit().unwrap();
         };
         system::change_root(dir);
         exercise(&store);
-        spill("as root");
+        write_exclusively("as root");
         let error = store.snapshot("/member/db").unwrap_err();
         assert!(matches!(error, Error::InvalidArgument { .. }), "{error}");
 
         system::become_service();
         exercise(&store);
-        spill("as service");
+        write_exclusively("as service");
         let file = store.member().create_unlinked_file().unwrap();
-        file.write_all_at(b"spilled", 0).unwrap();
+        file.write_all_at(b"written", 0).unwrap();
         assert_eq!(file.metadata().unwrap().nlink(), 0);
         store.close().unwrap();
 
         let store = options().open("/").unwrap();
         for key in ["as root", "as service"] {
-            assert_eq!(store.get(key).unwrap().unwrap(), b"spilled");
+            assert_eq!(store.get(key).unwrap().unwrap(), b"written");
         }
         exercise(&store);
     });

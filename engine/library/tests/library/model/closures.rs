@@ -15,7 +15,7 @@ use super::naive::{Key, Range, Record, Write};
 use super::transactions::write_to;
 use super::{TTL, Test};
 
-/// Each queued transaction changes this key, so the first run of a closure has a conflict.
+/// Each queued transaction changes this key, so the first attempt of a closure has a conflict.
 const CONTENDED: &[u8] = b"contended";
 const RESULT: &[u8] = b"result";
 
@@ -79,11 +79,11 @@ fn block_commits<'s>(scope: &'s Scope<'s, '_>, store: &'s Store) -> Sender<()> {
 }
 
 impl Test<'_> {
-    /// What a closure has read in its last run must be one revision, with or without a commit.
+    /// What a closure has read in its last attempt must be one revision, with or without a commit.
     pub(super) fn use_closure(&mut self, store: &Store) {
         // The order of the queue is known only while nothing else joins it, and no write waits for memory.
         // A closure that becomes exclusive would wait for the blocked queue.
-        if self.environment.has_advanced_clock || self.environment.features.spill_bytes.is_some() {
+        if self.environment.has_advanced_clock || self.environment.features.buffer_bytes.is_some() {
             return;
         }
         let lease = store.grant_lease(TTL).unwrap();
@@ -101,16 +101,16 @@ impl Test<'_> {
         let began = self.model.revision();
         let ending = [Ending::Value, Ending::Error, Ending::Commit][self.inputs.0.random_range(0..3)];
         let mut found = Vec::new();
-        let mut runs = 0;
+        let mut attempts = 0;
         let (result, results) = thread::scope(|scope| {
             let mut block = Some(block_commits(scope, store));
             let threads: Vec<_> = queue.iter().map(|queued| submit(scope, store, queued)).collect();
             let result = store.transaction(|txn| {
-                runs += 1;
+                attempts += 1;
                 found = reads.iter().map(|read| read.real(txn)).collect::<Result<_>>()?;
-                block.take_if(|_| runs > 1);
+                block.take_if(|_| attempts > 1);
                 match ending {
-                    _ if runs == 1 || ending == Ending::Commit => txn.put(RESULT, ""),
+                    _ if attempts == 1 || ending == Ending::Commit => txn.put(RESULT, ""),
                     Ending::Error => Err(Error::EmptyKey),
                     _ => Ok(()),
                 }
@@ -128,12 +128,15 @@ impl Test<'_> {
         let mut revisions = if ending == Ending::Commit { last..=last } else { began..=last };
         let is_found =
             |revision| reads.iter().map(|read| read.expected(self.model.at(revision))).eq(found.clone());
-        assert!(revisions.any(is_found), "run {runs} has read no revision, and ended with {ending:?}");
+        assert!(
+            revisions.any(is_found),
+            "attempt {attempts} has read no revision, and ended with {ending:?}"
+        );
         if ending == Ending::Commit {
             self.apply(&[Write::Put(RESULT.into(), [].into(), None)]).unwrap();
         }
-        assert!(runs <= 3, "{runs} runs");
-        self.outcomes.insert(if runs == 2 { "second run" } else { "third run" });
+        assert!(attempts <= 3, "{attempts} attempts");
+        self.outcomes.insert(if attempts == 2 { "second attempt" } else { "third attempt" });
     }
 
     /// A transaction that deletes a range would keep the closure from running.

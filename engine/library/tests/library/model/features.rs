@@ -31,8 +31,8 @@ pub(super) struct Features {
     expires_leases: bool,
     defragments_meanwhile: bool,
     pub(super) uses_keyspace: bool,
-    /// So low that most exclusive transactions and closures spill.
-    pub(super) spill_bytes: Option<usize>,
+    /// So low that most exclusive transactions and closures write sorted files.
+    pub(super) buffer_bytes: Option<usize>,
 }
 
 /// What the steps of a run control besides the store.
@@ -59,7 +59,7 @@ impl Features {
             expires_leases: rng.random(),
             defragments_meanwhile: rng.random(),
             uses_keyspace: rng.random(),
-            spill_bytes: [None, None, Some(0), Some(300)][rng.random_range(0..4)],
+            buffer_bytes: [None, None, Some(0), Some(300)][rng.random_range(0..4)],
         }
     }
 
@@ -74,8 +74,8 @@ impl Features {
         if self.has_little_memory {
             options = options.memory_bytes(4 << 20);
         }
-        if let Some(bytes) = self.spill_bytes {
-            options = options.spill_bytes(bytes);
+        if let Some(bytes) = self.buffer_bytes {
+            options = options.buffer_bytes(bytes);
         }
         if self.is_restored {
             *dir = restore(&options, dir);

@@ -35,7 +35,7 @@ fn the_store_agrees_with_the_model() {
     let of_writes = ["condition false", "condition true", "unknown lease"];
     let of_watches = ["events", "previous value", "watch compacted"];
     let of_transactions = ["commit", "commit after a compaction", "conflict", "conflict after a compaction"];
-    let of_features = ["expiry", "full disk", "keyspace", "second run", "third run"];
+    let of_features = ["expiry", "full disk", "keyspace", "second attempt", "third attempt"];
     let expected =
         BTreeSet::from_iter([&of_writes[..], &of_watches, &of_transactions, &of_features].concat());
     if test_size::has_usual_seeds() {

@@ -249,7 +249,7 @@ fn the_model_finds_planted_faults() {
         fault.plant();
         assert!(is_found(), "{fault:?} was not found");
     }
-    for fault in [ExclusiveFault::PrefersOlderRun, ExclusiveFault::KeepsSpilledKeyInRange] {
+    for fault in [ExclusiveFault::PrefersOlderFile, ExclusiveFault::KeepsFileKeyInRange] {
         fault.plant();
         assert!(is_found(), "{fault:?} was not found");
     }

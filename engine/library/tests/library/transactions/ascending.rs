@@ -29,7 +29,7 @@ impl Load {
         let (dir, store) = new_store(&small());
         store.close().unwrap();
         let file = Arc::new(FailingFile::open(&files::database(dir.path())));
-        let options = small().spill_bytes(BUFFER_BYTES);
+        let options = small().buffer_bytes(BUFFER_BYTES);
         let store = options.member_options(|member| member.database = Some(file.clone())).open(&dir).unwrap();
         let mut txn = store.begin_exclusive().unwrap();
         (0..3).for_each(|key| put(&mut txn, key).unwrap());

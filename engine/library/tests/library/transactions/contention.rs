@@ -18,9 +18,9 @@ fn threads_share_syncs_and_no_closure_runs_more_than_twice() {
     for keys in [1, 32] {
         let (_dir, store, log) = Log::with_store();
         let work = |thread: u8| {
-            let mut runs = 0;
-            store.transaction(|txn| increment(txn, [thread % keys]).map(|_| runs += 1)).unwrap();
-            assert!(runs <= 2, "{runs} runs");
+            let mut attempts = 0;
+            store.transaction(|txn| increment(txn, [thread % keys]).map(|_| attempts += 1)).unwrap();
+            assert!(attempts <= 2, "{attempts} attempts");
         };
         assert_eq!(log.write_together(&store, 32, work), 2, "{keys} keys");
         thread::scope(|scope| {
@@ -34,7 +34,7 @@ fn threads_share_syncs_and_no_closure_runs_more_than_twice() {
 fn a_closure_does_not_starve_beside_direct_writes() {
     let (_dir, store) = new_store(&small());
     let is_done = AtomicBool::new(false);
-    let runs = thread::scope(|scope| {
+    let attempts = thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
                 while !is_done.load(Ordering::SeqCst) {
@@ -42,23 +42,23 @@ fn a_closure_does_not_starve_beside_direct_writes() {
                 }
             });
         }
-        let count_runs = |_| {
-            let mut runs = 0;
+        let count_attempts = |_| {
+            let mut attempts = 0;
             let body = |txn: &mut Transaction| {
                 let began = store.revision()?;
-                runs += 1;
-                if runs == 1 {
+                attempts += 1;
+                if attempts == 1 {
                     test_support::wait_until("the key is written", || store.revision().unwrap() > began);
                 }
                 increment(txn, "hot")
             };
-            store.transaction(body).map(|_| runs)
+            store.transaction(body).map(|_| attempts)
         };
-        let runs: Vec<_> = (0..20).map(count_runs).collect();
+        let attempts: Vec<_> = (0..20).map(count_attempts).collect();
         is_done.store(true, Ordering::SeqCst);
-        runs
+        attempts
     });
-    assert_eq!(runs, vec![Ok(2); 20]);
+    assert_eq!(attempts, vec![Ok(2); 20]);
 }
 
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;

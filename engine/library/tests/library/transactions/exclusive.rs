@@ -19,8 +19,8 @@ const TTL: Duration = Duration::from_secs(1000);
 /// Enough keys for about ten runs.
 const KEYS: u32 = 200;
 
-fn spilling() -> Options {
-    small().spill_bytes(1000)
+fn small_buffer() -> Options {
+    small().buffer_bytes(1000)
 }
 
 fn key(number: u32) -> String {
@@ -46,16 +46,16 @@ fn a_closure_exceeds_a_log_entry_and_commits_at_one_revision() {
     let (dir, store) = new_store(&small());
     let value = vec![7; 1 << 20];
     let keys = (graven::MAX_WRITE_BYTES / value.len()) as u32 + 2;
-    let mut runs = 0;
+    let mut attempts = 0;
     let fill = |txn: &mut Transaction| (0..keys).try_for_each(|number| txn.put(key(number), &value));
     let error = fill(&mut store.begin().unwrap()).unwrap_err();
     assert!(matches!(error, Error::TooLarge { .. }) && error.to_string().contains("Store::begin_exclusive"));
 
     let committed = store.transaction(|txn| {
-        runs += 1;
+        attempts += 1;
         fill(txn)
     });
-    assert_eq!((committed, runs), (Ok(()), 1));
+    assert_eq!((committed, attempts), (Ok(()), 1));
     drop(store);
     let store = small().open(&dir).unwrap();
     let is_intact = |entry: Result<graven::OwnedEntry>| entry.is_ok_and(|entry| entry.value == value);
@@ -65,14 +65,14 @@ fn a_closure_exceeds_a_log_entry_and_commits_at_one_revision() {
 
 #[test]
 fn ascending_puts_commit_with_an_empty_buffer() {
-    let (_dir, store) = new_store(&spilling().retention(Retention::None));
+    let (_dir, store) = new_store(&small_buffer().retention(Retention::None));
     store.transaction(|txn| fill_in_order(txn, &"v".repeat(6000))).unwrap();
     assert_eq!((contents(&store).len(), store.oldest_revision()), (KEYS as usize, Ok(2)));
 }
 
 #[test]
 fn overwritten_values_do_not_make_a_closure_exclusive() {
-    let (_dir, store) = new_store(&small().spill_bytes(100_000));
+    let (_dir, store) = new_store(&small().buffer_bytes(100_000));
     let result = store.transaction(|txn| {
         txn.put("large", vec![0; 80_000])?;
         (0..10).try_for_each(|_| txn.put("overwritten", vec![0; 15_000]))?;
@@ -82,15 +82,16 @@ fn overwritten_values_do_not_make_a_closure_exclusive() {
     assert_eq!(result, Ok(()));
 }
 
-/// Increments a counter in a large closure, while another thread writes `written` once. Returns the counter and the runs.
+/// Increments a counter in a large closure, while another thread writes `written` once. Returns the counter and the
+/// attempts.
 fn increment_beside_a_write(written: &str, further_reads: u32) -> (u64, u32) {
-    let (_dir, store) = new_store(&spilling());
-    let mut runs = 0;
+    let (_dir, store) = new_store(&small_buffer());
+    let mut attempts = 0;
     let result = store.transaction(|txn| {
-        runs += 1;
+        attempts += 1;
         increment(txn, "counter")?;
         (0..further_reads).try_for_each(|number| txn.get(key(number)).map(drop))?;
-        if runs == 1 {
+        if attempts == 1 {
             put_from_another_thread(&store, written, 10);
         }
         fill(txn, "")?;
@@ -99,7 +100,7 @@ fn increment_beside_a_write(written: &str, further_reads: u32) -> (u64, u32) {
         txn.get("other")
     });
     assert_eq!(result.unwrap().is_some(), written == "other");
-    (number(store.get("counter").unwrap()), runs)
+    (number(store.get("counter").unwrap()), attempts)
 }
 
 #[test]
@@ -115,40 +116,40 @@ fn a_closure_runs_again_only_if_its_reads_may_be_outdated_when_it_becomes_exclus
 }
 
 #[test]
-fn a_closure_that_grows_in_its_second_run_or_ignores_the_conflict_runs_exclusively() {
-    let (_dir, store) = new_store(&spilling());
-    let mut runs = 0;
+fn a_closure_that_grows_in_its_second_attempt_or_ignores_the_conflict_runs_exclusively() {
+    let (_dir, store) = new_store(&small_buffer());
+    let mut attempts = 0;
     let result = store.transaction(|txn| {
-        runs += 1;
+        attempts += 1;
         let count = increment(txn, "counter")?;
-        if runs == 1 {
+        if attempts == 1 {
             put_from_another_thread(&store, "counter", 10);
         } else {
             let _ = fill(txn, "");
         }
         Ok::<_, Error>(count)
     });
-    assert_eq!((result, runs, contents(&store).len()), (Ok(11), 3, KEYS as usize + 1));
+    assert_eq!((result, attempts, contents(&store).len()), (Ok(11), 3, KEYS as usize + 1));
 }
 
 #[test]
 fn a_closure_with_many_reads_and_few_writes_is_serializable_and_blocks_no_write_at_first() {
-    let (_dir, store) = new_store(&spilling());
-    let mut runs = 0;
+    let (_dir, store) = new_store(&small_buffer());
+    let mut attempts = 0;
     let result = store.transaction(|txn| {
-        runs += 1;
+        attempts += 1;
         let sum = (0..KEYS).map(|index| txn.get(key(index)).map(number)).sum::<Result<u64>>()?;
-        if runs == 1 {
+        if attempts == 1 {
             put_from_another_thread(&store, &key(3), 10);
         }
         txn.put("sum", sum.to_be_bytes())
     });
-    assert_eq!((result, runs, number(store.get("sum").unwrap())), (Ok(()), 2, 10));
+    assert_eq!((result, attempts, number(store.get("sum").unwrap())), (Ok(()), 2, 10));
 }
 
 #[test]
 fn concurrent_transactions_of_all_kinds_lose_no_increment() {
-    let (_dir, store) = new_store(&spilling());
+    let (_dir, store) = new_store(&small_buffer());
     let kinds: [fn(&Store) -> Result<()>; 4] = [
         |store| store.transaction(|txn| increment(txn, "counter").map(drop)),
         |store| store.transaction(|txn| increment(txn, "counter").and_then(|_| fill(txn, ""))),
@@ -169,7 +170,7 @@ fn concurrent_transactions_of_all_kinds_lose_no_increment() {
 
 #[test]
 fn only_a_large_one_bypasses_the_log() {
-    let (dir, store) = new_store(&spilling().compression(false));
+    let (dir, store) = new_store(&small_buffer().compression(false));
     let is_logged = |text: &str| {
         let segments = files::log_files(&files::wal(dir.path()));
         let mut segments = segments.iter().filter_map(|path| std::fs::read(path).ok());
@@ -185,12 +186,13 @@ fn only_a_large_one_bypasses_the_log() {
 
 #[test]
 fn an_error_a_panic_a_drop_and_a_full_disk_leave_nothing() {
-    let (dir, store) = new_store(&spilling());
+    let (dir, store) = new_store(&small_buffer());
     store.put(key(1), "before").unwrap();
     let lease = store.grant_lease(TTL).unwrap();
     store.revoke_lease(lease).and(store.close()).unwrap();
     let file = Arc::new(FailingFile::open(&files::database(dir.path())));
-    let store = spilling().member_options(|member| member.database = Some(file.clone())).open(&dir).unwrap();
+    let store =
+        small_buffer().member_options(|member| member.database = Some(file.clone())).open(&dir).unwrap();
     let before = (store.revision(), contents(&store));
     let assert_unchanged = || {
         assert_eq!((store.revision(), contents(&store)), before);
@@ -226,11 +228,11 @@ fn an_error_a_panic_a_drop_and_a_full_disk_leave_nothing() {
 
 #[test]
 fn the_owner_gets_an_error_from_each_call_that_would_wait() {
-    let (dir, store) = new_store(&spilling());
+    let (dir, store) = new_store(&small_buffer());
     let lease = store.grant_lease(TTL).unwrap();
     store.put("old", "").unwrap();
     let check_calls = |txn: &mut Transaction| {
-        // The first call changes the tree, and the second one spills.
+        // The first call changes the tree, and the second one writes a sorted file.
         fill_in_order(txn, "").unwrap();
         let mut other = store.begin().unwrap();
         other.put("k", "").unwrap();
@@ -274,7 +276,7 @@ fn the_owner_gets_an_error_from_each_call_that_would_wait() {
 #[test]
 fn other_writes_and_the_expiry_of_leases_wait() {
     let clock = Clock::default();
-    let (_dir, store) = new_store(&clock.options().spill_bytes(4000));
+    let (_dir, store) = new_store(&clock.options().buffer_bytes(4000));
     let lease = store.grant_lease(TTL).unwrap();
     store.put_with_lease("leased", "", lease).unwrap();
     let mut outdated = store.begin().unwrap();
@@ -298,7 +300,7 @@ fn other_writes_and_the_expiry_of_leases_wait() {
 #[test]
 fn closing_on_another_thread_ends_the_transaction() {
     for fill in [fill, fill_in_order] {
-        let (dir, store) = new_store(&spilling());
+        let (dir, store) = new_store(&small_buffer());
         let mut txn = store.begin_exclusive().unwrap();
         fill(&mut txn, "").unwrap();
         thread::spawn(move || store.close()).join().unwrap().unwrap();
@@ -312,7 +314,7 @@ fn closing_on_another_thread_ends_the_transaction() {
 #[test]
 fn watchers_get_the_revision_whole_and_once_and_others_stay_up_to_date() {
     const MANY: u32 = 10_000;
-    let (_dir, store) = new_store(&small().spill_bytes(200_000).retention(Retention::All));
+    let (_dir, store) = new_store(&small().buffer_bytes(200_000).retention(Retention::All));
     let [mut all, mut last, mut quiet] =
         [KeyRange::from(..), KeyRange::key(key(MANY - 1)), KeyRange::key("quiet")]
             .map(|range| store.watch(range).unwrap());
@@ -337,7 +339,7 @@ fn watchers_get_the_revision_whole_and_once_and_others_stay_up_to_date() {
 
 #[test]
 fn the_retention_counts_its_writes_and_deletions() {
-    let (_dir, store) = new_store(&spilling().retention(Retention::None));
+    let (_dir, store) = new_store(&small_buffer().retention(Retention::None));
     store.transaction(|txn| fill(txn, &"v".repeat(6000))).unwrap();
     assert_eq!(store.oldest_revision(), Ok(2));
     store.transaction(|txn| (0..KEYS).try_for_each(|number| txn.delete(key(number)))).unwrap();
@@ -345,28 +347,28 @@ fn the_retention_counts_its_writes_and_deletions() {
 }
 
 #[test]
-fn spilled_keys_are_listed_and_have_their_leases() {
-    let (_dir, store) = new_store(&spilling());
+fn keys_in_sorted_files_are_listed_and_have_their_leases() {
+    let (_dir, store) = new_store(&small_buffer());
     let lease = store.grant_lease(TTL).unwrap();
     store
         .write(Batch::new().put_with_lease("deleted", "", lease).put_with_lease("stored", "", lease))
         .unwrap();
     let mut txn = store.begin_exclusive().unwrap();
-    txn.put_with_lease("spilled", "", lease).and(txn.delete("deleted")).and(fill(&mut txn, "")).unwrap();
-    assert_eq!((txn.contains("spilled"), txn.contains("deleted")), (Ok(true), Ok(false)));
-    assert_eq!(txn.entry("spilled").unwrap().unwrap().lease, Some(lease));
+    txn.put_with_lease("sorted", "", lease).and(txn.delete("deleted")).and(fill(&mut txn, "")).unwrap();
+    assert_eq!((txn.contains("sorted"), txn.contains("deleted")), (Ok(true), Ok(false)));
+    assert_eq!(txn.entry("sorted").unwrap().unwrap().lease, Some(lease));
     assert_eq!(txn.keys(..).rev().map(Result::unwrap).count(), KEYS as usize + 2);
-    for key in ["deleted", "spilled", "stored"] {
+    for key in ["deleted", "sorted", "stored"] {
         txn.put_keeping_lease(key, "new").unwrap();
     }
     txn.commit().unwrap();
-    assert_eq!(store.lease_keys(lease).unwrap(), [&b"spilled"[..], b"stored"]);
+    assert_eq!(store.lease_keys(lease).unwrap(), [&b"sorted"[..], b"stored"]);
 }
 
 #[test]
-fn an_iterator_continues_across_spills_and_the_change_of_its_view() {
+fn an_iterator_continues_across_new_sorted_files_and_the_change_of_its_view() {
     for is_backward in [false, true] {
-        let (_dir, store) = new_store(&spilling());
+        let (_dir, store) = new_store(&small_buffer());
         let keys = store.keyspace("keys").unwrap();
         store.transaction(|txn| fill(txn, "old")).unwrap();
         let last = if is_backward { key(0) } else { key(KEYS - 1) };
@@ -374,7 +376,7 @@ fn an_iterator_continues_across_spills_and_the_change_of_its_view() {
             let reader = txn.keyspace(&keys);
             let mut writer = txn.keyspace(&keys);
             let mut pairs = reader.range(..);
-            // The iterator finds this put in the buffer or in a run, depending on when it looks.
+            // The iterator finds this put in the buffer or in a sorted file, depending on when it looks.
             writer.put("00000100+", "own")?;
             let mut values = Vec::new();
             while let Some(pair) = if is_backward { pairs.next_back() } else { pairs.next() } {

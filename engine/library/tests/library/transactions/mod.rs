@@ -21,17 +21,17 @@ fn increment(txn: &mut Transaction, key: impl AsRef<[u8]>) -> Result<u64> {
     txn.put(key, next.to_be_bytes()).map(|()| next)
 }
 
-/// Runs `body` in the second run of a closure, which has the turn.
-fn in_second_run<T>(store: &Store, mut body: impl FnMut(&mut Transaction) -> Result<T>) -> Result<T> {
+/// Runs `body` in the second attempt of a closure, which has the turn.
+fn in_second_attempt<T>(store: &Store, mut body: impl FnMut(&mut Transaction) -> Result<T>) -> Result<T> {
     let mut is_first = true;
     let result = store.transaction(|txn| {
         if !std::mem::take(&mut is_first) {
             return body(txn).map(Some);
         }
-        increment(txn, "runs")?;
-        thread::scope(|scope| scope.spawn(|| store.put("runs", [0; 8])).join().unwrap()).map(|_| None)
+        increment(txn, "attempts")?;
+        thread::scope(|scope| scope.spawn(|| store.put("attempts", [0; 8])).join().unwrap()).map(|_| None)
     });
-    result.map(|value| value.expect("the first run has a conflict"))
+    result.map(|value| value.expect("the first attempt has a conflict"))
 }
 
 #[test]
@@ -39,8 +39,8 @@ fn a_closure_that_fails_or_panics_writes_nothing_and_blocks_nobody() {
     let (_dir, store) = new_store(&small());
     let failing = |txn: &mut Transaction| txn.put("k", "v").and(Err::<(), _>(Error::LeaseNotFound));
     assert_eq!(store.transaction(failing), Err(Error::LeaseNotFound));
-    assert_eq!(in_second_run(&store, failing), Err(Error::LeaseNotFound));
-    let panicking = || in_second_run(&store, |txn| txn.put("k", "v").map(|()| panic!("on purpose")));
+    assert_eq!(in_second_attempt(&store, failing), Err(Error::LeaseNotFound));
+    let panicking = || in_second_attempt(&store, |txn| txn.put("k", "v").map(|()| panic!("on purpose")));
     assert!(thread::scope(|scope| scope.spawn(panicking).join()).is_err());
     assert_eq!(store.get("k"), Ok(None));
     assert_eq!(store.transaction(|txn| increment(txn, "k")), Ok(1));
@@ -58,7 +58,7 @@ fn a_write_to_the_store_within_a_closure_is_an_error() {
         }
         other.put("k", "v")
     };
-    assert_eq!((store.transaction(body), in_second_run(&store, body)), (Ok(2), Ok(3)));
+    assert_eq!((store.transaction(body), in_second_attempt(&store, body)), (Ok(2), Ok(3)));
     assert_eq!(store.get("k"), Ok(None));
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use graven::{Error, LeaseId, Result, Store, Transaction};
 use mutants::TransactionFault;
 
-use super::{in_second_run, increment, number};
+use super::{in_second_attempt, increment, number};
 use crate::held_log::Log;
 use crate::setup::{new_store, small};
 
@@ -90,7 +90,7 @@ fn after_rejected_write(last: impl Fn(&mut Transaction) -> Result<u64>) -> (u64,
     (result.unwrap(), number(store.get("n").unwrap()))
 }
 
-/// The second run reads a key, and then its lease ends. Returns whether the transaction has acted on the key.
+/// The second attempt reads a key, and then its lease ends. Returns whether the transaction has acted on the key.
 fn commits_after_end_of_lease() -> bool {
     let (_dir, store) = new_store(&small());
     let lease = store.grant_lease(Duration::from_secs(3600)).unwrap();
@@ -102,7 +102,7 @@ fn commits_after_end_of_lease() -> bool {
         }
         Ok(())
     };
-    in_second_run(&store, body).unwrap();
+    in_second_attempt(&store, body).unwrap();
     store.get("protected").unwrap().is_some()
 }
 
@@ -134,13 +134,13 @@ fn a_closure_without_writes_runs_again_after_a_pending_key_with_a_lease() {
         sender.send(increment(txn, "n")?).unwrap();
         txn.put_with_lease("leased", "", lease)
     };
-    let mut runs = 0;
+    let mut attempts = 0;
     thread::scope(|scope| {
         log.while_pending(&store, || {
             scope.spawn(|| store.transaction(leased).unwrap());
             assert_eq!([(); 2].map(|()| seen.recv_timeout(test_support::TIMEOUT)), [Ok(1), Ok(2)]);
             let read = |txn: &mut Transaction| {
-                runs += 1;
+                attempts += 1;
                 if txn.get("leased")?.is_none() {
                     return txn.put("conflict", "");
                 }
@@ -150,11 +150,11 @@ fn a_closure_without_writes_runs_again_after_a_pending_key_with_a_lease() {
             store.transaction(read).unwrap();
         })
     });
-    assert_eq!(runs, 3);
+    assert_eq!(attempts, 3);
 }
 
-/// The queue has the end of a lease, and then a write of `n` = 2. A second run reads `n` and the lease's key, and ends
-/// with `end`. Returns whether its last run has seen both that write and that key.
+/// The queue has the end of a lease, and then a write of `n` = 2. A second attempt reads `n` and the lease's key, and
+/// ends with `end`. Returns whether its last attempt has seen both that write and that key.
 fn sees_ended_lease(
     has_key: impl Fn(&Transaction) -> Result<bool>,
     end: impl Fn(&mut Transaction) -> Result<()>,

@@ -36,7 +36,7 @@ fn writes_in_any_order_agree_with_a_map() {
         let mut writes = Writes::default();
         let mut model = Model::new();
         for step in 0..12_000_usize {
-            // A run begins with ascending, descending or random keys.
+            // A seed begins with ascending, descending or random keys.
             let number = match (step / 3000, seed % 3) {
                 (0, 0) => step,
                 (0, 1) => keys.len() - 1 - step,

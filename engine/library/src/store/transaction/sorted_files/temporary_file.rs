@@ -14,7 +14,7 @@ const WRITE_BYTES: usize = 64 << 10;
 
 /// A clone reads the pieces so far. Only the newest clone may append.
 #[derive(Clone)]
-pub(super) struct SpillFile {
+pub(super) struct TemporaryFile {
     pub(super) file: Arc<File>,
     /// The directory of the file, for errors.
     path: PathBuf,
@@ -30,18 +30,18 @@ pub(super) struct Location {
     checksum: u32,
 }
 
-impl SpillFile {
-    pub(super) fn create(store: &Store) -> Result<SpillFile> {
+impl TemporaryFile {
+    pub(super) fn create(store: &Store) -> Result<TemporaryFile> {
         let file = store.shared.member.create_unlinked_file().map_err(Error::from_member)?;
         let path = files::member(&store.shared.dir);
-        Ok(SpillFile { file: Arc::new(file), path, written_bytes: 0, unwritten: Vec::new() })
+        Ok(TemporaryFile { file: Arc::new(file), path, written_bytes: 0, unwritten: Vec::new() })
     }
 
     pub(super) fn len(&self) -> u64 {
         self.written_bytes + self.unwritten.len() as u64
     }
 
-    /// The piece can be read after [`SpillFile::flush`].
+    /// The piece can be read after [`TemporaryFile::flush`].
     pub(super) fn append(&mut self, bytes: &[u8]) -> Result<Location> {
         let len =
             u32::try_from(bytes.len()).expect("a piece has one value, or a few keys, and those are limited");

@@ -1,4 +1,4 @@
-//! A Bloom filter of a fixed size. It lets most reads of keys that a transaction has not written skip its runs.
+//! A Bloom filter of a fixed size. It lets most reads of keys that a transaction has not written skip its files.
 
 use std::hash::{DefaultHasher, Hasher as _};
 

@@ -1,4 +1,4 @@
-//! Steps through several runs at once. Of the writes of one key, only that of the newest run is seen.
+//! Steps through several files at once. Of the writes of one key, only that of the newest file is seen.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use engine::KeyRange;
 use mutants::fault;
 
-use super::run::{Run, RunCursor};
+use super::file::{FileCursor, SortedFile};
 use crate::Result;
 use crate::owned_iter::Side;
 use crate::store::transaction::writes::Write;
@@ -15,35 +15,36 @@ use crate::store::transaction::writes::Write;
 pub(in crate::store::transaction) struct Merge {
     range: KeyRange,
     side: Side,
-    /// Each is at a key of the range. The last one has the next key. Of those with one key, the newest run is the last.
+    /// Each is at a key of the range. The last one has the next key. Of those with one key, the newest file is the
+    /// last.
     sources: Vec<Source>,
-    searched_runs: u64,
+    searched_files: u64,
 }
 
 struct Source {
-    cursor: RunCursor,
-    /// It is higher for a newer run.
+    cursor: FileCursor,
+    /// It is higher for a newer file.
     number: usize,
 }
 
 impl Merge {
-    /// The runs are ordered from the oldest to the newest. The range must be half-open.
-    pub(super) fn new(runs: &[Arc<Run>], range: &KeyRange, side: Side) -> Result<Merge> {
-        let mut merge = Merge { range: range.clone(), side, sources: Vec::new(), searched_runs: 0 };
-        for (number, run) in runs.iter().enumerate().filter(|(_, run)| run.overlaps(range)) {
+    /// The files are ordered from the oldest to the newest. The range must be half-open.
+    pub(super) fn new(files: &[Arc<SortedFile>], range: &KeyRange, side: Side) -> Result<Merge> {
+        let mut merge = Merge { range: range.clone(), side, sources: Vec::new(), searched_files: 0 };
+        for (number, file) in files.iter().enumerate().filter(|(_, file)| file.overlaps(range)) {
             let cursor = match side {
-                Side::Front => RunCursor::at_or_after(run, &range.start)?,
-                Side::Back => RunCursor::before(run, &range.end)?,
+                Side::Front => FileCursor::at_or_after(file, &range.start)?,
+                Side::Back => FileCursor::before(file, &range.end)?,
             };
-            fault!(ExclusiveFault::PrefersOlderRun, let number = runs.len() - number);
-            merge.searched_runs += 1;
+            fault!(ExclusiveFault::PrefersOlderFile, let number = files.len() - number);
+            merge.searched_files += 1;
             merge.insert(Source { cursor, number });
         }
         Ok(merge)
     }
 
-    pub(super) fn searched_runs(&self) -> u64 {
-        self.searched_runs
+    pub(super) fn searched_files(&self) -> u64 {
+        self.searched_files
     }
 
     /// The next key, if any.
@@ -61,7 +62,7 @@ impl Merge {
         self.sources.last().expect("there is a next key").cursor.write()
     }
 
-    /// Passes the next key in all runs.
+    /// Passes the next key in all files.
     pub(in crate::store::transaction) fn advance(&mut self) -> Result<()> {
         let Some(newest) = self.sources.pop() else { return Ok(()) };
         while let Some(hidden) = self.sources.pop_if(|older| older.cursor.key() == newest.cursor.key()) {

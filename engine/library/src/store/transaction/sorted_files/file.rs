@@ -1,4 +1,4 @@
-//! A run: writes in key order in a temporary file, as a B+tree that is written once, from its leaves up.
+//! A sorted file: writes in key order in a temporary file, as a B+tree that is written once, from its leaves up.
 //!
 //! A block is a list of cells. Each has the lengths of its key and its payload, and then both. In a branch, the key is
 //! the last one of a child, and the payload is the child's [`Location`]. In a leaf, the payload is a write:
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _};
 use engine::{End, KeyRange};
 
-use super::file::{Location, SpillFile};
+use super::temporary_file::{Location, TemporaryFile};
 use crate::owned_iter::Side;
 use crate::store::transaction::writes::Write;
 use crate::{LeaseId, Result};
@@ -29,8 +29,8 @@ const INLINE: u8 = 0;
 const SEPARATE: u8 = 1;
 
 /// It has at least one write.
-pub(super) struct Run {
-    pub(super) file: SpillFile,
+pub(super) struct SortedFile {
+    pub(super) storage: TemporaryFile,
     root: Arc<Block>,
     /// The number of blocks from the root to a leaf.
     height: usize,
@@ -39,8 +39,8 @@ pub(super) struct Run {
     pub(super) level: u32,
 }
 
-pub(super) struct RunWriter {
-    file: SpillFile,
+pub(super) struct FileWriter {
+    storage: TemporaryFile,
     /// The unfinished block of each level, from the leaf up.
     open_blocks: Vec<Block>,
     first_key: Vec<u8>,
@@ -48,10 +48,10 @@ pub(super) struct RunWriter {
     payload: Vec<u8>,
 }
 
-/// A position in a run.
-pub(super) struct RunCursor {
-    run: Arc<Run>,
-    /// Each block from the root to the leaf, with the index of a cell. It is empty beyond the ends of the run.
+/// A position in a file.
+pub(super) struct FileCursor {
+    file: Arc<SortedFile>,
+    /// Each block from the root to the leaf, with the index of a cell. It is empty beyond the ends of the file.
     path: Vec<(Arc<Block>, usize)>,
 }
 
@@ -62,9 +62,9 @@ struct Block {
     offsets: Vec<usize>,
 }
 
-impl Run {
+impl SortedFile {
     pub(super) fn blocks(&self) -> u64 {
-        self.file.len() / BLOCK_BYTES as u64 + 1
+        self.storage.len() / BLOCK_BYTES as u64 + 1
     }
 
     pub(super) fn may_contain(&self, key: &[u8]) -> bool {
@@ -82,20 +82,25 @@ impl Run {
     }
 }
 
-impl RunWriter {
-    pub(super) fn new(file: SpillFile) -> RunWriter {
-        RunWriter { file, open_blocks: Vec::new(), first_key: Vec::new(), payload: Vec::new() }
+impl FileWriter {
+    pub(super) fn new(storage: TemporaryFile) -> FileWriter {
+        FileWriter { storage, open_blocks: Vec::new(), first_key: Vec::new(), payload: Vec::new() }
     }
 
-    /// Begins with the writes of `run`, and shares its file. That run stays valid, but must not be continued again.
-    pub(super) fn continuing(run: &Arc<Run>) -> Result<RunWriter> {
+    /// Begins with the writes of `file`, and shares its storage. That `SortedFile` stays valid, but must not be
+    /// continued again.
+    pub(super) fn continuing(file: &Arc<SortedFile>) -> Result<FileWriter> {
         // The blocks on the path to the last key are opened again, so their parents must no longer refer to them.
-        let last = RunCursor::at_or_after(run, run.root.last_key())?;
+        let last = FileCursor::at_or_after(file, file.root.last_key())?;
         let mut open_blocks = Vec::from_iter(last.path.iter().rev().map(|(block, _)| Block::clone(block)));
         for branch in &mut open_blocks[1..] {
             branch.pop();
         }
-        Ok(RunWriter { open_blocks, first_key: run.first_key.clone(), ..RunWriter::new(run.file.clone()) })
+        Ok(FileWriter {
+            open_blocks,
+            first_key: file.first_key.clone(),
+            ..FileWriter::new(file.storage.clone())
+        })
     }
 
     /// The keys must ascend.
@@ -112,7 +117,7 @@ impl RunWriter {
                 payload.put_slice(value);
             } else {
                 payload.put_u8(SEPARATE);
-                payload.put_slice(&self.file.append(value)?.encode());
+                payload.put_slice(&self.storage.append(value)?.encode());
             }
         }
         self.push_cell(0, key, &payload)?;
@@ -121,16 +126,16 @@ impl RunWriter {
     }
 
     /// Call it after at least one write.
-    pub(super) fn finish(mut self, level: u32) -> Result<Run> {
+    pub(super) fn finish(mut self, level: u32) -> Result<SortedFile> {
         // Writing a block adds a cell to its parent, which may add a level.
         let mut height = 1;
         while height < self.open_blocks.len() {
             self.write_block(height - 1)?;
             height += 1;
         }
-        self.file.flush()?;
-        let root = Arc::new(self.open_blocks.pop().expect("the run has a write"));
-        Ok(Run { file: self.file, root, height, first_key: self.first_key, level })
+        self.storage.flush()?;
+        let root = Arc::new(self.open_blocks.pop().expect("the file has a write"));
+        Ok(SortedFile { storage: self.storage, root, height, first_key: self.first_key, level })
     }
 
     fn push_cell(&mut self, depth: usize, key: &[u8], payload: &[u8]) -> Result<()> {
@@ -148,7 +153,7 @@ impl RunWriter {
 
     fn write_block(&mut self, depth: usize) -> Result<()> {
         let mut block = std::mem::take(&mut self.open_blocks[depth]);
-        let location = self.file.append(&block.bytes)?;
+        let location = self.storage.append(&block.bytes)?;
         self.push_cell(depth + 1, block.last_key(), &location.encode())?;
         block.bytes.clear();
         block.offsets.clear();
@@ -157,29 +162,29 @@ impl RunWriter {
     }
 }
 
-impl RunCursor {
+impl FileCursor {
     /// At the first key that is not below `key`.
-    pub(super) fn at_or_after(run: &Arc<Run>, key: &[u8]) -> Result<RunCursor> {
-        let mut cursor = RunCursor { run: Arc::clone(run), path: Vec::with_capacity(run.height) };
-        if key <= run.root.last_key() {
+    pub(super) fn at_or_after(file: &Arc<SortedFile>, key: &[u8]) -> Result<FileCursor> {
+        let mut cursor = FileCursor { file: Arc::clone(file), path: Vec::with_capacity(file.height) };
+        if key <= file.root.last_key() {
             cursor.descend(|block| block.first_not_below(key))?;
         }
         Ok(cursor)
     }
 
     /// At the last key before the end of a half-open range.
-    pub(super) fn before(run: &Arc<Run>, end: &End) -> Result<RunCursor> {
+    pub(super) fn before(file: &Arc<SortedFile>, end: &End) -> Result<FileCursor> {
         if let End::Before(end) = end
-            && &end[..] <= run.root.last_key()
+            && &end[..] <= file.root.last_key()
         {
-            let mut cursor = RunCursor::at_or_after(run, end)?;
+            let mut cursor = FileCursor::at_or_after(file, end)?;
             cursor.advance(Side::Back)?;
             return Ok(cursor);
         }
-        RunCursor::at_or_after(run, run.root.last_key())
+        FileCursor::at_or_after(file, file.root.last_key())
     }
 
-    /// `None` beyond the ends of the run.
+    /// `None` beyond the ends of the file.
     pub(super) fn key(&self) -> Option<&[u8]> {
         let (leaf, index) = self.path.last()?;
         Some(leaf.key(*index))
@@ -197,7 +202,7 @@ impl RunCursor {
         let lease = LeaseId::new(payload.get_i64_le());
         let value = match payload.get_u8() {
             INLINE => Cow::Borrowed(payload),
-            _ => self.run.file.read(Location::decode(payload))?.into(),
+            _ => self.file.storage.read(Location::decode(payload))?.into(),
         };
         Ok(Write { value: Some(value), lease })
     }
@@ -220,11 +225,11 @@ impl RunCursor {
 
     /// Extends the path to a leaf. `choose` returns the index in each new block.
     fn descend(&mut self, choose: impl Fn(&Block) -> usize) -> Result<()> {
-        while self.path.len() < self.run.height {
+        while self.path.len() < self.file.height {
             let block = if self.path.is_empty() {
-                Arc::clone(&self.run.root)
+                Arc::clone(&self.file.root)
             } else {
-                let bytes = self.run.file.read(Location::decode(self.payload()))?;
+                let bytes = self.file.storage.read(Location::decode(self.payload()))?;
                 Arc::new(Block::decode(bytes))
             };
             let index = choose(&block);

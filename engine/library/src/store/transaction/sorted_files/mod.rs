@@ -1,0 +1,222 @@
+//! The writes of an exclusive transaction that no longer fit into its memory.
+//!
+//! Each full buffer becomes a *sorted file*: a temporary file with writes in key order, and an index (`file.rs`). A
+//! newer file hides an older one, and reads find a key's last write there (`merge.rs`). Only the commit passes the
+//! writes to the tree, in key order. So it changes each key once, as a small transaction does, and writes each leaf
+//! about once.
+//!
+//! ```text
+//!   reads:    buffer -> newest file -> ... -> oldest file -> view
+//!   commit:   buffer + all files, merged -> tree
+//! ```
+//!
+//! A buffer whose keys all follow those of the newest file continues that file, so a load in key order has only one.
+//!
+//! A merge needs one path of blocks for each file. So [`MERGE_WIDTH`] files of one level are merged into one of the
+//! next, and the number of files grows only with the logarithm of the size. The files have no names, so a crash leaves
+//! nothing.
+
+mod file;
+mod filter;
+mod merge;
+mod temporary_file;
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, OnceCell};
+use std::sync::Arc;
+
+use engine::{End, KeyRange};
+
+use super::writes::Write;
+use crate::Result;
+use crate::owned_iter::Side;
+use crate::store::Store;
+use file::{FileCursor, FileWriter, SortedFile};
+use filter::KeyFilter;
+pub(super) use merge::Merge;
+use temporary_file::TemporaryFile;
+
+/// Each level copies every write once more, and may leave one file fewer than this to each read.
+const MERGE_WIDTH: usize = 16;
+/// Copying a block in a merge takes about as long as this many searches in a file.
+const SEARCHES_PER_MERGED_BLOCK: u64 = 4;
+/// The filter's memory does not grow with the keys. This much serves about 30 million keys well.
+const MAX_FILTER_BYTES: usize = 32 << 20;
+
+/// The sorted files of a transaction.
+#[derive(Default)]
+pub(super) struct SortedFiles {
+    /// From the oldest to the newest. Their levels do not rise.
+    files: Vec<Arc<SortedFile>>,
+    /// Has all keys of the files. The first read within their key ranges builds it, so a transaction without reads has
+    /// none.
+    filter: OnceCell<KeyFilter>,
+    filter_bytes: usize,
+    /// The searches that a single file would have saved since the last merge of all files.
+    extra_searches: Cell<u64>,
+}
+
+/// See [`SortedFiles::frozen`].
+pub(super) struct FrozenFiles(Vec<Arc<SortedFile>>);
+
+/// Writes the newest file of a [`SortedFiles`].
+pub(super) struct NewFile<'s> {
+    store: &'s Store,
+    sorted_files: &'s mut SortedFiles,
+    /// It is created for the first write.
+    writer: Option<FileWriter>,
+    /// The writer continues the newest file, which it then replaces.
+    is_continuation: bool,
+}
+
+impl SortedFiles {
+    pub(super) fn is_empty(&self) -> bool {
+        self.files.is_empty()
+    }
+
+    /// The last write of a key.
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Write<'static>>> {
+        if !self.may_contain(key)? {
+            return Ok(None);
+        }
+        let mut searches = 0;
+        let mut found = None;
+        for file in self.files.iter().rev().filter(|file| file.may_contain(key)) {
+            searches += 1;
+            let cursor = FileCursor::at_or_after(file, key)?;
+            if cursor.key() == Some(key) {
+                found = Some(cursor.write()?.into_owned());
+                break;
+            }
+        }
+        self.count_searches(searches);
+        Ok(found)
+    }
+
+    /// The last writes of the keys in a half-open range. Later files do not change the result.
+    pub(super) fn range(&self, range: &KeyRange, side: Side) -> Result<Merge> {
+        let has_one_key =
+            matches!(&range.end, End::Before(end) if end.strip_suffix(b"\0") == Some(&range.start));
+        if has_one_key && !self.may_contain(&range.start)? {
+            return Merge::new(&[], range, side);
+        }
+        let merge = Merge::new(&self.files, range, side)?;
+        self.count_searches(merge.searched_files());
+        Ok(merge)
+    }
+
+    /// The files so far, to read them while a new one is written.
+    pub(super) fn frozen(&self) -> FrozenFiles {
+        FrozenFiles(self.files.clone())
+    }
+
+    /// The last write of each key, in key order.
+    pub(super) fn into_merge(self) -> Result<Merge> {
+        Merge::new(&self.files, &KeyRange::all(), Side::Front)
+    }
+
+    pub(super) fn begin_file<'s>(&'s mut self, store: &'s Store) -> NewFile<'s> {
+        self.filter_bytes = (store.shared.sequencer.buffer_bytes / 2).min(MAX_FILTER_BYTES);
+        NewFile { store, sorted_files: self, writer: None, is_continuation: false }
+    }
+
+    /// Merges all files once the searches in several of them have taken as long as that will.
+    pub(super) fn merge_for_reads(&mut self, store: &Store) {
+        let blocks: u64 = self.files.iter().map(|file| file.blocks()).sum();
+        if self.files.len() < 2 || self.extra_searches.get() < SEARCHES_PER_MERGED_BLOCK * blocks {
+            return;
+        }
+        self.extra_searches.set(0);
+        // After an error, such as on a full disk, the files are unchanged. Reads then only stay slower.
+        let _ = self.merge_from(store, 0, self.files[0].level);
+    }
+
+    fn may_contain(&self, key: &[u8]) -> Result<bool> {
+        if let Some(filter) = self.filter.get() {
+            return Ok(filter.may_contain(key));
+        }
+        if !self.files.iter().any(|file| file.may_contain(key)) {
+            return Ok(false);
+        }
+        let filter = self.build_filter()?;
+        Ok(self.filter.get_or_init(|| filter).may_contain(key))
+    }
+
+    fn build_filter(&self) -> Result<KeyFilter> {
+        let mut filter = KeyFilter::new(self.filter_bytes);
+        let mut merge = Merge::new(&self.files, &KeyRange::all(), Side::Front)?;
+        while let Some(key) = merge.key() {
+            filter.insert(key);
+            merge.advance()?;
+        }
+        Ok(filter)
+    }
+
+    fn count_searches(&self, searches: u64) {
+        self.extra_searches.set(self.extra_searches.get() + searches.saturating_sub(1));
+    }
+
+    fn merge_full_levels(&mut self, store: &Store) -> Result<()> {
+        while let Some(first) = self.files.len().checked_sub(MERGE_WIDTH) {
+            let level = self.files[first].level;
+            if self.files[first..].iter().any(|file| file.level != level) {
+                break;
+            }
+            self.merge_from(store, first, level + 1)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the file `first` and all newer ones by one file.
+    fn merge_from(&mut self, store: &Store, first: usize, level: u32) -> Result<()> {
+        let mut writer = FileWriter::new(TemporaryFile::create(store)?);
+        let mut merge = Merge::new(&self.files[first..], &KeyRange::all(), Side::Front)?;
+        while let Some(key) = merge.key() {
+            writer.push(key, &merge.write()?)?;
+            merge.advance()?;
+        }
+        let file = writer.finish(level)?;
+        self.files.truncate(first);
+        self.files.push(Arc::new(file));
+        Ok(())
+    }
+}
+
+impl FrozenFiles {
+    /// See [`SortedFiles::range`].
+    pub(super) fn range(&self, range: &KeyRange, side: Side) -> Result<Merge> {
+        Merge::new(&self.0, range, side)
+    }
+}
+
+impl NewFile<'_> {
+    /// The keys must ascend.
+    pub(super) fn push(&mut self, key: &[u8], write: &Write<'_>) -> Result<()> {
+        let writer = match &mut self.writer {
+            Some(writer) => writer,
+            None => {
+                let earlier = self.sorted_files.files.last().filter(|file| file.ends_before(key));
+                self.is_continuation = earlier.is_some();
+                self.writer.insert(match earlier {
+                    Some(file) => FileWriter::continuing(file)?,
+                    None => FileWriter::new(TemporaryFile::create(self.store)?),
+                })
+            }
+        };
+        if let Some(filter) = self.sorted_files.filter.get_mut() {
+            filter.insert(key);
+        }
+        writer.push(key, write)
+    }
+
+    pub(super) fn finish(self) -> Result<()> {
+        let Some(writer) = self.writer else { return Ok(()) };
+        if let Some(newest) = self.sorted_files.files.last_mut().filter(|_| self.is_continuation) {
+            *newest = Arc::new(writer.finish(newest.level)?);
+            return Ok(());
+        }
+        self.sorted_files.files.push(Arc::new(writer.finish(0)?));
+        self.sorted_files.merge_full_levels(self.store)
+    }
+}
