@@ -79,7 +79,7 @@ pub struct ExtentWriteDone {
 }
 
 impl ExtentWrite {
-    fn of(early: btree::EarlyWrite) -> ExtentWrite {
+    pub(super) fn of(early: btree::EarlyWrite) -> ExtentWrite {
         ExtentWrite { early: Some(Box::new(early)), compression: None }
     }
 

@@ -7,7 +7,7 @@
 //! Its changes are reported neither by [`Store::take_changes`] nor in any other way. They are in the history.
 
 use super::layout::state::State;
-use super::{Applied, Store, View, Write};
+use super::{Applied, ExtentWrite, ExtentWriteDone, Store, View, Write};
 use crate::error::Error;
 
 /// The exclusive write in progress. The counters from before it are those of the published view.
@@ -74,6 +74,22 @@ impl Store {
         self.assert_no_partial_write();
         self.close_tail_or_poison()?;
         self.tree.spill()
+    }
+
+    /// Starts an early write of all closed extents that are in memory. `None` if there are none. Until
+    /// [`Store::end_exclusive_extents`], the exclusive write may continue, but must not spill, commit or abort.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn begin_exclusive_extents(&mut self) -> Option<ExtentWrite> {
+        self.assert_no_partial_write();
+        self.tree.begin_value_spill().map(ExtentWrite::of)
+    }
+
+    /// Points the exclusive write at the written extents, or returns their error, which is as in [`Store::spill`].
+    #[doc(hidden)]
+    pub fn end_exclusive_extents(&mut self, result: Result<ExtentWriteDone, Error>) -> Result<(), Error> {
+        let done = result.inspect_err(|_| self.tree.take_back_borrowed())?;
+        self.end_extents(done)
     }
 
     fn close_tail_or_poison(&mut self) -> Result<(), Error> {

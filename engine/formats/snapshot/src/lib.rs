@@ -26,10 +26,10 @@ mod name_key;
 mod new_directory;
 mod new_member;
 mod restore;
+mod restore_writer;
 mod save;
 mod secrets;
 mod sole_member;
-mod spill;
 mod stored;
 mod stream;
 
@@ -43,14 +43,14 @@ pub use meta::SnapshotMeta;
 pub use name_key::name_key;
 pub use new_member::{InitialLog, NewMember};
 pub use restore::{Compacted, compact, restore};
+#[doc(hidden)]
+pub use restore_writer::RestoreWriter;
+pub use restore_writer::checkpoint_if_needed;
 pub use save::SnapshotWriter;
 #[doc(hidden)]
 pub use secrets::is_secret_record;
 #[doc(hidden)]
 pub use sole_member::restore_sole_member;
-#[doc(hidden)]
-pub use spill::Spill;
-pub use spill::checkpoint_if_needed;
 #[doc(hidden)]
 pub use stored::restore_stored;
 pub use stream::restore_stream;

@@ -6,7 +6,7 @@ use bolt::{Entry, Reader, Source};
 use engine::{EtcdRecord, Revision, Store, SystemBucket};
 use prost::Message as _;
 
-use crate::spill::{Spill, checkpoint_if_needed};
+use crate::restore_writer::{RestoreWriter, checkpoint_if_needed};
 use crate::{Error, name_key};
 
 /// The newest minor version of etcd whose storage is supported.
@@ -127,7 +127,7 @@ pub(crate) fn restore_history<T>(
     records: impl FnOnce(Each<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let mut previous = None;
-    let mut spill = Spill::start()?;
+    let mut writer = RestoreWriter::start()?;
     let imported = records(&mut |key, stored| {
         let (revision, tombstone) = revision_of(key).ok_or_else(|| invalid_record("key", key))?;
         if previous.is_some_and(|previous| revision <= previous) {
@@ -135,12 +135,12 @@ pub(crate) fn restore_history<T>(
         }
         previous = Some(revision);
         store.import_record(EtcdRecord { revision, tombstone, stored })?;
-        spill.after_change(store)
+        writer.after_change(store)
     });
     // Reports a failed write first, because it is the cause of the store's later errors.
-    spill.wait(store)?;
+    writer.wait(store)?;
     let imported = imported?;
-    spill.finish(store)?;
+    writer.finish(store)?;
     Ok(imported)
 }
 

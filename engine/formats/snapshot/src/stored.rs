@@ -7,7 +7,7 @@ use engine::{ImportError, Store, StoredImport, SystemBucket, View};
 use prost::Message as _;
 
 use crate::restore::{is_alarm, is_lease};
-use crate::spill::Spill;
+use crate::restore_writer::RestoreWriter;
 use crate::{Error, name_key};
 
 /// Shorter than most extents, which then bypass the buffer.
@@ -18,10 +18,10 @@ const READ_BYTES: usize = 4 << 10;
 #[doc(hidden)]
 pub fn restore_stored(stream: impl Read, store: &mut Store) -> Result<(), Error> {
     let mut import = StoredImport::begin(BufReader::with_capacity(READ_BYTES, stream)).map_err(convert)?;
-    let mut spill = Spill::for_sorted_keys()?;
-    let imported = import_all(&mut import, store, &mut spill);
+    let mut writer = RestoreWriter::for_sorted_keys()?;
+    let imported = import_all(&mut import, store, &mut writer);
     // Reports a failed write first, because it is the cause of the store's later errors.
-    spill.wait(store)?;
+    writer.wait(store)?;
     imported?;
     import.finish(store).map_err(convert)?;
     check_system_buckets(&store.reader().view())
@@ -30,10 +30,10 @@ pub fn restore_stored(stream: impl Read, store: &mut Store) -> Result<(), Error>
 fn import_all(
     import: &mut StoredImport<impl Read>,
     store: &mut Store,
-    spill: &mut Spill,
+    writer: &mut RestoreWriter,
 ) -> Result<(), Error> {
     while import.import_next(store).map_err(convert)? {
-        spill.after_change(store)?;
+        writer.after_change(store)?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use api::{leasepb, mvccpb};
 use engine::{Revision, Store, SystemBucket};
 use prost::Message as _;
-use snapshot::{Compacted, Spill};
+use snapshot::{Compacted, RestoreWriter};
 
 use crate::catalog::Name;
 use crate::effects::{BUCKETS, Effect, Entry, Source};
@@ -28,7 +28,7 @@ pub struct Restored {
 
 pub(crate) struct Replay<'s> {
     store: &'s mut Store,
-    spill: Spill,
+    writer: RestoreWriter,
     /// In history time.
     target: Target,
     timeline: &'s Timeline,
@@ -44,7 +44,7 @@ impl<'s> Replay<'s> {
     pub(crate) fn new(store: &'s mut Store, target: Target, timeline: &'s Timeline) -> Result<Self> {
         Ok(Replay {
             store,
-            spill: Spill::start()?,
+            writer: RestoreWriter::start()?,
             target,
             timeline,
             at: Point::default(),
@@ -81,11 +81,11 @@ impl<'s> Replay<'s> {
 
     /// Reports a failed write, which is the cause of the store's later errors.
     pub(crate) fn wait_for_writes(&mut self) -> Result<()> {
-        Ok(self.spill.wait(self.store)?)
+        Ok(self.writer.wait(self.store)?)
     }
 
     pub(crate) fn finish(mut self, compacted: Compacted) -> Result<Restored> {
-        self.spill.finish(self.store)?;
+        self.writer.finish(self.store)?;
         let revision = self.store.revision();
         snapshot::compact(self.store, self.store.compact_revision(), compacted)?;
         self.store.checkpoint_now()?;
@@ -200,11 +200,11 @@ impl<'s> Replay<'s> {
             }
             Effect::Compact(revision) if revision > newest => return Err(self.malformed()),
             Effect::Compact(revision) => {
-                self.spill.finish(self.store)?;
+                self.writer.finish(self.store)?;
                 snapshot::compact(self.store, revision, Compacted::AsSaved)?;
             }
         }
-        Ok(self.spill.after_change(self.store)?)
+        Ok(self.writer.after_change(self.store)?)
     }
 
     fn malformed(&self) -> Error {

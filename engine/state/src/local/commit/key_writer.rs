@@ -6,15 +6,15 @@
 use std::sync::mpsc;
 use std::thread::{self, Scope, ScopedJoinHandle};
 
-use engine::{End, ExtentSpill, ExtentSpillDone, KeyRange, MAX_PUT_BYTES, SystemBucket};
+use engine::{End, ExtentWrite, ExtentWriteDone, KeyRange, MAX_PUT_BYTES, SystemBucket};
 
 use super::Committer;
 use super::exclusive::KeysToDelete;
 use crate::kv::Operation;
 use crate::local::Error;
 
-/// Extents are spilled once they take this fraction of the memory for changes, or this many bytes. The commit waits for
-/// the last part.
+/// Extents are written early once they take this fraction of the memory for changes, or this many bytes. The commit
+/// waits for the last part.
 const EXTENTS_DIVISOR: usize = 4;
 const MAX_EXTENT_BYTES: usize = 16 << 20;
 /// The extents that earlier calls have left are worth a thread at this size.
@@ -24,30 +24,30 @@ const MIN_EARLIER_EXTENT_BYTES: usize = 2 << 20;
 const CHECK_INTERVAL_BYTES: usize = 64 << 10;
 const LEAF_BYTES: usize = 4096;
 
-type SpillResult = Result<ExtentSpillDone, engine::Error>;
+type ExtentResult = Result<ExtentWriteDone, engine::Error>;
 
 /// See [`Exclusive::write_keys`](crate::local::Exclusive::write_keys). After an error, all its calls return that error.
 #[doc(hidden)]
 pub struct KeyWriter<'scope, 'env> {
     committer: &'scope mut Committer,
     scope: &'scope Scope<'scope, 'env>,
-    /// The thread that spills extents.
-    spilling: Option<ScopedJoinHandle<'scope, SpillResult>>,
+    /// The thread that writes extents.
+    thread: Option<ScopedJoinHandle<'scope, ExtentResult>>,
     /// About the most memory that the writes since the last check have taken.
     unchecked_bytes: usize,
     error: Option<Error>,
 }
 
 impl Committer {
-    /// No spill is in progress when this returns.
+    /// No early write is in progress when this returns.
     pub(in crate::local) fn write_keys<T>(
         &mut self,
         call: impl FnOnce(&mut KeyWriter<'_, '_>) -> T,
     ) -> Result<T, Error> {
         thread::scope(|scope| {
             let mut writer =
-                KeyWriter { committer: self, scope, spilling: None, unchecked_bytes: 0, error: None };
-            writer.spill_earlier_extents()?;
+                KeyWriter { committer: self, scope, thread: None, unchecked_bytes: 0, error: None };
+            writer.begin_earlier_extents()?;
             let result = call(&mut writer);
             writer.finish().map(|()| result)
         })
@@ -127,7 +127,7 @@ impl KeyWriter<'_, '_> {
         self.make_room()
     }
 
-    /// Begins to spill the closed extents if they are many. Spills all changes if they have reached the limit.
+    /// Begins to write the closed extents if they are many. Spills all changes if they have reached the limit.
     fn make_room(&mut self) -> Result<(), Error> {
         self.unchecked_bytes = 0;
         // Closing waits for the call of the committer.
@@ -140,62 +140,63 @@ impl KeyWriter<'_, '_> {
             self.committer.spill_if_needed()?;
         } else if backlog.whole_bytes >= (limit / EXTENTS_DIVISOR).min(MAX_EXTENT_BYTES) {
             self.wait_for_extents()?;
-            self.spill_extents()?;
+            self.begin_extents()?;
         }
         Ok(())
     }
 
-    /// The end of a call waits for the spill in progress. One that begins with the call has the most time.
-    fn spill_earlier_extents(&mut self) -> Result<(), Error> {
+    /// The end of a call waits for the early write in progress. One that begins with the call has the most time.
+    fn begin_earlier_extents(&mut self) -> Result<(), Error> {
         let backlog = self.committer.machine.state().store().checkpoint_backlog();
         if backlog.whole_bytes < MIN_EARLIER_EXTENT_BYTES {
             return Ok(());
         }
-        self.spill_extents()
+        self.begin_extents()
     }
 
-    fn spill_extents(&mut self) -> Result<(), Error> {
+    fn begin_extents(&mut self) -> Result<(), Error> {
         let store = self.committer.machine.state_mut().store_for_exclusive();
-        let Some(spill) = store.begin_extent_spill() else { return Ok(()) };
+        let Some(extents) = store.begin_exclusive_extents() else { return Ok(()) };
 
         // The thread gets its work only once it exists, because a failed start drops the closure.
-        let (sender, receiver) = mpsc::sync_channel::<ExtentSpill>(1);
+        let (sender, receiver) = mpsc::sync_channel::<ExtentWrite>(1);
         let run = move || {
             // All writes wait for the transaction.
             threads::set_paced(false);
-            receiver.recv().expect("a thread that has started gets its work").run()
+            receiver.recv().expect("a thread that has started gets its work").run(&mut |_| ())
         };
         match threads::spawn_scoped(threads::Kind::Job, self.scope, run) {
             Ok(thread) => {
-                sender.send(spill).expect("the thread waits for its work");
-                self.spilling = Some(thread);
+                sender.send(extents).expect("the thread waits for its work");
+                self.thread = Some(thread);
                 Ok(())
             }
-            Err(_) => self.end_spill(spill.run()),
+            Err(_) => self.end_extents(extents.run(&mut |_| ())),
         }
     }
 
     fn wait_for_extents(&mut self) -> Result<(), Error> {
         match self.join() {
-            Some(result) => self.end_spill(result),
+            Some(result) => self.end_extents(result),
             None => Ok(()),
         }
     }
 
-    fn join(&mut self) -> Option<SpillResult> {
-        let thread = self.spilling.take()?;
+    fn join(&mut self) -> Option<ExtentResult> {
+        let thread = self.thread.take()?;
         Some(thread.join().unwrap_or_else(|panicked| std::panic::resume_unwind(panicked)))
     }
 
-    fn end_spill(&mut self, result: SpillResult) -> Result<(), Error> {
-        self.committer.write_database(|store| store.end_extent_spill(result))
+    fn end_extents(&mut self, result: ExtentResult) -> Result<(), Error> {
+        self.committer.write_database(|store| store.end_exclusive_extents(result))
     }
 
-    /// Returns the first error, unless the spill in progress has a failure of the storage.
+    /// Returns the first error, unless the early write in progress has a failure of the storage.
     fn finish(mut self) -> Result<(), Error> {
         let written = self.unless_failed(KeyWriter::make_room);
         if written.as_ref().is_err_and(Error::is_storage_failure) {
-            // The store must not be changed any more. If the spill has poisoned the tree, its error names the cause.
+            // The store must not be changed any more. If the early write has poisoned the tree, its error names the
+            // cause.
             return match self.join() {
                 Some(Err(cause @ (engine::Error::Io { .. } | engine::Error::Damaged { .. }))) => {
                     Err(self.committer.shared.paths.of_engine(cause))
@@ -205,7 +206,7 @@ impl KeyWriter<'_, '_> {
         }
         match self.wait_for_extents() {
             Err(error) if error.is_storage_failure() => Err(error),
-            spilled => written.and(spilled),
+            ended => written.and(ended),
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::local::{Exclusive, KeyWriter};
 
 /// With this limit, every spill writes all changes.
 const MEMORY_BYTES: usize = 256 << 10;
-/// With this one, another thread spills each closed extent.
+/// With this one, another thread writes each closed extent.
 const MEMORY_BYTES_FOR_EXTENTS: usize = 384 << 10;
 
 /// The value and the lease of each key.

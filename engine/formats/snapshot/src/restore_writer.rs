@@ -23,7 +23,7 @@ const MEMORY_DIVISOR: u64 = 4;
 const SORTED_DIRTY_BYTES: usize = 64 << 20;
 
 /// Writes and compresses a store in the background. Dropping it waits for the write in progress.
-pub struct Spill {
+pub struct RestoreWriter {
     writer: BackgroundWriter,
     max_dirty_bytes: usize,
     /// The store has had values to compress.
@@ -32,11 +32,11 @@ pub struct Spill {
     held_bytes: usize,
 }
 
-impl Spill {
+impl RestoreWriter {
     /// For records in the order of their revisions.
-    pub fn start() -> Result<Spill, Error> {
+    pub fn start() -> Result<RestoreWriter, Error> {
         let unpaced = Arc::new(AtomicU64::new(u64::MAX));
-        Ok(Spill {
+        Ok(RestoreWriter {
             writer: BackgroundWriter::on_demand(unpaced, |_| ()),
             max_dirty_bytes: usize::try_from(engine::process_memory() / MEMORY_DIVISOR).unwrap_or(usize::MAX),
             compresses: false,
@@ -44,9 +44,9 @@ impl Spill {
         })
     }
 
-    pub(crate) fn for_sorted_keys() -> Result<Spill, Error> {
-        let spill = Spill::start()?;
-        Ok(Spill { max_dirty_bytes: spill.max_dirty_bytes.min(SORTED_DIRTY_BYTES), ..spill })
+    pub(crate) fn for_sorted_keys() -> Result<RestoreWriter, Error> {
+        let writer = RestoreWriter::start()?;
+        Ok(RestoreWriter { max_dirty_bytes: writer.max_dirty_bytes.min(SORTED_DIRTY_BYTES), ..writer })
     }
 
     /// Starts the next write if one is due.
@@ -88,7 +88,7 @@ impl Spill {
         true
     }
 
-    /// Like [`Spill::wait`], and compresses the last values.
+    /// Like [`RestoreWriter::wait`], and compresses the last values.
     pub fn finish(&mut self, store: &mut Store) -> Result<(), Error> {
         self.wait(store)?;
         while self.compresses(store) && self.begin(store) {
