@@ -8,7 +8,7 @@ mod checkpoint;
 mod compaction;
 mod compression;
 mod deferred_changes;
-mod exclusive;
+mod exclusive_write;
 mod export;
 mod inconsistencies;
 mod layout;

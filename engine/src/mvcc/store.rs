@@ -9,7 +9,7 @@ use super::append::Tail;
 use super::compaction::read_ahead::ReadAheadWindows;
 use super::compression::{Compressor, Retained};
 use super::deferred_changes::ChangeSummary;
-use super::exclusive::ExclusiveWrite;
+use super::exclusive_write::ExclusiveWrite;
 use super::inconsistencies::{inconsistent, malformed_extent};
 use super::layout::state::State;
 use super::read::contents::Contents;

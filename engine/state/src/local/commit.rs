@@ -4,14 +4,14 @@
 //! thread runs the round. The details of the steps are in `commit/`: `admission.rs` checks a request, `group.rs`
 //! applies and answers the requests, and `maintenance.rs` has the work between two groups. `log.rs` passes a group to
 //! the write-ahead log as one batch. A *tick* is [`Options::tick`], 100 ms by default.
-//! `exclusive.rs`, `key_writer.rs` and `large_leases.rs` have the writes that bypass the log.
+//! `without_log.rs`, `key_writer.rs` and `large_leases.rs` have the writes that bypass the log.
 
 mod admission;
-mod exclusive;
 mod group;
 mod key_writer;
 mod large_leases;
 mod maintenance;
+mod without_log;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -17,7 +17,8 @@
 //! - Without `Options::syncs_writes`, a write of keys or leases is acknowledged before it is durable. Its entry is
 //!   appended to the log later, in order, and before any checkpoint that contains it. Until then the kernel has it in
 //!   another file (`storage/unsynced.rs`), unless `Options::buffers_writes` is set.
-//! - An exclusive transaction (`exclusive.rs`) has no entry with its writes. It is durable with a checkpoint of its own.
+//! - An exclusive transaction (`exclusive_handle.rs`) has no entry with its writes. It is durable with a checkpoint of
+//!   its own.
 //! - The first storage error *poisons* the member (`member_state.rs`): every waiting and later call returns it, and no
 //!   last checkpoint is written. The next opening recovers as after a crash.
 //! - The entries are those that the server writes, so each can open what the other has left.
@@ -46,7 +47,7 @@ mod alarms;
 mod commit;
 mod directory;
 mod error;
-mod exclusive;
+mod exclusive_handle;
 mod expiry;
 mod failures;
 mod follower;
@@ -79,7 +80,7 @@ pub use crate::compaction::AutoCompaction;
 pub use commit::KeyWriter;
 pub use error::{AccessError, Cause, Error};
 #[doc(hidden)]
-pub use exclusive::Exclusive;
+pub use exclusive_handle::Exclusive;
 pub use leases::LeaseTime;
 pub use member::LocalMember;
 pub use member_state::MaintenanceStatus;

@@ -5,9 +5,9 @@
 //! `graven-store` if that has work. So no timer forms a group: it consists of the requests that have arrived during the
 //! previous round.
 //!
-//! `queue/exclusive.rs` holds the requests back while an exclusive transaction is open.
+//! `queue/hold_back.rs` holds the requests back while an exclusive transaction is open.
 
-mod exclusive;
+mod hold_back;
 
 use std::collections::VecDeque;
 use std::mem;
@@ -142,7 +142,7 @@ impl Queue {
                 Some(committer) => self.run_round(state, committer, MIN_DELAY_AFTER_CALLER),
                 None if state.has_transactions() => {
                     drop(state);
-                    is_step_due = exclusive::park_until_step(&result.parker);
+                    is_step_due = hold_back::park_until_step(&result.parker);
                 }
                 None => {
                     // The thread of the round unparks this one, with its outcome or to run the next round.

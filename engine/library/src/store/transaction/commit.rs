@@ -13,7 +13,7 @@ use super::pending::{Outcome, Pending};
 use super::phases::{InFlight, Phase, Phases};
 use super::reads::Reads;
 use super::turns::{Turn, Turns};
-use super::{Mode, State, Transaction, exclusive};
+use super::{Mode, State, Transaction, exclusive_commit};
 use crate::request::ValidRequest;
 use crate::store::Store;
 use crate::{Batch, Condition, Error, Result, Revision};
@@ -104,7 +104,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
         return Ok(txn.view().revision());
     }
     if txn.needs_exclusive_commit() {
-        return exclusive::commit(txn);
+        return exclusive_commit::commit(txn);
     }
 
     let store = txn.store.clone();

@@ -24,14 +24,15 @@
 //! pending write. Otherwise, and if a pending write has a lease, the closure runs again without them.
 //!
 //! A transaction that outgrows its memory or a log entry takes none of these steps. It becomes *exclusive*
-//! (`exclusive.rs`): all other writes wait, and its full buffers go to sorted files (`sorted_files/`), or to the tree
-//! if they have only ascending puts (`ascending.rs`).
+//! (`growth.rs`): all other writes wait, and its full buffers go to sorted files (`sorted_files/`), or to the tree
+//! if they have only ascending puts (`ascending.rs`). `exclusive_commit.rs` commits it.
 
 mod ascending;
 mod commit;
 mod count;
 mod cursor;
-mod exclusive;
+mod exclusive_commit;
+mod growth;
 mod iter;
 mod keys;
 mod leases;

@@ -57,10 +57,10 @@
 //! | `lending` | the slots that other threads copy leaves into |
 
 mod copies;
-mod exclusive;
 mod file_pages;
 mod lending;
 mod slots;
+mod uncommitted_pages;
 mod views;
 
 use std::sync::Arc;
@@ -72,10 +72,10 @@ use crate::btree::search::read::View;
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, ArenaWriter, FilePage, PageRange, SlotRange};
 use copies::CopyHistory;
-use exclusive::ExclusivePages;
 use file_pages::FilePages;
 use lending::Lender;
 use slots::{SlotState, Slots};
+use uncommitted_pages::ExclusivePages;
 use views::Views;
 
 /// A sweep checks this many retired pages, and twice as many as were retired since the last one. So the queue shrinks.

@@ -9,7 +9,7 @@ use std::thread::{self, Scope, ScopedJoinHandle};
 use engine::{End, ExtentWrite, ExtentWriteDone, KeyRange, MAX_PUT_BYTES, SystemBucket};
 
 use super::Committer;
-use super::exclusive::KeysToDelete;
+use super::without_log::KeysToDelete;
 use crate::kv::Operation;
 use crate::local::Error;
 

@@ -1,4 +1,4 @@
-//! Ends a lease with very many keys by an exclusive write (`exclusive.rs`), because applying its entry would keep all
+//! Ends a lease with very many keys by an exclusive write (`without_log.rs`), because applying its entry would keep all
 //! changes in memory.
 
 use api::etcdserverpb::LeaseRevokeRequest;
@@ -6,7 +6,7 @@ use engine::{SystemBucket, Write};
 use prost::Message;
 
 use super::Committer;
-use super::exclusive::KeysToDelete;
+use super::without_log::KeysToDelete;
 use crate::kv::{Operation, Proposal};
 use crate::local::Error;
 use crate::local::queue::NewEntry;

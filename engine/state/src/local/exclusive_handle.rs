@@ -1,7 +1,7 @@
 //! An exclusive transaction: writes of any size at one revision, while all other writes wait.
 //!
-//! `queue/exclusive.rs` makes the other requests wait. `commit/key_writer.rs` has the writes, and `commit/exclusive.rs`
-//! the commit, which bypass the log. This file has the caller's handle.
+//! `queue/hold_back.rs` makes the other requests wait. `commit/key_writer.rs` has the writes, and
+//! `commit/without_log.rs` the commit, which bypass the log. This file has the caller's handle.
 
 use std::sync::Arc;
 use std::{fmt, mem, thread};

@@ -1,0 +1,139 @@
+//! The commit of an exclusive transaction. A small one goes through the log. A large one passes its buffer and its
+//! sorted files to the tree, in key order.
+
+use bytes::Bytes;
+use engine::{End, KeyRange};
+use state::local::KeyWriter;
+
+use super::range_set::half_open;
+use super::sorted_files::Merge;
+use super::writes::{Write, Writes};
+use super::{Mode, State, Transaction};
+use crate::key_range::successor;
+use crate::request::ValidRequest;
+use crate::{Error, Result, Revision};
+
+/// What a commit has passed to the tree, for the retention.
+struct Applied {
+    bytes: usize,
+    has_deletion: bool,
+}
+
+impl Transaction {
+    /// Whether only [`commit`] can commit the transaction. A large deletion alone does not need that, because any batch
+    /// may have one (`large_deletions.rs`).
+    pub(super) fn needs_exclusive_commit(&self) -> bool {
+        let state = self.state();
+        match state.mode {
+            Mode::Limited => false,
+            Mode::Growing => state.reads.is_incomplete() || state.writes.may_exceed_an_entry(),
+            Mode::Exclusive(_) => true,
+        }
+    }
+
+    fn deletes_many_keys(&self, writes: &Writes) -> Result<bool> {
+        let ranges = Vec::from_iter(writes.deleted.iter());
+        self.store.is_large_deletion(&ranges, self.buffer_bytes())
+    }
+}
+
+/// Makes a transaction with writes exclusive if it is not, and commits it.
+pub(super) fn commit(txn: Transaction) -> Result<Revision> {
+    let is_small = {
+        let mut state = txn.state();
+        txn.become_exclusive(&mut state)?;
+        txn.fits_into_log(&state) && !txn.deletes_many_keys(&state.writes)?
+    };
+    let store = txn.store.clone();
+    // This drops the views, which would keep the pages that the commit replaces.
+    let State { mode, writes, sorted_files, ascending, .. } = txn.into_state();
+    let Mode::Exclusive(ownership) = mode else { unreachable!("the transaction has just become exclusive") };
+
+    if is_small {
+        let batch = writes.to_batch();
+        // A deleted range with puts grows in a log entry. If that is too large, the tree takes the writes directly.
+        if let Ok(request) = ValidRequest::txn(&[], &batch) {
+            let revision = ownership.end(|writer| request.commit_logged(writer))?;
+            store.after_batch(revision, &batch);
+            return Ok(revision);
+        }
+    }
+
+    let mut applied = Applied { bytes: ascending.applied_bytes, has_deletion: false };
+    let revision = ownership.end(|mut writer| {
+        let mut sorted_files = sorted_files.into_merge()?;
+        let written = writer.write_keys(|keys| {
+            applied.delete_ranges(keys, &writes)?;
+            applied.write_keys(keys, &writes, &mut sorted_files)
+        });
+        written.map_err(Error::from_member)??;
+        // The rest of the commit may need their memory and their disk space.
+        drop((writes, sorted_files));
+        writer.commit().map_err(Error::from_member)
+    })?;
+    // These may compact, which would wait for the transaction.
+    if applied.has_deletion {
+        store.shared.compactor.after_deletion(&store.shared.member, revision);
+    }
+    store.after_write(revision, applied.bytes);
+    Ok(revision)
+}
+
+impl Applied {
+    /// Deletes the buffer's ranges, except for the keys that it puts afterward. A revision changes a key at most once.
+    fn delete_ranges(&mut self, writer: &mut KeyWriter<'_, '_>, writes: &Writes) -> Result<()> {
+        for range in writes.deleted.iter() {
+            let mut start = range.start.clone();
+            for key in writes.put_keys(&range) {
+                self.delete_range(writer, KeyRange { start, end: End::Before(Bytes::copy_from_slice(key)) })?;
+                start = successor(key);
+            }
+            self.delete_range(writer, KeyRange { start, end: range.end.clone() })?;
+        }
+        Ok(())
+    }
+
+    fn delete_range(&mut self, writer: &mut KeyWriter<'_, '_>, range: KeyRange) -> Result<()> {
+        let Some(range) = half_open(range) else { return Ok(()) };
+        let keys = writer.delete_range(&range).map_err(Error::from_member)?;
+        self.has_deletion |= keys > 0;
+        Ok(())
+    }
+
+    /// Applies the last write of each key, in key order.
+    fn write_keys(
+        &mut self,
+        writer: &mut KeyWriter<'_, '_>,
+        writes: &Writes,
+        sorted_files: &mut Merge,
+    ) -> Result<()> {
+        let mut buffered = writes.in_key_order().peekable();
+        while let Some(key) = sorted_files.key() {
+            let mut is_hidden = writes.deleted.contains(key);
+            while let Some((newer_key, write)) = buffered.next_if(|(newer_key, _)| *newer_key <= key) {
+                is_hidden |= newer_key == key;
+                self.write_key(writer, newer_key, &write)?;
+            }
+            if !is_hidden {
+                self.write_key(writer, key, &sorted_files.write()?)?;
+            }
+            sorted_files.advance()?;
+        }
+        for (key, write) in buffered {
+            self.write_key(writer, key, &write)?;
+        }
+        Ok(())
+    }
+
+    fn write_key(&mut self, writer: &mut KeyWriter<'_, '_>, key: &[u8], write: &Write<'_>) -> Result<()> {
+        self.bytes += write.operation(key).txn_len();
+        let written = match &write.value {
+            Some(value) => writer.put(key, value, write.lease.map_or(0, crate::LeaseId::get)),
+            None => {
+                self.has_deletion = true;
+                writer.delete(key)
+            }
+        };
+        written.map_err(Error::from_member)
+    }
+}
