@@ -7,7 +7,7 @@ use super::layout::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, EXTENT_HEADER_BY
 use super::layout::record::NewRecord;
 use super::read::records;
 use super::{Revision, Store};
-use crate::btree::CopyingCursor;
+use crate::btree::{CopyingCursor, Tree};
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE_BYTES};
 use crate::schema;
@@ -17,10 +17,19 @@ use crate::schema;
 const TAIL_PAGES: usize =
     EXTENT_MAX_BYTES / PAGE_BYTES + (EXTENT_MAX_RECORDS * DIR_ENTRY_BYTES).div_ceil(PAGE_BYTES) + 1;
 
+/// The end of the history, where the writer appends records.
+#[derive(Default)]
+pub(super) struct Appender {
+    /// The open extent.
+    tail: Option<Tail>,
+    /// Bytes of the records that were appended since the store was opened.
+    appended_bytes: u64,
+}
+
 /// The writer's summary of the open extent. The bytes are in the tree's open value.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Tail {
-    pub(crate) first: Revision,
+struct Tail {
+    first: Revision,
     last: Revision,
     /// The number of records.
     count: usize,
@@ -37,6 +46,53 @@ impl Tail {
     }
 }
 
+impl Appender {
+    /// The first revision of the open extent, if there is one.
+    pub(super) fn open_extent(&self) -> Option<Revision> {
+        self.tail.map(|tail| tail.first)
+    }
+
+    /// Forgets the open extent, and all records after the first `appended_bytes`. The caller undoes them in the tree.
+    pub(super) fn roll_back(&mut self, appended_bytes: u64) {
+        self.tail = None;
+        self.appended_bytes = appended_bytes;
+    }
+
+    #[inline]
+    fn accepts(&self, revision: Revision, bytes: usize, length: Length) -> bool {
+        self.tail.as_ref().is_some_and(|tail| tail.accepts(revision, bytes, length))
+    }
+
+    /// The open extent must accept the record, whose length is `bytes`.
+    #[inline(always)]
+    fn append(
+        &mut self,
+        tree: &mut Tree,
+        revision: Revision,
+        record: &NewRecord<'_>,
+        bytes: usize,
+    ) -> Result<Location, Error> {
+        let tail = self.tail.as_mut().expect("an extent is open");
+        let entry =
+            extent::dir_entry(tail.first, revision, tail.bytes).expect("the extent accepts the record");
+        tree.extend_open(record.parts(), &entry.to_le_bytes())?;
+
+        let offset = u16::try_from(tail.bytes).expect("the offset fits a directory entry");
+        let len = u32::try_from(bytes).expect("records are below 4 GiB");
+        tail.count += 1;
+        tail.bytes += bytes;
+        tail.last = revision;
+        self.appended_bytes += bytes as u64;
+        Ok(Location { offset, len })
+    }
+
+    fn close(&mut self, tree: &mut Tree) -> Result<(), Error> {
+        let Some(tail) = self.tail.take() else { return Ok(()) };
+        let span = u32::try_from(tail.last.main - tail.first.main).expect("the span fits a directory entry");
+        tree.close_open(schema::REVISIONS, &extent::header(tail.count, span))
+    }
+}
+
 impl Store {
     /// Appends a record to the history and returns its location in its extent. `revision` must be the highest so far.
     #[inline]
@@ -48,30 +104,19 @@ impl Store {
         let bytes = record.len();
         // Deletions continue on a full disk, so their extents must fit into single free pages there.
         let length = if record.is_tombstone() { self.extent_length() } else { Length::Normal };
-        let is_accepted = self.tail.as_ref().is_some_and(|tail| tail.accepts(revision, bytes, length));
-        if !is_accepted {
+        if !self.appender.accepts(revision, bytes, length) {
             self.close_tail()?;
-            self.tail = Some(self.open_tail(revision, bytes, length)?);
+            self.appender.tail = Some(self.open_tail(revision, bytes, length)?);
         }
 
-        let tail = self.tail.as_mut().expect("an extent is open");
-        let entry =
-            extent::dir_entry(tail.first, revision, tail.bytes).expect("the extent accepts the record");
-        self.tree.extend_open(record.parts(), &entry.to_le_bytes())?;
-
-        let offset = u16::try_from(tail.bytes).expect("the offset fits a directory entry");
-        let len = u32::try_from(bytes).expect("records are below 4 GiB");
-        tail.count += 1;
-        tail.bytes += bytes;
-        tail.last = revision;
+        let location = self.appender.append(&mut self.tree, revision, record, bytes)?;
         self.count_appended_record(bytes);
-        Ok(Location { offset, len })
+        Ok(location)
     }
 
     /// Adds a new record of `bytes` bytes to the store's totals.
     #[inline(always)]
     fn count_appended_record(&mut self, bytes: usize) {
-        self.appended += bytes as u64;
         let stored_bytes = (bytes + DIR_ENTRY_BYTES) as u64;
         self.state.history_bytes = self.state.history_bytes.saturating_add(stored_bytes);
         if self.state.compressed {
@@ -81,9 +126,12 @@ impl Store {
 
     /// Puts the open extent into the tree. If it continues a shorter extent, it replaces that one.
     pub(super) fn close_tail(&mut self) -> Result<(), Error> {
-        let Some(tail) = self.tail.take() else { return Ok(()) };
-        let span = u32::try_from(tail.last.main - tail.first.main).expect("the span fits a directory entry");
-        self.tree.close_open(schema::REVISIONS, &extent::header(tail.count, span))
+        self.appender.close(&mut self.tree)
+    }
+
+    /// The bytes of all records since the store was opened.
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.appender.appended_bytes
     }
 
     /// Opens an extent for a record: a copy of the last extent if that is small, otherwise a new one.

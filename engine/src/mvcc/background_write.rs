@@ -1,15 +1,10 @@
 //! Background writes: checkpoints, and the compression and early writes of extents.
 
-use threads::CoreCount;
-
 use super::compression::{Job, JobDone};
 use super::{Checkpoint, CheckpointDone, Store};
 use crate::btree;
 use crate::error::Error;
 use crate::schema::{self, Bucket};
-
-/// Compression uses half of the cores, up to this many.
-const MAX_COMPRESSION_THREADS: usize = 4;
 
 /// A job for a background thread, which calls [`BackgroundWrite::run`]. Dropping the job aborts it. The next job can
 /// start only after the store has received the result of this one.
@@ -108,18 +103,6 @@ impl ExtentWrite {
 }
 
 impl Store {
-    /// Replaces the machine's count. [`Store::install`] keeps the setting.
-    #[doc(hidden)]
-    pub fn set_cores(&mut self, cores: CoreCount) {
-        self.cores = cores;
-    }
-
-    /// The most threads on which a [`BackgroundWriter`](crate::BackgroundWriter) compresses, including its own.
-    #[doc(hidden)]
-    pub fn compression_threads(&self) -> usize {
-        self.cores.half().min(MAX_COMPRESSION_THREADS)
-    }
-
     /// Starts an early write of about `bytes` bytes of closed extents, oldest first. Returns `None` if a background
     /// write is in progress, no extent is waiting, or a change is unpublished.
     pub fn begin_extents(&mut self, bytes: usize) -> Option<ExtentWrite> {
@@ -142,11 +125,6 @@ impl Store {
             return None;
         }
         Some(ExtentWrite { early, compression })
-    }
-
-    /// The bytes of all records since the store was opened.
-    pub(crate) fn appended_bytes(&self) -> u64 {
-        self.appended
     }
 
     /// Like [`Store::begin_extents`], without waiting for compression.

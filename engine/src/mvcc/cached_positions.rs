@@ -49,7 +49,7 @@ impl Store {
     #[doc(hidden)]
     pub fn prepare_writes<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
         if self.tree.bucket(schema::KEYS).root.count >= MIN_STORED_KEYS {
-            let positions = self.reader.prepare_writes(keys);
+            let positions = self.publisher.reader().prepare_writes(keys);
             self.offer_hints(positions);
         }
     }

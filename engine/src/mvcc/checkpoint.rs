@@ -32,15 +32,31 @@ pub struct CheckpointBacklog {
 /// A published state to be written to disk. Call [`Checkpoint::run`] on a background thread. Dropping it aborts it.
 pub struct Checkpoint {
     tree: btree::Checkpoint,
-    applied: Applied,
-    appended: u64,
+    position: WritePosition,
 }
 
 /// The result of a checkpoint, for [`Store::swap_begin`].
 pub struct CheckpointDone {
     tree: btree::CheckpointDone,
+    position: WritePosition,
+}
+
+/// How far the writes had come in the state of a checkpoint.
+#[derive(Clone, Copy)]
+pub(super) struct WritePosition {
     applied: Applied,
-    appended: u64,
+    /// See [`Store::appended_bytes`].
+    appended_bytes: u64,
+}
+
+impl WritePosition {
+    pub(super) fn new(applied: Applied, appended_bytes: u64) -> WritePosition {
+        WritePosition { applied, appended_bytes }
+    }
+
+    pub(super) fn appended_bytes(self) -> u64 {
+        self.appended_bytes
+    }
 }
 
 impl Checkpoint {
@@ -48,15 +64,15 @@ impl Checkpoint {
     /// sleep to limit the rate. After [`Error::NoSpace`], or [`Error::Limit`] on the file's size, the checkpoint has no
     /// effect and another one may be started. Any other error is fatal to the store.
     pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<CheckpointDone, Error> {
-        let Checkpoint { tree, applied, appended } = self;
-        Ok(CheckpointDone { tree: tree.run(pace)?, applied, appended })
+        let Checkpoint { tree, position } = self;
+        Ok(CheckpointDone { tree: tree.run(pace)?, position })
     }
 }
 
 impl Store {
     /// How far the log had been applied in the last completed checkpoint.
     pub fn durable_applied(&self) -> Applied {
-        self.durable
+        self.durable.applied
     }
 
     /// The changes that a checkpoint would write now.
@@ -66,15 +82,17 @@ impl Store {
             whole_bytes: self.tree.early_bytes(),
             replaced_bytes: self.tree.replaced_bytes(),
             room_bytes: self.tree.free_bytes(),
-            entries: self.state.applied.index.saturating_sub(self.durable.index),
-            record_bytes: self.appended - self.durable_appended,
+            entries: self.state.applied.index.saturating_sub(self.durable.applied.index),
+            record_bytes: self.appended_bytes() - self.durable.appended_bytes,
         }
     }
 
     /// Whether the last completed checkpoint contains every change. False after a failure, with unpublished changes,
     /// and during a checkpoint.
     pub fn is_checkpointed(&self) -> bool {
-        self.tail.is_none() && self.state == self.published && self.tree.is_checkpointed()
+        self.appender.open_extent().is_none()
+            && self.state == *self.publisher.state()
+            && self.tree.is_checkpointed()
     }
 
     /// Starts a checkpoint of the published state. Returns `None` if one is in progress, nothing has changed, or a
@@ -86,8 +104,8 @@ impl Store {
         }
 
         // A checkpoint writes only the tree, so the open extent must enter the tree first.
-        fault!(EngineFault::TailNotInCheckpoint, self.tail = None);
-        if self.tail.is_some() {
+        fault!(EngineFault::TailNotInCheckpoint, self.appender.roll_back(self.appended_bytes()));
+        if self.appender.open_extent().is_some() {
             if self.close_tail().is_err() {
                 // The extent's records may now be missing from the tree, so no checkpoint may follow.
                 self.tree.poison();
@@ -101,7 +119,8 @@ impl Store {
         let tree = self.tree.begin_checkpoint();
         fault!(EngineFault::DictionaryNotDurable, self.restore_dictionary(dictionary));
         let tree = tree?;
-        Some(Checkpoint { tree, applied: self.published.applied, appended: self.appended })
+        let position = WritePosition::new(self.publisher.state().applied, self.appended_bytes());
+        Some(Checkpoint { tree, position })
     }
 
     /// Completes a checkpoint with the whole swap in one call. The memory of the written pages is freed after the next
@@ -111,8 +130,7 @@ impl Store {
             // The checkpoint belongs to a store that `install` has replaced.
             return Ok(());
         }
-        self.durable = done.applied;
-        self.durable_appended = done.appended;
+        self.durable = done.position;
         self.tree.end_checkpoint(done.tree)
     }
 
@@ -125,8 +143,7 @@ impl Store {
         if !is_own {
             return;
         }
-        self.durable = done.applied;
-        self.durable_appended = done.appended;
+        self.durable = done.position;
         self.tree.swap_begin(done.tree);
     }
 

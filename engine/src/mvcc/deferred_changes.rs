@@ -6,14 +6,11 @@ use bytes::Bytes;
 
 use super::inconsistencies::inconsistent;
 use super::layout::varint;
-use super::{Change, ChangeKind, Head, Revision, Store, View};
+use super::{Change, ChangeKind, Head, Revision, View};
 use crate::error::Error;
 
 /// Events share allocations of about this size, because one event that is kept pins its whole allocation.
 const SHARED_BYTES: usize = 64 << 10;
-
-/// The list for the next batch gets the capacity that the last batch needed, up to this many changes.
-const MAX_PREALLOCATED_CHANGES: usize = 1024;
 
 /// What a [`Change`] has besides the bytes of its record.
 #[derive(Clone, Copy, Debug)]
@@ -31,27 +28,11 @@ pub struct DeferredChanges {
     summaries: Vec<ChangeSummary>,
 }
 
-impl Store {
-    /// From now on a finished write reports no changes. Call [`Store::take_changes`] after each batch instead.
-    #[doc(hidden)]
-    pub fn defer_changes(&mut self) {
-        self.deferred.get_or_insert_default();
-    }
-
-    /// The changes since the last call. They must be published, and no slice of a compaction may have dropped them.
-    #[doc(hidden)]
-    pub fn take_changes(&mut self) -> Option<DeferredChanges> {
-        let deferred = self.deferred.as_mut()?;
-        if deferred.is_empty() {
-            return None;
-        }
-        let capacity = deferred.len().min(MAX_PREALLOCATED_CHANGES);
-        let summaries = std::mem::replace(deferred, Vec::with_capacity(capacity));
-        Some(DeferredChanges { view: self.reader.view(), summaries })
-    }
-}
-
 impl DeferredChanges {
+    pub(super) fn new(view: View, summaries: Vec<ChangeSummary>) -> DeferredChanges {
+        DeferredChanges { view, summaries }
+    }
+
     /// The main revision of the last change.
     pub fn last_revision(&self) -> i64 {
         self.summaries.last().map_or(0, |last| last.revision.main)

@@ -6,6 +6,7 @@
 //!
 //! Its changes are reported neither by [`Store::take_changes`] nor in any other way. They are in the history.
 
+use super::checkpoint::WritePosition;
 use super::layout::state::State;
 use super::{Applied, ExtentWrite, ExtentWriteDone, Store, View, Write};
 use crate::error::Error;
@@ -22,7 +23,7 @@ impl Store {
     pub fn begin_exclusive(&mut self) {
         self.assert_no_partial_write();
         assert!(self.is_checkpointed(), "an exclusive write begins at a checkpoint");
-        assert!(self.observer.is_none(), "an observer cannot undo changes");
+        assert!(!self.reporter.has_observer(), "an observer cannot undo changes");
         self.tree.begin_exclusive();
         self.exclusive = Some(ExclusiveWrite::default());
     }
@@ -109,8 +110,7 @@ impl Store {
 
         self.exclusive = None;
         self.state = state;
-        self.durable = applied;
-        self.durable_appended = self.appended;
+        self.durable = WritePosition::new(applied, self.appended_bytes());
         self.compress_stored_history();
         while self.release_memory() {}
         Ok(state.revision)
@@ -129,9 +129,8 @@ impl Store {
         self.assert_no_partial_write();
         self.tree.abort_exclusive()?;
         self.exclusive = None;
-        self.tail = None;
-        self.state = self.published;
-        self.appended = self.durable_appended;
+        self.state = *self.publisher.state();
+        self.appender.roll_back(self.durable.appended_bytes());
         self.publish();
         while self.release_memory() {}
         Ok(())

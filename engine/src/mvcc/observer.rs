@@ -1,6 +1,6 @@
 //! Notifications of all changes to a store, sufficient to keep a copy up to date.
 
-use super::{Applied, Change, Store, SystemBucket, View};
+use super::{Applied, Change, SystemBucket, View};
 
 /// One notification for an [`Observer`].
 #[derive(Clone, Copy)]
@@ -21,24 +21,3 @@ pub enum StoreEvent<'a> {
 
 /// Called on the writer's thread. It must not block.
 pub type Observer = Box<dyn FnMut(StoreEvent<'_>) + Send + Sync>;
-
-impl Store {
-    /// Notifies `observer` of the published state and of all later changes.
-    pub fn observe(&mut self, mut observer: Observer) {
-        observer(StoreEvent::State(&self.reader().view()));
-        self.observer = Some(observer);
-    }
-
-    /// Notifies the observer that a batch is published. [`Store::publish`] cannot, because it may be called within an
-    /// entry.
-    pub fn batch_ended(&mut self) {
-        self.notify(StoreEvent::BatchEnd);
-    }
-
-    #[inline]
-    pub(super) fn notify(&mut self, event: StoreEvent<'_>) {
-        if let Some(observer) = &mut self.observer {
-            observer(event);
-        }
-    }
-}

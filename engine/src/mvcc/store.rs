@@ -5,18 +5,21 @@ use std::sync::Arc;
 use mutants::fault;
 use threads::CoreCount;
 
-use super::append::Tail;
-use super::compaction::read_ahead::ReadAheadWindows;
+use super::append::Appender;
+use super::checkpoint::WritePosition;
+use super::compaction::read_ahead::Compactor;
 use super::compression::{Compressor, Retained};
-use super::deferred_changes::ChangeSummary;
 use super::exclusive_write::ExclusiveWrite;
 use super::inconsistencies::{inconsistent, malformed_extent};
 use super::layout::state::State;
+use super::publisher::Publisher;
 use super::read::contents::Contents;
 use super::read::data_bytes::count_history_bytes;
 use super::read::records;
-use super::read::view::{Reader, View};
-use super::{Applied, Observer, Revision, StoreEvent, SystemBucket, Write};
+use super::read::view::Reader;
+use super::reporter::Reporter;
+use super::write::WriteState;
+use super::{Applied, Revision, StoreEvent, SystemBucket, Write};
 use crate::btree::{Tree, TreeOptions, Weight};
 use crate::error::Error;
 use crate::file::File;
@@ -74,37 +77,25 @@ pub struct HeldView {
 ///
 /// It has no log: a write is durable only after a [`Checkpoint`](super::Checkpoint) that contains it.
 pub struct Store {
+    // All jobs change these two. The fields of each other part are private to its module.
     pub(crate) tree: Tree,
     /// The counters of the working state, published or not.
     pub(crate) state: State,
-    /// The open extent.
-    pub(super) tail: Option<Tail>,
-    /// The revision at which [`Store::repack_slice`] resumes.
-    pub(super) repack_at: Revision,
-    /// How far slices may go if they require read-ahead.
-    pub(super) read_ahead: ReadAheadWindows,
-    /// The counters of the newest view.
-    pub(super) published: State,
-    /// The applied index of the last completed checkpoint.
-    pub(super) durable: Applied,
-    /// Bytes of the records that were appended since the store was opened.
-    pub(super) appended: u64,
-    /// The part of `appended` that the last completed checkpoint contains.
-    pub(super) durable_appended: u64,
-    pub(super) reader: Reader,
-    /// The changes since [`Store::take_changes`], if they are deferred.
-    pub(super) deferred: Option<Vec<ChangeSummary>>,
-    /// The buffer in which heads and lease entries are encoded.
-    pub(crate) scratch: Vec<u8>,
-    /// A write was dropped unfinished after a change, so the tree holds a partial request.
-    pub(crate) abandoned: bool,
+
+    pub(super) writes: WriteState,
     /// The write that lasts for several calls, if one is open.
     pub(super) exclusive: Option<ExclusiveWrite>,
-    pub(super) observer: Option<Observer>,
+    pub(super) appender: Appender,
+    pub(super) reporter: Reporter,
+    pub(super) publisher: Publisher,
+
+    /// The position of the last completed checkpoint.
+    pub(super) durable: WritePosition,
+    pub(super) compactor: Compactor,
     pub(super) compressor: Compressor,
-    pub(super) cores: CoreCount,
+
     /// The values that were decompressed through [`Store::contents`] since the last write or publish.
-    pub(super) retained: Retained,
+    retained: Retained,
 }
 
 impl Store {
@@ -136,32 +127,25 @@ impl Store {
             State { revision: state.revision - i64::from(is_deletion), ..state }
         });
 
-        let reader = Reader::new(View::new(tree.publish(), state));
+        let publisher = Publisher::new(&mut tree, state);
         Ok(Store {
             tree,
             state,
-            tail: None,
-            repack_at: Revision::default(),
-            read_ahead: ReadAheadWindows::default(),
-            published: state,
-            durable: state.applied,
-            appended: 0,
-            durable_appended: 0,
-            reader,
-            deferred: None,
-            scratch: Vec::new(),
-            abandoned: false,
+            writes: WriteState::default(),
             exclusive: None,
-            observer: None,
-            compressor: Compressor::default(),
-            cores: CoreCount::detected(),
+            appender: Appender::default(),
+            reporter: Reporter::default(),
+            publisher,
+            durable: WritePosition::new(state.applied, 0),
+            compactor: Compactor::default(),
+            compressor: Compressor::new(CoreCount::detected()),
             retained: Retained::default(),
         })
     }
 
     /// The handle through which readers get the newest published view.
     pub fn reader(&self) -> Reader {
-        self.reader.clone()
+        self.publisher.reader().clone()
     }
 
     /// Keeps the pages of the checkpoints that readers in other processes pin. Call it before the first write.
@@ -178,17 +162,9 @@ impl Store {
         other.assert_no_partial_write();
         let replaced = std::mem::replace(self, other);
         self.ignore_read_ahead_of(&replaced);
-        self.set_compression(replaced.compressor.settings);
-        self.cores = replaced.cores;
-        assert!(replaced.deferred.as_ref().is_none_or(Vec::is_empty), "all changes were taken");
-        self.deferred = replaced.deferred;
-
-        // The readers hold clones of the old handle, so that handle stays and gets the new store's view.
-        let reader_of_other = std::mem::replace(&mut self.reader, replaced.reader);
-        self.reader.publish(reader_of_other.view());
-        if let Some(observer) = replaced.observer {
-            self.observe(observer);
-        }
+        self.inherit_compression(replaced.compressor);
+        self.publisher.inherit(replaced.publisher);
+        self.reporter.inherit(replaced.reporter, self.publisher.reader());
     }
 
     /// The current revision, published or not; 1 in a new store.
@@ -203,7 +179,13 @@ impl Store {
 
     /// The store's contents, including finished writes that are not yet published.
     pub fn contents(&self) -> Contents<'_> {
-        Contents::of_writer(&self.tree, self.state.revision, &self.state, &self.retained)
+        self.contents_at(self.state.revision)
+    }
+
+    /// The working state, whose last change has this revision.
+    #[inline]
+    pub(super) fn contents_at(&self, revision: i64) -> Contents<'_> {
+        Contents::of_writer(&self.tree, revision, &self.state, &self.retained)
     }
 
     /// Begins a write: one applied request.
@@ -222,25 +204,21 @@ impl Store {
 
         // The counters enter the tree's view, so that a checkpoint of this view stores them with the matching data.
         let state = self.state;
-        fault!(Mutant::IndexStoredLate, let state = State { applied: self.durable, ..state });
+        fault!(Mutant::IndexStoredLate, let state = State { applied: self.durable_applied(), ..state });
         self.tree.set_meta(state.encode());
-        self.published = self.state;
-
-        let txn = self.tree.publish();
-        self.reader.publish(View::new(txn, self.state));
-        self.tree.after_publish();
+        self.publisher.publish(&mut self.tree, &self.state);
     }
 
     /// Sets a key of a system bucket.
     pub fn system_put(&mut self, bucket: SystemBucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.state.users |= bucket.is_about_users();
-        self.notify(StoreEvent::System(bucket, key, Some(value)));
+        self.reporter.notify(StoreEvent::System(bucket, key, Some(value)));
         self.tree.put(bucket.bucket(), key, value, Weight::Live)
     }
 
     /// Removes a key of a system bucket. Returns whether it existed.
     pub fn system_delete(&mut self, bucket: SystemBucket, key: &[u8]) -> Result<bool, Error> {
-        self.notify(StoreEvent::System(bucket, key, None));
+        self.reporter.notify(StoreEvent::System(bucket, key, None));
         self.tree.delete(bucket.bucket(), key)
     }
 
@@ -254,7 +232,7 @@ impl Store {
     pub fn set_applied(&mut self, applied: Applied) {
         debug_assert!(applied >= self.state.applied, "the applied index never goes back");
         self.state.applied = applied;
-        self.notify(StoreEvent::Entry(applied));
+        self.reporter.notify(StoreEvent::Entry(applied));
     }
 
     /// How far the log has been applied.
@@ -269,9 +247,7 @@ impl Store {
 
     /// Like [`Store::release_memory`], for a store without changes.
     pub(crate) fn release_idle_memory(&mut self) -> bool {
-        // Summaries are much smaller than their extents. Above this size, most of them belong to deleted data.
-        let max_summary_bytes = self.tree.in_use_bytes() / 4;
-        self.read_ahead.summaries.clear_if_above(max_summary_bytes);
+        self.compactor.release_idle_memory(self.tree.in_use_bytes());
         self.tree.release_idle_memory()
     }
 
@@ -346,12 +322,7 @@ impl Store {
 
     /// Whether the newest view has every change.
     pub(super) fn is_published(&self) -> bool {
-        self.state == self.published && self.tree.is_published()
-    }
-
-    #[inline]
-    pub(super) fn assert_no_partial_write(&self) {
-        assert!(!self.abandoned, "a write was dropped unfinished: the store holds a partial request");
+        self.state == *self.publisher.state() && self.tree.is_published()
     }
 }
 

@@ -20,7 +20,7 @@ use super::layout::long_keys::is_long;
 use super::layout::record::{self, Links, NewRecord};
 use super::read::contents::{Contents, decode_head};
 use super::store::Store;
-use super::{Head, Revision, StoreEvent};
+use super::{Head, Revision};
 use crate::btree::{Descent, Weight};
 use crate::error::Error;
 use crate::limits;
@@ -79,6 +79,15 @@ pub struct Write<'s> {
     has_partial_change: bool,
 }
 
+/// What one [`Write`] leaves for the next.
+#[derive(Default)]
+pub(super) struct WriteState {
+    /// The buffer in which heads and lease entries are encoded.
+    scratch: Vec<u8>,
+    /// A write was dropped unfinished after a change, so the tree holds a partial request.
+    abandoned: bool,
+}
+
 impl<'s> Write<'s> {
     #[inline]
     pub(crate) fn new(store: &'s mut Store) -> Write<'s> {
@@ -99,12 +108,7 @@ impl<'s> Write<'s> {
 
     /// The store's contents, this write's own changes included.
     pub fn view_current(&self) -> Contents<'_> {
-        Contents::of_writer(
-            &self.store.tree,
-            self.current_revision(),
-            &self.store.state,
-            &self.store.retained,
-        )
+        self.store.contents_at(self.current_revision())
     }
 
     /// Sets a key, attaches it to `lease` (0 for none) and returns its new head. Fails without a change if key and
@@ -213,7 +217,10 @@ impl<'s> Write<'s> {
 
     /// Ends the write at `revision` without reporting its changes.
     pub(super) fn finish_at(mut self, revision: i64) {
-        assert!(self.store.deferred.is_none(), "a store that defers its changes would report these too");
+        assert!(
+            !self.store.reporter.defers_changes(),
+            "a store that defers its changes would report these too"
+        );
         self.change_count = 0;
         self.store.state.revision = revision;
     }
@@ -283,20 +290,16 @@ impl<'s> Write<'s> {
 
         // A deleted key keeps its head for reads at older revisions. Its weight excludes it from counts.
         let weight = if is_deletion { Weight::Dead } else { Weight::Live };
-        store.scratch.clear();
-        next.encode(&mut store.scratch);
-        store.tree.put_at(descent, &store.scratch, weight)?;
+        store.writes.scratch.clear();
+        next.encode(&mut store.writes.scratch);
+        store.tree.put_at(descent, &store.writes.scratch, weight)?;
 
         // An exclusive write reports no changes.
         if store.exclusive.is_none() {
             let kind = if is_deletion { ChangeKind::Delete } else { ChangeKind::Put };
             let event_bytes = next.location.len as usize - record.event_offset();
             let summary = ChangeSummary { revision, lease: head.lease, prev: existing(stored), event_bytes };
-            // The event is a copy of the key and the value, so it is made now only if it is needed now.
-            match &mut store.deferred {
-                Some(deferred) if store.observer.is_none() => deferred.push(summary),
-                _ => self.report(summary, kind, &record),
-            }
+            store.reporter.report(summary, kind, &record, &mut self.changes);
         }
 
         self.change_count += 1;
@@ -304,25 +307,12 @@ impl<'s> Write<'s> {
         Ok(())
     }
 
-    /// Builds the event of a change, for the observer and for the result of this write.
-    #[inline(never)]
-    fn report(&mut self, summary: ChangeSummary, kind: ChangeKind, record: &NewRecord<'_>) {
-        let encoded = Bytes::from(record.parts().concat());
-        let event = encoded.slice(record.event_offset()..);
-        let change = summary.with_event(kind, record.key_len(), event);
-        self.store.notify(StoreEvent::Change(&change));
-        match &mut self.store.deferred {
-            Some(deferred) => deferred.push(summary),
-            None => self.changes.push(change),
-        }
-    }
-
     /// Adds `key` to the keys of the lease of `head`, if it has one.
     fn attach(&mut self, key: &[u8], head: &Head) -> Result<(), Error> {
         if head.lease == 0 {
             return Ok(());
         }
-        let (bucket, entry) = lease_entry(&mut self.store.scratch, key, head);
+        let (bucket, entry) = lease_entry(&mut self.store.writes.scratch, key, head);
         self.store.tree.put(bucket, entry, b"", Weight::Live)
     }
 
@@ -331,7 +321,7 @@ impl<'s> Write<'s> {
         if head.lease == 0 {
             return Ok(());
         }
-        let (bucket, entry) = lease_entry(&mut self.store.scratch, key, head);
+        let (bucket, entry) = lease_entry(&mut self.store.writes.scratch, key, head);
         self.store.tree.delete(bucket, entry)?;
         Ok(())
     }
@@ -342,7 +332,7 @@ impl Drop for Write<'_> {
     fn drop(&mut self) {
         // A partial request must never be published.
         if self.has_partial_change || self.change_count > 0 {
-            self.store.abandoned = true;
+            self.store.writes.abandoned = true;
         }
     }
 }
@@ -373,6 +363,11 @@ impl Store {
         let (encoded, descent) = self.tree.find(schema::KEYS, key)?;
         let stored = decode_found_head(key, encoded)?;
         Ok(Some(FoundKey { key, stored, descent }))
+    }
+
+    #[inline]
+    pub(super) fn assert_no_partial_write(&self) {
+        assert!(!self.writes.abandoned, "a write was dropped unfinished: the store holds a partial request");
     }
 }
 
@@ -463,19 +458,19 @@ mod tests {
 
         let mut store = open();
         assert!(corrupt(store.begin().put(b"k", b"w", 6).map(drop)));
-        assert!(store.abandoned, "dropped after the failure");
+        assert!(store.writes.abandoned, "dropped after the failure");
 
         let mut store = open();
         let mut write = store.begin();
         assert!(corrupt(write.delete(b"k").map(drop)));
         write.finish().unwrap();
-        assert!(store.abandoned, "finished in spite of the failure");
+        assert!(store.writes.abandoned, "finished in spite of the failure");
 
         let mut store = open();
         store.begin().delete(b"none").unwrap();
-        assert!(!store.abandoned, "no change was started");
+        assert!(!store.writes.abandoned, "no change was started");
         store.tree.poison();
         assert!(matches!(store.begin().put(b"k", b"w", 5), Err(Error::Poisoned)));
-        assert!(!store.abandoned, "a poisoned store rejects the change before it starts");
+        assert!(!store.writes.abandoned, "a poisoned store rejects the change before it starts");
     }
 }

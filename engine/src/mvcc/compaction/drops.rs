@@ -192,7 +192,7 @@ impl Store {
             return Ok(false);
         }
         // The open extent may continue this one, which then stays in the tree as an older version.
-        if self.tail.is_some_and(|tail| tail.first <= first) {
+        if self.appender.open_extent().is_some_and(|open| open <= first) {
             return Ok(false);
         }
         let dropped_now = contents.dropped(first)?.map_or(0, |dropped| dropped.bytes);
@@ -203,8 +203,8 @@ impl Store {
     pub(super) fn drop_sorted(&mut self, mut obsolete: &[Revision]) -> Result<usize, Error> {
         // Only an extent in the tree can have dropped records.
         if let Some(last) = obsolete.last()
-            && let Some(tail) = self.tail
-            && *last >= tail.first
+            && let Some(open) = self.appender.open_extent()
+            && *last >= open
         {
             self.close_tail()?;
         }
@@ -235,13 +235,13 @@ impl Store {
             Outcome::Kept { entry, is_sparse } => {
                 fault!(EngineFault::BitmapLost, return Ok(records));
                 if is_sparse {
-                    self.read_ahead.sparse.insert(first);
+                    self.compactor.sparse.insert(first);
                 }
                 self.state.update_dropped_bytes(first, bytes_before, bytes_before + bytes)?;
                 self.tree.put(schema::DROPPED, &first.to_key(), &entry, Weight::Live)?;
             }
             Outcome::Removed(usage) => {
-                self.read_ahead.sparse.remove(first);
+                self.compactor.sparse.remove(first);
                 self.update_references(&usage)?;
                 self.state.update_dropped_bytes(first, bytes_before, 0)?;
                 self.tree.delete(schema::REVISIONS, &first.to_key())?;

@@ -103,10 +103,10 @@ impl Store {
             return Err(CompactError::Future);
         }
         if !self.state.compaction_pending() {
-            self.read_ahead.sparse.start();
+            self.compactor.sparse.start();
         }
 
-        self.read_ahead.scanned_to = self.read_ahead.scanned_to.max(self.state.scan);
+        self.compactor.scanned_to = self.compactor.scanned_to.max(self.state.scan);
         // Tombstones exactly at the old compact revision were kept and must be scanned again.
         let kept_tombstones = Revision::new(self.state.compact.max(0), 0);
         fault!(EngineFault::SkipsKeptTombstones, let kept_tombstones = Revision::new(self.state.compact + 1, 0));
@@ -114,19 +114,19 @@ impl Store {
         // The sweep restarts when the scan has ended.
         self.state.sweep = Revision::END;
         self.state.compact = revision;
-        self.notify(StoreEvent::Compaction(revision));
+        self.reporter.notify(StoreEvent::Compaction(revision));
 
         // The read-ahead so far was for the old compact revision.
-        self.read_ahead.scan.restart();
-        self.read_ahead.sweep.restart();
-        self.read_ahead.prepared.clear_groups();
+        self.compactor.scan.restart();
+        self.compactor.sweep.restart();
+        self.compactor.prepared.clear_groups();
         Ok(())
     }
 
     /// Call it for each extent that is removed, continued or gets dropped records.
     pub(in crate::mvcc) fn extent_changed(&mut self, first: Revision) {
         self.compressor.extent_changed(first);
-        self.read_ahead.changes.record(first, self.tree.epoch());
+        self.compactor.changes.record(first, self.tree.epoch());
     }
 
     /// Whether the last compaction still has records to drop or extents to repack.
@@ -152,13 +152,13 @@ impl Store {
 
     /// Whether the next slice continues with a list of old records. Its read-ahead needs no newer view until then.
     pub(crate) fn compaction_is_within_list(&self) -> bool {
-        self.read_ahead.old_records.next(self.state.scan).is_some()
+        self.compactor.old_records.next(self.state.scan).is_some()
     }
 
     /// Scans up to `max_records` records and drops the obsolete ones. After the scan, repacks the extents that are more
     /// than half empty.
     pub fn compact_slice(&mut self, max_records: usize) -> Result<Slice, Error> {
-        if self.read_ahead.old_records.next(self.state.scan).is_some() {
+        if self.compactor.old_records.next(self.state.scan).is_some() {
             return Ok(Slice { removed: self.drop_old_records(max_records)?, done: false });
         }
 
@@ -166,14 +166,14 @@ impl Store {
         let mut left = max_records;
         if self.state.scan_pending() {
             let mut found = ScanResult::default();
-            removed = self.scan(self.read_ahead.scan.end(), max_records, &mut found)?;
+            removed = self.scan(self.compactor.scan.end(), max_records, &mut found)?;
             left -= found.visited;
         }
 
         // The sweep gets what the scan has left of this slice.
         if left > 0 && self.compaction_is_repacking() {
             let bytes = (left * RECORD_BYTES).min(MAX_SLICE_BYTES);
-            let to = self.read_ahead.sweep.end();
+            let to = self.compactor.sweep.end();
             self.sweep(to, bytes)?;
         }
         Ok(Slice { removed, done: !self.compaction_pending() })
@@ -181,7 +181,7 @@ impl Store {
 
     /// Repacks the sparse extents that start before `to`, until about `max_bytes` are copied.
     fn sweep(&mut self, to: Revision, max_bytes: usize) -> Result<(), Error> {
-        if !self.read_ahead.sparse.is_complete() {
+        if !self.compactor.sparse.is_complete() {
             // Without the list, the sweep checks every extent that has dropped records.
             let (next, _removed) = self.repack_from(self.state.sweep, to, DEAD_PERCENT, max_bytes)?;
             self.state.sweep = next;
@@ -190,7 +190,7 @@ impl Store {
 
         let mut spent = 0;
         while spent < max_bytes
-            && let Some(first) = self.read_ahead.sparse.first()
+            && let Some(first) = self.compactor.sparse.first()
             && first < to
         {
             if let Some(group) = self.take_prepared_group(first)? {
@@ -200,12 +200,12 @@ impl Store {
                 spent += EXTENT_MAX_BYTES;
                 self.repack_from(first, first.successor(), DEAD_PERCENT, max_bytes)?;
             }
-            self.read_ahead.sparse.remove(first);
+            self.compactor.sparse.remove(first);
         }
 
-        self.state.sweep = self.read_ahead.sparse.first().unwrap_or(Revision::END);
+        self.state.sweep = self.compactor.sparse.first().unwrap_or(Revision::END);
         if self.state.sweep == Revision::END {
-            self.read_ahead.prepared.clear_groups();
+            self.compactor.prepared.clear_groups();
         }
         Ok(())
     }
@@ -214,11 +214,11 @@ impl Store {
     fn drop_old_records(&mut self, max_records: usize) -> Result<usize, Error> {
         let mut removed = 0;
         let mut left = max_records;
-        let to = self.read_ahead.old.end();
+        let to = self.compactor.old.end();
         let mut bytes = 0;
         while left > 0
             && bytes < MAX_SCAN_BYTES
-            && self.read_ahead.old_records.next(self.state.scan).is_some_and(|next| next < to)
+            && self.compactor.old_records.next(self.state.scan).is_some_and(|next| next < to)
         {
             if let Some(prepared) = self.take_prepared_extent() {
                 removed += self.install_extent(prepared)?;
@@ -235,21 +235,21 @@ impl Store {
                 bytes += found.bytes;
             } else {
                 removed += self.drop_sorted(&obsolete)?;
-                self.read_ahead.old_records.advance(obsolete.len());
+                self.compactor.old_records.advance(obsolete.len());
                 left -= obsolete.len();
             }
         }
 
-        if self.read_ahead.old_records.next(self.state.scan).is_none() {
-            self.read_ahead.set_old_records(OldRecords::default());
+        if self.compactor.old_records.next(self.state.scan).is_none() {
+            self.compactor.set_old_records(OldRecords::default());
         }
         Ok(removed)
     }
 
     /// Up to `max_records` of the next listed records before `to`, which the scan has passed and no prepared extent has.
     fn droppable_old_records(&self, to: Revision, max_records: usize) -> Vec<Revision> {
-        let old = &self.read_ahead.old_records;
-        let count = match self.read_ahead.prepared.extents.front() {
+        let old = &self.compactor.old_records;
+        let count = match self.compactor.prepared.extents.front() {
             Some(prepared) => max_records.min(prepared.listed.start - old.position()),
             None => max_records,
         };
@@ -260,13 +260,13 @@ impl Store {
     /// Where a scan on the working state stops: at the next prepared extent or else at `to`, within the list's range.
     fn end_of_unprepared_scan(&self, to: Revision) -> Revision {
         let mut end = to;
-        if let Some(prepared) = self.read_ahead.prepared.extents.front()
+        if let Some(prepared) = self.compactor.prepared.extents.front()
             && let Some(scanned) = &prepared.scanned
             && scanned.range.start > self.state.scan
         {
             end = scanned.range.start;
         }
-        end.min(self.read_ahead.old_records.range().end)
+        end.min(self.compactor.old_records.range().end)
     }
 
     /// Scans up to `max_records` records before `to`. Returns the number of records dropped.
@@ -286,7 +286,7 @@ impl Store {
         if !self.state.scan_pending() {
             // The scan has ended, so the sweep starts at the first extent.
             self.state.sweep = Revision::default();
-            self.read_ahead.set_old_records(OldRecords::default());
+            self.compactor.set_old_records(OldRecords::default());
         }
     }
 
@@ -310,7 +310,7 @@ impl Store {
             }
 
             if let Some(previous) = previous_of(&record)?
-                && !self.read_ahead.old_records.has_dropped(revision, previous)
+                && !self.compactor.old_records.has_dropped(revision, previous)
             {
                 found.obsolete.push(previous);
             }

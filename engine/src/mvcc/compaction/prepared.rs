@@ -112,10 +112,10 @@ impl PreparedWork {
 impl Store {
     /// Removes the result for the position of the list and of the scan, if there is one, and all earlier ones.
     pub(super) fn take_prepared_extent(&mut self) -> Option<PreparedExtent> {
-        let position = self.read_ahead.old_records.position();
+        let position = self.compactor.old_records.position();
         let scan = self.state.scan;
         let recent_from = self.contents().recent().map(|recent| recent.from);
-        let queue = &mut self.read_ahead.prepared.extents;
+        let queue = &mut self.compactor.prepared.extents;
         while let Some(next) = queue.front() {
             let range = next.scanned.as_ref().map(|scanned| &scanned.range);
             let is_passed = next.listed.start < position || range.is_some_and(|range| range.start < scan);
@@ -140,11 +140,11 @@ impl Store {
         let removed = match change {
             Some(change) if self.is_drop_current(&change, epoch)? => self.apply_drop(change)?,
             _ => {
-                let obsolete = self.read_ahead.old_records.remaining()[..listed.len()].to_vec();
+                let obsolete = self.compactor.old_records.remaining()[..listed.len()].to_vec();
                 self.drop_sorted(&obsolete)?
             }
         };
-        self.read_ahead.old_records.advance(listed.len());
+        self.compactor.old_records.advance(listed.len());
         if let Some(ScannedRecords { range, bytes }) = scanned {
             let recent_bytes = if self.state.recent.from < range.end { bytes } else { 0 };
             self.advance_scan(range.end, recent_bytes);
@@ -155,7 +155,7 @@ impl Store {
     /// Whether a change that was prepared in the view of `epoch` is still valid.
     fn is_drop_current(&self, change: &ExtentDrop, epoch: u64) -> Result<bool, Error> {
         fault!(CompactionFault::StaleDropAdopted, return Ok(true));
-        if self.read_ahead.changes.is_current(change.first, epoch) {
+        if self.compactor.changes.is_current(change.first, epoch) {
             return Ok(true);
         }
         // The read-ahead may not have read the extent, so a collision must not make this thread read it.
@@ -164,7 +164,7 @@ impl Store {
 
     /// Removes the group that starts with the extent `first`, and all earlier ones. Returns it if it is valid.
     pub(super) fn take_prepared_group(&mut self, first: Revision) -> Result<Option<Arc<Group>>, Error> {
-        let groups = &mut self.read_ahead.prepared.groups;
+        let groups = &mut self.compactor.prepared.groups;
         *groups = groups.split_off(&first);
         let Some(prepared) = groups.remove(&first) else { return Ok(None) };
         // Groups are prepared with extents of the normal length.
@@ -175,7 +175,7 @@ impl Store {
         fault!(CompactionFault::StaleRepackAdopted, return Ok(Some(prepared.group)));
         for ((first, dropped_bytes), run) in prepared.group.old_extents().zip(&prepared.runs) {
             // A group has many extents, so a third of all groups meet a collision.
-            if !self.read_ahead.changes.is_current(first, prepared.epoch)
+            if !self.compactor.changes.is_current(first, prepared.epoch)
                 && !self.is_unchanged(first, *run, dropped_bytes)?
             {
                 return Ok(None);
@@ -426,7 +426,7 @@ mod tests {
             if let Some(ahead) = store.compaction_read_ahead() {
                 store.finish_read_ahead(ahead.read(&store.reader().view(), 1 << 20).unwrap());
             }
-            store.read_ahead.changes.0.fill(u64::MAX);
+            store.compactor.changes.0.fill(u64::MAX);
             store.expire_verifications();
             read += count_pages(|| _ = store.compact_slice(1024).unwrap()).values;
         }

@@ -62,31 +62,40 @@ enum Target {
     Memory { free_slots: SlotRange },
 }
 
-/// The read-ahead progress for each kind of slice that proceeds by revision, and the results that slices have yet to use.
+/// The writer's state of compaction and repacking that is only in memory: the read-ahead progress for each kind of
+/// slice that proceeds by revision, and the results that slices have yet to use.
 #[derive(Debug, Default)]
-pub(in crate::mvcc) struct ReadAheadWindows {
-    pub(in crate::mvcc) old_records: OldRecords,
+pub(in crate::mvcc) struct Compactor {
+    pub(super) old_records: OldRecords,
     /// The furthest position of an earlier scan. The records before it have no previous record left to drop.
     pub(super) scanned_to: Revision,
-    pub(in crate::mvcc) sparse: SparseExtents,
-    pub(in crate::mvcc) prepared: PreparedWork,
-    pub(in crate::mvcc) changes: ExtentChanges,
-    pub(in crate::mvcc) summaries: SharedSummaries,
+    pub(super) sparse: SparseExtents,
+    pub(super) prepared: PreparedWork,
+    pub(super) changes: ExtentChanges,
+    pub(super) summaries: SharedSummaries,
     /// For dropping the listed old records.
-    pub(in crate::mvcc) old: ReadAheadWindow,
+    pub(super) old: ReadAheadWindow,
     /// For a compaction's scan without a list.
-    pub(in crate::mvcc) scan: ReadAheadWindow,
+    pub(super) scan: ReadAheadWindow,
     /// For a compaction's sweep.
-    pub(in crate::mvcc) sweep: ReadAheadWindow,
+    pub(super) sweep: ReadAheadWindow,
     /// For [`Store::repack_slice`].
-    pub(in crate::mvcc) pack: ReadAheadWindow,
+    pub(super) pack: ReadAheadWindow,
+    /// The revision at which [`Store::repack_slice`] resumes.
+    pub(super) repack_at: Revision,
     /// See [`Store::set_slices_may_wait`].
     slices_may_wait: bool,
     /// See [`Store::installs`].
     installs: u64,
 }
 
-impl ReadAheadWindows {
+impl Compactor {
+    /// Frees the summaries if they are too large for a store that uses `in_use_bytes` of its file.
+    pub(in crate::mvcc) fn release_idle_memory(&mut self, in_use_bytes: u64) {
+        // Summaries are much smaller than their extents. Above this size, most of them belong to deleted data.
+        self.summaries.clear_if_above(in_use_bytes / 4);
+    }
+
     /// Replaces the list. All read-ahead for the previous one is ignored.
     pub(super) fn set_old_records(&mut self, old_records: OldRecords) {
         self.old_records = old_records;
@@ -94,14 +103,14 @@ impl ReadAheadWindows {
         self.prepared.extents = Default::default();
     }
 
-    fn each(&mut self) -> [&mut ReadAheadWindow; 4] {
+    fn windows(&mut self) -> [&mut ReadAheadWindow; 4] {
         [&mut self.old, &mut self.scan, &mut self.sweep, &mut self.pack]
     }
 }
 
 /// How far a background thread has read for one kind of slice.
 #[derive(Debug, Default)]
-pub(in crate::mvcc) struct ReadAheadWindow {
+pub(super) struct ReadAheadWindow {
     /// Whether slices must stop at `to`.
     bounded: bool,
     /// Counts restarts, so that read-ahead for an earlier round is ignored.
@@ -113,11 +122,11 @@ pub(in crate::mvcc) struct ReadAheadWindow {
 
 impl ReadAheadWindow {
     /// The revision at which slices must stop.
-    pub(in crate::mvcc) fn end(&self) -> Revision {
+    pub(super) fn end(&self) -> Revision {
         if self.bounded { self.to } else { Revision::END }
     }
 
-    pub(in crate::mvcc) fn restart(&mut self) {
+    pub(super) fn restart(&mut self) {
         self.restart_after(self.round);
     }
 
@@ -151,7 +160,7 @@ impl Store {
     /// From now on, slices of compaction, repacking and defragmentation only visit what was read ahead: see
     /// [`ReadAhead`].
     pub fn require_read_ahead(&mut self) {
-        for window in self.read_ahead.each() {
+        for window in self.compactor.windows() {
             window.bounded = true;
         }
         self.tree.defragment_require_read_ahead();
@@ -160,12 +169,12 @@ impl Store {
     /// While this is set, no request waits behind the slices. So the read-ahead leaves the heads of tombstones to them,
     /// unless it can overlap reads from the device.
     pub(crate) fn set_slices_may_wait(&mut self, may_wait: bool) {
-        self.read_ahead.slices_may_wait = may_wait;
+        self.compactor.slices_may_wait = may_wait;
     }
 
     /// Lets compaction wait for the device again.
     pub(in crate::mvcc) fn compact_without_read_ahead(&mut self) {
-        let ReadAheadWindows { old, scan, sweep, .. } = &mut self.read_ahead;
+        let Compactor { old, scan, sweep, .. } = &mut self.compactor;
         old.bounded = false;
         scan.bounded = false;
         sweep.bounded = false;
@@ -182,31 +191,31 @@ impl Store {
         if self.state.sweep == Revision::END {
             return None;
         }
-        let (round, next) = self.read_ahead.sweep.ahead(self.state.sweep)?;
-        let listed = self.read_ahead.sparse.list(next, MAX_LISTED);
+        let (round, next) = self.compactor.sweep.ahead(self.state.sweep)?;
+        let listed = self.compactor.sparse.list(next, MAX_LISTED);
         Some(Target::Sweep { round, next, listed, prepared: Vec::new() })
     }
 
     fn next_scan_target(&self) -> Option<Target> {
-        let windows = &self.read_ahead;
+        let compactor = &self.compactor;
         let scan = self.state.scan;
         let compact = self.state.compact;
-        let old = &windows.old_records;
-        let summaries = || windows.summaries.clone();
+        let old = &compactor.old_records;
+        let summaries = || compactor.summaries.clone();
         if let Some(at) = old.next(scan) {
-            let (round, next) = windows.old.ahead(at)?;
+            let (round, next) = compactor.old.ahead(at)?;
             return Some(Target::DropOld {
                 round,
                 old: old.clone(),
                 next,
                 prepared: Vec::new(),
                 summaries: summaries(),
-                heads: if windows.slices_may_wait { Heads::ReadIfCold } else { Heads::Read },
+                heads: if compactor.slices_may_wait { Heads::ReadIfCold } else { Heads::Read },
             });
         }
 
-        let (round, next) = windows.scan.ahead(scan)?;
-        let list = |old| Target::ListOld { round: windows.old.round, compact, old, summaries: summaries() };
+        let (round, next) = compactor.scan.ahead(scan)?;
+        let list = |old| Target::ListOld { round: compactor.old.round, compact, old, summaries: summaries() };
         if old.is_listing() {
             return Some(list(old.clone()));
         }
@@ -219,30 +228,30 @@ impl Store {
         if scan < next {
             return None;
         }
-        Some(list(OldRecords::starting_at(scan, windows.scanned_to)))
+        Some(list(OldRecords::starting_at(scan, compactor.scanned_to)))
     }
 
     /// Whether compaction must wait for more read-ahead.
     pub fn compaction_awaits_read_ahead(&self) -> bool {
-        if let Some(next) = self.read_ahead.old_records.next(self.state.scan) {
-            return next >= self.read_ahead.old.end();
+        if let Some(next) = self.compactor.old_records.next(self.state.scan) {
+            return next >= self.compactor.old.end();
         }
         if self.state.scan_pending() {
-            return self.state.scan >= self.read_ahead.scan.end();
+            return self.state.scan >= self.compactor.scan.end();
         }
-        self.state.sweep != Revision::END && self.state.sweep >= self.read_ahead.sweep.end()
+        self.state.sweep != Revision::END && self.state.sweep >= self.compactor.sweep.end()
     }
 
     /// The next read-ahead for [`Store::repack_slice`], if one is due.
     pub fn repack_read_ahead(&self, min_dead_percent: u8) -> Option<ReadAhead> {
-        let (round, next) = self.read_ahead.pack.ahead(self.repack_at)?;
+        let (round, next) = self.compactor.pack.ahead(self.compactor.repack_at)?;
         let target = Target::Repack { round, percent: min_dead_percent, next, prepared: Vec::new() };
         Some(ReadAhead { target })
     }
 
     /// Whether repacking must wait for more read-ahead.
     pub fn repack_awaits_read_ahead(&self) -> bool {
-        self.repack_at >= self.read_ahead.pack.end()
+        self.compactor.repack_at >= self.compactor.pack.end()
     }
 
     /// The next read-ahead for [`Store::defragment_slice`], if one is due.
@@ -262,43 +271,43 @@ impl Store {
 
     /// Makes this store ignore read-ahead that was started for the store it replaces.
     pub(in crate::mvcc) fn ignore_read_ahead_of(&mut self, replaced: &Store) {
-        let ReadAheadWindows { old, scan, sweep, pack, .. } = &replaced.read_ahead;
-        for (window, old) in self.read_ahead.each().into_iter().zip([old, scan, sweep, pack]) {
+        let Compactor { old, scan, sweep, pack, .. } = &replaced.compactor;
+        for (window, old) in self.compactor.windows().into_iter().zip([old, scan, sweep, pack]) {
             window.restart_after(old.round);
         }
         self.tree.defragment_ignore_read_ahead_of(&replaced.tree);
-        self.read_ahead.installs = replaced.read_ahead.installs + 1;
+        self.compactor.installs = replaced.compactor.installs + 1;
     }
 
     /// How often [`Store::install`] has replaced the contents.
     pub(crate) fn installs(&self) -> u64 {
-        self.read_ahead.installs
+        self.compactor.installs
     }
 
     /// Records a completed read-ahead. One for an earlier round is ignored.
     pub fn finish_read_ahead(&mut self, ahead: ReadAhead) {
         match ahead.target {
             Target::ListOld { round, old, .. } => {
-                if round == self.read_ahead.old.round && self.state.scan_pending() {
-                    self.read_ahead.set_old_records(old);
+                if round == self.compactor.old.round && self.state.scan_pending() {
+                    self.compactor.set_old_records(old);
                 }
             }
             Target::DropOld { round, next, prepared, .. } => {
-                if self.read_ahead.old.extend(round, next) {
-                    self.read_ahead.prepared.extents.extend(prepared);
+                if self.compactor.old.extend(round, next) {
+                    self.compactor.prepared.extents.extend(prepared);
                 }
             }
             Target::Scan { round, next, .. } => {
-                self.read_ahead.scan.extend(round, next);
+                self.compactor.scan.extend(round, next);
             }
             Target::Sweep { round, next, prepared, .. } => {
-                if self.read_ahead.sweep.extend(round, next) && self.compaction_is_repacking() {
-                    self.read_ahead.prepared.add_groups(prepared);
+                if self.compactor.sweep.extend(round, next) && self.compaction_is_repacking() {
+                    self.compactor.prepared.add_groups(prepared);
                 }
             }
             Target::Repack { round, next, prepared, .. } => {
-                if self.read_ahead.pack.extend(round, next) {
-                    self.read_ahead.prepared.add_groups(prepared);
+                if self.compactor.pack.extend(round, next) {
+                    self.compactor.prepared.add_groups(prepared);
                 }
             }
             Target::Move(ahead) => self.tree.defragment_finish_read_ahead(ahead),

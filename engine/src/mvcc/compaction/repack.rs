@@ -154,10 +154,10 @@ impl Store {
     /// Repacks extents that are more than `min_dead_percent` percent dropped, and their sparse neighbors, until about
     /// `max_bytes` are copied. The next call resumes from there, or starts again after `done`.
     pub fn repack_slice(&mut self, min_dead_percent: u8, max_bytes: usize) -> Result<Slice, Error> {
-        let to = self.read_ahead.pack.end();
-        let (next, removed) = self.repack_from(self.repack_at, to, min_dead_percent, max_bytes)?;
+        let to = self.compactor.pack.end();
+        let (next, removed) = self.repack_from(self.compactor.repack_at, to, min_dead_percent, max_bytes)?;
         let done = next == Revision::END;
-        self.repack_at = next;
+        self.compactor.repack_at = next;
         if done {
             self.restart_repacking();
         }
@@ -166,9 +166,9 @@ impl Store {
 
     /// Makes [`Store::repack_slice`] start with the first extent.
     pub(crate) fn restart_repacking(&mut self) {
-        self.repack_at = Revision::default();
-        self.read_ahead.pack.restart();
-        self.read_ahead.prepared.clear_groups();
+        self.compactor.repack_at = Revision::default();
+        self.compactor.pack.restart();
+        self.compactor.prepared.clear_groups();
     }
 
     /// Like [`Store::repack_slice`], for the extents that start in `from..to`. Returns the resume position
@@ -246,7 +246,7 @@ impl Store {
         // The old extents are deleted first, because a new extent may have the key of an old one.
         for (first, dropped) in &group.old {
             self.extent_changed(*first);
-            self.read_ahead.sparse.remove(*first);
+            self.compactor.sparse.remove(*first);
             if let Some(dropped) = dropped {
                 self.state.update_dropped_bytes(*first, dropped.bytes, 0)?;
             }

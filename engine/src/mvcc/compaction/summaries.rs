@@ -151,7 +151,7 @@ impl SharedSummaries {
 #[cfg(test)]
 impl crate::Store {
     pub(crate) fn summary_bytes(&self) -> usize {
-        self.read_ahead.summaries.lock().bytes
+        self.compactor.summaries.lock().bytes
     }
 }
 

@@ -8,6 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mutants::fault;
+use threads::CoreCount;
 
 use super::encoder::Encoder;
 use super::progress::{Pass, Progress};
@@ -35,6 +36,9 @@ const MAX_REPEATED_PASSES: u32 = 16;
 /// On a full disk, a job of a rewrite reads at most this fraction of the reserve.
 const RESERVE_DIVISOR: u64 = 16;
 
+/// Compression uses half of the cores, up to this many.
+const MAX_COMPRESSION_THREADS: usize = 4;
+
 /// Numbers the jobs of all stores, so that a store ignores the job of the store that it has replaced.
 static JOBS: AtomicU64 = AtomicU64::new(0);
 
@@ -57,9 +61,9 @@ struct Replacement {
 }
 
 /// The writer's state of compression.
-#[derive(Default)]
 pub(crate) struct Compressor {
-    pub(crate) settings: Option<Compression>,
+    settings: Option<Compression>,
+    cores: CoreCount,
     /// The extents from this key on are new: no job has visited them.
     next: Revision,
     /// The keys of the extents that the rewrite has yet to visit.
@@ -107,6 +111,27 @@ struct Adoption {
 }
 
 impl Compressor {
+    /// It compresses nothing.
+    pub(crate) fn new(cores: CoreCount) -> Compressor {
+        Compressor {
+            settings: None,
+            cores,
+            next: Revision::default(),
+            rewrite: None,
+            suspended: None,
+            min_dictionary: 0,
+            replacement: None,
+            encoder: None,
+            running: None,
+            retries: 0,
+            probes: None,
+            only_short_from: None,
+            was_useless: false,
+            is_behind: false,
+            awaits_checkpoint: false,
+        }
+    }
+
     /// See [`Store::extent_changed`].
     pub(crate) fn extent_changed(&mut self, first: Revision) {
         let Some(running) = &mut self.running else { return };
@@ -182,9 +207,27 @@ impl Store {
             rewrite: rewrite_from.map(|from| from..end),
             min_dictionary,
             probes: (!self.state.compressed && pass == Pass::NewHistory).then_some(0),
-            ..Compressor::default()
+            ..Compressor::new(self.compressor.cores)
         };
         self.compressor.is_behind = self.has_enough_new_extents();
+    }
+
+    /// Replaces the machine's count. [`Store::install`] keeps the setting.
+    #[doc(hidden)]
+    pub fn set_cores(&mut self, cores: CoreCount) {
+        self.compressor.cores = cores;
+    }
+
+    /// The most threads on which a [`BackgroundWriter`](crate::BackgroundWriter) compresses, including its own.
+    #[doc(hidden)]
+    pub fn compression_threads(&self) -> usize {
+        self.compressor.cores.half().min(MAX_COMPRESSION_THREADS)
+    }
+
+    /// Takes the settings of the store that [`Store::install`] has replaced.
+    pub(in crate::mvcc) fn inherit_compression(&mut self, replaced: Compressor) {
+        self.set_cores(replaced.cores);
+        self.set_compression(replaced.settings);
     }
 
     /// Starts to store all values as the current settings say: compressed with new dictionaries, or plain. The writes
@@ -200,7 +243,8 @@ impl Store {
         let next = self.end_of_closed_extents();
         let settings = self.compressor.settings.take();
         let rewrite = Some(Revision::default()..next);
-        self.compressor = Compressor { settings, next, rewrite, min_dictionary, ..Compressor::default() };
+        self.compressor =
+            Compressor { settings, next, rewrite, min_dictionary, ..Compressor::new(self.compressor.cores) };
         self.save_progress();
         Ok(())
     }
@@ -324,7 +368,7 @@ impl Store {
     }
 
     fn end_of_closed_extents(&self) -> Revision {
-        self.tail.map_or(Revision::new(self.state.revision + 1, 0), |tail| tail.first)
+        self.appender.open_extent().unwrap_or(Revision::new(self.state.revision + 1, 0))
     }
 
     /// Whether the closed extents from `from` on fill a job of the largest size. An error means a bad page, and is left
@@ -335,7 +379,7 @@ impl Store {
 
     /// The keys of the closed extents in a range, up to about `max_bytes`, and their bytes.
     fn extents_in(&self, range: Range<Revision>, max_bytes: usize) -> Result<(Vec<Revision>, usize), Error> {
-        let end = self.tail.map_or(range.end, |tail| tail.first.min(range.end));
+        let end = self.appender.open_extent().map_or(range.end, |open| open.min(range.end));
         let mut cursor = self.tree.cursor(schema::REVISIONS);
         let mut keys = Vec::new();
         let mut bytes = 0;

@@ -1,0 +1,117 @@
+//! Reports each change: to the observer, and either in the result of its write or after its batch.
+
+use bytes::Bytes;
+
+use super::deferred_changes::ChangeSummary;
+use super::layout::record::NewRecord;
+use super::{Change, ChangeKind, DeferredChanges, Observer, Reader, Store, StoreEvent};
+
+/// The list for the next batch gets the capacity that the last batch needed, up to this many changes.
+const MAX_PREALLOCATED_CHANGES: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct Reporter {
+    /// The changes since [`Store::take_changes`], if they are deferred.
+    deferred: Option<Vec<ChangeSummary>>,
+    observer: Option<Observer>,
+}
+
+impl Reporter {
+    pub(super) fn defers_changes(&self) -> bool {
+        self.deferred.is_some()
+    }
+
+    pub(super) fn has_observer(&self) -> bool {
+        self.observer.is_some()
+    }
+
+    #[inline]
+    pub(super) fn notify(&mut self, event: StoreEvent<'_>) {
+        if let Some(observer) = &mut self.observer {
+            observer(event);
+        }
+    }
+
+    /// Reports the change of a key. Unless it is deferred, it is added to the `changes` of its write.
+    #[inline(always)]
+    pub(super) fn report(
+        &mut self,
+        summary: ChangeSummary,
+        kind: ChangeKind,
+        record: &NewRecord<'_>,
+        changes: &mut Vec<Change>,
+    ) {
+        // The event is a copy of the key and the value, so it is made now only if it is needed now.
+        match &mut self.deferred {
+            Some(deferred) if self.observer.is_none() => deferred.push(summary),
+            _ => self.report_with_event(summary, kind, record, changes),
+        }
+    }
+
+    #[inline(never)]
+    fn report_with_event(
+        &mut self,
+        summary: ChangeSummary,
+        kind: ChangeKind,
+        record: &NewRecord<'_>,
+        changes: &mut Vec<Change>,
+    ) {
+        let encoded = Bytes::from(record.parts().concat());
+        let event = encoded.slice(record.event_offset()..);
+        let change = summary.with_event(kind, record.key_len(), event);
+        self.notify(StoreEvent::Change(&change));
+        match &mut self.deferred {
+            Some(deferred) => deferred.push(summary),
+            None => changes.push(change),
+        }
+    }
+
+    /// Continues the reports of a replaced store. Its observer is notified of the newest view of `reader`.
+    pub(super) fn inherit(&mut self, replaced: Reporter, reader: &Reader) {
+        assert!(replaced.deferred.as_ref().is_none_or(Vec::is_empty), "all changes were taken");
+        self.deferred = replaced.deferred;
+        if let Some(observer) = replaced.observer {
+            self.observe(observer, reader);
+        }
+    }
+
+    fn observe(&mut self, mut observer: Observer, reader: &Reader) {
+        observer(StoreEvent::State(&reader.view()));
+        self.observer = Some(observer);
+    }
+
+    fn take_deferred(&mut self) -> Option<Vec<ChangeSummary>> {
+        let deferred = self.deferred.as_mut()?;
+        if deferred.is_empty() {
+            return None;
+        }
+        let capacity = deferred.len().min(MAX_PREALLOCATED_CHANGES);
+        Some(std::mem::replace(deferred, Vec::with_capacity(capacity)))
+    }
+}
+
+impl Store {
+    /// Notifies `observer` of the published state and of all later changes.
+    pub fn observe(&mut self, observer: Observer) {
+        self.reporter.observe(observer, self.publisher.reader());
+    }
+
+    /// Notifies the observer that a batch is published. [`Store::publish`] cannot, because it may be called within an
+    /// entry.
+    pub fn batch_ended(&mut self) {
+        self.reporter.notify(StoreEvent::BatchEnd);
+    }
+
+    /// From now on a finished write reports no changes. Call [`Store::take_changes`] after each batch instead.
+    #[doc(hidden)]
+    pub fn defer_changes(&mut self) {
+        self.reporter.deferred.get_or_insert_default();
+    }
+
+    /// The changes since the last call. They must be published, and no slice of a compaction may have dropped them.
+    #[doc(hidden)]
+    pub fn take_changes(&mut self) -> Option<DeferredChanges> {
+        let summaries = self.reporter.take_deferred()?;
+        Some(DeferredChanges::new(self.publisher.reader().view(), summaries))
+    }
+}
