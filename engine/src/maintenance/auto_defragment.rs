@@ -1,12 +1,13 @@
 //! The policy for automatic defragmentation.
 //!
 //! The file should stay within 1.3 times its live data, or within 16 MiB. That is not possible at every moment: writes
-//! need free pages, and space that a compaction has freed may be needed again a minute later. So a run starts only
-//! after the waste has exceeded the threshold for a while, and runs that repeat quickly back off. An idle member needs
-//! no free pages and skips the backoff.
+//! need free pages, and space that a compaction has freed may be needed again a minute later. So a defragmentation
+//! starts only after the waste has exceeded the threshold for a while, and those that repeat quickly back off. An idle
+//! member needs no free pages and skips the backoff.
 //!
-//! Under a heavy load, most waste is pages that wait for a checkpoint and are then reused. A run would copy much of the
-//! file, which would grow back at once. So a run waits while the current writes would soon fill the waste.
+//! Under a heavy load, most waste is pages that wait for a checkpoint and are then reused. A defragmentation would copy
+//! much of the file, which would grow back at once. So a defragmentation waits while the current writes would soon fill
+//! the waste.
 
 use std::time::{Duration, Instant};
 
@@ -15,17 +16,18 @@ use crate::mvcc::Sizes;
 /// Files up to this size are never defragmented automatically.
 const SMALL_BYTES: u64 = 16 << 20;
 
-/// The threshold: the file exceeds its live data by more than a quarter. A run then shrinks it as far as possible.
+/// The threshold: the file exceeds its live data by more than a quarter. A defragmentation then shrinks it as far as
+/// possible.
 const SLACK_DIVISOR: u64 = 4;
 
-/// How long waste must exceed the threshold before a run starts.
+/// How long waste must exceed the threshold before a defragmentation starts.
 const WASTE_DELAY: Duration = Duration::from_secs(10);
 
 /// Waste is left alone if the current writes add as many bytes within this time. A replaced page may wait for two
 /// checkpoints that are a minute apart, and repacking doubles the bytes.
 const REFILL_TIME: Duration = Duration::from_secs(240);
 
-/// The backoff after the first run. It doubles while further runs are needed.
+/// The backoff after the first defragmentation. It doubles while further ones are needed.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(30);
 
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
@@ -45,9 +47,10 @@ pub struct AutoDefragment {
     revision: i64,
     backoff: Duration,
     backoff_until: Instant,
-    /// The last run did not shrink the file, so the backoff applies to an idle member too.
+    /// The last defragmentation did not shrink the file, so the backoff applies to an idle member too.
     last_run_gained_nothing: bool,
-    /// The live bytes after the last run. `None` after a write or a compaction, which can make another run useful.
+    /// The live bytes after the last defragmentation. `None` after a write or a compaction, which can make another one
+    /// useful.
     unchanged_bytes: Option<u64>,
 }
 
@@ -66,7 +69,7 @@ impl AutoDefragment {
         }
     }
 
-    /// Whether a run should start. Call it a few times per second with the store's current revision.
+    /// Whether a defragmentation should start. Call it a few times per second with the store's current revision.
     pub fn is_due(&mut self, now: Instant, sizes: Sizes, revision: i64) -> bool {
         if revision != self.revision {
             self.revision = revision;
@@ -119,7 +122,7 @@ impl AutoDefragment {
         true
     }
 
-    /// When a run starts for waste that has lasted from `since` on, if nothing more is written.
+    /// When a defragmentation starts for waste that has lasted from `since` on, if nothing more is written.
     fn due_at(&self, since: Instant) -> Instant {
         let backoff_end = if self.last_run_gained_nothing {
             self.backoff_until
@@ -130,8 +133,8 @@ impl AutoDefragment {
         backoff_end.max(since + WASTE_DELAY)
     }
 
-    /// The time until [`AutoDefragment::is_due`] returns true. `None` without waste, and from a run that gained nothing
-    /// until the next change, because an idle store would wake up forever to repeat it.
+    /// The time until [`AutoDefragment::is_due`] returns true. `None` without waste, and from a defragmentation that
+    /// gained nothing until the next change, because an idle store would wake up forever to repeat it.
     pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
         let since = self.since?;
         if self.last_run_gained_nothing && self.unchanged_bytes.is_some() {
@@ -140,7 +143,7 @@ impl AutoDefragment {
         Some(self.due_at(since).saturating_duration_since(now))
     }
 
-    /// Records the end of a run.
+    /// Records the end of a defragmentation.
     pub fn ended(&mut self, now: Instant, before: Sizes, after: Sizes) {
         self.since = None;
         self.last_run_gained_nothing = after.file_bytes >= before.file_bytes;
@@ -150,7 +153,7 @@ impl AutoDefragment {
     }
 }
 
-/// The length of the file above which a run may start.
+/// The length of the file above which a defragmentation may start.
 fn threshold(sizes: Sizes) -> u64 {
     (sizes.live_bytes + sizes.live_bytes / SLACK_DIVISOR).max(SMALL_BYTES)
 }
@@ -194,22 +197,26 @@ mod tests {
         assert_eq!(seconds, 10);
         auto.ended(begun + Duration::from_secs(20), sizes(1000, 100), sizes(110, 100));
         assert!(!auto.is_due(begun + Duration::from_secs(3600), sizes(110, 100), 7));
-        // A view pins the end of the file, so runs are retried with backoff.
-        let mut runs = Vec::new();
+        // A view pins the end of the file, so defragmentations are retried with backoff.
+        let mut starts = Vec::new();
         for second in 3600..7200 {
             let now = begun + Duration::from_secs(second);
             if auto.is_due(now, sizes(1000, 100), 8) {
-                runs.push(second - 3600);
+                starts.push(second - 3600);
                 auto.ended(now, sizes(1000, 100), sizes(1000, 100));
             }
         }
-        assert_eq!(runs, [10, 40, 100, 220, 460, 940, 1540, 2140, 2740, 3340]);
-        assert_eq!(auto.due_in(begun + Duration::from_secs(7200)), None, "no wake-up for a useless run");
+        assert_eq!(starts, [10, 40, 100, 220, 460, 940, 1540, 2140, 2740, 3340]);
+        assert_eq!(
+            auto.due_in(begun + Duration::from_secs(7200)),
+            None,
+            "no wake-up for a useless defragmentation"
+        );
         let later = begun + Duration::from_secs(7200);
         for (live, revision, change) in [(50, 8, "a compaction"), (100, 9, "a write")] {
             auto.ended(later, sizes(1000, 100), sizes(1000, 100));
             assert!(!auto.is_due(later, sizes(1000, live), revision));
-            assert_eq!(auto.due_in(later), Some(MAX_BACKOFF), "{change} may make a run useful");
+            assert_eq!(auto.due_in(later), Some(MAX_BACKOFF), "{change} may make a defragmentation useful");
         }
     }
 
@@ -232,24 +239,24 @@ mod tests {
     fn backs_off_if_the_file_keeps_growing_back() {
         let begun = Instant::now();
         let mut auto = AutoDefragment::new(begun);
-        let mut runs = Vec::new();
+        let mut starts = Vec::new();
         let mut file = 100;
         for second in 0..3600 {
             let now = begun + Duration::from_secs(second);
-            // The file grows back within twenty seconds of every run.
+            // The file grows back within twenty seconds of every defragmentation.
             if second % 20 == 0 {
                 file = 200;
             }
             if auto.is_due(now, sizes(file, 100), second as i64) {
-                runs.push(second);
+                starts.push(second);
                 auto.ended(now, sizes(file, 100), sizes(100, 100));
                 file = 100;
             }
         }
-        let gaps: Vec<_> = runs.windows(2).map(|pair| pair[1] - pair[0]).collect();
-        assert_eq!(runs[0], 10);
+        let gaps: Vec<_> = starts.windows(2).map(|pair| pair[1] - pair[0]).collect();
+        assert_eq!(starts[0], 10);
         assert!(gaps.windows(2).all(|pair| pair[1] >= pair[0]), "{gaps:?}");
-        assert!(*gaps.last().unwrap() >= 600 && runs.len() < 12, "{gaps:?}");
+        assert!(*gaps.last().unwrap() >= 600 && starts.len() < 12, "{gaps:?}");
         // An occasional burst does not keep the backoff high.
         assert!(!auto.is_due(begun + Duration::from_secs(9999), sizes(100, 100), 1));
         assert_eq!(auto.backoff, INITIAL_BACKOFF);

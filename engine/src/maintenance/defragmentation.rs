@@ -1,8 +1,8 @@
-//! The stages of one defragmentation run.
+//! The stages of one defragmentation.
 //!
-//! An automatic run only *shrinks* the file, and so does the run before the library closes a store. A client's run also
-//! *erases*: afterward the file has no byte of a key or value that was deleted and compacted before the request, or of
-//! a system entry that was replaced.
+//! An automatic defragmentation only *shrinks* the file, and so does the one before the library closes a store. A
+//! client's request also *erases*: afterward the file has no byte of a key or value that was deleted and compacted
+//! before the request, or of a system entry that was replaced.
 //!
 //! | stage | to shrink | to erase |
 //! |---|---|---|
@@ -14,8 +14,8 @@
 //! | zero | | the background writer overwrites the free pages |
 //!
 //! The stages only mark data dirty for the next checkpoint, and a checkpoint truncates the file once its end is free.
-//! So a run alternates between slices and checkpoints while the store keeps serving. It does not wait for views: their
-//! pages are overwritten after the run, when they are dropped.
+//! So a defragmentation alternates between slices and checkpoints while the store keeps serving. It does not wait for
+//! views: their pages are overwritten after the defragmentation, when they are dropped.
 
 use mutants::fault;
 
@@ -24,7 +24,8 @@ use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::{Defragment, OldDictionaries, ReadAhead, Removals, Store};
 
-/// A run that only shrinks repacks extents if more than this percentage is dropped. Compaction alone uses 50.
+/// A defragmentation that only shrinks repacks extents if more than this percentage is dropped. Compaction alone uses
+/// 50.
 const DEAD_PERCENT: u8 = 15;
 
 /// The bytes repacked between two checkpoints, the same limit as for moves. It bounds the temporary disk usage.
@@ -33,12 +34,12 @@ const MAX_REPACKED_BYTES: usize = 256 << 20;
 /// The size of one read-ahead: enough for a few tenths of a second of slices.
 pub const READ_AHEAD_BYTES: usize = 16 << 20;
 
-/// The default is a run that only shrinks.
+/// The default is a defragmentation that only shrinks.
 #[derive(Debug, Default)]
 pub(crate) struct Defragmentation {
     stage: Stage,
     needs_checkpoint: bool,
-    /// What an erasing run erases, once it has begun.
+    /// What an erasing defragmentation erases, once it has begun.
     erased: Option<Removals>,
     /// Old dictionaries or free pages could not be replaced.
     pub(super) is_incomplete: bool,
@@ -46,7 +47,7 @@ pub(crate) struct Defragmentation {
 
 #[derive(Debug)]
 enum Stage {
-    /// The first stage of an erasing run.
+    /// The first stage of an erasing defragmentation.
     Begin,
     /// Waits for the compaction at this revision.
     Compaction(i64),
@@ -59,7 +60,7 @@ enum Stage {
     /// After the checkpoint that frees the pages from before the cleaning.
     Cleaned,
     Move,
-    /// An erasing run has moved its pages, and has yet to note the free ones for zeroing.
+    /// An erasing defragmentation has moved its pages, and has yet to note the free ones for zeroing.
     Moved,
     Zero,
 }
@@ -75,7 +76,7 @@ impl Defragmentation {
         Defragmentation { stage: Stage::Begin, ..Defragmentation::default() }
     }
 
-    /// Whether this erasing run erases everything that has been removed so far.
+    /// Whether this erasing defragmentation erases everything that has been removed so far.
     pub(super) fn covers(&self, store: &Store) -> bool {
         self.erased.is_none_or(|erased| erased == store.removals())
     }
@@ -101,7 +102,7 @@ impl Defragmentation {
         !is_blocked
     }
 
-    /// Whether a snapshot has replaced the store that this run was erasing.
+    /// Whether a snapshot has replaced the store that this defragmentation was erasing.
     fn has_lost_its_store(&self, store: &Store) -> bool {
         self.erased.is_some() && !store.tree.has_begun_erasure()
     }

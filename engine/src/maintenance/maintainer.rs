@@ -164,7 +164,7 @@ impl Maintainer {
         self.schedule.is_out_of_space()
     }
 
-    /// Requests a defragmentation, which the next step starts. A request during a run joins that run.
+    /// Requests a defragmentation, which the next step starts. A request during one joins it.
     ///
     /// It also erases from the file what has been deleted and compacted so far. The pages of views that are still open
     /// at its end are erased later, when these are dropped.
@@ -195,7 +195,7 @@ impl Maintainer {
         self.defragmenter.is_running()
     }
 
-    /// Aborts the current defragmentation and disables automatic ones. Returns the duration of the aborted run.
+    /// Aborts the current defragmentation and disables automatic ones. Returns the duration of the aborted one.
     pub fn stop_defragmenting(&mut self, now: Instant) -> Option<Duration> {
         self.defragmenter.stop(now)
     }
