@@ -8,7 +8,7 @@ use rustix::process::{Pid, WaitOptions, waitpid};
 use test_support::{Process, child_argument, child_command, memory_dir};
 
 use crate::setup::small;
-use crate::transactions::ascending::{Load, put};
+use crate::transactions::ascending::Load;
 
 unsafe extern "C" {
     fn fork() -> i32;
@@ -85,14 +85,11 @@ fn every_call_fails_in_the_child() {
 }
 
 #[test]
-fn the_child_does_not_wait_for_the_thread_of_a_transaction() {
+fn the_child_cannot_commit_a_large_transaction() {
     if child_argument().is_none() {
-        return run_alone("the_child_does_not_wait_for_the_thread_of_a_transaction");
+        return run_alone("the_child_cannot_commit_a_large_transaction");
     }
-    let mut load = Load::begin();
-    // The read-back of each write to the database waits for this lock.
-    let writes = load.file.load_hints.lock().unwrap();
-    put(&mut load.txn, 3).unwrap();
+    let load = Load::begin();
     let child = fork_child();
     if child == 0 {
         let is_rejected = matches!(load.txn.commit(), Err(Error::Forked { .. }));
@@ -100,7 +97,6 @@ fn the_child_does_not_wait_for_the_thread_of_a_transaction() {
     }
     assert_success(child);
 
-    drop(writes);
     assert_eq!(load.txn.commit(), Ok(2));
-    assert_eq!(load.store.view().unwrap().count(..), Ok(4));
+    assert_eq!(load.store.view().unwrap().count(..), Ok(3));
 }

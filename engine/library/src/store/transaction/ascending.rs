@@ -8,16 +8,15 @@
 
 use api::mvccpb::KeyValue;
 use prost::Message as _;
+use state::local;
 
 use super::cursor::Cursors;
 use super::sorted_files::SortedFiles;
-use super::writer::{Writer, apply_puts};
 use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::{Error, Result};
 
-/// The tree gets the puts in parts of this size. While the caller fills part n, a second thread applies part n - 1
-/// (`writer.rs`), and a third writes the history of part n - 2.
+/// The tree gets the puts in parts of this size. Another thread writes the history of one part during the next.
 const PART_BYTES: usize = 8 << 20;
 
 /// Follows the first writes of a transaction, as long as they are ascending puts without a lease.
@@ -26,7 +25,7 @@ pub(super) struct AscendingPuts {
     has_ended: bool,
     /// Empty before the first put, which no key is.
     last_key: Vec<u8>,
-    /// The size of the puts that have left the buffer, as a batch.
+    /// The size of the puts that are in the tree, as a batch.
     pub(super) applied_bytes: usize,
 }
 
@@ -49,21 +48,19 @@ impl Transaction {
     /// Moves the buffer to the tree if it has a whole part. The transaction must be exclusive.
     pub(super) fn apply_ascending_puts(&self, state: &mut State) -> Result<()> {
         let State { mode, writes, ascending, .. } = state;
-        // Two parts are in memory at a time, and each may have twice this size.
-        let part_bytes = (self.buffer_bytes() / 4).min(PART_BYTES);
-        if writes.memory_bytes() <= part_bytes {
+        if writes.memory_bytes() <= self.buffer_bytes().min(PART_BYTES) {
             return Ok(());
         }
-
-        let bytes = writes.bytes;
-        if writes.memory_bytes() > 2 * part_bytes {
-            // The first part, or one with a large value, may fill the whole buffer. Apply it now and free its memory.
-            apply_puts(writer_of(mode).exclusive()?, writes)?;
+        let written = writer_of(mode)
+            .write_keys(|keys| writes.puts().try_for_each(|(key, value)| keys.put(key, value, 0)));
+        written.flatten().map_err(Error::from_member)?;
+        ascending.applied_bytes += writes.bytes;
+        if writes.memory_bytes() > 2 * PART_BYTES {
+            // The first part, or one with a large value, may fill the whole buffer. The next ones need less memory.
             *writes = Writes::default();
         } else {
-            writer_of(mode).begin_puts(writes)?;
+            writes.clear();
         }
-        ascending.applied_bytes += bytes;
         Ok(())
     }
 
@@ -73,7 +70,7 @@ impl Transaction {
         if state.ascending.applied_bytes == 0 {
             return Ok(());
         }
-        let writer = writer_of(&mut state.mode).exclusive()?;
+        let writer = writer_of(&mut state.mode);
         self.copy_last_revision(&writer.view().map_err(Error::from_member)?, &mut state.sorted_files)?;
         writer.discard().map_err(Error::from_member)?;
         state.ascending.applied_bytes = 0;
@@ -99,7 +96,7 @@ fn decode(change: engine::StoredChange<'_>) -> Result<KeyValue, engine::Error> {
     })
 }
 
-fn writer_of(mode: &mut Mode) -> &mut Writer {
+fn writer_of(mode: &mut Mode) -> &mut local::Exclusive {
     let Mode::Exclusive(ownership) = mode else {
         unreachable!("only an exclusive transaction changes the tree")
     };

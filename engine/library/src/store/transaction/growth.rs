@@ -26,9 +26,8 @@ impl Store {
     /// writes go to temporary files in the store's directory, so it needs disk space for them twice. If it fits into that
     /// memory and a log entry, it commits through the log, like any other write. Otherwise its commit always syncs.
     ///
-    /// A transaction that only puts ascending keys without leases needs no temporary files, and is faster. Another thread
-    /// applies those puts, so a later call may return their error. Any other write or a read after them first copies them
-    /// to such a file. So that read can fail like a write.
+    /// A transaction that only puts ascending keys without leases needs no temporary files, and is faster. Any other
+    /// write or a read after those puts first copies them to such a file. So that read can fail like a write.
     ///
     /// A [`Watcher`](crate::Watcher) receives whole revisions, so it holds all of the transaction's changes in its range
     /// in memory at once. Leases age meanwhile, and their renewals may wait. So a lease whose TTL is shorter than the

@@ -45,7 +45,6 @@ mod sorted_files;
 #[cfg(test)]
 mod tests;
 mod turns;
-mod writer;
 mod writes;
 
 use std::fmt;

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use state::local;
 
 use super::Phase;
-use super::writer::Writer;
 use crate::store::Store;
 use crate::{Error, Result};
 
@@ -25,7 +24,7 @@ pub(super) struct OwningThread(AtomicU64);
 /// The sole right to write to a store.
 pub(super) struct Ownership {
     // Declared first, so that it ends before the guard's clone of the store, which may be the last one.
-    pub(super) writer: Writer,
+    pub(super) writer: local::Exclusive,
     pub(super) guard: OwnerGuard,
 }
 
@@ -53,7 +52,7 @@ impl Ownership {
         store.check_may_wait()?;
         // The member makes the other writes of this phase wait, and checks their conditions only afterward.
         let in_flight = store.shared.sequencer.phases.enter(Phase::Direct);
-        let writer = Writer::begin(&store.shared.member)?;
+        let writer = store.shared.member.begin_exclusive().map_err(Error::from_member)?;
         // The guard leaves the phase.
         std::mem::forget(in_flight);
         let mut guard = OwnerGuard { store: store.clone(), thread: NONE };
@@ -62,8 +61,8 @@ impl Ownership {
     }
 
     /// Lets the other writes continue after `commit` has returned.
-    pub(super) fn end<T>(self, commit: impl FnOnce(local::Exclusive) -> Result<T>) -> Result<T> {
-        let result = self.writer.into_exclusive().and_then(commit);
+    pub(super) fn end<T>(self, commit: impl FnOnce(local::Exclusive) -> T) -> T {
+        let result = commit(self.writer);
         drop(self.guard);
         result
     }
