@@ -75,16 +75,12 @@ impl Tree {
         let bucket = descent.bucket;
         let Some(mut reached) = self.descend_in_arena(descent) else { return self.new_leaf(bucket) };
         loop {
-            let has_copy = self.cached_copy(descent, reached).is_some();
-            if !has_copy && let Some(leaf) = reached.page.slot() {
+            if let Some(leaf) = reached.page.slot() {
                 return Ok(leaf);
             }
 
             self.make_branches_private(bucket)?;
-            let copy = match self.adopt_copy(descent, reached) {
-                Some(copy) => copy,
-                None => self.copy_file_page(reached)?,
-            };
+            let copy = self.copy_file_page(reached)?;
             if reached.shape.level == 0 {
                 self.set_leaf(bucket, PageRef::in_arena(copy));
                 return Ok(copy);
@@ -259,26 +255,17 @@ impl Tree {
 
     #[inline(never)]
     fn copy_file_page(&mut self, expected: ExpectedPage) -> Result<ArenaSlot, Error> {
+        let page = expected.page.file_page().expect("the page is in the file");
         self.pager.cpu_prefetch(expected.page, PAGE_BYTES);
         let copy = self.pages.alloc(1)?;
         if let Err(error) = self.pager.copy_page(expected, self.pages.page_mut(copy), self.pager.context()) {
             self.pages.retire_slot(copy);
             return Err(error);
         }
-        self.retire_copied(expected.page, copy);
+        // The generation is read from the copy, which is verified.
+        let generation = self.arena_page(copy).generation();
+        self.pages.retire_file_pages(PageRange::single(page), generation);
         Ok(copy)
-    }
-
-    /// Retires a page that the slot `copy` replaces.
-    pub(super) fn retire_copied(&mut self, page: PageRef, copy: ArenaSlot) {
-        match page {
-            PageRef::Arena { slot, .. } => self.pages.retire_slot(slot),
-            PageRef::File { page, .. } => {
-                // The generation is read from the copy, which is verified.
-                let generation = self.arena_page(copy).generation();
-                self.pages.retire_file_pages(PageRange::single(page), generation);
-            }
-        }
     }
 }
 

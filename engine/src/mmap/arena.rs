@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use memmap2::{MmapOptions, MmapRaw};
 
-use super::{ArenaSlot, ArenaWriter, LentSlot, PageBytes, SharedPage, SlotRange, prefetch_line};
+use super::{ArenaSlot, ArenaWriter, PageBytes, SharedPage, SlotRange, prefetch_line};
 use crate::limits::{MAX_PAGES, PAGE_BYTES};
 
 /// Which reserved memory the OS counts against its commit limit.
@@ -168,15 +168,6 @@ impl Arena {
     pub(crate) fn shared_page(&self, slot: ArenaSlot) -> SharedPage<'_> {
         let start = NonNull::new(self.address(slot, PAGE_BYTES)).expect("a mapping does not start at 0");
         SharedPage { start, lifetime: PhantomData }
-    }
-
-    /// The writable page of a slot that the writer of this arena has lent.
-    #[inline]
-    pub(crate) fn lent_page_mut<'a>(&'a self, lent: &'a mut LentSlot) -> &'a mut PageBytes {
-        assert_eq!(lent.arena, std::ptr::from_ref(self).addr(), "slot {} is of this arena", lent.slot);
-        // SAFETY: in one segment (checked by `address`). No state refers to a lent slot, the writer neither allocates
-        // nor releases it, and its only handle is borrowed mutably.
-        unsafe { &mut *self.address(lent.slot, PAGE_BYTES).cast() }
     }
 
     /// Prefetches lines of any slot or run into the CPU cache, also of one that another thread is writing.

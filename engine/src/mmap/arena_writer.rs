@@ -28,25 +28,9 @@ pub(crate) struct ArenaWriter {
 
 /// The birth epoch of a free slot.
 pub(super) const FREE: u64 = u64::MAX;
-/// The birth epoch of a lent slot.
-const LENT: u64 = u64::MAX - 1;
 
 /// Debug builds fill a freed slot with this byte, so that a use after free does not see a valid page.
 const FREED_BYTE: u8 = 0xdd;
-
-/// The only handle of a slot that the writer has lent to another thread.
-#[derive(Debug)]
-pub(crate) struct LentSlot {
-    pub(super) slot: ArenaSlot,
-    /// The address of its arena.
-    pub(super) arena: usize,
-}
-
-impl LentSlot {
-    pub(crate) fn slot(&self) -> ArenaSlot {
-        self.slot
-    }
-}
 
 impl ArenaWriter {
     pub(super) fn new(arena: Arena) -> ArenaWriter {
@@ -139,22 +123,6 @@ impl ArenaWriter {
     pub(crate) fn reuse(&mut self, slot: ArenaSlot) {
         assert!(self.birth(slot) < self.epoch, "slot {slot} was published");
         self.births[slot.index()] = self.epoch;
-    }
-
-    /// Lends a free slot.
-    pub(crate) fn lend(&mut self, slot: ArenaSlot) -> LentSlot {
-        self.take(SlotRange::single(slot));
-        self.births[slot.index()] = LENT;
-        LentSlot { slot, arena: Arc::as_ptr(&self.arena).addr() }
-    }
-
-    /// Takes back a lent slot with its contents, as allocated in the epoch being built.
-    pub(crate) fn adopt(&mut self, lent: LentSlot) -> ArenaSlot {
-        let LentSlot { slot, arena } = lent;
-        let is_own = arena == Arc::as_ptr(&self.arena).addr();
-        assert!(is_own && self.birth(slot) == LENT, "slot {slot} was lent");
-        self.births[slot.index()] = self.epoch;
-        slot
     }
 
     #[inline]

@@ -17,7 +17,6 @@
 //!   patches that any view uses (`btree::published_leaf`). Readers get it as a [`SharedPage`], and take slices only of
 //!   these parts. The offsets that lead to patches are the exception: [`ArenaWriter::store`] and [`SharedPage::load`]
 //!   access them atomically, and no slice on another thread than the writer's covers them;
-//! - the writer can lend a free slot. Only the owner of its [`LentSlot`] uses it, until the writer takes it back;
 //! - an arena page is freed or reused only by [`ArenaWriter`], under the same rule as a file page.
 #![allow(unsafe_code, reason = "memory maps; every block has a safety comment")]
 
@@ -37,7 +36,7 @@ mod tests;
 use std::ops::Range;
 
 pub(crate) use arena::Arena;
-pub(crate) use arena_writer::{ArenaWriter, LentSlot};
+pub(crate) use arena_writer::ArenaWriter;
 pub use fork::ForkDetector;
 pub(crate) use map::mapped_bytes_of_process;
 pub use map::{Map, try_mincore};

@@ -19,7 +19,7 @@ const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 5
 pub struct WriteHints(CachedPositions);
 
 impl Reader {
-    /// Finds and copies the leaves of the first 1,024 keys that a batch will put or delete, in the order of their use.
+    /// Finds the leaves of the first 1,024 keys that a batch will put or delete, in the order of their use.
     /// It runs on any thread, never fails and changes nothing visible.
     #[doc(hidden)]
     pub fn prepare_writes<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> WriteHints {

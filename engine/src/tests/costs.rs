@@ -128,34 +128,6 @@ fn assert_random_puts_copy_little() {
     assert_eq!(store.contents().audit().unwrap(), [""; 0]);
 }
 
-#[test]
-fn with_hints_the_writer_neither_copies_nor_verifies_leaves() {
-    let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
-    put(&mut store, 0..10_000, b"value");
-    let numbers = |first: u64| (first..10_000).step_by(1_000);
-    for (first, is_in_file) in [(0, false), (500, true)] {
-        if is_in_file {
-            store.checkpoint_now().unwrap();
-        }
-        let keys: Vec<_> = numbers(first).map(key).collect();
-        let prepare = |store: &Store| store.reader().prepare_writes(keys.iter().map(Vec::as_slice));
-        // The first request makes the writer lend slots, which do not count as memory in use.
-        drop(prepare(&store));
-        put(&mut store, 9_999..10_000, b"the root is in memory");
-        assert_eq!(store.memory_bytes(), store.checkpoint_backlog().dirty_bytes as u64);
-        let hints = prepare(&store);
-        store.offer_hints(hints);
-        let mut bytes = 0;
-        let pages = count_pages(|| {
-            bytes = copied_bytes(|| {
-                assert!(store.contents().get(&keys[0], 0).unwrap().is_some());
-                put(&mut store, numbers(first), b"again");
-            });
-        });
-        assert!(bytes <= PAGE_BYTES && pages.index == 0, "{bytes} bytes, {pages:?}");
-    }
-}
-
 /// A count needs one descent per bound, and a page of results needs only its own keys. The cost is the number of pages
 /// verified in a newly opened file.
 #[test]

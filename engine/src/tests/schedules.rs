@@ -231,7 +231,7 @@ fn one_schedule_with_hints() {
     const PREPARERS: i64 = 16;
     let options = Options { reserve_bytes: 16 << 20, grow_bytes: 16 << 10 };
     let mut store = Store::open(Arc::new(memory_file()), options).unwrap();
-    // Four of these keys nearly fill a leaf. So hints copy it, although it has room for one short patch.
+    // Four of these keys nearly fill a leaf. It has room for one short patch.
     let mut write = store.begin();
     for key in 0..12 {
         write.put(&[key; 988], b"value", 0).unwrap();
@@ -251,9 +251,6 @@ fn one_schedule_with_hints() {
     let reader = store.reader();
     let all = Arc::clone(&keys);
     let prepare = move || reader.prepare_writes(all.iter().map(|key| &key[..]));
-    // The writer lends slots only after a request.
-    drop(prepare());
-    store.publish();
     let mut preparers: VecDeque<_> = (1..PREPARERS).map(|_| thread::spawn(prepare.clone())).collect();
     for round in 1..=PREPARERS {
         store.offer_hints(preparers.pop_front().unwrap().join().unwrap());
@@ -266,7 +263,7 @@ fn one_schedule_with_hints() {
         } else {
             preparers.push_back(preparer)
         }
-        // A batch without hints patches the leaves that the thread may have copied.
+        // A batch without hints patches the leaves that the thread may have searched.
         put_all(&mut store, 2 * round + 1);
         if round % 8 == 0 {
             store.checkpoint_now().unwrap();
@@ -279,10 +276,4 @@ fn one_schedule_with_hints() {
 #[test]
 fn hints_are_valid_under_every_schedule() {
     explore(test_size::seed(SEED), scaled(HINT_SCHEDULES), one_schedule_with_hints);
-}
-
-#[test]
-fn an_outdated_copy_of_a_leaf_is_found_by_a_schedule() {
-    ShortcutFault::IgnoresReuse.plant();
-    assert!(std::panic::catch_unwind(|| explore(SEED, HINT_SCHEDULES, one_schedule_with_hints)).is_err());
 }

@@ -28,7 +28,6 @@ use super::cache::read_mode::{Misses, ReadContext, ReadMode};
 use super::cache::scan_pages::ScanPages;
 use super::checkpoint::meta::{FIRST_DATA_PAGE, MetaGenerations};
 use super::space::disk_state::Growth;
-use super::space::slot_pool::SlotPool;
 use super::verified::Verified;
 
 /// Access to the pages of one tree, for any thread.
@@ -36,7 +35,6 @@ use super::verified::Verified;
 pub(crate) struct Pager {
     pub(super) map: Map,
     arena: Arc<Arena>,
-    pub(super) slot_pool: Arc<SlotPool>,
     /// The length of the file in pages. Every page that a state or a view refers to is always below it.
     file_pages: AtomicU64,
     max_pages: u64,
@@ -69,7 +67,6 @@ impl Pager {
         Pager {
             map,
             arena,
-            slot_pool: Arc::default(),
             file_pages: AtomicU64::new(file_pages),
             max_pages,
             verified: Verified::new(max_pages),

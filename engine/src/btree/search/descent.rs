@@ -15,7 +15,7 @@ use mutants::fault;
 use super::cached_positions::CachedPosition;
 use super::read::{BucketView, SEARCHED_BYTES};
 use crate::btree::Tree;
-use crate::btree::page::{ExpectedPage, HeaderOffset, Page, Value};
+use crate::btree::page::{ExpectedPage, Page, Value};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::ArenaSlot;
@@ -174,11 +174,6 @@ impl Tree {
             }
         }
 
-        // The copy has the same entries, but it is not in the tree yet. So it gives no place.
-        if let Some(copy) = self.cached_copy(descent, expected) {
-            let copy = self.pager.arena_page(copy, HeaderOffset::START);
-            return Ok(descent.index_in(copy).ok().map(|index| copy.value(index)));
-        }
         // A leaf in the file will be verified, which reads all of it.
         if expected.page.file_page().is_some() {
             view.pager.cpu_prefetch(expected.page, PAGE_BYTES);

@@ -5,7 +5,7 @@
 //! | `epochs` | when a retired page is reused; start here |
 //! | `freelist`, `free_map` | a set of free pages in memory, and as a checkpoint stores it |
 //! | `allocator` | which free pages a background write takes |
-//! | `previous_copies`, `slot_pool` | slots that make the next copy of a page cheaper |
+//! | `previous_copies` | slots that make the next copy of a page cheaper |
 //! | `disk_state`, `reserve` | growing the file, and the free pages that are kept for a full disk |
 //! | `dead_entries` | deleting the dead entries of a leaf together, for a compaction |
 //! | `defragment` | shrinking the file |
@@ -23,4 +23,3 @@ pub(super) mod freelist;
 pub(super) mod other_processes;
 pub(super) mod previous_copies;
 pub(super) mod reserve;
-pub(super) mod slot_pool;

@@ -1,4 +1,4 @@
-//! The cases in which a put must not change a published leaf, skip its descent, or use the copy of a cached position.
+//! The cases in which a put must not change a published leaf or skip its descent.
 
 use std::sync::Arc;
 
@@ -119,25 +119,9 @@ fn a_key_of_a_later_leaf_is_not_appended() {
     assert_eq!(get(&tree, KEY + 1), Some(1));
 }
 
-fn the_copy_of_another_leaf_is_not_used() {
-    let mut tree = half_full_leaves();
-    checkpoint(&mut tree).unwrap();
-    let key = KEY.to_be_bytes();
-    let other = (KEY / 3).to_be_bytes();
-    let txn = tree.publish();
-    let find = || txn.find_positions(KEYS, &[&key[..], &other[..]]);
-    // The writer lends slots only after a request.
-    drop(find());
-    tree.after_publish();
-    let mut positions = find();
-    positions.give_to_wrong_keys();
-    tree.offer_positions(positions);
-    assert_eq!(tree.find_for_put(KEYS, &key).unwrap().0, Some(&[0; 100][..]));
-}
-
 #[test]
 fn each_case_passes_and_finds_its_planted_fault() {
-    let cases: [(ShortcutFault, fn()); 9] = [
+    let cases: [(ShortcutFault, fn()); 8] = [
         (ShortcutFault::OverwritesUsedHeader, an_extension_keeps_the_header_of_an_old_view),
         (ShortcutFault::OverwritesUsedHeader, a_patch_keeps_the_header_of_an_old_view),
         (ShortcutFault::IgnoresPatchEpoch, an_old_view_ignores_later_patches),
@@ -146,7 +130,6 @@ fn each_case_passes_and_finds_its_planted_fault() {
         (ShortcutFault::UsesRetiredLeaf, a_leaf_that_was_copied_is_not_used),
         (ShortcutFault::UsesSwappedLeaf, a_leaf_that_was_swapped_is_not_used),
         (ShortcutFault::IgnoresSeparator, a_key_of_a_later_leaf_is_not_appended),
-        (ShortcutFault::IgnoresSource, the_copy_of_another_leaf_is_not_used),
     ];
     for (fault, case) in cases {
         case();

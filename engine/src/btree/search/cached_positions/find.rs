@@ -1,14 +1,14 @@
-//! Finding the positions of a batch of keys in a view, and copying their leaves. Any thread may do this.
+//! Finding the positions of a batch of keys in a view. Any thread may do this.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use super::child_search::{CELL_BYTES, ChildSearch};
-use super::{CachedPosition, CachedPositions, Leaf, NO_LEAF, fingerprint};
+use super::{CachedPosition, CachedPositions, NO_LEAF, fingerprint};
 use crate::btree::cache::read_mode::{Misses, OnMiss, ReadContext, ReadMode};
 use crate::btree::page::cell::POINTER_BYTES;
 use crate::btree::page::patches::TABLE_ENTRY_BYTES;
-use crate::btree::page::{ExpectedPage, HeaderOffset, Lines, Page, PageRef};
+use crate::btree::page::{ExpectedPage, Lines, Page, PageRef};
 use crate::btree::pager::Pager;
 use crate::btree::published_leaf::next_header;
 use crate::btree::search::read::{BucketView, ReadTxn};
@@ -20,9 +20,8 @@ use crate::schema::Bucket;
 const GROUP_KEYS: usize = 16;
 /// If a whole group lies in fewer leaves, the writer finds them in its CPU cache and needs no positions.
 const MIN_LEAVES: usize = 3;
-/// The leaves that are prefetched while one is searched, and while one is copied.
+/// The leaves that are prefetched while one is searched.
 const SEARCHES_AHEAD: usize = 4;
-const COPIES_AHEAD: usize = 2;
 /// The usual length of a value.
 const VALUE_BYTES: usize = 24;
 
@@ -42,7 +41,7 @@ impl ReadTxn {
         };
 
         let mut cached = CachedPositions {
-            pool: Some(Arc::clone(&pager.slot_pool)),
+            pager: Some(Arc::downgrade(pager)),
             bucket: bucket.0,
             epoch: self.view.epoch,
             fingerprints: keys.iter().map(|key| fingerprint(key)).collect(),
@@ -57,8 +56,6 @@ impl ReadTxn {
             cached.start_reading_leaves(pager);
         }
         cached.search_arena_leaves(pager, keys);
-        cached.borrow_slots(pager);
-        cached.copy_leaves(view, keys);
         cached
     }
 }
@@ -78,7 +75,7 @@ impl CachedPositions {
             let leaves = descend_together(view, root, keys, positions);
             for (position, leaf) in positions.iter_mut().zip(leaves) {
                 if let Some(leaf) = leaf {
-                    position.leaf = table.index_of(leaf, &mut self.leaves);
+                    position.leaf = table.index_of(leaf.page, &mut self.leaves);
                 }
             }
             if keys.len() == GROUP_KEYS && self.leaves.len() < MIN_LEAVES {
@@ -90,12 +87,12 @@ impl CachedPositions {
 
     /// Lets the device read all leaves in parallel.
     fn start_reading_leaves(&self, pager: &Pager) {
-        for page in self.leaves.iter().filter_map(|leaf| leaf.source.page.file_page()) {
+        for page in self.leaves.iter().filter_map(|leaf| leaf.file_page()) {
             pager.start_exact_read(PageRange::single(page));
         }
     }
 
-    /// Searches the leaves in the arena, and notes those that have no room for the change of a key.
+    /// Searches the leaves in the arena, and notes the lines that the change of each key uses.
     fn search_arena_leaves(&mut self, pager: &Pager, keys: &[&[u8]]) {
         for position in self.positions.iter().take(SEARCHES_AHEAD) {
             self.prefetch_pointers(pager, position);
@@ -105,19 +102,15 @@ impl CachedPositions {
                 self.prefetch_pointers(pager, later);
             }
             let position = &mut self.positions[index];
-            let Some(leaf) = self.leaves.get_mut(usize::from(position.leaf)) else { continue };
-            let Some(page) = leaf.in_arena(pager) else { continue };
+            let Some(&leaf) = self.leaves.get(usize::from(position.leaf)) else { continue };
+            let Some(page) = in_arena(pager, leaf) else { continue };
 
             let (bound, has_key) = page.guess_bound(key);
             position.set_bound(0, bound);
             position.leaf_lines = lines_around(page, bound);
-            match if has_key { lines_of_patch(page, bound - 1) } else { lines_of_extension(page) } {
-                Some(lines) => position.leaf_lines = position.leaf_lines.union(lines),
-                None => {
-                    leaf.needs_copy = true;
-                    continue;
-                }
-            }
+            let lines = if has_key { lines_of_patch(page, bound - 1) } else { lines_of_extension(page) };
+            let Some(lines) = lines else { continue };
+            position.leaf_lines = position.leaf_lines.union(lines);
             if has_key {
                 position.expects_patch = true;
                 position.parent = None;
@@ -128,57 +121,9 @@ impl CachedPositions {
     /// Prefetches what a search reads in a leaf of the arena: the pointers, and the table of the patches.
     #[inline]
     fn prefetch_pointers(&self, pager: &Pager, position: &CachedPosition) {
-        let Some(page) = self.leaf_of(position).and_then(|leaf| leaf.in_arena(pager)) else { return };
+        let Some(page) = self.leaf_of(position).and_then(|leaf| in_arena(pager, leaf)) else { return };
         let end = if page.has_patches() { page.table_entry(page.len()) } else { page.pointers_end() };
         page.prefetch(page.header().get()..end);
-    }
-
-    /// Gives a slot to each leaf that the writer would have to copy as a whole.
-    fn borrow_slots(&mut self, pager: &Pager) {
-        let leaves: Vec<_> = self.leaves.iter_mut().filter(|leaf| leaf.needs_copy).collect();
-        if leaves.is_empty() {
-            return;
-        }
-        // The last slots are the most likely to be in the CPU cache, so they are used first.
-        let slots = pager.slot_pool.take(leaves.len());
-        for (leaf, slot) in leaves.into_iter().zip(slots.into_iter().rev()) {
-            leaf.copy = Some(slot);
-        }
-    }
-
-    /// Fills the borrowed slots and searches the copies, while the next leaves are prefetched.
-    fn copy_leaves(&mut self, view: BucketView<'_>, keys: &[&[u8]]) {
-        let pager = view.pager;
-        let copies =
-            self.leaves.iter().filter_map(|leaf| Some((leaf.source.page, leaf.copy.as_ref()?.slot())));
-        let mut to_prefetch = Vec::from_iter(copies).into_iter();
-        let mut prefetch_next = || {
-            let Some((source, copy)) = to_prefetch.next() else { return };
-            pager.cpu_prefetch(source, PAGE_BYTES);
-            pager.arena().prefetch(copy, Lines::ALL.offsets());
-        };
-        (0..COPIES_AHEAD).for_each(|_| prefetch_next());
-
-        let mut visited = 0;
-        for (key, position) in keys.iter().zip(&mut self.positions) {
-            let Some(leaf) = self.leaves.get_mut(usize::from(position.leaf)) else { continue };
-            let is_first_key_of_leaf = usize::from(position.leaf) == visited;
-            if is_first_key_of_leaf {
-                visited += 1;
-                if leaf.copy.is_some() {
-                    prefetch_next();
-                    leaf.fill_copy(view);
-                }
-            }
-
-            let Some(copy) = &leaf.copy else { continue };
-            let page = pager.arena_page(copy.slot(), HeaderOffset::START);
-            let (bound, _has_key) = page.guess_bound(key);
-            position.set_bound(0, bound);
-            position.leaf_lines = lines_around(page, bound);
-            position.expects_patch = false;
-        }
-        assert_eq!(visited, self.leaves.len(), "each borrowed slot has its copy");
     }
 }
 
@@ -238,7 +183,7 @@ fn finish_in_turns(searches: &mut Group<ChildSearch<'_, '_>>) {
 }
 
 /// A hash table of indexes in [`CachedPositions::leaves`]. A collision replaces the older index, which only costs a
-/// second copy of its leaf.
+/// second entry for its leaf.
 struct LeafTable {
     indexes: Vec<u16>,
 }
@@ -255,40 +200,25 @@ impl LeafTable {
         LeafTable { indexes: vec![NO_LEAF; (LeafTable::ENTRIES_PER_KEY * keys).next_power_of_two()] }
     }
 
-    /// The index of `source` in `leaves`, to which it is added if it is not found.
+    /// The index of `leaf` in `leaves`, to which it is added if it is not found.
     #[inline]
-    fn index_of(&mut self, source: ExpectedPage, leaves: &mut Vec<Leaf>) -> u16 {
-        let hash = source.page.stored_number().wrapping_mul(LeafTable::MULTIPLIER) >> LeafTable::HASH_SHIFT;
+    fn index_of(&mut self, leaf: PageRef, leaves: &mut Vec<PageRef>) -> u16 {
+        let hash = leaf.stored_number().wrapping_mul(LeafTable::MULTIPLIER) >> LeafTable::HASH_SHIFT;
         let mask = self.indexes.len() - 1;
         let index = &mut self.indexes[hash as usize & mask];
-        let is_listed = leaves.get(usize::from(*index)).is_some_and(|leaf| leaf.source.page == source.page);
+        let is_listed = leaves.get(usize::from(*index)) == Some(&leaf);
         if !is_listed {
             *index = leaves.len() as u16;
-            leaves.push(Leaf { source, needs_copy: source.page.slot().is_none(), copy: None });
+            leaves.push(leaf);
         }
         *index
     }
 }
 
-impl Leaf {
-    /// Copies the leaf if it has a slot for that. If the leaf cannot be read, the slot returns to the pool.
-    fn fill_copy(&mut self, view: BucketView<'_>) {
-        let Some(slot) = &mut self.copy else { return };
-        let pager = view.pager;
-        let context = context(pager, view.context.misses);
-        if pager.copy_page(self.source, pager.arena().lent_page_mut(slot), context).is_err() {
-            pager.slot_pool.slots().extend(self.copy.take());
-        }
-    }
-
-    /// `None` for a leaf in the file.
-    #[inline]
-    fn in_arena<'p>(&self, pager: &'p Pager) -> Option<Page<'p>> {
-        match self.source.page {
-            PageRef::Arena { slot, header } => Some(pager.arena_page(slot, header)),
-            PageRef::File { .. } => None,
-        }
-    }
+/// `None` for a leaf in the file.
+#[inline]
+fn in_arena(pager: &Pager, leaf: PageRef) -> Option<Page<'_>> {
+    Some(pager.arena_page(leaf.slot()?, leaf.header()))
 }
 
 /// The lines with the header, and with the pointers and cells on both sides of `bound`.

@@ -1,18 +1,13 @@
-//! Cached positions: the searches and the leaf copies for a batch of changes, made in a published state by any thread.
+//! Cached positions: the searches for a batch of changes, made in a published state by any thread.
 //!
-//! Most of the cost of a random put is in cache misses, in the copy of its leaf and in the checksum of that copy.
+//! Most of the cost of a random put is in cache misses.
 //! [`ReadTxn::find_positions`](super::read::ReadTxn::find_positions) searches many keys level by level, so that their
-//! misses overlap (`find`). If the writer would have to copy a whole leaf, it copies that into a slot that the writer
-//! has lent (`space::slot_pool`), and verifies the copy. The positions also tell the writer what to prefetch
-//! (`prefetch`).
+//! misses overlap (`find`). The positions also tell the writer what to prefetch (`prefetch`).
 //!
 //! The working state may have changed since, so the writer validates everything:
 //!
 //! - An index is a guess, which the writer compares with the keys at that place in its own page.
 //! - The writer skips its descent only if the leaf is still in the working state, and has the key.
-//! - A copy replaces a leaf only if the writer's own branch refers to the source of the copy, and the source was not
-//!   reused. A slot counts as reused if it was allocated or changed after the state was published. A file page gets
-//!   into the tree only through a checkpoint, so it was not reused unless one has completed since.
 //!
 //! So cached positions pin no view, and they may be of any age, for other keys or of another tree.
 
@@ -20,16 +15,14 @@ mod child_search;
 mod find;
 mod prefetch;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-
-use mutants::fault;
+use std::sync::{Arc, Weak};
 
 use crate::btree::Tree;
-use crate::btree::page::{ExpectedPage, Lines, Page};
-use crate::btree::search::descent::{Descent, LeafPlace};
-use crate::btree::space::slot_pool::SlotPool;
-use crate::mmap::{ArenaSlot, LentSlot};
+use crate::btree::page::{Lines, Page, PageRef};
+use crate::btree::pager::Pager;
+use crate::btree::search::descent::LeafPlace;
+use crate::mmap::ArenaSlot;
 use crate::schema::Bucket;
 
 /// The levels that have a guess. The pages above them are searched.
@@ -40,8 +33,8 @@ const NO_LEAF: u16 = u16::MAX;
 /// The positions of a batch of keys in one bucket.
 #[derive(Debug, Default)]
 pub(crate) struct CachedPositions {
-    /// It identifies the tree, and gets the unused slots back. `None` if there are no positions.
-    pool: Option<Arc<SlotPool>>,
+    /// It identifies the tree. `None` if there are no positions.
+    pager: Option<Weak<Pager>>,
     bucket: u8,
     /// The epoch of the state that was searched.
     epoch: u64,
@@ -49,7 +42,7 @@ pub(crate) struct CachedPositions {
     fingerprints: Vec<u32>,
     positions: Vec<CachedPosition>,
     /// The leaves of the keys, in the order of their first keys.
-    leaves: Vec<Leaf>,
+    leaves: Vec<PageRef>,
     /// The index after the key that was used last. Only the writer's thread uses it.
     next: AtomicUsize,
 }
@@ -68,15 +61,6 @@ pub(in crate::btree) struct CachedPosition {
     parent: Option<ArenaSlot>,
     parent_lines: Lines,
     leaf_lines: Lines,
-}
-
-#[derive(Debug)]
-struct Leaf {
-    source: ExpectedPage,
-    /// The writer would have to copy the whole leaf.
-    needs_copy: bool,
-    /// `None` if no copy was made, or the writer has taken it.
-    copy: Option<LentSlot>,
 }
 
 impl CachedPosition {
@@ -105,8 +89,8 @@ impl CachedPosition {
 
 impl CachedPositions {
     #[inline]
-    fn leaf_of(&self, position: &CachedPosition) -> Option<&Leaf> {
-        self.leaves.get(usize::from(position.leaf))
+    fn leaf_of(&self, position: &CachedPosition) -> Option<PageRef> {
+        self.leaves.get(usize::from(position.leaf)).copied()
     }
 
     /// The index of the position for `key`. It is usually the next one, or the last one again.
@@ -132,19 +116,10 @@ impl CachedPositions {
     }
 }
 
-impl Drop for CachedPositions {
-    fn drop(&mut self) {
-        if let Some(pool) = &self.pool {
-            let unused_slots = self.leaves.drain(..).filter_map(|leaf| leaf.copy);
-            pool.slots().extend(unused_slots);
-        }
-    }
-}
-
 impl Tree {
     /// Replaces the cached positions for the lookups and changes of the writer. Ignores those of another tree.
     pub(crate) fn offer_positions(&mut self, positions: CachedPositions) {
-        let is_own = positions.pool.as_ref().is_some_and(|pool| Arc::ptr_eq(pool, &self.pager.slot_pool));
+        let is_own = positions.pager.as_ref().is_some_and(|pager| pager.as_ptr() == Arc::as_ptr(&self.pager));
         if is_own {
             self.positions = positions;
             self.prefetch_first_positions();
@@ -153,21 +128,18 @@ impl Tree {
         }
     }
 
-    /// Call it once readers get the newest view. It drops the cached positions, and lends as many slots as the next
-    /// ones may need.
+    /// Call it once readers get the newest view. It drops the cached positions.
     pub(crate) fn after_publish(&mut self) {
         // The view before is usually unused now, and its slots are still in the CPU cache.
         self.pages.sweep_views();
-        // Dropping the positions returns their unused slots to the pool, so it comes before the refill.
         if self.has_cached_positions() {
             self.positions = CachedPositions::default();
         }
-        self.pages.refill_pool();
     }
 
     #[inline]
     pub(crate) fn has_cached_positions(&self) -> bool {
-        self.positions.pool.is_some()
+        self.positions.pager.is_some()
     }
 
     #[inline]
@@ -188,46 +160,13 @@ impl Tree {
     /// The place of `key`, if the position expects a patch of a leaf that is still in the tree and has the key.
     #[inline]
     pub(in crate::btree) fn cached_place(&self, position: &CachedPosition, key: &[u8]) -> Option<LeafPlace> {
-        let leaf = self.positions.leaf_of(position)?.source.page.slot()?;
+        let leaf = self.positions.leaf_of(position)?.slot()?;
         if !position.expects_patch || !self.pages.is_still_in_tree(leaf, self.positions.epoch) {
             return None;
         }
         let page = self.arena_page(leaf);
         let found = page.search_near(key, position.guess(page));
         found.is_ok().then_some(LeafPlace { leaf, found })
-    }
-
-    /// The slot of a verified copy of `leaf`, if the position of `descent` has one.
-    #[inline]
-    pub(in crate::btree) fn cached_copy(
-        &self,
-        descent: &Descent<'_>,
-        leaf: ExpectedPage,
-    ) -> Option<ArenaSlot> {
-        let Leaf { source, copy, .. } = self.positions.leaf_of(descent.position.as_ref()?)?;
-        let copy = copy.as_ref()?;
-        let is_same_page = source.page == leaf.page && source.shape == leaf.shape;
-        fault!(ShortcutFault::IgnoresSource, let is_same_page = leaf.shape.level == 0);
-        if !is_same_page {
-            return None;
-        }
-        let is_unchanged = self.pages.is_unchanged_since(leaf.page, self.positions.epoch);
-        fault!(ShortcutFault::IgnoresReuse, let is_unchanged = true);
-        is_unchanged.then_some(copy.slot())
-    }
-
-    /// If the position has a copy of `leaf`, makes that private and retires the leaf. The caller updates the reference.
-    #[inline]
-    pub(in crate::btree) fn adopt_copy(
-        &mut self,
-        descent: &Descent<'_>,
-        leaf: ExpectedPage,
-    ) -> Option<ArenaSlot> {
-        self.cached_copy(descent, leaf)?;
-        let lent = self.positions.leaves[usize::from(descent.position?.leaf)].copy.take()?;
-        let copy = self.pages.adopt(lent);
-        self.retire_copied(leaf.page, copy);
-        Some(copy)
     }
 }
 

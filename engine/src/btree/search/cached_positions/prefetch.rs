@@ -1,8 +1,7 @@
 //! The writer's prefetches for the keys that it will change next. They only save time, so a wrong one is harmless.
 
-use super::{CachedPosition, Leaf};
 use crate::btree::Tree;
-use crate::btree::page::Lines;
+use crate::btree::page::{Lines, PageRef};
 use crate::mmap::{ArenaSlot, prefetch_together};
 
 /// The writer prefetches the lines of the position that is this far ahead.
@@ -40,20 +39,16 @@ impl Tree {
         let mut addresses = [None; SLOTS_PER_POSITION * GROUP];
         let (by_position, _) = addresses.as_chunks_mut::<SLOTS_PER_POSITION>();
         for (position, addresses) in self.positions.positions.iter().skip(first).zip(by_position) {
-            let Some(Leaf { source, copy, .. }) = self.positions.leaf_of(position) else { continue };
-            let source = source.page.slot();
+            let Some(leaf) = self.positions.leaf_of(position) else { continue };
+            let leaf = leaf.slot();
             let parent = position.parent;
-            if let Some(slot) = source {
+            if let Some(slot) = leaf {
                 self.pages.prefetch_slot_state(slot);
             }
             if let Some(slot) = parent {
                 self.pages.prefetch_slot_state(slot);
             }
 
-            let leaf = match copy {
-                Some(copy) => Some(copy.slot()),
-                None => source,
-            };
             let previous_parent = parent.and_then(|parent| self.pages.previous_copy(parent));
             *addresses = [
                 first_line(leaf, position.leaf_lines),
@@ -67,21 +62,11 @@ impl Tree {
     /// Prefetches the lines that the change at one position reads and writes.
     fn prefetch_position(&self, index: usize) {
         let Some(position) = self.positions.positions.get(index) else { return };
-        if let Some(leaf) = self.positions.leaf_of(position) {
-            self.prefetch_leaf(leaf, position);
+        if let Some(leaf) = self.positions.leaf_of(position).and_then(PageRef::slot) {
+            self.prefetch_lines(leaf, position.leaf_lines);
         }
         if let Some(parent) = position.parent {
             self.prefetch_previous_copy(parent, position.parent_lines);
-        }
-    }
-
-    #[inline]
-    fn prefetch_leaf(&self, leaf: &Leaf, position: &CachedPosition) {
-        if let Some(copy) = &leaf.copy {
-            self.pages.prefetch_slot_state(copy.slot());
-            self.prefetch_lines(copy.slot(), position.leaf_lines);
-        } else if let Some(slot) = leaf.source.page.slot() {
-            self.prefetch_lines(slot, position.leaf_lines);
         }
     }
 

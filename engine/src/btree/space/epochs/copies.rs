@@ -11,7 +11,7 @@ use mutants::fault;
 
 use super::Epochs;
 use super::slots::SlotState;
-use crate::btree::page::{HeaderOffset, Lines, Page, PageRef, edit};
+use crate::btree::page::{HeaderOffset, Lines, Page, edit};
 use crate::btree::space::previous_copies::{KeptCopy, PreviousCopies};
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, ArenaWriter, PageBytes, SlotRange};
@@ -99,16 +99,6 @@ impl Epochs {
         let may_be_swapped = self.is_in_checkpoint(slot);
         fault!(ShortcutFault::UsesSwappedLeaf, let may_be_swapped = false);
         self.slots.arena.birth(slot) <= epoch && !is_retired && !may_be_swapped
-    }
-
-    /// Whether the page has the same contents as in the view of `epoch`, if that has the page too.
-    #[inline]
-    pub(crate) fn is_unchanged_since(&self, page: PageRef, epoch: u64) -> bool {
-        match page {
-            PageRef::Arena { slot, .. } => self.changed_epoch(slot) <= epoch,
-            // A leaf gets into the file only through a checkpoint or a spill.
-            PageRef::File { .. } => self.file.newest_generation_epoch() <= epoch,
-        }
     }
 }
 

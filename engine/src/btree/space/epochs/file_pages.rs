@@ -41,8 +41,6 @@ pub(in crate::btree) struct FilePages {
 
     /// The generations that are newer than some view, oldest first.
     generations: Vec<Generation>,
-    /// The first epoch of the newest generation, or of a later spill.
-    newest_generation_epoch: u64,
     /// The first page that was freed twice, which means that the file is corrupt.
     corrupt_page: Option<FilePage>,
     pub(in crate::btree) unerased: Box<Unerased>,
@@ -88,12 +86,6 @@ impl FilePages {
     pub(in crate::btree) fn corrupt_page(&self) -> Option<FilePage> {
         self.corrupt_page
     }
-
-    /// The last epoch in which a checkpoint or a spill completed.
-    #[inline]
-    pub(super) fn newest_generation_epoch(&self) -> u64 {
-        self.newest_generation_epoch
-    }
 }
 
 /// Retiring and freeing.
@@ -109,7 +101,6 @@ impl FilePages {
             awaiting_pages: 0,
             superseded: Vec::new(),
             generations: Vec::new(),
-            newest_generation_epoch: 0,
             corrupt_page: None,
             unerased: Box::default(),
             other_processes: None,
@@ -150,11 +141,6 @@ impl FilePages {
     pub(super) fn supersede(&mut self, range: PageRange, garbage: Garbage) {
         self.add_pending_free(range);
         self.superseded.push(garbage);
-    }
-
-    /// Records that a spill has put new pages of the file into the working state of `epoch`.
-    pub(super) fn on_spill(&mut self, epoch: u64) {
-        self.newest_generation_epoch = epoch;
     }
 
     /// Records a page that was retired twice.
@@ -272,7 +258,6 @@ impl FilePages {
         epoch: u64,
     ) -> Vec<Garbage> {
         self.set_freelist(freelist);
-        self.newest_generation_epoch = epoch;
         self.generations.push(Generation { number: generation, first_epoch: epoch });
         std::mem::take(&mut self.superseded)
     }

@@ -54,11 +54,9 @@
 //! | `exclusive` | the file pages of an exclusive write, which may be aborted |
 //! | `slots` | the free slots of the arena, and their memory |
 //! | `copies` | how a published arena page gets its next version |
-//! | `lending` | the slots that other threads copy leaves into |
 
 mod copies;
 mod file_pages;
-mod lending;
 mod slots;
 mod uncommitted_pages;
 mod views;
@@ -73,7 +71,6 @@ use crate::error::Error;
 use crate::mmap::{ArenaSlot, ArenaWriter, FilePage, PageRange, SlotRange};
 use copies::CopyHistory;
 use file_pages::FilePages;
-use lending::Lender;
 use slots::{SlotState, Slots};
 use uncommitted_pages::ExclusivePages;
 use views::Views;
@@ -111,7 +108,6 @@ pub(crate) struct Epochs {
     pub(in crate::btree) file: FilePages,
     pub(in crate::btree) slots: Slots,
     copies: CopyHistory,
-    lender: Lender,
     /// The number of arena pages that are reachable from the working state.
     dirty: u64,
     /// Pages to check again, because the view or checkpoint that kept them is gone.
@@ -130,7 +126,6 @@ impl Epochs {
             file: FilePages::new(freelist),
             slots: Slots::new(arena, view.pager.arena().max_slots()),
             copies: CopyHistory::default(),
-            lender: Lender::new(Arc::clone(&view.pager.slot_pool)),
             views: Views::new(view),
             dirty: 0,
             to_reclaim: Vec::new(),
@@ -152,8 +147,7 @@ impl Epochs {
 
     /// The number of allocated arena pages: the dirty pages, and retired ones that views still pin.
     pub(crate) fn slots_in_use(&self) -> u64 {
-        let spare = self.copies.kept_slots() + self.lender.lent_slots();
-        self.slots.taken() - spare as u64
+        self.slots.taken() - self.copies.kept_slots() as u64
     }
 
     /// Allocates consecutive slots for the epoch being built.
@@ -161,8 +155,7 @@ impl Epochs {
         let first = match self.slots.take_free(pages) {
             Ok(first) => first,
             Err(_) => {
-                // The arena cannot grow, but the lent and the recently freed slots count as free too.
-                self.empty_pool();
+                // The arena cannot grow, but the recently freed slots count as free too.
                 self.slots.free_recent();
                 self.slots.take_free(pages)?
             }
@@ -318,8 +311,6 @@ impl Epochs {
         self.slots.record_demand(self.views.reader_slots());
         let superseded = self.file.complete_checkpoint(freelist, generation, self.epoch());
         self.to_reclaim.push(superseded);
-        // A checkpoint follows the last write, so this leaves an idle store with no lent slots.
-        self.empty_pool();
     }
 
     /// Records that the checkpoint no longer holds its view.

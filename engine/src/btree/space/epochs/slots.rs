@@ -24,7 +24,7 @@ const RELEASE_SLOTS: u32 = 256;
 const RELEASE_SLOTS_AT_PUBLISH: u32 = 64;
 /// The most slots that count as recently freed.
 const MAX_RECENT_SLOTS: usize = 1024;
-/// The previous copies, and the lent slots, may each take this fraction of the arena.
+/// The previous copies may take this fraction of the arena.
 const SPARE_DIVISOR: usize = 16;
 
 /// What the writer knows about an allocated slot, besides its birth.
@@ -95,13 +95,13 @@ impl Slots {
         self.free.taken_pages() - self.separators - self.recent.len() as u64
     }
 
-    /// The most slots that may be kept as previous copies, and the most that may be lent.
+    /// The most slots that may be kept as previous copies.
     #[inline]
     pub(super) fn max_spare(&self) -> usize {
         self.max_slots as usize / SPARE_DIVISOR
     }
 
-    /// Takes consecutive free slots, and grows the arena if needed. The caller uses or lends them.
+    /// Takes consecutive free slots, and grows the arena if needed.
     #[inline]
     pub(super) fn take_free(&mut self, pages: u32) -> Result<ArenaSlot, Error> {
         if pages == 1

@@ -100,7 +100,6 @@ impl Epochs {
         for range in ranges {
             spilled.insert(range, birth).expect("the pages were free");
         }
-        self.file.on_spill(self.epoch());
     }
 
     /// [`Epochs::retire_file_pages`] while an exclusive write is open. `birth` counts only if they were not spilled.
