@@ -130,6 +130,7 @@ impl Tree {
     ///
     /// Every reference into the map borrows from an owner of the pager: this tree, which is borrowed mutably; a view;
     /// or a background write. So none is left if all other owners are views that were published after the growth.
+    #[expect(unsafe_code, reason = "only the tree knows the owners of the map")]
     pub(super) fn unmap_outgrown(&mut self) {
         let MapGrowth { bytes, first_epoch: Some(first_epoch) } = self.map_growth else { return };
         let views = &self.pages.views;
@@ -137,7 +138,8 @@ impl Tree {
         if has_only_newer_views && Arc::strong_count(&self.pager) == 1 + views.count() {
             // The fence synchronizes with the reads of the owners that are gone.
             fence(Ordering::Acquire);
-            self.pager.map.unmap_shorter_than(bytes);
+            // SAFETY: all other owners of the pager are views from after the growth (checked above).
+            unsafe { self.pager.map.unmap_shorter_than(bytes) };
             self.map_growth.first_epoch = None;
         }
     }

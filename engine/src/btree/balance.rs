@@ -55,7 +55,7 @@ impl Tree {
         new: Entry<'_>,
     ) -> Result<Option<Split>, Error> {
         // The entries borrow from a copy, because the slot is overwritten.
-        let old: PageBytes = *self.pager.arena().page(slot);
+        let old: PageBytes = *self.pages.page(slot).bytes();
         let page = Page::new(&old);
         let shape = page.shape();
         let mut entries = Vec::with_capacity(page.len() + 1);

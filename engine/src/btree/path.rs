@@ -137,13 +137,13 @@ impl Tree {
     /// A page of the working state in the arena. It borrows the whole tree, which prevents writes while it is in use.
     #[inline]
     pub(super) fn arena_page(&self, slot: ArenaSlot) -> Page<'_> {
-        self.pager.arena_page(slot, self.pages.header(slot))
+        Page::of_writer(self.pages.page(slot), self.pages.header(slot))
     }
 
     /// [`Tree::arena_page`] for a branch, which is never extended.
     #[inline]
     fn branch(&self, slot: ArenaSlot) -> Page<'_> {
-        self.pager.arena_page(slot, HeaderOffset::START)
+        Page::of_writer(self.pages.page(slot), HeaderOffset::START)
     }
 }
 
@@ -249,8 +249,7 @@ impl Tree {
 
     #[inline(never)]
     fn copy_arena_page(&mut self, slot: ArenaSlot) -> Result<ArenaSlot, Error> {
-        let page = self.pager.arena_page(slot, self.pages.header(slot));
-        self.pages.replace(slot, page)
+        self.pages.replace(slot)
     }
 
     #[inline(never)]

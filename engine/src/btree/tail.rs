@@ -11,6 +11,7 @@
 //!  | header, head | front ->   ...          <- back    |     an older state sees less of both
 //!  | header, head | front | back | 0 |                       closed; the remaining pages are freed
 //! ```
+#![expect(unsafe_code, reason = "readers share the run; each block has its safety argument")]
 
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, OpenRun, SlotRange};
@@ -20,7 +21,7 @@ use super::page::ArenaRun;
 use super::page::run::{self, RUN_HEADER_BYTES};
 use super::pager::Pager;
 use super::search::descent::Descent;
-use super::{Tree, Weight};
+use super::{ReadTxn, Tree, Weight};
 
 /// Bytes of the key of an open value.
 pub(crate) const OPEN_KEY_BYTES: usize = 16;
@@ -72,8 +73,13 @@ pub(crate) struct OpenView {
 }
 
 impl OpenView {
-    pub(crate) fn bytes(self, pager: &Pager) -> OpenBytes<'_> {
-        let part = |start: u32, end: u32| pager.arena().part(self.first, start as usize..end as usize);
+    /// # Safety
+    ///
+    /// It must be part of a state of `pager`, which lives as long as the result.
+    unsafe fn bytes(self, pager: &Pager) -> OpenBytes<'_> {
+        // SAFETY: the state holds the run, and both ranges were already written in `OpenValue::view`.
+        let part =
+            |start: u32, end: u32| unsafe { pager.arena().part(self.first, start as usize..end as usize) };
         OpenBytes {
             key: self.key,
             weight: self.weight,
@@ -95,9 +101,18 @@ pub(crate) struct OpenBytes<'t> {
     pub(crate) back: &'t [u8],
 }
 
+impl ReadTxn {
+    /// The part of the open value that is visible in this state.
+    pub(crate) fn open_value(&self) -> Option<OpenBytes<'_>> {
+        // SAFETY: the result borrows the view.
+        self.view.open.map(|open| unsafe { open.bytes(&self.view.pager) })
+    }
+}
+
 impl Tree {
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'_>> {
-        self.open.as_ref().map(|open| open.view().bytes(&self.pager))
+        // SAFETY: the result borrows the tree, which has the working state.
+        self.open.as_ref().map(|open| unsafe { open.view().bytes(&self.pager) })
     }
 
     /// Opens a value that can grow to `pages` pages. No value may be open. `head_bytes` are reserved, and written
@@ -141,7 +156,8 @@ impl Tree {
         let slots = run.slots();
 
         // The back is copied, not moved, because views still read it at the end of the run.
-        let back = self.pager.arena().part(slots.first, run.gap().end..slots.bytes());
+        // SAFETY: the back is written, and only `append` uses the slice, which writes to the gap.
+        let back = unsafe { self.pager.arena().part(slots.first, run.gap().end..slots.bytes()) };
         self.pages.arena().append(&mut run, [back]);
         let len = offset_in_run(run.gap().start - RUN_HEADER_BYTES);
         let before_front = [&run::new_header(len)[..], head].concat();

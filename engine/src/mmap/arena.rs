@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use memmap2::{MmapOptions, MmapRaw};
 
-use super::{ArenaSlot, ArenaWriter, PageBytes, SharedPage, SlotRange, prefetch_line};
+use super::{ArenaSlot, ArenaWriter, SharedPage, SlotRange, prefetch_line};
 use crate::limits::{MAX_PAGES, PAGE_BYTES};
 
 /// Which reserved memory the OS counts against its commit limit.
@@ -139,31 +139,22 @@ impl Arena {
         self.find(slot, PAGE_BYTES).is_some()
     }
 
-    /// Consecutive slots as one slice. Do not use it for a published leaf.
+    /// Part of the run that starts at `slot`.
+    ///
+    /// # Safety
+    ///
+    /// While the result lives, the slots must be [held](super). The bytes must not be in a leaf, or in the unwritten
+    /// part of an open run.
     #[inline]
-    pub(crate) fn run(&self, slots: SlotRange) -> &[u8] {
-        self.part(slots.first, 0..slots.bytes())
-    }
-
-    /// Part of the run that starts at `slot`. For an open run, the caller must request only bytes that were written
-    /// before its state was published: see [`super`].
-    #[inline]
-    pub(crate) fn part(&self, slot: ArenaSlot, bytes: Range<usize>) -> &[u8] {
+    pub(crate) unsafe fn part(&self, slot: ArenaSlot, bytes: Range<usize>) -> &[u8] {
         assert!(bytes.start <= bytes.end, "the range is not reversed");
         let address = self.address(slot, bytes.end.max(1));
         // SAFETY: in one segment (checked by `address`); anonymous memory reads as zeros before it is first written.
-        // The bytes do not change while referenced: those of an open run are written once, before they are published
-        // (see [`super`]).
+        // The caller guarantees that the bytes do not change.
         unsafe { std::slice::from_raw_parts(address.add(bytes.start), bytes.end - bytes.start) }
     }
 
-    /// Do not use it for a published leaf, which the writer may change: see [`Arena::shared_page`].
-    #[inline]
-    pub(crate) fn page(&self, slot: ArenaSlot) -> &PageBytes {
-        self.run(SlotRange::single(slot)).first_chunk().expect("the run is one page long")
-    }
-
-    /// Like [`Arena::page`], for a leaf that the writer may change.
+    /// The address of a page. This reads nothing.
     #[inline]
     pub(crate) fn shared_page(&self, slot: ArenaSlot) -> SharedPage<'_> {
         let start = NonNull::new(self.address(slot, PAGE_BYTES)).expect("a mapping does not start at 0");

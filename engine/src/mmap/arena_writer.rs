@@ -6,10 +6,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use memmap2::MmapRaw;
+use mutants::fault;
 use rustix::mm::MprotectFlags;
 
 use super::arena::{Accounting, GROUP_SLOTS};
-use super::{Arena, ArenaSlot, PageBytes, PageNumber, SlotRange, aligned_range, prefetch_line};
+use super::{Arena, ArenaSlot, PageBytes, PageNumber, SlotRange, WriterPage, aligned_range, prefetch_line};
 use crate::limits::PAGE_BYTES;
 
 /// The only handle that can write to an [`Arena`].
@@ -109,6 +110,9 @@ impl ArenaWriter {
     pub(crate) fn take(&mut self, slots: SlotRange) {
         let indexes = slots.indexes();
         if self.births.len() < indexes.end {
+            let is_writable =
+                self.arena.accounting == Accounting::Written || indexes.end * PAGE_BYTES <= self.writable;
+            assert!(is_writable, "the arena has grown to slot {}", slots.first);
             self.births.resize(indexes.end, FREE);
         }
         for birth in &mut self.births[indexes] {
@@ -117,10 +121,13 @@ impl ArenaWriter {
         }
     }
 
-    /// Allocates a slot again, with its contents, in the epoch being built. The caller guarantees the same as for
-    /// [`ArenaWriter::free`].
+    /// Allocates a slot again, with its contents, in the epoch being built.
+    ///
+    /// # Safety
+    ///
+    /// As for [`ArenaWriter::free`].
     #[inline]
-    pub(crate) fn reuse(&mut self, slot: ArenaSlot) {
+    pub(crate) unsafe fn reuse(&mut self, slot: ArenaSlot) {
         assert!(self.birth(slot) < self.epoch, "slot {slot} was published");
         self.births[slot.index()] = self.epoch;
     }
@@ -130,8 +137,12 @@ impl ArenaWriter {
         prefetch_line(self.births.as_ptr().wrapping_add(slot.index()).cast());
     }
 
-    /// Frees slots. The caller guarantees that no view reaches them: see [`super`].
-    pub(crate) fn free(&mut self, slots: SlotRange) {
+    /// Frees slots.
+    ///
+    /// # Safety
+    ///
+    /// No view or background write that contains them may be left.
+    pub(crate) unsafe fn free(&mut self, slots: SlotRange) {
         for slot in slots.iter() {
             assert_ne!(self.birth(slot), FREE, "slot {slot} is freed only once");
             if cfg!(debug_assertions) {
@@ -141,6 +152,26 @@ impl ArenaWriter {
             }
             self.births[slot.index()] = FREE;
         }
+    }
+
+    /// The page in any slot.
+    #[inline]
+    pub(crate) fn page(&self, slot: ArenaSlot) -> WriterPage<'_> {
+        // SAFETY: every write to the arena borrows this writer mutably.
+        unsafe { WriterPage::new(self.arena.shared_page(slot)) }
+    }
+
+    /// [`ArenaWriter::page`] of `from`, and [`ArenaWriter::page_mut`] of `to`.
+    #[inline]
+    pub(crate) fn pages_for_copy(
+        &mut self,
+        from: ArenaSlot,
+        to: ArenaSlot,
+    ) -> (WriterPage<'_>, &mut PageBytes) {
+        assert_ne!(from, to, "a page is copied to another slot");
+        let target = std::ptr::from_mut(self.page_mut(to));
+        // SAFETY: the pages differ (asserted), and both results keep this writer borrowed mutably.
+        (self.page(from), unsafe { &mut *target })
     }
 
     /// The writable page in `slot`. Panics unless the slot was allocated in the epoch being built.
@@ -154,15 +185,18 @@ impl ArenaWriter {
     pub(crate) fn run_mut(&mut self, slots: SlotRange) -> &mut [u8] {
         let address = self.arena.address(slots.first, slots.bytes().max(1));
         assert!(self.is_unpublished(slots), "slot {} may be seen by a view", slots.first);
-        // SAFETY: in bounds (asserted). The slots were allocated in the unpublished epoch (asserted), so all references
-        // to them come from this writer, which is borrowed mutably.
+        // SAFETY: in bounds (asserted). The slots were allocated in the unpublished epoch (asserted), so no view has
+        // them, and a `WriterPage` would borrow this writer.
         unsafe { std::slice::from_raw_parts_mut(address, slots.bytes()) }
     }
 
-    /// A range of a published page. The caller guarantees that no view uses it, and that it has no reference to it:
-    /// see [`super`].
+    /// A range of a published page.
+    ///
+    /// # Safety
+    ///
+    /// No reader may use the range, or have a slice that covers it.
     #[inline]
-    pub(crate) fn unused_bytes(&mut self, slot: ArenaSlot, bytes: Range<usize>) -> &mut [u8] {
+    pub(crate) unsafe fn unused_bytes(&mut self, slot: ArenaSlot, bytes: Range<usize>) -> &mut [u8] {
         assert!(bytes.start <= bytes.end && bytes.end <= PAGE_BYTES, "the range lies in the page");
         assert!(self.birth(slot) < self.epoch, "slot {slot} was published");
         let page = self.arena.address(slot, PAGE_BYTES);
@@ -170,11 +204,32 @@ impl ArenaWriter {
         unsafe { std::slice::from_raw_parts_mut(page.add(bytes.start), bytes.len()) }
     }
 
-    /// Sets an `offset` in a published page, which readers get by [`SharedPage::load`](super::SharedPage::load).
+    /// Copies bytes within a published page.
+    ///
+    /// # Safety
+    ///
+    /// As for [`ArenaWriter::unused_bytes`], for the bytes that are written.
     #[inline]
-    pub(crate) fn store(&mut self, slot: ArenaSlot, at: usize, offset: usize) {
+    pub(crate) unsafe fn copy_to_unused(&mut self, slot: ArenaSlot, from: Range<usize>, to: usize) {
+        let len = from.len();
+        assert!(len <= PAGE_BYTES && from.start.max(to) <= PAGE_BYTES - len, "both ranges lie in the page");
+        let page = self.arena.address(slot, PAGE_BYTES);
+        // SAFETY: both ranges lie in the page (asserted), and nothing else refers to the second.
+        unsafe { std::ptr::copy(page.add(from.start), page.add(to), len) };
+    }
+
+    /// Sets an `offset` in a published page, which readers get by [`SharedPage::load`](super::SharedPage::load).
+    ///
+    /// # Safety
+    ///
+    /// No reader may have a slice that covers it.
+    #[inline]
+    pub(crate) unsafe fn store(&mut self, slot: ArenaSlot, at: usize, offset: usize) {
         let offset = u16::try_from(offset).expect("offsets in a page fit 16 bits");
-        let atomic = self.arena.shared_page(slot).atomic(at).expect("the offset is aligned and in the page");
+        // SAFETY: the page is in the arena, and the caller guarantees that readers use only `load`.
+        let atomic = unsafe { self.arena.shared_page(slot).atomic(at) };
+        let atomic = atomic.expect("the offset is aligned and in the page");
+        fault!(ShortcutFault::LinksWithoutRelease, return atomic.store(offset, Ordering::Relaxed));
         atomic.store(offset, Ordering::Release);
     }
 

@@ -16,8 +16,8 @@ struct Watched {
     /// 0 if this entry is unused.
     start: AtomicUsize,
     len: AtomicUsize,
-    name: AtomicPtr<u8>,
-    name_len: AtomicUsize,
+    /// One pointer, so that the handler cannot combine a name with the length of another.
+    name: AtomicPtr<String>,
 }
 
 static WATCHED: [Watched; MAX_WATCHED] = [const {
@@ -25,7 +25,6 @@ static WATCHED: [Watched; MAX_WATCHED] = [const {
         start: AtomicUsize::new(0),
         len: AtomicUsize::new(0),
         name: AtomicPtr::new(std::ptr::null_mut()),
-        name_len: AtomicUsize::new(0),
     }
 }; MAX_WATCHED];
 
@@ -39,10 +38,7 @@ pub(super) fn register(start: usize, len: usize, name: &str) -> Option<usize> {
     let entry = &WATCHED[index];
 
     // The name is leaked, because the handler may be reading it. A process opens few databases.
-    let name: &'static mut [u8] = Box::leak(name.as_bytes().into());
-    entry.name_len.store(0, Ordering::Release);
-    entry.name.store(name.as_mut_ptr(), Ordering::Release);
-    entry.name_len.store(name.len(), Ordering::Release);
+    entry.name.store(Box::into_raw(Box::new(name.to_owned())), Ordering::Release);
     // The length comes last, because the handler skips maps of length zero.
     entry.len.store(len, Ordering::Release);
     Some(index)
@@ -59,7 +55,7 @@ fn install_handler() {
     // handler for SIGBUS, which Linux does not need: a stack overflow raises SIGSEGV.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
-        action.sa_sigaction = on_bus_error as extern "C" fn(_, _, _) as usize;
+        action.sa_sigaction = on_bus_error as unsafe extern "C" fn(_, _, _) as usize;
         action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
         libc::sigemptyset(&mut action.sa_mask);
         // If this fails, the signal still kills the process, but without a message.
@@ -68,7 +64,15 @@ fn install_handler() {
 }
 
 /// Prints one line and raises the signal again with its default action. It neither allocates nor locks.
-extern "C" fn on_bus_error(signal: libc::c_int, info: *mut libc::siginfo_t, _context: *mut libc::c_void) {
+///
+/// # Safety
+///
+/// Only the kernel may call it.
+unsafe extern "C" fn on_bus_error(
+    signal: libc::c_int,
+    info: *mut libc::siginfo_t,
+    _context: *mut libc::c_void,
+) {
     // SAFETY: the kernel passes a valid siginfo for a SIGBUS.
     let address = unsafe { (*info).si_addr() } as usize;
     for map in &WATCHED {
@@ -77,10 +81,8 @@ extern "C" fn on_bus_error(signal: libc::c_int, info: *mut libc::siginfo_t, _con
         if address < start || address - start >= len {
             continue;
         }
-        let name = map.name.load(Ordering::Acquire);
-        let name_len = map.name_len.load(Ordering::Acquire);
-        // SAFETY: leaked by `register` with this length.
-        let name = unsafe { std::slice::from_raw_parts(name, name_len) };
+        // SAFETY: `register` has stored a leaked string before the length, which is not zero.
+        let name = unsafe { &*map.name.load(Ordering::Acquire) }.as_bytes();
         let byte = (address - start) / PAGE_BYTES * PAGE_BYTES;
         let mut line = Line { bytes: [0; MAX_MESSAGE_BYTES], len: 0 };
         line.push(b"graven: SIGBUS: page ");

@@ -113,9 +113,12 @@ impl Map {
         mappings.append(&mut longer.mappings());
     }
 
-    /// Unmaps the mappings shorter than `bytes`, which was once the result of [`Map::reserved`]. The caller guarantees
-    /// that no reference from before that time is left: see [`super`].
-    pub(crate) fn unmap_shorter_than(&self, bytes: u64) {
+    /// Unmaps the mappings shorter than `bytes`, which was once the result of [`Map::reserved`].
+    ///
+    /// # Safety
+    ///
+    /// No reference into the map, and no call of a method, may be left from before that time.
+    pub(crate) unsafe fn unmap_shorter_than(&self, bytes: u64) {
         assert!(bytes <= self.reserved(), "the newest mapping stays");
         self.mappings().retain(|mapping| mapping.raw.len() as u64 >= bytes);
     }

@@ -1,23 +1,31 @@
-//! Shared memory whose safety rests on rules instead of types. This is the only unsafe code in the crate.
+//! Memory that threads share: the *map* shows the file, read-only, and the *arena* holds dirty pages.
 //!
-//! The *map* shows the file, read-only. The *arena* holds dirty pages. Both return `&[u8]`, and the bytes never move or
-//! change while such a reference lives, because
+//! Both return `&[u8]`, so the bytes must not move or change while such a reference lives.
 //!
-//! - a map grows by mapping the whole file again. Its older mappings stay until no thread can refer to them
-//!   (`btree::address_space`). An arena grows by segments, which stay as long as the arena;
-//! - a file page is written only while it is free, and it becomes free only when no durable state and no pinned view
-//!   can reach it (`btree::space::epochs`), also in another process (`btree::space::other_processes`);
-//! - an arena page is written only through the single [`ArenaWriter`], and only while its birth epoch is unpublished,
-//!   so no reader can reach it. [`ArenaWriter::page_mut`] asserts this. The writer's own references borrow from the
-//!   tree that owns the `ArenaWriter`;
-//! - an arena run that grows while views see it is written only through an [`OpenRun`], and only in its gap: the bytes
-//!   not written since the run was allocated. Each byte is written once. A view gets only the ranges that were written
-//!   when it was published, and reads only those through [`Arena::part`];
-//! - a published leaf is written only through [`ArenaWriter::unused_bytes`], outside the header, the cells and the
-//!   patches that any view uses (`btree::published_leaf`). Readers get it as a [`SharedPage`], and take slices only of
-//!   these parts. The offsets that lead to patches are the exception: [`ArenaWriter::store`] and [`SharedPage::load`]
-//!   access them atomically, and no slice on another thread than the writer's covers them;
-//! - an arena page is freed or reused only by [`ArenaWriter`], under the same rule as a file page.
+//! # The arena
+//!
+//! It grows by segments, which stay as long as the arena. Every write borrows the single [`ArenaWriter`] mutably. So a
+//! read that borrows the writer is safe for any slot ([`WriterPage`]). Any other read is an `unsafe fn`, and needs a
+//! *held* slot: one that is allocated, and that the writer neither frees nor edits as a private page meanwhile.
+//!
+//! | write | why no reader sees it | ensured by |
+//! |---|---|---|
+//! | a private page or run | its epoch is unpublished | an assertion in [`ArenaWriter::run_mut`] |
+//! | the gap of an [`OpenRun`] | each byte is written once, before a state includes it | its handle, `btree::tail` |
+//! | the gap of a published leaf | a reader's slices never cover it | `btree::page` and `btree::published_leaf` |
+//! | freeing or reusing a slot | no view that contains it is left | `btree::space::epochs` |
+//!
+//! # The map
+//!
+//! It grows by mapping the whole file again. Its older mappings stay until no thread can refer to them
+//! (`btree::address_space`).
+//!
+//! # What no type ensures
+//!
+//! - A state refers only to slots that are not retired in it (`btree::pager::held`).
+//! - The file does not change under a reference, although any code or process could write to it. The tree writes only
+//!   free pages, which no durable state and no view can reach (`btree::space::epochs`), also in another process
+//!   (`btree::space::other_processes`).
 #![allow(unsafe_code, reason = "memory maps; every block has a safety comment")]
 
 mod arena;
@@ -43,7 +51,7 @@ pub use map::{Map, try_mincore};
 pub(crate) use numbers::{ArenaSlot, FilePage, PageNumber, PageRange, SlotRange};
 pub(crate) use open_run::OpenRun;
 pub(crate) use page::{
-    LINE_BYTES, PageBuffer, PageBytes, SharedPage, prefetch, prefetch_line, prefetch_together,
+    LINE_BYTES, PageBuffer, PageBytes, SharedPage, WriterPage, prefetch, prefetch_line, prefetch_together,
 };
 pub(crate) use range_locks::{HAS_RANGE_LOCKS, find_range_lock, lock_range};
 pub use stack::remaining_stack_bytes;

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use super::arena_writer::FREE;
 use super::{ArenaWriter, LINE_BYTES, SlotRange};
 use crate::limits::PAGE_BYTES;
 use crate::short_bytes::copy_short;
@@ -15,6 +14,9 @@ const MAX_PREFETCH_BYTES: usize = 512;
 #[derive(Debug)]
 pub(crate) struct OpenRun {
     slots: SlotRange,
+    /// They identify the arena, and this use of the slots.
+    address: usize,
+    birth: u64,
     /// Bytes at the start that [`ArenaWriter::close`] writes.
     head: usize,
     /// The range that is not yet written.
@@ -37,9 +39,9 @@ impl ArenaWriter {
     pub(crate) fn open(&mut self, slots: SlotRange, head: usize) -> OpenRun {
         let end = slots.bytes();
         assert!(head <= end, "the head fits into the run");
-        assert!(self.arena.find(slots.first, end).is_some(), "the run lies in one segment");
+        let address = self.arena.address(slots.first, end).addr();
         assert!(self.is_unpublished(slots), "slot {} may be seen by a view", slots.first);
-        OpenRun { slots, head, gap: head..end }
+        OpenRun { slots, address, birth: self.epoch, head, gap: head..end }
     }
 
     /// Writes the first bytes of the gap.
@@ -50,7 +52,8 @@ impl ArenaWriter {
         assert!(len <= run.gap.len(), "the gap of the run at slot {} is too small", run.slots.first);
         run.gap.start += len;
 
-        let mut rest = self.unwritten(run, at..at + len);
+        // SAFETY: the bytes were just removed from the gap.
+        let mut rest = unsafe { self.unwritten(run, at..at + len) };
         for part in parts {
             copy_short(part, rest.split_off_mut(..part.len()).expect("the lengths were added"));
         }
@@ -66,7 +69,8 @@ impl ArenaWriter {
     pub(crate) fn prepend(&mut self, run: &mut OpenRun, bytes: &[u8]) {
         assert!(bytes.len() <= run.gap.len(), "the gap of the run at slot {} is too small", run.slots.first);
         run.gap.end -= bytes.len();
-        self.unwritten(run, run.gap.end..run.gap.end + bytes.len()).copy_from_slice(bytes);
+        // SAFETY: the bytes were just removed from the gap.
+        unsafe { self.unwritten(run, run.gap.end..run.gap.end + bytes.len()) }.copy_from_slice(bytes);
     }
 
     /// Writes the head and pads the front with zeros to a page boundary. Returns the number of pages used. They are now
@@ -76,20 +80,21 @@ impl ArenaWriter {
         let pages = run.gap.start.div_ceil(PAGE_BYTES);
         let zeros = pages * PAGE_BYTES - run.gap.start;
         self.append(&mut run, [&[0; PAGE_BYTES][..zeros]]);
-        self.unwritten(&run, 0..head.len()).copy_from_slice(head);
+        // SAFETY: the bytes are the head (asserted).
+        unsafe { self.unwritten(&run, 0..head.len()) }.copy_from_slice(head);
         u32::try_from(pages).expect("a run has fewer pages than the arena")
     }
 
-    /// The head, or bytes that were just removed from the gap.
+    /// # Safety
+    ///
+    /// The bytes must be the head, or must just have been removed from the gap.
     #[inline]
-    fn unwritten(&mut self, run: &OpenRun, bytes: Range<usize>) -> &mut [u8] {
-        let is_allocated = self.birth(run.slots.first) != FREE;
+    unsafe fn unwritten(&mut self, run: &OpenRun, bytes: Range<usize>) -> &mut [u8] {
+        let address = self.arena.address(run.slots.first, run.slots.bytes());
+        let is_allocated = address.addr() == run.address && self.birth(run.slots.first) == run.birth;
         let is_within_run = bytes.start <= bytes.end && bytes.end <= run.slots.bytes();
         assert!(is_allocated && is_within_run, "slot {} is open", run.slots.first);
-        let address = self.arena.address(run.slots.first, run.slots.bytes());
-        // SAFETY: in bounds (asserted; `open` checked the run against the arena). The bytes were in the gap or are the
-        // head, so no state includes them, and readers access only the ranges of their state ([`Arena::part`]). The
-        // writer's own references borrow from the tree that owns this writer. So nothing refers to the bytes.
+        // SAFETY: in bounds (asserted). The bytes are unwritten, so `Arena::part` may not be asked for them.
         unsafe { std::slice::from_raw_parts_mut(address.add(bytes.start), bytes.len()) }
     }
 }

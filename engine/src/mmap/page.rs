@@ -22,7 +22,7 @@ pub(crate) struct SharedPage<'a> {
     pub(super) lifetime: PhantomData<&'a PageBytes>,
 }
 
-// SAFETY: it gives only shared access to bytes, like `&PageBytes`.
+// SAFETY: it is only an address, and the conditions for reading through it cover all threads.
 unsafe impl Send for SharedPage<'_> {}
 // SAFETY: the same.
 unsafe impl Sync for SharedPage<'_> {}
@@ -33,33 +33,44 @@ impl<'a> SharedPage<'a> {
         SharedPage { start: NonNull::from_ref(bytes).cast(), lifetime: PhantomData }
     }
 
-    /// `None` if the range reaches beyond the page. The caller must not ask for bytes that may be written: see
-    /// [`super`].
+    /// `None` if the range reaches beyond the page.
+    ///
+    /// # Safety
+    ///
+    /// No thread may write these bytes during `'a`.
     #[inline(always)]
-    pub(crate) fn get(self, at: usize, len: usize) -> Option<&'a [u8]> {
+    pub(crate) unsafe fn get(self, at: usize, len: usize) -> Option<&'a [u8]> {
         if len > PAGE_BYTES || at > PAGE_BYTES - len {
             return None;
         }
-        // SAFETY: the range lies in the page, which lives for `'a`. Its bytes do not change: see [`super`].
+        // SAFETY: the range lies in the page, which lives for `'a`. The caller guarantees the rest.
         Some(unsafe { std::slice::from_raw_parts(self.start.as_ptr().add(at), len) })
     }
 
     /// Reads an offset in a page of the arena that [`ArenaWriter::store`](super::ArenaWriter::store) may be changing.
     /// The bytes that were written before that call are then visible. It is zero if `at` is no place for an offset.
+    ///
+    /// # Safety
+    ///
+    /// As for [`SharedPage::atomic`].
     #[inline(always)]
-    pub(crate) fn load(self, at: usize) -> usize {
-        self.atomic(at).map_or(0, |offset| offset.load(Ordering::Acquire).into())
+    pub(crate) unsafe fn load(self, at: usize) -> usize {
+        // SAFETY: the caller guarantees it.
+        unsafe { self.atomic(at) }.map_or(0, |offset| offset.load(Ordering::Acquire).into())
     }
 
-    /// `None` if the number is not aligned, or lies beyond the page. Use it only for a page of the arena.
+    /// `None` if the number is not aligned, or lies beyond the page.
+    ///
+    /// # Safety
+    ///
+    /// The page must be in the arena. An access through the result may race only with atomic accesses.
     #[inline(always)]
-    pub(super) fn atomic(self, at: usize) -> Option<&'a AtomicU16> {
+    pub(super) unsafe fn atomic(self, at: usize) -> Option<&'a AtomicU16> {
         let address = self.start.as_ptr().wrapping_add(at).cast::<AtomicU16>();
         if at > PAGE_BYTES - size_of::<AtomicU16>() || !address.is_aligned() {
             return None;
         }
-        // SAFETY: the number is aligned and lies in the page, which lives for `'a`. While other threads can reach it,
-        // all writes to it are atomic: see [`super`].
+        // SAFETY: the number is aligned and lies in the page, which lives for `'a`. The caller guarantees the rest.
         Some(unsafe { &*address })
     }
 
@@ -76,6 +87,31 @@ impl<'a> SharedPage<'a> {
         for at in (bytes.start..end).step_by(LINE_BYTES) {
             prefetch_line(self.start.as_ptr().wrapping_add(at));
         }
+    }
+}
+
+/// A page of the arena that cannot change, because it borrows the [`ArenaWriter`](super::ArenaWriter).
+#[derive(Clone, Copy)]
+pub(crate) struct WriterPage<'a>(SharedPage<'a>);
+
+impl<'a> WriterPage<'a> {
+    /// # Safety
+    ///
+    /// The page must be in the arena, and must not be written during `'a`.
+    #[inline(always)]
+    pub(super) unsafe fn new(page: SharedPage<'a>) -> WriterPage<'a> {
+        WriterPage(page)
+    }
+
+    #[inline(always)]
+    pub(crate) fn shared(self) -> SharedPage<'a> {
+        self.0
+    }
+
+    #[inline(always)]
+    pub(crate) fn bytes(self) -> &'a PageBytes {
+        // SAFETY: the page lives for `'a`, and is not written meanwhile.
+        unsafe { self.0.start.cast().as_ref() }
     }
 }
 

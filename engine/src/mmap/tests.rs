@@ -37,16 +37,16 @@ fn release_keeps_neighboring_slots() {
         let mut writer =
             ArenaWriter::new(Arena { system_page: system, ..Arena::unmapped(Accounting::Written, 1 << 20) });
         writer.map_segment(128).unwrap();
-        let arena = Arc::clone(&writer.arena);
         writer.take(slots(0, 128));
         writer.run_mut(slots(0, 128)).fill(7);
-        writer.free(slots(5, 100));
+        // SAFETY: there is no view.
+        unsafe { writer.free(slots(5, 100)) };
         (5..105).step_by(10).for_each(|slot| writer.release(slots(slot, 10)).unwrap());
         let per_page = u32::try_from(system / PAGE_BYTES).unwrap();
         let input = 5u32.next_multiple_of(per_page)..105 / per_page * per_page;
         assert!(input.len() >= 64, "{input:?}");
         for slot in 0..128 {
-            let page = arena.page(ArenaSlot(slot));
+            let page = writer.page(ArenaSlot(slot)).bytes();
             if input.contains(&slot) {
                 assert!(page.iter().all(|byte| *byte == 0), "slot {slot} of pages of {system}");
             } else {
@@ -84,12 +84,13 @@ fn strict_accounting_commits_memory_on_demand() {
     }
     writer.take(slots(0, 5000));
     writer.run_mut(slots(0, 5000)).fill(7);
-    writer.free(slots(100, 4900));
+    // SAFETY: there is no view.
+    unsafe { writer.free(slots(100, 4900)) };
     writer.release(slots(100, 4900)).unwrap();
-    assert!(
-        arena.run(slots(0, 100)).iter().all(|byte| *byte == 7)
-            && arena.run(slots(100, 4900)).iter().all(|byte| *byte == 0)
-    );
+    for slot in 0..5000 {
+        let byte = if slot < 100 { 7 } else { 0 };
+        assert!(*writer.page(ArenaSlot(slot)).bytes() == [byte; PAGE_BYTES], "slot {slot}");
+    }
 }
 
 #[test]
@@ -112,7 +113,8 @@ fn an_arena_grows_by_segments_and_its_pages_do_not_move() {
             for slot in [first, end - 1] {
                 writer.take(slots(slot, 1));
                 writer.page_mut(ArenaSlot(slot))[..4].copy_from_slice(&slot.to_le_bytes());
-                pages.push((slot, arena.page(ArenaSlot(slot))));
+                // SAFETY: the slot is neither freed nor written again.
+                pages.push((slot, unsafe { arena.part(ArenaSlot(slot), 0..4) }));
             }
         }
         assert!(pages.len() > 10 && pages.iter().all(|(slot, page)| page[..4] == slot.to_le_bytes()));

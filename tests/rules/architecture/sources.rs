@@ -58,21 +58,29 @@ fn apply_reads_no_clock_and_never_waits() {
 }
 
 #[test]
-fn unsafe_code_is_in_five_modules() {
+fn unsafe_code_is_in_the_listed_modules() {
     let sources: Vec<_> =
         product_members().iter().flat_map(|member| with_tests(&format!("{member}/src"))).collect();
     let files = files_with(&sources, |line| {
         ["unsafe {", "unsafe fn", "unsafe impl"].iter().any(|code| line.contains(code))
     });
+    let folders = ["engine/src/btree/page/", "engine/src/btree/space/epochs/", "engine/src/mmap/"];
     let mut modules: Vec<_> = files
         .iter()
-        .map(|file| if file.starts_with("engine/src/mmap/") { "engine/src/mmap" } else { file })
+        .map(|file| folders.into_iter().find(|folder| file.starts_with(folder)).unwrap_or(file))
         .collect();
+    modules.sort_unstable();
     modules.dedup();
     assert_eq!(
         modules,
         [
-            "engine/src/mmap",
+            "engine/src/btree/address_space.rs",
+            "engine/src/btree/page/",
+            "engine/src/btree/pager/held.rs",
+            "engine/src/btree/published_leaf.rs",
+            "engine/src/btree/space/epochs/",
+            "engine/src/btree/tail.rs",
+            "engine/src/mmap/",
             "server/base/allocator/src/glibc.rs",
             "server/net/resolver/src/glibc.rs",
             "wal/src/io/uring.rs",

@@ -20,4 +20,6 @@ pub enum ShortcutFault {
     UsesSwappedLeaf,
     /// A key is appended to the last leaf although it belongs to a later one.
     IgnoresSeparator,
+    /// A patch is linked without release ordering, which is a data race. Only `tests/races` finds it.
+    LinksWithoutRelease,
 }

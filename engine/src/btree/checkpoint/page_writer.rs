@@ -14,7 +14,7 @@ use super::state::BorrowedFreelist;
 use crate::btree::Tree;
 use crate::btree::locked_file::LockedFile;
 use crate::btree::page::run::{self, RUN_HEADER_BYTES};
-use crate::btree::page::{ArenaRun, Checksum, FileRun, PageRef, Roots, RunRef, edit, header};
+use crate::btree::page::{ArenaRun, Checksum, FileRun, NEWEST_EPOCH, PageRef, Roots, RunRef, edit, header};
 use crate::btree::pager::{Pager, new_buffer};
 use crate::btree::space::allocator::{Allocator, LONG_RUN_PAGES, Preference};
 use crate::btree::space::freelist::Freelist;
@@ -166,7 +166,7 @@ impl PageWriter<'_> {
     fn write_subtree(&mut self, subtree: PageRef) -> Result<PageRef, Error> {
         // A page in the file refers only to the file.
         let PageRef::Arena { slot, header } = subtree else { return Ok(subtree) };
-        let source = self.pager.arena_page(slot, header);
+        let source = self.pager.arena_page(slot, header, NEWEST_EPOCH);
         let mut bytes = [0; PAGE_BYTES];
         edit::copy(source, &mut bytes);
 
@@ -192,7 +192,7 @@ impl PageWriter<'_> {
     fn write_run(&mut self, source: ArenaRun) -> Result<FileRun, Error> {
         let slots = source.slots();
         let first = self.alloc(slots.pages)?;
-        let bytes = self.pager.arena().run(slots);
+        let bytes = self.pager.arena_run(source);
 
         // A published run must not change, so the header for the file is built apart from it.
         let mut header = run::new_header(source.len);

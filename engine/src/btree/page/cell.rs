@@ -18,10 +18,10 @@
 use std::hint::select_unpredictable;
 
 use super::bytes::{put_u16, put_u32};
-use super::checksum::COVERED_OFFSET;
 use super::header::HEADER_BYTES;
+use super::parts::{field, slice, u16_field};
 use super::reference::{CHILD_BYTES, CHILD_COUNT_OFFSET, RUN_REF_BYTES};
-use super::{Child, FileRun, Page, PageRef, RunRef, patches};
+use super::{Child, FileRun, Page, PageRef, RunRef};
 use crate::btree::Weight;
 use crate::limits::PAGE_BYTES;
 use crate::short_bytes::copy_short;
@@ -58,6 +58,11 @@ impl ValueWord {
         ValueWord(ValueWord::IN_RUN).with_weight(weight)
     }
 
+    #[inline(always)]
+    pub(super) fn at(part: &[u8], at: usize) -> ValueWord {
+        ValueWord(u16_field(part, at))
+    }
+
     #[inline]
     fn with_weight(self, weight: Weight) -> ValueWord {
         match weight {
@@ -78,7 +83,7 @@ impl ValueWord {
 
     /// The bytes of the cell after its suffix.
     #[inline(always)]
-    fn value_bytes(self) -> usize {
+    pub(super) fn value_bytes(self) -> usize {
         if self.is_in_run() { RUN_REF_BYTES } else { usize::from(self.0 & ValueWord::LENGTH) }
     }
 
@@ -116,6 +121,18 @@ pub(crate) fn key_prefix(suffix: &[u8]) -> u32 {
     }
 }
 
+/// The key prefix in one of the [`Page::pointers`]; zero if there is no such pointer.
+#[inline(always)]
+pub(super) fn key_prefix_at(pointers: &[[u8; POINTER_BYTES]], index: usize) -> u32 {
+    pointers.get(index).map_or(0, |pointer| u32::from_le_bytes(field(pointer, KEY_PREFIX_OFFSET)))
+}
+
+/// The length of the suffix of the cell with which the bytes begin.
+#[inline(always)]
+pub(super) fn suffix_len(cell: &[u8]) -> usize {
+    u16_field(cell, SUFFIX_LEN_OFFSET).into()
+}
+
 /// The length of a cell whose parts have these lengths.
 #[inline]
 pub(super) fn cell_bytes(fixed: usize, suffix: usize, value: usize) -> usize {
@@ -123,15 +140,10 @@ pub(super) fn cell_bytes(fixed: usize, suffix: usize, value: usize) -> usize {
 }
 
 /// The parts of a page that follow its header.
-impl<'a> Page<'a> {
+impl Page<'_> {
     #[inline(always)]
     pub(crate) fn common_prefix_start(self) -> usize {
         self.header().get() + HEADER_BYTES
-    }
-
-    #[inline]
-    pub(crate) fn common_prefix(self) -> &'a [u8] {
-        self.slice(self.common_prefix_start(), self.common_prefix_len())
     }
 
     #[inline(always)]
@@ -150,13 +162,6 @@ impl<'a> Page<'a> {
         self.pointer_offset(self.len())
     }
 
-    /// The header with the common prefix and the pointers. It lacks the checksum field, which a patch changes.
-    #[inline]
-    pub(crate) fn header_and_pointers(self) -> &'a [u8] {
-        let start = self.header().get() + COVERED_OFFSET;
-        self.slice(start, self.pointers_end() - start)
-    }
-
     /// The free bytes between the pointers and the cells, in a page of the arena.
     #[inline]
     pub(super) fn gap_bytes(self) -> usize {
@@ -169,15 +174,10 @@ impl<'a> Page<'a> {
         before_gap + PAGE_BYTES - self.cells_start() - self.unused_bytes()
     }
 
+    /// It is the end of the page if there is no such cell.
     #[inline(always)]
     pub(crate) fn cell_offset(self, index: usize) -> usize {
-        usize::from(self.u16(self.pointer_offset(index) + CELL_OFFSET_OFFSET))
-    }
-
-    /// `pointers` is [`Page::pointers_start`], which a search computes only once.
-    #[inline(always)]
-    pub(crate) fn key_prefix_at(self, pointers: usize, index: usize) -> u32 {
-        u32::from_le_bytes(self.field(pointers + index * POINTER_BYTES + KEY_PREFIX_OFFSET))
+        self.pointer(index).map_or(PAGE_BYTES, |pointer| u16_field(pointer, CELL_OFFSET_OFFSET).into())
     }
 }
 
@@ -191,13 +191,13 @@ impl Page<'_> {
 
     #[inline(always)]
     pub(super) fn suffix_len_at(self, cell: usize) -> usize {
-        usize::from(self.u16(cell + SUFFIX_LEN_OFFSET))
+        suffix_len(self.cells_from(cell))
     }
 
     /// The bytes of the cell after its suffix.
     #[inline(always)]
     pub(super) fn value_bytes_at(self, cell: usize) -> usize {
-        if self.is_leaf() { ValueWord(self.u16(cell + FIXED_OFFSET)).value_bytes() } else { 0 }
+        if self.is_leaf() { ValueWord::at(self.cells_from(cell), FIXED_OFFSET).value_bytes() } else { 0 }
     }
 
     #[inline(always)]
@@ -208,10 +208,16 @@ impl Page<'_> {
 
 /// The contents of the cell `index`, or of its patch.
 impl<'a> Page<'a> {
+    /// The bytes from the start of the cell to the end of the page.
+    #[inline(always)]
+    pub(super) fn cell(self, index: usize) -> &'a [u8] {
+        self.cells_from(self.cell_offset(index))
+    }
+
     #[inline(always)]
     pub(crate) fn suffix(self, index: usize) -> &'a [u8] {
-        let cell = self.cell_offset(index);
-        self.slice(cell + self.suffix_offset(), self.suffix_len_at(cell))
+        let cell = self.cell(index);
+        slice(cell, self.suffix_offset(), suffix_len(cell))
     }
 
     /// Replaces the contents of `into` with the whole key.
@@ -223,32 +229,21 @@ impl<'a> Page<'a> {
 
     #[inline(always)]
     pub(crate) fn fixed_part(self, index: usize) -> &'a [u8] {
-        self.slice(self.fixed_offset(index), self.suffix_offset() - FIXED_OFFSET)
-    }
-
-    #[inline(always)]
-    fn fixed_offset(self, index: usize) -> usize {
         match self.patch(index) {
-            Some(patch) => patch + patches::WORD_OFFSET,
-            None => self.cell_offset(index) + FIXED_OFFSET,
+            Some(patch) => patch.fixed_part(),
+            None => slice(self.cell(index), FIXED_OFFSET, self.suffix_offset() - FIXED_OFFSET),
         }
     }
 
-    /// In a leaf: the value word, and the offset of the value.
+    /// In a leaf: the value word, and the inline value or the reference to a run.
     #[inline(always)]
-    fn word_and_value_offset(self, index: usize) -> (ValueWord, usize) {
+    fn word_and_value(self, index: usize) -> (ValueWord, &'a [u8]) {
         if let Some(patch) = self.patch(index) {
-            return (ValueWord(self.u16(patch + patches::WORD_OFFSET)), patch + patches::VALUE_OFFSET);
+            return patch.word_and_value();
         }
-        let cell = self.cell_offset(index);
-        (ValueWord(self.u16(cell + FIXED_OFFSET)), cell + LEAF_SUFFIX_OFFSET + self.suffix_len_at(cell))
-    }
-
-    /// The value word and the value of the patch that begins at the offset `patch`.
-    #[inline(always)]
-    pub(super) fn patch_contents(self, patch: usize) -> (ValueWord, &'a [u8]) {
-        let word = ValueWord(self.u16(patch + patches::WORD_OFFSET));
-        (word, self.slice(patch + patches::VALUE_OFFSET, word.value_bytes()))
+        let cell = self.cell(index);
+        let word = ValueWord::at(cell, FIXED_OFFSET);
+        (word, slice(cell, LEAF_SUFFIX_OFFSET + suffix_len(cell), word.value_bytes()))
     }
 
     /// The bytes after the suffix: an inline value, the reference to a run, or none in a branch.
@@ -257,8 +252,8 @@ impl<'a> Page<'a> {
         if !self.is_leaf() {
             return &[];
         }
-        let (word, offset) = self.word_and_value_offset(index);
-        self.slice(offset, word.value_bytes())
+        let (_word, value) = self.word_and_value(index);
+        value
     }
 
     #[inline]
@@ -269,12 +264,8 @@ impl<'a> Page<'a> {
     /// The value of an entry in a leaf.
     #[inline(always)]
     pub(crate) fn value(self, index: usize) -> Value<'a> {
-        let (word, offset) = self.word_and_value_offset(index);
-        if word.is_in_run() {
-            Value::Run(RunRef::decode(self.field(offset)))
-        } else {
-            Value::Inline(self.slice(offset, word.value_bytes()))
-        }
+        let (word, value) = self.word_and_value(index);
+        if word.is_in_run() { Value::Run(RunRef::decode(field(value, 0))) } else { Value::Inline(value) }
     }
 
     /// The run of an entry in a leaf; `None` for an inline value.
@@ -296,19 +287,20 @@ impl<'a> Page<'a> {
     /// The weight of an entry in a leaf.
     #[inline(always)]
     pub(crate) fn weight(self, index: usize) -> Weight {
-        ValueWord(self.u16(self.fixed_offset(index))).weight()
+        let (word, _value) = self.word_and_value(index);
+        word.weight()
     }
 
     /// The page of a child in a branch.
     #[inline]
     pub(crate) fn child_page(self, index: usize) -> PageRef {
-        PageRef::decode(self.field(self.cell_offset(index) + FIXED_OFFSET))
+        PageRef::decode(field(self.cell(index), FIXED_OFFSET))
     }
 
     /// The live entries below a child in a branch.
     #[inline]
     pub(crate) fn child_count(self, index: usize) -> u64 {
-        u64::from_le_bytes(self.field(self.cell_offset(index) + FIXED_OFFSET + CHILD_COUNT_OFFSET))
+        u64::from_le_bytes(field(self.cell(index), FIXED_OFFSET + CHILD_COUNT_OFFSET))
     }
 
     pub(crate) fn child(self, index: usize) -> Child {

@@ -6,6 +6,7 @@ use super::build::Entry;
 use super::cell::{self, FIXED_OFFSET, LEAF_SUFFIX_OFFSET, POINTER_BYTES, key_prefix};
 use super::checksum::COVERED_OFFSET;
 use super::header::{self, HEADER_BYTES};
+use super::parts::slice;
 use super::reference::{CHILD_COUNT_OFFSET, RUN_REF_BYTES};
 use super::{Lines, Page, PageRef, RunRef, ValueWord, patches};
 use crate::limits::PAGE_BYTES;
@@ -188,7 +189,7 @@ pub(crate) fn copy(page: Page<'_>, into: &mut PageBytes) {
     into[COVERED_OFFSET..pointers_end].copy_from_slice(header);
     let cells_start = if page.unused_bytes() < MIN_PACKED_BYTES && !page.has_patches() {
         let start = page.cells_start();
-        into[start..].copy_from_slice(page.slice(start, PAGE_BYTES - start));
+        into[start..].copy_from_slice(page.cells_from(start));
         start
     } else {
         pack_cells(page, into)
@@ -230,11 +231,11 @@ fn pack_cells(page: Page<'_>, into: &mut PageBytes) -> usize {
         if let Some(patch) = page.patch(index) {
             // A patch is longer than the growth of its cell, so the cells fit.
             let suffix = page.suffix(index);
-            let (word, value) = page.patch_contents(patch);
+            let (word, value) = patch.word_and_value();
             start -= LEAF_SUFFIX_OFFSET + suffix.len() + value.len();
             cell::write_leaf_cell(&mut into[start..end], suffix, word, value);
         } else {
-            let cell = page.slice(offset.into(), len.into());
+            let cell = slice(page.cells_from(offset.into()), 0, len.into());
             start -= cell.len();
             copy_short(cell, &mut into[start..end]);
         }

@@ -16,7 +16,8 @@
 //! The getters are methods of [`Page`]. The setters take bytes that begin with the header.
 
 use super::bytes::{put_u16, put_u64};
-use super::checksum::CHECKSUM_OFFSET;
+use super::checksum::COVERED_OFFSET;
+use super::parts::field;
 use super::{Checksum, Page};
 use crate::limits::{MAX_PAGES, PAGE_BYTES};
 use crate::mmap::{FilePage, LINE_BYTES, PageBytes};
@@ -96,18 +97,12 @@ impl HeaderOffset {
 impl Page<'_> {
     #[inline(always)]
     fn header_field<const N: usize>(self, at: usize) -> [u8; N] {
-        self.field(self.header().get() + at)
+        field(self.header_bytes(), at - COVERED_OFFSET)
     }
 
     #[inline(always)]
     fn header_u16(self, at: usize) -> usize {
         usize::from(u16::from_le_bytes(self.header_field(at)))
-    }
-
-    /// The stored checksum of a page of the file. In the arena its bytes belong to the `patches`.
-    #[inline]
-    pub(crate) fn checksum(self) -> Checksum {
-        Checksum(u32::from_le_bytes(self.header_field(CHECKSUM_OFFSET)))
     }
 
     /// The stored byte, which in a corrupt page may be no [`Kind`].

@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 
 use super::Page;
+use super::cell::{key_prefix_at, suffix_len};
+use super::parts::field;
 
 const NUMBER_BYTES: usize = 16;
 
@@ -10,19 +12,14 @@ impl Page<'_> {
     /// The key at `index` as a number, if it has 16 bytes.
     #[inline]
     pub(crate) fn number(self, index: usize) -> Option<u128> {
-        let cell = self.cell_offset(index);
-        let suffix_len = self.suffix_len_at(cell);
+        let cell = self.cell(index);
+        let suffix_len = suffix_len(cell);
         if self.common_prefix_len() + suffix_len != NUMBER_BYTES {
             return None;
         }
         let suffix_bits = 8 * suffix_len as u32;
-        let prefix = shift_right(self.number_at(self.common_prefix_start()), suffix_bits);
-
-        // The 16 bytes that end with the suffix are inside the page, because the header comes before every cell.
-        let suffix_end = cell + self.suffix_offset() + suffix_len;
-        let suffix_mask = !shift_left(u128::MAX, suffix_bits);
-        let suffix = self.number_at(suffix_end.wrapping_sub(NUMBER_BYTES)) & suffix_mask;
-        Some(shift_left(prefix, suffix_bits) | suffix)
+        let suffix = shift_right(leading_number(cell.get(self.suffix_offset()..)?), u128::BITS - suffix_bits);
+        Some(self.prefix_number(suffix_bits) | suffix)
     }
 
     /// The last index from `from` on whose key is not above `key`. The search starts at an interpolated position,
@@ -38,7 +35,7 @@ impl Page<'_> {
 
         // A key without the common prefix lies before or after all keys of the page.
         let suffix_bits = 8 * (NUMBER_BYTES - prefix_len) as u32;
-        let prefix = shift_right(self.number_at(self.common_prefix_start()), suffix_bits);
+        let prefix = shift_right(self.prefix_number(suffix_bits), suffix_bits);
         match shift_right(key, suffix_bits).cmp(&prefix) {
             Ordering::Less => return None,
             Ordering::Greater => return Some(last),
@@ -47,9 +44,9 @@ impl Page<'_> {
 
         let suffix = shift_left(key, u128::BITS - suffix_bits);
         let wanted = (suffix >> (u128::BITS - u32::BITS)) as u32;
-        let pointers = self.pointers_start();
-        let min = self.key_prefix_at(pointers, from);
-        let max = self.key_prefix_at(pointers, last);
+        let pointers = self.pointers();
+        let min = key_prefix_at(pointers, from);
+        let max = key_prefix_at(pointers, last);
         let guess = if wanted <= min {
             from
         } else if wanted >= max {
@@ -58,7 +55,7 @@ impl Page<'_> {
             from + (u64::from(wanted - min) * (last - from) as u64 / u64::from(max - min)) as usize
         };
 
-        let is_above = |index: usize| match self.key_prefix_at(pointers, index).cmp(&wanted) {
+        let is_above = |index: usize| match key_prefix_at(pointers, index).cmp(&wanted) {
             Ordering::Equal => self.suffix(index) > &key.to_be_bytes()[prefix_len..],
             order => order == Ordering::Greater,
         };
@@ -66,10 +63,25 @@ impl Page<'_> {
         if bound > from { Some(bound - 1) } else { None }
     }
 
+    /// The common prefix, followed by `suffix_bits` zeros.
     #[inline(always)]
-    fn number_at(self, at: usize) -> u128 {
-        u128::from_be_bytes(self.field(at))
+    fn prefix_number(self, suffix_bits: u32) -> u128 {
+        // One load gets the bytes that end with the prefix, and the shift removes those of the header.
+        let end = self.header_bytes().len() + self.common_prefix_len();
+        let bytes = field(self.header_and_pointers(), end - NUMBER_BYTES);
+        shift_left(u128::from_be_bytes(bytes), suffix_bits)
     }
+}
+
+/// The first 16 bytes as a number. Missing bytes count as zeros.
+#[inline(always)]
+fn leading_number(bytes: &[u8]) -> u128 {
+    if let Some(number) = bytes.first_chunk() {
+        return u128::from_be_bytes(*number);
+    }
+    let mut padded = [0; NUMBER_BYTES];
+    padded[..bytes.len()].copy_from_slice(bytes);
+    u128::from_be_bytes(padded)
 }
 
 /// The first index in `low..high` for which `is_above` is true, or else `high`. Steps of doubling length from `guess`

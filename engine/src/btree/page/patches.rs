@@ -21,6 +21,7 @@
 //!
 //! The first two fields are atomic, and are stored after the bytes that they lead to. All other bytes are written once.
 //! A copy of the leaf has the values in its cells (`edit::copy`), so no patch reaches a private page or the file.
+#![expect(unsafe_code, reason = "readers share the leaf; each block has its safety argument")]
 
 use std::ops::Range;
 
@@ -28,7 +29,9 @@ use mutants::fault;
 
 use super::bytes::{put_u16, put_u64};
 use super::checksum::CHECKSUM_OFFSET;
+use super::parts::{field, slice, u16_field};
 use super::{Checksum, HeaderOffset, Page, ValueWord};
+use crate::limits::PAGE_BYTES;
 use crate::mmap::{ArenaSlot, ArenaWriter, PageBytes, SharedPage};
 use crate::short_bytes::copy_short;
 
@@ -41,13 +44,18 @@ const NO_PATCH: usize = 0;
 
 const PREVIOUS_OFFSET: usize = 0;
 const EPOCH_OFFSET: usize = 2;
-pub(super) const WORD_OFFSET: usize = 10;
-pub(super) const VALUE_OFFSET: usize = WORD_OFFSET + ValueWord::BYTES;
+const WORD_OFFSET: usize = 10;
+const VALUE_OFFSET: usize = WORD_OFFSET + ValueWord::BYTES;
 
 /// The offset of the lowest patch of a page in the arena; `None` if it has no patches.
+///
+/// # Safety
+///
+/// As for [`Page::in_arena`].
 #[inline(always)]
-pub(super) fn lowest_patch(bytes: SharedPage<'_>, header: HeaderOffset) -> Option<usize> {
-    let offset = bytes.load(header.get() + LOWEST_PATCH_OFFSET);
+pub(super) unsafe fn lowest_patch(bytes: SharedPage<'_>, header: HeaderOffset) -> Option<usize> {
+    // SAFETY: while a view uses the header, the writer changes this field only atomically.
+    let offset = unsafe { bytes.load(header.get() + LOWEST_PATCH_OFFSET) };
     (offset != NO_PATCH).then_some(offset)
 }
 
@@ -57,28 +65,62 @@ pub(crate) fn clear(bytes: &mut PageBytes) {
     Checksum::default().store_in(bytes);
 }
 
-impl Page<'_> {
-    /// The offset of the patch that has the value of the entry `index`; `None` if the cell has the value.
+/// The bytes from the start of a patch to the end of its page.
+#[derive(Clone, Copy)]
+pub(crate) struct Patch<'a>(&'a [u8]);
+
+impl<'a> Patch<'a> {
+    #[inline]
+    pub(crate) fn offset(self) -> usize {
+        PAGE_BYTES - self.0.len()
+    }
+
     #[inline(always)]
-    pub(crate) fn patch(self, index: usize) -> Option<usize> {
+    pub(super) fn fixed_part(self) -> &'a [u8] {
+        slice(self.0, WORD_OFFSET, ValueWord::BYTES)
+    }
+
+    #[inline(always)]
+    pub(super) fn word_and_value(self) -> (ValueWord, &'a [u8]) {
+        let word = ValueWord::at(self.0, WORD_OFFSET);
+        (word, slice(self.0, VALUE_OFFSET, word.value_bytes()))
+    }
+}
+
+impl<'a> Page<'a> {
+    /// The patch that has the value of the entry `index`; `None` if the cell has the value.
+    #[inline(always)]
+    pub(crate) fn patch(self, index: usize) -> Option<Patch<'a>> {
         if self.has_patches() { self.find_patch(index) } else { None }
     }
 
-    fn find_patch(self, index: usize) -> Option<usize> {
+    /// The offset of the newest patch of the entry `index`, of any epoch.
+    #[inline(always)]
+    fn newest_patch(self, index: usize) -> usize {
+        if !self.has_patches() || index >= self.len() {
+            return NO_PATCH;
+        }
+        // SAFETY: a page with patches is in the arena, and the writer changes its table only atomically.
+        unsafe { self.shared().load(self.table_entry(index)) }
+    }
+
+    fn find_patch(self, index: usize) -> Option<Patch<'a>> {
         #[cfg(test)]
         crate::tests::on_page_visit();
-        let epoch = self.version.epoch();
+        let epoch = self.epoch();
         fault!(ShortcutFault::IgnoresPatchEpoch, let epoch = NEWEST_EPOCH);
 
         // Older patches have higher offsets, so the loop ends.
         let mut newer = NO_PATCH;
-        let mut patch = self.bytes.load(self.table_entry(index));
+        let mut patch = self.newest_patch(index);
         while patch > newer {
-            if u64::from_le_bytes(self.field(patch + EPOCH_OFFSET)) <= epoch {
-                return Some(patch);
+            // SAFETY: the bytes from a linked patch on are patches and cells, which were written before the link.
+            let bytes = unsafe { self.shared().get(patch, PAGE_BYTES.checked_sub(patch)?) }?;
+            if u64::from_le_bytes(field(bytes, EPOCH_OFFSET)) <= epoch {
+                return Some(Patch(bytes));
             }
             newer = patch;
-            patch = usize::from(self.u16(patch + PREVIOUS_OFFSET));
+            patch = usize::from(u16_field(bytes, PREVIOUS_OFFSET));
         }
         None
     }
@@ -97,40 +139,56 @@ impl Page<'_> {
     /// The bytes for the next patch of a leaf in the arena, if a value of `value_bytes` fits.
     #[inline]
     pub(crate) fn next_patch(self, value_bytes: usize) -> Option<Range<usize>> {
-        let end = lowest_patch(self.bytes, self.header()).unwrap_or(self.cells_start());
+        // SAFETY: only `Page::in_arena` makes a page with patches.
+        let lowest =
+            if self.has_patches() { unsafe { lowest_patch(self.shared(), self.header()) } } else { None };
+        let end = lowest.unwrap_or(self.cells_start());
         let start = end.checked_sub(VALUE_OFFSET + value_bytes)?;
         (start >= self.table().end).then_some(start..end)
     }
 }
 
-/// A new value for the entry `index`, and its `place` from [`Page::next_patch`].
-pub(crate) struct Patch<'v> {
+/// A new inline value at `index` of a leaf.
+pub(crate) struct NewValue<'v> {
     pub(crate) index: usize,
     pub(crate) word: ValueWord,
     pub(crate) value: &'v [u8],
-    pub(crate) place: Range<usize>,
 }
 
-/// Adds a patch of the epoch being built to the published `leaf` in `slot`. No view may use the rest of its gap.
+/// Adds a patch of the epoch being built to the published leaf in `slot`. Panics if it does not fit.
+///
+/// # Safety
+///
+/// Every view that contains the slot must use it as a leaf with this `header`.
 #[inline]
-pub(crate) fn add(arena: &mut ArenaWriter, slot: ArenaSlot, leaf: Page<'_>, patch: Patch<'_>) {
-    let Patch { index, word, value, place } = patch;
+pub(crate) unsafe fn add(arena: &mut ArenaWriter, slot: ArenaSlot, header: HeaderOffset, new: NewValue<'_>) {
+    let NewValue { index, word, value } = new;
+    let leaf = Page::of_writer(arena.page(slot), header);
+    assert!(index < leaf.len(), "the patched entry exists");
+    let place = leaf.next_patch(value.len()).expect("the patch fits");
     let start = place.start;
+    let table = leaf.table();
+    let link = leaf.table_entry(index);
+    let previous = leaf.newest_patch(index);
     let epoch = arena.epoch();
     if !leaf.has_patches() {
-        arena.unused_bytes(slot, leaf.table()).fill(0);
+        // SAFETY: the table is in the gap, and readers use it only after the last store below.
+        unsafe { arena.unused_bytes(slot, table) }.fill(0);
     }
-    let previous = leaf.bytes.load(leaf.table_entry(index));
-    fault!(ShortcutFault::LinksUnwrittenPatch, arena.store(slot, leaf.table_entry(index), start));
+    fault!(ShortcutFault::LinksUnwrittenPatch, unsafe { arena.store(slot, link, start) });
     #[cfg(test)]
     crate::tests::on_page_visit();
 
-    let bytes = arena.unused_bytes(slot, place);
+    // SAFETY: the place lies between the table and the lowest patch, and nothing links to it yet.
+    let bytes = unsafe { arena.unused_bytes(slot, place) };
     put_u16(bytes, PREVIOUS_OFFSET, previous);
     put_u64(bytes, EPOCH_OFFSET, epoch);
     bytes[WORD_OFFSET..VALUE_OFFSET].copy_from_slice(&word.encode());
     copy_short(value, &mut bytes[VALUE_OFFSET..]);
 
-    arena.store(slot, leaf.table_entry(index), start);
-    arena.store(slot, leaf.header().get() + LOWEST_PATCH_OFFSET, start);
+    // SAFETY: no slice of a `Page` covers the table or the checksum field.
+    unsafe {
+        arena.store(slot, link, start);
+        arena.store(slot, header.get() + LOWEST_PATCH_OFFSET, start);
+    }
 }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use mutants::fault;
 
 use super::Page;
-use super::cell::key_prefix;
+use super::cell::{key_prefix, key_prefix_at};
 use crate::short_bytes::{is_equal, strip_prefix};
 
 impl Page<'_> {
@@ -91,8 +91,8 @@ impl Page<'_> {
             && (from..=self.len()).contains(&guess)
         {
             let wanted = key_prefix(suffix);
-            let pointers = self.pointers_start();
-            let is_above = |index: usize| match self.key_prefix_at(pointers, index).cmp(&wanted) {
+            let pointers = self.pointers();
+            let is_above = |index: usize| match key_prefix_at(pointers, index).cmp(&wanted) {
                 Ordering::Equal => self.suffix(index) > suffix,
                 order => order == Ordering::Greater,
             };
@@ -117,15 +117,15 @@ impl Page<'_> {
     #[inline(always)]
     pub(crate) fn same_key_prefix(self, suffix: &[u8], from: usize) -> Range<usize> {
         let wanted = key_prefix(suffix);
-        let pointers = self.pointers_start();
+        let pointers = self.pointers();
         let mut low = from;
         let mut high = from;
         let mut size = self.len().saturating_sub(from);
         while size > 0 {
             let step = size.div_ceil(2);
             size /= 2;
-            low += select_unpredictable(self.key_prefix_at(pointers, low + size) < wanted, step, 0);
-            high += select_unpredictable(self.key_prefix_at(pointers, high + size) <= wanted, step, 0);
+            low += select_unpredictable(key_prefix_at(pointers, low + size) < wanted, step, 0);
+            high += select_unpredictable(key_prefix_at(pointers, high + size) <= wanted, step, 0);
         }
         low..high
     }

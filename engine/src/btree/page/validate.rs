@@ -3,7 +3,7 @@
 //! It runs after the checksum has matched, so it finds only bytes that were written wrongly or forged.
 
 use super::Page;
-use super::cell::key_prefix;
+use super::cell::{key_prefix, key_prefix_at};
 use super::header::Kind;
 use crate::limits::{MAX_KEY_BYTES, MAX_LEVEL, PAGE_BYTES};
 use crate::mmap::PageBytes;
@@ -14,7 +14,7 @@ pub(crate) fn validate(bytes: &PageBytes) -> Result<(), &'static str> {
     let page = Page::new(bytes);
     validate_header(page)?;
 
-    let pointers = page.pointers_start();
+    let pointers = page.pointers();
     let first_key_index = page.shape().first_key_index();
     let mut cell_bytes = 0;
     let mut previous_key: (u32, &[u8]) = (0, &[]);
@@ -35,7 +35,7 @@ pub(crate) fn validate(bytes: &PageBytes) -> Result<(), &'static str> {
         if !has_valid_reference(page, index) {
             return Err("invalid page reference");
         }
-        if page.key_prefix_at(pointers, index) != prefix {
+        if key_prefix_at(pointers, index) != prefix {
             return Err("hint does not match the key");
         }
         previous_key = key;

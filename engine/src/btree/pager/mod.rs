@@ -5,9 +5,11 @@
 //! |---|---|
 //! | this one | the map, the arena, the length of the file, and whether writing has stopped |
 //! | `read` | following a reference, and copying a page or run |
+//! | `held` | the reads of the arena, and the rules on which their safety rests |
 //! | `verify` | checking bytes of the file against their checksum and their reference |
 //! | `prefetch` | loading pages into the CPU cache or the page cache before they are needed |
 
+mod held;
 mod prefetch;
 mod read;
 mod verify;

@@ -7,19 +7,20 @@ use crate::btree::cache::read_mode::ReadContext;
 use crate::btree::page::{FileRun, PageRef, RunRef, Value};
 use crate::btree::verified::Trust;
 use crate::error::Error;
-use crate::mmap::{ArenaSlot, FilePage, LINE_BYTES, PageRange, SharedPage};
+use crate::mmap::{ArenaSlot, FilePage, LINE_BYTES, PageRange, SharedPage, prefetch};
 
 /// Prefetches into the CPU cache. They ignore an invalid reference.
 impl Pager {
-    /// The first bytes of a value, unverified: one cache line, which for a run includes its header. Use them only for
-    /// prefetching.
-    pub(crate) fn first_bytes<'a>(&'a self, value: Value<'a>) -> &'a [u8] {
+    /// Prefetches the first bytes of a value: one cache line, which for a run includes its header.
+    pub(crate) fn prefetch_value(&self, value: Value<'_>) {
         let first_page = match value {
-            Value::Inline(bytes) => return bytes.get(..LINE_BYTES).unwrap_or(bytes),
+            Value::Inline(bytes) => return prefetch(bytes.get(..LINE_BYTES).unwrap_or(bytes)),
             Value::Run(RunRef::File(run)) => self.unverified_in_file(run.first),
             Value::Run(RunRef::Arena(run)) => self.unverified_in_arena(run.first),
         };
-        first_page.and_then(|page| page.get(0, LINE_BYTES)).unwrap_or_default()
+        if let Some(page) = first_page {
+            page.prefetch(0..LINE_BYTES);
+        }
     }
 
     /// Prefetches the first `bytes` bytes of a page.

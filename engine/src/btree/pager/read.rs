@@ -11,13 +11,11 @@ use super::Pager;
 use super::verify::ExpectedFilePage;
 use crate::btree::cache::read_mode::ReadContext;
 use crate::btree::page::run::{self, RUN_HEADER_BYTES};
-use crate::btree::page::{
-    Checksum, ExpectedPage, FileRun, HeaderOffset, NEWEST_EPOCH, Page, PageRef, RunRef, Value, edit, patches,
-};
+use crate::btree::page::{Checksum, ExpectedPage, FileRun, Page, PageRef, RunRef, Value, edit, patches};
 use crate::btree::verified::Trust;
 use crate::error::Error;
 use crate::limits::MAX_VALUE_BYTES;
-use crate::mmap::{ArenaSlot, FilePage, PageBytes, PageRange};
+use crate::mmap::{FilePage, PageBytes, PageRange};
 
 impl Pager {
     /// Returns a leaf or branch after checking it against its reference.
@@ -32,7 +30,7 @@ impl Pager {
         let shape = expected.shape;
         match expected.page {
             PageRef::Arena { slot, header } => {
-                let page = Page::in_arena(self.arena.shared_page(slot), header, expected.epoch);
+                let page = self.arena_page(slot, header, expected.epoch);
                 // Release builds omit this, because every search runs it for each level.
                 debug_assert_eq!(page.shape(), shape, "slot {slot}");
                 Ok(page)
@@ -41,12 +39,6 @@ impl Pager {
                 self.file_page(ExpectedFilePage { page, checksum, shape }, trust, context)
             }
         }
-    }
-
-    /// A leaf or branch in the arena, with all its patches. A reader of a view calls [`Pager::page`] instead.
-    #[inline]
-    pub(in crate::btree) fn arena_page(&self, slot: ArenaSlot, header: HeaderOffset) -> Page<'_> {
-        Page::in_arena(self.arena.shared_page(slot), header, NEWEST_EPOCH)
     }
 
     #[inline(always)]
@@ -64,16 +56,16 @@ impl Pager {
             self.check_cached(range, context)?;
         }
 
-        let page = Page::new(bytes.first_chunk().expect("the slice is one page long"));
+        let bytes: &PageBytes = bytes.first_chunk().expect("the slice is one page long");
         fault!(EngineFault::IgnoresParentChecksum, let expected = ExpectedFilePage {
-            checksum: page.checksum(),
+            checksum: Checksum::stored_in(bytes),
             ..expected
         });
         // Even a verified page is compared with its reference, because it may be valid and yet not the expected one.
-        if !expected.matches(page) || !is_verified {
-            self.verify_mapped_page(page, expected)?;
+        if !expected.matches(bytes) || !is_verified {
+            self.verify_mapped_page(bytes, expected)?;
         }
-        Ok(page)
+        Ok(Page::new(bytes))
     }
 
     /// Whether the page or run lies within the file and is already verified.
@@ -93,7 +85,7 @@ impl Pager {
         crate::tests::on_page_visit();
         match expected.page {
             PageRef::Arena { slot, header } => {
-                edit::copy(Page::in_arena(self.arena.shared_page(slot), header, expected.epoch), into);
+                edit::copy(self.arena_page(slot, header, expected.epoch), into);
                 Ok(())
             }
             PageRef::File { page, checksum } => {
@@ -106,7 +98,7 @@ impl Pager {
                 });
                 fault!(EngineFault::IgnoresParentChecksum, let checksum = Checksum::stored_in(into));
                 let expected = ExpectedFilePage { page, checksum, shape: expected.shape };
-                self.verify_mapped_page(Page::new(into), expected)?;
+                self.verify_mapped_page(into, expected)?;
                 patches::clear(into);
                 Ok(())
             }
@@ -122,7 +114,7 @@ impl Pager {
     ) -> Result<(), Error> {
         match run {
             RunRef::Arena(run) => {
-                into.copy_from_slice(self.arena.run(run.slots()));
+                into.copy_from_slice(self.arena_run(run));
                 Ok(())
             }
             RunRef::File(run) => {
@@ -152,7 +144,7 @@ impl Pager {
     fn run_value(&self, run: RunRef, trust: Trust, context: ReadContext<'_>) -> Result<&[u8], Error> {
         self.check_len(run)?;
         let pages = match run {
-            RunRef::Arena(run) => self.arena.run(run.slots()),
+            RunRef::Arena(run) => self.arena_run(run),
             RunRef::File(run) => self.file_run(run, trust, context)?,
         };
         Ok(&pages[RUN_HEADER_BYTES..RUN_HEADER_BYTES + run.len()])
@@ -200,7 +192,7 @@ impl Pager {
         let start = RUN_HEADER_BYTES + part.start;
         let end = RUN_HEADER_BYTES + part.end;
         match run {
-            RunRef::Arena(run) => Some(self.arena.part(run.first, start..end)),
+            RunRef::Arena(run) => self.arena_run(run).get(start..end),
             RunRef::File(run) if self.is_verified_in_file(run.range(), trust) => {
                 Some(self.map.bytes(run.first.offset() + start as u64, end - start))
             }

@@ -21,8 +21,9 @@ pub(super) struct ExpectedFilePage {
 impl ExpectedFilePage {
     /// Whether the header agrees with the reference. This reads none of the page's other bytes.
     #[inline]
-    pub(super) fn matches(self, page: Page<'_>) -> bool {
-        page.checksum() == self.checksum && has_shape(page, self.shape) && page.len() > 0
+    pub(super) fn matches(self, bytes: &PageBytes) -> bool {
+        let page = Page::new(bytes);
+        Checksum::stored_in(bytes) == self.checksum && has_shape(page, self.shape) && page.len() > 0
     }
 }
 
@@ -57,14 +58,18 @@ impl Pager {
 
     /// Verifies a page in the map or a copy of it, and records the result.
     #[inline(never)]
-    pub(super) fn verify_mapped_page(&self, page: Page<'_>, expected: ExpectedFilePage) -> Result<(), Error> {
+    pub(super) fn verify_mapped_page(
+        &self,
+        bytes: &PageBytes,
+        expected: ExpectedFilePage,
+    ) -> Result<(), Error> {
         let ExpectedFilePage { page: number, checksum, shape } = expected;
         self.record_verification(number, || {
             // If the checksum is the same as in an earlier verification, the structure need not be validated again.
-            if expected.matches(page) && self.verified.was_verified(number) {
-                return self.verify_checksum(number, page.bytes());
+            if expected.matches(bytes) && self.verified.was_verified(number) {
+                return self.verify_checksum(number, bytes);
             }
-            self.verify_page(page.bytes(), number, checksum, shape)?;
+            self.verify_page(bytes, number, checksum, shape)?;
             Ok(())
         })
     }

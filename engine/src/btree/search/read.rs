@@ -11,7 +11,7 @@ use super::run_table::{RunTables, ValidRuns};
 use crate::btree::cache::read_mode::ReadContext;
 use crate::btree::page::{ExpectedPage, Page, PageRef, Root, Roots, RunRef, Shape, Value};
 use crate::btree::pager::Pager;
-use crate::btree::tail::{OpenBytes, OpenView};
+use crate::btree::tail::OpenView;
 use crate::btree::verified::Trust;
 use crate::btree::{UserMeta, Weight};
 
@@ -44,11 +44,6 @@ impl ReadTxn {
     #[cfg(test)]
     pub(crate) fn cursor(&self, bucket: Bucket) -> crate::btree::Cursor<'_> {
         crate::btree::Cursor::new(self.bucket(bucket))
-    }
-
-    /// The part of the open value that is visible in this state.
-    pub(crate) fn open_value(&self) -> Option<OpenBytes<'_>> {
-        self.view.open.map(|open| open.bytes(&self.view.pager))
     }
 
     /// The table of the runs in `revisions`, once readers have built one.

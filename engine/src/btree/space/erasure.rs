@@ -20,8 +20,8 @@ use mutants::fault;
 
 use crate::btree::Tree;
 use crate::btree::balance::Place;
-use crate::btree::page::Page;
 use crate::btree::page::build::{Entry, build, common_prefix_len};
+use crate::btree::page::{Page, PageRef};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{FilePage, PageBytes, PageRange};
@@ -195,8 +195,9 @@ impl Tree {
 
     fn examine_path(&self, bucket: Bucket, key: &[u8]) -> Result<LeafPath, Error> {
         let view = self.bucket(bucket);
-        let Some(mut page) = view.root_page()? else { return Ok(LeafPath::default()) };
-        let mut has_old_bytes = may_have_old_bytes(page);
+        let Some(root) = view.root.page else { return Ok(LeafPath::default()) };
+        let mut page = view.page(root, view.root.level)?;
+        let mut has_old_bytes = may_have_old_bytes(page, self.all_bytes(root));
         // The lowest branch with a separator on one side of the path has the one that is next to the leaf.
         let mut separator_before = None;
         let mut separator_after = None;
@@ -208,8 +209,9 @@ impl Tree {
             if index + 1 < page.len() {
                 separator_after = Some(page.entry(index + 1));
             }
+            let child = page.child_page(index);
             page = view.child(page, index)?;
-            has_old_bytes |= may_have_old_bytes(page);
+            has_old_bytes |= may_have_old_bytes(page, self.all_bytes(child));
         }
 
         // The keys of these buckets are only revisions, which need no erasure.
@@ -223,6 +225,14 @@ impl Tree {
             new_separator,
             next_leaf: separator_after.map(|separator| separator.key()),
         })
+    }
+
+    /// The bytes of a page that was just visited, with its gap.
+    fn all_bytes(&self, page: PageRef) -> &PageBytes {
+        match page {
+            PageRef::Arena { slot, .. } => self.pages.page(slot).bytes(),
+            PageRef::File { page, .. } => self.pager.map.page(page),
+        }
     }
 
     /// Replaces the separator before the leaf of the last descent. The new one is not longer, but it may shorten the
@@ -252,8 +262,8 @@ fn replacement_for(separator: Entry<'_>, first: Entry<'_>) -> Option<Vec<u8>> {
 }
 
 /// Whether a page may have bytes that belong to none of its entries.
-fn may_have_old_bytes(page: Page<'_>) -> bool {
-    let gap = page.bytes().get(page.pointers_end()..page.cells_start()).unwrap_or_default();
+fn may_have_old_bytes(page: Page<'_>, bytes: &PageBytes) -> bool {
+    let gap = bytes.get(page.pointers_end()..page.cells_start()).unwrap_or_default();
     let is_gap_zeros = gap == &[0; PAGE_BYTES][..gap.len()];
     // The only separator of such a branch is empty, so the common prefix is left from removed ones.
     let has_unused_prefix = !page.is_leaf() && page.len() == 1 && page.common_prefix_len() > 0;

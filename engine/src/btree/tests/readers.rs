@@ -1,9 +1,10 @@
 //! Views stay unchanged during concurrent writes and checkpoints.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 
-use mutants::EngineFault;
+use mutants::{EngineFault, ShortcutFault};
 use rand::RngExt;
 use test_size::{sized, variable};
 
@@ -108,6 +109,49 @@ fn views_do_not_change_during_writes() {
         run(seed, variable("GRAVEN_TREE_READER_STEPS").unwrap_or(sized(100, 250)), Checkpoints::Concurrent)
             .unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }
+}
+
+/// Puts a key into a published leaf, and then reads the view from before on another thread. The flag orders the two in
+/// time without synchronizing them, so ThreadSanitizer reports every byte that both use without the leaf's own atomics.
+fn read_after_unsynchronized_put(key: u128) {
+    let mut tree = Tree::open(Arc::new(memory_file()), TreeOptions::default()).unwrap();
+    for key in [1_u128, 3] {
+        tree.put(KEYS, &key.to_be_bytes(), b"old", Weight::Live).unwrap();
+    }
+    let view = tree.publish();
+    let slot = view.bucket(KEYS).root.page.unwrap().slot();
+    let expected = dump(&view).unwrap();
+    let is_put = Arc::new(AtomicBool::new(false));
+    let may_read = Arc::clone(&is_put);
+    let reader = std::thread::spawn(move || {
+        while !may_read.load(Ordering::Relaxed) {
+            std::thread::yield_now();
+        }
+        let leaf = view.bucket(KEYS).root_page().unwrap().unwrap();
+        let numbers = Vec::from_iter((0..1000).filter_map(|index| leaf.number(index)));
+        assert_eq!(numbers, [1, 3]);
+        assert!((2..1000).all(|index| leaf.value(index).len() == 0));
+        assert!(dump(&view).unwrap() == expected);
+    });
+
+    tree.put(KEYS, &key.to_be_bytes(), b"new", Weight::Live).unwrap();
+    is_put.store(true, Ordering::Relaxed);
+    reader.join().unwrap();
+    assert_eq!(tree.working.root(KEYS).page.unwrap().slot(), slot, "the leaf was copied");
+}
+
+#[test]
+fn a_patch_does_not_race_with_a_reader() {
+    // `tests/races` sets it, and then requires a report.
+    if variable("GRAVEN_PLANT_RACE") == Some(true) {
+        ShortcutFault::LinksWithoutRelease.plant();
+    }
+    read_after_unsynchronized_put(1);
+}
+
+#[test]
+fn an_extension_does_not_race_with_a_reader() {
+    read_after_unsynchronized_put(2);
 }
 
 #[test]

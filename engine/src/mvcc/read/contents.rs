@@ -329,7 +329,7 @@ impl<'v> Contents<'v> {
             Located::Parsed(extent) => extent,
             Located::Extent(first, value) => {
                 // These cache misses would otherwise follow each other.
-                prefetch(finder.pager().first_bytes(value));
+                finder.pager().prefetch_value(value);
                 let bytes = finder.value(value)?;
                 prefetch(Extent::likely_entries(first, bytes, revision));
                 parse_extent(first, bytes)?

@@ -171,7 +171,7 @@ impl<'v> Contents<'v> {
             Some((revision, first_of(found).ok()?, found.value()))
         });
         for (_, _, value) in values.iter().flatten() {
-            prefetch(bucket.pager.first_bytes(*value));
+            bucket.pager.prefetch_value(*value);
         }
 
         let extents = values.map(|found| {

@@ -301,7 +301,7 @@ fn search_directories<'v>(
 ) {
     for (_, located) in searches.iter() {
         if let Located::Extent(_, value) = located {
-            prefetch(finder.pager().first_bytes(*value));
+            finder.pager().prefetch_value(*value);
         }
     }
 

@@ -7,10 +7,10 @@ use super::child_search::{CELL_BYTES, ChildSearch};
 use super::{CachedPosition, CachedPositions, NO_LEAF, fingerprint};
 use crate::btree::cache::read_mode::{Misses, OnMiss, ReadContext, ReadMode};
 use crate::btree::page::cell::POINTER_BYTES;
-use crate::btree::page::patches::TABLE_ENTRY_BYTES;
-use crate::btree::page::{ExpectedPage, Lines, Page, PageRef};
+use crate::btree::page::extension::next_header;
+use crate::btree::page::patches::{Patch, TABLE_ENTRY_BYTES};
+use crate::btree::page::{ExpectedPage, Lines, NEWEST_EPOCH, Page, PageRef};
 use crate::btree::pager::Pager;
-use crate::btree::published_leaf::next_header;
 use crate::btree::search::read::{BucketView, ReadTxn};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{PageRange, prefetch, prefetch_together};
@@ -218,7 +218,7 @@ impl LeafTable {
 /// `None` for a leaf in the file.
 #[inline]
 fn in_arena(pager: &Pager, leaf: PageRef) -> Option<Page<'_>> {
-    Some(pager.arena_page(leaf.slot()?, leaf.header()))
+    Some(pager.arena_page(leaf.slot()?, leaf.header(), NEWEST_EPOCH))
 }
 
 /// The lines with the header, and with the pointers and cells on both sides of `bound`.
@@ -246,7 +246,7 @@ fn lines_of_patch(leaf: Page<'_>, index: usize) -> Option<Lines> {
     }
     let entry = leaf.table_entry(index);
     let lines = lines.with(entry..entry + TABLE_ENTRY_BYTES);
-    match leaf.patch(index) {
+    match leaf.patch(index).map(Patch::offset) {
         Some(patch) => Some(lines.with(patch..PAGE_BYTES.min(patch + CELL_BYTES))),
         None => Some(lines),
     }

@@ -14,7 +14,7 @@ use super::slots::SlotState;
 use crate::btree::page::{HeaderOffset, Lines, Page, edit};
 use crate::btree::space::previous_copies::{KeptCopy, PreviousCopies};
 use crate::error::Error;
-use crate::mmap::{ArenaSlot, ArenaWriter, PageBytes, SlotRange};
+use crate::mmap::{ArenaSlot, ArenaWriter, PageBytes, SlotRange, WriterPage};
 
 /// What the writer remembers about its recent changes of published pages.
 #[derive(Default)]
@@ -43,6 +43,12 @@ impl Epochs {
     #[inline]
     pub(crate) fn is_private(&self, slot: ArenaSlot) -> bool {
         self.slots.arena.birth(slot) == self.epoch()
+    }
+
+    /// Any page, private or not.
+    #[inline]
+    pub(crate) fn page(&self, slot: ArenaSlot) -> WriterPage<'_> {
+        self.slots.arena.page(slot)
     }
 
     /// The bytes of a private leaf or branch.
@@ -127,6 +133,8 @@ impl Epochs {
         slot: ArenaSlot,
         header: HeaderOffset,
     ) -> Option<&mut ArenaWriter> {
+        // The state of a retired slot no longer says which headers the views use.
+        assert!(!self.is_retired(slot), "slot {slot} is in the working state");
         // The swap would replace the leaf by its copy in the file, which lacks the change.
         let is_in_checkpoint = self.is_in_checkpoint(slot);
         fault!(ShortcutFault::ChangesDuringCheckpoint, let is_in_checkpoint = false);
@@ -149,15 +157,16 @@ impl Epochs {
 
 /// Copying a published page.
 impl Epochs {
-    /// Copies the published page in `slot` to a private slot, and retires it. `from` is that page.
+    /// Copies the published page in `slot` to a private slot, and retires it.
     #[inline]
-    pub(crate) fn replace(&mut self, slot: ArenaSlot, from: Page<'_>) -> Result<ArenaSlot, Error> {
-        if from.is_leaf() {
-            return self.replace_leaf(slot, from);
+    pub(crate) fn replace(&mut self, slot: ArenaSlot) -> Result<ArenaSlot, Error> {
+        if Page::of_writer(self.page(slot), self.header(slot)).is_leaf() {
+            return self.replace_leaf(slot);
         }
         let (copy, outdated_lines) = match self.copies.previous.remove(slot) {
             Some(previous) => {
-                self.slots.arena.reuse(previous.slot);
+                // SAFETY: only `Epochs::free` keeps a slot as a previous copy, so no view contains it.
+                unsafe { self.slots.arena.reuse(previous.slot) };
                 self.slots.state_mut(previous.slot).is_retired = false;
                 self.dirty += 1;
                 (previous.slot, previous.changed)
@@ -165,22 +174,22 @@ impl Epochs {
             None => (self.alloc(1)?, Lines::ALL),
         };
 
-        outdated_lines.copy(from.bytes(), self.slots.arena.page_mut(copy));
-        debug_assert!(
-            self.slots.arena.page_mut(copy) == from.bytes(),
-            "all changed lines of slot {slot} were recorded"
-        );
+        let (from, into) = self.slots.arena.pages_for_copy(slot, copy);
+        outdated_lines.copy(from.bytes(), into);
+        debug_assert!(into == from.bytes(), "all changed lines of slot {slot} were recorded");
         self.retire_as_previous(slot, copy);
         Ok(copy)
     }
 
     /// A leaf keeps no previous copy, so its copy may rearrange the page.
     #[inline]
-    fn replace_leaf(&mut self, slot: ArenaSlot, from: Page<'_>) -> Result<ArenaSlot, Error> {
+    fn replace_leaf(&mut self, slot: ArenaSlot) -> Result<ArenaSlot, Error> {
         let copy = self.alloc(1)?;
         #[cfg(test)]
         crate::tests::on_copy(crate::limits::PAGE_BYTES);
-        edit::copy(from, self.slots.arena.page_mut(copy));
+        let header = self.header(slot);
+        let (from, into) = self.slots.arena.pages_for_copy(slot, copy);
+        edit::copy(Page::of_writer(from, header), into);
         self.retire_slot(slot);
         Ok(copy)
     }
@@ -194,7 +203,8 @@ impl Epochs {
         let garbage = self.mark_retired(SlotRange::single(slot), Some(copy));
         // The entry comes before the parking, which offers the slot to the table at once if no view contains it.
         if let Some(evicted) = self.copies.previous.insert(copy, slot) {
-            self.slots.free(SlotRange::single(evicted));
+            // SAFETY: only `Epochs::free` keeps a slot as a previous copy, so no view contains it.
+            unsafe { self.slots.free(SlotRange::single(evicted)) };
         }
         self.park(garbage);
     }
@@ -208,7 +218,8 @@ impl Epochs {
     #[inline]
     pub(super) fn drop_previous_copy(&mut self, slot: ArenaSlot) {
         if let Some(previous) = self.copies.previous.remove(slot) {
-            self.slots.free(SlotRange::single(previous.slot));
+            // SAFETY: only `Epochs::free` keeps a slot as a previous copy, so no view contains it.
+            unsafe { self.slots.free(SlotRange::single(previous.slot)) };
         }
     }
 

@@ -54,6 +54,7 @@
 //! | `exclusive` | the file pages of an exclusive write, which may be aborted |
 //! | `slots` | the free slots of the arena, and their memory |
 //! | `copies` | how a published arena page gets its next version |
+#![expect(unsafe_code, reason = "only the epochs know when no view contains a slot")]
 
 mod copies;
 mod file_pages;
@@ -212,20 +213,25 @@ impl Epochs {
     /// Parks pages with the newest view that contains them, or frees them if there is none.
     #[inline]
     fn park(&mut self, garbage: Garbage) {
-        fault!(EngineFault::ReuseUnderReader, return self.free(garbage));
+        fault!(EngineFault::ReuseUnderReader, return unsafe { self.free(garbage) });
         let is_parked = self.views.try_park(garbage);
         if !is_parked {
-            self.free(garbage);
+            // SAFETY: no view from its birth to its retirement is left. An early write defers the retirement.
+            unsafe { self.free(garbage) };
         }
     }
 
-    fn free(&mut self, garbage: Garbage) {
+    /// # Safety
+    ///
+    /// As for [`ArenaWriter::free`].
+    unsafe fn free(&mut self, garbage: Garbage) {
         match garbage.first {
             Location::File(page) => self.file.free(PageRange::new(page, garbage.pages)),
             Location::Arena { slot, copy } => {
                 let is_kept = copy.is_some_and(|copy| self.copies.keep_as_previous(copy, slot));
                 if !is_kept {
-                    self.slots.free(SlotRange::new(slot, garbage.pages));
+                    // SAFETY: the caller guarantees it.
+                    unsafe { self.slots.free(SlotRange::new(slot, garbage.pages)) };
                 }
             }
         }

@@ -125,10 +125,13 @@ impl Slots {
         self.arena.take(slots);
     }
 
-    /// Frees slots that no view contains.
+    /// # Safety
+    ///
+    /// As for [`ArenaWriter::free`].
     #[inline]
-    pub(super) fn free(&mut self, slots: SlotRange) {
-        self.arena.free(slots);
+    pub(super) unsafe fn free(&mut self, slots: SlotRange) {
+        // SAFETY: the caller guarantees it.
+        unsafe { self.arena.free(slots) };
         if slots.pages == 1 && self.recent.len() < MAX_RECENT_SLOTS {
             self.recent.push(slots.first);
         } else {
