@@ -232,24 +232,28 @@ fn a_check_sees_its_group_and_a_failed_one_has_no_entry() {
     assert_eq!(member.reader().view().applied().index, before + 2);
 }
 
-/// Only the early lookups of a transaction whose compare fails read the leaves of its puts.
+/// Only the early lookups of a transaction whose compare fails read the branches above its puts.
 #[test]
 #[cfg(debug_assertions)] // Otherwise the store is too small for early lookups.
 fn the_keys_of_a_group_are_looked_up_before_it_is_applied() {
     let dir = tempfile::tempdir().unwrap();
     let member = open(dir.path());
+    // Neighbors differ only at their ends, so the separators are long and need many branches.
+    let name = |key: u32| format!("{:03}{key:0250}", key / 11);
     let put_if_empty = |step: usize| {
-        let put =
-            |key: u32| RequestOp { request: Some(RequestPut(put_request(&format!("{key:04}"), b"", 0))) };
-        let compare = vec![Compare { key: "0000".into(), ..Compare::default() }];
+        let put = |key: u32| RequestOp { request: Some(RequestPut(put_request(&name(key), b"", 0))) };
+        let compare = vec![Compare { key: name(0).into(), ..Compare::default() }];
         let success = (0..4_000).step_by(step).map(put).collect();
         let request = TxnRequest { compare, success, failure: Vec::new() }.encode_to_vec();
         member.propose(Request::Txn(&request)).unwrap().succeeded()
     };
     assert!(put_if_empty(1));
     member.checkpoint().unwrap();
-    // The first lookups only request memory for their copies, and the thread of the tasks may take a round.
-    wait_until("the caller reads the leaves", || {
-        engine::count_pages(|| assert!(!put_if_empty(400))).index >= 10
-    });
+    let read_pages = |step: usize| {
+        member.reader().expire_verifications();
+        engine::count_pages(|| assert!(!put_if_empty(step))).index
+    };
+    assert!(read_pages(4_000) < 10, "the compare alone reads few pages");
+    // The thread of the tasks may take a round.
+    wait_until("the caller reads the branches", || read_pages(200) >= 10);
 }
