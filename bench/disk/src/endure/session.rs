@@ -60,6 +60,9 @@ impl Session<'_> {
         let budget = Budget::new(arguments, space, &check.cost())?;
         let flag = if arguments.fill.is_some() { "--fill" } else { "--space" };
         stalls.time(|| images::ensure_room(dir, budget.peak_bytes, flag))?;
+        if stalls.time(|| images::copies_on_write(dir)) {
+            stalls.time(|| images::ensure_room(dir, budget.write_bytes, "--write"))?;
+        }
         note(format_args!("{}", budget.announcement));
         Ok(Session { arguments, stalls, work, space, budget, sensors: DriveSensors::of(dir), check, stop })
     }

@@ -302,6 +302,17 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn overwrites_on_btrfs_must_fit_below_a_sparse_image() {
+        let output = in_namespace(&format!(
+            r#"mount -t tmpfs -o size=300m none "$1"; cd "$1"; truncate -s 4G image; mkdir disk
+            mkfs.btrfs -q image >/dev/null; mount -o loop image disk
+            exec "$2" endure disk {SHORT} --write 900MiB --space 32MiB --only bytes --rest 1ms"#
+        ));
+        assert_rejected(&output, "give a smaller --write");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn overwrites_take_no_more_space_on_btrfs() {
         let output = in_namespace(
             r#"cd "$1"; truncate -s 400M image; mkfs.btrfs -q image >&2; mkdir disk
