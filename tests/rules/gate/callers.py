@@ -47,8 +47,8 @@ def python_names(text: str) -> Iterator[str]:
                 yield from (f"{alias.name}.py" for alias in names)
             case ast.ImportFrom(module):
                 yield f"{module}.py"
-            # Only a path that is built counts, so a list of names does not.
-            case ast.BinOp(op=ast.Div(), right=ast.Constant(str(value))):
+            # Only the name of a file in the same folder counts, so a list of paths does not.
+            case ast.Constant(str(value)) if "/" not in value.lstrip("/"):
                 yield value
 
 
