@@ -151,7 +151,8 @@ impl Options {
     /// - If the wall clock is ahead at an opening, leases expire that much earlier, and their keys do not return.
     /// - If it is behind at an opening, the leases that this run grants or renews can expire up to that much earlier,
     ///   unless the run's last record has the right time. The store records a corrected clock when it closes, with a
-    ///   grant or a renewal, soon after another write, and otherwise every five minutes or more often.
+    ///   grant or a renewal, soon after another write, and otherwise every five minutes or more often. On a full disk,
+    ///   only closing and a renewal record it.
     /// - After a server or Graven 0.4.0 has written to the directory, leases age only from the next opening on.
     ///
     /// ```

@@ -83,7 +83,7 @@ impl Store {
     #[must_use]
     pub fn begin_exclusive_extents(&mut self) -> Option<ExtentWrite> {
         self.assert_no_partial_write();
-        self.tree.begin_value_spill().map(ExtentWrite::of)
+        self.tree.begin_exclusive_early_write().map(ExtentWrite::of)
     }
 
     /// Points the exclusive write at the written extents, or returns their error, which is as in [`Store::spill`].

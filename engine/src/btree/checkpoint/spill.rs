@@ -3,7 +3,7 @@
 //! An exclusive write begins when the last checkpoint contains every change. Whenever its dirty pages are too many, it
 //! *spills* them: it writes them to free pages as a checkpoint does, but without a free map and a meta page. The
 //! working state then refers only to the file. The commit is an ordinary checkpoint. An abort returns to the roots of
-//! the last checkpoint, none of whose pages was reused meanwhile (`space::epochs::exclusive`).
+//! the last checkpoint, none of whose pages was reused meanwhile (`space::epochs::uncommitted_pages`).
 //!
 //! All of this runs on the writer's thread. Only large values can be spilled by another thread, as an early write
 //! (`early_values`). No other background write may start in between.
@@ -67,7 +67,7 @@ impl Tree {
     }
 
     /// Starts an early write of all large values. It fails where [`Tree::spill`] would.
-    pub(crate) fn begin_value_spill(&mut self) -> Option<EarlyWrite> {
+    pub(crate) fn begin_exclusive_early_write(&mut self) -> Option<EarlyWrite> {
         // This also frees the slots of the previous values, so the same memory serves a write of any size.
         self.publish_and_reclaim();
         let mut write = self.begin_early_except(usize::MAX, |_, _| false)?;

@@ -51,7 +51,7 @@
 //! | this one | retiring, parking and freeing |
 //! | `views` | the published views, and the pages that are parked with each |
 //! | `file_pages` | the freelist of the file, and the pages that await a checkpoint |
-//! | `exclusive` | the file pages of an exclusive write, which may be aborted |
+//! | `uncommitted_pages` | the file pages of an exclusive write, which may be aborted |
 //! | `slots` | the free slots of the arena, and their memory |
 //! | `copies` | how a published arena page gets its next version |
 #![expect(unsafe_code, reason = "only the epochs know when no view contains a slot")]
