@@ -46,7 +46,8 @@ impl Tree {
         if !leaf.has_patches() && self.pages.is_older_header_used(slot) {
             return false;
         }
-        let Some(arena) = self.pages.change_published(slot, header) else { return false };
+        // SAFETY: a patch keeps the header.
+        let Some(arena) = (unsafe { self.pages.change_published(slot, header) }) else { return false };
         // SAFETY: `header` is the newest one. No view used an older one at the first patch (checked above), and a leaf
         // with patches gets no further header.
         unsafe { patches::add(arena, slot, header, NewValue { index, word, value }) };
@@ -71,7 +72,8 @@ impl Tree {
         if self.pages.is_older_header_used(slot) {
             return None;
         }
-        let arena = self.pages.change_published(slot, next)?;
+        // SAFETY: the extension below writes the header `next`.
+        let arena = unsafe { self.pages.change_published(slot, next) }?;
         // SAFETY: `header` was the newest one, and no view uses an older one (checked above).
         unsafe { extension::add(arena, slot, header, suffix, NewValue { index, word, value }) };
         Some(next)

@@ -127,7 +127,8 @@ impl Tree {
         assert!(self.open.is_none(), "one value is open at a time");
         self.check_usable()?;
         let slots = SlotRange::new(self.pages.alloc(pages)?, pages);
-        let run = self.pages.arena().open(slots, RUN_HEADER_BYTES + head_bytes);
+        // SAFETY: the slots were just allocated.
+        let run = unsafe { self.pages.arena().open(slots, RUN_HEADER_BYTES + head_bytes) };
         self.open = Some(OpenValue { key, weight, head_bytes, run });
         Ok(())
     }

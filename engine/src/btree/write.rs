@@ -100,7 +100,7 @@ impl Tree {
     }
 
     /// Whether the leaf is published, and a put that involves no run may write to its gap. That is limited to the
-    /// bucket `keys`.
+    /// bucket `keys`, because only its readers are tested with patches and second headers.
     #[inline(always)]
     fn may_stay_published(&self, bucket: Bucket, place: LeafPlace, word: ValueWord) -> bool {
         let LeafPlace { leaf, found } = place;

@@ -36,7 +36,11 @@ impl OpenRun {
 
 impl ArenaWriter {
     /// Opens a run that was allocated in the epoch being built. Its first `head` bytes are written on close.
-    pub(crate) fn open(&mut self, slots: SlotRange, head: usize) -> OpenRun {
+    ///
+    /// # Safety
+    ///
+    /// The slots must be newly allocated for this run, and have no other handle.
+    pub(crate) unsafe fn open(&mut self, slots: SlotRange, head: usize) -> OpenRun {
         let end = slots.bytes();
         assert!(head <= end, "the head fits into the run");
         let address = self.arena.address(slots.first, end).addr();

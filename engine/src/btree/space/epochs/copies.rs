@@ -127,8 +127,12 @@ impl Epochs {
 
     /// Records a change of a published leaf, after which it has this `header`. The caller must make the change with the
     /// returned writer. `None` if the leaf must be copied instead.
+    ///
+    /// # Safety
+    ///
+    /// `header` must be the leaf's newest header after the change, because the next change writes beside it.
     #[inline]
-    pub(crate) fn change_published(
+    pub(crate) unsafe fn change_published(
         &mut self,
         slot: ArenaSlot,
         header: HeaderOffset,
