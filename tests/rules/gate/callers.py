@@ -1,7 +1,7 @@
 """Finds the scripts, shell functions and cluster trials that neither the gate nor a campaign runs.
 
 It follows names through code. Comments, docstrings, messages, arguments of linters and the bodies of shell functions
-that nothing calls do not count. It does not evaluate conditions.
+that nothing calls do not count. It does not evaluate the code, so any other use of a script's path counts as a call.
 """
 
 import ast
@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from posixpath import dirname, join, normpath
 
 ROOTS = [".ci/run", "tests/campaigns"]
+WITH_PARTS = [".ci/steps", "tests/campaigns", "tests/cluster/run", "tests/compat/run"]
 TRIALS = "tests/cluster/trials/src/main.rs"
 SHELL_FUNCTION = re.compile(r"^([\w-]+)\(\) [{(](?:([^\n]*; )[})] *$|(.*?)^[})]$)", re.MULTILINE | re.DOTALL)
 
 
 def shell_code(text: str) -> str:
-    text = re.sub(r"(^|\s)#.*", r"\1", text).replace("\\\n", " ")
+    text = re.sub(r"(^|[\s;&|])#.*", r"\1", text).replace("\\\n", " ")
     # The descriptions of the gate's steps.
     text = re.sub(r'(?<=_STEPS=")[^"]*', lambda steps: " ".join(re.findall(r"(?m)^ ?(\w+)", steps[0])), text)
     return re.sub(r"""\b(echo|printf|fail|shellcheck) ("[^"]*"|'[^']*'|[^;|&)\n"'])*""",
@@ -31,7 +32,7 @@ def called_code(code: str) -> tuple[str, list[str]]:
     functions = {name: line or body for name, line, body in SHELL_FUNCTION.findall(code)}
     called = SHELL_FUNCTION.sub("", code)
     # Steps and parts are called through a list of their names, or all at once.
-    lists = re.findall(r'_STEPS="[^"]*|PARTS=.*|set -- .*', called)
+    lists = re.findall(r'_STEPS="[^"]*|\bPARTS=.*|set -- .*', called)
     listed = {prefix + name for name in words(" ".join(lists)) for prefix in ("step_", "part_")}
     if "compgen -A function part_" in called:
         listed |= {name for name in functions if name.startswith("part_")}
@@ -52,11 +53,17 @@ def python_names(text: str) -> Iterator[str]:
                 yield value
 
 
-def cluster_parts(files: dict[str, str]) -> str:
-    """The functions of tests/cluster/run that the campaigns name. Its own list of them does not count."""
+def with_campaign_arguments(path: str, files: dict[str, str]) -> str:
+    """A shell script's code. Where arguments select its parts, it lists those that the campaigns select."""
+    code = shell_code(files[path])
     campaigns, _ = called_code(shell_code(files["tests/campaigns"]))
-    functions = [found[0] for found in SHELL_FUNCTION.finditer(shell_code(files["tests/cluster/run"]))]
-    return called_code("\n".join(functions + re.findall(r"tests/cluster/run (.*)", campaigns)))[0]
+    if path == "tests/compat/run" and f"{path} --etcd" in campaigns:
+        return code.replace("ETCD_PARTS=", "PARTS=")
+    if path == "tests/cluster/run":
+        functions = [found[0] for found in SHELL_FUNCTION.finditer(code)]
+        setup = re.findall(r"\$root/[\w/]+|\bbuild ", SHELL_FUNCTION.sub("", code))
+        return "\n".join(functions + setup + re.findall(f"{path} (.*)", campaigns))
+    return code
 
 
 def never_run(files: dict[str, str], scripts: set[str]) -> list[str]:
@@ -70,12 +77,13 @@ def never_run(files: dict[str, str], scripts: set[str]) -> list[str]:
         if path.endswith(".py") or files[path].startswith("#!/usr/bin/env python"):
             names = set(python_names(files[path]))
         else:
-            code, functions = called_code(shell_code(files[path]))
-            unused += [f"{path}: {name}" for name in functions if name.startswith(("step_", "part_"))]
+            code, functions = called_code(with_campaign_arguments(path, files))
+            if path in WITH_PARTS:
+                unused += [f"{path}: {name}" for name in functions]
+            names = {word for word in words(code) if "/" in word}
             # `folder/run --undo` runs folder/undo.py.
-            names = words(code) | {f"{folder}/{name}.py" for folder, name in re.findall(r"([\w/]+)/run --(\w+)", code)}
-            commands = cluster_parts(files) if path == "tests/cluster/run" else code
-            trials |= set(re.findall(r'(?:\btrial|trials"|exec .*"\$1") ([a-z-]+)', commands))
+            names |= {f"{folder}/{name}.py" for folder, name in re.findall(r"([\w/]+)/run --(\w+)", code)}
+            trials |= set(re.findall(r'(?:\btrial|trials"|exec .*"\$1") ([a-z-]+)', code))
         # A path may begin with a variable.
         names |= {name.partition("/")[2] for name in names}
         pending += [normpath(join(folder, name)) for name in names for folder in ("", dirname(path))]

@@ -47,16 +47,22 @@ class Callers(unittest.TestCase):
             ("part_new() { tests/new; }", []),
             ("# tests/new", ["tests/new"]),
             ("true # tests/new", ["tests/new"]),
+            ("true;# tests/new", ["tests/new"]),
+            ("true new", ["tests/new"]),
             ('echo "see tests/new"', ["tests/new"]),
             ("shellcheck tests/new", ["tests/new"]),
-            ("uncalled() {\n\ttests/new\n}", ["tests/new"]),
+            ("uncalled() {\n\ttests/new\n}", ["tests/campaigns: uncalled", "tests/new"]),
         ]:
             changes = {"tests/new": "#!/bin/sh\n", "tests/campaigns": f"{SCRIPTS['tests/campaigns']}{line}\n"}
             self.assertEqual(orphans(changes), expected, line)
 
     def test_a_trial_in_a_comment_is_found(self) -> None:
         campaigns = SCRIPTS["tests/campaigns"].replace("part_cluster_audit", "# part_cluster_audit")
-        self.assertEqual(orphans({"tests/campaigns": campaigns}), ["trial audit"])
+        self.assertEqual(orphans({"tests/campaigns": campaigns}), ["tests/cluster/run: audit", "trial audit"])
+
+    def test_a_part_that_no_campaign_selects_is_found(self) -> None:
+        campaigns = SCRIPTS["tests/campaigns"].replace("run --etcd", "run")
+        self.assertIn("tests/compat/run: part_logs", orphans({"tests/campaigns": campaigns}))
 
     def test_a_step_that_is_not_listed_is_found(self) -> None:
         steps = SCRIPTS[".ci/steps"] + "step_browser() { true; }\n"

@@ -86,6 +86,9 @@ class Records(unittest.TestCase):
         record.mkdir()
         self.assertEqual(self.gate(), ["second"])
 
+    def test_a_second_run_at_the_same_time_is_rejected(self) -> None:
+        self.assertEqual(self.gate("second", SECOND='.ci/run first || echo "ran into $?"'), ["second", "into 2"])
+
     def test_nothing_is_recorded_without_git(self) -> None:
         shutil.rmtree(self.root / ".git")
         self.gate()

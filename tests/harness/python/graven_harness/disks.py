@@ -130,9 +130,14 @@ def report(program: Path, words: Sequence[str | Path], arguments: argparse.Names
 def in_parallel(function: Callable[..., Any], jobs: Sequence[tuple[Any, ...]], lanes: int = 0) -> list[Any]:
     """Calls a function in child processes. After Ctrl-C, each gets one SIGTERM from the pool and cleans up."""
 
+    def exit_once(*_: object) -> None:
+        # A signal to the whole process group comes in addition to the pool's, and must not end the cleanup.
+        signal.signal(signal.SIGTERM, lambda *_: None)
+        sys.exit()
+
     def set_signals() -> None:
         signal.signal(signal.SIGINT, lambda *_: None)
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+        signal.signal(signal.SIGTERM, exit_once)
 
     with multiprocessing.get_context("fork").Pool(lanes or len(jobs), set_signals) as pool:
         results = pool.starmap_async(function, jobs, chunksize=1)
