@@ -127,7 +127,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_fragmented_database_is_defragmented_automatically() {
         let server = Server::start(&["--checkpoint-bytes=1048576"]).unwrap();
         let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;

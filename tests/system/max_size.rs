@@ -27,7 +27,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_store_at_its_maximum_size_rejects_puts_and_loses_nothing() {
         let (dir, noise) = (memory_dir(), Bytes::from(incompressible(2 * VALUE_BYTES)));
         let value = |number: usize| noise.slice(number..number + VALUE_BYTES);

@@ -72,7 +72,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn clusters_are_compared_at_leader_and_followers() {
         let dir = memory_dir();
         let out = memory_dir();

@@ -296,7 +296,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn lists_and_watches_generated_pods() {
         let (dir, graven) = (memory_dir(), graven_command());
         // The list has two pages.
@@ -310,7 +310,7 @@ mod long {
 
     /// Compares a server that uses mutual TLS with the same server without TLS.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn uses_tls_for_a_command_with_https() {
         let dir = memory_dir();
         let out = memory_dir();
@@ -334,7 +334,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_sustained_load_starts_empty_and_runs_alone() {
         let (dir, graven) = (memory_dir(), graven_command());
         let more = "--rounds 1 --retries 0 --loads sustained --clients 4 --compact-every 20ms";
@@ -351,7 +351,7 @@ mod long {
 
     /// The first round is complete when the second begins. Its results must survive an early exit.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn reports_finished_turns_after_an_early_exit() {
         in_parallel([(130, "interrupted"), (2, "lost")], |(code, ending)| {
             let dir = memory_dir();
@@ -394,7 +394,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn confines_a_single_server_to_a_number_of_cores() {
         let dir = memory_dir();
         let server = format!("test $(nproc) = 1 && {}", graven_command());

@@ -136,7 +136,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn ctrl_c_deletes_all_keys_and_leases() {
         let fake = Fake::start(Faults::default());
         let (stdout, _) =

@@ -273,7 +273,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn every_load_sends_and_counts_its_requests() {
         let fake = Fake::start(Faults::default());
         let cases: &[(&[&str], &[&str])] = &[
@@ -309,7 +309,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn works_with_tls_and_authentication() {
         let fake = Fake::start(Faults { requires_token: true, tls: true, ..Faults::default() });
         let arguments =

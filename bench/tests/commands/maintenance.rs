@@ -24,7 +24,7 @@ mod long {
     use crate::{measured, text};
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn periodic_tasks_are_found_in_the_log() {
         let (dir, graven) = (memory_dir(), format!("{} --snapshot-count 10", graven_member()));
         let backups = memory_dir();
@@ -47,7 +47,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn the_files_of_a_replaced_follower_stay_until_the_turn_ends() {
         let (dir, out) = (memory_dir(), memory_dir());
         // Counts the data directories when a new follower starts.
@@ -65,7 +65,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn each_task_reaches_the_server_and_ends_its_load() {
         let (dir, out, graven) = (memory_dir(), memory_dir(), graven_member());
         let audited = format!("{graven} --audit-log-path {}/{{name}}", out.path().display());

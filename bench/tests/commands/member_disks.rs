@@ -186,7 +186,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn each_member_uses_its_own_directory() {
         let dirs = [(); 3].map(|()| memory_dir());
         let out = memory_dir();

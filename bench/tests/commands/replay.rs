@@ -191,7 +191,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn compare_reports_the_bytes_of_a_replay() {
         let dir = memory_dir();
         let file = write_history(&dir);
@@ -205,7 +205,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn compare_reports_each_failure_of_a_leader() {
         let line = format!("{} {{flags}} --wal-segment-bytes=4194304", server_binary().display());
         let (turn, stdout) =

@@ -213,7 +213,7 @@ mod long {
 
     /// The warnings about an early end or an overloaded server appear whenever the document is shown.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn repeats_the_warnings_of_a_load() {
         let dir = memory_dir();
         let rendered = |name: &str, change: &dyn Fn(&mut Value)| {

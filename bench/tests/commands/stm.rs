@@ -66,7 +66,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn conflicting_transactions_lose_no_increment() {
         let fake = Fake::start(Faults::default());
         for isolation in ISOLATIONS {

@@ -345,7 +345,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_random_put_copies_less_than_half_a_leaf_on_average() {
         assert_random_puts_copy_little();
     }

@@ -199,7 +199,7 @@ mod long {
 
     /// An earlier compaction has dropped a few records of every extent. The changes leave some extents sparse.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_compaction_and_its_hash_cost_no_more_in_a_larger_store() {
         let put = |store: &mut Store, numbers: &mut dyn Iterator<Item = u64>| {
             for number in numbers {

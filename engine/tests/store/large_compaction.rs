@@ -84,7 +84,7 @@ mod long {
 
     /// The changes replace more records than one list holds.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn the_result_does_not_depend_on_memory_crashes_or_further_compactions() {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let path = create(dir.path(), 100_000);
@@ -121,7 +121,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn each_extent_is_read_about_once() {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let path = create(dir.path(), 8000);

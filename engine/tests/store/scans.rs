@@ -180,7 +180,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_full_scan_keeps_the_hot_keys_and_adds_little_to_the_page_cache() {
         type Scan = fn(&View);
         let scans: [(&str, Scan); 5] = [
@@ -226,7 +226,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn after_a_failed_direct_read_a_copy_uses_only_the_map() {
         let database = Database::new();
         let expected = database.open(1 << 30).reader().view().hash_kv(0).unwrap();
@@ -238,7 +238,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn compaction_and_defragmentation_add_little_to_the_page_cache() {
         let database = Database::new();
         let mut store = database.open_uncached(MEMORY_BYTES);

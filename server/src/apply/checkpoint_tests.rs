@@ -123,7 +123,7 @@ mod long {
     /// Repacking extents needs new pages first, and only a checkpoint frees the old ones. With too little free space for
     /// all extents, the compaction proceeds in parts.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
         let dir = tempfile::tempdir().unwrap();
         let file = Arc::new(FailingFile::open(&dir.path().join("db")));

@@ -49,7 +49,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn long_keys_work_in_every_call() {
         run(|dir| async move {
             let member = Running::start(dir.path());

@@ -326,7 +326,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_file_is_defragmented_while_the_member_serves() {
         run(|dir| async move {
             let member = Running::start_with(dir.path(), Setup { checkpoints: eager(), ..Setup::default() });
@@ -393,7 +393,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn stopping_completes_pending_defragment_calls() {
         run(|dir| async move {
             let member = Running::start_with(dir.path(), Setup { checkpoints: eager(), ..Setup::default() });
@@ -419,14 +419,14 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn corruption_in_a_closed_segment_loses_nothing() {
         recovers_from_log_corruption(800, 77, false);
     }
 
     /// The log cannot allocate a segment: requests that need space get etcd's error, and the others succeed.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_full_wal_disk_still_accepts_deletes() {
         run(|dir| async move {
             let full = Arc::new(AtomicBool::new(false));
@@ -479,7 +479,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn auto_defragment_shrinks_the_file() {
         run(|dir| async move {
             let (events, mut received) = event_channel();

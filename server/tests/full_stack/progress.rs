@@ -17,7 +17,7 @@ mod long {
     /// With a proxy or a busy client, many responses arrive before any is read. An h2 client closes the connection after
     /// some ten thousand unread small frames.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn many_unread_responses_do_not_disconnect_the_client() {
         run(|dir| async move {
             let member = Running::start(dir.path());

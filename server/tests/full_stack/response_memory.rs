@@ -450,7 +450,7 @@ mod long {
 
     /// Each connection sends all but the end of one large request, over HTTP/2 or to the gateway.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn incomplete_requests_of_many_connections_are_bounded_and_expire() {
         run(|dir| async move {
             let member = Running::start(dir.path());

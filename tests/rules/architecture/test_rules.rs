@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::{read, relative, root, rust_files, words, write};
 
 const TIMED: &str = "#[ignore = \"timed: run by .ci/run timed\"]";
-const LONG: &str = "#[ignore = \"long: run by .ci/run full\"]";
+const LONG: &str = "#[ignore = \"long: run by .ci/run long\"]";
 
 /// Whether a file is a module of this name, or lies in one. The name of a test target is no part of its tests' names.
 fn is_in_module(file: &Path, module: &str) -> bool {

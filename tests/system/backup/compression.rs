@@ -36,7 +36,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_restore_compresses_on_request_but_never_secrets() {
         let store = BackupStore::new();
         let server = store.member(&[]);

@@ -66,7 +66,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_minority_without_data_rejoins_under_new_ids_and_a_majority_waits() -> Result<()> {
         let mut cluster = prepare(Plan::of(3))?;
         let (id, record) = (form(&mut cluster).await?, record(&cluster));
@@ -107,7 +107,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_removed_member_sets_its_data_aside_when_the_same_cluster_admits_it() -> Result<()> {
         let mut cluster = prepare(Plan::of(2))?;
         let id = form(&mut cluster).await?;
@@ -146,7 +146,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn founding_waits_for_all_members_and_survives_a_kill_after_each_step() -> Result<()> {
         let (mut cluster, probes) = (prepare(Plan::of(3).peer_tls())?, Port::reserve()?);
         cluster[0].set_flag(&format!("--listen-metrics-urls=http://{}", probes.address()));
@@ -182,7 +182,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn only_a_waiting_process_at_a_listed_or_added_address_joins() -> Result<()> {
         let mut cluster = prepare(Plan::of(2))?;
         let id = form(&mut cluster).await?;
@@ -218,7 +218,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_write_that_a_forced_cluster_lacks_stays_in_the_data_that_is_set_aside() -> Result<()> {
         let mut cluster = prepare(Plan::of(2))?;
         let id = form(&mut cluster).await?;

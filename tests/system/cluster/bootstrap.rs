@@ -105,7 +105,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn without_a_quorum_a_member_handles_probes_and_signals_and_remembers_its_cluster() -> Result<()> {
         let (mut cluster, probes) = (Plan::of(3).peer_tls().prepare()?, Port::reserve()?);
         cluster[0].set_flag(&format!("--listen-metrics-urls=http://{}", probes.address()));
@@ -126,7 +126,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_wiped_member_does_not_elect_a_leader_that_lacks_acknowledged_writes() -> Result<()> {
         let mut cluster = Plan::of(3).start().await?;
         check_cluster(&cluster).await?;
@@ -154,7 +154,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn bootstraps_by_dns_with_peer_auto_tls() -> Result<()> {
         let flags =
             ["--discovery-srv=a.example", "--peer-cert-file=", "--peer-key-file=", "--peer-auto-tls=true"];
@@ -176,7 +176,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<()> {
         let mut cluster = Plan::of(1).flags(&["--strict-reconfig-check=false"]).start().await?;
         until("the cluster has a version", async || {
@@ -240,7 +240,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn members_dial_with_a_separate_certificate_that_is_checked_at_the_start() -> Result<()> {
         let mut cluster = Plan::of(2).peer_tls().prepare()?;
         let (ca, dir) = (TestCa::new(), cluster.dir().display().to_string());
@@ -266,7 +266,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn force_new_cluster_works_on_a_surviving_learner() -> Result<()> {
         let mut cluster = Plan::of(1).start().await?;
         cluster.join(server_binary(), Role::Learner).await?;

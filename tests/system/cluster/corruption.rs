@@ -84,7 +84,7 @@ mod long {
 
     /// Scenarios show that each of the two checks raises the alarm without the other.
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn flags_enable_the_checks_of_a_running_cluster_and_they_raise_an_alarm() -> Result<()> {
         let flags = [
             "--corrupt-check-time=200ms",

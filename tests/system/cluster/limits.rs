@@ -70,7 +70,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn only_live_data_raises_nospace() -> Result<()> {
         let flags = ["--quota-backend-bytes=2000000", "--auto-compaction-before-quota"];
         let cluster = Plan::of(3).flags(&flags).start().await?;
@@ -99,7 +99,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn limits_hold_for_the_cluster_and_survive_a_restart_and_a_restore() -> Result<()> {
         let mut cluster = Plan::of(3).start().await?;
         let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
@@ -131,7 +131,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_limit_expires_on_every_member_without_an_entry_and_a_dry_run_asks_them_all() -> Result<()> {
         let mut cluster = Plan::of(3).start().await?;
         let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);

@@ -178,7 +178,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn one_member_collects_all_records_and_only_root_sees_names() -> Result<()> {
         let flags = ["--bcrypt-cost=4", "--warning-unary-request-duration=1ns"];
         let mut cluster = Plan::of(3).flags(&flags).start().await?;
@@ -219,7 +219,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn each_file_of_the_next_start_and_a_silent_backup_store_are_reported() -> Result<()> {
         let mut cluster = Plan::of(1).peer_tls().flags(&["--bcrypt-cost=4"]).prepare()?;
         let (dir, port) = (cluster.dir().to_owned(), Port::reserve()?);

@@ -233,7 +233,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_small_disk_loses_the_corrupt_files_once_the_others_have_a_quorum() -> Result<()> {
         let mut cluster = Plan::of(3).flags(FLAGS).start().await?;
         wait_for_peer_file(&cluster[2]).await?;
@@ -252,7 +252,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_member_with_another_history_is_not_repaired() -> Result<()> {
         let mut cluster = Plan::of(3).start().await?;
         wait_for_peer_file(&cluster[2]).await?;
@@ -267,7 +267,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_member_whose_program_was_replaced_restarts_and_pings_the_watchdog() -> Result<()> {
         let mut cluster = Plan::of(3).on_disk().flags(FLAGS).prepare()?;
         let (program, socket) = (cluster.dir().join("graven"), cluster.dir().join("notify"));

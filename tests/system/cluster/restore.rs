@@ -103,7 +103,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_database_restores_its_last_checkpoint_once_its_member_is_down() -> Result<()> {
         let tool = &*binary("gravenutl");
         let mut cluster = Plan::of(2).flags(&["--snapshot-count=1"]).start().await?;

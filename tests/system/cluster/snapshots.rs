@@ -161,7 +161,7 @@ mod long {
     use crate::cluster::admission;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn with_default_flags_a_follower_that_returns_catches_up_from_the_log_on_disk() -> Result<()> {
         let mut cluster = Plan::of(3).on_disk().start().await?;
         let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
@@ -184,7 +184,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn check_honors_the_marker_files_in_the_wal_directory() -> Result<()> {
         let small = ["--wal-segment-bytes=1048576", "--max-request-bytes=65536"];
         let mut cluster = Plan::of(3).flags(SHORT_LOG).flags(&small).start().await?;
@@ -228,7 +228,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_follower_without_compression_gets_a_snapshot_in_etcds_format() -> Result<()> {
         let mut cluster = Plan::of(3).flags(SHORT_LOG).prepare()?;
         cluster[2].set_flag("--compression=false");
@@ -240,7 +240,7 @@ mod long {
 
     /// The leader cannot dial the learner, and the test begins a snapshot in its place.
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_learner_that_receives_a_snapshot_serves_only_its_status() -> Result<()> {
         let mut cluster = Plan::of(1).flags(SHORT_LOG).proxied().start().await?;
         fill(&cluster, 30, 1).await?;

@@ -280,7 +280,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_rested_member_does_everything_while_no_thread_can_start() -> Result<()> {
         let mut cluster = Plan::of(1).flags(&["--bcrypt-cost=4", "--election-timeout=4000"]).prepare()?;
         start(&mut cluster, 0).await?;
@@ -301,7 +301,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_cluster_does_everything_while_no_thread_can_start() -> Result<()> {
         const RECEIVED: &str = "received and saved database snapshot";
         let flags = ["--bcrypt-cost=4", "--snapshot-catchup-entries=5", "--snapshot-count=10"];

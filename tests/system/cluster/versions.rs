@@ -109,7 +109,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn the_reported_version_holds_the_cluster_back_and_ends_a_downgrade() -> Result<()> {
         let mut cluster = Plan::of(2).flags(&["--downgrade-check-time=200ms"]).prepare()?;
         cluster[1].set_flag("--reported-version=3.6");

@@ -44,7 +44,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn the_database_becomes_complete_on_a_member_that_has_lost_its_quorum() -> Result<()> {
         let mut cluster = Plan::of(2).start().await?;
         let expected = put_keys(&cluster).await?;

@@ -194,7 +194,7 @@ mod long {
 
     /// `check` works on a read-only file system, but the server does not start.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn only_check_works_on_a_read_only_file_system() {
         let dir = memory_dir();
         let data = &Base::make(&dir.path().join("data")).unwrap().data;

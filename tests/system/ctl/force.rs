@@ -331,7 +331,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn leases_and_users_survive_two_disasters() -> Result<()> {
         let mut cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).start().await?;
         let granted = cluster[0].ctl(&["lease", "grant", "100000"]).await?;
@@ -353,7 +353,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_dry_run_says_whether_the_backup_has_later_writes() -> Result<()> {
         let backup = test_support::memory_dir();
         let mut cluster =

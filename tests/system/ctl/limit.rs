@@ -315,7 +315,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn doctor_names_the_field_manager_and_a_limit_that_stops_it() {
         let server =
             &Server::start(&["--quota-backend-bytes=2000000", "--auto-compaction-before-quota"]).unwrap();
@@ -345,7 +345,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_user_without_any_allowance_can_still_delete_renew_and_probe() {
         let server = &Server::start(&["--bcrypt-cost=4"]).unwrap();
         for line in ["user add root:p", "user add app:p", "user grant-role app root", "auth enable"] {
@@ -364,7 +364,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn an_invalid_or_unconfirmed_limit_changes_nothing() {
         let server = &Server::start(&[]).unwrap();
         for (arguments, code, reason) in [

@@ -181,7 +181,7 @@ mod long {
 
     /// Keep-alives are ten seconds apart, so that no lease expires on a busy machine.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn streams_log_in_again_when_their_token_becomes_invalid() {
         let dir = memory_dir();
         let secret = dir.path().join("secret");
@@ -197,7 +197,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_mirror_copies_existing_keys_and_later_changes() {
         let (source, destination) =
             (Server::start(&[]).expect("the member starts"), Server::start(&[]).expect("the member starts"));

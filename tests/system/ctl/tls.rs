@@ -115,7 +115,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn both_sides_verify_certificates() {
         let dir = memory_dir();
         let dir = dir.path();

@@ -225,7 +225,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn du_equals_a_full_scan_across_writes_compactions_and_a_restart() {
         let mut server = Server::start(&[]).unwrap();
         let mut compact = 1;
@@ -268,7 +268,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_compressed_store_shows_both_sizes_and_returns_the_same_values() {
         let mut server = Server::start(&[]).unwrap();
         let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
@@ -309,7 +309,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn top_names_the_busy_prefix_the_stuck_watcher_and_the_phases_of_slow_requests() {
         let server = Server::start(&[ALL_SLOW]).unwrap();
         let mut stuck = Clients::connect(&server.endpoint()).await.unwrap();
@@ -362,7 +362,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_user_sees_only_readable_keys_and_no_clients() {
         let server = Server::start(&[ALL_SLOW, "--bcrypt-cost=4"]).unwrap();
         let setup = "put /app/a/1 x,put /app/b/1 x,put /app/secret/1 x,put /secret/1 x,user add root:r,user add ann:a,\

@@ -111,7 +111,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn every_tool_reports_one_copy_and_a_changed_or_unreachable_witness() -> Result<()> {
         let (mut hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
         assert!(doctor(&pair[0]).await?.contains("gravenctl witness add"));
@@ -145,7 +145,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn one_command_forces_a_restarted_member_and_watchers_list_again() -> Result<()> {
         let (hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
         add_witness(&pair, &hub).await?;
@@ -176,7 +176,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn with_passwords_any_user_sees_the_states_and_forcing_needs_no_login() -> Result<()> {
         const ROOT: &str = "--user=root:secret";
         const GUEST: &str = "--user=guest:secret";
@@ -219,7 +219,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn forcing_continues_after_a_crash_raises_the_revision_once_and_needs_no_witness() -> Result<()> {
         let (mut hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
         add_witness(&pair, &hub).await?;

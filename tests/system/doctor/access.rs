@@ -143,7 +143,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn without_a_quorum_a_token_shows_everything_and_a_password_the_metrics() -> Result<()> {
         let mut cluster = Plan::of(3).real_timers().flags(&["--bcrypt-cost=4"]).start().await?;
         let token = format!(

@@ -103,7 +103,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn wrong_advertised_client_urls() -> Result<()> {
         let (mut cluster, unused) = (Plan::of(3).prepare()?, Port::reserve()?);
         let copied = cluster[0].client_url();

@@ -58,7 +58,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn follower_with_a_short_election_timeout() -> Result<()> {
         let mut cluster = Plan::of(3).start().await?;
         let follower = cluster.follower().await?;
@@ -76,7 +76,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn member_with_another_value() -> Result<()> {
         let cluster = restored_with(&["two"]).await?;
         let texts = ["m2: the members have different data: the hash at revision 2"];
@@ -87,7 +87,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn member_from_a_later_snapshot() -> Result<()> {
         let cluster = restored_with(&["one", "two"]).await?;
         expect_first(&cluster, &[0], &[], "data-differs", &["m2: ", "2 on m0, m1; 3 on m2"]).await.map(drop)

@@ -215,7 +215,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn no_compaction() -> Result<()> {
         let cluster = Plan::of(3).flags(&[QUOTA_OF_8_MB]).start().await?;
         for _ in 0..40 {
@@ -233,7 +233,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn stuck_watcher() -> Result<()> {
         let cluster = Plan::of(3).start().await?;
         let create = WatchCreateRequest { key: "/".into(), range_end: "0".into(), ..Default::default() };
@@ -247,7 +247,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn network_partition() -> Result<()> {
         let cluster = Plan::of(3).real_timers().proxied().start().await?;
         cluster.network().isolate(&[2]);
@@ -259,7 +259,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn stale_backup() -> Result<()> {
         let dir = test_support::memory_dir();
         let backup = dir.path().join("backup");
@@ -284,7 +284,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn leader_that_keeps_changing() -> Result<()> {
         let cluster = Plan::of(3).start().await?;
         eventually("the members have counted the changes", async || {
@@ -297,7 +297,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn stopped_follower() -> Result<()> {
         let mut cluster = Plan::of(3).start().await?;
         let follower = cluster.follower().await?;
@@ -312,7 +312,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn member_that_was_added_and_never_started() -> Result<()> {
         let mut cluster = Plan::of(3).start().await?;
         let new = cluster.add(server_binary(), Role::Voter).await?;
@@ -321,7 +321,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn wrong_peer_url() -> Result<()> {
         let (cluster, unused) = (Plan::of(3).real_timers().start().await?, Port::reserve()?);
         let (follower, wrong) = (cluster.follower().await?, format!("http://{}", unused.address()));
@@ -338,7 +338,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn client_that_leaks_connections() -> Result<()> {
         let cluster = Plan::of(3).start().await?;
         let pid = cluster[1].pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
@@ -356,7 +356,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn expiring_certificate() -> Result<()> {
         let (mut cluster, ca) = (Plan::of(3).peer_tls().prepare()?, TestCa::new());
         let dir = cluster.dir().to_owned();
@@ -373,7 +373,7 @@ mod long {
 
     /// A member with an empty disk was started without the list of its peers.
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn endpoints_of_two_clusters() -> Result<()> {
         let mut cluster = Plan::of(3).prepare()?;
         let own = format!("--initial-cluster={}", cluster.initial_cluster([0]));
@@ -384,7 +384,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn no_quorum() -> Result<()> {
         let mut cluster = Plan::of(3).real_timers().start().await?;
         cluster[..2].iter_mut().try_for_each(|member| member.kill())?;
@@ -395,7 +395,7 @@ mod long {
 
     /// The backup is in memory or beside the data. The member that is asked has none.
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn backup_whose_volume_is_not_mounted() -> Result<()> {
         let dir = test_support::memory_dir();
         let mut cluster = Plan::of(2).prepare()?;

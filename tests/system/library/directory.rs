@@ -134,7 +134,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn goes_to_the_server_to_three_members_and_back() -> Result<()> {
         let mut cluster = Plan::of(1).flags(&["--strict-reconfig-check=false"]).prepare()?;
         let dir = cluster[0].data_dir();
@@ -203,7 +203,7 @@ mod long {
 
     /// The log never has the transaction's writes, so new members must get them in a snapshot.
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_store_that_a_large_transaction_has_filled_grows_into_a_cluster() -> Result<()> {
         let mut cluster = Plan::of(1).flags(&["--strict-reconfig-check=false"]).prepare()?;
         let store = graven::Options::new().buffer_bytes(10_000).open(cluster[0].data_dir())?;
@@ -235,7 +235,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_server_replays_the_largest_write_and_sends_it_to_a_new_peer() -> Result<()> {
         // Each put splits the deleted range, so the log entry has three times the size of the batch.
         let mut batch = Batch::new();

@@ -16,7 +16,7 @@ mod long {
 
     /// Each connection has a loop of its own, and stays open.
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn memory_returns_after_large_requests_on_many_loops() {
         let dir = memory_dir();
         let mut command = member_command(&dir.path().join("data"));
@@ -44,7 +44,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn the_proxy_returns_memory_after_large_requests_on_many_loops() {
         let dir = memory_dir();
         let mut member = Process::start(member_command(&dir.path().join("data")));

@@ -75,7 +75,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_member_leaves_out_only_the_calls_that_would_kill_it() {
         for (calls, name) in [
             (&[SETPRIORITY][..], "setpriority"),

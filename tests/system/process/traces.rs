@@ -341,7 +341,7 @@ mod long {
 
     /// The member has more spans than its queue holds, and the collector closes every connection.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_failing_collector_loses_spans_but_fails_no_call() {
         let dir = memory_dir();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

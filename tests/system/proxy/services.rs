@@ -106,7 +106,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_snapshot_passes_whole_and_an_unread_one_delays_no_other_call() -> Result<()> {
         let setup = Setup::start(&["--advertise-client-url="]).await;
         for n in 0..8 {
@@ -121,7 +121,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_proxy_renews_its_registration_and_restores_a_lost_one() -> Result<()> {
         let setup = Setup::start(&["--resolver-prefix=proxies", "--resolver-ttl=1"]).await;
         let key =

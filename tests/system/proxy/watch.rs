@@ -125,7 +125,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_slow_watcher_is_paused_and_then_catches_up() -> Result<()> {
         let setup = Setup::start(&[]).await;
         let mut slow = Watcher::open(&Client::at(setup.proxy.address()), prefix("k")).await?;

@@ -564,7 +564,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn s23_a_blocked_file_stalls_no_call() {
         const CALLS: u64 = 70;
         let dir = memory_dir();

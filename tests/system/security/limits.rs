@@ -261,7 +261,7 @@ mod long {
     /// Clients request all keys and read nothing. Their buffered responses are bounded. Other reads wait until those
     /// clients are disconnected, and none is rejected.
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn s16_unread_responses_use_bounded_memory() {
         const CLIENTS: usize = 60;
         const VALUES: usize = 8;

@@ -183,7 +183,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn rotates_all_tls_files_under_load_without_a_failed_call() {
         const OLD: u64 = 7;
         let dir = memory_dir();

@@ -21,7 +21,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn s28_concurrent_snapshots_are_limited_and_a_disconnect_frees_a_slot() {
         let dir = memory_dir();
         let mut member = Process::start(member_command(dir.path()));

@@ -110,7 +110,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn from_the_backup_after_a_compaction() {
         let store = BackupStore::new();
         undo_beside_writers(&Fixture::of(store.member(&[])), Some(&store));

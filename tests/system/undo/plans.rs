@@ -153,7 +153,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn reports_changes_and_revoked_leases_that_come_between_its_plan_and_its_writes() {
         for expired_leases in ["skip", "detach"] {
             let (cluster, count) = (Fixture::start(&[]), 4000);
@@ -182,7 +182,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn stays_within_the_limits_of_the_member() {
         for operations in [1, 9] {
             let cluster =
@@ -203,7 +203,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn needs_the_permissions_for_the_whole_prefix_and_prints_no_password() {
         let cluster = Fixture::start(&["--bcrypt-cost=4"]);
         cluster.fill("/a/", 0..200, "good");
@@ -225,7 +225,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn odd_prefixes_survive_the_terminal_and_the_shell() {
         let cluster = Fixture::start(&[]);
         for prefix in ["-x", "it's$HOME;`id`", "\x1b[2J\u{9b}\n'\\", ""] {
@@ -244,7 +244,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn leaves_out_a_key_whose_lease_has_keys_of_another_user() {
         let cluster = Fixture::start(&["--bcrypt-cost=4"]);
         let [own, shared] = [cluster.grant(), cluster.grant()];

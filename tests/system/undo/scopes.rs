@@ -56,7 +56,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn exclusions_end_at_a_slash_unless_they_have_a_star() {
         let cluster = Fixture::start(&[]);
         for key in ["/a", "/a/1", "/ab", "/b,c", "/c", "/cd"] {

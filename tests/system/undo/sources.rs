@@ -25,7 +25,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_snapshot_replaces_compacted_history_unless_it_is_corrupt_or_foreign() {
         let (cluster, dir) = (Fixture::start(&[]), memory_dir());
         let file = dir.path().join("snapshot").display().to_string();
@@ -64,7 +64,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn another_history_with_the_same_ids_is_rejected() {
         let (mut cluster, dir) = (Fixture::start(&[]), memory_dir());
         let undo = format!("undo /a/ --yes --snapshot {}/snapshot", dir.path().display());

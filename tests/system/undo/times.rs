@@ -60,7 +60,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_backup_whose_writer_was_behind_does_not_take_back_good_writes() -> anyhow::Result<()> {
         let (store, mut cluster) =
             (crate::backup::BackupStore::new(), cluster_tests::Plan::of(3).proxied().prepare()?);
@@ -100,7 +100,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_time_never_selects_a_later_revision() {
         let cluster = Fixture::start(&[]);
         // The member's record begins some time after its start.

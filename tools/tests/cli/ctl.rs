@@ -340,7 +340,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn snapshot_save_honors_a_long_dial_timeout() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().display();

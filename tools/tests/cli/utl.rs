@@ -311,7 +311,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn s27_a_full_disk_leaves_no_partial_output() {
         let dir = tempfile::tempdir().unwrap();
         let mut store = two_hundred_keys(&dir.path().join("db"));
@@ -347,7 +347,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn other_entries_of_a_target_directory_are_accepted_and_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
@@ -380,7 +380,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn exporting_one_of_three_members_requires_force() {
         let dir = tempfile::tempdir().unwrap();
         save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
@@ -398,7 +398,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn restore_and_defrag_log_what_etcdutl_logs() {
         let dir = tempfile::tempdir().unwrap();
         save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));

@@ -173,7 +173,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn streaming_rejects_the_same_corruption_with_several_readers() {
         let (dir, options) = large();
         let io = || Arc::new(OsIo::new());

@@ -157,7 +157,7 @@ mod tests {
         use super::*;
 
         #[test]
-        #[ignore = "long: run by .ci/run full"]
+        #[ignore = "long: run by .ci/run long"]
         fn follows_the_path_of_each_request() {
             assert_eq!(medians(&[2], "0"), [(2, 0)]);
             assert_eq!(medians(&[2, 2, 2], "10ms"), [(12, 10); 3]);
@@ -169,7 +169,7 @@ mod tests {
         }
 
         #[test]
-        #[ignore = "long: run by .ci/run full"]
+        #[ignore = "long: run by .ci/run long"]
         fn timeouts_cover_the_longest_round_trip_and_the_slowest_disk() {
             let of = |heartbeat_ms, election_ms| Timeouts { heartbeat_ms, election_ms };
             assert_eq!(cluster(&[2, 2, 2], 0, "10ms").timeouts(), of(100, 1_000));

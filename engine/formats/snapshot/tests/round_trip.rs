@@ -380,7 +380,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn s27_history_goes_to_disk_while_it_is_read() {
         let mut stores = Stores::new();
         let mut store = stores.store();

@@ -148,7 +148,7 @@ mod long {
 
     /// The scattered deletions come first, and leave the free pages as single ones. The power is cut now and then.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn deletions_leave_room_for_their_compaction() {
         let dir = test_support::memory_dir();
         let (mut store, mut disk) = reopened_on_full_disk(dir.path(), 50_000);
@@ -173,7 +173,7 @@ mod long {
 
     /// The scattered deletions change every leaf of an index that is several times as large as the reserve.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_store_whose_disk_has_filled_while_it_was_closed_can_free_space() {
         let dir = test_support::memory_dir();
         let (store, disk) = reopened_on_full_disk(dir.path(), 50_000);
@@ -190,7 +190,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_closed_store_is_about_as_large_as_its_data() {
         let dir = test_support::memory_dir();
         let store = Store::open(&dir).unwrap();
@@ -219,7 +219,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn deletions_beside_a_view_stop_before_the_free_pages_are_used_up() {
         let dir = test_support::memory_dir();
         let (store, _) = reopened_on_full_disk(dir.path(), 20_000);

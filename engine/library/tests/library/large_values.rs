@@ -57,7 +57,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_value_of_60_mib_survives_a_kill_a_snapshot_and_a_restore() {
         let value = large_value();
         if let Some(dir) = child_argument() {
@@ -87,7 +87,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn every_kind_of_write_takes_a_value_of_60_mib() {
         type Write<'a> = &'a dyn Fn(&Store) -> graven::Result<()>;
         let value = large_value();
@@ -121,7 +121,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn the_largest_write_is_stored_and_one_more_byte_is_rejected() {
         let (dir, store) = new_store(&Options::new());
         let value = vec![b'v'; MAX_WRITE_BYTES];
@@ -142,7 +142,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_third_of_the_limit_may_put_keys_into_a_range_that_it_deletes() {
         let (_dir, store) = new_store(&small());
         store.put("old", "").unwrap();
@@ -152,7 +152,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_transaction_commits_although_its_split_range_would_exceed_an_entry() {
         let (_dir, store) = new_store(&small().memory_bytes(1 << 30));
         store.put("old", "").unwrap();

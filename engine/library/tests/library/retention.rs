@@ -141,7 +141,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn deleted_values_count_as_history_and_closing_gives_their_space_back() {
         let deletions: [fn(&Store); 4] = [
             |store| _ = store.delete_range(..).unwrap(),
@@ -167,7 +167,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn keeps_a_size_of_history_across_runs_that_each_write_less_than_a_step() {
         let options = small().retention(Retention::Bytes(1_000_000));
         let dir = test_support::memory_dir();

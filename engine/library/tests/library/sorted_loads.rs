@@ -183,7 +183,7 @@ mod long {
 
     /// Shows that a loader that does not sort exceeds `MAX_AMPLIFICATION` at this size.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_load_in_unsorted_batches_writes_far_more() {
         const PUTS: u64 = 30_000;
         let bytes = written_bytes(|store| {

@@ -557,7 +557,7 @@ mod long {
 
     /// Random puts into an empty store, and after every ten seconds a compaction to the revision of ten seconds before.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn under_a_load_that_never_ends_the_file_the_memory_and_the_work_level_off() {
         const PUTS_A_SECOND: u64 = 400;
         let policy = CheckpointPolicy { dirty_bytes: 2 << 20, ..CheckpointPolicy::default() };

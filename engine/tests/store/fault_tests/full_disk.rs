@@ -278,7 +278,7 @@ mod long {
 
     /// A quarter of each extent stays live: 16 of 64 MiB.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_compaction_leaves_space_for_its_final_checkpoint() {
         for free_bytes in [3 << 20, 12 << 20] {
             let dir = tempfile::tempdir().unwrap();
@@ -307,7 +307,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn views_expire_before_they_fill_the_disk() {
         for (free_bytes, freed_later, expires) in
             [(16 << 20, 0, true), (64 << 20, 0, false), (16 << 20, 48 << 20, false)]

@@ -100,7 +100,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn the_copy_of_a_sole_member_is_another_cluster() {
         assert!(run(118, None).unwrap().contains_key("reads at a sole member's copy"));
     }

@@ -67,7 +67,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_new_member_needs_one_snapshot() -> Result {
         for (name, link) in LINKS.into_iter().take(sized(2, 3)) {
             let cluster = &mut cluster_with(1, |settings| settings.catches_up_from_disk = true);

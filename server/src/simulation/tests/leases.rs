@@ -137,7 +137,7 @@ mod long {
 
     /// A new member may be etcd. As the leader, it would renew a lease only for the TTL of its checkpoint.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn checkpoints_are_cleared_as_soon_as_a_member_is_added() -> Result {
         // The leader's periodic pass comes once a second, so it cannot cover all of these.
         for delay in [0, 330, 660] {

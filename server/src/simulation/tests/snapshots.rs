@@ -58,7 +58,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_learner_that_crashes_while_a_snapshot_arrives_catches_up() -> Result {
         for moment in ["snapshots sent", "snapshots received", "snapshots installed"] {
             let mut cluster = cluster(1);

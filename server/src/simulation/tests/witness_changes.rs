@@ -95,7 +95,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_changed_record_is_reported_and_grants_nothing_until_the_witness_is_replaced() -> Result {
         fn replace(cluster: &mut Scenario, change: impl FnOnce(Document) -> Document) {
             let bytes = change(stored(cluster)).encode();
@@ -146,7 +146,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_member_is_replaced_under_load_whether_it_runs_or_not() -> Result {
         for (old, is_lost) in [(1, true), (2, true), (1, false), (2, false)] {
             let (cluster, other) = (&mut pair(1), 3 - old);
@@ -170,7 +170,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_witness_is_removed_and_added_under_load_at_either_member() -> Result {
         for member in [1, 2] {
             let cluster = &mut pair(1);

@@ -202,31 +202,31 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn no_disk_of_a_sole_member_blocks_a_probe() -> Result<()> {
         check_under_each_load(&SOLE_DISKS, GENEROUS_TIMEOUT).await
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn no_disk_of_a_leader_blocks_a_probe() -> Result<()> {
         check_under_each_load(&[Resource::LeadersDisk], GENEROUS_TIMEOUT).await
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn no_link_blocks_a_probe() -> Result<()> {
         check_under_each_load(&LINKS, GENEROUS_TIMEOUT).await
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn no_partition_blocks_a_probe() -> Result<()> {
         check_under_each_load(&[Resource::AllLinks], GENEROUS_TIMEOUT).await
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn no_bucket_or_output_blocks_a_request() -> Result<()> {
         check_under_each_load(&BUCKETS_AND_OUTPUTS, GENEROUS_TIMEOUT).await
     }

@@ -79,7 +79,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn an_open_connection_hides_no_read_only_key_wrong_password_or_expired_certificate() -> Result<()> {
         let hub = start_secure_hub(server_binary()).await?;
         let pair = start_pair(&hub).await?;

@@ -139,7 +139,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_refused_change_leaves_the_cluster_and_the_record_as_they_were() -> Result<()> {
         let (mut hub, mut pair, url) = start(Plan::of(2).flags(&["--strict-reconfig-check=false"])).await?;
         expect_refusal(&hub[0], &url, &["two voting members"]).await?;
@@ -173,7 +173,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_lost_member_is_replaced_while_the_other_runs_alone() -> Result<()> {
         let (_hub, mut cluster, url) = start(Plan::of(2).flags(&["--snapshot-catchup-entries=1"])).await?;
         cluster[0].ctl(&["witness", "add", &url]).await?;

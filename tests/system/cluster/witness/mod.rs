@@ -167,7 +167,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn either_member_may_be_killed_with_an_object_in_a_bucket() -> Result<()> {
         let bucket = Bucket::start(Conditions::Honored)?;
         let mut pair = start_with_bucket(&bucket).await?;
@@ -175,7 +175,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_store_that_ignores_conditions_and_the_cluster_itself_are_refused() -> Result<()> {
         let bucket = Bucket::start(Conditions::Ignored)?;
         let pair = start_with_bucket(&bucket).await?;

@@ -98,7 +98,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_restore_from_the_backup_or_a_snapshot_leaves_the_witness_out() -> Result<()> {
         let dir = memory_dir();
         let backup = format!("--backup-url={}", dir.path().display());
@@ -122,7 +122,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_forced_member_begins_another_history_and_the_old_one_keeps_the_lost_write() -> Result<()> {
         let dir = memory_dir();
         let backup = format!("--backup-url={}", dir.path().display());
@@ -152,7 +152,7 @@ mod long {
     }
 
     #[tokio::test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     async fn a_third_member_joins_only_without_the_witness() -> Result<()> {
         let (hub, mut cluster) = start(&["--strict-reconfig-check=false"]).await?;
         let third = cluster.prepare_member(server_binary())?;

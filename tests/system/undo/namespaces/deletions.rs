@@ -278,7 +278,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_deployment_comes_back_after_its_dependents_which_get_their_owners_last() {
         let cluster = Fixture::start(&[]).with_shop();
         cluster.owned("pods/shop/old", "ReplicaSet", SHOP[1]);

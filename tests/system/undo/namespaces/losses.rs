@@ -57,7 +57,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_service_is_restored_with_its_allocations_unless_one_was_reused() {
         let cluster = Fixture::start(&[]).with_shop();
         let service = |namespace: &str, name: &str, ip: &str, port: u16| {
@@ -96,7 +96,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn events_keep_their_leases_and_what_would_be_gone_anyway_is_no_loss() {
         let cluster = Fixture::start(&[]).with_shop();
         cluster.ctl(&format!("put /registry/events/shop/new x --lease {}", cluster.grant()));

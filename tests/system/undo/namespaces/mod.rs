@@ -179,7 +179,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn an_interrupted_undo_is_continued() {
         let (cluster, before, mut running) = halfway();
         running.child.kill().unwrap();
@@ -189,7 +189,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn what_a_controller_deletes_during_the_undo_is_written_again_before_the_namespace() {
         let (cluster, before, running) = halfway();
         cluster.remove("replicasets/shop/web-1");

@@ -408,7 +408,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn an_optional_reference_does_not_bring_back_what_was_revoked_earlier() {
         let cluster = Fixture::start(&[]);
         let revoked = ["serviceaccounts/shop/former", "secrets/shop/token", "secrets/shop/leaked"];

@@ -35,7 +35,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_retired_encryption_key_needs_a_confirmation() {
         let cluster = Fixture::start(&[]).with_shop();
         cluster.store("secrets/shop/a", "k8s:enc:aescbc:v1:old:x");
@@ -50,7 +50,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_namespace_that_exists_is_replaced_only_while_terminating_without_controllers() {
         let cluster = Fixture::start(&[]).with_shop();
         let before = cluster.keys(0);
@@ -73,7 +73,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn owners_that_would_let_controllers_delete_or_duplicate_are_rejected() {
         let cluster = Fixture::start(&[]).with_shop();
         let labels = json!({ "kube-aggregator.kubernetes.io/automanaged": "onstart" });

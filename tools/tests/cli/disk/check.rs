@@ -120,7 +120,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn reads_the_output_of_the_installed_fio() {
         let dir = memory_dir();
         let judge = |format: &str, options: &str| {

@@ -51,7 +51,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn names_the_cause_of_bad_input() {
         for (arguments, expected) in [
             ("new.json new.json new.json --round-trip 1-2=1ms,3-1=1ms", "is missing for members 2 and 3"),

@@ -412,7 +412,7 @@ mod long {
 
     /// `write --clean` does all its checks before it removes the earlier run.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_rejected_write_keeps_the_earlier_run() {
         let fixture = Fixture::new(&[]);
         let writer = fixture.write(11, &[]);
@@ -435,7 +435,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_writer_locks_its_run_directory() {
         let fixture = Fixture::new(&[]);
         // The second writer finds no run directory, but its handshake ends only after the first writer has
@@ -465,7 +465,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn an_unreachable_witness_ends_the_run() {
         let mut fixture = Fixture::new(&[]);
         let writer = fixture.write(9, &["--patience", "300ms"]);
@@ -479,7 +479,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_run_survives_witness_restarts() {
         let mut fixture = Fixture::new(&[]);
         let writer = fixture.write(8, &[]);

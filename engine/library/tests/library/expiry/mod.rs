@@ -233,7 +233,7 @@ mod long {
 
     /// It runs in a process of its own, because it measures the memory of the process.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_million_keys_have_their_own_ttls() {
         let Some(dir) = test_support::child_argument() else {
             let dir = tempfile::tempdir().unwrap();

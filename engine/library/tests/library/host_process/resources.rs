@@ -162,7 +162,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn an_idle_store_gives_back_the_space_of_expired_leases() {
         for (retention, leases) in [(Retention::None, 1), (Retention::Bytes(MIB), 40)] {
             let clock = Clock::default();

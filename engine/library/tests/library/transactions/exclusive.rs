@@ -416,7 +416,7 @@ mod long {
 
     /// The keys and values have three times the size of the memory.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_load_and_its_migration_stay_within_the_memory_limit() {
         const MEMORY_BYTES: usize = 8 << 20;
         const KEYS: u64 = 150_000;

@@ -79,7 +79,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn too_many_operations_are_rejected_only_after_begin() {
         let (_dir, store) = new_store(&small());
         let many = |txn: &mut Transaction| {
@@ -91,7 +91,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_transaction_past_a_limit_changes_nothing_even_if_the_error_is_ignored() {
         type Case<'a> = (&'a dyn Fn(&mut Transaction) -> Result<()>, fn(&Error) -> bool);
         let (_dir, store) = new_store(&small());

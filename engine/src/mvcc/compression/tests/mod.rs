@@ -639,7 +639,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_full_dictionary_is_followed_by_a_new_one() {
         let mut fixture = Fixture::new(settings());
         for round in 0..3 {

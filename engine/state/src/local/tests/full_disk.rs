@@ -162,7 +162,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn a_few_long_names_do_not_make_a_deletion_too_large() {
         let dir = tempfile::tempdir().unwrap();
         let (member, _) = on_full_disk(dir.path(), true, |member| {
@@ -176,7 +176,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn the_reserve_outlasts_a_defragmentation_and_a_restart() {
         let cases: [(bool, Values); 3] =
             [(false, incompressible), (true, incompressible), (true, half_compressible)];

@@ -192,7 +192,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn times_around_a_wrong_clock_are_restored_and_those_within_are_rejected() {
         let sites: [(fn() -> Site, bool); 3] =
             [(Site::new, false), (Site::with_bucket, false), (Site::with_bucket, true)];

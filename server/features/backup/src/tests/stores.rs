@@ -141,7 +141,7 @@ mod long {
 
     /// docs/reference/CONTINUOUS-BACKUP.md has these numbers.
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn an_idle_cluster_stays_healthy_with_few_requests() {
         let defaults = (10 * SECOND, 360 * MINUTE, 7 * LONG);
         let site = Site {

@@ -93,7 +93,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn names_each_corrupt_or_missing_object_and_what_is_left() {
         let site = three_checkpoints();
         let sound = verify_and_compare(&site, 7);

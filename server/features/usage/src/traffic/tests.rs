@@ -102,7 +102,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: run by .ci/run full"]
+    #[ignore = "long: run by .ci/run long"]
     fn memory_is_flat_after_ten_minutes_and_old_steps_still_show_a_prefix() {
         let (traffic, mut kept) = (Traffic::default(), Vec::new());
         for minute in 0..60 {
