@@ -2,6 +2,7 @@
 
 use crate::btree::Tree;
 use crate::btree::page::{Lines, PageRef};
+use crate::limits::PAGE_BYTES;
 use crate::mmap::{ArenaSlot, prefetch_together};
 
 /// The writer prefetches the lines of the position that is this far ahead.
@@ -27,6 +28,16 @@ impl Tree {
             self.prefetch_group(index + GROUP);
         }
         self.prefetch_position(index + DISTANCE);
+        self.prefetch_file_leaf(index + 1);
+    }
+
+    /// The change of a leaf in the file copies all of it.
+    #[inline]
+    fn prefetch_file_leaf(&self, index: usize) {
+        let leaf = self.positions.positions.get(index).and_then(|position| self.positions.leaf_of(position));
+        if let Some(leaf @ PageRef::File { .. }) = leaf {
+            self.pager.cpu_prefetch(leaf, PAGE_BYTES);
+        }
     }
 
     /// Prefetches the states of the slots of several positions, and one line of each slot, so that the TLB misses
