@@ -13,6 +13,8 @@ pub use os_file::OsFile;
 use crate::mmap::Map;
 
 /// A database file. Writes are explicit, and reads go through the map. Only one checkpoint writes at a time.
+///
+/// While a store is open, only the store may write to its file or truncate it, because readers borrow the mapped bytes.
 #[expect(clippy::len_without_is_empty, reason = "a file is not a collection")]
 pub trait File: Send + Sync {
     /// Writes all of `bytes` at `offset`. A short write is an error. Not durable before [`File::sync`].

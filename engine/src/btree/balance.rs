@@ -71,7 +71,7 @@ impl Tree {
 
         let preferred = self.split_for_ascending_keys(page, place);
         let (left, right) = entries.split_at(split_index(shape, &entries, preferred));
-        let right_slot = self.pages.alloc(1)?;
+        let right_slot = self.pages.alloc_page()?;
         let is_left_unchanged = left.len() == page.len() && place == Place::Insert(page.len());
         // An erasure relies on a split to drop the bytes of removed cells (`space::erasure`).
         let keeps_left = is_left_unchanged && page.unused_bytes() == 0;
@@ -139,7 +139,7 @@ impl Tree {
         let right = split.right.encode();
         let children = [Entry::of_child(&[], &left), Entry::of_child(&split.separator, &right)];
 
-        let slot = self.pages.alloc(1)?;
+        let slot = self.pages.alloc_page()?;
         let level = old.level + 1;
         let is_built = build(self.pages.page_mut(slot), Shape::new(bucket, level), &children, 0);
         assert!(is_built, "two children fit in a page");

@@ -127,7 +127,7 @@ impl Tree {
 
     /// The first page of an empty bucket.
     fn new_leaf(&mut self, bucket: Bucket) -> Result<ArenaSlot, Error> {
-        let slot = self.pages.alloc(1)?;
+        let slot = self.pages.alloc_page()?;
         let is_built = build(self.pages.page_mut(slot), Shape::new(bucket, 0), &[], 0);
         assert!(is_built, "an empty leaf fits in a page");
         self.set_leaf(bucket, PageRef::in_arena(slot));
@@ -256,7 +256,7 @@ impl Tree {
     fn copy_file_page(&mut self, expected: ExpectedPage) -> Result<ArenaSlot, Error> {
         let page = expected.page.file_page().expect("the page is in the file");
         self.pager.cpu_prefetch(expected.page, PAGE_BYTES);
-        let copy = self.pages.alloc(1)?;
+        let copy = self.pages.alloc_page()?;
         if let Err(error) = self.pager.copy_page(expected, self.pages.page_mut(copy), self.pager.context()) {
             self.pages.retire_slot(copy);
             return Err(error);

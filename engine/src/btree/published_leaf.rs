@@ -5,7 +5,7 @@
 //!
 //! A new key *extends* the leaf: the gap gets the new cell and a changed copy of the header. Here the *header* includes
 //! the common prefix and the cell pointers: about an eighth of a leaf. A reference to the arena says which header it
-//! means ([`HeaderOffset`]). So old views keep the old header, and both headers share all other cells.
+//! means (`HeaderOffset`). So old views keep the old header, and both headers share all other cells.
 //!
 //! ```text
 //!   epoch 7:  | header 7 |          free               | cells |
@@ -24,7 +24,8 @@ use crate::short_bytes::strip_prefix;
 use super::Tree;
 use super::page::cell::LEAF_SUFFIX_OFFSET;
 use super::page::patches::{self, NewValue};
-use super::page::{HeaderOffset, ValueWord, extension};
+use super::page::{PageRef, ValueWord, extension};
+use super::search::descent::Descent;
 
 impl Tree {
     /// Sets the inline value of the entry `index` in the published leaf `slot`. Returns false without a change if the
@@ -54,28 +55,29 @@ impl Tree {
         true
     }
 
-    /// Inserts a key with an inline value at `index` of the published leaf `slot`. Returns the offset of the new
-    /// header, or `None` without a change if the leaf must be copied.
+    /// Inserts the key of `descent` with an inline value at `index` of the published leaf `slot`, in which the path
+    /// ends. Returns false without a change if the leaf must be copied.
     pub(super) fn extend_leaf(
         &mut self,
+        descent: &Descent<'_>,
         slot: ArenaSlot,
         index: usize,
-        key: &[u8],
         word: ValueWord,
         value: &[u8],
-    ) -> Option<HeaderOffset> {
+    ) -> bool {
         let leaf = self.arena_page(slot);
         let header = leaf.header();
-        let suffix = strip_prefix(key, leaf.common_prefix())?;
+        let Some(suffix) = strip_prefix(descent.key, leaf.common_prefix()) else { return false };
         let cell_bytes = LEAF_SUFFIX_OFFSET + suffix.len() + value.len();
-        let next = extension::next_header(leaf, cell_bytes)?;
+        let Some(next) = extension::next_header(leaf, cell_bytes) else { return false };
         if self.pages.is_older_header_used(slot) {
-            return None;
+            return false;
         }
-        // SAFETY: the extension below writes the header `next`.
-        let arena = unsafe { self.pages.change_published(slot, next) }?;
+        // SAFETY: the extension below writes the header `next`, and later views get it from the parent.
+        let Some(arena) = (unsafe { self.pages.change_published(slot, next) }) else { return false };
         // SAFETY: `header` was the newest one, and no view uses an older one (checked above).
         unsafe { extension::add(arena, slot, header, suffix, NewValue { index, word, value }) };
-        Some(next)
+        self.set_leaf(descent.bucket, PageRef::Arena { slot, header: next });
+        true
     }
 }

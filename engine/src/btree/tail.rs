@@ -126,7 +126,7 @@ impl Tree {
     ) -> Result<(), Error> {
         assert!(self.open.is_none(), "one value is open at a time");
         self.check_usable()?;
-        let slots = SlotRange::new(self.pages.alloc(pages)?, pages);
+        let slots = SlotRange::new(self.pages.alloc_run(pages)?, pages);
         // SAFETY: the slots were just allocated.
         let run = unsafe { self.pages.arena().open(slots, RUN_HEADER_BYTES + head_bytes) };
         self.open = Some(OpenValue { key, weight, head_bytes, run });

@@ -9,7 +9,7 @@ use mutants::fault;
 use super::balance::{Place, needs_rebalancing};
 use super::page::build::Entry;
 use super::page::run::{self, RUN_HEADER_BYTES};
-use super::page::{ArenaRun, FileRun, PageRef, RunRef, ValueWord, edit};
+use super::page::{ArenaRun, FileRun, RunRef, ValueWord, edit};
 use super::search::descent::{Descent, LeafPlace};
 use super::{Tree, Weight};
 use crate::error::Error;
@@ -120,13 +120,7 @@ impl Tree {
     ) -> bool {
         match found {
             Ok(index) => self.patch_leaf(leaf, index, word, value),
-            Err(index) => {
-                let Some(header) = self.extend_leaf(leaf, index, descent.key, word, value) else {
-                    return false;
-                };
-                self.set_leaf(descent.bucket, PageRef::Arena { slot: leaf, header });
-                true
-            }
+            Err(index) => self.extend_leaf(descent, leaf, index, word, value),
         }
     }
 
@@ -162,7 +156,7 @@ impl Tree {
     /// Stores a large value in new slots.
     fn write_run(&mut self, value: &[u8]) -> Result<ArenaRun, Error> {
         let len = u32::try_from(value.len()).expect("values are below 64 MiB");
-        let first = self.pages.alloc(run::pages_for(value.len()))?;
+        let first = self.pages.alloc_run(run::pages_for(value.len()))?;
         let run = ArenaRun { first, len };
 
         let (header, body) = self.pages.run_mut(run.slots()).split_at_mut(RUN_HEADER_BYTES);
@@ -177,7 +171,7 @@ impl Tree {
     pub(super) fn copy_run(&mut self, run: FileRun) -> Result<ArenaRun, Error> {
         let source = RunRef::File(run);
         self.pager.check_len(source)?;
-        let copy = ArenaRun { first: self.pages.alloc(source.pages())?, len: run.len };
+        let copy = ArenaRun { first: self.pages.alloc_run(source.pages())?, len: run.len };
         let into = self.pages.run_mut(copy.slots());
         if let Err(error) = self.pager.copy_run(source, into, self.pager.context()) {
             self.pages.retire_slots(copy.slots());

@@ -24,7 +24,6 @@
 //!
 //! - A state refers only to slots that are not retired in it (`btree::pager::held`).
 //! - A leaf is published with a valid header and no patches (`btree::page::build`, `btree::page::edit`).
-//! - Only the slot of a leaf is patched or extended, and its parent then gets the new header (`btree::write`).
 //! - The file does not change under a reference, although any code or process could write to it. The tree writes only
 //!   free pages, which no durable state and no view can reach (`btree::space::epochs`), also in another process
 //!   (`btree::space::other_processes`).

@@ -39,7 +39,8 @@ impl ArenaWriter {
     ///
     /// # Safety
     ///
-    /// The slots must be newly allocated for this run, and have no other handle.
+    /// The slots must be newly allocated for this run, have no other handle, and stay allocated while
+    /// the handle is used.
     pub(crate) unsafe fn open(&mut self, slots: SlotRange, head: usize) -> OpenRun {
         let end = slots.bytes();
         assert!(head <= end, "the head fits into the run");

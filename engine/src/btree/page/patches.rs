@@ -142,7 +142,7 @@ impl<'a> Page<'a> {
         // SAFETY: only `Page::in_arena` makes a page with patches.
         let lowest =
             if self.has_patches() { unsafe { lowest_patch(self.shared(), self.header()) } } else { None };
-        let end = lowest.unwrap_or(self.cells_start());
+        let end = lowest.unwrap_or(PAGE_BYTES).min(self.cells_start());
         let start = end.checked_sub(VALUE_OFFSET + value_bytes)?;
         (start >= self.table().end).then_some(start..end)
     }

@@ -372,10 +372,13 @@ fn run(seed: u64, steps: u64) -> Result<Coverage, String> {
         let readers: Vec<_> = (0..READERS)
             .map(|_| {
                 let inbox = Arc::clone(&inbox);
+                let reader = writer.store.reader();
                 scope.spawn(move || {
                     plant_fault(fault);
                     loop {
                         let Ok((view, model)) = inbox.lock().unwrap().recv() else { return Ok(()) };
+                        // As in a server, this reads the newest patches while the writer adds more.
+                        drop(reader.prepare_writes(model.0.keys().map(Vec::as_slice)));
                         check_view(&view, &model)?;
                     }
                 })

@@ -130,7 +130,8 @@ impl Epochs {
     ///
     /// # Safety
     ///
-    /// `header` must be the leaf's newest header after the change, because the next change writes beside it.
+    /// `header` must be the leaf's newest header after the change, and later views must use it, because the next change
+    /// writes beside it.
     #[inline]
     pub(crate) unsafe fn change_published(
         &mut self,
@@ -139,6 +140,8 @@ impl Epochs {
     ) -> Option<&mut ArenaWriter> {
         // The state of a retired slot no longer says which headers the views use.
         assert!(!self.is_retired(slot), "slot {slot} is in the working state");
+        // The readers of a run have a slice of all of it.
+        assert!(!self.slots.state(slot).is_run, "slot {slot} is a page");
         // The swap would replace the leaf by its copy in the file, which lacks the change.
         let is_in_checkpoint = self.is_in_checkpoint(slot);
         fault!(ShortcutFault::ChangesDuringCheckpoint, let is_in_checkpoint = false);
@@ -147,7 +150,7 @@ impl Epochs {
         }
         let changed_after = u32::try_from(self.epoch() - self.slots.arena.birth(slot)).ok()?;
 
-        *self.slots.state_mut(slot) = SlotState { is_retired: false, header, changed_after };
+        *self.slots.state_mut(slot) = SlotState { header, changed_after, ..SlotState::PAGE };
         self.copies.leaf_change_epoch = self.epoch();
         Some(&mut self.slots.arena)
     }
@@ -175,7 +178,7 @@ impl Epochs {
                 self.dirty += 1;
                 (previous.slot, previous.changed)
             }
-            None => (self.alloc(1)?, Lines::ALL),
+            None => (self.alloc_page()?, Lines::ALL),
         };
 
         let (from, into) = self.slots.arena.pages_for_copy(slot, copy);
@@ -188,7 +191,7 @@ impl Epochs {
     /// A leaf keeps no previous copy, so its copy may rearrange the page.
     #[inline]
     fn replace_leaf(&mut self, slot: ArenaSlot) -> Result<ArenaSlot, Error> {
-        let copy = self.alloc(1)?;
+        let copy = self.alloc_page()?;
         #[cfg(test)]
         crate::tests::on_copy(crate::limits::PAGE_BYTES);
         let header = self.header(slot);

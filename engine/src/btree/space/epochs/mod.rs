@@ -151,8 +151,18 @@ impl Epochs {
         self.slots.taken() - self.copies.kept_slots() as u64
     }
 
-    /// Allocates consecutive slots for the epoch being built.
-    pub(crate) fn alloc(&mut self, pages: u32) -> Result<ArenaSlot, Error> {
+    /// Allocates the slot of a leaf or branch for the epoch being built.
+    #[inline]
+    pub(crate) fn alloc_page(&mut self) -> Result<ArenaSlot, Error> {
+        self.alloc(1, SlotState::PAGE)
+    }
+
+    /// Allocates the consecutive slots of a run for the epoch being built.
+    pub(crate) fn alloc_run(&mut self, pages: u32) -> Result<ArenaSlot, Error> {
+        self.alloc(pages, SlotState::RUN)
+    }
+
+    fn alloc(&mut self, pages: u32, state: SlotState) -> Result<ArenaSlot, Error> {
         let first = match self.slots.take_free(pages) {
             Ok(first) => first,
             Err(_) => {
@@ -161,7 +171,7 @@ impl Epochs {
                 self.slots.take_free(pages)?
             }
         };
-        self.slots.begin_use(SlotRange::new(first, pages));
+        self.slots.begin_use(SlotRange::new(first, pages), state);
         self.dirty += u64::from(pages);
         Ok(first)
     }

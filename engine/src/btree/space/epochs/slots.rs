@@ -31,6 +31,7 @@ const SPARE_DIVISOR: usize = 16;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlotState {
     pub(super) is_retired: bool,
+    pub(super) is_run: bool,
     /// The newest header of a leaf.
     pub(super) header: HeaderOffset,
     /// The epochs from its birth to its last patch or extension; 0 if it has had none.
@@ -38,9 +39,10 @@ pub(super) struct SlotState {
 }
 
 impl SlotState {
-    pub(super) const NEW: SlotState =
-        SlotState { is_retired: false, header: HeaderOffset::START, changed_after: 0 };
-    pub(super) const RETIRED: SlotState = SlotState { is_retired: true, ..SlotState::NEW };
+    pub(super) const PAGE: SlotState =
+        SlotState { is_retired: false, is_run: false, header: HeaderOffset::START, changed_after: 0 };
+    pub(super) const RUN: SlotState = SlotState { is_run: true, ..SlotState::PAGE };
+    pub(super) const RETIRED: SlotState = SlotState { is_retired: true, ..SlotState::PAGE };
 }
 
 pub(in crate::btree) struct Slots {
@@ -120,8 +122,8 @@ impl Slots {
 
     /// Makes slots from [`Slots::take_free`] writable in the epoch being built.
     #[inline]
-    pub(super) fn begin_use(&mut self, slots: SlotRange) {
-        self.states[slots.indexes()].fill(SlotState::NEW);
+    pub(super) fn begin_use(&mut self, slots: SlotRange, state: SlotState) {
+        self.states[slots.indexes()].fill(state);
         self.arena.take(slots);
     }
 
@@ -172,7 +174,7 @@ impl Slots {
         self.free.extend_free(new_len.into());
         self.separators += u64::from(separators);
         self.resident.extend(new_len.into());
-        self.states.resize(new_len as usize, SlotState::NEW);
+        self.states.resize(new_len as usize, SlotState::PAGE);
         Ok(())
     }
 }
