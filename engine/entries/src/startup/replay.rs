@@ -221,6 +221,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
                 return true;
             }
         );
+        fault!(CommitFault::RepeatsEntries, _ = apply_proposals(self.state, entry.clone()));
         let Ok(count) = apply_proposals(self.state, entry) else { return false };
         self.proposals += count;
         true

@@ -1,9 +1,11 @@
 //! A power cut at any moment loses nothing that was acknowledged, and leaves no part of a batch.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
 use graven::{Error, Options};
+use mutants::{AnyFault, CommitFault, ReplayFault, plant_fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;
@@ -18,7 +20,7 @@ fn record_life(
     adjust: fn(Options) -> Options,
 ) -> Vec<Op> {
     let disk = Disk::recording(image.clone());
-    let store = adjust(workload::options_on(&disk)).open(dir).unwrap();
+    let store = adjust(options_on(&disk)).open(dir).unwrap();
     let errors = workload::run(&store, 36, &|record| {
         let mut records = records.lock().unwrap();
         records.push(record);
@@ -40,10 +42,64 @@ fn nothing_acknowledged_is_lost_if_transactions_outgrow_their_buffers() {
     cut_power(|options| options.buffer_bytes(100));
 }
 
-#[expect(clippy::print_stdout, reason = "a failed test shows its seed and crash point")]
+#[test]
+fn an_acknowledgment_before_the_sync_is_found() {
+    assert_lost_write(&first_failure(|options| options.sync_writes(false).buffer_writes(true)));
+}
+
+#[test]
+fn a_log_that_is_released_before_its_checkpoint_is_found() {
+    CommitFault::ReleasesApplied.plant();
+    let failure = first_failure(|options| options);
+    assert!(failure.contains("Corrupt"), "{failure}");
+}
+
+#[test]
+fn a_replay_that_skips_entries_is_found() {
+    plant_fault(Some(ReplayFault::SkipsEntry.into()));
+    assert_lost_write(&first_failure(|options| options));
+}
+
+#[test]
+fn a_replay_that_repeats_entries_is_found() {
+    CommitFault::RepeatsEntries.plant();
+    assert_lost_write(&first_failure(|options| options));
+}
+
+fn assert_lost_write(failure: &str) {
+    let messages = ["lost ", "does not have the keys", "applied in part", "outlived its lease"];
+    assert!(messages.iter().any(|message| failure.contains(message)), "{failure}");
+}
+
+/// The message of the first failed check. The threads decide where a planted fault shows, so this tries many seeds.
+fn first_failure(adjust: fn(Options) -> Options) -> String {
+    let result = std::panic::catch_unwind(|| cut_power_with_seeds(0..20, 60, adjust));
+    let panic = result.expect_err("the planted fault is found");
+    panic.downcast_ref::<String>().expect("the checks format their messages").clone()
+}
+
+/// Passes this thread's planted fault to the store's own thread, which reads the clock before the replay.
+fn options_on(disk: &Disk) -> Options {
+    let fault = AnyFault::planted();
+    workload::options_on(disk).member_options(|member| {
+        member.clock = Arc::new(move || {
+            AnyFault::set_planted(fault);
+            Instant::now()
+        });
+    })
+}
+
 fn cut_power(adjust: fn(Options) -> Options) {
-    let images_per_life = sized(8, 60);
-    for seed in test_size::seeds(0..workload::scale()) {
+    cut_power_with_seeds(test_size::seeds(0..workload::scale()), sized(8, 60), adjust);
+}
+
+#[expect(clippy::print_stdout, reason = "a failed test shows its seed and crash point")]
+fn cut_power_with_seeds(
+    seeds: impl IntoIterator<Item = u64>,
+    images_per_life: usize,
+    adjust: fn(Options) -> Options,
+) {
+    for seed in seeds {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let dir = test_support::memory_dir();
         let mut image = Image::default();
@@ -73,7 +129,7 @@ fn cut_power(adjust: fn(Options) -> Options) {
                 point.images(&mut rng, sampling, |image| {
                     println!("seed {seed}, life {life}, crash point {} of {points}", point.number);
                     let disk = Disk::new(image.clone());
-                    let store = workload::options_on(&disk).open(&dir)?;
+                    let store = options_on(&disk).open(&dir)?;
                     workload::check(&store, &records[..known])?;
                     if point.number == heir {
                         next = Some((image.clone(), known));

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use fake_disk::Disk;
 use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Revision, Store, Transaction, View};
+use mutants::AnyFault;
 use test_size::variable;
 
 const WRITERS: u64 = 4;
@@ -75,8 +76,14 @@ impl Record {
 
 /// Lets each writer take `steps` more steps on a thread of its own, or fail. Returns the errors.
 pub(crate) fn run(store: &Store, steps: u64, record: &(dyn Fn(Record) + Sync)) -> Vec<Error> {
+    let fault = AnyFault::planted();
     thread::scope(|scope| {
-        let spawn = |writer| scope.spawn(move || write(store, writer, steps, record));
+        let spawn = |writer| {
+            scope.spawn(move || {
+                AnyFault::set_planted(fault);
+                write(store, writer, steps, record)
+            })
+        };
         let writers: Vec<_> = (0..WRITERS).map(spawn).collect();
         writers.into_iter().filter_map(|writer| writer.join().expect("no writer panics").err()).collect()
     })

@@ -6,6 +6,8 @@
 
 use std::time::{Duration, Instant};
 
+use mutants::fault;
+
 use super::Committer;
 use crate::local::Error;
 use crate::local::log::Log;
@@ -27,9 +29,11 @@ impl Committer {
         if step.short_of_space {
             self.log.release_spares();
         }
+        let release_before = step.release_before;
+        fault!(CommitFault::ReleasesApplied, let release_before = Some(self.log.durable_index()));
         if step.log_damaged {
             self.replace_corrupt_log()?;
-        } else if let Some(index) = step.release_before {
+        } else if let Some(index) = release_before {
             // A checkpoint has the earlier entries, so no recovery needs them.
             self.with_log(|log| log.release_before(index))?;
         }
