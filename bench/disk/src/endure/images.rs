@@ -9,12 +9,6 @@ use measure::{Error, Result, Storage, printable};
 
 use super::budget::Space;
 
-/// Whether an overwrite in `dir` can take new blocks, so that an image may grow by all that is written.
-pub(super) fn copies_on_write(dir: &Path) -> bool {
-    let kinds = ["bcachefs", "btrfs", "f2fs", "nilfs2", "zfs"];
-    Storage::of(dir).mount.is_some_and(|mount| kinds.contains(&mount.kind.as_str()))
-}
-
 /// Rejects new files of `more_bytes` in `dir` if an image below it has no room to grow. An image does not shrink when
 /// the files are removed.
 pub(super) fn ensure_room(dir: &Path, more_bytes: u64, flag: &str) -> Result<()> {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use measure::disks::{DeviceStack, WriteCache};
 use measure::units::{bytes, seconds};
-use measure::{DirOwner, DriveSensors, Error, Progress, Result, Stop, WorkDir, free_bytes, note};
+use measure::{DirOwner, DriveSensors, Error, Progress, Result, Stop, Storage, WorkDir, free_bytes, note};
 
 use super::arguments::Arguments;
 use super::budget::{Budget, Space};
@@ -60,7 +60,8 @@ impl Session<'_> {
         let budget = Budget::new(arguments, space, &check.cost())?;
         let flag = if arguments.fill.is_some() { "--fill" } else { "--space" };
         stalls.time(|| images::ensure_room(dir, budget.peak_bytes, flag))?;
-        if stalls.time(|| images::copies_on_write(dir)) {
+        if stalls.time(|| Storage::of(dir).copies_on_write) {
+            // An image may then grow by all that is written.
             stalls.time(|| images::ensure_room(dir, budget.write_bytes, "--write"))?;
         }
         note(format_args!("{}", budget.announcement));

@@ -39,6 +39,8 @@ pub struct Storage {
     pub dropped_syncs: Option<String>,
     /// A sentence on the layer that cannot be followed.
     pub unknown: Option<String>,
+    /// Whether an overwrite can take new blocks in any layer.
+    pub copies_on_write: bool,
     /// The block devices of each file system that has some, from the top down.
     stacks: Vec<DeviceStack>,
 }
@@ -98,6 +100,7 @@ impl Storage {
             self.memory.get_or_insert(format!("a {kind}"));
             return kind;
         }
+        self.copies_on_write |= ["bcachefs", "btrfs", "f2fs", "nilfs2", "zfs"].contains(&kind.as_str());
         if let Some(overlay) = mount.as_ref().filter(|_| kind == "overlay") {
             return self.follow_overlay(root, overlay, &place.path, depth);
         }

@@ -303,12 +303,15 @@ mod timed {
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
     fn overwrites_on_btrfs_must_fit_below_a_sparse_image() {
-        let output = in_namespace(&format!(
-            r#"mount -t tmpfs -o size=300m none "$1"; cd "$1"; truncate -s 4G image; mkdir disk
-            mkfs.btrfs -q image >/dev/null; mount -o loop image disk
-            exec "$2" endure disk {SHORT} --write 900MiB --space 32MiB --only bytes --rest 1ms"#
-        ));
-        assert_rejected(&output, "give a smaller --write");
+        for dir in ["disk", "overlay"] {
+            let output = in_namespace(&format!(
+                r#"mount -t tmpfs -o size=300m none "$1"; cd "$1"; truncate -s 4G image; mkdir disk overlay
+                mkfs.btrfs -q image >/dev/null; mount -o loop image disk; mkdir disk/lower disk/upper disk/work
+                mount -t overlay -o "lowerdir=$1/disk/lower,upperdir=$1/disk/upper,workdir=$1/disk/work" none overlay
+                exec "$2" endure {dir} {SHORT} --write 900MiB --space 32MiB --only bytes --rest 1ms"#
+            ));
+            assert_rejected(&output, "give a smaller --write");
+        }
     }
 
     #[test]
