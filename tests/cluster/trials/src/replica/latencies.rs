@@ -11,8 +11,7 @@ use super::events::{Events, LAST_KEY};
 use super::{LARGE_QUOTA, LoadReport, ROUND_TRIP, Sites};
 
 const MAX_LAG: Duration = Duration::from_millis(100);
-/// Sound runs with random values reach 1.34.
-const MAX_P99_RATIO: f64 = 1.5;
+const MAX_P99_RATIO: f64 = 1.1;
 /// Between the calls of one client of the replica.
 const PAUSE: Duration = Duration::from_millis(20);
 
