@@ -143,8 +143,8 @@ impl Options {
     /// - Leases also age after a crash, because each grant and each [`Store::keep_alive`](crate::Store::keep_alive)
     ///   stores its deadline. So a keep-alive costs as much as a put.
     /// - An open store follows the monotonic clock. It records the wall time for the next opening, but never a time
-    ///   before its own opening or before the end of the previous run. So a wall clock that falls behind shortens no
-    ///   lease.
+    ///   before its own opening or before the end of the previous run. So a wall clock that falls behind while the
+    ///   store is open shortens no lease.
     /// - While the wall clock is behind the recorded time, no lease ages in a closed store, not even a new one. That
     ///   also happens after a run that began or ended with a clock that was ahead. An opening that finds no lease
     ///   forgets the recorded time.

@@ -231,13 +231,13 @@ fn steps_checkpoint_compact_and_defragment_a_store() {
     }
     fixture.until("the end of the compaction", |output, _| output.compacted.is_some_and(|slice| slice.done));
     fixture.maintainer.defragment();
-    let run = fixture.until("a defragmentation", |output, _| output.defragmented.is_some()).defragmented;
-    assert!(run.is_some_and(|run| run.after.file_bytes < run.before.file_bytes), "{run:?}");
+    let report = fixture.until("a defragmentation", |output, _| output.defragmented.is_some()).defragmented;
+    assert!(report.is_some_and(|it| it.after.file_bytes < it.before.file_bytes), "{report:?}");
     assert!(!fixture.maintainer.is_defragmenting() && !fixture.store.compaction_pending());
 }
 
 #[test]
-fn a_run_that_shrinks_erases_only_if_another_request_needs_that() {
+fn a_defragmentation_that_shrinks_erases_only_if_another_request_needs_that() {
     let shrink: fn(&mut Maintainer) = Maintainer::shrink;
     let erase: fn(&mut Maintainer) = Maintainer::defragment;
     for (first, second, erases) in [(shrink, shrink, false), (shrink, erase, true), (erase, shrink, true)] {
@@ -247,8 +247,8 @@ fn a_run_that_shrinks_erases_only_if_another_request_needs_that() {
             first(&mut fixture.maintainer);
             (0..steps_between).for_each(|_| _ = fixture.step());
             second(&mut fixture.maintainer);
-            let run = fixture.until("the run ends", |output, _| output.defragmented.is_some()).defragmented;
-            assert!(run.is_some_and(|run| run.after.file_bytes < run.before.file_bytes / 2), "{run:?}");
+            let report = fixture.until("it ends", |output, _| output.defragmented.is_some()).defragmented;
+            assert!(report.is_some_and(|it| it.after.file_bytes < it.before.file_bytes / 2), "{report:?}");
             assert_eq!(fixture.store.tree.has_begun_erasure(), erases);
         }
     }
@@ -268,8 +268,8 @@ fn an_owner_that_sleeps_as_long_as_it_may_misses_no_work() {
     let steps = fixture.until_idle();
     let started = steps.iter().find_map(|(second, output)| output.defragmenting.and(Some(*second)));
     assert_eq!(started, Some(10), "a defragmentation starts when it is due");
-    let run = steps.iter().find_map(|(_, output)| output.defragmented);
-    assert!(run.is_some_and(|run| run.after.file_bytes < run.before.file_bytes), "{run:?}");
+    let report = steps.iter().find_map(|(_, output)| output.defragmented);
+    assert!(report.is_some_and(|it| it.after.file_bytes < it.before.file_bytes), "{report:?}");
     assert!(fixture.store.is_checkpointed() && !fixture.store.compaction_pending());
 }
 
