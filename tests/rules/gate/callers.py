@@ -19,8 +19,9 @@ def shell_code(text: str) -> str:
     text = re.sub(r"(^|[\s;&|])#.*", r"\1", text).replace("\\\n", " ")
     # The descriptions of the gate's steps.
     text = re.sub(r'(?<=_STEPS=")[^"]*', lambda steps: " ".join(re.findall(r"(?m)^ ?(\w+)", steps[0])), text)
-    return re.sub(r"""\b(echo|printf|fail|shellcheck) ("[^"]*"|'[^']*'|[^;|&)\n"'])*""",
-                  lambda command: command[0] if "$(" in command[0] else command[1], text)
+    # Of a message, only the commands that it substitutes are left.
+    return re.sub(r"""\b(echo|printf|fail|shellcheck) ("[^"]*"|'[^']*'|[<>]&|[^;|&)\n"'])*""",
+                  lambda command: " ".join([command[1], *re.findall(r"\$\(([^)]*)", command[0])]), text)
 
 
 def words(code: str) -> set[str]:

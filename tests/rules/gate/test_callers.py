@@ -50,6 +50,9 @@ class Callers(unittest.TestCase):
             ("true;# tests/new", ["tests/new"]),
             ("true new", ["tests/new"]),
             ('echo "see tests/new"', ["tests/new"]),
+            ('echo >&2 "see tests/new"', ["tests/new"]),
+            ('echo "$(date): see tests/new"', ["tests/new"]),
+            ('echo "it says $(tests/new)"', []),
             ("shellcheck tests/new", ["tests/new"]),
             ("uncalled() {\n\ttests/new\n}", ["tests/campaigns: uncalled", "tests/new"]),
         ]:

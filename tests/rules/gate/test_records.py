@@ -66,20 +66,29 @@ class Records(unittest.TestCase):
         self.assertEqual(self.gate(), ["second"])
 
     def test_an_interrupted_run_ends_its_step_and_goes_on_from_there(self) -> None:
+        self.assertRegex(self.interrupt_second(signal.SIGTERM), "second +unfinished")
+        self.assertEqual(self.gate(), ["second"])
+
+    def test_a_killed_run_does_so_too(self) -> None:
+        self.interrupt_second(signal.SIGKILL)
+        self.assertEqual(self.gate(), ["second"])
+
+    def interrupt_second(self, number: signal.Signals) -> str:
+        """Returns the output after the signal."""
         environment = self.environment | {"SECOND": "sh -c 'echo waiting; exec sleep 600'"}
         with subprocess.Popen([self.runner], env=environment, text=True, stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT) as run:
             self.assertIn("waiting\n", run.stdout or [])
-            run.terminate()
+            run.send_signal(number)
+            self.assertEqual(run.wait(), -number)
             # The pipe ends only when the step has ended too.
-            self.assertRegex(run.communicate(timeout=300)[0], "second +unfinished")
-        self.assertEqual(run.returncode, -signal.SIGTERM)
-        self.assertEqual(self.gate(), ["second"])
+            return run.communicate(timeout=300)[0]
 
     def test_an_unreadable_record_runs_the_step(self) -> None:
         self.gate()
         record = self.root / "target/ci/second.passed"
-        for contents in [b"", b"\xff\x00", record.read_bytes()[:-3], record.with_stem("first").read_bytes()]:
+        intact = record.read_bytes()
+        for contents in [b"\x00" + intact, b"", b"\xff", intact[:-3], record.with_stem("first").read_bytes()]:
             record.write_bytes(contents)
             self.assertEqual(self.gate(), ["second"], contents)
         record.unlink()
