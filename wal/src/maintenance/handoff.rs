@@ -322,6 +322,10 @@ impl<W: Worker> HandoffState<W> {
                 Job::Preallocate(id) => {
                     let result = worker.preallocate(id);
                     let mut state = lock(&self.locked);
+                    if result.is_err() && !state.released.is_empty() {
+                        // The failure is outdated: the next attempt can reuse a file that was released meanwhile.
+                        continue;
+                    }
                     if result.is_ok() {
                         state.requested = None;
                         next_backoff = INITIAL_BACKOFF;

@@ -128,18 +128,25 @@ struct FakeWorker {
     surplus_files: u64,
 }
 
+#[derive(Debug, PartialEq)]
+struct Failure {
+    id: u64,
+    /// The number of segments that were released before the attempt.
+    released: usize,
+}
+
 impl Worker for FakeWorker {
     type Ready = u64;
-    type Failure = u64;
+    type Failure = Failure;
 
-    fn preallocate(&mut self, id: u64) -> Result<u64, u64> {
+    fn preallocate(&mut self, id: u64) -> Result<u64, Failure> {
         shuttle::thread::yield_now();
         let mut done = self.done.lock().unwrap();
         let is_caller = shuttle::thread::current().name() != Some("wal-maintenance");
         assert!(!is_caller || done.may_block, "a segment is filled under raft's lock");
         if thread_rng().gen_bool(0.4) {
             done.failures += 1;
-            return Err(id);
+            return Err(Failure { id, released: done.released.len() });
         }
         done.preallocated.push(id);
         Ok(id)
@@ -204,7 +211,10 @@ fn run_random(failures: &AtomicU64, waits: &AtomicU64) {
                         next += 1;
                         handoff.request(next);
                     }
-                    Err(id) => assert_eq!(id, next),
+                    Err(failure) => {
+                        let expected = Failure { id: next, released: released.len() };
+                        assert_eq!(failure, expected, "the attempt could reuse every released file");
+                    }
                 }
             }
             2 => {
