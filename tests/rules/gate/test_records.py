@@ -80,9 +80,10 @@ class Records(unittest.TestCase):
                               stderr=subprocess.STDOUT) as run:
             self.assertIn("waiting\n", run.stdout or [])
             run.send_signal(number)
-            self.assertEqual(run.wait(), -number)
             # The pipe ends only when the step has ended too.
-            return run.communicate(timeout=300)[0]
+            output = run.communicate(timeout=300)[0]
+        self.assertEqual(run.returncode, -number)
+        return output
 
     def test_an_unreadable_record_runs_the_step(self) -> None:
         self.gate()
