@@ -24,6 +24,7 @@
 //!
 //! - A state refers only to slots that are not retired in it (`btree::pager::held`).
 //! - A leaf is published with a valid header and no patches (`btree::page::build`, `btree::page::edit`).
+//! - A leaf is extended only at the end of the path, so that its parent gets the new header (`btree::write`).
 //! - The file does not change under a reference, although any code or process could write to it. The tree writes only
 //!   free pages, which no durable state and no view can reach (`btree::space::epochs`), also in another process
 //!   (`btree::space::other_processes`).
