@@ -7,14 +7,17 @@ use clap::{Parser, Subcommand, ValueEnum, value_parser};
 
 use crate::data::{Data, Dataset, MIN_KEY_BYTES};
 use crate::rows::Row;
-use crate::stores::{Kind, Settings};
+use crate::stores::{self, Kind, Settings, Tuning};
 use crate::turn::Turn;
 use crate::{footprint, goals};
 
 /// LMDB's limit.
 const MAX_KEY_BYTES: u64 = 511;
-/// A commit of 1,000 such values fits in one of Graven's batches.
-const MAX_VALUE_BYTES: u64 = 60_000;
+/// A commit of 1,000 such values still fits in memory easily.
+const MAX_VALUE_BYTES: u64 = 1 << 20;
+/// The default of `--steady-keys` is the smaller of these two.
+const STEADY_KEYS: u64 = 3_000_000;
+const STEADY_BYTES: u64 = 2 << 30;
 /// The options that neither `--footprint` nor `--goals` takes.
 const ONLY_FOR_ROWS: &[&str] = &[
     "key_bytes",
@@ -26,6 +29,7 @@ const ONLY_FOR_ROWS: &[&str] = &[
     "attempts",
     "steady_keys",
     "memory_mib",
+    "write_memory_mib",
     "keep",
     "prepare",
     "plot",
@@ -39,7 +43,8 @@ pub struct Args {
     /// Where the stores' directories are created, one at a time. The default rows need about 10 GB
     #[arg(long)]
     pub dir: PathBuf,
-    /// The sizes of the stores [default: 5000000, and 10000000 for pods; with --goals, each case has its own]
+    /// The sizes of the stores [default: 5000000, and 10000000 for pods; 2 GiB of values of 4 KiB or more; with
+    /// --goals, each case has its own]
     #[arg(long, value_delimiter = ',', value_parser = value_parser!(u64).range(10..))]
     pub keys: Vec<u64>,
     /// The size of a key [default: 24, and 48 for pods]
@@ -51,9 +56,10 @@ pub struct Args {
     /// Use JSON as values instead of random bytes
     #[arg(long)]
     compressible: bool,
-    /// The stores to compare [default: all]
+    /// The stores to compare. The tables show the faster of a store's two settings [default: all but
+    /// `graven-no-read-back`; `fjall-default` and `rocksdb-default` only for rows that write]
     #[arg(long, value_delimiter = ',')]
-    pub stores: Vec<Kind>,
+    stores: Vec<Kind>,
     /// The rows to measure [default: `load` to `ascending-range`, `scan` and `commit-64`]
     #[arg(long, value_delimiter = ',')]
     pub rows: Vec<Row>,
@@ -66,15 +72,20 @@ pub struct Args {
     /// How often a turn is tried while it has over 5 % steal time
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
     pub attempts: u64,
-    /// The duration of a turn, unless its row is one transaction [default: 5000, and 60000 for commits of 64]
+    /// The duration of a turn, unless its row is one transaction [default: 5000; 60000 for commits of 64; 20000 for
+    /// commits of 1 MiB, and for the writer that is killed]
     #[arg(long, value_parser = value_parser!(u64).range(1..))]
     pub milliseconds: Option<u64>,
-    /// In a store that defers work, commits of 64 or 1,000 keys also run until they have written this many keys
-    #[arg(long, default_value_t = 3_000_000)]
-    pub steady_keys: u64,
+    /// In a store that defers work, commits of several keys also run until they have written this many keys [default:
+    /// 3000000, or 2 GiB if that is less]
+    #[arg(long)]
+    steady_keys: Option<u64>,
     /// Limit the memory of each turn with a cgroup, including the page cache. Needs root and cgroup v1
     #[arg(long, value_parser = value_parser!(u64).range(64..1 << 30))]
     memory_mib: Option<u64>,
+    /// The memory for writes: Graven's `Options::memory_bytes`. A tuned LSM tree's memtable gets a quarter of it
+    #[arg(long, value_parser = value_parser!(u64).range(4..1 << 30))]
+    write_memory_mib: Option<u64>,
     /// Keep the directories for a later run. The last row runs on a copy if it adds or deletes keys, or compacts
     #[arg(long)]
     pub keep: bool,
@@ -124,14 +135,35 @@ impl Args {
         self.memory_mib.map(|mib| mib << 20)
     }
 
-    pub fn settings(&self) -> Settings {
-        Settings { memory_bytes: self.memory_bytes(), compresses: self.compressible }
+    pub fn settings(&self, dataset: Dataset) -> Settings {
+        let write_memory_bytes = self.write_memory_mib.map(|mib| mib << 20);
+        Settings {
+            memory_bytes: self.memory_bytes(),
+            write_memory_bytes,
+            memtable_bytes: stores::memtable_bytes(self.memory_bytes(), write_memory_bytes),
+            compresses: self.compressible,
+            has_large_values: self.data(dataset).has_large_values(),
+        }
+    }
+
+    pub fn stores(&self) -> Vec<Kind> {
+        let mut kinds = chosen(&self.stores);
+        kinds.retain(|kind| *kind != Kind::GravenNoReadBack || self.stores.contains(kind));
+        kinds
+    }
+
+    /// The two settings of a store differ in how it writes, so by default only one of them has a turn at reads.
+    pub fn has_turn(&self, kind: Kind, row: Row) -> bool {
+        row.writes() || kind.tuning() != Some(Tuning::Default) || self.stores.contains(&kind)
+    }
+
+    pub fn steady_keys(&self, dataset: Dataset) -> u64 {
+        self.steady_keys.unwrap_or(STEADY_KEYS.min(STEADY_BYTES / self.data(dataset).pair_bytes() as u64))
     }
 
     /// Whether the memory limit holds twice the keys and values, which is about the largest store's size.
     pub fn fits_in_memory(&self, dataset: Dataset, keys: u64) -> bool {
-        let data = self.data(dataset);
-        self.memory_bytes().is_none_or(|limit| keys <= limit / 2 / (data.key_bytes + data.value_bytes) as u64)
+        self.memory_bytes().is_none_or(|limit| keys <= limit / 2 / self.data(dataset).pair_bytes() as u64)
     }
 }
 

@@ -7,12 +7,13 @@ use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
 use crate::agreement::Agreement;
-use crate::arguments::{Args, chosen};
+use crate::arguments::Args;
 use crate::cgroup::Cgroup;
 use crate::data::{Checksum, Dataset};
 use crate::directory::{Directory, Stage};
 use crate::report::{Figure, Figures, Report};
 use crate::rows::Row;
+use crate::stores::print_versions;
 use crate::table::{Line, MAX_STEAL_PERCENT, Table, rounded};
 use crate::turn::{Purpose, Turn};
 use crate::{files, plot};
@@ -24,13 +25,18 @@ pub fn run(args: &Args) -> Result<()> {
     let mut comparison =
         Comparison { args, table: Table::default(), contents: BTreeMap::new(), reads: BTreeMap::new() };
     let mut failures = 0;
+    let kinds = args.stores();
+    print_versions(&kinds)?;
     for (dataset, keys) in sizes(args) {
-        let lines = lines(args, dataset, keys);
-        let kinds = chosen(&args.stores);
         for round in 0..if args.prepare { 1 } else { args.rounds } {
             // Each round starts with another store.
             for &kind in kinds.iter().cycle().skip(round as usize).take(kinds.len()) {
-                let directory = Directory::new(&args.dir, kind, args.data(dataset), keys);
+                let mut lines = lines(args, dataset, keys);
+                lines.retain(|line| args.has_turn(kind, line.row));
+                if lines.is_empty() {
+                    continue;
+                }
+                let directory = Directory::new(args, kind, dataset, keys);
                 if let Err(error) = comparison.run_store(&directory, &lines, round) {
                     eprintln!("{} failed: {error:#}", kind.name());
                     failures += 1;
@@ -54,7 +60,7 @@ pub fn run(args: &Args) -> Result<()> {
 fn sizes(args: &Args) -> Vec<(Dataset, u64)> {
     let datasets: BTreeSet<_> = rows(args).map(Row::dataset).collect();
     if args.keys.is_empty() {
-        return datasets.into_iter().map(|dataset| (dataset, dataset.default_keys())).collect();
+        return datasets.into_iter().map(|dataset| (dataset, args.data(dataset).default_keys())).collect();
     }
     args.keys.iter().flat_map(|&keys| datasets.iter().map(move |&dataset| (dataset, keys))).collect()
 }
@@ -157,6 +163,10 @@ impl Comparison<'_> {
             // The limit counts only the pages that the cgroup's own process has read.
             files::evict(&turn.path)?;
         }
+        if line.row == Row::OpenAfterKill {
+            let contents = directory.kill_writer(&turn)?.contents;
+            self.check_contents(directory, before, contents)?;
+        }
         let mut report = directory.run(&turn, after)?;
         if line.row == Row::Compact {
             // A store that defers no work has spent that time on freeing its memory.
@@ -166,8 +176,10 @@ impl Comparison<'_> {
         }
         self.check_contents(directory, before, report.contents)?;
 
-        // A turn checks its new keys itself, and the next turn reads the store anyway.
-        let is_checked = after == Stage::Grown || next.map(Row::stage_before) == Some(after);
+        // A turn checks its new keys or a recovered store itself, and the next turn reads the store anyway.
+        let is_checked = after == Stage::Grown
+            || line.row == Row::OpenAfterKill
+            || next.map(Row::stage_before) == Some(after);
         if line.row.writes() && !is_checked {
             let contents = directory.turn(Purpose::Check, line.row).run_in_new_process()?.contents;
             self.check_contents(directory, after, contents)?;

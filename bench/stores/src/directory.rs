@@ -1,12 +1,13 @@
 //! The directory of one store with one dataset, which later rows and later runs can reuse.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::ValueEnum;
 
-use crate::arguments::name;
+use crate::arguments::{Args, name};
+use crate::cgroup::Cgroup;
 use crate::data::{Data, Dataset};
 use crate::files;
 use crate::report::{Figure, Report};
@@ -28,6 +29,8 @@ pub enum Stage {
     Compacted,
     /// Compacted without a deletion before.
     Maintained,
+    /// Each key was updated once, in random order.
+    Aged,
     /// Updated, with or without maintenance before.
     Overwritten,
 }
@@ -37,7 +40,7 @@ impl Stage {
     pub fn keys(self, loaded: u64) -> u64 {
         match self {
             Stage::Empty => 0,
-            Stage::Loaded | Stage::Grown | Stage::Maintained | Stage::Overwritten => loaded,
+            Stage::Loaded | Stage::Grown | Stage::Maintained | Stage::Aged | Stage::Overwritten => loaded,
             Stage::Halved => loaded.div_ceil(2),
             Stage::Quartered => loaded.div_ceil(4),
             Stage::Popped | Stage::Compacted => loaded.div_ceil(4) - loaded / 10,
@@ -49,15 +52,21 @@ pub struct Directory {
     pub kind: Kind,
     pub data: Data,
     pub keys: u64,
+    /// The memory limit of the turns that only prepare a row.
+    preparation_bytes: Option<u64>,
     path: PathBuf,
 }
 
 impl Directory {
-    pub fn new(parent: &Path, kind: Kind, data: Data, keys: u64) -> Directory {
-        let Data { dataset, key_bytes, value_bytes, is_compressible } = data;
+    pub fn new(args: &Args, kind: Kind, dataset: Dataset, keys: u64) -> Directory {
+        let data = args.data(dataset);
+        let Data { key_bytes, value_bytes, is_compressible, .. } = data;
         let values = if is_compressible { "-json" } else { "" };
-        let name = format!("{}-{}-{keys}-{key_bytes}-{value_bytes}{values}", name(&kind), name(&dataset));
-        Directory { kind, data, keys, path: parent.join(name) }
+        let layout = kind.layout_suffix(args.settings(dataset));
+        let name =
+            format!("{}-{}-{keys}-{key_bytes}-{value_bytes}{values}{layout}", name(&kind), name(&dataset));
+        let preparation_bytes = args.memory_bytes().filter(|_| kind.is_graven());
+        Directory { kind, data, keys, preparation_bytes, path: args.dir.join(name) }
     }
 
     pub fn turn(&self, purpose: Purpose, row: Row) -> Turn {
@@ -90,8 +99,10 @@ impl Directory {
             Stage::Popped => (Stage::Quartered, Row::Pop),
             Stage::Compacted => (Stage::Popped, Row::Compact),
             Stage::Maintained => (Stage::Loaded, Row::Compact),
+            Stage::Aged => (Stage::Loaded, Row::Age),
         };
         self.prepare(before)?;
+        let _cgroup = self.preparation_bytes.map(Cgroup::create).transpose()?;
         let (_, time) = timed(|| self.run(&self.turn(Purpose::Prepare, row), wanted))?;
         eprintln!("prepared {} as {} in {time:.0?}", self.path.display(), name(&wanted));
         Ok(())
@@ -109,6 +120,13 @@ impl Directory {
         }
         self.set_stage(Some(after))?;
         Ok(report)
+    }
+
+    /// Kills a process while it commits, and returns what it has read before. The directory has no stage until the
+    /// next turn has removed that process's extra key.
+    pub fn kill_writer(&self, turn: &Turn) -> Result<Report> {
+        self.set_stage(None)?;
+        Turn { purpose: Purpose::WriteUntilKilled, ..turn.clone() }.run_and_kill()
     }
 
     /// The time of the work that all deletions since the load have deferred.

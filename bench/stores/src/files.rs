@@ -20,14 +20,13 @@ pub fn disk_bytes(path: &Path) -> Result<u64> {
     Ok(bytes)
 }
 
-/// What all processes have written to the block device of `path`, if it has one. The counter of a process is too high
-/// for small writes: it counts the whole folio, which may have 2 MiB.
-pub fn device_written_bytes(path: &Path) -> Option<u64> {
+/// The bytes that all processes have read from the block device of `path`, and written to it, if it has one.
+pub fn device_bytes(path: &Path) -> Option<(u64, u64)> {
     let device = fs::metadata(path).ok()?.dev();
     let counters =
         fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device))).ok()?;
-    let sectors: u64 = counters.split_whitespace().nth(6)?.parse().ok()?;
-    Some(sectors * 512)
+    let sectors = |column| counters.split_whitespace().nth(column)?.parse::<u64>().ok();
+    Some((sectors(2)? * 512, sectors(6)? * 512))
 }
 
 pub fn free_bytes(path: &Path) -> Result<u64> {

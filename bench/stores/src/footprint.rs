@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use crate::data;
 use crate::files::disk_bytes;
-use crate::stores::{Kind, LOAD_BATCH, Settings, Store};
+use crate::stores::{Kind, LOAD_BATCH, Settings, Store, print_versions};
 use crate::table::median;
 
 const KEYS: u64 = 1_000_000;
@@ -35,6 +35,7 @@ type Figure = (&'static str, f64);
 pub fn print(parent: &Path, kinds: &[Kind], cases: &[Case], duration: Option<Duration>) -> Result<()> {
     let duration = duration.unwrap_or(IDLE_DURATION);
     fs::create_dir_all(parent)?;
+    print_versions(kinds)?;
     let names: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
     println!("| | {} |\n|---|{}", names.join(" | "), "---:|".repeat(names.len()));
     for case in cases {
@@ -103,7 +104,7 @@ fn size(kind: Kind, parent: &Path) -> Result<Vec<Figure>> {
     };
     Ok(vec![
         ("a million small keys, loaded in order: MiB", mebibytes((0..KEYS).collect())?),
-        ("the same, loaded in random order: MiB", mebibytes(data::shuffled((0..KEYS).collect()))?),
+        ("the same, loaded in random order: MiB", mebibytes(data::shuffled_numbers(KEYS).collect())?),
     ])
 }
 

@@ -19,6 +19,7 @@ mod directory;
 mod files;
 mod footprint;
 mod goals;
+mod measurement;
 mod plot;
 mod report;
 mod rows;
@@ -43,7 +44,7 @@ fn main() -> Result<()> {
     }
     if let Some(cases) = &args.footprint {
         let duration = args.milliseconds.map(Duration::from_millis);
-        return footprint::print(&args.dir, &chosen(&args.stores), &chosen(cases), duration);
+        return footprint::print(&args.dir, &args.stores(), &chosen(cases), duration);
     }
     if let Some(cases) = &args.goals {
         return goals::print(&args.dir, &chosen(cases), &args.keys);

@@ -29,6 +29,7 @@ text { fill: var(--text) }
 polyline { fill: none; stroke: currentColor; stroke-width: 1.5 }
 circle { fill: currentColor }
 .Graven { color: #2f81f7; } .Graven polyline { stroke-width: 3 }
+.Graven-no-read-back { color: #2f81f7; stroke-dasharray: 4 4 }
 .LMDB { color: #d9730d }
 .redb { color: #1a9e77; stroke-dasharray: 7 3 }
 .fjall { color: #c965a8; stroke-dasharray: 2 3 }

@@ -14,12 +14,19 @@ use crate::data::Checksum;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Figure {
     Rate,
+    /// Only for large values.
+    Throughput,
     Time,
+    FlushTime,
     DeferredTime,
     /// Of the deletions before a compaction.
     EarlierDeferredTime,
     Cpu,
     Written,
+    WrittenPerByte,
+    Read,
+    ReadPerByte,
+    ReadPerLookup,
     Anonymous,
     Resident,
     LongestCommit,
@@ -32,11 +39,17 @@ impl Figure {
     pub fn unit(self) -> &'static str {
         match self {
             Figure::Rate => "thousand keys a second",
+            Figure::Throughput => "MiB of values a second",
             Figure::Time => "seconds",
+            Figure::FlushTime => "seconds to flush or close",
             Figure::DeferredTime => "seconds of deferred work",
             Figure::EarlierDeferredTime => "seconds deferred by the deletions",
             Figure::Cpu => "us of CPU a key",
             Figure::Written => "bytes written a key",
+            Figure::WrittenPerByte => "bytes written a byte of a value",
+            Figure::Read => "bytes read a key",
+            Figure::ReadPerByte => "bytes read a byte of a value",
+            Figure::ReadPerLookup => "KB read a get or range",
             Figure::Anonymous => "MiB anonymous at the peak",
             Figure::Resident => "MiB with mapped files",
             Figure::LongestCommit => "ms for the longest commit",

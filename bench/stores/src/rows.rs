@@ -37,9 +37,23 @@ pub enum Row {
     AscendingRange,
     /// Random gets after `ascending-load`, which is the fastest way to a very large store
     AscendingGet,
+    /// The same with 64 keys in each call. A store without such a call uses its gets
+    AscendingGetMany,
+    /// Only prepares the next rows: one update of each key, in random order
+    #[value(hide = true)]
+    Age,
+    /// Ranges of --range-keys after `ascending-load` and one update of each key, in random order
+    AgedRange,
+    /// Random gets in that store
+    AgedGet,
     /// Commits of 64 random updates after `ascending-load`
     #[value(name = "ascending-commit-64")]
     AscendingCommit64,
+    /// Two threads commit about 1 MiB of random updates at a time, after `ascending-load`
+    #[value(name = "ascending-commit-1mib")]
+    AscendingCommit1Mib,
+    /// Opening after the process of `ascending-commit-64` is killed. The rate counts all keys of the store
+    OpenAfterKill,
 
     /// Random gets. This row and all below have pods' names as keys, loaded in many commits
     Get,
@@ -89,7 +103,13 @@ impl Row {
             Row::AscendingLoad => "a load of ascending keys, in one transaction".into(),
             Row::AscendingRange => format!("ranges of {range_keys}, after a load of ascending keys"),
             Row::AscendingGet => "random gets, after a load of ascending keys".into(),
+            Row::AscendingGetMany => "random gets, 64 at a time, after a load of ascending keys".into(),
+            Row::Age => "one update of each key, in random order".into(),
+            Row::AgedRange => format!("ranges of {range_keys}, after random updates"),
+            Row::AgedGet => "random gets, after random updates".into(),
             Row::AscendingCommit64 => "commits of 64 updates, after a load of ascending keys".into(),
+            Row::AscendingCommit1Mib => "2 threads, commits of 1 MiB, after a load of ascending keys".into(),
+            Row::OpenAfterKill => "opening after a kill".into(),
             Row::Get => "random gets, after a load in many commits".into(),
             Row::Scan => format!("ranges of {range_keys}, after a load in many commits"),
             Row::Scan100 => "scans of 100".into(),
@@ -115,14 +135,15 @@ impl Row {
 
     /// Whether the row runs once for each value of `--range-keys`.
     pub fn has_range_keys(self) -> bool {
-        matches!(self, Row::Range | Row::TransactionRange | Row::AscendingRange | Row::Scan)
+        matches!(self, Row::Range | Row::TransactionRange | Row::AscendingRange | Row::AgedRange | Row::Scan)
     }
 
     pub fn stage_before(self) -> Stage {
         match self {
             Row::Load | Row::AscendingLoad => Stage::Empty,
             Row::LoadedGet | Row::Range | Row::TransactionRange => Stage::Loaded,
-            Row::AscendingRange | Row::AscendingGet => Stage::Loaded,
+            Row::AscendingRange | Row::AscendingGet | Row::AscendingGetMany | Row::Age => Stage::Loaded,
+            Row::AgedRange | Row::AgedGet => Stage::Aged,
             Row::Insert1000 | Row::Insert1 | Row::DeleteRandom => Stage::Loaded,
             Row::DeleteAlternate => Stage::Halved,
             Row::Pop => Stage::Quartered,
@@ -130,6 +151,7 @@ impl Row {
             Row::Get | Row::Scan | Row::Scan100 | Row::Scan10000 => Stage::Loaded,
             Row::MaintainedGet | Row::MaintainedScan100 | Row::MaintainedScan10000 => Stage::Maintained,
             Row::Commit1 | Row::Commit64 | Row::AscendingCommit64 => Stage::Overwritten,
+            Row::AscendingCommit1Mib | Row::OpenAfterKill => Stage::Overwritten,
             Row::Threads64 | Row::Transactions32 | Row::HotTransactions32 => Stage::Overwritten,
         }
     }
@@ -142,6 +164,7 @@ impl Row {
             Row::DeleteAlternate => Stage::Quartered,
             Row::Pop => Stage::Popped,
             Row::Compact => Stage::Compacted,
+            Row::Age => Stage::Aged,
             _ => self.stage_before(),
         }
     }
@@ -150,8 +173,24 @@ impl Row {
         self.stage_after() != self.stage_before() || self.stage_before() == Stage::Overwritten
     }
 
+    pub fn has_many_commits(self) -> bool {
+        matches!(self.stage_after(), Stage::Grown | Stage::Overwritten) && self != Row::OpenAfterKill
+    }
+
+    /// Whether the row gets or puts the value of each key that it counts.
+    pub fn transfers_values(self) -> bool {
+        !matches!(
+            self,
+            Row::DeleteRandom | Row::DeleteAlternate | Row::Pop | Row::Compact | Row::OpenAfterKill
+        )
+    }
+
     /// A row of one transaction ignores it.
     pub fn default_duration(self) -> Duration {
-        Duration::from_secs(if matches!(self, Row::Commit64 | Row::AscendingCommit64) { 60 } else { 5 })
+        Duration::from_secs(match self {
+            Row::Commit64 | Row::AscendingCommit64 => 60,
+            Row::AscendingCommit1Mib | Row::OpenAfterKill => 20,
+            _ => 5,
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! The figures of all turns, as Markdown tables.
+//! The figures of all turns, as Markdown tables. A store with two settings has one column, in which each line has the
+//! figures of the setting with the higher rate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,7 @@ impl Line {
 pub struct Table {
     /// The figures of each round.
     results: BTreeMap<Line, BTreeMap<Kind, Vec<Figures>>>,
-    /// The stores that lack a result in at least one round.
+    /// The columns that lack a result in at least one round.
     failures: BTreeMap<Line, BTreeSet<Kind>>,
 }
 
@@ -46,7 +47,7 @@ impl Table {
     }
 
     pub fn add_failure(&mut self, line: Line, kind: Kind) {
-        self.failures.entry(line).or_default().insert(kind);
+        self.failures.entry(line).or_default().insert(kind.column());
     }
 
     /// Prints the medians: the rates, and then a table for each cost.
@@ -61,14 +62,14 @@ impl Table {
         self.results.keys()
     }
 
+    /// One for each column.
     pub fn kinds(&self) -> BTreeSet<Kind> {
         let failed = self.failures.values().flatten();
-        self.results.values().flat_map(BTreeMap::keys).chain(failed).copied().collect()
+        self.results.values().flat_map(BTreeMap::keys).chain(failed).map(|kind| kind.column()).collect()
     }
 
-    pub fn median(&self, line: &Line, kind: Kind, figure: Figure) -> Option<f64> {
-        let values: Vec<_> = self.values(line, kind, figure).collect();
-        (!values.is_empty()).then(|| median(&values))
+    pub fn median(&self, line: &Line, column: Kind, figure: Figure) -> Option<f64> {
+        self.median_of(line, self.fastest(line, column)?, figure)
     }
 
     fn print_figure(&self, figure: Figure) {
@@ -81,9 +82,10 @@ impl Table {
         if lines.is_empty() {
             return;
         }
-        let has_ratio = figure == Figure::Rate && kinds.len() > 1;
-        let mut columns: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
-        columns.extend(has_ratio.then_some("Graven / best other"));
+        let has_ratios = figure == Figure::Rate && kinds.iter().any(|kind| !kind.is_graven());
+        let compared: Vec<_> = kinds.iter().copied().filter(|kind| has_ratios && kind.is_graven()).collect();
+        let mut columns: Vec<_> = kinds.iter().map(|kind| kind.name().to_owned()).collect();
+        columns.extend(compared.iter().map(|kind| format!("{} / best other", kind.name())));
         println!("| {} | keys | {} |", figure.unit(), columns.join(" | "));
         println!("|---|---|{}", "---:|".repeat(columns.len()));
         let mut has_mark = false;
@@ -94,18 +96,22 @@ impl Table {
                     cells.push("failed".to_owned());
                     continue;
                 }
-                let mut cell = self.median(line, kind, figure).map(rounded).unwrap_or_default();
+                let fastest = self.fastest(line, kind).unwrap_or(kind);
+                let mut cell = self.median_of(line, fastest, figure).map(rounded).unwrap_or_default();
+                if let Some(tuning) = fastest.tuning().filter(|_| !cell.is_empty()) {
+                    cell += &format!(" ({})", tuning.name());
+                }
                 let is_disturbed =
-                    self.values(line, kind, Figure::Steal).any(|steal| steal > MAX_STEAL_PERCENT);
+                    self.values(line, fastest, Figure::Steal).any(|steal| steal > MAX_STEAL_PERCENT);
                 if figure == Figure::Rate && is_disturbed {
                     cell += " (!)";
                     has_mark = true;
                 }
                 cells.push(cell);
             }
-            cells.extend(
-                has_ratio.then(|| self.ratio(line).map(|ratio| format!("{ratio:.2}")).unwrap_or_default()),
-            );
+            for &kind in &compared {
+                cells.push(self.ratio(line, kind).map(|ratio| format!("{ratio:.2}")).unwrap_or_default());
+            }
             println!("| {} | {} | {} |", line.title(), line.size(), cells.join(" | "));
         }
         if has_mark {
@@ -117,13 +123,25 @@ impl Table {
     }
 
     /// A line with a failure has no ratio, because the store that failed may be the best.
-    fn ratio(&self, line: &Line) -> Option<f64> {
+    fn ratio(&self, line: &Line, graven: Kind) -> Option<f64> {
         if self.failures.contains_key(line) {
             return None;
         }
-        let others = self.kinds().into_iter().filter(|&kind| kind != Kind::Graven);
+        let others = self.kinds().into_iter().filter(|kind| !kind.is_graven());
         let best = others.filter_map(|kind| self.median(line, kind, Figure::Rate)).reduce(f64::max)?;
-        Some(self.median(line, Kind::Graven, Figure::Rate)? / best)
+        Some(self.median(line, graven, Figure::Rate)? / best)
+    }
+
+    /// The setting of a column's store that has the highest rate.
+    fn fastest(&self, line: &Line, column: Kind) -> Option<Kind> {
+        let kinds = self.results.get(line)?.keys().filter(|kind| kind.column() == column);
+        let rates = kinds.filter_map(|&kind| Some((kind, self.median_of(line, kind, Figure::Rate)?)));
+        rates.max_by(|a, b| a.1.total_cmp(&b.1)).map(|(kind, _)| kind)
+    }
+
+    fn median_of(&self, line: &Line, kind: Kind, figure: Figure) -> Option<f64> {
+        let values: Vec<_> = self.values(line, kind, figure).collect();
+        (!values.is_empty()).then(|| median(&values))
     }
 
     fn values(&self, line: &Line, kind: Kind, figure: Figure) -> impl Iterator<Item = f64> {

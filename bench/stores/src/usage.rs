@@ -1,11 +1,14 @@
 //! Measures what this process uses during one operation, and the machine's steal time.
 
+use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use rustix::time::{ClockId, clock_gettime};
+
+use crate::files::device_bytes;
 
 /// The pause between two samples of the memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
@@ -20,6 +23,7 @@ pub struct Usage {
     pub resident_bytes: u64,
     /// As the kernel counts them for a block device. On tmpfs there are none.
     pub written_bytes: u64,
+    pub read_bytes: u64,
 }
 
 impl Usage {
@@ -31,15 +35,29 @@ impl Usage {
             resident_kib = resident_kib.max(number_after("VmRSS:", &status)?);
             Ok(())
         };
-        let (written_before, cpu_before) = (written_bytes()?, cpu_time()?);
+        let ((read_before, written_before), cpu_before) = (process_bytes()?, cpu_time()?);
         let (value, time) = repeat_during(SAMPLE_INTERVAL, sample, || timed(operation))?;
+        let (read, written) = process_bytes()?;
         let usage = Usage {
             time,
             cpu_time: cpu_time()? - cpu_before,
             anonymous_bytes: anonymous_kib << 10,
             resident_bytes: resident_kib << 10,
-            written_bytes: written_bytes()? - written_before,
+            written_bytes: written - written_before,
+            read_bytes: read - read_before,
         };
+        Ok((value, usage))
+    }
+
+    /// Like `of`, but counts the bytes of the whole block device of `path`, if it has one. The counter of a process is
+    /// too high for small writes: it counts the whole folio, which may have 2 MiB.
+    pub fn with_device<T>(path: &Path, operation: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
+        let before = device_bytes(path);
+        let (value, mut usage) = Usage::of(operation)?;
+        if let Some(((read_before, written_before), (read, written))) = before.zip(device_bytes(path)) {
+            usage.read_bytes = read - read_before;
+            usage.written_bytes = written - written_before;
+        }
         Ok((value, usage))
     }
 }
@@ -97,8 +115,10 @@ fn cpu_time() -> Result<Duration> {
     Ok(clock_gettime(ClockId::ProcessCPUTime).try_into()?)
 }
 
-fn written_bytes() -> Result<u64> {
-    number_after("write_bytes:", &read("/proc/self/io")?)
+/// The bytes that this process has read from block devices, and written to them.
+fn process_bytes() -> Result<(u64, u64)> {
+    let counters = read("/proc/self/io")?;
+    Ok((number_after("read_bytes:", &counters)?, number_after("write_bytes:", &counters)?))
 }
 
 fn read(path: &str) -> Result<String> {

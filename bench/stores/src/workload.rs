@@ -13,6 +13,9 @@ use crate::usage::timed;
 /// About as many keys are read in one read transaction.
 const KEYS_PER_READ: usize = 10_000;
 const GETS_PER_READ: usize = 1000;
+const LARGE_COMMIT_BYTES: usize = 1 << 20;
+/// A store that defers no work writes most of its pages again in each commit of random updates, so it ages in few.
+const AGING_COMMIT_BYTES: usize = 256 << 20;
 
 #[derive(Clone, Copy)]
 pub struct Workload {
@@ -22,7 +25,8 @@ pub struct Workload {
     pub range_keys: usize,
     pub seed: u64,
     pub duration: Duration,
-    /// A row of large commits also runs until it has written this many keys.
+    pub defers_work: bool,
+    /// If the store defers work, a row of large commits also runs until it has written this many keys.
     pub steady_keys: u64,
 }
 
@@ -30,6 +34,8 @@ pub struct Workload {
 pub struct Outcome {
     /// How many keys were read, written, deleted, or kept by a compaction.
     pub keys: u64,
+    /// How many gets or ranges a row of reads has made.
+    pub lookups: u64,
     pub time: Duration,
     /// From the beginning of a transaction until it is durable.
     pub longest_commit: Option<Duration>,
@@ -67,8 +73,11 @@ impl Workload {
                 Ok(Outcome { keys: row.stage_after().keys(self.keys), time, ..Outcome::default() })
             }
 
-            Row::LoadedGet | Row::AscendingGet | Row::Get | Row::MaintainedGet => self.gets(store),
-            Row::Range | Row::AscendingRange | Row::Scan => scan(self.range_keys),
+            Row::LoadedGet | Row::AscendingGet | Row::AgedGet | Row::Get | Row::MaintainedGet => {
+                self.gets(store)
+            }
+            Row::AscendingGetMany => self.read(GETS_PER_READ, |keys| store.get_many(keys)),
+            Row::Range | Row::AscendingRange | Row::AgedRange | Row::Scan => scan(self.range_keys),
             Row::Scan100 | Row::MaintainedScan100 => scan(100),
             Row::Scan10000 | Row::MaintainedScan10000 => scan(10_000),
             Row::TransactionRange => {
@@ -78,7 +87,13 @@ impl Workload {
             Row::Insert1000 => self.write(1, 1000, Keys::New, commit),
             Row::Insert1 => self.write(1, 1, Keys::New, commit),
             Row::Commit1 => self.write(1, 1, Keys::Existing, commit),
-            Row::Commit64 | Row::AscendingCommit64 => self.write(1, 64, Keys::Existing, commit),
+            Row::Commit64 | Row::AscendingCommit64 | Row::OpenAfterKill => {
+                self.write(1, 64, Keys::Existing, commit)
+            }
+            Row::AscendingCommit1Mib => {
+                self.write(2, self.pairs_in(LARGE_COMMIT_BYTES) as u64, Keys::Existing, commit)
+            }
+            Row::Age => self.age(store),
             Row::Threads64 => self.write(64, 1, Keys::Existing, commit),
             Row::Transactions32 => self.write(32, 1, Keys::Existing, update),
             Row::HotTransactions32 => Workload { keys: 1, ..self }.write(32, 1, Keys::Existing, update),
@@ -87,6 +102,21 @@ impl Workload {
 
     pub fn gets(self, store: &dyn Store) -> Result<Outcome> {
         self.read(GETS_PER_READ, |keys| store.get(keys))
+    }
+
+    fn age(self, store: &dyn Store) -> Result<Outcome> {
+        let puts = self.pairs_in(if self.defers_work { LARGE_COMMIT_BYTES } else { AGING_COMMIT_BYTES });
+        let mut numbers = data::shuffled_numbers(self.keys);
+        let start = Instant::now();
+        for _ in 0..self.keys.div_ceil(puts as u64) {
+            let pairs: Vec<_> = numbers.by_ref().take(puts).map(|number| self.data.pair(number)).collect();
+            store.commit(&data::slices(&pairs))?;
+        }
+        Ok(Outcome { keys: self.keys, time: start.elapsed(), ..Outcome::default() })
+    }
+
+    fn pairs_in(self, bytes: usize) -> usize {
+        bytes.div_ceil(self.data.pair_bytes())
     }
 
     fn ranges(self, length: usize, read: impl Fn(&[Vec<u8>]) -> Result<Checksum>) -> Result<Outcome> {
@@ -101,6 +131,7 @@ impl Workload {
             let keys: Vec<_> = numbers.by_ref().take(group).map(|number| self.data.key(number)).collect();
             let (checksum, time) = timed(|| read(&keys))?;
             outcome.keys += checksum.values;
+            outcome.lookups += group as u64;
             outcome.time += time;
             outcome.checksums.push(checksum);
         }
@@ -116,7 +147,7 @@ impl Workload {
         write: impl Fn(&[(&[u8], &[u8])]) -> Result<()> + Sync,
     ) -> Result<Outcome> {
         // Commits of one key would take many minutes to get that far.
-        let min_keys = if puts > 1 { self.steady_keys } else { 0 };
+        let min_keys = if puts > 1 && self.defers_work { self.steady_keys } else { 0 };
         let (start, written) = (Instant::now(), AtomicU64::new(0));
         let writer = |thread: u64| -> Result<Duration> {
             let mut random = data::random_numbers(self.seed * threads + thread, self.keys);
@@ -147,7 +178,7 @@ impl Workload {
             keys: written.into_inner(),
             time: start.elapsed(),
             longest_commit,
-            checksums: Vec::new(),
+            ..Outcome::default()
         })
     }
 }
@@ -155,5 +186,11 @@ impl Workload {
 /// Times one transaction that changes `keys` keys, and that returns the checksum of its reads if it has any.
 fn transaction(keys: u64, run: impl FnOnce() -> Result<Option<Checksum>>) -> Result<Outcome> {
     let (checksum, time) = timed(run)?;
-    Ok(Outcome { keys, time, longest_commit: Some(time), checksums: checksum.into_iter().collect() })
+    Ok(Outcome {
+        keys,
+        lookups: 0,
+        time,
+        longest_commit: Some(time),
+        checksums: checksum.into_iter().collect(),
+    })
 }

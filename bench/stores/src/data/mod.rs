@@ -11,6 +11,8 @@ pub use checksum::Checksum;
 
 /// The first eight bytes make a key unique.
 pub const MIN_KEY_BYTES: usize = 8;
+/// From this size on, a tuned LSM tree keeps values in separate files, and the tables also have MiB a second.
+pub const LARGE_VALUE_BYTES: usize = 4 << 10;
 const POD_KEY: &[u8; 48] = b"/registry/pods/ns-000/pod-0000000000000000000000";
 
 /// How a store is filled.
@@ -25,10 +27,6 @@ pub enum Dataset {
 }
 
 impl Dataset {
-    pub fn default_keys(self) -> u64 {
-        if self == Dataset::Pods { 10_000_000 } else { 5_000_000 }
-    }
-
     pub fn default_data(self) -> Data {
         let (key_bytes, value_bytes) = if self == Dataset::Pods { (POD_KEY.len(), 256) } else { (24, 150) };
         Data { dataset: self, key_bytes, value_bytes, is_compressible: false }
@@ -45,6 +43,22 @@ pub struct Data {
 }
 
 impl Data {
+    pub fn default_keys(self) -> u64 {
+        match self.dataset {
+            _ if self.has_large_values() => (2 << 30) / self.value_bytes as u64,
+            Dataset::Pods => 10_000_000,
+            Dataset::Random | Dataset::Ascending => 5_000_000,
+        }
+    }
+
+    pub fn has_large_values(self) -> bool {
+        self.value_bytes >= LARGE_VALUE_BYTES
+    }
+
+    pub fn pair_bytes(self) -> usize {
+        self.key_bytes + self.value_bytes
+    }
+
     pub fn key(self, number: u64) -> Vec<u8> {
         let mut key = vec![0; self.key_bytes];
         self.fill_key(&mut key, number);
@@ -109,7 +123,7 @@ impl Pairs {
     }
 
     pub fn pair_bytes(&self) -> usize {
-        self.data.key_bytes + self.data.value_bytes
+        self.data.pair_bytes()
     }
 
     /// Splits the pairs into parts of up to `length`.
@@ -159,9 +173,15 @@ pub fn slices(pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Vec<(&[u8], &[u
     pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect()
 }
 
-pub fn shuffled(mut numbers: Vec<u64>) -> Vec<u64> {
-    numbers.sort_unstable_by_key(|number| mix(*number));
-    numbers
+/// Each number below `keys` once, in random order. It needs no memory, which a turn may have little of.
+pub fn shuffled_numbers(keys: u64) -> impl Iterator<Item = u64> {
+    let end = keys.next_power_of_two();
+    // Both steps map the numbers below `end` one to one.
+    let scramble = move |number: u64| {
+        let product = number.wrapping_mul(0xbf58_476d_1ce4_e5b9) % end;
+        product ^ product >> (end.ilog2() / 2 + 1)
+    };
+    (0..end).map(move |number| scramble(scramble(scramble(number)))).filter(move |&number| number < keys)
 }
 
 /// An endless sequence of random numbers below `keys`.

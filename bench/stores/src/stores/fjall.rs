@@ -3,6 +3,8 @@
 //! It has a large cache, and Bloom filters by default. If the values compress, it uses LZ4 below its first two levels,
 //! which is its default too. Writes go into atomic batches, which cost less than its transactions. Ascending keys
 //! are ingested.
+//!
+//! Tuned, it also has a large memtable, journals to match, and separate files for large values.
 
 use std::ops::Bound;
 use std::path::Path;
@@ -11,12 +13,14 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use fjall::config::CompressionPolicy;
 use fjall::{
-    CompressionType, Iter, Keyspace, KeyspaceCreateOptions, OptimisticTxDatabase, OwnedWriteBatch,
-    PersistMode, Readable,
+    CompressionType, Iter, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, OptimisticTxDatabase,
+    OwnedWriteBatch, PersistMode, Readable,
 };
 
-use super::{Settings, Store};
+use super::{Settings, Store, Tuning};
 use crate::data::{Checksum, Pairs};
+
+const DEFAULT_JOURNAL_BYTES: u64 = 512 << 20;
 
 pub struct Fjall {
     keyspace: Keyspace,
@@ -26,12 +30,20 @@ pub struct Fjall {
 }
 
 impl Fjall {
-    pub fn open(dir: &Path, settings: Settings) -> Result<Fjall> {
+    pub fn open(dir: &Path, settings: Settings, tuning: Tuning) -> Result<Fjall> {
         let mut builder = OptimisticTxDatabase::builder(dir).cache_size(settings.cache_bytes());
         let mut options = KeyspaceCreateOptions::default();
         if !settings.compresses {
             builder = builder.journal_compression(CompressionType::None);
             options = options.data_block_compression_policy(CompressionPolicy::all(CompressionType::None));
+        }
+        if tuning == Tuning::Tuned {
+            // Full journals would force a flush before the memtable is full.
+            builder = builder.max_journaling_size(DEFAULT_JOURNAL_BYTES.max(4 * settings.memtable_bytes));
+            let compression = if settings.compresses { CompressionType::Lz4 } else { CompressionType::None };
+            let separation = KvSeparationOptions::default().compression(compression);
+            options = options.max_memtable_size(settings.memtable_bytes);
+            options = options.with_kv_separation(settings.has_large_values.then_some(separation));
         }
         let database = builder.open()?;
         Ok(Fjall { keyspace: database.inner().keyspace("keys", || options)?, database, settings })
@@ -148,6 +160,15 @@ impl Store for Fjall {
     fn maintain(&mut self) -> Result<()> {
         self.keyspace.rotate_memtable_and_wait()?;
         Ok(self.keyspace.major_compact()?)
+    }
+
+    fn flush(self: Box<Self>) -> Result<Option<Box<dyn Store>>> {
+        self.keyspace.rotate_memtable()?;
+        // `rotate_memtable_and_wait` does not wait for earlier memtables if the current one is empty.
+        while self.keyspace.sealed_memtable_count() > 0 {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(Some(self))
     }
 
     fn close(self: Box<Self>) -> Result<()> {

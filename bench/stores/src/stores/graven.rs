@@ -1,18 +1,29 @@
-//! Graven, through its library and with its default options. It finds a cgroup's memory limit by itself.
+//! Graven, through its library and with its default options, except for `--write-memory-mib`. It finds a cgroup's
+//! memory limit by itself.
 
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use graven::{Batch, Transaction};
+use graven::{Batch, Options, Transaction};
 
-use super::{Settings, Store};
+use super::{KEYS_PER_GET_MANY, Settings, Store};
 use crate::data::{Checksum, Pairs};
+
+/// A larger commit may exceed the limit of a batch, so it is a transaction.
+const MAX_BATCH_BYTES: usize = 60 << 20;
 
 pub struct Graven(graven::Store);
 
+pub fn options(settings: Settings) -> Options {
+    match settings.write_memory_bytes {
+        Some(bytes) => Options::new().memory_bytes(bytes as usize),
+        None => Options::new(),
+    }
+}
+
 impl Graven {
-    pub fn open(dir: &Path, _: Settings) -> Result<Graven> {
-        Ok(Graven(graven::Store::open(dir)?))
+    pub fn open(dir: &Path, options: &Options) -> Result<Graven> {
+        Ok(Graven(options.open(dir)?))
     }
 
     fn write<T>(&self, body: impl FnOnce(&mut Transaction) -> Result<T>) -> Result<T> {
@@ -28,6 +39,9 @@ impl Store for Graven {
         if let [(key, value)] = pairs {
             self.0.put(key, value)?;
             return Ok(());
+        }
+        if pairs.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_BATCH_BYTES {
+            return self.write(|txn| pairs.iter().try_for_each(|(key, value)| Ok(txn.put(key, value)?)));
         }
         let mut batch = Batch::new();
         for (key, value) in pairs {
@@ -87,6 +101,17 @@ impl Store for Graven {
         Ok(checksum)
     }
 
+    fn get_many(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
+        let (view, mut checksum) = (self.0.view()?, Checksum::default());
+        for keys in keys.chunks(KEYS_PER_GET_MANY) {
+            let values = keys.iter().map(|key| view.get(key)).collect::<graven::Result<Vec<_>>>()?;
+            for (key, value) in keys.iter().zip(values) {
+                checksum.add(key, value.context("a key is missing")?);
+            }
+        }
+        Ok(checksum)
+    }
+
     fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
         let (view, mut checksum) = (self.0.view()?, Checksum::default());
         for start in starts {
@@ -122,6 +147,12 @@ impl Store for Graven {
     fn maintain(&mut self) -> Result<()> {
         self.0.compact(self.0.revision()?)?;
         Ok(self.0.defragment()?)
+    }
+
+    /// Closing writes a checkpoint. The next opening resumes compaction and compression.
+    fn flush(self: Box<Self>) -> Result<Option<Box<dyn Store>>> {
+        self.0.close()?;
+        Ok(None)
     }
 
     /// Closing would leave compaction and compression unfinished, and their cost uncounted.

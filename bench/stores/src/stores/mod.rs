@@ -10,6 +10,7 @@ mod redb;
 #[cfg(feature = "rocksdb")]
 mod rocksdb;
 mod settings;
+mod versions;
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,9 +18,11 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::data::{Checksum, Pairs};
-pub use settings::Settings;
+pub use settings::{Settings, Tuning, memtable_bytes};
+pub use versions::print_versions;
 
 pub const LOAD_BATCH: usize = 10_000;
+const KEYS_PER_GET_MANY: usize = 64;
 
 /// Each write is one transaction, and is durable when its method returns.
 pub trait Store: Sync {
@@ -48,6 +51,11 @@ pub trait Store: Sync {
     /// Reads the value of each key, in one read transaction if the store has those.
     fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum>;
 
+    /// The same through the store's call for many keys, if it has one, with `KEYS_PER_GET_MANY` in each call.
+    fn get_many(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
+        self.get(keys)
+    }
+
     /// Reads up to `length` keys with their values from each start on.
     fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum>;
 
@@ -61,6 +69,14 @@ pub trait Store: Sync {
 
     /// Runs all maintenance that the store offers. Only `close` may follow.
     fn maintain(&mut self) -> Result<()>;
+
+    /// Writes all changes that only the log and the memory have to the store's main files, and waits for no compaction.
+    ///
+    /// A store closes for that, unless closing would also wait for a compaction or free a large read cache. Then it
+    /// returns itself, and `close` does the rest.
+    fn flush(self: Box<Self>) -> Result<Option<Box<dyn Store>>> {
+        Ok(None)
+    }
 
     /// Finishes the work that writes have deferred, and closes the store.
     fn close(self: Box<Self>) -> Result<()> {
@@ -87,10 +103,20 @@ pub enum Kind {
     Lmdb,
     #[cfg(feature = "redb")]
     Redb,
+    /// With a large memtable, and separate files for large values
     #[cfg(feature = "fjall")]
     Fjall,
+    /// With its default memtable
+    #[cfg(feature = "fjall")]
+    FjallDefault,
+    /// With large memtables, recycled logs, and separate files for large values
     #[cfg(feature = "rocksdb")]
     Rocksdb,
+    /// With its default memtables
+    #[cfg(feature = "rocksdb")]
+    RocksdbDefault,
+    /// Graven with `Options::read_back(false)`
+    GravenNoReadBack,
 }
 
 impl Kind {
@@ -103,37 +129,81 @@ impl Kind {
             Kind::Redb => "redb",
             #[cfg(feature = "fjall")]
             Kind::Fjall => "fjall",
+            #[cfg(feature = "fjall")]
+            Kind::FjallDefault => "fjall-default",
             #[cfg(feature = "rocksdb")]
             Kind::Rocksdb => "RocksDB",
+            #[cfg(feature = "rocksdb")]
+            Kind::RocksdbDefault => "RocksDB-default",
+            Kind::GravenNoReadBack => "Graven-no-read-back",
         }
+    }
+
+    pub fn is_graven(self) -> bool {
+        matches!(self, Kind::Graven | Kind::GravenNoReadBack)
+    }
+
+    /// Only an LSM tree has two settings.
+    pub fn tuning(self) -> Option<Tuning> {
+        match self {
+            #[cfg(feature = "fjall")]
+            Kind::Fjall => Some(Tuning::Tuned),
+            #[cfg(feature = "fjall")]
+            Kind::FjallDefault => Some(Tuning::Default),
+            #[cfg(feature = "rocksdb")]
+            Kind::Rocksdb => Some(Tuning::Tuned),
+            #[cfg(feature = "rocksdb")]
+            Kind::RocksdbDefault => Some(Tuning::Default),
+            _ => None,
+        }
+    }
+
+    /// The column of the tables, which both settings of a store share.
+    pub fn column(self) -> Kind {
+        match self {
+            #[cfg(feature = "fjall")]
+            Kind::FjallDefault => Kind::Fjall,
+            #[cfg(feature = "rocksdb")]
+            Kind::RocksdbDefault => Kind::Rocksdb,
+            _ => self,
+        }
+    }
+
+    /// The end of a directory's name, so that no run reuses files that another memory size has shaped.
+    pub fn layout_suffix(self, settings: Settings) -> String {
+        let bytes = match self {
+            // It arranges and compresses its file by whether that fits in memory.
+            Kind::Graven | Kind::GravenNoReadBack => settings.memory_bytes,
+            // It keeps the memtable size that it was created with.
+            #[cfg(feature = "fjall")]
+            Kind::Fjall => Some(settings.memtable_bytes),
+            #[allow(unreachable_patterns, reason = "the other stores are optional")]
+            _ => None,
+        };
+        bytes.map(|bytes| format!("-{}mib", bytes >> 20)).unwrap_or_default()
     }
 
     /// Whether commits leave work for later, so that their first seconds are faster than the steady rate.
     pub fn defers_work(self) -> bool {
-        match self {
-            Kind::Graven => true,
-            #[cfg(feature = "lmdb")]
-            Kind::Lmdb => false,
-            #[cfg(feature = "redb")]
-            Kind::Redb => false,
-            #[cfg(feature = "fjall")]
-            Kind::Fjall => true,
-            #[cfg(feature = "rocksdb")]
-            Kind::Rocksdb => true,
-        }
+        self.is_graven() || self.tuning().is_some()
     }
 
     pub fn open(self, dir: &Path, settings: Settings) -> Result<Box<dyn Store>> {
         Ok(match self {
-            Kind::Graven => Box::new(graven::Graven::open(dir, settings)?),
+            Kind::Graven => Box::new(graven::Graven::open(dir, &graven::options(settings))?),
+            Kind::GravenNoReadBack => Box::new(graven::Graven::open(dir, &graven::options(settings))?),
             #[cfg(feature = "lmdb")]
             Kind::Lmdb => Box::new(lmdb::Lmdb::open(dir, settings)?),
             #[cfg(feature = "redb")]
             Kind::Redb => Box::new(redb::Redb::open(dir, settings)?),
             #[cfg(feature = "fjall")]
-            Kind::Fjall => Box::new(fjall::Fjall::open(dir, settings)?),
+            Kind::Fjall => Box::new(fjall::Fjall::open(dir, settings, Tuning::Tuned)?),
+            #[cfg(feature = "fjall")]
+            Kind::FjallDefault => Box::new(fjall::Fjall::open(dir, settings, Tuning::Default)?),
             #[cfg(feature = "rocksdb")]
-            Kind::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir, settings)?),
+            Kind::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir, settings, Tuning::Tuned)?),
+            #[cfg(feature = "rocksdb")]
+            Kind::RocksdbDefault => Box::new(rocksdb::Rocksdb::open(dir, settings, Tuning::Default)?),
         })
     }
 

@@ -108,6 +108,11 @@ impl Store for Redb {
         self.0.compact(CompactionMode::Maximum)?;
         Ok(())
     }
+
+    /// Each commit has written its pages.
+    fn flush(self: Box<Self>) -> Result<Option<Box<dyn Store>>> {
+        Ok(Some(self))
+    }
 }
 
 fn scan_in(

@@ -3,6 +3,9 @@
 //! It has a large cache, Bloom filters, dynamic level sizes, and a background job for each core. If the values
 //! compress, it uses LZ4 below its first two levels. Writes go into atomic batches, which cost less than a
 //! `TransactionDB`. Ascending keys are written to table files, which are ingested together.
+//!
+//! Tuned, it also has three large memtables, a first level to match, recycled logs, and at least four background jobs.
+//! Large values then go to blob files, with garbage collection.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::Path;
@@ -10,28 +13,37 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result};
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, IngestExternalFileOptions, Options, SstFileWriter,
-    WriteBatch, WriteOptions,
+    BlockBasedOptions, Cache, DB, DBCompressionType, DEFAULT_COLUMN_FAMILY_NAME, IngestExternalFileOptions,
+    Options, SstFileWriter, WriteBatch, WriteOptions,
 };
 
-use super::{Settings, Store};
-use crate::data::{Checksum, Pairs};
+use super::{KEYS_PER_GET_MANY, Settings, Store, Tuning};
+use crate::data::{Checksum, LARGE_VALUE_BYTES, Pairs};
 
 const KEY_LOCKS: usize = 4096;
-/// With the default sizes, an ingested file is about as large as those that RocksDB writes itself.
-const KEYS_PER_FILE: usize = 400_000;
+/// An ingested file is about as large as those that RocksDB writes itself.
+const FILE_BYTES: usize = 64 << 20;
 
 pub struct Rocksdb {
     db: DB,
     options: Options,
     key_locks: Vec<Mutex<()>>,
     settings: Settings,
+    has_blob_files: bool,
+}
+
+/// The version in the file name of the loaded library. The C interface has no call for it.
+pub fn linked_version() -> Result<String> {
+    let mappings = std::fs::read_to_string("/proc/self/maps")?;
+    let version = mappings.lines().find_map(|line| Some(line.rsplit_once("/librocksdb.so.")?.1));
+    Ok(version.context("RocksDB is not linked as a shared library: use bench/stores/run")?.to_owned())
 }
 
 impl Rocksdb {
-    pub fn open(dir: &Path, settings: Settings) -> Result<Rocksdb> {
+    pub fn open(dir: &Path, settings: Settings, tuning: Tuning) -> Result<Rocksdb> {
+        let cache = Cache::new_lru_cache(settings.cache_bytes() as usize);
         let mut table = BlockBasedOptions::default();
-        table.set_block_cache(&Cache::new_lru_cache(settings.cache_bytes() as usize)?);
+        table.set_block_cache(&cache);
         table.set_bloom_filter(10.0, false);
         let compression = if settings.compresses { DBCompressionType::Lz4 } else { DBCompressionType::None };
         let mut options = Options::default();
@@ -39,9 +51,28 @@ impl Rocksdb {
         options.set_block_based_table_factory(&table);
         options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::None, compression]);
         options.set_level_compaction_dynamic_level_bytes(true);
-        options.increase_parallelism(std::thread::available_parallelism()?.get().max(2) as i32);
+        let cores = std::thread::available_parallelism()?.get() as i32;
+        options.increase_parallelism(cores.max(2));
+        if tuning == Tuning::Tuned {
+            options.set_write_buffer_size(settings.memtable_bytes as usize);
+            options.set_max_write_buffer_number(3);
+            // Level 0 is compacted at four files.
+            options.set_max_bytes_for_level_base(4 * settings.memtable_bytes);
+            options.set_recycle_log_file_num(4);
+            options.set_max_background_jobs(cores.max(4));
+        }
+        let has_blob_files = tuning == Tuning::Tuned && settings.has_large_values;
+        if has_blob_files {
+            options.set_enable_blob_files(true);
+            options.set_min_blob_size(LARGE_VALUE_BYTES as u64);
+            options.set_enable_blob_gc(true);
+            options.set_blob_compression_type(compression);
+            options.set_blob_cache(&cache);
+        }
+        // MultiGet needs a handle, which only a column family that is opened by name has.
+        let db = DB::open_cf_with_opts(&options, dir, [(DEFAULT_COLUMN_FAMILY_NAME, options.clone())])?;
         let key_locks = (0..KEY_LOCKS).map(|_| Mutex::new(())).collect();
-        Ok(Rocksdb { db: DB::open(&options, dir)?, options, key_locks, settings })
+        Ok(Rocksdb { db, options, key_locks, settings, has_blob_files })
     }
 
     fn write<T>(&self, body: impl FnOnce(&mut WriteBatch) -> Result<T>) -> Result<T> {
@@ -76,8 +107,12 @@ impl Store for Rocksdb {
     }
 
     fn append_all(&self, pairs: &Pairs) -> Result<()> {
+        // An ingested file would keep its values inline, until a later row's compactions move them.
+        if self.has_blob_files {
+            return self.put_all(pairs);
+        }
         let mut paths = Vec::new();
-        for (number, pairs) in pairs.chunks(KEYS_PER_FILE).enumerate() {
+        for (number, pairs) in pairs.chunks(FILE_BYTES / pairs.pair_bytes()).enumerate() {
             let path = self.db.path().join(format!("load-{number}"));
             let mut writer = SstFileWriter::create(&self.options);
             writer.open(&path)?;
@@ -164,6 +199,17 @@ impl Store for Rocksdb {
         Ok(checksum)
     }
 
+    fn get_many(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
+        let family = self.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME).expect("it was opened by name");
+        let mut checksum = Checksum::default();
+        for keys in keys.chunks(KEYS_PER_GET_MANY) {
+            for (key, value) in keys.iter().zip(self.db.batched_multi_get_cf(family, keys, false)) {
+                checksum.add(key, &value?.context("a key is missing")?);
+            }
+        }
+        Ok(checksum)
+    }
+
     fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
         let (mut entries, mut checksum) = (self.db.raw_iterator(), Checksum::default());
         for start in starts {
@@ -187,6 +233,11 @@ impl Store for Rocksdb {
         self.db.flush()?;
         self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
         Ok(())
+    }
+
+    fn flush(self: Box<Self>) -> Result<Option<Box<dyn Store>>> {
+        self.db.flush()?;
+        Ok(Some(self))
     }
 
     fn close(self: Box<Self>) -> Result<()> {
