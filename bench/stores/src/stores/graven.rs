@@ -104,8 +104,7 @@ impl Store for Graven {
     fn get_many(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
         let (view, mut checksum) = (self.0.view()?, Checksum::default());
         for keys in keys.chunks(KEYS_PER_GET_MANY) {
-            let values = keys.iter().map(|key| view.get(key)).collect::<graven::Result<Vec<_>>>()?;
-            for (key, value) in keys.iter().zip(values) {
+            for (key, value) in keys.iter().zip(view.get_many(keys)?) {
                 checksum.add(key, value.context("a key is missing")?);
             }
         }

@@ -191,7 +191,9 @@ impl Kind {
     pub fn open(self, dir: &Path, settings: Settings) -> Result<Box<dyn Store>> {
         Ok(match self {
             Kind::Graven => Box::new(graven::Graven::open(dir, &graven::options(settings))?),
-            Kind::GravenNoReadBack => Box::new(graven::Graven::open(dir, &graven::options(settings))?),
+            Kind::GravenNoReadBack => {
+                Box::new(graven::Graven::open(dir, &graven::options(settings).read_back(false))?)
+            }
             #[cfg(feature = "lmdb")]
             Kind::Lmdb => Box::new(lmdb::Lmdb::open(dir, settings)?),
             #[cfg(feature = "redb")]
