@@ -3,10 +3,13 @@
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 mod os_file;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod read_rings;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod unix;
 
 use std::io;
+use std::ops::Range;
 
 pub use os_file::OsFile;
 
@@ -42,10 +45,22 @@ pub trait File: Send + Sync {
     fn writes_directly(&self) -> bool {
         true
     }
-    /// Announces that the 2 MiB at `offset` were just written, at least in part, and are about to be read through the
-    /// map.
+    /// Starts to pass buffered writes to the device. This makes nothing durable.
     #[doc(hidden)]
-    fn load_written(&self, _offset: u64, _is_long_write: bool) {}
+    fn start_write_back(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
+    /// Like [`File::start_write_back`], and waits for the device. A later sync may not report its error again.
+    #[doc(hidden)]
+    fn finish_write_back(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
+    /// Loads ranges of bytes into the page cache, with their reads in flight together, and waits for them. Returns false
+    /// if it cannot. A read that fails is not reported: the access to the map repeats it.
+    #[doc(hidden)]
+    fn load_together(&self, _ranges: &[Range<u64>]) -> bool {
+        false
+    }
     /// Asks the system to remove the unmapped pages of a range from the page cache.
     #[doc(hidden)]
     fn evict(&self, _offset: u64, _bytes: u64) {}

@@ -153,8 +153,13 @@ impl Args {
     }
 
     /// The two settings of a store differ in how it writes, so by default only one of them has a turn at reads.
+    /// Large values are an exception, because the tuned setting stores them in separate files.
     pub fn has_turn(&self, kind: Kind, row: Row) -> bool {
-        row.writes() || kind.tuning() != Some(Tuning::Default) || self.stores.contains(&kind)
+        let has_large_values = self.data(row.dataset()).has_large_values();
+        row.writes()
+            || has_large_values
+            || kind.tuning() != Some(Tuning::Default)
+            || self.stores.contains(&kind)
     }
 
     pub fn steady_keys(&self, dataset: Dataset) -> u64 {

@@ -38,6 +38,7 @@ impl Options {
         let mut member = local::Options::default();
         member.max_request_bytes = state::limits::MAX_REQUEST_BYTES;
         member.polls = false;
+        member.compression = member.compression.only_in_large_store();
         Options {
             retention: Retention::default(),
             is_read_only: false,
@@ -134,6 +135,19 @@ impl Options {
         self
     }
 
+    /// Whether the pages that are written to the database are read back from the device, which is the default. That finds
+    /// a write which the device has lost or misdirected while the log still has the data. The store is then poisoned,
+    /// and opening it again loses nothing. This needs Linux and a file system with direct I/O. Elsewhere the page cache
+    /// answers the read.
+    ///
+    /// Without it, the device has about a third less to do under heavy writes. A lost write is then found only by the
+    /// scrub or a later read, as [`Error::Corrupt`], and its data may be gone. Crashes and power cuts lose nothing either
+    /// way, and no read returns a wrong value.
+    pub fn read_back(mut self, reads_back: bool) -> Options {
+        self.member.reads_back = reads_back;
+        self
+    }
+
     /// Whether leases also age while the store is closed, by the system's wall clock. It is off by default.
     ///
     /// Opening then deletes the keys whose time is up before it returns, so they are never visible. That takes time for
@@ -178,7 +192,8 @@ impl Options {
     /// Limits the memory of changes that wait for a checkpoint, to at least 4 MiB. Writes that add data wait at half of
     /// it, and all others at the limit. The default follows the machine's memory or the cgroup's current limit: an
     /// eighth of the first 8 GiB and a quarter of the rest, from 128 MiB to 8 GiB. Random writes are fastest while the
-    /// index of the keys fits into a quarter of the limit.
+    /// index of the keys fits into a quarter of the limit. So the default rises to at most half of the memory for an
+    /// index that then fits.
     ///
     /// The limit does not count writes in progress, what views and watchers hold, or the page cache.
     pub fn memory_bytes(mut self, bytes: usize) -> Options {
@@ -202,8 +217,13 @@ impl Options {
         self
     }
 
-    /// Turns compression of the log and the database on or off, like the server's `--compression`. It is on by default.
-    /// Graven 0.2.0 and earlier reject a directory that was once opened with it.
+    /// Turns compression of the log and the database on or off, like the server's `--compression`.
+    ///
+    /// By default the log is compressed, and the database only once it takes half of the memory, or has compressed
+    /// values. In a smaller one, compression saves no read from the device, and makes reads twice as slow. With `true`,
+    /// a small store is compressed too, and may take half the space.
+    ///
+    /// Graven 0.2.0 and earlier reject a directory that was once opened without `false`.
     pub fn compression(mut self, is_enabled: bool) -> Options {
         self.member.compression = self.member.compression.enabled(is_enabled);
         self
@@ -299,12 +319,14 @@ impl fmt::Debug for Options {
             .field("shared", &self.member.is_shared)
             .field("sync_writes", &self.member.syncs_writes)
             .field("buffer_writes", &self.member.buffers_writes)
+            .field("read_back", &self.member.reads_back)
             .field("age_leases_while_closed", &self.member.ages_leases_while_closed)
             .field("file_mode", &self.member.file_mode.map(|mode| format!("{mode:#o}")))
             .field("memory_bytes", &self.memory_bytes)
             .field("cores", &self.cores)
             .field("wal_dir", &self.member.wal_dir)
             .field("compression", &self.member.compression.is_enabled())
+            .field("compresses_only_large_store", &self.member.compression.waits_for_large_store())
             .finish_non_exhaustive()
     }
 }

@@ -74,6 +74,27 @@ impl View {
         }
     }
 
+    /// The values of several keys, in the order of `keys`. In a store that is larger than the memory, their reads from
+    /// the device are in flight together, which is faster than a [`View::get`] for each.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = graven::Store::open(&dir)?;
+    /// store.put("fruit/lime", "green")?;
+    /// let view = store.view()?;
+    /// assert_eq!(view.get_many(&["fruit/apple", "fruit/lime"])?, [None, Some(&b"green"[..])]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<&[u8]>>> {
+        self.member.check_process().map_err(Error::from_member)?;
+        self.member.expire_verifications();
+        let keys: Vec<&[u8]> = keys.iter().map(K::as_ref).collect();
+        match self.view.contents().get_many(&keys, self.revision) {
+            Ok(found) => Ok(found.into_iter().map(|stored| Some(stored?.value)).collect()),
+            Err(error) => Err(Error::from_read(&self.member, error)),
+        }
+    }
+
     /// Whether a key exists. Like [`View::keys`], this reads no value.
     #[inline]
     pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {

@@ -5,7 +5,7 @@
 use crate::error::Error;
 use crate::limits::{MERGE_BELOW_BYTES, MERGE_SLACK_BYTES, PAGE_BYTES};
 use crate::mmap::{ArenaSlot, PageBytes, PageRange};
-use crate::schema::Bucket;
+use crate::schema::{self, Bucket};
 
 use super::Tree;
 use super::page::build::{Entry, build, common_prefix_len, split_index};
@@ -15,6 +15,9 @@ use super::path::Step;
 
 /// If this many consecutive keys were inserted in ascending order, more are expected to follow them.
 const ASCENDING_KEYS: usize = 8;
+/// Ascending keys leave this fraction of a leaf of the bucket `keys` free. An update lengthens a head by a byte or two,
+/// which would split every full leaf.
+const FREE_DIVISOR: usize = 10;
 
 /// Where [`Tree::rebuild`] puts an entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -97,7 +100,9 @@ impl Tree {
         let Place::Insert(index) = place else { return None };
         if index == page.len() {
             let is_ascending = self.is_at_right_edge() || follows_ascending_keys(page, index);
-            return is_ascending.then_some(index);
+            let has_heads = page.shape() == Shape::new(schema::KEYS, 0);
+            let moved = if has_heads { index / FREE_DIVISOR } else { 0 };
+            return is_ascending.then_some(index - moved);
         }
         // The keys may end soon, so the left page must be at least half full.
         (2 * index >= page.len() && follows_ascending_keys(page, index)).then_some(index + 1)

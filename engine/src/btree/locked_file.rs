@@ -9,6 +9,7 @@ use std::sync::{MutexGuard, PoisonError};
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
+use crate::mmap::PageRange;
 
 use super::address_space::grow_map;
 use super::pager::Pager;
@@ -44,6 +45,18 @@ impl<'a> LockedFile<'a> {
     /// Syncs the whole file. An error names `offset`.
     pub(super) fn sync(&self, offset: u64) -> Result<(), Error> {
         self.file.sync().map_err(|e| self.pager.on_write_error(Error::io("sync", offset, e)))
+    }
+
+    /// See [`File::start_write_back`].
+    pub(super) fn start_write_back(&self, range: PageRange) -> Result<(), Error> {
+        let started = self.file.start_write_back(range.offset(), range.bytes() as u64);
+        started.map_err(|e| self.pager.on_write_error(Error::io("write", range.offset(), e)))
+    }
+
+    /// See [`File::finish_write_back`]. Even a lack of space poisons the tree, as it does in a sync.
+    pub(super) fn finish_write_back(&self, range: PageRange) -> Result<(), Error> {
+        let finished = self.file.finish_write_back(range.offset(), range.bytes() as u64);
+        finished.map_err(|e| self.pager.on_write_error(Error::io("write", range.offset(), e)))
     }
 
     /// Makes the file at least `pages` pages longer than `old`, and if possible `min_step` pages. Returns the end of

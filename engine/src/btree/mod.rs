@@ -38,12 +38,13 @@ pub(crate) use checkpoint::early_values::{EarlyWrite, EarlyWriteDone};
 pub(crate) use checkpoint::meta::{
     Meta, decode_both as decode_meta_pages, mapped_bytes, newest as newest_meta,
 };
+pub use checkpoint::page_writer::WriteSettings;
 pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
 pub(crate) use page::{FileRun, Page, RunRef, Value};
 pub(crate) use pager::Pager;
 pub use pinned_file::PinnedFile;
 pub use scrub::{ScrubCursor, ScrubProgress};
-pub(crate) use search::cached_positions::CachedPositions;
+pub(crate) use search::cached_positions::{CachedPositions, MissingLeaves};
 pub(crate) use search::copying_cursor::CopyingCursor;
 pub(crate) use search::cursor::{Cursor, Direction, Skip};
 pub(crate) use search::descent::Descent;

@@ -4,6 +4,7 @@
 //! has not yet written the next meta page. It looks for the pin after that write, so it will find it.
 
 use std::io;
+use std::ops::Range;
 
 use super::checkpoint::meta::{self, FileState, Meta};
 use super::pager::new_buffer;
@@ -107,6 +108,18 @@ impl File for PinnedFile {
             None => self.file.read_device_at(offset, bytes)?,
         }
         Ok(())
+    }
+
+    fn load_together(&self, ranges: &[Range<u64>]) -> bool {
+        self.file.load_together(ranges)
+    }
+
+    fn evict(&self, offset: u64, bytes: u64) {
+        self.file.evict(offset, bytes);
+    }
+
+    fn cache_unit_bytes(&self) -> u64 {
+        self.file.cache_unit_bytes()
     }
 
     fn describe(&self) -> String {

@@ -17,6 +17,7 @@ use crate::error::Error;
 use crate::mmap::{ArenaSlot, OpenRun, SlotRange};
 use crate::schema::Bucket;
 
+use super::checkpoint::early_values::Origin;
 use super::page::ArenaRun;
 use super::page::run::{self, RUN_HEADER_BYTES};
 use super::pager::Pager;
@@ -168,6 +169,7 @@ impl Tree {
         if used_pages < slots.pages {
             self.pages.retire_slots(SlotRange::new(slots.first + used_pages, slots.pages - used_pages));
         }
-        self.put_run(&Descent::unknown(bucket, &key), ArenaRun { first: slots.first, len }, weight)
+        let run = ArenaRun { first: slots.first, len };
+        self.put_run(&Descent::unknown(bucket, &key), run, weight, Origin::Appended)
     }
 }

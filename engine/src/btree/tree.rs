@@ -24,7 +24,7 @@ use super::space::free_map::{self, FreeMap};
 use super::space::reserve::Reserve;
 use super::tail::OpenValue;
 use super::working_state::WorkingState;
-use super::{Cursor, TreeOptions};
+use super::{Cursor, TreeOptions, WriteSettings};
 
 /// The single writer of a tree.
 ///
@@ -54,6 +54,7 @@ pub(crate) struct Tree {
     pub(super) early: EarlyValues,
     pub(super) defragmentation: Defragmentation,
     pub(super) reserve: Reserve,
+    pub(crate) write_settings: WriteSettings,
 }
 
 impl Tree {
@@ -113,6 +114,7 @@ impl Tree {
             early: EarlyValues::default(),
             defragmentation: Defragmentation::default(),
             reserve: Reserve::default(),
+            write_settings: WriteSettings::default(),
         })
     }
 
@@ -136,6 +138,11 @@ impl Tree {
 
     pub(crate) fn cursor(&self, bucket: Bucket) -> Cursor<'_> {
         Cursor::new(self.bucket(bucket))
+    }
+
+    #[inline]
+    pub(crate) fn pager(&self) -> &Pager {
+        &self.pager
     }
 
     pub(crate) fn set_process_memory(&self, bytes: u64) {

@@ -59,7 +59,7 @@ const TAG_BITS: u32 = u32::BITS - INDEX_BITS;
 const PAGES_PER_WORD: usize = u64::BITS as usize;
 
 /// Two sets, each with one bit per page. The first has the pages with a verification that has not expired. Reads need
-/// only that set, which stays in the CPU cache. The second has the pages that were verified since they were written.
+/// only that set, which stays in the CPU cache. The second has the pages whose structure is known to be valid.
 type Chunk = [AtomicU64; 2 * SECOND_SET];
 /// The index of the word at which the second set of a [`Chunk`] starts.
 const SECOND_SET: usize = PAGES_PER_CHUNK / PAGES_PER_WORD;
@@ -106,7 +106,7 @@ impl Verified {
         }
     }
 
-    /// Whether the page was verified at any time since it was written or the file was opened.
+    /// Whether this process has written the page, or has verified it at any time.
     pub(super) fn was_verified(&self, page: FilePage) -> bool {
         let (word, bit) = bit_of(page);
         self.chunk(page).is_some_and(|chunk| chunk[SECOND_SET + word].load(Ordering::Acquire) & bit != 0)
@@ -132,6 +132,13 @@ impl Verified {
             }
         }
         self.request_periods();
+    }
+
+    /// Makes [`Verified::was_verified`] true for a page that this process has built, and whose structure is valid.
+    pub(super) fn mark_as_written(&self, page: FilePage) {
+        let chunk = self.chunks[page.index() / PAGES_PER_CHUNK].get_or_init(zeros);
+        let (word, bit) = bit_of(page);
+        chunk[SECOND_SET + word].fetch_or(bit, Ordering::Release);
     }
 
     /// Asks for the next [`PERIODS`] periods to end on time, and wakes maintenance if it has stopped ending them.

@@ -7,6 +7,7 @@
 use mutants::fault;
 
 use super::balance::{Place, needs_rebalancing};
+use super::checkpoint::early_values::Origin;
 use super::page::build::Entry;
 use super::page::run::{self, RUN_HEADER_BYTES};
 use super::page::{ArenaRun, FileRun, RunRef, ValueWord, edit};
@@ -41,7 +42,7 @@ impl Tree {
         check_limit("value length", value.len(), MAX_VALUE_BYTES)?;
         if descent.key.len() + value.len() > MAX_INLINE_BYTES {
             let run = self.write_run(value)?;
-            return self.put_run(descent, run, weight);
+            return self.put_run(descent, run, weight, Origin::Other);
         }
         self.put_cell(descent, ValueWord::inline(value.len(), weight), value)
     }
@@ -52,8 +53,9 @@ impl Tree {
         descent: &Descent<'_>,
         run: ArenaRun,
         weight: Weight,
+        origin: Origin,
     ) -> Result<(), Error> {
-        self.early.queue(descent.bucket, descent.key.to_vec(), run);
+        self.early.queue(descent.bucket, descent.key.to_vec(), run, origin);
         self.put_cell(descent, ValueWord::in_run(weight), &RunRef::Arena(run).encode())
     }
 

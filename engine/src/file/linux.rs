@@ -5,12 +5,12 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::sync::Mutex;
 
-use memmap2::{Advice, MmapOptions};
 use rustix::fs::{AtFlags, FallocateFlags, IFlags, Mode, OFlags, StatxFlags};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::Alignment;
-use crate::limits::HUGE_PAGE_BYTES;
+pub(super) use super::read_rings::ReadRings;
+use crate::mmap::sync_file_range;
 
 /// The flag for I/O that bypasses the page cache, if there is one.
 pub(super) const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
@@ -59,7 +59,7 @@ pub(super) fn alignment(file: &File) -> Option<Alignment> {
 }
 
 /// Opens the same file without `O_DIRECT` if `file` is direct, and else with it. This needs `/proc`. The flags of `file`
-/// cannot tell which it is, because another thread may be in [`without_direct_io`].
+/// cannot tell which it is, because another thread may be in [`with_other_caching`].
 pub(super) fn reopen_with_other_caching(file: &File, is_direct: bool) -> io::Result<File> {
     let access = rustix::fs::fcntl_getfl(file)? & OFlags::RWMODE;
     let caching = if is_direct { OFlags::empty() } else { OFlags::DIRECT };
@@ -69,18 +69,35 @@ pub(super) fn reopen_with_other_caching(file: &File, is_direct: bool) -> io::Res
     Ok(descriptor.into())
 }
 
-/// Runs `io` while a direct descriptor uses the page cache. So does the I/O of other threads meanwhile, which is only
-/// slower.
-pub(super) fn without_direct_io(file: &File, io: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+/// Runs `io` while a direct descriptor uses the page cache, or a buffered one bypasses it. That also holds for the I/O of
+/// other threads meanwhile, which is only slower.
+pub(super) fn with_other_caching(file: &File, io: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
     /// Keeps another thread from restoring the flag too early.
     static LOCK: Mutex<()> = Mutex::new(());
 
     let _locked = threads::lock(&LOCK);
     let flags = rustix::fs::fcntl_getfl(file)?;
-    rustix::fs::fcntl_setfl(file, flags - OFlags::DIRECT)?;
+    rustix::fs::fcntl_setfl(file, flags ^ OFlags::DIRECT)?;
     let result = io(file);
     rustix::fs::fcntl_setfl(file, flags)?;
     result
+}
+
+pub(super) fn start_write_back(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
+    write_back(file, offset, bytes, libc::SYNC_FILE_RANGE_WRITE)
+}
+
+pub(super) fn finish_write_back(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
+    let waits = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    write_back(file, offset, bytes, libc::SYNC_FILE_RANGE_WRITE | waits)
+}
+
+/// Where the call is missing or denied, the next sync writes the pages.
+fn write_back(file: &File, offset: u64, bytes: u64, flags: libc::c_uint) -> io::Result<()> {
+    match retry_on_intr(|| sync_file_range(file, offset, bytes, flags)) {
+        Err(Errno::NOSYS | Errno::PERM | Errno::ACCESS | Errno::INVAL | Errno::OPNOTSUPP) => Ok(()),
+        result => Ok(result?),
+    }
 }
 
 /// Lengthens the file from `len` to `bytes`, and reserves the space if the file system can.
@@ -89,15 +106,4 @@ pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(bytes),
         result => Ok(result?),
     }
-}
-
-/// Loads 2 MiB into the page cache, through a temporary map. On the store's own map, the advice would make every page
-/// fault read that much.
-pub(super) fn load(file: &File, offset: u64, as_huge_page: bool) -> io::Result<()> {
-    let map = MmapOptions::new().offset(offset).len(HUGE_PAGE_BYTES as usize).map_raw_read_only(file)?;
-    if as_huge_page {
-        map.advise(Advice::HugePage)?;
-        map.advise(Advice::Random)?;
-    }
-    map.advise(Advice::PopulateRead)
 }

@@ -1,9 +1,14 @@
 //! A database file of the operating system.
 //!
+//! # Buffered writes
+//!
+//! The library writes through the page cache ([`OsFile::with_buffered_writes`]). The written pages then stay cached, and
+//! their neighbors are not evicted. Each chunk is passed to the device at once, because a sync of the WAL would wait
+//! for all that a checkpoint's sync still has to write. A direct read first waits until its range is written.
+//!
 //! # Direct writes and the memory map
 //!
-//! Checkpoints use O_DIRECT on local file systems. A buffered checkpoint makes the device write tens of
-//! megabytes at its sync, and every WAL sync waits for that (18 ms, while small direct writes have no visible cost).
+//! Otherwise checkpoints use O_DIRECT on local file systems, so no page of the file is ever dirty.
 //! Readers access the same file through a shared map. On those file systems the two are coherent, because
 //!
 //! - a direct write first writes back and invalidates its range in the page cache. If that fails, the kernel falls back
@@ -22,7 +27,8 @@
 //! (`btree::pager`). The result is a fatal error, never a wrong response.
 
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -33,8 +39,8 @@ use super::linux as system;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 use super::unix as system;
 use super::{Alignment, File};
-use crate::limits::{HUGE_PAGE_BYTES, PAGE_BYTES};
-use crate::mmap::{Map, PageBuffer};
+use crate::limits::PAGE_BYTES;
+use crate::mmap::{CacheChecks, CacheSettings, Map, PageBuffer};
 
 /// A file of the operating system. The caller must lock it against other processes.
 #[derive(Debug)]
@@ -46,14 +52,16 @@ pub struct OsFile {
     direct: Option<Direct>,
     /// Whether the map shows direct writes.
     is_coherent: bool,
+    /// See [`OsFile::with_buffered_writes`].
+    buffers_writes: bool,
     name: String,
     /// Whether the map is locked in memory (mlock).
     is_locked: bool,
     /// Whether mapping the file installs the SIGBUS handler.
     handles_signal: bool,
-    /// See [`OsFile::with_cache_checks`].
-    memory_bytes: Option<u64>,
-    uses_huge_pages: bool,
+    cache: CacheSettings,
+    /// See [`OsFile::with_io_uring`].
+    rings: Option<system::ReadRings>,
     reserves_at_once: bool,
 }
 
@@ -75,11 +83,12 @@ impl OsFile {
             is_file_direct: false,
             direct: None,
             is_coherent: false,
+            buffers_writes: false,
             name,
             is_locked: false,
             handles_signal: true,
-            memory_bytes: None,
-            uses_huge_pages: false,
+            cache: CacheSettings::default(),
+            rings: None,
             reserves_at_once: false,
         }
     }
@@ -120,8 +129,8 @@ impl OsFile {
         OsFile { reserves_at_once: true, ..self }
     }
 
-    /// Keeps only the descriptor that checkpoints write to, if the system can open the other one from it. The rare call
-    /// that needs the other one does so.
+    /// Keeps only the descriptor that checkpoints write to, if the system can open the other one from it. Each call
+    /// that needs the other one does so, which takes a few microseconds.
     #[doc(hidden)]
     pub fn with_one_descriptor(mut self) -> Self {
         let is_direct = self.is_direct();
@@ -148,21 +157,39 @@ impl OsFile {
     /// page cache have `memory_bytes`.
     #[doc(hidden)]
     pub fn with_cache_checks(self, memory_bytes: u64) -> Self {
-        OsFile { memory_bytes: Some(memory_bytes), ..self }
+        let cache =
+            CacheSettings { checks: CacheChecks::Always, memory_bytes: Some(memory_bytes), ..self.cache };
+        OsFile { cache, ..self }
     }
 
-    /// Caches long writes in huge pages, which avoids most TLB misses in random reads, while the file is smaller than
-    /// half of the memory. A short write into such a page evicts all of it, until the read-back loads it in small
-    /// pages. So this does not suit a process whose readers must never wait for the device.
+    /// Like [`OsFile::with_cache_checks`], but only while the file exceeds the memory. This suits a process whose readers
+    /// may all wait for the device.
     #[doc(hidden)]
-    pub fn with_huge_pages(self) -> Self {
-        OsFile { uses_huge_pages: true, ..self }
+    pub fn with_cache_checks_beyond_memory(self) -> Self {
+        // Linux reports every page as cached to a user who may not write the file.
+        let user = rustix::process::geteuid();
+        if !user.is_root() && !self.file.metadata().is_ok_and(|file| file.uid() == user.as_raw()) {
+            return self;
+        }
+        OsFile { cache: CacheSettings { checks: CacheChecks::IfFileExceedsMemory, ..self.cache }, ..self }
+    }
+
+    /// Lets a batch of reads use io_uring. If the system denies that with an error, they do without it.
+    #[doc(hidden)]
+    pub fn with_io_uring(self) -> Self {
+        OsFile { rings: Some(system::ReadRings::default()), ..self }
+    }
+
+    /// Writes through the page cache on any file system. Call it before [`OsFile::with_one_descriptor`].
+    #[doc(hidden)]
+    pub fn with_buffered_writes(self) -> Self {
+        OsFile { buffers_writes: true, ..self }
     }
 
     /// Whether reads and writes bypass the page cache. For a new file on an old kernel, this is certain only after the
     /// first write.
     pub fn is_direct(&self) -> bool {
-        self.is_coherent && self.usable_direct().is_some()
+        self.is_coherent && !self.buffers_writes && self.usable_direct().is_some()
     }
 
     /// Whether a file or directory is on one of the known local file systems, whose locks every process sees.
@@ -203,13 +230,13 @@ impl OsFile {
             return match system::reopen_with_other_caching(&self.file, self.is_file_direct) {
                 Ok(buffered) => io(&buffered),
                 // The process may have no free descriptor, or may have changed its root directory or its user.
-                Err(_) => system::without_direct_io(&self.file, io),
+                Err(_) => system::with_other_caching(&self.file, io),
             };
         }
         io(&self.file)
     }
 
-    /// `None` if the device rejects direct I/O, or if the process cannot open a descriptor for it.
+    /// `None` if the device rejects direct I/O, or if the process cannot get a descriptor for it.
     fn transfer_directly(
         &self,
         direct: &Direct,
@@ -218,7 +245,12 @@ impl OsFile {
         let result = match &direct.file {
             Some(file) => io(file),
             None if self.is_file_direct => io(&self.file),
-            None => io(&system::reopen_with_other_caching(&self.file, self.is_file_direct).ok()?),
+            None => match system::reopen_with_other_caching(&self.file, self.is_file_direct) {
+                Ok(reopened) => io(&reopened),
+                // A write of another thread may be direct meanwhile, so the map must show such writes.
+                Err(_) if self.is_coherent => system::with_other_caching(&self.file, io),
+                Err(_) => return None,
+            },
         };
         direct.accepts(result)
     }
@@ -256,7 +288,7 @@ impl Direct {
 
 impl File for OsFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let direct = if self.is_coherent { self.direct_for(bytes, offset) } else { None };
+        let direct = if self.is_direct() { self.direct_for(bytes, offset) } else { None };
         self.transfer(direct, |file| file.write_all_at(bytes, offset))
     }
 
@@ -297,9 +329,7 @@ impl File for OsFile {
             map = map.watched(&self.name);
         }
         if !self.is_locked {
-            if let Some(memory_bytes) = self.memory_bytes {
-                map.enable_cache_checks(memory_bytes);
-            }
+            map.cache = self.cache;
             return Ok(map);
         }
         map.locked(self.len()?).map_err(|error| {
@@ -320,16 +350,16 @@ impl File for OsFile {
         self.is_direct()
     }
 
-    fn load_written(&self, offset: u64, is_long_write: bool) {
-        if !self.uses_huge_pages || !self.is_direct() {
-            return;
-        }
-        let Ok(len) = self.len() else { return };
-        let is_within_file = offset + HUGE_PAGE_BYTES <= len;
-        if is_within_file && len < crate::memory::last_process_memory() / 2 {
-            // After a failure, page faults load what is needed.
-            let _ = system::load(&self.file, offset, is_long_write);
-        }
+    fn start_write_back(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        system::start_write_back(&self.file, offset, bytes)
+    }
+
+    fn finish_write_back(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        system::finish_write_back(&self.file, offset, bytes)
+    }
+
+    fn load_together(&self, ranges: &[Range<u64>]) -> bool {
+        !self.is_file_direct && self.rings.as_ref().is_some_and(|rings| rings.load(&self.file, ranges))
     }
 
     #[cfg(target_os = "linux")]
@@ -474,22 +504,17 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_page_is_loaded_whole_and_shows_later_writes() {
+    fn a_buffered_write_stays_cached_when_it_is_read_from_the_device() {
         let dir = tempfile::tempdir().unwrap();
-        let file = OsFile::open(&dir.path().join("db")).unwrap().with_huge_pages();
-        file.set_len(5 << 20).unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap().with_buffered_writes().with_one_descriptor();
         file.write_at(0, page(3).filled()).unwrap();
-        file.load_written(0, true);
-        let has_huge_pages = Path::new("/sys/kernel/mm/transparent_hugepage").exists();
-        if has_huge_pages && file.is_direct() {
-            assert!(is_cached(&file.file));
-        } else {
-            test_size::skip("no transparent huge pages, or no O_DIRECT");
-        }
-        let map = file.map(8 << 20).unwrap();
-        assert_eq!(map.page(FilePage(1)), page(0).filled());
-        file.write_at(PAGE_BYTES as u64, page(4).filled()).unwrap();
-        assert_eq!([map.page(FilePage(0)), map.page(FilePage(1))], [page(3).filled(), page(4).filled()]);
+        file.start_write_back(0, PAGE_BYTES as u64).unwrap();
+        let mut found = page(0);
+        file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
+        file.finish_write_back(0, PAGE_BYTES as u64).unwrap();
+        assert_eq!(found.filled(), page(3).filled());
+        assert!(!file.writes_directly() && !file.is_file_direct);
+        assert_eq!(file.map(1 << 20).unwrap().is_cached(0, PAGE_BYTES), Some(true));
     }
 
     #[test]

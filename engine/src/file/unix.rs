@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use rustix::fs::OFlags;
@@ -30,8 +31,16 @@ pub(super) fn reopen_with_other_caching(_: &File, _: bool) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-pub(super) fn without_direct_io(file: &File, io: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn with_other_caching(file: &File, io: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
     io(file)
+}
+
+pub(super) fn start_write_back(_: &File, _offset: u64, _bytes: u64) -> io::Result<()> {
+    Ok(())
+}
+
+pub(super) fn finish_write_back(_: &File, _offset: u64, _bytes: u64) -> io::Result<()> {
+    Ok(())
 }
 
 /// Writes zeros, which reserves the space unless the file system copies on write. The length changes in one step, so
@@ -46,8 +55,13 @@ pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn load(_: &File, _offset: u64, _as_huge_page: bool) -> io::Result<()> {
-    Ok(())
+#[derive(Debug, Default)]
+pub(super) struct ReadRings {}
+
+impl ReadRings {
+    pub(super) fn load(&self, _: &File, _ranges: &[Range<u64>]) -> bool {
+        false
+    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,12 @@ const FURTHER_MEMORY_DIVISOR: u64 = 32;
 const MIN_DEFAULT_DIRTY_BYTES: u64 = 16 << 20;
 const MAX_DEFAULT_DIRTY_BYTES: u64 = 1 << 30;
 
-/// A checkpoint starts at this many bytes of new records at the latest, which bounds the time of a replay.
+/// An index may stay dirty if it takes at most this fraction of the memory.
+const DIRTY_INDEX_DIVISOR: u64 = 8;
+
+/// A checkpoint starts at this many new records, or at this many bytes of them, at the latest. That bounds the time of a
+/// replay to a few seconds.
+pub(super) const MAX_REPLAY_RECORDS: u64 = 1_000_000;
 const MAX_REPLAY_BYTES: u64 = 768 << 20;
 
 /// Writes are never rejected below this many dirty bytes, however small `dirty_bytes` is.
@@ -59,7 +64,8 @@ pub enum MemoryPressure {
     Pressed,
     /// Checkpoints are written without a rate limit.
     Urgent,
-    /// Writes that need space are rejected.
+    /// Writes that need space are rejected, or wait. A step also reports this for the short pauses that slow writes down
+    /// to the rate at which their extents are written.
     Full,
     /// Writes that free space are rejected too, because they also dirty pages.
     Overfull,
@@ -74,6 +80,27 @@ impl CheckpointPolicy {
         let further = memory_bytes - small;
         let bytes = small / SMALL_MEMORY_DIVISOR + further / FURTHER_MEMORY_DIVISOR;
         bytes.clamp(MIN_DEFAULT_DIRTY_BYTES, MAX_DEFAULT_DIRTY_BYTES) as usize
+    }
+
+    /// Like [`CheckpointPolicy::dirty_bytes_for`], but high enough that an index of `index_bytes` stays in memory, if it
+    /// takes at most an eighth of that. Otherwise random writes would write a leaf for every few keys. A higher limit
+    /// gains little for an index that does not fit.
+    #[doc(hidden)]
+    pub fn dirty_bytes_for_index(memory_bytes: u64, index_bytes: u64) -> usize {
+        let default = CheckpointPolicy::dirty_bytes_for(memory_bytes);
+        let max_index_bytes = memory_bytes / DIRTY_INDEX_DIVISOR;
+        if index_bytes > max_index_bytes {
+            return default;
+        }
+        // Half as much again is for the other changes. Checkpoints are urgent at twice the result.
+        let wanted = (index_bytes + index_bytes / 2).min(max_index_bytes) / 2;
+        default.max(usize::try_from(wanted).unwrap_or(default))
+    }
+
+    /// The highest result of [`CheckpointPolicy::dirty_bytes_for_index`] for this memory.
+    #[doc(hidden)]
+    pub fn max_dirty_bytes_for_index(memory_bytes: u64) -> usize {
+        CheckpointPolicy::dirty_bytes_for_index(memory_bytes, memory_bytes / DIRTY_INDEX_DIVISOR)
     }
 
     /// The memory pressure at `dirty_bytes` bytes of changes.
@@ -171,6 +198,12 @@ mod tests {
         for (memory, expected) in cases {
             assert_eq!(mebibytes(memory), expected, "{memory} MiB");
         }
+    }
+
+    #[test]
+    fn an_index_of_up_to_an_eighth_of_the_memory_raises_the_dirty_bytes() {
+        let mebibytes = |index: u64| CheckpointPolicy::dirty_bytes_for_index(4 << 30, index << 20) >> 20;
+        assert_eq!([0, 80, 200, 400, 512, 513].map(mebibytes), [64, 64, 150, 256, 256, 64]);
     }
 
     #[test]

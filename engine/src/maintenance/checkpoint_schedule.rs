@@ -12,7 +12,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::checkpoint_policy::{CheckpointPolicy, MemoryPressure};
+use super::checkpoint_policy::{CheckpointPolicy, MAX_REPLAY_RECORDS, MemoryPressure};
 use crate::mvcc::CheckpointBacklog;
 
 /// If the file exceeds the memory, a checkpoint starts when a replay would have [`CheckpointPolicy::dirty_bytes`] of
@@ -27,8 +27,13 @@ const SPACING_FACTOR: u32 = 8;
 /// The size of an early write of extents: about a hundred extents, in chunks that do not delay commits.
 pub(super) const EXTENTS_BYTES: usize = 4 << 20;
 
-/// Repacking and defragmentation pause while this many bytes of extents are waiting and half of `dirty_bytes` is used.
-/// They would only fill the other half.
+/// The size of an early write at full speed, or with a backlog. The writer is idle between two writes, until the next
+/// step.
+pub(super) const MAX_EXTENTS_BYTES: usize = 8 * EXTENTS_BYTES;
+
+/// Repacking and defragmentation pause while this many bytes of their extents are waiting and half of `dirty_bytes` is
+/// used. They would only fill the other half. At [`MAX_EXTENTS_BYTES`] they always pause, because new extents wait
+/// behind theirs.
 const MAX_WAITING_BYTES: usize = 4 * EXTENTS_BYTES;
 
 /// The dirty bytes that one slice of repacking may add: extents and the tree pages above them.
@@ -103,6 +108,9 @@ pub(super) struct Schedule {
     pub(super) exceeds_memory: bool,
     /// The part of the file that the working state needs.
     pub(super) in_use_bytes: u64,
+    pub(super) records_to_replay: u64,
+    /// The part of [`CheckpointBacklog::whole_bytes`] that has new records.
+    pub(super) new_extent_bytes: usize,
 }
 
 impl Schedule {
@@ -118,6 +126,8 @@ impl Schedule {
             extents_out_of_space: false,
             exceeds_memory: false,
             in_use_bytes: 0,
+            records_to_replay: 0,
+            new_extent_bytes: 0,
         }
     }
 
@@ -180,6 +190,7 @@ impl Schedule {
         let max_cold_replay_bytes =
             policy.dirty_bytes.clamp(MIN_COLD_REPLAY_BYTES, MAX_COLD_REPLAY_BYTES) as u64;
         let has_long_replay = backlog.record_bytes >= policy.max_record_bytes()
+            || self.records_to_replay >= MAX_REPLAY_RECORDS
             || (self.exceeds_memory && backlog.record_bytes >= max_cold_replay_bytes);
         self.extents_out_of_space
             || policy.load(backlog.dirty_bytes) > MemoryPressure::Normal
@@ -205,8 +216,10 @@ impl Schedule {
     /// repacking is limited by the free space in the file. Early writes of extents grow the file, so a first slice is
     /// always allowed to produce some. If an early write runs out of space, a checkpoint comes first.
     pub(super) fn may_repack(&self, backlog: CheckpointBacklog) -> bool {
+        let is_half_full = backlog.dirty_bytes >= self.policy.dirty_bytes / 2;
+        let max_waiting_bytes = if is_half_full { MAX_WAITING_BYTES } else { MAX_EXTENTS_BYTES };
         let would_fill_memory =
-            backlog.whole_bytes >= MAX_WAITING_BYTES && backlog.dirty_bytes >= self.policy.dirty_bytes / 2;
+            backlog.whole_bytes.saturating_sub(self.new_extent_bytes) >= max_waiting_bytes;
         let is_first_slice = backlog.whole_bytes == 0;
         self.had_space() && !self.is_running && !would_fill_memory && (is_first_slice || has_space(backlog))
     }
@@ -378,6 +391,11 @@ mod tests {
         let with = |record_bytes| CheckpointBacklog { record_bytes, ..backlog(1, 1) };
         assert!(!schedule.is_due(now, with(max - 1), Urgency::No));
         assert!(schedule.is_due(now, with(max), Urgency::No));
+        let is_due_at = |records_to_replay| {
+            let schedule = Schedule { records_to_replay, ..Schedule::new(CheckpointPolicy::default(), now) };
+            schedule.is_due(now, with(1), Urgency::No)
+        };
+        assert_eq!([999_999, 1_000_000].map(is_due_at), [false, true]);
         let cold = Schedule { exceeds_memory: true, ..schedule };
         assert_eq!(
             [max / 3 - 1, max / 3].map(|bytes| cold.is_due(now, with(bytes), Urgency::No)),
@@ -434,6 +452,9 @@ mod tests {
         assert!(schedule.may_repack(with(half, MAX_WAITING_BYTES - 1)));
         assert!(schedule.may_repack(with(half - 1, MAX_WAITING_BYTES)), "it continues even on a slow disk");
         assert!(!schedule.may_repack(with(half, MAX_WAITING_BYTES)));
+        assert!(!schedule.may_repack(with(half - 1, MAX_EXTENTS_BYTES)));
+        schedule.new_extent_bytes = MAX_EXTENTS_BYTES;
+        assert!(schedule.may_repack(with(half, MAX_EXTENTS_BYTES)), "a fast writer does not stop it");
         schedule.begun(now);
         assert!(!schedule.may_repack(with(0, 0)));
         schedule.completed(now);

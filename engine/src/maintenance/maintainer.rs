@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
 pub use input_output::{BackgroundWriteOutcome, MaintenanceInput, MaintenanceOutput, TimedSlice};
 
 use super::auto_defragment::AutoDefragment;
+use super::backpressure::Backpressure;
 use super::checkpoint_policy::{CheckpointPolicy, MemoryPressure};
 use super::checkpoint_schedule::Schedule;
 use super::compaction_lag::CompactionLag;
@@ -74,6 +75,7 @@ pub struct Maintainer {
     /// The time until a checkpoint is due, as of the last step. `None` also during a write or a swap.
     checkpoint_in: Option<Duration>,
     lag: CompactionLag,
+    backpressure: Backpressure,
     next_step: NextStep,
     /// See [`Maintainer::is_erasing`]. It is as of the last step.
     is_erasing: bool,
@@ -100,6 +102,7 @@ impl Maintainer {
             compacted: None,
             checkpoint_in: None,
             lag: CompactionLag::new(now),
+            backpressure: Backpressure::new(now),
             next_step: NextStep::After(Duration::ZERO),
             is_erasing: false,
         }
@@ -124,6 +127,12 @@ impl Maintainer {
         self.is_full_speed = is_full_speed;
     }
 
+    /// The current [`CheckpointPolicy::dirty_bytes`].
+    #[doc(hidden)]
+    pub fn dirty_bytes(&self) -> usize {
+        self.schedule.policy().dirty_bytes
+    }
+
     /// Replaces [`CheckpointPolicy::dirty_bytes`].
     #[doc(hidden)]
     pub fn set_dirty_bytes(&mut self, bytes: usize) {
@@ -145,6 +154,19 @@ impl Maintainer {
     #[doc(hidden)]
     pub fn is_compaction_behind(&self, store: &Store) -> bool {
         self.lag.is_behind(store)
+    }
+
+    /// How long the writes that add data should wait after the last step, because extents wait to be written. Meanwhile
+    /// the steps report [`MemoryPressure::Full`].
+    #[doc(hidden)]
+    pub fn write_pause(&self) -> Option<Duration> {
+        self.backpressure.pause()
+    }
+
+    /// Whether so many extents waited at the last step that these writes must stop.
+    #[doc(hidden)]
+    pub fn is_backlog_at_limit(&self) -> bool {
+        self.backpressure.is_at_limit()
     }
 
     /// Whether only a compaction has made the last step report [`MemoryPressure::Full`].
@@ -249,6 +271,8 @@ impl Maintainer {
         // Measure the load.
         self.slices.observe_applied(store.applied().index, now);
         self.schedule.observe_applied(store.applied().index, now);
+        self.schedule.records_to_replay = store.records_to_replay();
+        self.schedule.new_extent_bytes = store.tree.appended_early_bytes();
         output.defragmenting = self.defragmenter.poll(store, now);
         store.tree.set_prefers_short_file(self.is_defragmenting());
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
@@ -290,6 +314,7 @@ impl Maintainer {
         // If the file exceeds the memory, a slice could read each leaf from the device while a new request waits.
         store.set_slices_may_wait(self.is_full_speed && !exceeds_memory);
         store.tree.keep_reserve();
+        store.start_deferred_compression();
         self.schedule.limit_to(store.max_dirty_bytes());
         self.schedule.exceeds_memory = exceeds_memory;
         self.schedule.in_use_bytes = store.tree.in_use_bytes();
@@ -302,10 +327,19 @@ impl Maintainer {
         }
     }
 
-    /// Returns [`MaintenanceOutput::memory`], which also stops writes for a compaction that is behind.
+    /// Returns [`MaintenanceOutput::memory`], which also stops writes for waiting extents, and for a compaction that is
+    /// behind.
     fn update_pressure(&mut self, store: &Store, now: Instant) -> MemoryPressure {
+        // A full disk has its own rules for writes.
+        let has_space = self.schedule.had_space() && store.tree.disk_state().can_grow();
+        let waiting_bytes = if has_space { self.schedule.new_extent_bytes } else { 0 };
+        self.backpressure.observe(waiting_bytes, store.appended_bytes(), self.schedule.policy().full(), now);
         self.lag.observe(store, now);
-        let pressure = self.memory_pressure(store);
+
+        let mut pressure = self.memory_pressure(store);
+        if self.write_pause().is_some() || self.is_backlog_at_limit() {
+            pressure = pressure.max(MemoryPressure::Full);
+        }
         self.lag.stops_writes = pressure < MemoryPressure::Full && self.lag.is_behind(store);
         if self.lag.stops_writes { MemoryPressure::Full } else { pressure }
     }
@@ -313,7 +347,9 @@ impl Maintainer {
     fn update_rate(&mut self, store: &Store, dirty_bytes: usize, now: Instant) {
         let for_new_records = self.inflow.needed_rate(store.appended_bytes(), now);
         let for_dirty_bytes = self.schedule.policy().rate(dirty_bytes);
-        let rate = if self.is_full_speed { u64::MAX } else { for_dirty_bytes.max(for_new_records) };
+        let for_extents = (CHECKPOINT_RATE as f64 * self.backpressure.factor()) as u64;
+        let needed_rate = for_dirty_bytes.max(for_new_records).max(for_extents);
+        let rate = if self.is_full_speed { u64::MAX } else { needed_rate };
         self.rate.store(rate, Ordering::Relaxed);
     }
 
@@ -328,7 +364,10 @@ impl Maintainer {
     /// a limit. An unfinished read-ahead allows no sleep. Other unfinished work is polled at least every `max_backoff`.
     #[doc(hidden)]
     pub fn time_to_next_step(&self, max_backoff: Duration) -> Option<Duration> {
-        if self.is_reading { Some(Duration::ZERO) } else { self.next_step.delay(max_backoff) }
+        if self.is_reading {
+            return Some(Duration::ZERO);
+        }
+        [self.next_step.delay(max_backoff), self.write_pause()].into_iter().flatten().min()
     }
 
     /// Like [`Maintainer::time_to_next_step`], for an owner that polls while any work is in progress, and that relies on

@@ -1,6 +1,7 @@
 #![doc = include_str!("README.md")]
 
 mod auto_defragment;
+mod backpressure;
 mod checkpoint_policy;
 mod checkpoint_schedule;
 mod compaction_lag;

@@ -23,8 +23,27 @@ pub struct Map {
     newest: Newest,
     /// Each one is longer than the one before.
     mappings: Mutex<Vec<Mapping>>,
-    /// The memory of the process with its page cache. While it is 0, [`Map::is_cached`] does not ask the kernel.
-    memory_bytes: AtomicU64,
+    pub(crate) cache: CacheSettings,
+}
+
+/// How the reads of a map treat the page cache.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CacheSettings {
+    pub(crate) checks: CacheChecks,
+    /// The memory of the process with its page cache, unless it is read from the system.
+    pub(crate) memory_bytes: Option<u64>,
+    /// The pages are locked in memory, so the file never exceeds it.
+    pub(crate) is_locked: bool,
+}
+
+/// When reads call [`Map::is_cached`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum CacheChecks {
+    /// A seccomp filter may kill the process for that system call.
+    #[default]
+    Never,
+    IfFileExceedsMemory,
+    Always,
 }
 
 /// The address and the length of a map's newest mapping. The address is stored first, so a thread that has read a
@@ -90,7 +109,7 @@ impl Map {
         Ok(Map {
             newest: Newest { start: raw.as_mut_ptr().into(), len: raw.len().into() },
             mappings: Mutex::new(vec![Mapping { raw, handler_index: None }]),
-            memory_bytes: AtomicU64::new(0),
+            cache: CacheSettings::default(),
         })
     }
 
@@ -184,29 +203,8 @@ impl Map {
         let _ = self.newest.advise_range(libc::MADV_NORMAL, 0, usize::MAX);
     }
 
-    /// Lets [`Map::is_cached`] ask the kernel, and records the memory of the process. A later call updates that.
-    pub(crate) fn enable_cache_checks(&self, memory_bytes: u64) {
-        self.memory_bytes.store(memory_bytes.max(1), Ordering::Relaxed);
-    }
-
-    #[inline]
-    pub(crate) fn memory_bytes(&self) -> Option<u64> {
-        match self.memory_bytes.load(Ordering::Relaxed) {
-            0 => None,
-            bytes => Some(bytes),
-        }
-    }
-
-    #[inline]
-    pub(crate) fn checks_cache(&self) -> bool {
-        self.memory_bytes().is_some()
-    }
-
-    /// Whether the bytes can be read without waiting for the device. Also true if that is unknown.
-    pub(crate) fn is_cached(&self, offset: u64, bytes: usize) -> bool {
-        if !self.checks_cache() {
-            return true;
-        }
+    /// Whether the bytes can be read without waiting for the device. `None` if the kernel does not tell.
+    pub(crate) fn is_cached(&self, offset: u64, bytes: usize) -> Option<bool> {
         let page = rustix::param::page_size();
         let first = offset as usize / page * page;
         let end = (offset as usize + bytes).min(self.newest.len());
@@ -217,12 +215,15 @@ impl Map {
             let len = step.min(end - start);
             // SAFETY: the call does not access the range. It writes one byte for each page, and `states` has room.
             let is_known = unsafe { libc::mincore(address.cast(), len, states.as_mut_ptr().cast()) } == 0;
+            if !is_known {
+                return None;
+            }
             // The lowest bit is set for a cached page.
-            if is_known && states[..len.div_ceil(page)].iter().any(|state| state & 1 == 0) {
-                return false;
+            if states[..len.div_ceil(page)].iter().any(|state| state & 1 == 0) {
+                return Some(false);
             }
         }
-        true
+        Some(true)
     }
 
     /// Loads bytes into the page cache and maps them, so that accessing them causes no page fault. Falls back to a
@@ -245,13 +246,14 @@ impl Map {
 
     /// Locks pages in memory as they are accessed, and loads the first `bytes` bytes now.
     #[cfg(all(target_os = "linux", not(feature = "portable")))]
-    pub(crate) fn locked(self, bytes: u64) -> io::Result<Self> {
+    pub(crate) fn locked(mut self, bytes: u64) -> io::Result<Self> {
         use rustix::mm::MlockFlags;
         // SAFETY: the range is the map, and locking does not change its contents.
         unsafe {
             rustix::mm::mlock_with(self.newest.as_mut_ptr().cast(), self.newest.len(), MlockFlags::ONFAULT)?;
         }
         self.populate(0, usize::try_from(bytes).unwrap_or(usize::MAX).min(self.newest.len()));
+        self.cache.is_locked = true;
         Ok(self)
     }
 

@@ -34,6 +34,8 @@ mod arena;
 mod arena_writer;
 mod bus_error;
 mod fork;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod linux_io;
 mod map;
 mod numbers;
 mod open_run;
@@ -48,7 +50,9 @@ use std::ops::Range;
 pub(crate) use arena::Arena;
 pub(crate) use arena_writer::ArenaWriter;
 pub use fork::ForkDetector;
-pub(crate) use map::mapped_bytes_of_process;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+pub(crate) use linux_io::{ReadRing, sync_file_range};
+pub(crate) use map::{CacheChecks, CacheSettings, mapped_bytes_of_process};
 pub use map::{Map, try_mincore};
 pub(crate) use numbers::{ArenaSlot, FilePage, PageNumber, PageRange, SlotRange};
 pub(crate) use open_run::OpenRun;

@@ -9,7 +9,7 @@ use super::read::records;
 use super::{Revision, Store};
 use crate::btree::{CopyingCursor, Tree};
 use crate::error::Error;
-use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE_BYTES};
+use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, PAGE_BYTES};
 use crate::schema;
 
 /// The size in pages of the run of an open extent: the largest extent, a second copy of its directory, and one page for
@@ -22,8 +22,14 @@ const TAIL_PAGES: usize =
 pub(super) struct Appender {
     /// The open extent.
     tail: Option<Tail>,
-    /// Bytes of the records that were appended since the store was opened.
-    appended_bytes: u64,
+    appended: Appended,
+}
+
+/// The records that were appended since the store was opened.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Appended {
+    pub(super) records: u64,
+    pub(super) bytes: u64,
 }
 
 /// The writer's summary of the open extent. The bytes are in the tree's open value.
@@ -52,10 +58,14 @@ impl Appender {
         self.tail.map(|tail| tail.first)
     }
 
-    /// Forgets the open extent, and all records after the first `appended_bytes`. The caller undoes them in the tree.
-    pub(super) fn roll_back(&mut self, appended_bytes: u64) {
+    pub(super) fn appended(&self) -> Appended {
+        self.appended
+    }
+
+    /// Forgets the open extent, and all records after those of `appended`. The caller undoes them in the tree.
+    pub(super) fn roll_back(&mut self, appended: Appended) {
         self.tail = None;
-        self.appended_bytes = appended_bytes;
+        self.appended = appended;
     }
 
     #[inline]
@@ -82,7 +92,8 @@ impl Appender {
         tail.count += 1;
         tail.bytes += bytes;
         tail.last = revision;
-        self.appended_bytes += bytes as u64;
+        self.appended.records += 1;
+        self.appended.bytes += bytes as u64;
         Ok(Location { offset, len })
     }
 
@@ -103,7 +114,7 @@ impl Store {
     ) -> Result<Location, Error> {
         let bytes = record.len();
         // Deletions continue on a full disk, so their extents must fit into single free pages there.
-        let length = if record.is_tombstone() { self.extent_length() } else { Length::Normal };
+        let length = if record.is_tombstone() { self.extent_length() } else { self.usual_extent_length() };
         if !self.appender.accepts(revision, bytes, length) {
             self.close_tail()?;
             self.appender.tail = Some(self.open_tail(revision, bytes, length)?);
@@ -112,6 +123,11 @@ impl Store {
         let location = self.appender.append(&mut self.tree, revision, record, bytes)?;
         self.count_appended_record(bytes);
         Ok(location)
+    }
+
+    #[inline]
+    pub(super) fn usual_extent_length(&self) -> Length {
+        Length::for_file(self.tree.pager())
     }
 
     /// Adds a new record of `bytes` bytes to the store's totals.
@@ -131,7 +147,7 @@ impl Store {
 
     /// The bytes of all records since the store was opened.
     pub(crate) fn appended_bytes(&self) -> u64 {
-        self.appender.appended_bytes
+        self.appender.appended.bytes
     }
 
     /// Opens an extent for a record: a copy of the last extent if that is small, otherwise a new one.
@@ -158,11 +174,7 @@ impl Store {
     ) -> Result<Option<Tail>, Error> {
         let bucket = self.tree.bucket(schema::REVISIONS);
         let Some(found) = bucket.floor(revision.to_number())? else { return Ok(None) };
-        let enough_bytes = match length {
-            Length::Normal => EXTENT_MIN_BYTES,
-            Length::Short => PAGE_BYTES,
-        };
-        if found.value().len() >= enough_bytes {
+        if found.value().len() >= length.min_bytes() {
             return Ok(None);
         }
 

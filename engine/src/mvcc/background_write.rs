@@ -78,11 +78,11 @@ impl ExtentWrite {
         ExtentWrite { early: Some(Box::new(early)), compression: None }
     }
 
-    /// Reads the extents back while they are still being written. Only for a store that is not yet serving, because it
-    /// would delay WAL syncs.
+    /// Writes the extents in long chunks, and keeps those of a file that exceeds the memory out of the page cache. Only
+    /// for a store that is not yet serving, because it would delay WAL syncs. Every write overlaps its read-back.
     pub fn with_overlapped_read_back(mut self) -> ExtentWrite {
         if let Some(early) = &mut self.early {
-            early.overlap_read_back = true;
+            early.is_bulk = true;
         }
         self
     }
@@ -103,6 +103,12 @@ impl ExtentWrite {
 }
 
 impl Store {
+    /// The settings of the background writes that begin later.
+    #[doc(hidden)]
+    pub fn write_settings_mut(&mut self) -> &mut btree::WriteSettings {
+        &mut self.tree.write_settings
+    }
+
     /// Starts an early write of about `bytes` bytes of closed extents, oldest first. Returns `None` if a background
     /// write is in progress, no extent is waiting, or a change is unpublished.
     pub fn begin_extents(&mut self, bytes: usize) -> Option<ExtentWrite> {

@@ -3,7 +3,7 @@
 
 use super::layout::long_keys::is_long;
 use super::{Reader, Store};
-use crate::btree::CachedPositions;
+use crate::btree::{CachedPositions, MissingLeaves};
 use crate::schema;
 
 /// Fewer keys are not worth the allocations.
@@ -23,11 +23,19 @@ impl Reader {
     /// It runs on any thread, never fails and changes nothing visible.
     #[doc(hidden)]
     pub fn prepare_writes<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> WriteHints {
+        self.find_positions(keys, MissingLeaves::Skip)
+    }
+
+    fn find_positions<'k>(
+        &self,
+        keys: impl IntoIterator<Item = &'k [u8]>,
+        missing: MissingLeaves,
+    ) -> WriteHints {
         let keys: Vec<_> = keys.into_iter().filter(|key| !is_long(key)).take(MAX_KEYS).collect();
         if keys.len() < MIN_KEYS {
             return WriteHints::default();
         }
-        WriteHints(self.view().txn().find_positions(schema::KEYS, &keys))
+        WriteHints(self.view().txn().find_positions(schema::KEYS, &keys, missing))
     }
 
     /// Whether the store is so large that [`Reader::prepare_writes`] saves more time than it takes.
@@ -45,12 +53,25 @@ impl Store {
         self.tree.offer_positions(positions.0);
     }
 
-    /// Finds and offers cached positions on the writer's own thread. A small store skips this.
+    /// Finds and offers cached positions on the writer's own thread, and reads their missing leaves together. A small
+    /// store skips this.
     #[doc(hidden)]
     pub fn prepare_writes<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
         if self.tree.bucket(schema::KEYS).root.count >= MIN_STORED_KEYS {
-            let positions = self.publisher.reader().prepare_writes(keys);
+            let positions = self.publisher.reader().find_positions(keys, MissingLeaves::Read);
             self.offer_hints(positions);
+        }
+    }
+
+    /// If the file exceeds the memory, this reads the missing leaves of keys that will be changed, many at a time.
+    #[doc(hidden)]
+    pub fn load_leaves<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) {
+        if !self.contents().exceeds_memory() {
+            return;
+        }
+        let mut keys = keys.into_iter().peekable();
+        while keys.peek().is_some() {
+            self.publisher.reader().find_positions(keys.by_ref(), MissingLeaves::Read);
         }
     }
 }

@@ -8,6 +8,7 @@
 
 use mutants::fault;
 
+use super::append::Appended;
 use super::{Applied, Store};
 use crate::btree;
 use crate::error::Error;
@@ -45,17 +46,16 @@ pub struct CheckpointDone {
 #[derive(Clone, Copy)]
 pub(super) struct WritePosition {
     applied: Applied,
-    /// See [`Store::appended_bytes`].
-    appended_bytes: u64,
+    appended: Appended,
 }
 
 impl WritePosition {
-    pub(super) fn new(applied: Applied, appended_bytes: u64) -> WritePosition {
-        WritePosition { applied, appended_bytes }
+    pub(super) fn new(applied: Applied, appended: Appended) -> WritePosition {
+        WritePosition { applied, appended }
     }
 
-    pub(super) fn appended_bytes(self) -> u64 {
-        self.appended_bytes
+    pub(super) fn appended(self) -> Appended {
+        self.appended
     }
 }
 
@@ -83,8 +83,13 @@ impl Store {
             replaced_bytes: self.tree.replaced_bytes(),
             room_bytes: self.tree.free_bytes(),
             entries: self.state.applied.index.saturating_sub(self.durable.applied.index),
-            record_bytes: self.appended_bytes() - self.durable.appended_bytes,
+            record_bytes: self.appended_bytes() - self.durable.appended.bytes,
         }
+    }
+
+    /// The records that a restart would replay.
+    pub(crate) fn records_to_replay(&self) -> u64 {
+        self.appender.appended().records - self.durable.appended.records
     }
 
     /// Whether the last completed checkpoint contains every change. False after a failure, with unpublished changes,
@@ -104,7 +109,7 @@ impl Store {
         }
 
         // A checkpoint writes only the tree, so the open extent must enter the tree first.
-        fault!(EngineFault::TailNotInCheckpoint, self.appender.roll_back(self.appended_bytes()));
+        fault!(EngineFault::TailNotInCheckpoint, self.appender.roll_back(self.appender.appended()));
         if self.appender.open_extent().is_some() {
             if self.close_tail().is_err() {
                 // The extent's records may now be missing from the tree, so no checkpoint may follow.
@@ -119,7 +124,7 @@ impl Store {
         let tree = self.tree.begin_checkpoint();
         fault!(EngineFault::DictionaryNotDurable, self.restore_dictionary(dictionary));
         let tree = tree?;
-        let position = WritePosition::new(self.publisher.state().applied, self.appended_bytes());
+        let position = WritePosition::new(self.publisher.state().applied, self.appender.appended());
         Some(Checkpoint { tree, position })
     }
 

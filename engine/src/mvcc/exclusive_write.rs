@@ -110,7 +110,7 @@ impl Store {
 
         self.exclusive = None;
         self.state = state;
-        self.durable = WritePosition::new(applied, self.appended_bytes());
+        self.durable = WritePosition::new(applied, self.appender.appended());
         self.compress_stored_history();
         while self.release_memory() {}
         Ok(state.revision)
@@ -130,7 +130,7 @@ impl Store {
         self.tree.abort_exclusive()?;
         self.exclusive = None;
         self.state = *self.publisher.state();
-        self.appender.roll_back(self.durable.appended_bytes());
+        self.appender.roll_back(self.durable.appended());
         self.publish();
         while self.release_memory() {}
         Ok(())

@@ -35,7 +35,7 @@ impl Store {
 
     /// For the extents that deletions and a compaction add.
     pub(super) fn extent_length(&self) -> Length {
-        if self.tree.is_short_of_runs() { Length::Short } else { Length::Normal }
+        if self.tree.is_short_of_runs() { Length::Short } else { self.usual_extent_length() }
     }
 
     /// Like [`Store::has_room_to_delete`], but may grow the file by that much.

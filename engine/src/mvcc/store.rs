@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mutants::fault;
 use threads::CoreCount;
 
-use super::append::Appender;
+use super::append::{Appended, Appender};
 use super::checkpoint::WritePosition;
 use super::compaction::read_ahead::Compactor;
 use super::compression::{Compressor, Retained};
@@ -136,7 +136,7 @@ impl Store {
             appender: Appender::default(),
             reporter: Reporter::default(),
             publisher,
-            durable: WritePosition::new(state.applied, 0),
+            durable: WritePosition::new(state.applied, Appended::default()),
             compactor: Compactor::default(),
             compressor: Compressor::new(CoreCount::detected()),
             retained: Retained::default(),
@@ -267,6 +267,12 @@ impl Store {
     #[doc(hidden)]
     pub fn set_process_memory(&self, bytes: u64) {
         self.tree.set_process_memory(bytes);
+    }
+
+    /// An estimate of the bytes of the index of the keys, which random writes soon make dirty as a whole.
+    #[doc(hidden)]
+    pub fn estimate_index_bytes(&self) -> Result<u64, Error> {
+        self.tree.estimate_leaf_bytes(schema::KEYS)
     }
 
     /// Whether the views of readers pin their whole share of the reserved address space.

@@ -1,11 +1,10 @@
 //! Costs in machine-independent units: pages read, and bytes per write.
 
 use std::cell::Cell;
-use std::io;
 use std::sync::Arc;
 
-use engine::{Defragment, File, KeyRange, Map, Options, Store, count_pages};
-use fake_disk::{Disk, DiskFile, Image, Op};
+use engine::{Defragment, File, KeyRange, Options, Store, count_pages};
+use fake_disk::{Disk, Image, Op};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -295,50 +294,21 @@ fn writes_and_truncates_in_small_paced_chunks() {
     assert!(paced + 64 * 1024 >= written, "{paced} of {written} bytes");
 }
 
-/// A file whose writes reach the device at its next sync.
-struct Buffered(DiskFile);
-
-impl File for Buffered {
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_at(offset, bytes)
-    }
-    fn sync(&self) -> io::Result<()> {
-        self.0.sync()
-    }
-    fn len(&self) -> io::Result<u64> {
-        File::len(&self.0)
-    }
-    fn set_len(&self, bytes: u64) -> io::Result<()> {
-        File::set_len(&self.0, bytes)
-    }
-    fn map(&self, reserve: u64) -> io::Result<Map> {
-        File::map(&self.0, reserve)
-    }
-    fn writes_directly(&self) -> bool {
-        false
-    }
-}
-
 #[test]
-fn a_light_early_write_reaches_the_device_in_small_chunks() {
-    for (values, expected) in [(150, 1..=32 << 10), (800, 3 << 20..=4 << 20)] {
-        let disk = Disk::recording(Image::default());
-        let mut store = Store::open(Arc::new(Buffered(disk.database())), OPTIONS).unwrap();
-        put(&mut store, 0..values, &[7; 4000]);
-        let before = disk.journal().len();
-        let done = store.begin_extents(4 << 20).unwrap().run(&mut |_| ()).unwrap();
-        store.end_extents(done).unwrap();
-        let mut unsynced = 0;
-        let mut most = 0;
-        for op in &disk.journal()[before..] {
-            match op {
-                Op::Write { bytes, .. } => unsynced += bytes.len(),
-                Op::Sync { .. } => most = most.max(std::mem::take(&mut unsynced)),
-                _ => {}
-            }
+fn ascending_keys_leave_room_for_longer_heads() {
+    let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
+    let mut leaves_after_puts = || {
+        for number in 0..10_000 {
+            let mut write = store.begin();
+            write.put(format!("{number:08}/{number:015}").as_bytes(), &[7; 150], 0).unwrap();
+            write.finish().unwrap();
         }
-        assert!(expected.contains(&most) && unsynced == 0, "{most} and {unsynced} bytes");
-    }
+        store.checkpoint_now().unwrap();
+        store.estimate_index_bytes().unwrap() / PAGE_BYTES as u64
+    };
+    let loaded = leaves_after_puts();
+    let updated = leaves_after_puts();
+    assert!(loaded > 20 && updated <= loaded + loaded / 20, "{loaded} leaves became {updated}");
 }
 
 mod long {

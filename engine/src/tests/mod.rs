@@ -9,6 +9,7 @@ mod exclusive;
 mod prepared_compaction;
 mod range_costs;
 mod read_ahead;
+mod read_back;
 mod run_tables;
 mod schedules;
 

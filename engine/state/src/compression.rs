@@ -13,12 +13,15 @@ const SECRETS_PREFIX: &[u8] = b"/registry/secrets/";
 #[non_exhaustive]
 pub struct Compression {
     is_enabled: bool,
+    /// See [`engine::Compression::only_in_large_store`].
+    waits_for_large_store: bool,
     uncompressed_prefixes: Arc<[Vec<u8>]>,
 }
 
 impl Default for Compression {
     fn default() -> Compression {
-        Compression { is_enabled: true, uncompressed_prefixes: Arc::new([SECRETS_PREFIX.to_vec()]) }
+        let uncompressed_prefixes = Arc::new([SECRETS_PREFIX.to_vec()]);
+        Compression { is_enabled: true, waits_for_large_store: false, uncompressed_prefixes }
     }
 }
 
@@ -38,7 +41,20 @@ impl Compression {
     /// Turns all compression on or off.
     #[must_use]
     pub fn enabled(self, is_enabled: bool) -> Compression {
-        Compression { is_enabled, ..self }
+        Compression { is_enabled, waits_for_large_store: false, ..self }
+    }
+
+    /// Compresses the database only once it is large, until [`Compression::enabled`] is called.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_in_large_store(self) -> Compression {
+        Compression { waits_for_large_store: true, ..self }
+    }
+
+    /// See [`Compression::only_in_large_store`].
+    #[doc(hidden)]
+    pub fn waits_for_large_store(&self) -> bool {
+        self.waits_for_large_store
     }
 
     /// Adds a prefix whose keys and values are never compressed.
@@ -60,7 +76,9 @@ impl Compression {
 
     /// The settings for [`engine::Store::set_compression`].
     pub fn of_database(&self) -> Option<engine::Compression> {
-        self.is_enabled.then(|| engine::Compression::except(self.uncompressed_prefixes.iter().cloned()))
+        let settings = engine::Compression::except(self.uncompressed_prefixes.iter().cloned());
+        let settings = if self.waits_for_large_store { settings.only_in_large_store() } else { settings };
+        self.is_enabled.then_some(settings)
     }
 
     /// Whether `key` has one of the [uncompressed prefixes](Compression::uncompressed_prefixes).

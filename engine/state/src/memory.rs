@@ -16,18 +16,29 @@ pub struct MemoryFollower {
     read: Box<dyn FnMut() -> u64 + Send>,
     next_read: Option<Instant>,
     pub(crate) sets_checkpoints: bool,
+    pub(crate) keeps_index_dirty: bool,
 }
 
 impl MemoryFollower {
     /// `read` returns the memory in bytes, and may adjust the caller's own limits to it.
     pub fn new(read: impl FnMut() -> u64 + Send + 'static) -> MemoryFollower {
-        MemoryFollower { read: Box::new(read), next_read: None, sets_checkpoints: false }
+        MemoryFollower {
+            read: Box::new(read),
+            next_read: None,
+            sets_checkpoints: false,
+            keeps_index_dirty: false,
+        }
     }
 
     /// The limit for changes follows the memory too.
     #[must_use]
     pub fn with_checkpoints(self) -> MemoryFollower {
         MemoryFollower { sets_checkpoints: true, ..self }
+    }
+
+    /// That limit also follows the index: see [`engine::CheckpointPolicy::dirty_bytes_for_index`].
+    pub(crate) fn with_dirty_index(self) -> MemoryFollower {
+        MemoryFollower { keeps_index_dirty: true, ..self }
     }
 
     /// The memory, if a reading is due.

@@ -28,10 +28,16 @@ fn child() {
     if cut == "cut-without-handler" {
         file = file.without_signal_handler();
     }
+    let file = file.with_cache_checks_beyond_memory().with_io_uring();
     let store = Store::open(Arc::new(file), Options::default()).unwrap();
     if cut != "whole" {
         // Keep the meta pages and one more page.
         std::fs::File::options().write(true).open(path).unwrap().set_len(3 * 4096).unwrap();
+    }
+    if cut == "cut-before-batch" {
+        store.set_process_memory(4096);
+        let _ = store.reader().view().contents().get_many(&[b"a", b"b"], 0);
+        return;
     }
     assert_eq!(read_all(&store), 500);
 }
@@ -52,6 +58,9 @@ fn sigbus_reports_the_missing_page() {
     for number in 0..500u32 {
         store.system_put(SystemBucket::Members, &number.to_be_bytes(), &[7; 200]).unwrap();
     }
+    let mut write = store.begin();
+    write.put(b"a", &[7; 20_000], 0).unwrap();
+    write.finish().unwrap();
     store.publish();
     let done = store.begin_checkpoint().unwrap().run(&mut |_| ()).unwrap();
     store.end_checkpoint(done).unwrap();
@@ -62,6 +71,9 @@ fn sigbus_reports_the_missing_page() {
     std::fs::copy(&path, &copy).unwrap();
     let silent = run(&copy, "cut-without-handler");
     assert_eq!((silent.status.signal(), &silent.stderr[..]), (Some(SIGBUS), &b""[..]), "{silent:?}");
+    std::fs::copy(&path, &copy).unwrap();
+    let batch = run(&copy, "cut-before-batch");
+    assert_eq!(batch.status.signal(), Some(SIGBUS), "{batch:?}");
     let cut = run(&path, "cut");
     assert_eq!(cut.status.signal(), Some(SIGBUS), "{cut:?}");
     let printed = String::from_utf8_lossy(&cut.stderr);

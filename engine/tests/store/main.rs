@@ -10,6 +10,7 @@ mod address_space;
 mod basics;
 mod bus_error;
 mod campaign;
+mod cold_file;
 mod crash_loop;
 mod fault_tests;
 mod inspect;

@@ -127,21 +127,6 @@ fn open_observed(path: &std::path::Path) -> (Store, Arc<FailingFile>) {
     (Store::open(file.clone(), Options::default()).unwrap(), file)
 }
 
-#[test]
-fn a_checkpoint_tells_the_file_which_blocks_to_load_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut store, file) = open_observed(&dir.path().join("db"));
-    let mut hints_after = |bytes: usize| {
-        let mut write = store.begin();
-        write.put(b"key", &vec![1; bytes], 0).unwrap();
-        write.finish().unwrap();
-        store.checkpoint_now().unwrap();
-        std::mem::take(&mut *file.load_hints.lock().unwrap())
-    };
-    assert_eq!(hints_after(1), [(0, false)]);
-    assert_eq!(hints_after(5 << 20), [(0, true), (2 << 20, true), (4 << 20, true)]);
-}
-
 /// A scan loads pages ahead of its position, and maps only those that it reaches.
 #[test]
 fn pages_that_a_scan_loads_but_never_reads_are_evicted_too() {
@@ -159,19 +144,18 @@ fn pages_that_a_scan_loads_but_never_reads_are_evicted_too() {
 }
 
 #[test]
-fn the_read_ahead_of_the_kernel_is_off_only_during_scans() {
+fn the_read_ahead_of_the_kernel_is_off_while_the_file_exceeds_the_memory() {
     let database = Database::new();
-    let store = database.open_uncached(MEMORY_BYTES);
+    let store = database.open(MEMORY_BYTES);
     let directory = database.0.parent().unwrap().file_name().unwrap().to_str().unwrap();
     let is_off = || {
         let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
         let mut lines = maps.lines().skip_while(|line| !line.contains(directory));
         lines.find(|line| line.starts_with("VmFlags:")).unwrap().contains(" rr")
     };
-    assert!(!is_off());
-    list(&store.reader().view());
-    for expected in [true, false] {
-        store.expire_verifications();
+    assert!(is_off());
+    for (memory_bytes, expected) in [(1 << 30, false), (MEMORY_BYTES, true)] {
+        store.set_process_memory(memory_bytes);
         assert_eq!(is_off(), expected);
     }
 }

@@ -415,6 +415,24 @@ fn memory_is_full_until_a_checkpoint() {
     }
 }
 
+/// The member then neither relays nor accepts entries of other members.
+#[test]
+fn memory_is_full_while_too_many_extents_wait() {
+    let mut fixture =
+        Fixture::with_policy(CheckpointPolicy { dirty_bytes: 8 << 20, ..CheckpointPolicy::default() });
+    let value = "v".repeat(1 << 20);
+    for number in 0..26 {
+        fixture.done::<PutResponse>(Operation::Put, &put(&format!("key {number}"), &value));
+    }
+    assert!(!fixture.machine.is_memory_full(), "the changes are below their own limit");
+    fixture.machine.run_maintenance();
+    assert!(fixture.machine.is_memory_full());
+    test_support::wait_until("the extents are written", || {
+        fixture.machine.run_maintenance();
+        !fixture.machine.is_memory_full()
+    });
+}
+
 #[test]
 fn leases_and_members_survive_a_restart() {
     let mut fixture = Fixture::with_policy(CheckpointPolicy {

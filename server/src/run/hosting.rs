@@ -107,6 +107,7 @@ impl Hosting {
 }
 
 fn with_cache_checks(file: OsFile) -> OsFile {
+    let file = if files::OptionalCall::IoUring.is_safe() { file.with_io_uring() } else { file };
     if files::OptionalCall::Mincore.is_safe() { file.with_cache_checks(state::memory::bytes()) } else { file }
 }
 

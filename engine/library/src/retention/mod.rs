@@ -24,6 +24,8 @@ const STEPS: u64 = 8;
 /// In a large store it may exceed its limit by this fraction of all data, but by no more than the limit. A compaction
 /// after random writes changes nearly every extent, however few records it removes.
 const DATA_DIVISOR: u64 = 16;
+/// The same in a store that exceeds the memory, whatever the limit is. A compaction reads those extents from the device.
+const COLD_DATA_DIVISOR: u64 = 8;
 /// The smallest steps. Each compaction costs a sync.
 const MIN_STEP_BYTES: u64 = 16 << 10;
 const MIN_STEP_REVISIONS: i64 = 64;
@@ -45,8 +47,9 @@ const RECORD_OVERHEAD_BYTES: u64 = 16;
 pub enum Retention {
     /// All history. The database grows with every write, until the program compacts it.
     All,
-    /// The newest writes, up to about this total size, or twice that in a store that is far larger. The history also
-    /// ends where the values that were deleted since have this size.
+    /// The newest writes, up to about this total size, or twice that in a store that is far larger. In a store that
+    /// exceeds the memory, the history may be longer by an eighth of the data. It also ends where the values that were
+    /// deleted since have this size.
     Bytes(u64),
     /// At least this many revisions before the current one.
     Revisions(u64),
@@ -160,7 +163,7 @@ impl Rule {
                 if !written.passes_step(bytes) {
                     return None;
                 }
-                target_by_size(&member.reader().view(), *keep, written.step).unwrap_or_else(|error| {
+                target_by_size(&member.reader().view(), *keep, written).unwrap_or_else(|error| {
                     member.read_failed(error);
                     None
                 })
@@ -175,10 +178,24 @@ impl Rule {
     }
 }
 
-/// The revision after which the history has `keep` bytes, unless the compaction may wait for another `step`.
-fn target_by_size(view: &engine::View, keep: u64, step: u64) -> Result<Option<Revision>, engine::Error> {
+/// The revision after which the history has `keep` bytes, unless the compaction may wait for the next check.
+fn target_by_size(
+    view: &engine::View,
+    keep: u64,
+    written: &StepCounter,
+) -> Result<Option<Revision>, engine::Error> {
     let contents = view.contents();
-    let max_excess = (view.data_bytes() / DATA_DIVISOR).min(keep);
+    let mut step = written.step;
+    let mut max_excess = (view.data_bytes() / DATA_DIVISOR).min(keep);
+    if contents.exceeds_memory() {
+        max_excess = view.data_bytes() / COLD_DATA_DIVISOR;
+        // A check walks the whole excess, so the number of checks must not grow with it.
+        let steps_per_check = (max_excess / STEPS / step).max(1);
+        if !written.steps.fetch_add(1, Ordering::Relaxed).is_multiple_of(steps_per_check) {
+            return Ok(None);
+        }
+        step *= steps_per_check;
+    }
     if max_excess > step {
         let due_bytes = keep.saturating_add(max_excess - step);
         if contents.revision_before_last_bytes(due_bytes)?.is_none() {
@@ -205,6 +222,8 @@ fn revision_step(keep: i64) -> i64 {
 struct StepCounter {
     step: u64,
     bytes: AtomicU64,
+    /// The steps that were passed while the store exceeded the memory.
+    steps: AtomicU64,
 }
 
 impl StepCounter {
@@ -212,7 +231,8 @@ impl StepCounter {
     fn new(step: u64, opened_at: Revision) -> StepCounter {
         let mut hasher = DefaultHasher::new();
         opened_at.hash(&mut hasher);
-        StepCounter { step, bytes: AtomicU64::new(hasher.finish() % step) }
+        let start = hasher.finish();
+        StepCounter { step, bytes: AtomicU64::new(start % step), steps: AtomicU64::new(start / step) }
     }
 
     /// Adds `bytes`, and returns whether the count has reached the next multiple of the step.

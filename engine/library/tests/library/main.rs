@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod batches;
+mod beyond_memory;
 mod clearing;
 mod cores;
 mod disk_faults;

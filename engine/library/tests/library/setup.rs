@@ -7,9 +7,15 @@ use std::time::{Duration, Instant};
 use graven::{Options, Store};
 use tempfile::TempDir;
 
-/// Options with small log segments, and the cores of the tests.
+/// Options with small log segments, and the cores of the tests. They compress as a large store does.
 pub(crate) fn small() -> Options {
-    Options::new().cores(test_support::cores()).member_options(|options| options.wal.segment_bytes = 1 << 20)
+    let options = Options::new().cores(test_support::cores()).compression(true);
+    options.member_options(|options| options.wal.segment_bytes = 1 << 20)
+}
+
+/// Makes a store believe that its process has only this much memory.
+pub(crate) fn in_memory_of(options: Options, bytes: u64) -> Options {
+    options.member_options(|options| options.read_memory = Arc::new(move || bytes))
 }
 
 /// Bind the directory first, so that it is dropped last.

@@ -25,7 +25,7 @@ pub(crate) fn scale() -> u64 {
 
 /// Short segments and frequent checkpoints, so that a short load rotates and releases the log.
 pub(crate) fn options() -> Options {
-    Options::new().member_options(|member| {
+    Options::new().compression(true).member_options(|member| {
         member.wal.segment_bytes = 256 << 10;
         member.wal.fill = wal::Fill::Allocate;
         member.checkpoints.dirty_bytes = 64 << 10;

@@ -2,15 +2,17 @@
 //!
 //! A page whose verification has not expired was read a moment ago, and counts as cached. So a read of cached data does
 //! nothing here. Before any other page is verified, `mincore` tells whether it is cached. Reads from the device evict
-//! other pages, so all verifications also expire after every [`EXPIRY_BYTES`] of them.
+//! other pages, so all verifications also expire after every [`EXPIRY_BYTES`] of the reads that are counted here.
 //!
 //! While no page is missing, only a sample of the pages that were read before is checked.
 //!
-//! The reader's [`OnMiss`] decides what happens to a missing page. Reads are started with `MADV_WILLNEED`, which needs
-//! neither threads nor io_uring, and reads exactly its range. Outside of scans the map has no advice, so other faults
-//! keep the kernel's read-ahead, unless the file exceeds the memory. `scan_pages` limits the memory that scans take.
+//! The reader's [`OnMiss`] decides what happens to a missing page. Reads are started with `MADV_WILLNEED`, which needs no
+//! threads, and reads exactly its range. Reads that a thread waits for together use io_uring if the file allows it.
+//! `scan_pages` limits the memory that scans take.
 //!
-//! All of this is off unless the file was opened with `OsFile::with_cache_checks`. A wrong guess only costs time.
+//! All of this is on in a cold file (`cold_file`), and in any file that was opened with `OsFile::with_cache_checks`.
+//! Without the permission to call `mincore`, a page counts as missing unless it was just read. A wrong guess only costs
+//! time.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
@@ -24,7 +26,7 @@ use crate::btree::search::read::BucketView;
 use crate::btree::verified::Trust;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mmap::{FilePage, PageRange};
+use crate::mmap::{CacheChecks, FilePage, PageRange};
 
 /// It is well below the page cache of the smallest member.
 const EXPIRY_BYTES: u64 = 32 << 20;
@@ -194,30 +196,49 @@ impl Pager {
         context: ReadContext<'_>,
     ) -> Result<(), Error> {
         let ReadContext { mode, misses } = context;
-        if mode.on_miss == OnMiss::ReadExactly && self.needs_exact_reads() {
-            self.start_exact_read(range);
+        if !self.checks_cache() || self.verified.accepts(range.first, Trust::Unexpired) {
+            return Ok(());
         }
-        if !self.map.checks_cache() || self.verified.accepts(range.first, Trust::Unexpired) {
+        if self.exceeds_memory() && self.is_check_needless(range, mode) {
             return Ok(());
         }
         let is_known_missing = mode.on_miss == OnMiss::Collect && misses.is_wanted(range);
-        let is_missing = is_known_missing
-            || (self.is_worth_checking(range.first, mode) && self.is_missing_in(range, mode));
+        let is_missing =
+            is_known_missing || (self.is_worth_checking(range, mode) && self.is_missing_in(range, mode));
         if !is_missing {
             return Ok(());
         }
 
         match mode.on_miss {
-            OnMiss::Fault if !self.exceeds_memory() => self.count_read(range, mode),
+            // In a cold file, a page fault reads exactly one page.
+            OnMiss::Fault if !self.exceeds_memory() || range.pages == 1 => self.count_read(range, mode),
             OnMiss::Fault | OnMiss::ReadExactly => self.start_reads(&mut vec![range], mode),
             OnMiss::Fail | OnMiss::Collect => return Err(misses.record(range, mode.on_miss)),
         }
         Ok(())
     }
 
+    /// For a cold file, where the checks would take a fifth of a read's CPU time.
+    fn is_check_needless(&self, range: PageRange, mode: ReadMode) -> bool {
+        match mode.on_miss {
+            // The previous round has just read the page.
+            OnMiss::Collect => self.reads.is_recent(range.first),
+            // The page fault reads exactly this page. Only a member reports its reads, and so has to count each one.
+            OnMiss::Fault => {
+                let counts_reads = mode.is_scan || self.map.cache.checks == CacheChecks::Always;
+                range.pages == 1 && !counts_reads && self.is_cold_for_keys()
+            }
+            OnMiss::ReadExactly | OnMiss::Fail => false,
+        }
+    }
+
     /// Whether a page is missing with enough probability to justify a system call.
     #[inline]
-    fn is_worth_checking(&self, page: FilePage, mode: ReadMode) -> bool {
+    fn is_worth_checking(&self, range: PageRange, mode: ReadMode) -> bool {
+        // Each page of a missing run would have its own page fault.
+        if range.pages > 1 && self.exceeds_memory() {
+            return true;
+        }
         if mode.on_miss == OnMiss::Fail {
             let has_checked_few = self.reads.checks.load(Relaxed) < UNSAMPLED_CHECKS;
             if has_checked_few || self.is_cold() || self.exceeds_memory() {
@@ -225,18 +246,18 @@ impl Pager {
             }
         }
         let is_cold = if mode.is_scan { self.is_cold() } else { self.is_cold_for_keys() };
-        let is_in_sample = hash(page).is_multiple_of(SAMPLED_PAGES);
-        is_cold || is_in_sample || !self.verified.was_verified(page)
+        let is_in_sample = hash(range.first).is_multiple_of(SAMPLED_PAGES);
+        is_cold || is_in_sample || !self.verified.was_verified(range.first)
     }
 
-    /// Asks the kernel whether any of the pages is not in the page cache.
+    /// Whether any of the pages is not in the page cache.
     pub(in crate::btree) fn is_missing(&self, range: PageRange) -> bool {
         self.is_missing_in(range, ReadMode::default())
     }
 
     fn is_missing_in(&self, range: PageRange, mode: ReadMode) -> bool {
         self.reads.checks.fetch_add(1, Relaxed);
-        if range.end() > self.file_pages() || self.map.is_cached(range.offset(), range.bytes()) {
+        if !self.checks_cache() || range.end() > self.file_pages() || self.is_cached(range, mode) {
             return false;
         }
         self.reads.cold_periods.store(NOTED_PERIODS, Relaxed);
@@ -244,6 +265,21 @@ impl Pager {
             self.reads.key_cold_periods.store(NOTED_PERIODS, Relaxed);
         }
         true
+    }
+
+    fn is_cached(&self, range: PageRange, mode: ReadMode) -> bool {
+        let may_check = self.map.cache.checks != CacheChecks::Never;
+        if may_check && let Some(is_cached) = self.map.is_cached(range.offset(), range.bytes()) {
+            return is_cached;
+        }
+        if !self.exceeds_memory() || self.reads.is_recent(range.first) {
+            return true;
+        }
+        // A reader that must not wait would fail at every page. So it does wait, but not for each page of a run alone.
+        if mode.on_miss == OnMiss::Fail && range.pages > 1 {
+            self.map.prefetch_all(range.offset(), range.bytes());
+        }
+        mode.on_miss == OnMiss::Fail
     }
 
     fn count_read(&self, range: PageRange, mode: ReadMode) {
@@ -265,13 +301,31 @@ impl Pager {
 
     /// Starts the reads in the order of the file, and does not wait for them. It leaves `ranges` merged.
     pub(in crate::btree) fn start_reads(&self, ranges: &mut Vec<PageRange>, mode: ReadMode) {
+        self.count_and_merge(ranges, mode);
+        for range in ranges.iter() {
+            self.map.prefetch_all(range.offset(), range.bytes());
+        }
+    }
+
+    fn count_and_merge(&self, ranges: &mut Vec<PageRange>, mode: ReadMode) {
         // Reads are counted by their first pages, so that comes before the merge.
         for range in ranges.iter() {
             self.count_read(*range, mode);
         }
         merge(ranges, MAX_PAGES_IN_FLIGHT);
-        for range in ranges.iter() {
-            self.map.prefetch_all(range.offset(), range.bytes());
+    }
+
+    /// Reads those of the pages that are missing, with many requests in flight, and waits for them.
+    pub(in crate::btree) fn read_missing(&self, pages: impl Iterator<Item = FilePage>) {
+        let mode = ReadMode::default();
+        let is_missing = |range: &PageRange| {
+            !self.verified.accepts(range.first, Trust::Unexpired)
+                && self.is_worth_checking(*range, mode)
+                && self.is_missing_in(*range, mode)
+        };
+        let missing: Vec<_> = pages.map(PageRange::single).filter(is_missing).collect();
+        if !missing.is_empty() {
+            self.read_together(&missing, mode);
         }
     }
 
@@ -286,7 +340,7 @@ impl Pager {
     #[inline]
     pub(crate) fn in_parallel(&self, context: ReadContext<'_>, lookups: &mut dyn FnMut(ReadMode)) {
         let ReadContext { mode, misses } = context;
-        if !self.map.checks_cache() || !mode.may_wait() {
+        if !self.checks_cache() || !mode.may_wait() {
             return lookups(mode);
         }
         let collecting = ReadMode { on_miss: OnMiss::Collect, ..mode };
@@ -305,16 +359,32 @@ impl Pager {
         let max_reads = (MAX_SHARED_READS / readers).max(1);
         for share in wanted.chunks(max_reads) {
             let mut ranges = share.to_vec();
-            self.start_reads(&mut ranges, mode);
-            for range in ranges {
-                // Touching a page waits for its read. The lookups' view pins these pages. A failed read raises
-                // SIGBUS, like any access to the map.
-                for page in self.map.bytes(range.offset(), range.bytes()).chunks(PAGE_BYTES) {
-                    std::hint::black_box(page[0]);
-                }
+            self.count_and_merge(&mut ranges, mode);
+            if !self.read_through_file(&ranges) {
+                self.read_through_map(&ranges);
             }
         }
         self.reads.readers.fetch_sub(1, Relaxed);
+    }
+
+    /// Returns false if the file cannot do that, or if a single read would gain nothing.
+    fn read_through_file(&self, ranges: &[PageRange]) -> bool {
+        let Some(file) = self.file().filter(|_| ranges.len() > 1) else { return false };
+        let in_bytes = |range: &PageRange| range.offset()..range.offset() + range.bytes() as u64;
+        file.load_together(&Vec::from_iter(ranges.iter().map(in_bytes)))
+    }
+
+    fn read_through_map(&self, ranges: &[PageRange]) {
+        for range in ranges {
+            self.map.prefetch_all(range.offset(), range.bytes());
+        }
+        for range in ranges {
+            // Touching a page waits for its read. The lookups' view pins these pages. A failed read raises SIGBUS, like
+            // any access to the map.
+            for page in self.map.bytes(range.offset(), range.bytes()).chunks(PAGE_BYTES) {
+                std::hint::black_box(page[0]);
+            }
+        }
     }
 }
 
@@ -348,7 +418,9 @@ impl ScanReadAhead {
         let pager = bucket.pager;
         let mode = bucket.context.mode;
         self.steps += 1;
-        if !self.is_due(index) || mode.on_miss == OnMiss::Fail {
+        // A short range may reach into a second leaf.
+        let may_be_short = self.steps == 1 && !mode.is_scan && pager.exceeds_memory();
+        if !self.is_due(index) || may_be_short || mode.on_miss == OnMiss::Fail {
             return;
         }
 

@@ -22,7 +22,7 @@ const MAX_READS: usize = 128;
 /// What a lookup does with a page that is not in the page cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum OnMiss {
-    /// The lookup waits in a page fault, with the kernel's read-ahead.
+    /// The lookup waits in a page fault, with the kernel's read-ahead unless the file exceeds the memory.
     #[default]
     Fault,
     /// The lookup waits for a read of only this page or run.

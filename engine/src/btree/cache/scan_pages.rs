@@ -5,12 +5,9 @@
 //! then reuses its own memory. Pages that were already cached never enter the queue, and a page that is still being
 //! read some seconds after it entered stays cached.
 //!
-//! The kernel's read-ahead would load pages that are in no queue, so it is off while scans run. It is on otherwise,
-//! because without it the kernel also ignores which mapped pages are in use when it needs memory.
-//!
 //! The page cache may have units of several pages. A range then counts, and is evicted, with the rest of its units.
 //!
-//! Defragmentation also reads back what it has moved, so those runs are queued too.
+//! The runs that a defragmentation has moved are cached, so they are queued too.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -21,7 +18,7 @@ use crate::btree::space::disk_state::EXTENT_PAGES;
 use crate::btree::verified::Trust;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
-use crate::mmap::{FilePage, Map, PageRange};
+use crate::mmap::{CacheChecks, FilePage, PageRange};
 
 /// Scans together keep this fraction of the memory, and at least twice the read-ahead of one.
 const MEMORY_DIVISOR: u64 = 8;
@@ -43,8 +40,6 @@ struct Queue {
     bytes: u64,
     /// The periods until written runs no longer count as moved.
     moving_periods: u8,
-    /// The periods until the kernel's read-ahead is on again.
-    scanning_periods: u8,
 }
 
 /// A period is the lifetime of verifications.
@@ -66,14 +61,9 @@ impl ScanPages {
     }
 
     /// `from_now` accepts only the verifications that begin after this call.
-    pub(in crate::btree) fn end_period(&self, from_now: Trust, map: &Map) {
+    pub(in crate::btree) fn end_period(&self, from_now: Trust) {
         let mut queue = self.queue();
         queue.moving_periods = queue.moving_periods.saturating_sub(1);
-        let is_last_scanning_period = queue.scanning_periods == 1;
-        if is_last_scanning_period {
-            map.enable_read_ahead();
-        }
-        queue.scanning_periods = queue.scanning_periods.saturating_sub(1);
 
         // The newest ranges are last, so the loop can end at the first old one.
         for (_, age) in queue.ranges.iter_mut().rev() {
@@ -87,18 +77,9 @@ impl ScanPages {
 }
 
 impl Pager {
-    /// Whether the file is too large for the page cache, which gets about three quarters of the memory.
-    pub(crate) fn exceeds_memory(&self) -> bool {
-        self.map.memory_bytes().is_some_and(|memory| self.file_pages() * PAGE_BYTES as u64 > memory / 4 * 3)
-    }
-
     /// The part of the page cache that scans may fill; `None` if the whole file fits.
     pub(crate) fn max_scan_bytes(&self) -> Option<u64> {
-        let memory = self.map.memory_bytes()?;
-        if !self.exceeds_memory() {
-            return None;
-        }
-        Some((memory / MEMORY_DIVISOR).max(MIN_BYTES))
+        self.exceeds_memory().then(|| (self.process_memory() / MEMORY_DIVISOR).max(MIN_BYTES))
     }
 
     /// Records that defragmentation is about to move runs.
@@ -106,8 +87,8 @@ impl Pager {
         self.scan_pages.queue().moving_periods = NOTED_PERIODS;
     }
 
-    /// Queues a run that was read back, if defragmentation has moved it.
-    pub(in crate::btree) fn note_read_back(&self, range: PageRange) {
+    /// Queues a run that was just written, if defragmentation has moved it.
+    pub(in crate::btree) fn evict_later_if_moved(&self, range: PageRange) {
         if range.pages > 1 && self.exceeds_memory() && self.scan_pages.queue().moving_periods > 0 {
             self.evict_later(range);
         }
@@ -117,14 +98,13 @@ impl Pager {
     pub(super) fn evict_later(&self, range: PageRange) {
         let Some(max_bytes) = self.max_scan_bytes() else { return };
         let Some(file) = self.file() else { return };
+        // Without checks the pages may have been cached before, for other readers.
+        if self.map.cache.checks == CacheChecks::Never {
+            return;
+        }
         let unit_pages = self.scan_pages.unit_pages(file);
 
         let mut queue = self.scan_pages.queue();
-        // The advice is given once in each period, because the map may have grown.
-        if queue.scanning_periods < NOTED_PERIODS {
-            queue.scanning_periods = NOTED_PERIODS;
-            self.map.disable_read_ahead();
-        }
         queue.ranges.push_back((range, Age::ThisPeriod));
         queue.bytes += whole_units(range, unit_pages).bytes() as u64;
 

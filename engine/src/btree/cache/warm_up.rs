@@ -8,7 +8,7 @@ use crate::btree::page::{ExpectedPage, Page, PageRef};
 use crate::btree::pager::Pager;
 use crate::btree::search::read::{BucketView, ReadTxn};
 use crate::btree::verified::Trust;
-use crate::mmap::PageRange;
+use crate::mmap::{CacheChecks, PageRange};
 use crate::schema::{self, BUCKETS, Bucket};
 
 /// One step has at most this many reads in flight. Adjacent pages are joined up to `READ_PAGES`.
@@ -91,7 +91,7 @@ impl ReadTxn {
 fn leaves_of(view: BucketView<'_>) -> Vec<ExpectedPage> {
     let pager = view.pager;
     let Some(root) = view.expected_root() else { return Vec::new() };
-    if !pager.map.checks_cache() {
+    if pager.map.cache.checks == CacheChecks::Never {
         return Vec::new();
     }
 

@@ -15,7 +15,7 @@
 //! them is the next checkpoint's meta page, which follows a sync of the file. Until then the free map on disk lists the
 //! pages as free. After a crash they are reused, and the WAL replays their contents.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use mutants::fault;
@@ -36,11 +36,24 @@ use crate::btree::space::freelist::Freelist;
 /// starts: 24 MiB, or a quarter of the file if that is less.
 const FUTURE_DIRTY_PAGES: u64 = (24 << 20) / PAGE_BYTES as u64;
 
+/// The most values in an early write of a limited size. The writer's thread looks each one up, before and afterward.
+const MAX_VALUES: usize = 2048;
+
+/// Where a large value comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::btree) enum Origin {
+    /// It was the open value, so it has new data.
+    Appended,
+    /// It was put or moved, mostly by maintenance.
+    Other,
+}
+
 /// The key of a large value that was put. The value may have been replaced or moved since.
 struct Candidate {
     bucket: Bucket,
     key: Vec<u8>,
     pages: u32,
+    origin: Origin,
 }
 
 /// A large value that is in the working state when its early write begins.
@@ -57,6 +70,8 @@ pub(in crate::btree) struct EarlyValues {
     queue: VecDeque<Candidate>,
     /// The pages of all candidates in `queue`.
     queued_pages: u64,
+    /// The part of them with [`Origin::Appended`].
+    appended_pages: u64,
     /// The pages of the longest value since the last checkpoint began.
     longest_run: u32,
     /// `None` unless an early write is in progress.
@@ -66,22 +81,34 @@ pub(in crate::btree) struct EarlyValues {
 /// Values that another thread is writing.
 struct InFlight {
     values: Vec<EarlyValue>,
-    /// The first slots of the values that were removed from the working state during the write.
-    removed: Vec<ArenaSlot>,
+    /// The first slots of those that are still in the working state.
+    current: BTreeSet<ArenaSlot>,
 }
 
 impl EarlyValues {
     /// Queues a large value that was just put.
-    pub(in crate::btree) fn queue(&mut self, bucket: Bucket, key: Vec<u8>, run: ArenaRun) {
+    pub(in crate::btree) fn queue(&mut self, bucket: Bucket, key: Vec<u8>, run: ArenaRun, origin: Origin) {
         let pages = run.slots().pages;
         self.queued_pages += u64::from(pages);
+        if origin == Origin::Appended {
+            self.appended_pages += u64::from(pages);
+        }
         self.longest_run = self.longest_run.max(pages);
-        self.queue.push_back(Candidate { bucket, key, pages });
+        self.queue.push_back(Candidate { bucket, key, pages, origin });
+    }
+
+    /// Call it for a candidate that has left the queue for good.
+    fn uncount(&mut self, candidate: &Candidate) {
+        self.queued_pages -= u64::from(candidate.pages);
+        if candidate.origin == Origin::Appended {
+            self.appended_pages -= u64::from(candidate.pages);
+        }
     }
 
     pub(super) fn clear_queue(&mut self) {
         self.queue = VecDeque::new();
         self.queued_pages = 0;
+        self.appended_pages = 0;
         self.longest_run = 0;
     }
 
@@ -94,17 +121,8 @@ impl EarlyValues {
     /// then retired when the write ends.
     pub(in crate::btree) fn defer_retirement(&mut self, slot: ArenaSlot) -> bool {
         fault!(EngineFault::FreesInFlightValue, return false);
-        let Some(in_flight) = &mut self.in_flight else { return false };
-        let is_in_flight = contains_slot(&in_flight.values, slot);
-        if is_in_flight {
-            in_flight.removed.push(slot);
-        }
-        is_in_flight
+        self.in_flight.as_mut().is_some_and(|in_flight| in_flight.current.remove(&slot))
     }
-}
-
-fn contains_slot(values: &[EarlyValue], slot: ArenaSlot) -> bool {
-    values.iter().any(|value| value.run.first == slot)
 }
 
 /// Values to be written early. Call `run` on a background thread. The write has no effect if it is dropped before
@@ -117,8 +135,8 @@ pub(crate) struct EarlyWrite {
     /// Free pages to overwrite with zeros. Such a write has no values, and needs no space.
     unerased: Vec<PageRange>,
     pub(super) needed: NeededPages,
-    /// Each chunk is read back while later chunks are written.
-    pub(crate) overlap_read_back: bool,
+    /// The store does not serve yet.
+    pub(crate) is_bulk: bool,
 }
 
 #[must_use = "no checkpoint can start until the tree receives this"]
@@ -144,12 +162,14 @@ impl EarlyWrite {
 
     fn write(mut self, pace: PaceFn<'_>) -> Result<EarlyWriteDone, Error> {
         let mut writer = self.context.page_writer(&self.pager, pace)?;
-        writer.overlaps_read_back = self.overlap_read_back;
 
         let outcome = if self.unerased.is_empty() {
             // The file first grows for the next checkpoint. On a full disk only a checkpoint can free pages, and it
             // needs free pages to do so.
             self.needed.provide(&mut writer, &self.pager.growth)?;
+            if self.is_bulk {
+                writer.prepare_bulk_write()?;
+            }
             Outcome::Written(writer.write_runs(&self.runs)?)
         } else {
             match writer.write_zeros(&self.unerased) {
@@ -166,6 +186,11 @@ impl Tree {
     /// Bytes of the values that wait for an early write.
     pub(crate) fn early_bytes(&self) -> usize {
         self.early.queued_pages as usize * PAGE_BYTES
+    }
+
+    /// The part of [`Tree::early_bytes`] that was appended, and not written by maintenance.
+    pub(crate) fn appended_early_bytes(&self) -> usize {
+        self.early.appended_pages as usize * PAGE_BYTES
     }
 
     #[cfg(test)]
@@ -200,9 +225,11 @@ impl Tree {
         is_held: impl Fn(Bucket, &[u8]) -> bool,
     ) -> Vec<EarlyValue> {
         let mut values = Vec::new();
+        let mut slots = BTreeSet::new();
         let mut held = Vec::new();
         let mut bytes = 0;
         while bytes < max_bytes
+            && (values.len() < MAX_VALUES || max_bytes == usize::MAX)
             && let Some(candidate) = self.early.queue.pop_front()
         {
             let run = self.current_run(&candidate);
@@ -213,12 +240,12 @@ impl Tree {
                 continue;
             }
 
-            self.early.queued_pages -= u64::from(candidate.pages);
+            self.early.uncount(&candidate);
             let Candidate { bucket, key, .. } = candidate;
             // A key that was put several times has several candidates, which all lead to the same run.
             if let Some(run) = run
                 && !is_held(bucket, &key)
-                && !contains_slot(&values, run.first)
+                && slots.insert(run.first)
             {
                 bytes += run.slots().bytes();
                 values.push(EarlyValue { bucket, key, run });
@@ -269,7 +296,8 @@ impl Tree {
         let freelist = self.checkpoints.begin_write(freelist);
         let runs: Vec<ArenaRun> = values.iter().map(|value| value.run).collect();
         let needed = self.pages_needed_before(&runs);
-        self.early.in_flight = Some(InFlight { values, removed: Vec::new() });
+        let current = runs.iter().map(|run| run.first).collect();
+        self.early.in_flight = Some(InFlight { values, current });
         Some(EarlyWrite {
             pager: Arc::clone(&self.pager),
             // The last checkpoint's generation suffices, because no older view refers to these pages.
@@ -277,7 +305,7 @@ impl Tree {
             runs,
             unerased: Vec::new(),
             needed,
-            overlap_read_back: false,
+            is_bulk: false,
         })
     }
 
@@ -322,11 +350,11 @@ impl Tree {
     }
 
     fn swap_early_values(&mut self, in_flight: InFlight, placements: Vec<Placement>) -> Result<(), Error> {
-        let InFlight { values, removed } = in_flight;
+        let InFlight { values, current } = in_flight;
         assert_eq!(values.len(), placements.len(), "every value was written");
         for (value, placement) in values.into_iter().zip(placements) {
             self.pages.retire_slots(placement.slots);
-            if removed.contains(&value.run.first) {
+            if !current.contains(&value.run.first) {
                 // No state has ever referred to the copy, so it is free at once.
                 self.pages.file.free(placement.range());
                 continue;
@@ -345,9 +373,9 @@ impl Tree {
 
     /// Cleans up if the background write that was dropped or ran out of space was an early write.
     pub(super) fn abort_early_write(&mut self) {
-        let Some(InFlight { values, removed }) = self.early.in_flight.take() else { return };
+        let Some(InFlight { values, current }) = self.early.in_flight.take() else { return };
         for value in values {
-            if removed.contains(&value.run.first) {
+            if !current.contains(&value.run.first) {
                 self.pages.retire_slots(value.run.slots());
             }
         }

@@ -18,7 +18,7 @@
 //!
 //! 1. writes the dirty pages, only to pages that neither n nor any view uses. It grows the file first if it must;
 //! 2. writes the free map, to such pages too;
-//! 3. syncs, and reads all these pages back;
+//! 3. syncs, and completes the read-back of all these pages (`read_back`);
 //! 4. overwrites the meta page that does *not* hold n;
 //! 5. syncs again, and reads that page back.
 //!
@@ -136,12 +136,8 @@ impl Checkpoint {
         // Step 3: sync before the meta page is written. Otherwise the disk could store the meta page first, and a power
         // cut would leave a valid meta page whose pages are missing. The read-back finds a lost or misdirected write
         // while the previous state is still the newest, and the pages are still in the arena.
-        let WrittenPages { placements, has_runs } = writer.take_written();
         writer.sync_pages()?;
-        writer.read_back(placements.clone())?;
-        for page in &free_map_pages {
-            pager.read_back_free_map_page(*page, generation)?;
-        }
+        let WrittenPages { placements, has_runs } = writer.finish()?;
 
         // Step 4: overwrite the older meta page. If a crash tears it, the other one still holds the previous state. The
         // scrub is told first, so that it does not report a half-written page.

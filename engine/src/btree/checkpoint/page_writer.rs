@@ -10,6 +10,7 @@ use mutants::fault;
 use rustix::io::Errno;
 
 use super::meta::{FIRST_DATA_PAGE, Meta};
+use super::read_back::{ChunksInFlight, ReadBack};
 use super::state::BorrowedFreelist;
 use crate::btree::Tree;
 use crate::btree::locked_file::LockedFile;
@@ -20,7 +21,7 @@ use crate::btree::space::allocator::{Allocator, LONG_RUN_PAGES, Preference};
 use crate::btree::space::freelist::Freelist;
 use crate::error::Error;
 use crate::file::File;
-use crate::limits::{PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
+use crate::limits::{HUGE_PAGE_BYTES, PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
 use crate::mmap::{FilePage, PageBuffer, PageRange, SlotRange};
 use crate::schema::BUCKETS;
 
@@ -28,8 +29,26 @@ use crate::schema::BUCKETS;
 /// small chunks, because on a device that is limited by bytes each commit waits for the chunk before it.
 const LIGHT_WRITE_BYTES: RangeInclusive<usize> = 128 << 10..=1 << 20;
 const LIGHT_CHUNK_BYTES: usize = 32 << 10;
-/// No commit waits behind the writes of a store that does not serve yet, and a device needs long writes to be fast.
-const BULK_CHUNK_BYTES: usize = 2 << 20;
+/// A device needs long writes to be fast. And a buffered write of a whole huge page is cached as one, which saves random
+/// reads most of their TLB misses.
+const LONG_CHUNK_BYTES: usize = HUGE_PAGE_BYTES as usize;
+
+/// How the background writes of a tree use the device.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct WriteSettings {
+    /// Whether written pages are read back. A meta page always is.
+    pub reads_back: bool,
+    /// Chunks have up to 2 MiB instead of 256 KiB. A write of the WAL may have to wait for one.
+    pub has_long_chunks: bool,
+}
+
+impl Default for WriteSettings {
+    fn default() -> WriteSettings {
+        WriteSettings { reads_back: true, has_long_chunks: false }
+    }
+}
 
 /// Called after each chunk with its size in bytes. It sleeps to limit the write rate.
 pub(crate) type PaceFn<'p> = &'p mut dyn FnMut(u64);
@@ -43,6 +62,7 @@ pub(super) struct WriteContext {
     /// The minimum growth step of the file, in pages.
     grow_pages: u64,
     preference: Preference,
+    settings: WriteSettings,
     is_exclusive: bool,
 }
 
@@ -54,6 +74,7 @@ impl WriteContext {
             generation,
             grow_pages: tree.grow_pages,
             preference: tree.preference(),
+            settings: tree.write_settings,
             is_exclusive: tree.pages.is_exclusive(),
         }
     }
@@ -67,7 +88,14 @@ impl WriteContext {
         pager: &'a Pager,
         pace: PaceFn<'a>,
     ) -> Result<PageWriter<'a>, Error> {
-        let buffer = new_buffer(WRITE_BYTES)?;
+        let buffer = new_buffer(if self.settings.has_long_chunks { LONG_CHUNK_BYTES } else { WRITE_BYTES })?;
+        let read_back = if !self.settings.reads_back {
+            ReadBack::Off
+        } else if self.file.writes_directly() {
+            ReadBack::ThroughCache
+        } else {
+            ReadBack::Direct
+        };
         let available_bytes = pager.available_bytes();
         pager.growth.set_disk_bytes(available_bytes);
         let freelist = self.freelist.get_mut();
@@ -83,9 +111,9 @@ impl WriteContext {
             buffer_start: FilePage(0),
             allocated: Vec::new(),
             written: WrittenPages::default(),
-            overlaps_read_back: false,
-            syncs_each_chunk: false,
-            is_exclusive: self.is_exclusive,
+            read_back,
+            in_flight: ChunksInFlight::default(),
+            delays_commits: !self.is_exclusive,
         })
     }
 
@@ -128,17 +156,15 @@ pub(in crate::btree) struct PageWriter<'a> {
     generation: u64,
     grow_pages: u64,
     /// Consecutive pages that are not yet written, and the first of them.
-    buffer: PageBuffer,
+    pub(super) buffer: PageBuffer,
     buffer_start: FilePage,
     /// The pages allocated so far, which an abort frees.
     allocated: Vec<PageRange>,
     written: WrittenPages,
-    /// Each chunk is read back while later chunks are written.
-    pub(super) overlaps_read_back: bool,
-    /// Buffered I/O needs this for small chunks, which would otherwise reach the device together.
-    syncs_each_chunk: bool,
-    /// The pages are those of an exclusive write, so no commit waits for the device.
-    is_exclusive: bool,
+    pub(super) read_back: ReadBack,
+    pub(super) in_flight: ChunksInFlight,
+    /// False for an exclusive write, and for a store that does not serve yet.
+    delays_commits: bool,
 }
 
 /// Writing pages from the arena.
@@ -147,8 +173,24 @@ impl PageWriter<'_> {
         self.generation
     }
 
-    pub(super) fn take_written(&mut self) -> WrittenPages {
-        std::mem::take(&mut self.written)
+    /// For a store that does not serve yet. The values of a large received snapshot bypass the page cache, because they
+    /// would push its index out.
+    pub(super) fn prepare_bulk_write(&mut self) -> Result<(), Error> {
+        self.delays_commits = false;
+        if self.read_back == ReadBack::ThroughCache && self.pager.reads_directly() {
+            self.read_back = ReadBack::Direct;
+            self.buffer = new_buffer(LONG_CHUNK_BYTES)?;
+        }
+        Ok(())
+    }
+
+    /// Completes the read-back, and returns what was written. The buffer must be flushed.
+    pub(super) fn finish(&mut self) -> Result<WrittenPages, Error> {
+        self.finish_read_back()?;
+        for placement in &self.written.placements {
+            self.pager.note_written(placement.range());
+        }
+        Ok(std::mem::take(&mut self.written))
     }
 
     /// Writes the dirty pages of all buckets, and returns their roots in the file.
@@ -215,24 +257,18 @@ impl PageWriter<'_> {
         // A buffered write can still fail after it has returned, and only a sync reports that.
         let needs_sync = !self.file.writes_directly() && !runs.is_empty();
         let bytes: usize = runs.iter().map(|run| run.slots().bytes()).sum();
-        if LIGHT_WRITE_BYTES.contains(&bytes) && !self.overlaps_read_back && !self.is_exclusive {
+        if LIGHT_WRITE_BYTES.contains(&bytes) && self.delays_commits {
             self.buffer = new_buffer(LIGHT_CHUNK_BYTES)?;
-            self.syncs_each_chunk = needs_sync;
-        } else if self.reads_back_directly() {
-            self.buffer = new_buffer(BULK_CHUNK_BYTES)?;
         }
 
         if let Err(error) = self.write_and_flush(runs) {
             self.free_allocated();
             return Err(error);
         }
-        if needs_sync && !self.syncs_each_chunk {
+        if needs_sync {
             self.locked_file().sync(0)?;
         }
-
-        let placements = self.take_written().placements;
-        self.read_back_runs(&placements)?;
-        Ok(placements)
+        Ok(self.finish()?.placements)
     }
 
     fn write_and_flush(&mut self, runs: &[ArenaRun]) -> Result<(), Error> {
@@ -252,6 +288,8 @@ impl PageWriter<'_> {
     }
 
     pub(super) fn write_meta(&mut self, meta: &Meta) -> Result<(), Error> {
+        // It is read back after its sync.
+        self.read_back = ReadBack::Off;
         self.put(meta.page(), &meta.encode())?;
         match self.flush() {
             Err(error @ Error::NoSpace { .. }) => Err(self.on_no_space_for_meta(meta, error)),
@@ -373,18 +411,22 @@ impl<'a> PageWriter<'a> {
 
 /// The buffer.
 impl PageWriter<'_> {
-    /// Adds whole pages to the buffer. It is flushed first if it is full, or if they do not continue it.
+    /// Adds whole pages to the buffer. It is flushed first if it is full, if they do not continue it, and between two
+    /// huge pages.
     pub(super) fn put(&mut self, first: FilePage, mut bytes: &[u8]) -> Result<(), Error> {
         assert!(bytes.len().is_multiple_of(PAGE_BYTES), "only whole pages are written");
         let mut page = first;
         while !bytes.is_empty() {
             let buffer_end = self.buffer_start + pages_in(self.buffer.filled());
-            if page != buffer_end || self.buffer.remaining() == 0 {
+            let bytes_to_boundary = (HUGE_PAGE_BYTES - page.offset() % HUGE_PAGE_BYTES) as usize;
+            let starts_huge_page = bytes_to_boundary == HUGE_PAGE_BYTES as usize;
+            if page != buffer_end || self.buffer.remaining() == 0 || starts_huge_page {
                 self.flush()?;
                 self.buffer_start = page;
             }
 
-            let (now, later) = bytes.split_at(bytes.len().min(self.buffer.remaining()));
+            let (now, later) =
+                bytes.split_at(bytes.len().min(self.buffer.remaining()).min(bytes_to_boundary));
             threads::pace(now.len());
             self.buffer.push(now);
             // The verifications of the old contents must not count for the new ones.
@@ -403,17 +445,13 @@ impl PageWriter<'_> {
         if bytes.is_empty() {
             return Ok(());
         }
-        let offset = self.buffer_start.offset();
-        self.locked_file().write_at(offset, bytes)?;
-        if self.syncs_each_chunk {
-            self.locked_file().sync(offset)?;
-        }
-        if self.overlaps_read_back && !self.reads_back_directly() {
-            self.pager.map.prefetch(offset, bytes.len());
-        }
-
-        (self.pace)(bytes.len() as u64);
+        let range = PageRange::new(self.buffer_start, pages_in(bytes));
+        self.locked_file().write_at(range.offset(), bytes)?;
+        self.start_read_back(range)?;
         self.buffer.clear();
+        (self.pace)(range.bytes() as u64);
+
+        self.continue_read_back()?;
         self.grow_for_later_changes()
     }
 }

@@ -1,86 +1,113 @@
 //! The read-back: verifying written pages before anything relies on them.
 //!
-//! It detects a lost or misdirected write while the pages are still in the arena. It also fills the page cache, which
-//! direct writes bypass. Otherwise the writer would wait for the device at its next change to each page.
+//! It detects a lost or misdirected write while the pages are still in the arena, and the WAL still has their changes.
+//! Each chunk is read once, from the device, while later chunks are written. The pages end up in the page cache:
+//!
+//! | the write | the read |
+//! |---|---|
+//! | is direct, and evicts the pages | loads them again |
+//! | is buffered, and leaves them cached | is direct |
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 use super::meta::Meta;
-use super::page_writer::{PageWriter, Placement};
-use crate::btree::cache::direct_reads::DirectReader;
-use crate::btree::cache::page_cache::{READ_GAP_PAGES, merge};
+use super::page_writer::PageWriter;
+use crate::btree::page::Checksum;
 use crate::btree::pager::new_buffer;
 use crate::error::Error;
-use crate::limits::{HUGE_PAGE_BYTES, PAGE_BYTES, WRITE_BYTES};
+use crate::limits::PAGE_BYTES;
 use crate::mmap::PageRange;
 
-/// Consecutive pages of at least this length are a long write for [`crate::File::load_written`].
-const LONG_WRITE_BYTES: usize = 1 << 20;
-/// The reads that the read-back has in flight.
-const MAX_READS: usize = 16;
+/// The most chunks in flight. Together they are no longer than the writer's buffer.
+const MAX_CHUNKS: usize = 16;
+
+/// How written chunks are read back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReadBack {
+    /// Only after a direct write, because a buffered one leaves its own bytes in the page cache.
+    ThroughCache,
+    Direct,
+    Off,
+}
+
+/// The chunks that were written, and that the device may still be writing or reading. The oldest is first.
+#[derive(Default)]
+pub(super) struct ChunksInFlight(VecDeque<(PageRange, Checksum)>);
+
+impl ChunksInFlight {
+    fn bytes(&self) -> usize {
+        self.0.iter().map(|(range, _)| range.bytes()).sum()
+    }
+}
+
+/// Unlike the checksum of a page, it covers all bytes.
+fn checksum_of_chunk(bytes: &[u8]) -> Checksum {
+    threads::pace(bytes.len());
+    Checksum::default().continued(bytes)
+}
 
 impl PageWriter<'_> {
-    /// Verifies the written pages through the memory map, in steps and in the order of the file.
-    pub(super) fn read_back(&mut self, mut placements: Vec<Placement>) -> Result<(), Error> {
-        placements.sort_unstable_by_key(|placement| placement.page);
-        let mut blocks = written_blocks(&placements).into_iter().peekable();
-        let mut rest = &placements[..];
-        while !rest.is_empty() {
-            let (count, reads) = next_reads(rest);
-            let (step, later) = rest.split_at(count);
+    /// Call it when the buffer has been written to `range`. It starts the device's next work on that chunk.
+    pub(super) fn start_read_back(&mut self, range: PageRange) -> Result<(), Error> {
+        if !self.file.writes_directly() {
+            self.locked_file().start_write_back(range)?;
+        }
+        if self.read_back == ReadBack::ThroughCache {
+            // A page fault would read other pages too.
+            self.pager.map.prefetch_all(range.offset(), range.bytes());
+        }
+        let checksum = match self.read_back {
+            ReadBack::ThroughCache | ReadBack::Direct => checksum_of_chunk(self.buffer.filled()),
+            ReadBack::Off => Checksum::default(),
+        };
+        self.in_flight.0.push_back((range, checksum));
+        Ok(())
+    }
 
-            let step_end = step[count - 1].range().end() * PAGE_BYTES as u64;
-            while let Some((offset, is_long_write)) = blocks.next_if(|(offset, _)| *offset < step_end) {
-                self.file.load_written(offset, is_long_write);
-            }
-            self.load(&reads);
-            for placement in step {
-                self.pager.read_back(placement.range(), placement.checksum)?;
-            }
-
-            // Reads are paced like writes, because commits wait behind them too. At four times that rate, they stall.
-            (self.pace)(total_bytes(&reads) as u64);
-            self.grow_for_later_changes()?;
-            rest = later;
+    /// Completes the oldest chunks while too many are in flight. The buffer must be empty.
+    pub(super) fn continue_read_back(&mut self) -> Result<(), Error> {
+        while self.in_flight.0.len() > MAX_CHUNKS || self.in_flight.bytes() > self.buffer.capacity() {
+            self.complete_oldest_chunk()?;
         }
         Ok(())
     }
 
-    /// Loads pages into the page cache, and maps them.
-    fn load(&self, reads: &[PageRange]) {
-        if self.pager.exceeds_memory() {
-            // The kernel's read-ahead would load other pages too, in folios that cannot be evicted in part.
-            for read in reads {
-                self.pager.map.prefetch_all(read.offset(), read.bytes());
-            }
+    /// Completes all chunks. The buffer must be empty.
+    pub(super) fn finish_read_back(&mut self) -> Result<(), Error> {
+        while !self.in_flight.0.is_empty() {
+            self.complete_oldest_chunk()?;
         }
-        for read in reads {
-            self.pager.populate(*read);
-        }
+        Ok(())
     }
 
-    /// Like [`PageWriter::read_back`], for large values, which may bypass the page cache.
-    pub(super) fn read_back_runs(&mut self, placements: &[Placement]) -> Result<(), Error> {
-        if !self.reads_back_directly() {
-            return self.read_back(placements.to_vec());
-        }
-        let mut reader = DirectReader::default();
-        let mut unverified = Vec::new();
-        for (index, placement) in placements.iter().enumerate() {
-            let following = placements[index + 1..].iter().map(Placement::range);
-            if reader.read(self.pager, placement.range(), placement.checksum, following).is_none() {
-                unverified.push(*placement);
+    fn complete_oldest_chunk(&mut self) -> Result<(), Error> {
+        assert!(self.buffer.filled().is_empty(), "a direct read overwrites the buffer");
+        let Some((range, written)) = self.in_flight.0.pop_front() else { return Ok(()) };
+        let found = match self.read_back {
+            ReadBack::ThroughCache => {
+                self.pager.populate(range);
+                checksum_of_chunk(self.pager.mapped(range)?)
             }
+            ReadBack::Direct => {
+                self.pager.read_device(range.first, self.buffer.fill(range.bytes()))?;
+                let found = checksum_of_chunk(self.buffer.filled());
+                self.buffer.clear();
+                found
+            }
+            ReadBack::Off if self.file.writes_directly() => return Ok(()),
+            // The wait keeps the device's queue short, in which a write of the WAL would wait too.
+            ReadBack::Off => return self.locked_file().finish_write_back(range),
+        };
+        if found != written {
+            let pages = range.pages;
+            let reason =
+                format!("{pages} pages from here on read back with checksum {found}, written with {written}");
+            return Err(self.pager.corrupt(range.first, reason));
         }
-        // The reader's buffer is not kept during the paced reads.
-        drop(reader);
-        self.read_back(unverified)
-    }
 
-    /// Whether large values are read back with direct I/O. The values of a large received snapshot would otherwise push
-    /// its index out of the page cache.
-    pub(super) fn reads_back_directly(&self) -> bool {
-        self.overlaps_read_back && self.pager.reads_directly()
+        // Reads are paced like writes, because commits wait behind them too. At four times that rate, they stall.
+        (self.pace)(range.bytes() as u64);
+        Ok(())
     }
 
     /// Verifies the meta page on the device.
@@ -92,42 +119,4 @@ impl PageWriter<'_> {
         }
         Ok(())
     }
-}
-
-/// How many of the sorted placements the next step verifies, and the reads that cover them.
-fn next_reads(placements: &[Placement]) -> (usize, Vec<PageRange>) {
-    let mut reads: Vec<PageRange> = Vec::new();
-    for (count, placement) in placements.iter().enumerate() {
-        if reads.len() == MAX_READS || total_bytes(&reads) >= WRITE_BYTES {
-            return (count, reads);
-        }
-        let next = placement.range();
-        match reads.last_mut() {
-            Some(last) if next.first - (last.first + last.pages) <= READ_GAP_PAGES => {
-                last.pages = (next.first - last.first) + next.pages;
-            }
-            _ => reads.push(next),
-        }
-    }
-    (placements.len(), reads)
-}
-
-fn total_bytes(reads: &[PageRange]) -> usize {
-    reads.iter().map(|read| read.bytes()).sum()
-}
-
-/// The offsets of the blocks of 2 MiB that contain these pages, and for each whether it has a part of a long write.
-fn written_blocks(placements: &[Placement]) -> BTreeMap<u64, bool> {
-    let mut writes = placements.iter().map(Placement::range).collect();
-    merge(&mut writes, u32::MAX);
-
-    let mut blocks = BTreeMap::new();
-    for write in writes {
-        let is_long = write.bytes() >= LONG_WRITE_BYTES;
-        let end = write.offset() + write.bytes() as u64;
-        for block in write.offset() / HUGE_PAGE_BYTES..end.div_ceil(HUGE_PAGE_BYTES) {
-            *blocks.entry(block * HUGE_PAGE_BYTES).or_default() |= is_long;
-        }
-    }
-    blocks
 }

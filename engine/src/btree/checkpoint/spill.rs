@@ -86,8 +86,7 @@ impl Tree {
         if !self.file.writes_directly() {
             writer.locked_file().sync(0)?;
         }
-        let placements = writer.take_written().placements;
-        writer.read_back(placements.clone())?;
+        let placements = writer.finish()?.placements;
         Ok(Spilled { roots, placements, freelist: context.into_freelist() })
     }
 

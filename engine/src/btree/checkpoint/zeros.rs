@@ -1,6 +1,7 @@
 //! Overwriting free pages with zeros, for `space::erasure`.
 
 use super::page_writer::PageWriter;
+use super::read_back::ReadBack;
 use crate::btree::pager::new_buffer;
 use crate::error::Error;
 use crate::limits::{PAGE_BYTES, WRITE_BYTES};
@@ -11,6 +12,8 @@ const CHUNK_PAGES: u32 = (WRITE_BYTES / PAGE_BYTES) as u32;
 impl PageWriter<'_> {
     /// Durably overwrites runs of free pages. Pages that are zeros already, such as most of the reserve, are only read.
     pub(super) fn write_zeros(&mut self, runs: &[PageRange]) -> Result<(), Error> {
+        // Nothing relies on these pages, and they should not fill the page cache.
+        self.read_back = ReadBack::Off;
         let mut buffer = new_buffer(WRITE_BYTES)?;
         let zeros = [0; PAGE_BYTES];
         let mut has_written = false;

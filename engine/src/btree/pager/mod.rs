@@ -25,6 +25,7 @@ use crate::file::File;
 use crate::limits::{MAX_PAGES, PAGE_BYTES};
 use crate::mmap::{Arena, FilePage, Map, PageBuffer, PageRange};
 
+use super::cache::cold_file::ColdFile;
 use super::cache::page_cache::DeviceReads;
 use super::cache::read_mode::{Misses, ReadContext, ReadMode};
 use super::cache::scan_pages::ScanPages;
@@ -41,6 +42,7 @@ pub(crate) struct Pager {
     file_pages: AtomicU64,
     max_pages: u64,
     pub(super) verified: Verified,
+    pub(super) cold_file: ColdFile,
     pub(super) reads: Box<DeviceReads>,
     pub(super) scan_pages: Box<ScanPages>,
     /// The misses of the writer. Each view has its own.
@@ -67,6 +69,7 @@ impl Pager {
     pub(super) fn new(map: Map, arena: Arc<Arena>, file_pages: u64, name: String) -> Self {
         let max_pages = max_pages_in(map.reserved());
         Pager {
+            cold_file: ColdFile::new(map.cache),
             map,
             arena,
             file_pages: AtomicU64::new(file_pages),
@@ -90,17 +93,11 @@ impl Pager {
         Pager { max_pages, verified: Verified::new(max_pages), ..self }
     }
 
-    /// Enables reads that bypass the map.
+    /// For an open tree. It enables reads that bypass the map, and those of a cold file.
     pub(super) fn with_device(mut self, file: &Arc<dyn File>) -> Self {
         self.device = Some(Device(Arc::clone(file)));
+        self.update_read_ahead();
         self
-    }
-
-    /// Follows a change of the process's memory, if reads check the page cache.
-    pub(super) fn set_process_memory(&self, bytes: u64) {
-        if self.map.memory_bytes().is_some_and(|known| known != bytes) {
-            self.map.enable_cache_checks(bytes);
-        }
     }
 
     pub(crate) fn arena(&self) -> &Arena {
@@ -133,6 +130,7 @@ impl Pager {
     /// Call it after the file has grown, and before it is truncated, so that no thread reads beyond the file's end.
     pub(super) fn set_file_pages(&self, pages: u64) {
         self.file_pages.store(pages, Ordering::Release);
+        self.update_read_ahead();
     }
 
     /// The maximum length of the file in pages, which the address space limits.
@@ -171,7 +169,7 @@ impl Pager {
     }
 
     /// The mapped bytes of pages that a reference leads to. They are not yet verified.
-    fn mapped(&self, range: PageRange) -> Result<&[u8], Error> {
+    pub(super) fn mapped(&self, range: PageRange) -> Result<&[u8], Error> {
         if !self.is_in_file(range) {
             return Err(self.outside_of_file(range));
         }

@@ -9,7 +9,7 @@ use mutants::fault;
 
 use super::Pager;
 use super::verify::ExpectedFilePage;
-use crate::btree::cache::read_mode::ReadContext;
+use crate::btree::cache::read_mode::{OnMiss, ReadContext};
 use crate::btree::page::run::{self, RUN_HEADER_BYTES};
 use crate::btree::page::{Checksum, ExpectedPage, FileRun, Page, PageRef, RunRef, Value, edit, patches};
 use crate::btree::verified::Trust;
@@ -52,7 +52,7 @@ impl Pager {
         let bytes = self.mapped(range)?;
         let is_verified = self.is_verified(expected.page, trust);
         // Reading the header could wait for the device, so the page cache is checked before that.
-        if !is_verified {
+        if !is_verified && !self.is_probably_cached_branch(expected, context) {
             self.check_cached(range, context)?;
         }
 
@@ -66,6 +66,12 @@ impl Pager {
             self.verify_mapped_page(bytes, expected)?;
         }
         Ok(Page::new(bytes))
+    }
+
+    /// Branches are few and often used. So a reader that may wait does not check one that was read before.
+    fn is_probably_cached_branch(&self, expected: ExpectedFilePage, context: ReadContext<'_>) -> bool {
+        let may_wait = context.mode.on_miss != OnMiss::Fail;
+        expected.shape.level > 0 && may_wait && self.verified.was_verified(expected.page)
     }
 
     /// Whether the page or run lies within the file and is already verified.

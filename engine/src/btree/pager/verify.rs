@@ -45,7 +45,7 @@ impl Pager {
         fault!(EngineFault::VerificationNeverExpires, return);
         self.verified.expire();
         self.reads.end_period();
-        self.scan_pages.end_period(self.verified.fresh(), &self.map);
+        self.scan_pages.end_period(self.verified.fresh());
     }
 
     /// Whether a page can be used without verification. In a poisoned tree every visit verifies, because the OS may
@@ -164,34 +164,10 @@ impl Pager {
         Ok(bytes.first_chunk().expect("the slice is one page long"))
     }
 
-    /// Verifies a leaf, branch or run that was just written with the checksum `written`.
-    pub(in crate::btree) fn read_back(&self, range: PageRange, written: Checksum) -> Result<(), Error> {
-        let bytes = self.mapped(range)?;
-        let found = Checksum::stored_in(bytes);
-        if found != written {
-            let reason = format!("read back with checksum {found}, written with {written}");
-            return Err(self.corrupt(range.first, reason));
-        }
-        let verification = self.verified.begin();
-        self.verify_checksum(range.first, bytes)?;
-        self.verified.passed(range.first, verification);
-        self.note_read_back(range);
-        Ok(())
-    }
-
-    /// Verifies that a page of the free map is the one written in `generation`.
-    pub(in crate::btree) fn read_back_free_map_page(
-        &self,
-        page: FilePage,
-        generation: u64,
-    ) -> Result<(), Error> {
-        let bytes = self.mapped(PageRange::single(page))?;
-        let found = Page::new(bytes.first_chunk().expect("the slice is one page long")).generation();
-        if found != generation {
-            let reason = format!("read back as written by generation {found}, not {generation}");
-            return Err(self.corrupt(page, reason));
-        }
-        self.verify_checksum(page, bytes)
+    /// Records that this process has just written a leaf, branch or run. Its next reader verifies only its checksum.
+    pub(in crate::btree) fn note_written(&self, range: PageRange) {
+        self.verified.mark_as_written(range.first);
+        self.evict_later_if_moved(range);
     }
 
     /// Compares the checksum that a page stores with the one in its reference. They differ after a lost or misdirected

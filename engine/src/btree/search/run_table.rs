@@ -36,7 +36,7 @@ use crate::mmap::{FilePage, prefetch_line};
 
 /// Adding a leaf costs as much as about 30 searches.
 const MISSES_PER_LEAF: usize = 256;
-/// Limits a table to about 32 MiB. That covers at least 16 GiB of history.
+/// Limits a table to about 32 MiB. That covers at least 16 GiB of history, or 4 GiB in extents of one page.
 const MAX_ENTRIES: usize = 1 << 20;
 
 /// An interval with more entries is divided again.

@@ -169,7 +169,11 @@ fn new_batch(random: &mut ChaCha8Rng, tree: &mut Tree, keys: u64) -> Batch {
     let keys: Vec<_> = (0..random.random_range(1..24)).map(|_| random_key(random, keys)).collect();
     let txn = tree.publish();
     tree.after_publish();
-    let mut positions = txn.find_positions(bucket, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    let mut positions = txn.find_positions(
+        bucket,
+        &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(),
+        crate::btree::MissingLeaves::Skip,
+    );
     if random.random_range(0..4) == 0 {
         positions.give_to_wrong_keys();
     }
@@ -307,7 +311,7 @@ fn several_ascending_streams_leave_full_pages() {
     checkpoint(&mut tree).unwrap();
     // As above, with a few partly filled leaves for each stream.
     let pages = crate::btree::check(&*file).unwrap().buckets["keys"].pages;
-    assert!(pages < 20_000 / 34 + 24, "{pages} pages");
+    assert!(pages < 20_000 / 33 + 24, "{pages} pages");
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn assert_outdated_position_is_ignored(between: fn(&mut Tree)) {
     let key = KEY.to_be_bytes();
     // The view keeps the slot of the leaf from being reused.
     let view = tree.publish();
-    let positions = view.find_positions(KEYS, &[&key[..]]);
+    let positions = view.find_positions(KEYS, &[&key[..]], crate::btree::MissingLeaves::Skip);
     between(&mut tree);
     tree.offer_positions(positions);
     assert_eq!(tree.find_for_put(KEYS, &key).unwrap().0, Some(&[1; 100][..]));

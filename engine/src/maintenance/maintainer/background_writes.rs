@@ -4,15 +4,14 @@ use std::time::{Duration, Instant};
 
 use super::{BackgroundWriteOutcome, Maintainer};
 use crate::error::Error;
-use crate::maintenance::checkpoint_schedule::{EXTENTS_BYTES, Repacking, Urgency, frees_much};
+use crate::maintenance::checkpoint_schedule::{
+    EXTENTS_BYTES, MAX_EXTENTS_BYTES, Repacking, Urgency, frees_much,
+};
 use crate::maintenance::disk_space;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone, CheckpointBacklog, ExtentWrite, Store};
 
 /// A checkpoint that is due waits for at most this many batches of compression, which shrink what it writes.
 const MAX_POSTPONEMENTS: u32 = 32;
-
-/// The size of an early write at full speed. The writer is idle between two writes, until the next step.
-const FULL_SPEED_EXTENTS_BYTES: usize = 8 * EXTENTS_BYTES;
 
 impl Maintainer {
     /// Starts the most important write that is due, unless the background writer or the swap is still busy.
@@ -95,7 +94,9 @@ impl Maintainer {
         let repacking = if is_repacking { Repacking::HasWork } else { Repacking::Idle };
         let are_extents_due = self.schedule.extents_are_due(backlog, repacking)
             || (store.is_compression_due() && self.schedule.had_space());
-        let bytes = if self.is_full_speed { FULL_SPEED_EXTENTS_BYTES } else { EXTENTS_BYTES };
+        let wanted_bytes =
+            if self.is_full_speed { MAX_EXTENTS_BYTES } else { self.schedule.new_extent_bytes };
+        let bytes = wanted_bytes.clamp(EXTENTS_BYTES, MAX_EXTENTS_BYTES);
         if are_extents_due && let Some(write) = store.begin_extents(bytes) {
             return Some(write);
         }

@@ -27,7 +27,8 @@ pub struct MaintenanceOutput {
     /// The outcome of the background write that was passed in.
     pub taken: Option<BackgroundWriteOutcome>,
     /// The memory pressure before the slices, from the dirty pages, and from pages that views pin beyond their own
-    /// limit. It is at least [`MemoryPressure::Full`] while a compaction is too far behind the writes.
+    /// limit. It is at least [`MemoryPressure::Full`] while the early writes of extents, or a compaction, are too far
+    /// behind the writes.
     pub memory: MemoryPressure,
     /// Set if a defragmentation started.
     pub defragmenting: Option<DefragmentStarted>,

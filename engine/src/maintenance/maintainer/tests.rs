@@ -124,6 +124,30 @@ fn compacting(tick: Duration) -> Fixture {
 }
 
 #[test]
+fn writes_pause_and_then_stop_while_their_extents_are_not_written() {
+    // The unit of the backlog is 2 MiB.
+    let policy = CheckpointPolicy { dirty_bytes: 8 << 20, ..CheckpointPolicy::default() };
+    let mut fixture = Fixture::empty(policy, Duration::ZERO);
+    let mut states = Vec::new();
+    let mut unfinished_write = None;
+    for batch in 0..29 {
+        fixture.put_all(batch * 2000..(batch + 1) * 2000);
+        let memory = fixture.step().memory;
+        unfinished_write = fixture.input.written.take().or(unfinished_write);
+        let Fixture { maintainer, .. } = &fixture;
+        let pause = maintainer.write_pause();
+        assert_eq!(memory == MemoryPressure::Full, pause.is_some() || maintainer.is_backlog_at_limit());
+        assert!(pause.is_none_or(|pause| maintainer.time_to_next_step(Duration::MAX) <= Some(pause)));
+        states.push((pause.is_some(), maintainer.is_backlog_at_limit()));
+    }
+    states.dedup();
+    assert_eq!(states, [(false, false), (true, false), (true, true)]);
+
+    fixture.input.written = unfinished_write;
+    fixture.until("writes continue", |output, _| output.memory == MemoryPressure::Normal);
+}
+
+#[test]
 fn a_compaction_at_full_speed_has_no_rate_limit_and_publishes_less() {
     let [normal, full_speed] = [false, true].map(|is_full_speed| {
         // The slices seem slow, so they stay small.
@@ -294,6 +318,8 @@ fn an_idle_store_needs_steps_only_to_expire_verifications() {
 fn only_a_verification_starts_the_timer_for_its_expiry() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     fixture.until_idle();
+    assert!(fixture.store.reader().view().get(&0_u64.to_be_bytes(), 0).unwrap().is_some());
+    fixture.step();
     let wakeups = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&wakeups);
     let wake: Arc<dyn Fn() + Send + Sync> = Arc::new(move || _ = count.fetch_add(1, Ordering::Relaxed));

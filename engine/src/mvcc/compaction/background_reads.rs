@@ -136,7 +136,7 @@ impl View {
     }
 
     fn prepare_group(&self, contents: &Contents<'_>, first: Revision) -> Result<PreparedGroup, Error> {
-        let group = contents.gather(first, Length::Normal)?;
+        let group = contents.gather(first, Length::for_file(&self.txn().view.pager))?;
         let runs = group.old_extents().map(|(first, _)| contents.run_of(first)).collect::<Result<_, _>>()?;
         Ok(PreparedGroup { first, epoch: self.txn().view.epoch, runs, group: Arc::new(group) })
     }

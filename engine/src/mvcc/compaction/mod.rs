@@ -24,6 +24,7 @@ pub(super) mod old_records;
 mod prepared;
 pub(super) mod read_ahead;
 pub(super) mod repack;
+mod revision_list;
 mod sparse_extents;
 mod summaries;
 mod tombstones;
@@ -254,7 +255,7 @@ impl Store {
             None => max_records,
         };
         let end = self.state.scan.min(to);
-        old.remaining().iter().copied().take(count).take_while(|revision| *revision < end).collect()
+        old.remaining().take(count).take_while(|revision| *revision < end).collect()
     }
 
     /// Where a scan on the working state stops: at the next prepared extent or else at `to`, within the list's range.

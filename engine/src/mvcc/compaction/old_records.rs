@@ -16,18 +16,17 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::revision_list::RevisionList;
 use super::summaries::Summaries;
 use crate::error::Error;
 use crate::limits::EXTENT_MIN_BYTES;
 use crate::mvcc::{Revision, View};
 use crate::schema;
 
-/// A list has one record for this many bytes of the page cache that scans may fill. It then takes a 128th of the memory.
-const SCAN_BYTES_PER_RECORD: u64 = 256;
-/// The same, for bytes of the memory.
-const MEMORY_BYTES_PER_RECORD: u64 = 128 * size_of::<Revision>() as u64;
-/// Limits a list to 32 MiB.
-const MAX_RECORDS: u64 = 1 << 21;
+/// A list has one record for this many bytes of the memory. It then takes about a 128th of that.
+const MEMORY_BYTES_PER_RECORD: u64 = 512;
+/// Limits a list to about 32 MiB, and its sorting to about a second.
+const MAX_RECORDS: u64 = 1 << 23;
 
 /// The records that the records in a range have replaced.
 #[derive(Clone, Debug, Default)]
@@ -43,9 +42,9 @@ enum Stage {
     #[default]
     Unused,
     /// The range still grows, and its records have `range_bytes`. Each read-ahead adds one part.
-    Listing { parts: Vec<Arc<[Revision]>>, range_bytes: u64 },
-    /// The list is complete, and its first `dropped` records are dropped.
-    Dropping { sorted: Arc<Vec<Revision>>, dropped: usize },
+    Listing { parts: Vec<Arc<RevisionList>>, range_bytes: u64 },
+    /// The list is complete, and its first `dropped` records are dropped. `next` is the one after them.
+    Dropping { sorted: Arc<RevisionList>, dropped: usize, next: Option<Revision> },
 }
 
 impl OldRecords {
@@ -70,12 +69,22 @@ impl OldRecords {
         matches!(self.stage, Stage::Dropping { .. })
     }
 
-    /// The listed records, in order. Empty while the list is incomplete.
-    pub(super) fn sorted(&self) -> &[Revision] {
+    /// `None` while the list is incomplete.
+    fn sorted(&self) -> Option<&RevisionList> {
         match &self.stage {
-            Stage::Dropping { sorted, .. } => sorted,
-            Stage::Unused | Stage::Listing { .. } => &[],
+            Stage::Dropping { sorted, .. } => Some(sorted),
+            Stage::Unused | Stage::Listing { .. } => None,
         }
+    }
+
+    /// The listed records from this position on, in order. There are none while the list is incomplete.
+    pub(super) fn listed_from(&self, position: usize) -> impl Iterator<Item = Revision> {
+        self.sorted().into_iter().flat_map(move |sorted| sorted.iter_from(position))
+    }
+
+    /// The number of listed records before `revision`.
+    pub(super) fn count_before(&self, revision: Revision) -> usize {
+        self.sorted().map_or(0, |sorted| sorted.count_below(revision))
     }
 
     /// The number of listed records that are dropped.
@@ -83,14 +92,19 @@ impl OldRecords {
         if let Stage::Dropping { dropped, .. } = self.stage { dropped } else { 0 }
     }
 
-    pub(super) fn remaining(&self) -> &[Revision] {
-        &self.sorted()[self.position()..]
+    pub(super) fn remaining(&self) -> impl Iterator<Item = Revision> {
+        self.listed_from(self.position())
+    }
+
+    fn first_remaining(&self) -> Option<Revision> {
+        if let Stage::Dropping { next, .. } = self.stage { next } else { None }
     }
 
     /// The first `count` of the remaining records are dropped.
     pub(super) fn advance(&mut self, count: usize) {
-        if let Stage::Dropping { dropped, .. } = &mut self.stage {
+        if let Stage::Dropping { sorted, dropped, next } = &mut self.stage {
             *dropped += count;
+            *next = sorted.iter_from(*dropped).next();
         }
     }
 
@@ -99,7 +113,7 @@ impl OldRecords {
         if !self.is_dropping() {
             return None;
         }
-        let next = self.remaining().first().map_or(scan, |first| scan.min(*first));
+        let next = self.first_remaining().map_or(scan, |first| scan.min(first));
         (next < self.range.end).then_some(next)
     }
 
@@ -107,7 +121,7 @@ impl OldRecords {
     pub(super) fn has_dropped(&self, revision: Revision, previous: Revision) -> bool {
         self.is_dropping()
             && self.range.contains(&revision)
-            && self.remaining().first().is_none_or(|first| previous < *first)
+            && self.first_remaining().is_none_or(|first| previous < first)
     }
 
     /// Extends the range by about `max_bytes` of records before the revision `compact`, and summarizes their extents.
@@ -152,28 +166,21 @@ impl OldRecords {
             bytes += record.event().len();
             self.range.end = record.revision.successor();
         }
-        parts.push(part.into());
+        parts.push(Arc::new(RevisionList::of_unsorted(part)));
         *range_bytes += bytes as u64;
 
         // Extents without a summary are read twice. If the range mostly creates keys, that is cheapest while they
         // are still cached.
         let mostly_creates = listed * (EXTENT_MIN_BYTES as u64) < *range_bytes;
         if mostly_creates || listed >= max_records || self.range.end >= end {
-            let mut sorted = std::mem::take(parts).concat();
-            sorted.sort_unstable_by(|left, right| {
-                threads::pace(size_of::<Revision>());
-                left.to_number().cmp(&right.to_number())
-            });
-            self.stage = Stage::Dropping { sorted: Arc::new(sorted), dropped: 0 };
+            let sorted = RevisionList::merged(parts.iter().map(Arc::as_ref));
+            let next = sorted.iter_from(0).next();
+            self.stage = Stage::Dropping { sorted: Arc::new(sorted), dropped: 0, next };
         }
         Ok(())
     }
 }
 
 fn max_records(view: &View) -> u64 {
-    let records = match view.txn().view.pager.max_scan_bytes() {
-        Some(scan_bytes) => scan_bytes / SCAN_BYTES_PER_RECORD,
-        None => crate::memory::last_process_memory() / MEMORY_BYTES_PER_RECORD,
-    };
-    records.clamp(1, MAX_RECORDS)
+    (view.txn().view.pager.process_memory() / MEMORY_BYTES_PER_RECORD).clamp(1, MAX_RECORDS)
 }

@@ -16,7 +16,7 @@ use super::old_records::OldRecords;
 use super::repack::Group;
 use super::summaries::{RunId, Summaries, Summary};
 use crate::error::Error;
-use crate::limits::PAGE_BYTES;
+use crate::limits::{EXTENT_MAX_RECORDS, PAGE_BYTES};
 use crate::mvcc::layout::extent::Length;
 use crate::mvcc::layout::record::Record;
 use crate::mvcc::read::records::revision_of;
@@ -25,6 +25,8 @@ use crate::schema;
 
 /// The size of [`ExtentChanges`]. A few hundred extents change while a result is on its way.
 const TABLE_BITS: u32 = 14;
+/// A read-ahead decodes this many of the listed records at a time.
+const DECODED_RECORDS: usize = 4 * EXTENT_MAX_RECORDS;
 
 /// By the hash of an extent's key: the last epoch in which it has changed. After a collision, a result is checked against
 /// the index.
@@ -140,7 +142,7 @@ impl Store {
         let removed = match change {
             Some(change) if self.is_drop_current(&change, epoch)? => self.apply_drop(change)?,
             _ => {
-                let obsolete = self.compactor.old_records.remaining()[..listed.len()].to_vec();
+                let obsolete = Vec::from_iter(self.compactor.old_records.remaining().take(listed.len()));
                 self.drop_sorted(&obsolete)?
             }
         };
@@ -167,8 +169,8 @@ impl Store {
         let groups = &mut self.compactor.prepared.groups;
         *groups = groups.split_off(&first);
         let Some(prepared) = groups.remove(&first) else { return Ok(None) };
-        // Groups are prepared with extents of the normal length.
-        if self.extent_length() != Length::Normal {
+        // Groups are prepared with extents of the usual length.
+        if self.extent_length() == Length::Short {
             return Ok(None);
         }
 
@@ -222,7 +224,7 @@ impl<'v> Preparation<'v> {
             old,
             summaries,
             heads,
-            position: old.sorted().partition_point(|listed| *listed < from),
+            position: old.count_before(from),
             bytes_left: max_bytes.max(1),
             extents: Vec::new(),
         };
@@ -236,11 +238,19 @@ impl<'v> Preparation<'v> {
     /// Prepares the listed records that are older than the list's range. Returns the revision at which it has stopped,
     /// or `None` after the last of them.
     fn before_range(&mut self) -> Result<Option<Revision>, Error> {
-        let sorted = self.old.sorted();
-        let start = self.old.range().start;
-        let older = &sorted[..sorted.partition_point(|listed| *listed < start)];
+        let end = self.old.count_before(self.old.range().start);
+        let mut decoded = Vec::new();
+        let mut decoded_from = self.position;
         let mut fetched = 0;
-        while let Some(rest @ [next, ..]) = older.get(self.position..) {
+        while self.position < end {
+            // The decoded part of the list always has all records of the next extent.
+            if decoded_from + decoded.len() < end.min(self.position + EXTENT_MAX_RECORDS) {
+                let count = (end - self.position).min(DECODED_RECORDS);
+                decoded = self.old.listed_from(self.position).take(count).collect();
+                decoded_from = self.position;
+            }
+            let rest = &decoded[self.position - decoded_from..];
+            let next = &rest[0];
             if self.bytes_left == 0 {
                 return Ok(Some(*next));
             }
@@ -272,7 +282,6 @@ impl<'v> Preparation<'v> {
     /// Prepares the extents within the list's range, which the scan passes too. Returns the revision at which it has
     /// stopped, or [`Revision::END`] after the range.
     fn in_range(&mut self, mut from: Revision) -> Result<Revision, Error> {
-        let sorted = self.old.sorted();
         loop {
             let next = match self.scan_summary(from)? {
                 Some(scanned) => Some((scanned, Vec::new())),
@@ -285,12 +294,12 @@ impl<'v> Preparation<'v> {
             self.bytes_left = self.bytes_left.saturating_sub(scanned.bytes as usize);
             from = scanned.range.end;
 
-            let rest = &sorted[self.position..];
-            let listed_count = rest.iter().take_while(|listed| **listed < from).count();
-            let listed = &rest[..listed_count];
+            let listed =
+                Vec::from_iter(self.old.listed_from(self.position).take_while(|listed| *listed < from));
+            let listed_count = listed.len();
             fault!(CompactionFault::SkipsTombstones, let tombstones = Vec::new());
             if tombstones.is_empty() {
-                let (change, count) = self.prepare_drop(listed)?;
+                let (change, count) = self.prepare_drop(&listed)?;
                 // The slice finds the change itself unless this one covers all listed records.
                 let change = if count == listed_count { change } else { None };
                 self.push(listed_count, change, Some(scanned));

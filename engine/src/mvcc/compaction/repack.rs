@@ -12,7 +12,7 @@ use mutants::fault;
 use super::Slice;
 use crate::btree::RunRef;
 use crate::error::Error;
-use crate::limits::{EXTENT_MIN_BYTES, PAGE_BYTES};
+use crate::limits::PAGE_BYTES;
 use crate::mvcc::compression::{MAX_BATCH_BYTES, Usage};
 use crate::mvcc::inconsistencies::{inconsistent, malformed_extent};
 use crate::mvcc::layout::extent::{Dropped, EXTENT_HEADER_BYTES, Extent, ExtentBuilder, Length, REPACKED};
@@ -46,6 +46,13 @@ pub(crate) struct Group {
 }
 
 impl Group {
+    /// `length` is that of the new extents.
+    pub(in crate::mvcc) fn new(length: Length) -> Group {
+        let mut group = Group::default();
+        group.builder.length = length;
+        group
+    }
+
     /// Adds the remaining records of an extent. Returns false, and adds nothing, if they do not all fit.
     fn take(
         &mut self,
@@ -291,9 +298,8 @@ impl Contents<'_> {
     /// Collects the remaining records of the extent at `first` and of the neighbors that are repacked with it.
     pub(in crate::mvcc) fn gather(&self, first: Revision, length: Length) -> Result<Group, Error> {
         let open = self.open_extent();
-        let mut group = Group::default();
+        let mut group = Group::new(length);
         let mut saved_bytes = 0;
-        group.builder.length = length;
         let max_extents = if length == Length::Short { 1 } else { MAX_GROUP_EXTENTS };
 
         // The records are stored again under a new checksum, so they come from verified copies.
@@ -310,7 +316,9 @@ impl Contents<'_> {
             let bytes = cursor.value_len();
             let is_sparse =
                 dropped.as_ref().is_some_and(|dropped| dropped.exceeds_percent(NEIGHBOR_DEAD_PERCENT, bytes));
-            if is_neighbor && !is_sparse && bytes >= EXTENT_MIN_BYTES {
+            // A neighbor without dropped records would leave a remainder of the same size.
+            let fills_page = length == Length::Page && dropped.is_some() && group.builder.is_below_one_page();
+            if is_neighbor && !is_sparse && !fills_page && bytes >= length.min_bytes() {
                 break;
             }
 

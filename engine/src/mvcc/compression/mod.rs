@@ -57,13 +57,29 @@ pub struct Compression {
     pub min_batch_bytes: usize,
     /// Only values that are compressed already are compressed again.
     pub(crate) keeps_plain_values: bool,
+    /// See [`Compression::only_in_large_store`].
+    pub(crate) waits_for_large_store: bool,
 }
 
 impl Compression {
     /// Compresses the values of all keys that have none of these prefixes.
     pub fn except(prefixes: impl IntoIterator<Item = impl Into<Vec<u8>>>) -> Compression {
         let uncompressed_prefixes = prefixes.into_iter().map(Into::into).collect();
-        Compression { uncompressed_prefixes, min_batch_bytes: 1 << 20, keeps_plain_values: false }
+        Compression {
+            uncompressed_prefixes,
+            min_batch_bytes: 1 << 20,
+            keeps_plain_values: false,
+            waits_for_large_store: false,
+        }
+    }
+
+    /// Compresses only once the store takes half of the memory, or has compressed values. In a smaller store,
+    /// compression saves no read from the device, and decompression makes reads twice as slow. It needs a
+    /// [`Maintainer`](crate::Maintainer).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_in_large_store(self) -> Compression {
+        Compression { waits_for_large_store: true, ..self }
     }
 
     fn accepts(&self, key: &[u8], value_bytes: usize) -> bool {

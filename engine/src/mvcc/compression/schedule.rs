@@ -15,7 +15,6 @@ use super::progress::{Pass, Progress};
 use super::{Compression, Job, JobDone, MIN_VALUE_BYTES};
 use crate::btree::DiskState;
 use crate::error::Error;
-use crate::limits::EXTENT_MIN_BYTES;
 use crate::mvcc::compaction::repack::Group;
 use crate::mvcc::read::records::revision_of;
 use crate::mvcc::{Revision, Store};
@@ -63,6 +62,8 @@ struct Replacement {
 /// The writer's state of compression.
 pub(crate) struct Compressor {
     settings: Option<Compression>,
+    /// Settings that wait until the store is large: see [`Compression::only_in_large_store`].
+    deferred: Option<Compression>,
     cores: CoreCount,
     /// The extents from this key on are new: no job has visited them.
     next: Revision,
@@ -115,6 +116,7 @@ impl Compressor {
     pub(crate) fn new(cores: CoreCount) -> Compressor {
         Compressor {
             settings: None,
+            deferred: None,
             cores,
             next: Revision::default(),
             rewrite: None,
@@ -184,7 +186,9 @@ impl Store {
     /// Sets what the writes of [`Store::begin_extents`] compress. A store that was just opened compresses nothing, and
     /// reads what is compressed. If the store has no compressed value yet, its existing history is compressed too. An
     /// interrupted rewrite resumes.
-    pub fn set_compression(&mut self, settings: Option<Compression>) {
+    pub fn set_compression(&mut self, mut settings: Option<Compression>) {
+        let deferred =
+            settings.take_if(|settings| settings.waits_for_large_store && !self.needs_compression());
         let Progress { from, pass, min_dictionary } = self.state.progress;
         let end = self.end_of_closed_extents();
         let is_untouched = self.state.progress == Progress::NONE && !self.state.compressed;
@@ -203,6 +207,7 @@ impl Store {
 
         self.compressor = Compressor {
             settings,
+            deferred,
             next: if rewrite_from.is_some() { end } else { from.min(end) },
             rewrite: rewrite_from.map(|from| from..end),
             min_dictionary,
@@ -210,6 +215,19 @@ impl Store {
             ..Compressor::new(self.compressor.cores)
         };
         self.compressor.is_behind = self.has_enough_new_extents();
+    }
+
+    /// Whether compression saves reads from the device, or has done so before. It shrinks the store, which must not end it.
+    fn needs_compression(&self) -> bool {
+        self.state.compressed || self.tree.in_use_bytes() > self.tree.pager().process_memory() / 2
+    }
+
+    /// Starts the compression that has waited for a large store, if it is time.
+    pub(crate) fn start_deferred_compression(&mut self) {
+        if self.compressor.deferred.is_some() && self.needs_compression() {
+            let settings = self.compressor.deferred.take();
+            self.set_compression(settings);
+        }
     }
 
     /// Replaces the machine's count. [`Store::install`] keeps the setting.
@@ -227,7 +245,7 @@ impl Store {
     /// Takes the settings of the store that [`Store::install`] has replaced.
     pub(in crate::mvcc) fn inherit_compression(&mut self, replaced: Compressor) {
         self.set_cores(replaced.cores);
-        self.set_compression(replaced.settings);
+        self.set_compression(replaced.settings.or(replaced.deferred));
     }
 
     /// Starts to store all values as the current settings say: compressed with new dictionaries, or plain. The writes
@@ -389,7 +407,8 @@ impl Store {
             let len = cursor.value_len();
             found = cursor.next()?;
             // The next write continues a small last extent.
-            let is_growing = !found && len < EXTENT_MIN_BYTES && range.end == Revision::END;
+            let is_growing =
+                !found && range.end == Revision::END && len < self.usual_extent_length().min_bytes();
             if first >= end || is_growing {
                 break;
             }
@@ -430,7 +449,9 @@ impl Store {
 
         // New history is first, because it is still in memory.
         self.compressor.is_behind = false;
-        let (extents, is_rewrite) = match self.new_extents(max_bytes) {
+        // While nothing compresses, a job only probes a sample. So it keeps up with an early write of any size.
+        let probed_bytes = if self.compressor.was_useless { bytes.max(1) } else { max_bytes };
+        let (extents, is_rewrite) = match self.new_extents(probed_bytes) {
             Some(extents) => (extents, false),
             None => (self.extents_to_rewrite(max_bytes)?, true),
         };

@@ -114,10 +114,9 @@ impl<'v> Contents<'v> {
 
     /// The key at a revision; `None` when it does not exist there.
     pub fn get<'k>(&self, key: &'k [u8], at: i64) -> Result<Option<Item<'k, 'v>>, Error> {
-        let contents = self.for_lookup();
-        let Some(encoded_head) = contents.head(key)? else { return Ok(None) };
-        let Some(found) = contents.resolve(key, encoded_head, at)? else { return Ok(None) };
-        Ok(Some(found.item(key, contents)))
+        let Some(encoded_head) = self.head(key)? else { return Ok(None) };
+        let Some(found) = self.resolve(key, encoded_head, at)? else { return Ok(None) };
+        Ok(Some(found.item(key, *self)))
     }
 
     /// The key and its value at a revision; `None` when the key does not exist there.

@@ -147,7 +147,11 @@ impl Contents<'_> {
         let Some(oldest) = self.records(recent.from).try_next()? else { return Ok(None) };
         let mut total = 0;
         let mut last = Revision::END;
+        let mut fetched_from = Revision::END;
         while let Some(extent) = self.for_scan().extent_of(last)?.filter(|extent| extent.first <= last) {
+            if extent.first <= fetched_from && self.is_cold() {
+                fetched_from = self.fetch_extents_before(extent.first)?;
+            }
             for index in (0..extent.len()).rev() {
                 let record = record_in(&extent, index)?;
                 total += recent.bytes_of(&record)?;
@@ -162,6 +166,19 @@ impl Contents<'_> {
             };
         }
         Ok(None)
+    }
+
+    /// Reads some of the extents before `end` together. Returns the key of the oldest one.
+    fn fetch_extents_before(&self, mut end: Revision) -> Result<Revision, Error> {
+        const EXTENTS: usize = 64;
+        let mut cursor = self.cursor(schema::REVISIONS);
+        let mut keys = Vec::with_capacity(EXTENTS);
+        while keys.len() < EXTENTS && cursor.seek_before(&end.to_key())? {
+            end = super::records::revision_of(cursor.key())?;
+            keys.push(end);
+        }
+        self.for_scan().fetch_each(keys, |contents, first| contents.extent_of(*first).map(drop));
+        Ok(end)
     }
 }
 

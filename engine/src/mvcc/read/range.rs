@@ -17,7 +17,7 @@ use crate::schema;
 pub struct Range<'v> {
     /// For the items.
     contents: Contents<'v>,
-    /// For the batches, which are a scan unless the range is one key.
+    /// For the batches. They are a scan unless the range is one key, or is still short in a file that exceeds the memory.
     lookups: Contents<'v>,
     cursor: Cursor<'v>,
     /// Converted to tree keys by the first step.
@@ -50,6 +50,9 @@ const LONG_BATCH: usize = 16;
 /// Batches soon grow to this size. Beyond it they are a quarter of the keys so far, which limits the wasted lookups.
 const BATCH: usize = 32;
 const MAX_BATCH: usize = 128;
+/// Up to these sizes a range is short: its pages stay cached like those of gets.
+const SHORT_KEYS: usize = 64;
+const SHORT_BYTES: u64 = 128 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Position {
@@ -63,7 +66,8 @@ impl<'v> Contents<'v> {
     /// byte.
     #[inline]
     pub fn range(&self, range: &KeyRange, at: i64) -> Range<'v> {
-        let lookups = if range.end == End::Single { *self } else { self.for_scan() };
+        let is_lookup = range.end == End::Single || self.exceeds_memory();
+        let lookups = if is_lookup { *self } else { self.for_scan() };
         Range {
             contents: *self,
             lookups,
@@ -207,6 +211,9 @@ impl<'v> Range<'v> {
         let continues = self.ahead.remaining() == target && batch >= LONG_BATCH;
         self.refill_at = if continues { DISTANCE } else { 0 };
         self.found += self.ahead.remaining() - old;
+        if self.found >= SHORT_KEYS || self.found as u64 * bytes_per_key >= SHORT_BYTES {
+            self.lookups = self.lookups.for_scan();
+        }
         Ok(())
     }
 

@@ -1,10 +1,13 @@
-//! What a server needs for data that is not in the page cache. `btree::cache::page_cache` explains how it works.
+//! What a reader needs for data that is not in the page cache. `btree::cache::page_cache` explains how it works.
 
 use crate::btree::{BucketView, NotCached, OnMiss, WarmUp};
 use crate::error::Error;
 use crate::mvcc::write::lease_entry;
-use crate::mvcc::{Contents, Head, View};
+use crate::mvcc::{Contents, Head, KeyValueRef, View};
 use crate::schema;
+
+/// The lookups that wait together. Each round repeats those that still miss a page.
+const KEYS_TOGETHER: usize = 64;
 
 impl<'v> Contents<'v> {
     /// Runs `read` with contents that never wait for the device. A missing page ends a lookup with an error, and the
@@ -27,6 +30,24 @@ impl<'v> Contents<'v> {
         self.in_parallel(|contents| items.retain(|item| read(contents, item).is_err()));
     }
 
+    /// [`Contents::get_key_value`] for each key, in their order. Pages that are missing are read together.
+    #[doc(hidden)]
+    pub fn get_many(&self, keys: &[&[u8]], at: i64) -> Result<Vec<Option<KeyValueRef<'v>>>, Error> {
+        let mut results = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(KEYS_TOGETHER) {
+            let mut found = vec![None; keys.len()];
+            self.fetch_each((0..keys.len()).collect(), |contents, index| {
+                found[*index] = Some(contents.get_key_value(keys[*index], at)?);
+                Ok(())
+            });
+            for (key, found) in keys.iter().zip(found) {
+                // A lookup that has failed is repeated alone, and then reports its error.
+                results.push(found.map_or_else(|| self.get_key_value(key, at), Ok)?);
+            }
+        }
+        Ok(results)
+    }
+
     /// See [`Pager::in_parallel`](crate::btree::Pager::in_parallel).
     #[inline]
     pub(crate) fn in_parallel(mut self, mut lookups: impl FnMut(Contents<'v>)) {
@@ -41,15 +62,6 @@ impl<'v> Contents<'v> {
     #[inline]
     pub(crate) fn for_scan(mut self) -> Contents<'v> {
         self.mode.is_scan = true;
-        self
-    }
-
-    /// The same contents, for the lookup of one key: see `btree::cache::exact_reads`.
-    #[inline]
-    pub(crate) fn for_lookup(mut self) -> Contents<'v> {
-        if self.mode.on_miss == OnMiss::Fault && self.bucket(schema::KEYS).pager.needs_exact_reads() {
-            self.mode.on_miss = OnMiss::ReadExactly;
-        }
         self
     }
 

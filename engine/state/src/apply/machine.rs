@@ -283,6 +283,11 @@ impl StateMachine {
         self.store.prepare_writes(changed_keys(entries));
     }
 
+    /// See [`Store::load_leaves`].
+    pub(crate) fn load_leaves<'e>(&self, entries: impl Iterator<Item = &'e [u8]>) {
+        self.store.load_leaves(changed_keys(entries));
+    }
+
     /// Whether a committed membership change is valid.
     pub fn is_valid_conf_change(&self, change: &MembershipChange) -> Result<bool, engine::Error> {
         self.membership.admits(&self.store, change)

@@ -117,6 +117,7 @@ impl Replica {
 
         let store = Store::open(file.clone(), engine::Options::default());
         let store = store.map_err(|error| paths.of_engine(error))?;
+        store.set_process_memory((options.read_memory)());
         let machine_state = Arc::new(MemberState::new(paths.clone(), &store, Arc::new(())));
         let (machine, _worker) =
             Machine::new(store, identity, Arc::clone(lessor), Arc::clone(&machine_state), data_dir, options)?;
@@ -189,7 +190,7 @@ impl Source {
 pub(super) fn open_database(paths: &Paths, data_dir: &DataDir) -> Result<OsFile, Error> {
     let locked = data_dir.locked(&paths.database).map_err(|error| directory::error(paths, error))?;
     let file = OsFile::open_read_only(&locked).map_err(io_error(&paths.database))?;
-    Ok(file.without_signal_handler().with_one_descriptor().named(&paths.database))
+    Ok(super::open::configure_file(file).named(&paths.database))
 }
 
 fn retry<T>(attempt: impl Fn() -> Result<T, Error>) -> Result<T, Error> {

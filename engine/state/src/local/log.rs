@@ -13,7 +13,7 @@ use super::member_state::MemberState;
 use crate::storage::unsynced::UnsyncedFile;
 
 /// A larger group would only delay its first request.
-const MAX_GROUP_BYTES: u64 = 1 << 20;
+const MAX_GROUP_BYTES: u64 = 4 << 20;
 /// The space that even a request that frees space leaves, for the frames that release segments.
 const SEAL_RESERVE_BYTES: u64 = 4096;
 /// An upper bound of what the log adds to an entry.
@@ -75,7 +75,10 @@ impl Log {
 
     /// Whether the unwritten entries must be written before one of this size is added. Groups grow with the segments.
     pub(super) fn is_group_full(&self, bytes: usize) -> bool {
-        let limit = (2 * self.wal.reserve_bytes()).min(MAX_GROUP_BYTES);
+        // Once the segments have grown, the reserve is an eighth of one. Before that it is half of one.
+        let reserve = self.wal.reserve_bytes();
+        let reserves = if reserve > wal::SMALL_SEGMENT_BYTES { 4 } else { 2 };
+        let limit = (reserves * reserve).min(MAX_GROUP_BYTES);
         !self.unwritten.is_empty() && self.unwritten_bytes + bytes as u64 > limit
     }
 

@@ -241,10 +241,12 @@ fn new_maintainer(
     if let Some(bytes) = options.max_changed_bytes {
         maintainer.full_bytes = maintainer.full_bytes.min(bytes);
     }
+    let read_memory = Arc::clone(&options.read_memory);
+    let mut follower = MemoryFollower::new(move || read_memory());
     if options.has_default_memory_limit() {
-        let read_memory = Arc::clone(&options.read_memory);
-        maintainer.follow_memory(MemoryFollower::new(move || read_memory()).with_checkpoints());
+        follower = follower.with_checkpoints().with_dirty_index();
     }
+    maintainer.follow_memory(follower);
     (maintainer, worker)
 }
 
@@ -258,6 +260,10 @@ impl Apply for Machine {
 
     fn stored_conf_state(&self) -> Vec<u8> {
         self.or_poison(cluster::conf_state(self.state.store().contents()))
+    }
+
+    fn prefetch(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
+        self.state.load_leaves(proposals.map(|(proposal, _)| &proposal[..]));
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<Infallible>) {

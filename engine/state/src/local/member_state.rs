@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use entries::SpaceEffect;
 
@@ -78,6 +78,9 @@ pub(super) struct MemberState {
     has_ended_sink: AtomicBool,
     /// A [`Memory`].
     memory: AtomicU8,
+    /// Until when the writes that add data pause, in microseconds after `opened`. It is 0 while they do not.
+    pause_end_micros: AtomicU64,
+    opened: Instant,
     queued_bytes: AtomicUsize,
     pub(super) timer: Arc<Timer>,
     /// The number of calls so far; [`MaintenanceStatus`] says how many of them are served.
@@ -121,6 +124,8 @@ impl MemberState {
             is_closing: AtomicBool::new(false),
             has_ended_sink: AtomicBool::new(false),
             memory: AtomicU8::new(Memory::Available as u8),
+            pause_end_micros: AtomicU64::new(0),
+            opened: Instant::now(),
             queued_bytes: AtomicUsize::new(0),
             timer: Arc::default(),
             requested_checkpoints: AtomicU64::new(0),
@@ -265,6 +270,23 @@ impl MemberState {
         // Every caller reads it, so avoid needless writes.
         if self.memory.load(Ordering::Relaxed) != memory as u8 {
             self.memory.store(memory as u8, Ordering::Relaxed);
+        }
+    }
+
+    /// Call it after each step: see [`engine::Maintainer::write_pause`].
+    pub(super) fn set_write_pause(&self, pause: Option<Duration>) {
+        let end = pause.map_or(0, |pause| (self.opened.elapsed() + pause).as_micros() as u64);
+        if self.pause_end_micros.load(Ordering::Relaxed) != end {
+            self.pause_end_micros.store(end, Ordering::Relaxed);
+        }
+    }
+
+    /// Each caller sleeps by itself, because `graven-store` may be too busy to wake it in time.
+    #[inline]
+    pub(super) fn sleep_for_write_pause(&self) -> Result<(), Error> {
+        match self.pause_end_micros.load(Ordering::Relaxed) {
+            0 => Ok(()),
+            end => self.sleep(Duration::from_micros(end).saturating_sub(self.opened.elapsed())),
         }
     }
 

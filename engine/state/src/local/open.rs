@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use api::graven::MemberRecord;
 use engine::{ForkDetector, OsFile, ReaderLocks, Store};
 use entries::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
+use files::OptionalCall;
 use text::since_epoch;
 
 use super::commit::Committer;
@@ -306,6 +307,10 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<Op
         stored.open_database(opener).map_err(failed)?
     };
     store.set_cores(options.cores);
+    store.set_process_memory((options.read_memory)());
+    let settings = store.write_settings_mut();
+    settings.reads_back = options.reads_back;
+    settings.has_long_chunks = true;
 
     let has_peer_file = directory::has_peer_file(paths);
     // A read-only member finds a foreign database after its replay, because that database does not list the member.
@@ -357,8 +362,15 @@ fn begin_log(
     Ok((config, opener))
 }
 
-fn configure_file(file: OsFile) -> OsFile {
-    file.without_signal_handler().with_huge_pages().with_one_descriptor()
+/// For a database file that is written or only read.
+pub(super) fn configure_file(mut file: OsFile) -> OsFile {
+    if OptionalCall::Mincore.is_safe() {
+        file = file.with_cache_checks_beyond_memory();
+    }
+    if OptionalCall::IoUring.is_safe() {
+        file = file.with_io_uring();
+    }
+    file.with_buffered_writes().without_signal_handler().with_one_descriptor()
 }
 
 /// The ids of a server with the default flags.
@@ -449,16 +461,4 @@ fn own_user(shared: &MemberState) -> Result<Header<'static>, Error> {
         return Ok(Header::default());
     }
     Ok(Header { id: 0, username: ROOT, auth_revision: policy.revision })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Whether the kernel then uses them depends on the file system and on the free memory.
-    #[test]
-    fn the_database_asks_for_huge_pages() {
-        let file = configure_file(OsFile::new(tempfile::tempfile().unwrap()));
-        assert!(format!("{file:?}").contains("uses_huge_pages: true"), "{file:?}");
-    }
 }

@@ -104,6 +104,9 @@ pub struct Options {
     /// Whether a write that is not synced returns before the kernel has it.
     #[doc(hidden)]
     pub buffers_writes: bool,
+    /// Whether written pages of the database are read back from the device.
+    #[doc(hidden)]
+    pub reads_back: bool,
     /// The mode of the files that the member creates while it is open, instead of 0600.
     #[doc(hidden)]
     pub file_mode: Option<u32>,
@@ -161,6 +164,7 @@ impl Default for Options {
             polls: true,
             syncs_writes: true,
             buffers_writes: false,
+            reads_back: true,
             file_mode: None,
             read_memory: Arc::new(memory::bytes),
             mode: OpenMode::Create,

@@ -118,6 +118,7 @@ impl Progress {
 
         // The status wakes the callers that wait for memory, so the memory is set first.
         shared.set_memory(state);
+        shared.set_write_pause(state.maintainer().write_pause());
         shared.set_status(self.status);
         Ok(maintenance)
     }

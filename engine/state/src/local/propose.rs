@@ -100,6 +100,9 @@ impl Proposals {
 
     #[inline]
     fn wait_for_memory(&self, effect: SpaceEffect) -> Result<(), Error> {
+        if effect == SpaceEffect::Needs {
+            self.shared.sleep_for_write_pause()?;
+        }
         if self.shared.has_memory(effect) {
             return Ok(());
         }

@@ -1,6 +1,7 @@
 //! Opens a member without changing a file: the entries that its database lacks are applied in memory.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use engine::{File, Map, OsFile};
@@ -50,6 +51,18 @@ impl File for ReadOnlyFile {
         self.0.read_device_at(offset, bytes)
     }
 
+    fn load_together(&self, ranges: &[Range<u64>]) -> bool {
+        self.0.load_together(ranges)
+    }
+
+    fn evict(&self, offset: u64, bytes: u64) {
+        self.0.evict(offset, bytes);
+    }
+
+    fn cache_unit_bytes(&self) -> u64 {
+        self.0.cache_unit_bytes()
+    }
+
     fn describe(&self) -> String {
         self.0.describe()
     }
@@ -73,7 +86,7 @@ pub(super) fn database(paths: &Paths, data_dir: &DataDir, options: &Options) -> 
         }
         _ => io_error(&paths.database)(error),
     })?;
-    let file = file.without_signal_handler().with_one_descriptor().named(&paths.database);
+    let file = super::open::configure_file(file).named(&paths.database);
     Ok(Arc::new(ReadOnlyFile(Arc::new(file))))
 }
 

@@ -1,4 +1,4 @@
-//! Backpressure on writes when too much dirty data is in memory.
+//! Backpressure on writes when too much dirty data is in memory, or too many extents wait to be written.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 

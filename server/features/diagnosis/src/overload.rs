@@ -50,7 +50,7 @@ impl Overload {
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Checkpoint => {
-                "Use a faster disk for the database, or raise --checkpoint-bytes if there is memory for it."
+                "Use a faster disk for the database, or more CPU time for compression. For small values, raise --checkpoint-bytes if there is memory for it."
             }
             Self::Compaction => {
                 "Limit the writes with `gravenctl limit`, or give the database a faster disk or more CPU time."

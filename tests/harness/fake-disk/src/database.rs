@@ -134,8 +134,6 @@ pub struct FailingFile {
     pub rejected_growths: AtomicU64,
     /// How often a direct read failed.
     pub failed_reads: AtomicU64,
-    /// The arguments of each call of `load_written`.
-    pub load_hints: Mutex<Vec<(u64, bool)>>,
     /// The next sync blocks until it receives a message from here.
     pub sync_gate: Mutex<Option<Receiver<()>>>,
 }
@@ -154,7 +152,6 @@ impl FailingFile {
             readable_bytes: u64::MAX.into(),
             rejected_growths: 0.into(),
             failed_reads: 0.into(),
-            load_hints: Mutex::default(),
             sync_gate: Mutex::new(None),
         }
     }
@@ -197,9 +194,5 @@ impl engine::File for FailingFile {
             return Err(Errno::IO.into());
         }
         self.file.read_device_at(offset, into)
-    }
-
-    fn load_written(&self, offset: u64, is_long_write: bool) {
-        self.load_hints.lock().expect("the lock is not poisoned").push((offset, is_long_write));
     }
 }

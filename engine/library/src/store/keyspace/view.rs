@@ -32,6 +32,13 @@ impl<'v> ViewKeyspace<'v> {
         Ok(entry.map(|entry| Entry { key: &entry.key[hidden_bytes..], ..entry }))
     }
 
+    /// See [`View::get_many`].
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<&'v [u8]>>> {
+        self.prefix_bytes()?;
+        let keys: Vec<_> = keys.iter().map(|key| self.keyspace.key(key)).collect();
+        self.view.get_many(&keys)
+    }
+
     /// See [`View::contains`].
     pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         self.prefix_bytes()?;

@@ -100,14 +100,14 @@ fn an_idle_store_has_four_descriptors() {
 }
 
 #[test]
-fn the_memory_is_read_again_after_a_write_unless_its_limit_is_set() {
-    for (options, follows) in [(small(), true), (small().memory_bytes(64 << 20), false)] {
+fn the_memory_is_read_again_after_the_opening() {
+    for options in [small(), small().memory_bytes(64 << 20)] {
         let reads = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&reads);
         let read_memory = Arc::new(move || (1 << 30) + counted.fetch_add(1, Ordering::SeqCst));
         let (_dir, store) = new_store(&options.member_options(|member| member.read_memory = read_memory));
         store.put("key", "").unwrap();
-        assert_eq!(reads.load(Ordering::SeqCst) > 0, follows);
+        assert!(reads.load(Ordering::SeqCst) > 1);
     }
 }
 

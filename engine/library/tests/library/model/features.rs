@@ -17,7 +17,7 @@ use test_support::wait_until;
 use super::naive::Write;
 use super::transactions::try_write_to;
 use super::{TTL, Test};
-use crate::setup::{Clock, small};
+use crate::setup::{Clock, in_memory_of, small};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Features {
@@ -26,6 +26,8 @@ pub(super) struct Features {
     is_restored: bool,
     /// Most data is then read from the file, and writes wait for checkpoints.
     pub(super) has_little_memory: bool,
+    /// The file is then larger than the memory, so it is read and written in another way.
+    is_cold: bool,
     /// The library has no quota, so this is its only limit on size.
     fills_disk: bool,
     expires_leases: bool,
@@ -54,6 +56,7 @@ impl Features {
             has_uncompressed_prefix: rng.random(),
             is_restored: store_exists && rng.random_ratio(1, 3),
             has_little_memory: rng.random_ratio(1, 3),
+            is_cold: run % 2 == 1,
             // Even the few seeds of a small test must reach a full disk.
             fills_disk: run == 2 || (store_exists && rng.random_ratio(1, 8)),
             expires_leases: rng.random(),
@@ -73,6 +76,9 @@ impl Features {
         }
         if self.has_little_memory {
             options = options.memory_bytes(4 << 20);
+        }
+        if self.is_cold {
+            options = in_memory_of(options, 16 << 10);
         }
         if let Some(bytes) = self.buffer_bytes {
             options = options.buffer_bytes(bytes);

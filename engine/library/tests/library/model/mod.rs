@@ -243,6 +243,11 @@ impl<'o> Test<'o> {
         let expected = self.model.at(view.revision()).get(&key);
         assert_eq!(view.entry(&key).unwrap().map(Record::of).as_ref(), expected);
         assert_eq!(view.get(&key).unwrap(), expected.map(|record| &*record.value));
+        let some = Vec::from_iter(self.model.at(view.revision()).iter().rev().take(5));
+        let keys = Vec::from_iter(some.iter().map(|(key, _)| &key[..]).chain([&key[..]]));
+        let records = some.iter().map(|(_, record)| Some(*record)).chain([expected]);
+        let values = Vec::from_iter(records.map(|record| record.map(|record| &*record.value)));
+        assert_eq!(view.get_many(&keys).unwrap(), values);
         assert_eq!(view.contains(&key), Ok(expected.is_some()));
 
         let range = self.inputs.range();

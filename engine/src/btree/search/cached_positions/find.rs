@@ -13,7 +13,7 @@ use crate::btree::page::{ExpectedPage, Lines, NEWEST_EPOCH, Page, PageRef};
 use crate::btree::pager::Pager;
 use crate::btree::search::read::{BucketView, ReadTxn};
 use crate::limits::PAGE_BYTES;
-use crate::mmap::{PageRange, prefetch, prefetch_together};
+use crate::mmap::{prefetch, prefetch_together};
 use crate::schema::Bucket;
 
 /// The number of searches whose cache misses overlap. So many keys are a *group*.
@@ -28,13 +28,27 @@ const VALUE_BYTES: usize = 24;
 /// One element for each key of a group. It is `None` beyond the last key, and after a page that cannot be read.
 type Group<T> = [Option<T>; GROUP_KEYS];
 
+/// What a search for positions does with pages that are not in the page cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MissingLeaves {
+    /// Their keys get no positions. Other threads load these pages in parallel.
+    Skip,
+    /// It reads them together, and waits.
+    Read,
+}
+
 impl ReadTxn {
     /// The positions for changes of `keys`, in this order. A key whose pages cannot be read gets a useless position.
-    pub(crate) fn find_positions(&self, bucket: Bucket, keys: &[&[u8]]) -> CachedPositions {
+    pub(crate) fn find_positions(
+        &self,
+        bucket: Bucket,
+        keys: &[&[u8]],
+        missing: MissingLeaves,
+    ) -> CachedPositions {
         assert!(keys.len() < usize::from(NO_LEAF), "the index of a leaf has 16 bits");
         let pager = &self.view.pager;
         let misses = Misses::default();
-        let view = BucketView { context: context(pager, &misses), ..self.bucket(bucket) };
+        let view = BucketView { context: context(pager, &misses, missing), ..self.bucket(bucket) };
         let root = match view.root_page() {
             Ok(Some(root)) if !root.is_leaf() => root,
             _ => return CachedPositions::default(),
@@ -52,18 +66,17 @@ impl ReadTxn {
         if !cached.find_leaves(view, root, keys) {
             return CachedPositions::default();
         }
-        if pager.needs_exact_reads() {
-            cached.start_reading_leaves(pager);
+        if missing == MissingLeaves::Read && pager.checks_cache() {
+            pager.read_missing(cached.leaves.iter().filter_map(|leaf| leaf.file_page()));
         }
         cached.search_arena_leaves(pager, keys);
         cached
     }
 }
 
-/// While pages are missing from the page cache, their keys get no positions. Other threads load these pages in
-/// parallel.
-fn context<'m>(pager: &Pager, misses: &'m Misses) -> ReadContext<'m> {
-    let on_miss = if pager.is_cold_for_keys() { OnMiss::Fail } else { OnMiss::Fault };
+fn context<'m>(pager: &Pager, misses: &'m Misses, missing: MissingLeaves) -> ReadContext<'m> {
+    let skips = missing == MissingLeaves::Skip && pager.is_cold_for_keys();
+    let on_miss = if skips { OnMiss::Fail } else { OnMiss::Fault };
     ReadContext { mode: ReadMode { on_miss, is_scan: false }, misses }
 }
 
@@ -83,13 +96,6 @@ impl CachedPositions {
             }
         }
         true
-    }
-
-    /// Lets the device read all leaves in parallel.
-    fn start_reading_leaves(&self, pager: &Pager) {
-        for page in self.leaves.iter().filter_map(|leaf| leaf.file_page()) {
-            pager.start_exact_read(PageRange::single(page));
-        }
     }
 
     /// Searches the leaves in the arena, and notes the lines that the change of each key uses.

@@ -15,6 +15,8 @@ mod child_search;
 mod find;
 mod prefetch;
 
+pub(crate) use find::MissingLeaves;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 

@@ -3,6 +3,7 @@
 use super::holes::Hole;
 use super::{Defragment, Job, Phase};
 use crate::btree::Tree;
+use crate::btree::checkpoint::early_values::Origin;
 use crate::btree::page::{Page, RunRef, edit};
 use crate::btree::search::read::BucketView;
 use crate::error::Error;
@@ -152,7 +153,7 @@ impl Tree {
             let copy = self.copy_run(run)?;
             self.retire_run(RunRef::File(run))?;
             edit::set_run(self.pages.page_mut(leaf), index, RunRef::Arena(copy));
-            self.early.queue(job.position.bucket(), key, copy);
+            self.early.queue(job.position.bucket(), key, copy, Origin::Other);
             copied += range.pages as usize;
         }
         Ok(None)

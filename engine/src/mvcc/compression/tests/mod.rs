@@ -131,10 +131,12 @@ fn maintenance_and_exports_yield_to_requests() {
     let expected = [
         ("cache/read_ahead.rs", 1),
         ("checkpoint/page_writer.rs", 1),
+        ("checkpoint/read_back.rs", 1),
         ("compaction/background_reads.rs", 1),
-        ("compaction/old_records.rs", 2),
+        ("compaction/old_records.rs", 1),
         ("compaction/prepared.rs", 1),
         ("compaction/repack.rs", 1),
+        ("compaction/revision_list.rs", 2),
         ("compression/job.rs", 1),
         ("export/copied_records.rs", 1),
         ("export/etcd_records.rs", 1),

@@ -21,7 +21,7 @@ fn with_failing_database(dir: &Path, mut options: Options) -> (LocalMember, Arc<
 }
 
 #[test]
-fn writers_wait_while_memory_is_full() {
+fn writers_wait_while_too_many_extents_are_in_memory() {
     let dir = tempfile::tempdir().unwrap();
     let (member, file) = with_failing_database(dir.path(), options());
     let (release, released) = channel();
@@ -34,7 +34,8 @@ fn writers_wait_while_memory_is_full() {
         wait_until("memory is full", || !member.shared.has_memory(SpaceEffect::Needs));
         // The revocation of a lease that does not exist still goes through the log.
         (0..20).for_each(|_| assert!(matches!(member.revoke_lease(1), Err(Error::LeaseNotFound))));
-        assert!(member.reader().view().revision() <= 35 && !writer.is_finished());
+        // Extents may take three quarters of the memory for changes.
+        assert!(member.reader().view().revision() <= 27 && !writer.is_finished());
         release.send(()).unwrap();
     });
     assert_eq!(member.reader().view().revision(), 49);

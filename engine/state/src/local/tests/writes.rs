@@ -79,7 +79,15 @@ fn a_response_tells_whether_a_transaction_succeeded() {
 
 #[test]
 fn writers_that_wait_share_one_write() {
-    const WRITERS: usize = 16;
+    assert_one_shared_write(15, 0);
+}
+
+#[test]
+fn large_writes_share_one_write_too() {
+    assert_one_shared_write(3, 1 << 20);
+}
+
+fn assert_one_shared_write(writers: usize, value_bytes: usize) {
     let dir = tempfile::tempdir().unwrap();
     let gate = Arc::<Gate>::default();
     let sink = Arc::<RecordingSink>::default();
@@ -91,20 +99,28 @@ fn writers_that_wait_share_one_write() {
         Ok(())
     });
     // Without a tick, the log is not sealed.
-    let options = Options { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
+    let mut options = Options { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
+    options.wal.segment_bytes = Options::default().wal.segment_bytes;
+    options.compression = options.compression.enabled(false);
     let member = LocalMember::open(dir.path(), options, sink.clone()).unwrap();
+    let value = incompressible(value_bytes);
+    // The segments grow to their full length.
+    (0..value_bytes >> 15).for_each(|_| _ = put(&member, "key", &value).unwrap());
+    let revision = member.reader().view().revision();
+    sink.batches.lock().unwrap().clear();
+
     gate.set_closed(true);
     thread::scope(|scope| {
         scope.spawn(|| put(&member, "first", b"").unwrap());
         wait_until("the write has begun", || gate.arrived.load(Ordering::SeqCst) > 0);
-        (1..WRITERS).for_each(|_| _ = scope.spawn(|| put(&member, "key", b"").unwrap()));
-        wait_until("all puts are pending", || queued(&member) == WRITERS - 1);
-        assert_eq!(member.reader().view().revision(), 1, "nothing is visible before it is durable");
+        (0..writers).for_each(|_| _ = scope.spawn(|| put(&member, "key", &value).unwrap()));
+        wait_until("all puts are pending", || queued(&member) == writers);
+        assert_eq!(member.reader().view().revision(), revision, "nothing is visible before it is durable");
         gate.set_closed(false);
     });
     member.close().unwrap();
     let sizes: Vec<_> = sink.batches.lock().unwrap().iter().map(|(changes, _)| *changes).collect();
-    assert!(sizes.len() <= 2 && sizes.iter().sum::<usize>() == WRITERS, "{sizes:?}");
+    assert_eq!(sizes, [1, writers]);
 }
 
 #[test]

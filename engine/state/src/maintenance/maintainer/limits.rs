@@ -1,6 +1,6 @@
 //! The limits on changes in memory, at which writes wait or are rejected.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use engine::{CheckpointPolicy, Store};
 
@@ -15,15 +15,27 @@ impl Maintainer {
         self.memory_follower = Some(follower);
     }
 
-    pub(super) fn adjust_to_memory(&mut self, store: &Store, now: Instant) {
-        let Some(follower) = &mut self.memory_follower else { return };
-        let Some(bytes) = follower.poll(now) else { return };
+    pub(crate) fn adjust_to_memory(&mut self, store: &Store, now: Instant) -> Result<(), engine::Error> {
+        let Some(follower) = &mut self.memory_follower else { return Ok(()) };
+        let Some(bytes) = follower.poll(now) else { return Ok(()) };
         store.set_process_memory(bytes);
-        if follower.sets_checkpoints {
-            let dirty_bytes = CheckpointPolicy::dirty_bytes_for(bytes);
-            self.engine.set_dirty_bytes(dirty_bytes);
-            self.full_bytes = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() }.full();
+        if !follower.sets_checkpoints {
+            return Ok(());
         }
+
+        let mut dirty_bytes = CheckpointPolicy::dirty_bytes_for(bytes);
+        if follower.keeps_index_dirty {
+            dirty_bytes = CheckpointPolicy::dirty_bytes_for_index(bytes, store.estimate_index_bytes()?);
+            // An index that has just outgrown its share is still dirty, and a lower limit would stop writes at once.
+            if store.checkpoint_backlog().dirty_bytes >= 2 * dirty_bytes {
+                let current =
+                    self.engine.dirty_bytes().min(CheckpointPolicy::max_dirty_bytes_for_index(bytes));
+                dirty_bytes = dirty_bytes.max(current);
+            }
+        }
+        self.engine.set_dirty_bytes(dirty_bytes);
+        self.full_bytes = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() }.full();
+        Ok(())
     }
 
     /// The dirty bytes at which writes are rejected.
@@ -31,10 +43,11 @@ impl Maintainer {
         self.full_bytes.min(store.max_dirty_bytes())
     }
 
-    /// Whether the member accepts no entries that add data, because too much dirty data is in memory or the history is
-    /// at its hard limit. A leader that stays full transfers its leadership.
+    /// Whether the member accepts no entries that add data, because too much dirty data is in memory, or the waiting
+    /// extents or the history are at their hard limits. A leader that stays full transfers its leadership.
     pub fn is_full(&self, store: &Store) -> bool {
         store.checkpoint_backlog().dirty_bytes >= self.max_dirty_bytes(store)
+            || self.engine.is_backlog_at_limit()
             || self.engine.is_history_at_hard_limit(store)
     }
 
@@ -42,6 +55,11 @@ impl Maintainer {
     /// compaction, which another leader would have too.
     pub(crate) fn stops_writes(&self, store: &Store) -> bool {
         self.is_full(store) || self.engine.is_compaction_behind(store)
+    }
+
+    /// See [`engine::Maintainer::write_pause`].
+    pub(crate) fn write_pause(&self) -> Option<Duration> {
+        self.engine.write_pause()
     }
 
     /// Whether the member also rejects writes that free space. They may use as much memory again.

@@ -35,7 +35,7 @@ impl Maintainer {
         // Take the results of the background threads and of the writer thread.
         let read = self.collect_background_results()?;
         let now = (self.clock)();
-        self.adjust_to_memory(store, now);
+        self.adjust_to_memory(store, now)?;
         self.update_speed(store, now);
         let lacks_address_space = store.checkpoint_backlog().dirty_bytes / 2 >= store.max_dirty_bytes();
         self.background.observe_removal(store.compaction_pending(), || (self.clock)());
