@@ -180,7 +180,6 @@ fn record_growth_and_shrinking(dir: &std::path::Path) -> Vec<Op> {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "a failed test shows its seed and crash point")]
 fn nothing_acknowledged_is_lost_while_a_store_crosses_the_thresholds() {
     for seed in test_size::seeds(0..workload::scale()) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
