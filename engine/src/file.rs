@@ -45,6 +45,9 @@ pub trait File: Send + Sync {
     fn writes_directly(&self) -> bool {
         true
     }
+    /// The engine does not call this. Released programs may implement it.
+    #[doc(hidden)]
+    fn load_written(&self, _offset: u64, _is_long_write: bool) {}
     /// Starts to pass buffered writes to the device. This makes nothing durable.
     #[doc(hidden)]
     fn start_write_back(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
