@@ -72,7 +72,7 @@ impl Deletions {
             return Ok(());
         }
         let bytes = deleted_bytes(view, revision, self.counter.step)?;
-        if self.counter.passes_step(bytes)
+        if self.counter.add(bytes).passes(self.counter.step)
             && let Some(target) = self.find_target(view)?
         {
             let mut due = lock(&self.due);

@@ -158,12 +158,13 @@ impl Rule {
     fn count_write(&self, member: &LocalMember, revision: Revision, bytes: u64) -> Option<Revision> {
         match self {
             Rule::Off => None,
-            Rule::NoHistory { written } => written.passes_step(bytes).then_some(revision),
+            Rule::NoHistory { written } => written.add(bytes).passes(written.step).then_some(revision),
             Rule::BySize { keep, written } => {
-                if !written.passes_step(bytes) {
+                let write = written.add(bytes);
+                if !write.passes(written.step) {
                     return None;
                 }
-                target_by_size(&member.reader().view(), *keep, written).unwrap_or_else(|error| {
+                target_by_size(&member.reader().view(), *keep, written.step, write).unwrap_or_else(|error| {
                     member.read_failed(error);
                     None
                 })
@@ -182,19 +183,18 @@ impl Rule {
 fn target_by_size(
     view: &engine::View,
     keep: u64,
-    written: &StepCounter,
+    mut step: u64,
+    write: CountedWrite,
 ) -> Result<Option<Revision>, engine::Error> {
     let contents = view.contents();
-    let mut step = written.step;
     let mut max_excess = (view.data_bytes() / DATA_DIVISOR).min(keep);
     if contents.exceeds_memory() {
         max_excess = view.data_bytes() / COLD_DATA_DIVISOR;
         // A check walks the whole excess, so the number of checks must not grow with it.
-        let steps_per_check = (max_excess / STEPS / step).max(1);
-        if !written.steps.fetch_add(1, Ordering::Relaxed).is_multiple_of(steps_per_check) {
+        step *= (max_excess / STEPS / step).max(1);
+        if !write.passes(step) {
             return Ok(None);
         }
-        step *= steps_per_check;
     }
     if max_excess > step {
         let due_bytes = keep.saturating_add(max_excess - step);
@@ -222,8 +222,6 @@ fn revision_step(keep: i64) -> i64 {
 struct StepCounter {
     step: u64,
     bytes: AtomicU64,
-    /// The steps that were passed while the store exceeded the memory.
-    steps: AtomicU64,
 }
 
 impl StepCounter {
@@ -231,13 +229,23 @@ impl StepCounter {
     fn new(step: u64, opened_at: Revision) -> StepCounter {
         let mut hasher = DefaultHasher::new();
         opened_at.hash(&mut hasher);
-        let start = hasher.finish();
-        StepCounter { step, bytes: AtomicU64::new(start % step), steps: AtomicU64::new(start / step) }
+        StepCounter { step, bytes: AtomicU64::new(hasher.finish() / 2) }
     }
 
-    /// Adds `bytes`, and returns whether the count has reached the next multiple of the step.
-    fn passes_step(&self, bytes: u64) -> bool {
-        let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        before % self.step + bytes >= self.step
+    fn add(&self, bytes: u64) -> CountedWrite {
+        CountedWrite { count_before: self.bytes.fetch_add(bytes, Ordering::Relaxed), bytes }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct CountedWrite {
+    count_before: u64,
+    bytes: u64,
+}
+
+impl CountedWrite {
+    /// Whether the write has taken the count to the next multiple of `step`.
+    fn passes(self, step: u64) -> bool {
+        self.count_before % step + self.bytes >= step
     }
 }

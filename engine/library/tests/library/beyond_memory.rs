@@ -73,20 +73,23 @@ fn an_explicit_setting_holds_at_any_size() {
 
 #[test]
 fn a_cold_store_compacts_when_the_excess_is_an_eighth_of_its_data() {
-    let compactions_in = |memory_bytes| {
+    let compactions_in = |memory_bytes, keys_per_commit| {
         let options = Options::new().compression(false).retention(Retention::Bytes(64 << 10));
         let (_dir, store) = new_store(&in_memory_of(options, memory_bytes));
         put_json(&store, 0..8000);
         store.member().checkpoint().unwrap();
         let mut oldest = std::collections::BTreeSet::new();
-        for step in 0..200 {
-            put_json(&store, step * 20..step * 20 + 20);
+        for first in (0..4000).step_by(keys_per_commit) {
+            put_json(&store, first..first + keys_per_commit as u64);
             oldest.insert(store.oldest_revision().unwrap());
         }
         oldest.len()
     };
-    let [cold, cached] = [1 << 20, u64::MAX].map(compactions_in);
+    let [cold, cached] = [1 << 20, u64::MAX].map(|memory_bytes| compactions_in(memory_bytes, 20));
     assert!((2..=6).contains(&cold) && cached > 20, "{cold} and {cached} compactions");
+    // Each of these commits is as large as many steps between two checks.
+    let after_large_commits = compactions_in(1 << 20, 500);
+    assert!((3..=6).contains(&after_large_commits), "{after_large_commits} compactions");
 }
 
 #[test]

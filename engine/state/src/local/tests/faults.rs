@@ -34,9 +34,10 @@ fn writers_wait_while_too_many_extents_are_in_memory() {
         wait_until("memory is full", || !member.shared.has_memory(SpaceEffect::Needs));
         // The revocation of a lease that does not exist still goes through the log.
         (0..20).for_each(|_| assert!(matches!(member.revoke_lease(1), Err(Error::LeaseNotFound))));
-        // Extents may take three quarters of the memory for changes.
-        assert!(member.reader().view().revision() <= 27 && !writer.is_finished());
+        let (revision, has_finished) = (member.reader().view().revision(), writer.is_finished());
         release.send(()).unwrap();
+        // Extents may take three quarters of the memory for changes.
+        assert!(revision <= 27 && !has_finished, "revision {revision}");
     });
     assert_eq!(member.reader().view().revision(), 49);
 }
