@@ -84,9 +84,9 @@ fn history_is_limited_by_default_including_that_of_earlier_runs() {
 
     let store = Store::open(&dir).unwrap();
     assert_eq!(store.oldest_revision(), Ok(1));
-    // One of these passes a step of 32 MiB.
-    (0..2).for_each(|_| _ = store.put("k", &value).unwrap());
-    assert!((16..=17).contains(&kept_revisions(&store)), "{}", kept_revisions(&store));
+    // Every second one passes a step of 32 MiB.
+    (0..4).for_each(|_| _ = store.put("k", &value).unwrap());
+    assert!((16..=18).contains(&kept_revisions(&store)), "{}", kept_revisions(&store));
 }
 
 /// Puts 30 values of 200 KB in earlier runs, and opens the store with this retention.
