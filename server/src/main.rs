@@ -122,8 +122,8 @@ fn run_proxy(command: &proxy::Command) -> Result<ExitCode> {
     server::start_log(&Logging { level, format: server::LogFormat::Json, outputs, rotation: None })
         .map_err(anyhow::Error::msg)?;
     server::raise_descriptor_limit();
-    let proxy = command.start_with_loops(server::program::default_loops(CoreCount::from_environment()))?;
-    signals.end_startup();
+    let loops = server::program::default_loops(CoreCount::from_environment());
+    let proxy = command.start_with(loops, &|| signals.end_startup())?;
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
     manager.ready();
     let signal = signals.next();

@@ -99,7 +99,7 @@ impl Server {
         Server::open_with(config, &|| {})
     }
 
-    /// Like [`Server::open`]. It calls `on_ready` before it logs that the member is ready.
+    /// Like [`Server::open`]. It calls `on_ready` before the probes or the log show that the member is ready.
     #[doc(hidden)]
     pub fn open_with(config: &Config, on_ready: &dyn Fn()) -> Result<Server> {
         let record = RecordedRun::of_process();
@@ -190,9 +190,10 @@ impl Server {
         repair::remove_old_quarantines(&server.assembled.data_dir);
         takeover::keep_version(config, &server.assembled.data_dir);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
-        server.assembled.member.health.availability().set_start_phase(StartPhase::Serving);
         server.assembled.member.record_serving();
         on_ready();
+        // The readiness probes pass from here on.
+        server.assembled.member.health.availability().set_start_phase(StartPhase::Serving);
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);
         server.loops.listen(sockets.take(Audience::Clients, &listener_tls));

@@ -12,7 +12,7 @@ use state::alarm::AlarmName;
 
 use crate::Member;
 use crate::logging::events;
-use crate::member::ReadCaller;
+use crate::member::{ReadCaller, StartPhase};
 use crate::metrics::{Metrics, Operations, Request};
 
 const READYZ: &[Check] = &[
@@ -24,6 +24,8 @@ const READYZ: &[Check] = &[
 ];
 
 const LIVEZ: &[Check] = &[Check::SerializableRead];
+
+const STARTING: &str = "this member is still starting, and does not serve clients yet";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
@@ -112,7 +114,7 @@ fn http_health(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     if member.status.leader() == 0 {
         return health(member, Err("RAFT NO LEADER".into())).into();
     }
-    if let Err(reason) = check_available(member) {
+    if let Err(reason) = check_available(member).and_then(|()| check_started(member)) {
         return health(member, Err(reason)).into();
     }
     let id = request.id;
@@ -175,6 +177,12 @@ struct Awaited {
     awaits_return: bool,
 }
 
+/// The metrics port responds during the start. The member may then have a leader, while its clients still wait.
+fn check_started(member: &Member) -> Result<(), String> {
+    let is_serving = member.health.availability().start_phase() == StartPhase::Serving;
+    if is_serving { Ok(()) } else { Err(STARTING.into()) }
+}
+
 fn check_available(member: &Member) -> Result<(), String> {
     member.health.log_disk().check()?;
     member.unavailable().map_or_else(|| member.check_write_progress(), |why| Err(why.to_string()))
@@ -222,6 +230,13 @@ fn run_checks(
                 lines += &format!("[-]{} failed: {reason}\n", check.name());
             }
         }
+    }
+    // etcd has no such check, so it has no metric, and no line once it passes. It cannot be excluded.
+    if kind == "readyz"
+        && let Err(reason) = check_started(member)
+    {
+        healthy = false;
+        lines += &format!("[-]started failed: {reason}\n");
     }
     if !healthy {
         events::health::checks_failed(kind, &lines);

@@ -9,6 +9,7 @@ mod listeners;
 pub(crate) mod loops;
 mod memory;
 mod moved_directory;
+mod readiness;
 mod settings;
 mod start_log;
 mod system_call_filter;

@@ -70,16 +70,17 @@ impl Command {
 
     /// Returns when the proxy accepts clients. It does not wait for a member.
     pub fn start(&self) -> Result<Proxy, Error> {
-        self.start_with_loops(front::loops::Loops::cores())
+        self.start_with(front::loops::Loops::cores(), &|| {})
     }
 
     /// Like [`Command::start`]. A gRPC proxy gets this many event loops, instead of one for each core of the machine.
+    /// It calls `on_ready` before it opens a port, and so before any probe can pass.
     #[doc(hidden)]
-    pub fn start_with_loops(&self, loops: usize) -> Result<Proxy, Error> {
+    pub fn start_with(&self, loops: usize, on_ready: &dyn Fn()) -> Result<Proxy, Error> {
         let runtime = io_thread::start()?;
         Ok(Proxy(match self.definition.name {
-            GATEWAY => Running::Gateway(Gateway::start(&self.flags, &runtime)?),
-            _ => Running::Grpc(GrpcProxy::start(&self.flags, &runtime, loops)?),
+            GATEWAY => Running::Gateway(Gateway::start(&self.flags, &runtime, on_ready)?),
+            _ => Running::Grpc(GrpcProxy::start(&self.flags, &runtime, loops, on_ready)?),
         }))
     }
 }

@@ -43,7 +43,7 @@ struct Remote {
 }
 
 impl Gateway {
-    pub(crate) fn start(flags: &Flags, runtime: &Handle) -> Result<Gateway, Error> {
+    pub(crate) fn start(flags: &Flags, runtime: &Handle, on_ready: &dyn Fn()) -> Result<Gateway, Error> {
         let retry_delay = config::duration(flags, "retry-delay")?.unwrap_or(FALLBACK_RETRY_DELAY);
         let endpoints = config::endpoints(flags, runtime, || {
             let files =
@@ -57,6 +57,7 @@ impl Gateway {
             }
         };
         let all = endpoints.iter().map(remote).collect::<Result<Vec<_>, _>>()?;
+        on_ready();
         let (listener, address) = config::bind("listen-addr", flags.text("listen-addr"))?;
         config::reject_loop(address, &endpoints)?;
         let _entered = runtime.enter();

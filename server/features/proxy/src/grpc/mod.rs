@@ -56,7 +56,12 @@ pub(crate) struct GrpcProxy {
 }
 
 impl GrpcProxy {
-    pub(crate) fn start(flags: &Flags, runtime: &Handle, loops: usize) -> Result<GrpcProxy, Error> {
+    pub(crate) fn start(
+        flags: &Flags,
+        runtime: &Handle,
+        loops: usize,
+        on_ready: &dyn Fn(),
+    ) -> Result<GrpcProxy, Error> {
         reject_experimental(flags)?;
         let member_list = MemberList::from_flags(flags)?;
         let sync_interval = config::duration(flags, "endpoints-auto-sync-interval")?;
@@ -65,6 +70,7 @@ impl GrpcProxy {
         let server_options = server_options(flags, client_options.max_send_bytes)?;
         let endpoints = config::endpoints(flags, runtime, || client_options.tls.config())?;
         let security = config::server_tls(flags)?.map_or(Security::Plain, Security::Tls);
+        on_ready();
         let (socket, address) = config::bind("listen-addr", flags.text("listen-addr"))?;
         config::reject_loop(address, &endpoints)?;
         let mut listeners = Vec::from_iter(metrics_listener(flags, &security)?);
