@@ -1,6 +1,7 @@
 //! `gravenctl` against a member. This file tests typed input, files in various encodings and exit codes.
 
 mod export;
+mod files_in_use;
 mod force;
 mod graven_version;
 mod kubernetes;

@@ -60,7 +60,7 @@ impl DataDir {
                 Err(error) => of_markers.push(Finding::unreadable(marker, "open it", &error)),
             }
         }
-        dir.member_lock = LockTimeout::NONE.lock_member(path)?;
+        dir.member_lock = LockTimeout::NONE.lock_member(path, &files::member(path))?;
         findings.extend(match contents(path, wal_dir)? {
             Contents::Member { .. } => of_markers,
             Contents::Vacant if !files::log_files(&dir.wal).is_empty() => of_markers,
@@ -136,27 +136,18 @@ impl ExclusiveDataDir {
     }
 }
 
-/// If `path` is the database of a data directory, returns the locks that keep members from starting on it. Does not
-/// validate the marker, because a corrupt directory is a reason to read its database.
-pub(crate) fn lock_database(path: &Path, timeout: LockTimeout) -> Result<Vec<File>, String> {
-    // Try the unresolved path too, because `member` may be a symlink to another disk.
-    for database in [std::path::absolute(path), fs::canonicalize(path)].into_iter().flatten() {
-        let Some(dir) = database.ancestors().nth(2) else { continue };
-        if files::database(dir) == database && files::markers(dir).iter().any(|marker| marker.is_file()) {
-            return lock_markers(dir, timeout, SHARED);
-        }
-    }
-    Ok(Vec::new())
-}
-
-fn lock_markers(dir: &Path, timeout: LockTimeout, how: FlockOperation) -> Result<Vec<File>, String> {
+pub(super) fn lock_markers(
+    dir: &Path,
+    timeout: LockTimeout,
+    how: FlockOperation,
+) -> Result<Vec<File>, String> {
     let lock = |marker: &PathBuf| {
         let file = open_regular(marker).map_err(|error| path_error(marker, &error))?;
         timeout.lock(dir, &file, marker, how).map(|()| file)
     };
     let mut locks = files::markers(dir).iter().map(lock).collect::<Result<Vec<_>, _>>()?;
     if how == SHARED {
-        locks.extend(timeout.lock_member(dir)?);
+        locks.extend(timeout.lock_member(dir, &files::member(dir))?);
     }
     timeout.await_earlier_writes(&files::wal(dir))?;
     Ok(locks)

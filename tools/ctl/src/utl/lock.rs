@@ -63,16 +63,15 @@ impl LockTimeout {
     }
 
     /// Locks `member/` against a program that shares its store with readers, which has only a shared lock on the
-    /// markers. `None` if the directory cannot be locked.
-    pub(crate) fn lock_member(self, data_dir: &Path) -> Result<Option<File>, String> {
-        let member = files::member(data_dir);
+    /// markers. `None` if the directory cannot be locked. `resource` is as in `lock`.
+    pub(crate) fn lock_member(self, resource: &Path, member: &Path) -> Result<Option<File>, String> {
         if !member.is_dir() {
             return Ok(None);
         }
-        let Ok(file) = File::open(&member) else { return Ok(None) };
+        let Ok(file) = File::open(member) else { return Ok(None) };
         match flock(&file, SHARED) {
             Ok(()) => {}
-            Err(Errno::WOULDBLOCK) => self.lock(data_dir, &file, &member, SHARED)?,
+            Err(Errno::WOULDBLOCK) => self.lock(resource, &file, member, SHARED)?,
             Err(_) => return Ok(None),
         }
         Ok(Some(file))

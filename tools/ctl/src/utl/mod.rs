@@ -17,6 +17,7 @@ mod finding;
 mod import;
 mod lock;
 mod log;
+mod member_file;
 mod passwords;
 mod print;
 mod report;

@@ -21,6 +21,7 @@ use crate::cli::usage_error;
 use crate::utl::data_dir::{ExclusiveDataDir, opened, path_error, path_of};
 use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, SHARED};
+use crate::utl::member_file::{data_dir_of_database, lock_member_of};
 
 pub(super) static HASHKV: Command = Command {
     usage: "hashkv <filename>",
@@ -50,12 +51,8 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let print = printer(invocation.flags.text("write-out"))?;
     let path = path_of(path);
     let (at, timeout) = (invocation.flags.int("rev"), LockTimeout::of(&invocation));
-    let hash = match path
-        .ancestors()
-        .nth(2)
-        .filter(|dir| files::database(dir) == path && !files::markers(dir).is_empty())
-    {
-        Some(data_dir) => hash_of_member(data_dir, at, timeout),
+    let hash = match data_dir_of_database(&path) {
+        Some(data_dir) => hash_of_member(&data_dir, at, timeout),
         None => hash(&path, at, timeout),
     };
     let mut hash = hash.map_err(Exit::error)?;
@@ -111,6 +108,7 @@ fn resolve_revision(at: i64, oldest: i64, newest: i64) -> Result<i64, String> {
 /// even if they are still present. To identify them, a first pass finds the newest record of each key.
 fn hash(path: &Path, at: i64, timeout: LockTimeout) -> Result<HashKv, String> {
     let file = opened("stat", path)?;
+    let _locks = lock_member_of(path, timeout)?;
     timeout.lock(path, &file, path, SHARED)?;
     check_whole_snapshot(path, &file)?;
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());

@@ -14,6 +14,8 @@ use wal::Summary;
 
 use super::data_dir::{DataDir, open_regular, path_error};
 use super::finding::{Finding, Severity, Verdict, remedy};
+use super::lock::LockTimeout;
+use super::member_file::lock_member_of;
 use super::report::{Database, Log, Report};
 use database::OpenDatabase;
 
@@ -34,11 +36,13 @@ pub(super) fn examine(path: &Path, wal_dir: Option<&Path>) -> Result<Report, Str
     } else if let Some(description) = describe_etcd_file(path) {
         return Err(format!("{} is {description}", path.display()));
     } else if path.extension().is_some_and(|ending| ending == "wal") {
+        let _locks = lock_member_of(path, LockTimeout::NONE)?;
         let segment = log::examine_segment(path, &mut report.findings)
             .ok_or_else(|| format!("{} is not the name of a segment", path.display()))?;
         let dir = path.parent().unwrap_or(Path::new("")).to_path_buf();
         report.log = Some(Log { dir, segments: vec![segment], ..Log::default() });
     } else {
+        let _locks = lock_member_of(path, LockTimeout::NONE)?;
         report.database = database::examine(path, &mut report.findings).0;
         reject_empty_database(path, &mut report);
     }

@@ -9,10 +9,13 @@ use snapshot::Compacted;
 use super::{hash_mismatch, hash_offset};
 use crate::utl::data_dir::opened;
 use crate::utl::file_type::check_whole_snapshot;
+use crate::utl::lock::LockTimeout;
+use crate::utl::member_file::lock_member_of;
 
 /// Verifies the file's hash and fills the empty store. Returns the IDs of the members that the file names.
 pub(crate) fn load_snapshot(path: &Path, store: &mut Store) -> Result<Vec<u64>, String> {
     let file = opened("open", path)?;
+    let _locks = lock_member_of(path, LockTimeout::NONE)?;
     check_whole_snapshot(path, &file)?;
     let load = || -> Result<Vec<u64>, Box<dyn std::error::Error>> {
         if hash_offset(&file)?.is_none() {

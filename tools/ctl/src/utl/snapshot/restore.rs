@@ -22,10 +22,11 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
-use crate::utl::data_dir::{lock_database, opened, path_error, path_of};
+use crate::utl::data_dir::{opened, path_error, path_of};
 use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::LockTimeout;
 use crate::utl::log;
+use crate::utl::member_file::lock_member_of;
 
 pub(in crate::utl) const ETCD_MAP_SIZE: &str = "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0";
 
@@ -64,8 +65,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let (data_dir, compacted) = (destination.data_dir.clone(), destination.compacted);
     let Destination { wal_dir, beginning, .. } = &destination;
     let snapshot = path_of(snapshot);
-    // A running member overwrites the pages of its older checkpoints.
-    let _locks = lock_database(&snapshot, LockTimeout::of(&invocation)).map_err(Exit::error)?;
+    let _locks = lock_member_of(&snapshot, LockTimeout::of(&invocation)).map_err(Exit::error)?;
     let text = |path: &Path| Value::from(path.to_string_lossy());
     let fields = [
         ("path", text(&snapshot)),

@@ -11,6 +11,7 @@ use crate::cli::tree::{Action, Command, Invocation, Mode};
 use crate::utl::data_dir::{opened, path_of};
 use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, SHARED};
+use crate::utl::member_file::lock_member_of;
 
 pub(super) static STATUS: Command = Command {
     usage: "status <filename>",
@@ -32,7 +33,9 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let path = path_of(path);
     let file = opened("stat", &path).map_err(Exit::error)?;
     let print = printer(invocation.flags.text("write-out"))?;
-    LockTimeout::of(&invocation).lock(&path, &file, &path, SHARED).map_err(Exit::error)?;
+    let timeout = LockTimeout::of(&invocation);
+    let _locks = lock_member_of(&path, timeout).map_err(Exit::error)?;
+    timeout.lock(&path, &file, &path, SHARED).map_err(Exit::error)?;
     check_whole_snapshot(&path, &file).map_err(Exit::error)?;
     // etcdutl verifies the hash only on restore.
     if invocation.mode() == Mode::Native && hash_mismatch(&file).map_err(Exit::error)?.is_some() {
