@@ -97,6 +97,11 @@ impl Answers {
         }
         strongest.unwrap_or_else(|| ("", PeerProbe::Silent("it has no peer URL".to_owned())))
     }
+
+    /// Whether the lookup of any of its names has ended without an answer.
+    pub(crate) fn has_failed_lookup(&self) -> bool {
+        self.answers.iter().any(|answer| matches!(answer.contact, Contact::LookupFailed(_)))
+    }
 }
 
 /// Of several results, the one that comes closest to a running peer counts.
@@ -154,7 +159,7 @@ fn result_at_url(answers: &[Answer], peer: u64, cluster_id: u64) -> PeerProbe {
 fn check(contact: &Contact, cluster_id: u64) -> Result<&Response, PeerProbe> {
     let response = match contact {
         Contact::Silent(error) => return Err(PeerProbe::Silent(error.to_string())),
-        Contact::Unresolved(error) => {
+        Contact::UnknownHost(error) | Contact::LookupFailed(error) => {
             fault!(ProbeFault::TakesUnresolvedForSilence, return Err(PeerProbe::Silent(error.to_string())));
             return Err(PeerProbe::Unresolved(error.to_string()));
         }

@@ -18,7 +18,6 @@ use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
-use diagnosis::PeerProbe;
 use replication::{LogOpener, MembershipChange, MembershipKind};
 use state::cluster::{Membership, Witness};
 use state::data_dir::DataDir;
@@ -117,8 +116,7 @@ pub(super) fn begin(
         let mut options = force.read_marker().map(|(options, _)| options).unwrap_or_default();
         if config.cluster.force_new {
             // The flag cannot name lost peers, and a lost site takes its names with it.
-            let unresolved = peers.iter().filter(|peer| matches!(peer.probe, PeerProbe::Unresolved(_)));
-            for peer in unresolved {
+            for peer in peers.iter().filter(|peer| peer.is_unknown_host()) {
                 warn!(
                     peer = peer.name,
                     error = %peer.probe,
@@ -132,7 +130,8 @@ pub(super) fn begin(
         info!(peers = found, "probed the peers before forcing");
         if let Err(reason) = decide(&peers, &options) {
             if config.cluster.force_new {
-                return Err(reason).context("cannot use --force-new-cluster on this learner");
+                return Err(reason)
+                    .context("cannot use --force-new-cluster on this learner; start it without the flag");
             }
             force.remove_marker().context("cannot remove member/force")?;
             force.refuse(&format!("{reason}\n{found}"));

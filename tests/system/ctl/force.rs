@@ -304,20 +304,57 @@ async fn a_program_that_can_no_longer_be_executed_prevents_forcing() -> Result<(
     expect_refusal(&cluster[1], &["that start would fail", "cannot execute"]).await
 }
 
-#[tokio::test]
-async fn a_name_that_does_not_resolve_stops_the_command_and_makes_the_flag_warn() -> Result<()> {
+/// Like `replica_without_voter`, and the voter's peer URLs have these hosts.
+async fn replica_without_voter_at(hosts: &[&str]) -> Result<(Cluster, i64)> {
     let mut cluster = Plan::of(1).start().await?;
-    cluster.join(server_binary(), Role::Replica).await?;
+    cluster.add(server_binary(), Role::Replica).await?;
+    // glibc then sends no query, and fails as if no name server had responded.
+    cluster[1].environment.push(("RES_OPTIONS".into(), "attempts:0".into()));
+    cluster[1].start()?;
+    cluster[1].ready().await?;
     let kept = cluster.put("key", "kept").await?;
-    // The label is too long for a query.
-    let urls = format!("--peer-urls=http://{}.invalid:2380", "a".repeat(64));
+    let urls: Vec<_> = hosts.iter().map(|host| format!("http://{host}.invalid:2380")).collect();
+    let urls = format!("--peer-urls={}", urls.join(","));
     cluster[0].ctl(&["member", "update", &format!("{:x}", cluster[0].id().await?), &urls]).await?;
     let index = cluster[0].client().status().await?.raft_index;
     let has_applied = async || Ok(cluster[1].client().status().await?.raft_applied_index >= index);
     until("the replica has the new URL", has_applied).await?;
     cluster[0].kill()?;
+    restart_without_leader(&mut cluster[1]).await?;
+    Ok((cluster, kept))
+}
+
+/// A label that is too long for DNS, so it is unknown without a query.
+fn unknown_host() -> String {
+    "a".repeat(64)
+}
+
+#[tokio::test]
+async fn a_temporary_failure_of_a_lookup_stops_the_flag_too() -> Result<()> {
+    for hosts in [&["voter"][..], &[&unknown_host(), "voter"]] {
+        let (mut cluster, kept) = replica_without_voter_at(hosts).await?;
+        let replica = &mut cluster[1];
+        replica.kill()?;
+        replica.set_flag("--force-new-cluster=true");
+        replica.start()?;
+        replica.logs("probed the peers before forcing").await?;
+        assert!(!replica.log().contains("It is assumed lost"), "{}", replica.log());
+        assert!(!replica.exited().await?.success());
+        assert!(replica.log().contains("gravenutl force --assume-lost m0"), "{}", replica.log());
+
+        replica.unset_flag("--force-new-cluster");
+        replica.start()?;
+        eventually("the replica responds", async || Ok(replica.client().status().await?)).await?;
+        utl(replica, &["force", "--assume-lost=m0"]).await?;
+        expect_forced(replica, kept + BILLION).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_unknown_name_stops_the_command_and_makes_the_flag_warn() -> Result<()> {
+    let (mut cluster, kept) = replica_without_voter_at(&[&unknown_host()]).await?;
     let replica = &mut cluster[1];
-    restart_without_leader(replica).await?;
     expect_refusal(replica, &["name not resolved", "--assume-lost m0"]).await?;
 
     replica.kill()?;

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 pub use http_get::http_get;
 #[doc(hidden)]
-pub use lookup::{lookup_host, lookups, resolve};
+pub use lookup::{is_unknown_host, lookup_host, lookups, resolve};
 #[doc(hidden)]
 pub use resolv_conf::ResolvConf;
 

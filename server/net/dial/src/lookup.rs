@@ -16,6 +16,21 @@ use crate::resolv_conf::{ResolvConf, read_or_empty};
 
 type Addresses = io::Result<Vec<SocketAddr>>;
 
+/// The texts of glibc and musl for `EAI_NONAME` and `EAI_NODATA`. Rust's error has only the text.
+const UNKNOWN_HOST: [&str; 4] = [
+    "Name or service not known",
+    "No address associated with hostname",
+    "Name does not resolve",
+    "Name has no usable address",
+];
+
+/// Whether this error of a lookup says that the name has no address. Any other error says nothing about the name.
+#[doc(hidden)]
+pub fn is_unknown_host(error: &io::Error) -> bool {
+    let message = error.to_string();
+    UNKNOWN_HOST.iter().any(|text| message.ends_with(text))
+}
+
 /// The process's pool for name lookups. A name server that does not respond must delay no other work.
 #[doc(hidden)]
 pub fn lookups() -> &'static Pool {
@@ -63,7 +78,7 @@ fn join_lookup(
 /// Returns the addresses of `host:port`.
 ///
 /// # Errors
-/// The C library's error for this name.
+/// The C library's error for this name. If the name is unknown only in some search domains, the error of another one.
 #[doc(hidden)]
 pub fn resolve(authority: &str) -> io::Result<Vec<SocketAddr>> {
     let by_libc = |authority: &str| Ok(authority.to_socket_addrs()?.collect());
@@ -88,12 +103,18 @@ fn resolve_with(
         }
     }
     let started = Instant::now();
-    by_libc(authority).or_else(|error| {
+    by_libc(authority).or_else(|mut error| {
         let config = config();
         let names = config.candidates(host).into_iter().filter(|name| name != host && !host.is_empty());
         // A name server that does not respond would cost its timeouts again for each domain.
-        let names = names.take_while(|_| started.elapsed() < config.timeout);
-        names.map(|name| by_libc(&format!("{name}.:{port}"))).find(Result::is_ok).unwrap_or(Err(error))
+        for name in names.take_while(|_| started.elapsed() < config.timeout) {
+            match by_libc(&format!("{name}.:{port}")) {
+                Ok(addresses) => return Ok(addresses),
+                Err(failure) if is_unknown_host(&error) => error = failure,
+                Err(_) => {}
+            }
+        }
+        Err(error)
     })
 }
 
@@ -136,6 +157,19 @@ mod tests {
         respond.send(Ok(Vec::new())).unwrap();
         assert!(matches!(*retry.wait_for(Option::is_some).await.unwrap(), Some(Ok(_))));
         assert!(matches!(*lookup().wait_for(Option::is_some).await.unwrap(), Some(Err(_))));
+    }
+
+    #[test]
+    fn a_name_is_unknown_only_if_no_lookup_of_its_search_has_failed() {
+        for failing in ["m:1", "m.first.test.:1", "m.last.test.:1", "none"] {
+            let by_libc = |authority: &str| match authority == failing {
+                true => Err(io::Error::other("Temporary failure in name resolution")),
+                false => Err(io::Error::other(UNKNOWN_HOST[0])),
+            };
+            let config = || ResolvConf::parse("search first.test last.test\noptions timeout:30", "");
+            let error = resolve_with("m:1", String::new, config, by_libc).unwrap_err();
+            assert_eq!(is_unknown_host(&error), failing == "none", "{failing}");
+        }
     }
 
     #[test]

@@ -74,6 +74,7 @@ pub(super) struct ProbedPeer {
     is_learner: bool,
     url: String,
     pub(super) probe: PeerProbe,
+    has_failed_lookup: bool,
 }
 
 /// Probes all peers at once, for up to `timeout`.
@@ -104,6 +105,7 @@ pub(super) fn probe_peers(
             is_learner: peer.is_learner,
             url: url.to_owned(),
             probe,
+            has_failed_lookup: answers.has_failed_lookup(),
         });
     }
     Ok(probed)
@@ -139,6 +141,11 @@ pub(super) fn find_peers(list: &str, membership: &Membership, own_id: u64) -> Re
 }
 
 impl ProbedPeer {
+    /// Whether it was not asked because its name has no address. A name server that is down does not show that.
+    pub(super) fn is_unknown_host(&self) -> bool {
+        matches!(self.probe, PeerProbe::Unresolved(_)) && !self.has_failed_lookup
+    }
+
     fn refusal(&self, options: &ForceOptions) -> Option<Refusal> {
         let name = self.name.clone();
         let url = self.url.clone();

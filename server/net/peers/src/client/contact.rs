@@ -13,8 +13,10 @@ use crate::url::Url;
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum Contact {
-    /// The name has no address, or its lookup has timed out. Nothing was sent.
-    Unresolved(Error),
+    /// The name has no address. Nothing was sent.
+    UnknownHost(Error),
+    /// The lookup has failed or timed out, so the name may have an address. Nothing was sent.
+    LookupFailed(Error),
     /// The port is closed, or the other side has sent nothing.
     Silent(Error),
     /// The other side has sent something that is no response, or this machine could not send the request.
@@ -28,13 +30,18 @@ impl Client {
     #[doc(hidden)]
     pub async fn contact(&self, url: &str, request: Request, timeout: Duration) -> Contact {
         // What a timeout means at the current step.
-        let mut on_timeout: fn(Error) -> Contact = Contact::Unresolved;
+        let mut on_timeout: fn(Error) -> Contact = Contact::LookupFailed;
         let exchange = async {
             let url = Url::parse(url)?;
             if !url.unix
                 && let Err(error) = ::dial::lookup_host(&url.address).await
             {
-                return Ok(Contact::Unresolved(dial_error(&url, &error)));
+                let contact = if ::dial::is_unknown_host(&error) {
+                    Contact::UnknownHost
+                } else {
+                    Contact::LookupFailed
+                };
+                return Ok(contact(dial_error(&url, &error)));
             }
 
             on_timeout = Contact::Silent;
