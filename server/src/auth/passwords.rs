@@ -4,8 +4,8 @@
 //! memory until the password changes, and each process generates its own key.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use bcrypt::{BcryptError, Version};
 use front::LogRateLimiter;
@@ -37,6 +37,12 @@ const MAX_UNKNOWN_NAME_CHARS: usize = 64;
 /// sends all of the first as the name.
 pub(crate) fn without_password(name: &str) -> &str {
     name.split_once(':').map_or(name, |(name, _)| name)
+}
+
+/// A hash in bcrypt's format, whose salt and digest are zeros. A comparison with it takes as long as with any other.
+fn dummy_hash(cost: u32) -> String {
+    const SALT_AND_DIGEST_CHARS: usize = 53;
+    format!("$2a${cost:02}${}", ".".repeat(SALT_AND_DIGEST_CHARS))
 }
 
 pub(crate) struct LoginRequest {
@@ -82,7 +88,7 @@ pub(crate) struct Passwords {
     repeated_failures: LogRateLimiter,
     key: hmac::Key,
     /// The hash to compare with if the user does not exist.
-    dummy_hash: OnceLock<String>,
+    dummy_hash: String,
     threads: PasswordQueue,
     signers: PasswordQueue,
     compared: AtomicU64,
@@ -98,7 +104,7 @@ impl Passwords {
             limiter: LoginLimiter::default(),
             repeated_failures: LogRateLimiter::default(),
             key: key.expect("the system provides random bytes"),
-            dummy_hash: OnceLock::new(),
+            dummy_hash: dummy_hash(cost),
             threads: PasswordQueue::new(cores.half()),
             signers: PasswordQueue::new(cores.half()),
             compared: AtomicU64::new(0),
@@ -226,12 +232,11 @@ impl Passwords {
 
     /// Compares the password with the user's hash. It takes equally long for an unknown user.
     fn matches_hash(&self, login: &LoginRequest) -> bool {
-        let dummy_hash = self.dummy_hash.get_or_init(|| self.hash("").unwrap_or_default());
         let user = login.user.as_ref().filter(|user| !user.has_no_password());
         let hash = user.and_then(|user| std::str::from_utf8(&user.record.password).ok());
         let hash = hash.filter(|hash| !hash.is_empty());
         self.compared.fetch_add(1, Ordering::Relaxed);
-        let is_match = bcrypt::verify(&login.password, hash.unwrap_or(dummy_hash)).unwrap_or(false);
+        let is_match = bcrypt::verify(&login.password, hash.unwrap_or(&self.dummy_hash)).unwrap_or(false);
         let Some(user) = user.filter(|_| hash.is_some() && is_match) else { return false };
         user.cache().learn(&login.attempt);
         true
@@ -306,6 +311,26 @@ mod tests {
         assert!(!is_cached(&passwords, &changed, "right"));
         assert_eq!(check(&passwords, &changed, "right"), Err(grpc::AUTH_FAILED));
         assert_ne!(changed.user("alice").unwrap().password_id(), user.password_id());
+    }
+
+    /// A hash with the member's cost would take days.
+    #[test]
+    fn the_first_login_hashes_only_with_the_users_cost() {
+        let policy = alice(User::new(record(passwords().hash("right").unwrap())));
+        let (done, result) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            let passwords = Passwords::new(31, CoreCount::new(4).unwrap(), Arc::new(Instant::now));
+            done.send(check(&passwords, &policy, "right"))
+        });
+        assert_eq!(result.recv_timeout(test_support::TIMEOUT), Ok(Ok(())));
+    }
+
+    /// A malformed hash would be rejected at once, and the time would show that the user does not exist.
+    #[test]
+    fn an_unknown_user_costs_a_hash_with_the_members_cost() {
+        for cost in [4, 10, 31] {
+            assert_eq!(dummy_hash(cost).parse::<bcrypt::HashParts>().unwrap().get_cost(), cost);
+        }
     }
 
     #[test]
