@@ -502,6 +502,7 @@ def test_it_works_without_a_quorum(tab, members):
     tab.wait("$('#status .critical') && /quorum/.test(text('#findings .critical'))")
     tab.wait("text('#findings').includes('<s>graven-') && !$('s')")
     tab.wait_for_text("#missing", "<s>graven-1", "<s>graven-2")
+    tab.wait("$('#revisions .mark.no-leader') && text('#revisions desc') != 'Peak 0/s'")
     tab.click("#findings .cause[href]", "since")
     tab.wait("text('#zoom').startsWith('since') && !$('#record[aria-busy]') && $('#writes')")
     tab.go(key_route(POD))

@@ -39,7 +39,7 @@ def test_evidence_is_folded_and_stays_open_when_findings_change(tab):
 def test_a_finding_zooms_all_charts(tab):
     tab.click(".finding", "was slow")
     wait_for_route(tab, zoomed("11:39:30", "11:42:30"))
-    assert tab.texts(".times span") == ["13:40", "13:41", "13:42"] * 9
+    assert tab.texts(".times span") == ["13:40", "13:41", "13:42"] * 10
     tab.click(".cause", "is slow")
     tab.wait("text('#zoom').startsWith('since') && !$('[aria-busy]') && !incident.request.end_ms")
     assert tab.route() == f"{HOUR}&from=2026-01-31T11:35:00Z", tab.route()
@@ -102,6 +102,22 @@ def test_bad_links_are_explained(tab):
 def test_an_unread_record_is_not_called_empty(tab):
     tab.browser.evaluate(f"incident.error = 'i/o timeout'; {RELOAD}")
     tab.wait("text('#missing').includes('i/o timeout') && !text('#record').includes('Nothing is recorded')")
+
+
+def test_the_badge_counts_the_cards(tab):
+    tab.wait("texts('.finding').length == 3 && text('#status .badge.warning') == '3 findings'")
+
+
+def test_revisions_are_not_summed_over_the_members(tab):
+    tab.mouse("Moved", "#revisions .plot", 0.5)
+    tab.wait("text('#revisions .figure') == '100/s' && text('#writes header .note') == 'sum'")
+
+
+def test_a_survivor_shows_the_revisions_and_the_loss_of_the_leader(tab):
+    event = "{kind: 'election', text: 'there is no leader', time_ms: Date.parse('2026-01-31T11:40:00Z')}"
+    tab.browser.evaluate(f"incident.isPeerDown = true; incident.events = [{event}]; {RELOAD}")
+    tab.wait("text('#writes header .note') == 'sum of 1 of 2 members' && text('#revisions desc') == 'Peak 100/s'")
+    assert tab.wait("$('#revisions .mark.no-leader')?.title") == "2026-01-31 13:40:00 <s>a: there is no leader"
 
 
 def test_a_member_of_an_earlier_release_is_diagnosed(tab):

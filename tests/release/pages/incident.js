@@ -11,7 +11,9 @@
     const member = (id, name, label, slow) => ({
       ...{ id, name, error: incident.error, now_ms: now, start_ms, step_ms },
       recorded_ms: each((time) => (incident.error || time < at("09:00") ? 0 : step_ms)),
+      events: incident.events,
       series: [
+        { name: "revisions", values: each((time) => (time < since ? step_ms / 10 : 0)) },
         { name: "errors", values: each((time) => (time >= since && time < until ? step_ms / 100 : 0)) },
         {
           ...{ name: "peer_round_trip", label, counts: each(() => 1) },
@@ -19,7 +21,8 @@
         },
       ],
     });
-    return { members: [member("10", "<s>a", "b", 250_000), member("11", "b", "a", 400)] };
+    const members = [member("10", "<s>a", "b", 250_000), member("11", "b", "a", 400)];
+    return { members: incident.isPeerDown ? [members[0], { id: "11", name: "b", error: "down" }] : members };
   };
   const finding = { severity: "WARNING", code: "slow-network", remedy: "Run `ping`.", since_ms: since };
   window.incident = {

@@ -6,10 +6,11 @@ import { cursor, cursorHandlers } from "./chart-cursor.js";
 
 /** @import { Interval, Point } from "../lib/record.js" */
 /** @typedef {{name: string, color: number, points: Point[]}} Line */
-/** @typedef {{time: number, kind: "start" | "election", text: string}} Mark */
+/** @typedef {{time: number, kind: "start" | "election" | "no-leader", text: string}} Mark */
 /** @typedef {Interval & {color: number}} Downtime */
 /** The cursor stops at `times`. @typedef {Interval & {times: number[], marks: Mark[], down: Downtime[]}} TimeAxis */
-/** @typedef {{id: string, title: string, note: string, format: (value: number) => string, least: number}} Labels */
+/** @typedef {{note: string, format: (value: number) => string, least: number, isSum?: boolean}} Reading */
+/** @typedef {Reading & {id: string, title: string}} Labels */
 
 const DAY_MS = 86_400_000;
 const TICK_SECONDS = [5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200];
@@ -51,7 +52,7 @@ function valueRows(lines, format) {
 }
 
 /** @param {Labels} labels @param {Line[]} lines @param {TimeAxis} axis */
-export function lineChart({ id, title, note, format, least }, lines, axis) {
+export function lineChart({ id, title, note, format, least, isSum }, lines, axis) {
   const peak = Math.max(0, ...lines.flatMap(({ points }) => points.map(({ value }) => value ?? 0)));
   const top = roundUp(Math.max(peak, least));
   const x = (/** @type {number} */ time) =>
@@ -83,7 +84,7 @@ export function lineChart({ id, title, note, format, least }, lines, axis) {
   const known = current.flatMap(({ value }) => value ?? []);
   // The newest step may be too short to have a sample.
   if (!cursor && known.length === 0) known.push(...lines.flatMap(({ points }) => points.at(-2)?.value ?? []));
-  const total = note === "sum" ? known.reduce((sum, value) => sum + value, 0) : Math.max(...known);
+  const total = isSum ? known.reduce((sum, value) => sum + value, 0) : Math.max(...known);
   const figure = html("p.figure", {}, known.length > 0 ? format(total) : "\u2013");
   const [first, last] = [time, cursor?.anchor || time].sort((one, other) => one - other);
   const selection = html("i.cursor", { hidden: !cursor, style: { left: `${x(first)}%`, right: `${100 - x(last)}%` } });

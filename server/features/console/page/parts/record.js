@@ -14,18 +14,21 @@ import { commandLine } from "./undo.js";
 
 /** @import { RecordedEvent, RecordedMember } from "../lib/messages.js" */
 /** @import { Records } from "../lib/record.js" */
-/** @import { Line, Mark } from "./line-chart.js" */
+/** @import { Line, Mark, Reading } from "./line-chart.js" */
 
 const EVENT_ROWS = 100;
-/** `least` is the smallest top of an axis. */
+const perSecond = (/** @type {number} */ value) => `${rate(value)}/s`;
+/** `least` is the smallest top of an axis. @type {Record<"rate" | "p99" | "mean" | "level", Reading>} */
 const READINGS = {
-  rate: { format: (/** @type {number} */ value) => `${rate(value)}/s`, least: 1, note: "sum" },
+  rate: { format: perSecond, least: 1, note: "sum", isSum: true },
   p99: { format: duration, least: 1000, note: "p99" },
   mean: { format: duration, least: 1000, note: "between members" },
   level: { format: size, least: 1000, note: "largest" },
 };
-/** @type {{id: string, title: string, series: string, reading: keyof typeof READINGS}[]} */
+/** @type {({id: string, title: string, series: string, reading: keyof typeof READINGS} & Partial<Reading>)[]} */
 const CHARTS = [
+  // Every member applies every revision, so a single survivor shows the writes of the whole cluster.
+  { id: "revisions", title: "Revisions", series: "revisions", reading: "rate", note: "whole cluster", isSum: false },
   { id: "writes", title: "Writes", series: "write_latency", reading: "rate" },
   { id: "write-latency", title: "Write latency", series: "write_latency", reading: "p99" },
   { id: "syncs", title: "Log sync", series: "sync_latency", reading: "p99" },
@@ -36,7 +39,7 @@ const CHARTS = [
   { id: "size", title: "Database", series: "data_bytes", reading: "level" },
   { id: "memory", title: "Memory", series: "memory_bytes", reading: "level" },
 ];
-const LEGENDS = { start: "start", election: "election", down: "down, or not recorded" };
+const LEGENDS = { start: "start", election: "election", "no-leader": "no leader", down: "down, or not recorded" };
 const SERIES = [...new Set(CHARTS.map(({ series }) => series))];
 /** @type {Record<string, "warning" | "critical" | undefined>} */
 const TONES = {
@@ -77,6 +80,9 @@ function marksOf(members) {
     } else if (kind === "election" && source && source !== "0") {
       // Every member records the same leader and term.
       marks.set(`${source} ${text}`, { time, kind, text: `${clock(time)} ${visible(text)}` });
+    } else if (kind === "election") {
+      const lost = `${clock(time)} ${memberName(member)}: there is no leader`;
+      marks.set(`${member.id} ${time} no leader`, { time, kind: "no-leader", text: lost });
     }
   }
   return [...marks.values()];
@@ -97,6 +103,17 @@ function linesOf({ members, from }, { series, reading }) {
   });
 }
 
+/**
+ * A sum lacks the requests of the members without a record.
+ * @param {Records} records @param {(typeof CHARTS)[number]} chart
+ */
+function labelsOf({ members }, chart) {
+  const labels = { ...READINGS[chart.reading], ...chart };
+  const recorded = members.filter(({ error }) => !error).length;
+  const isPartial = labels.isSum && recorded < members.length;
+  return isPartial ? { ...labels, note: `sum of ${recorded} of ${members.length} members` } : labels;
+}
+
 /** @param {Records} records */
 function charts(records) {
   const { members, from, to } = records;
@@ -106,7 +123,7 @@ function charts(records) {
     downtimeOf(one, members).map((time) => ({ ...time, color: colorOf(members, one) })),
   );
   const axis = { from, to, times, down, marks: marksOf(members).filter(({ time }) => time >= from) };
-  const drawn = CHARTS.map((one) => lineChart({ ...one, ...READINGS[one.reading] }, linesOf(records, one), axis));
+  const drawn = CHARTS.map((one) => lineChart(labelsOf(records, one), linesOf(records, one), axis));
   const missing = members.flatMap((member) =>
     member.error ? html("li", {}, `No record of member ${memberName(member)}: ${visible(member.error)}.`) : [],
   );

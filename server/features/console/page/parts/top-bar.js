@@ -34,11 +34,13 @@ function status() {
   const { data, error } = health();
   if (error) return badge("No response", "critical");
   if (!data) return undefined;
-  const problems = (data.findings ?? []).filter(({ severity }) => severity);
+  const { findings = [] } = data;
+  // Notes alone leave the cluster healthy, but each has a card, and so counts.
+  const worst = findings.find(({ severity }) => severity);
   const own = ownMember(data);
   return [
     html("span.note", {}, own && memberName(own)),
-    problems.length > 0 ? badge(plural(problems.length, "finding"), toneOf(problems[0])) : badge("Healthy", "good"),
+    worst ? badge(plural(findings.length, "finding"), toneOf(worst)) : badge("Healthy", "good"),
   ];
 }
 
