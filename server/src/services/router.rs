@@ -67,7 +67,8 @@ impl Router {
         let span = call.metadata.span().cloned();
         match call.method {
             Method::Watch => {
-                Ok(admission.guard(no_validation, watch::access, member.hub.open(waker).traced(span)))
+                let handler = member.hub.open(waker).traced(span).with_client_address(call.address);
+                Ok(admission.guard(no_validation, watch::access, handler))
             }
             Method::LeaseKeepAlive => {
                 let handler = KeepAlive::new(Arc::clone(member), waker, span);

@@ -9,6 +9,7 @@ use front::loops::LoopId;
 use state::auth::Access;
 
 use super::admission::{Handler, PermissionCheck};
+use crate::auth::Caller;
 use crate::watch::WatchStream;
 
 /// Cancel and progress requests need no permission beyond that of the existing watchers.
@@ -20,6 +21,12 @@ pub(super) fn access(request: &WatchRequest) -> Access<'_> {
 }
 
 impl Handler<WatchRequest> for WatchStream {
+    fn admitted(&mut self, caller: &Caller) {
+        if caller.is_authenticated() {
+            self.set_user(caller.name());
+        }
+    }
+
     /// Authorizes each watcher again.
     fn recheck(&mut self, may: PermissionCheck<'_>, out: &mut StreamOut<'_>) {
         let may = |range: &KeyRange| {

@@ -86,6 +86,8 @@ pub(super) fn slice(
         match claim.poll_with_overdraft(selection.bytes, &stream.waker.clone().into()) {
             Poll::Ready(Ok(granted)) => reservation = Some(granted),
             Poll::Ready(Err(status)) => {
+                let next = stream.watchers[&selection.receivers[0].watch_id].next;
+                stream.client.log_canceled_for_memory(next, &status, out.now());
                 let (watch_id, cancel_reason) =
                     (selection.receivers[0].watch_id, status.message.into_owned());
                 let header = Some((hub.header)(current));

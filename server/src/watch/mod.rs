@@ -50,6 +50,7 @@
 
 mod candidates;
 mod catch_up;
+mod client;
 mod delivery;
 mod events;
 mod fetch;

@@ -1,5 +1,6 @@
 //! One watch stream: handles its requests, and sends events and progress notifications.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,6 +14,7 @@ use mutants::fault;
 use spans::{Span, Value};
 
 use super::catch_up;
+use super::client::WatchClient;
 use super::delivery::deliver;
 use super::hub::{Hub, LoopState};
 use super::progress::Progress;
@@ -52,6 +54,21 @@ impl WatchStream {
     pub(crate) fn traced(mut self, span: Option<Span>) -> WatchStream {
         self.span = span;
         self
+    }
+
+    pub(crate) fn with_client_address(self, address: Option<IpAddr>) -> WatchStream {
+        self.update_client(|client| client.address = address);
+        self
+    }
+
+    pub(crate) fn set_user(&self, user: &str) {
+        self.update_client(|client| user.clone_into(&mut client.user));
+    }
+
+    fn update_client(&self, update: impl FnOnce(&mut WatchClient)) {
+        let mut state = self.hub.state(self.id);
+        let stream = state.streams.get_mut(&self.number).expect("the stream is registered while it lives");
+        update(&mut stream.client);
     }
 
     pub(crate) fn move_to(&mut self, to: LoopId) {

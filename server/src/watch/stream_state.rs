@@ -9,6 +9,7 @@ use front::loops::LoopId;
 use mutants::fault;
 use state::watch_index::FoldedMultiply;
 
+use super::client::WatchClient;
 use super::events::LoopBatch;
 use super::fetch::HistoryFetch;
 use super::watcher::Watcher;
@@ -16,6 +17,7 @@ use super::watcher::Watcher;
 pub(super) struct StreamState {
     pub(super) loop_id: LoopId,
     pub(super) waker: StreamWaker,
+    pub(super) client: WatchClient,
     pub(super) watchers: HashMap<i64, Watcher, FoldedMultiply>,
     /// The ids of the watchers that are not `synced`. With this and `starts`, a request visits no synced watcher.
     pub(super) unsynced: BTreeSet<i64>,
@@ -65,6 +67,7 @@ impl StreamState {
         StreamState {
             loop_id,
             waker,
+            client: WatchClient::default(),
             watchers: HashMap::default(),
             unsynced: BTreeSet::new(),
             starts: BTreeSet::new(),

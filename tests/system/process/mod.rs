@@ -1,5 +1,6 @@
 //! The server process as systemd, a shell or a container runtime sees it: startup, signals, listeners, logs and traces.
 
+mod canceled_watcher;
 mod cores;
 mod data_dir;
 mod earlier_writes;
