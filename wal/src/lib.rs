@@ -200,6 +200,8 @@ pub use inspect::{
     FrameReport, Inspection, SegmentContent, SegmentReport, Summary, WalkResult, inspect, inspect_segment,
     walk,
 };
+#[doc(hidden)]
+pub use io::UnsyncedFile;
 pub use io::{
     Access, AlignedBuffer, AsyncWrite, Directory, EffectiveMethod, File, Io, Method, OsIo, Overwriting,
     Unavailable, await_earlier_writes,
@@ -207,7 +209,7 @@ pub use io::{
 #[cfg(target_os = "linux")]
 pub use io::{RingSync, RingWriter};
 #[doc(hidden)]
-pub use log::{Erasure, UnsyncedEntries};
+pub use log::{CommitFile, Erasure, UnsyncedEntries};
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};

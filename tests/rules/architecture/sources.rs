@@ -83,6 +83,7 @@ fn unsafe_code_is_in_the_listed_modules() {
             "engine/src/mmap/",
             "server/base/allocator/src/glibc.rs",
             "server/net/resolver/src/glibc.rs",
+            "wal/src/io/unsynced_file.rs",
             "wal/src/io/uring.rs",
             // The signal mask and the scheduling that a new thread inherits: rustix has no safe calls for them.
             "wal/threads/src/system.rs"

@@ -26,6 +26,7 @@ const ZFS: u64 = 0x2fc1_2fc1;
 const BCACHEFS: u64 = 0xca45_1a4e;
 const TMPFS: u64 = 0x0102_1994;
 const RAMFS: u64 = 0x8584_58f6;
+const FUSE: u64 = 0x6573_5546;
 
 /// File systems whose sources show that a write with `RWF_DSYNC` returns only when it is durable. ext2 and ext3 have the
 /// number of ext4, and in memory there is nothing to flush. No others are trusted. FUSE passes the flag to a daemon that
@@ -45,6 +46,12 @@ pub(super) fn has_durable_writes(file: &File) -> bool {
 /// Whether any build of the log may have written the file through io_uring.
 pub(super) fn allows_ring_writes(file: &File) -> bool {
     has_durable_writes(file)
+}
+
+/// Whether a write to a map of the file's existing blocks is known to need no space at that moment. On XFS it does after
+/// `cp`, which shares the blocks with the copy.
+pub(super) fn allows_mapped_writes(file: &File) -> bool {
+    matches!(magic_of(file), Ok(EXT4 | TMPFS | RAMFS | FUSE))
 }
 
 /// On ext4 and XFS, `fallocate` first waits for the file's direct writes.

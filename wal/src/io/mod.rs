@@ -12,6 +12,8 @@ mod os_file;
 mod unavailable;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod unix;
+#[expect(unsafe_code, reason = "a memory map; each block has its safety argument")]
+mod unsynced_file;
 #[cfg(target_os = "linux")]
 #[cfg_attr(feature = "portable", expect(dead_code, reason = "only `RingWriter` is left, which is public"))]
 #[expect(unsafe_code, reason = "the kernel reads buffers by address; each block has its safety argument")]
@@ -132,6 +134,22 @@ pub trait Io: Send + Sync + 'static {
     /// Closes the descriptors that it keeps only to be faster.
     #[doc(hidden)]
     fn close_idle_descriptors(&self) {}
+    /// The [`UnsyncedFile`] at `path`, which need not exist. It makes no system call. `None` if there are no such files.
+    #[doc(hidden)]
+    fn unsynced_file(&self, _path: &Path) -> Option<Box<dyn UnsyncedFile>> {
+        None
+    }
+}
+
+/// A file of at most 4096 bytes that is never synced. It outlives the process, but a power cut may lose it.
+#[doc(hidden)]
+pub trait UnsyncedFile: Send {
+    /// The contents, which zeros may follow.
+    fn read(&self) -> io::Result<Vec<u8>>;
+    /// Creates the file if necessary, and replaces its first bytes. If the process ends meanwhile, any of them may be old.
+    fn overwrite(&mut self, contents: &[u8]) -> io::Result<()>;
+    /// Removes the file.
+    fn remove(&mut self) -> io::Result<()>;
 }
 
 /// One open file. Offsets, lengths and addresses given to `read_at`, `write` and `write_durable` are multiples of 4096.

@@ -13,7 +13,8 @@ use rustix::io::{Errno, retry_on_intr};
 use super::descriptor::Descriptor;
 use super::os_file::{OsFile, WriteMethod};
 use super::ring::{self, IdleRing, Ring};
-use super::{Access, Directory, File, Io, Method, Unavailable, system};
+use super::unsynced_file::OsUnsyncedFile;
+use super::{Access, Directory, File, Io, Method, Unavailable, UnsyncedFile, system};
 use crate::sync::lock;
 
 /// A file is truncated in steps of this size before it is removed.
@@ -80,12 +81,29 @@ impl OsIo {
     }
 
     /// Opens a file, which must not be a symbolic link.
-    fn open_file(&self, path: &Path, flags: OFlags) -> io::Result<fs::File> {
+    pub(super) fn open_file(&self, path: &Path, flags: OFlags) -> io::Result<fs::File> {
         if let Some(root) = &self.root {
             return root.open_file(path, flags);
         }
         let flags = flags | OFlags::CLOEXEC | OFlags::NOFOLLOW;
         Ok(retry_on_intr(|| rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR))?.into())
+    }
+
+    /// Gives a file the mode that the directory has for its files, if it has one.
+    pub(super) fn set_file_mode(&self, file: &fs::File) {
+        if let Some(root) = &self.root
+            && let Some(mode) = root.file_mode()
+        {
+            // The owner of the directory reports a file system without modes.
+            let _ = rustix::fs::fchmod(file, Mode::from_raw_mode(mode as _));
+        }
+    }
+
+    pub(super) fn unlink(&self, path: &Path) -> io::Result<()> {
+        match &self.root {
+            Some(root) => root.remove_file(path),
+            None => fs::remove_file(path),
+        }
     }
 
     /// Opens a file for direct I/O. Returns `None` if the system or the file system does not have that.
@@ -198,12 +216,8 @@ impl Io for OsIo {
             },
         };
 
-        if is_written
-            && let Some(root) = &self.root
-            && let Some(mode) = root.file_mode()
-        {
-            // The owner of the directory reports a file system without modes.
-            let _ = rustix::fs::fchmod(&fd, Mode::from_raw_mode(mode as _));
+        if is_written {
+            self.set_file_mode(&fd);
         }
 
         let mut fd = Descriptor::new(fd.into());
@@ -248,10 +262,7 @@ impl Io for OsIo {
             Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::ACCESS | Errno::LOOP)) => {}
             Err(error) => return Err(error),
         }
-        match &self.root {
-            Some(root) => root.remove_file(path),
-            None => fs::remove_file(path),
-        }
+        self.unlink(path)
     }
 
     fn await_earlier_writes(&self, dir: &Path) -> io::Result<()> {
@@ -267,6 +278,10 @@ impl Io for OsIo {
 
     fn close_idle_descriptors(&self) {
         self.idle_ring.close();
+    }
+
+    fn unsynced_file(&self, path: &Path) -> Option<Box<dyn UnsyncedFile>> {
+        Some(Box::new(OsUnsyncedFile::new(self.clone(), path.to_owned())))
     }
 }
 

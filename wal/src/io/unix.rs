@@ -29,6 +29,10 @@ pub(super) fn allows_ring_writes(_: &File) -> bool {
     cfg!(target_os = "linux")
 }
 
+pub(super) fn allows_mapped_writes(_: &File) -> bool {
+    false
+}
+
 pub(super) fn await_direct_writes(_: &File) -> io::Result<()> {
     Ok(())
 }

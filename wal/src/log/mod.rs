@@ -1,6 +1,7 @@
 #![doc = include_str!("README.md")]
 
 mod append;
+mod commit_file;
 mod erase;
 mod extend;
 mod grow;
@@ -36,6 +37,7 @@ use crate::tail::Tail;
 use crate::terms::Terms;
 
 use append::Begun;
+pub use commit_file::CommitFile;
 pub use erase::Erasure;
 use in_flight::InFlight;
 pub use open::{exists, metadata};

@@ -24,7 +24,7 @@ use crate::batch::{Batch, Entry, HardState, Position};
 use crate::error::Error;
 use crate::segment::fields::{get_u32, get_u64, put_u32, put_u64};
 
-const HEADER_BYTES: usize = 41;
+pub(super) const HEADER_BYTES: usize = 41;
 
 /// The offsets of the fields of a record's header.
 mod offset {
@@ -68,18 +68,20 @@ impl UnsyncedEntries {
 }
 
 /// The length of the first record of `file`, if it is intact and follows the entry `last`.
-fn valid_record_bytes(file: &[u8], last: Position) -> Option<usize> {
+pub(super) fn valid_record_bytes(file: &[u8], last: Position) -> Option<usize> {
     let header = file.get(..HEADER_BYTES)?;
-    let before =
-        Position { index: get_u64(header, offset::INDEX_BEFORE), term: get_u64(header, offset::TERM_BEFORE) };
-    if before != last || get_u64(header, offset::TERM) < last.term {
+    if position_before(header) != last || get_u64(header, offset::TERM) < last.term {
         return None;
     }
     let record = file.get(..HEADER_BYTES + get_u32(header, offset::DATA_BYTES) as usize)?;
     (get_u32(header, offset::CHECKSUM) == record_checksum(record)).then_some(record.len())
 }
 
-fn encode_record(before: Position, entry: &Entry, vote: u64, out: &mut Vec<u8>) {
+pub(super) fn position_before(header: &[u8]) -> Position {
+    Position { index: get_u64(header, offset::INDEX_BEFORE), term: get_u64(header, offset::TERM_BEFORE) }
+}
+
+pub(super) fn encode_record(before: Position, entry: &Entry, vote: u64, out: &mut Vec<u8>) {
     let data_bytes = u32::try_from(entry.data.len()).expect("it fits in a segment");
     let mut header = [0; HEADER_BYTES];
     put_u32(&mut header, offset::DATA_BYTES, data_bytes);

@@ -44,6 +44,8 @@ pub(crate) struct State {
     lost: BTreeSet<(usize, usize)>,
     /// Copies of the cached files that the engine has mapped.
     pub(crate) mapped: BTreeMap<usize, Arc<std::fs::File>>,
+    /// The contents of each [`wal::UnsyncedFile`]. A power cut loses them all.
+    pub(crate) unsynced_files: BTreeMap<String, Vec<u8>>,
     journal: Option<Vec<Op>>,
     injector: Injector,
     pub(crate) behavior: Behavior,
@@ -145,9 +147,20 @@ impl Disk {
 
     /// An independent copy, as a killed process leaves the disk: with the same page cache and behavior, without faults.
     pub fn fork(&self) -> Disk {
-        let State { cache, device, lost, behavior, .. } = &*self.lock();
+        let State { cache, device, lost, behavior, unsynced_files, .. } = &*self.lock();
         let (cache, device, lost, behavior) = (cache.clone(), device.clone(), lost.clone(), behavior.clone());
-        Disk::from_state(State { cache, device, lost, behavior, ..State::default() })
+        let unsynced_files = unsynced_files.clone();
+        Disk::from_state(State { cache, device, lost, behavior, unsynced_files, ..State::default() })
+    }
+
+    /// The contents of each [`wal::UnsyncedFile`]. They are in no [`Image`], and their operations never fail.
+    pub fn unsynced_files(&self) -> BTreeMap<String, Vec<u8>> {
+        self.lock().unsynced_files.clone()
+    }
+
+    /// Replaces those files.
+    pub fn set_unsynced_files(&self, files: BTreeMap<String, Vec<u8>>) {
+        self.lock().unsynced_files = files;
     }
 
     /// Like [`Disk::fork`], but the asynchronous writes outlive their process, as with io_uring. They land when the next

@@ -4,7 +4,9 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use wal::{Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, OsIo, Overwriting};
+use wal::{
+    Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, OsIo, Overwriting, UnsyncedFile,
+};
 
 /// The operation that is about to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +99,11 @@ impl Io for Hooked {
 
     fn await_earlier_writes(&self, dir: &Path) -> io::Result<()> {
         self.io.await_earlier_writes(dir)
+    }
+
+    /// The hook does not see its operations.
+    fn unsynced_file(&self, path: &Path) -> Option<Box<dyn UnsyncedFile>> {
+        self.io.unsynced_file(path)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use wal::{Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, Overwriting};
+use wal::{Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, Overwriting, UnsyncedFile};
 
 use crate::database::aligned;
 use crate::{Disk, DiskFile, Op};
@@ -62,6 +62,32 @@ impl Io for Disk {
 
     fn await_earlier_writes(&self, _: &Path) -> io::Result<()> {
         self.land_late_writes();
+        Ok(())
+    }
+
+    fn unsynced_file(&self, path: &Path) -> Option<Box<dyn UnsyncedFile>> {
+        Some(Box::new(CachedFile { disk: self.clone(), name: name_of(path).to_owned() }))
+    }
+}
+
+/// A file that is only in the page cache.
+struct CachedFile {
+    disk: Disk,
+    name: String,
+}
+
+impl UnsyncedFile for CachedFile {
+    fn read(&self) -> io::Result<Vec<u8>> {
+        Ok(self.disk.lock().unsynced_files.get(&self.name).ok_or(io::ErrorKind::NotFound)?.clone())
+    }
+
+    fn overwrite(&mut self, contents: &[u8]) -> io::Result<()> {
+        self.disk.lock().unsynced_files.insert(self.name.clone(), contents.to_vec());
+        Ok(())
+    }
+
+    fn remove(&mut self) -> io::Result<()> {
+        self.disk.lock().unsynced_files.remove(&self.name).ok_or(io::ErrorKind::NotFound)?;
         Ok(())
     }
 }
