@@ -16,6 +16,7 @@ use entries::{
 };
 use mutants::fault;
 
+use crate::known_commit::KnownCommit;
 use crate::policy::MIN_PREPARED_ENTRIES;
 use crate::preparation::{Preparation, PreparedRun, prepare_next};
 use crate::queue::Queue;
@@ -50,6 +51,7 @@ impl StageThread for () {}
 pub(crate) struct ApplyStage<S: ReplicatedState> {
     pub(crate) state: S,
     pub(crate) batch: ApplyBatch<S::Ticket>,
+    pub(crate) known_commit: KnownCommit,
     /// The result of the last run.
     pub(crate) result: Result<Option<Maintenance>, Error>,
     /// Its maintenance has asked for an erasure of the log.
@@ -81,6 +83,8 @@ pub(crate) struct Outcomes<T> {
 
 /// The fields are handled in order.
 pub(crate) struct ApplyBatch<T> {
+    /// The position to record as committed.
+    pub(crate) commit: Option<Position>,
     pub(crate) notices: Notices,
     pub(crate) change: Option<AppliedChange<T>>,
     /// For `committed` and `early`.
@@ -135,6 +139,7 @@ impl<T> Entries<T> {
 impl<T> Default for ApplyBatch<T> {
     fn default() -> Self {
         ApplyBatch {
+            commit: None,
             notices: Notices::default(),
             change: None,
             preparations: VecDeque::new(),
@@ -162,11 +167,17 @@ impl<T> Outcomes<T> {
 }
 
 impl<S: ReplicatedState> ApplyStage<S> {
-    pub(crate) fn new(state: S, queue: Arc<Queue<S::Ticket>>, status: Status) -> ApplyStage<S> {
+    pub(crate) fn new(
+        state: S,
+        known_commit: KnownCommit,
+        queue: Arc<Queue<S::Ticket>>,
+        status: Status,
+    ) -> ApplyStage<S> {
         ApplyStage {
             work: state.concurrent_work(),
             state,
             batch: ApplyBatch::default(),
+            known_commit,
             result: Ok(None),
             erases_log: false,
             maintenance_delay: None,
@@ -186,6 +197,10 @@ impl<S: ReplicatedState> ApplyStage<S> {
     }
 
     fn try_run(&mut self, thread: &mut dyn StageThread) -> Result<Option<Maintenance>, Error> {
+        // This comes before any effect of an entry, so that no kill can undo one.
+        if let Some(committed) = self.batch.commit.take() {
+            self.known_commit.record(committed);
+        }
         // A new leader is reported before the entries of its term are applied.
         self.deliver_notices();
         if let Some(AppliedChange { at, change, conf_state, ticket }) = self.batch.change.take() {

@@ -23,6 +23,7 @@
 //! | writing entries | `raft_core/persist.rs`, `storage/` |
 //! | committing at a follower | `node/announce.rs` |
 //! | applying entries | `raft_core/apply.rs`, `apply_stage.rs` |
+//! | what a member remembers after a kill, and after a power cut | `known_commit.rs`, `raft_core/held_changes.rs` |
 //! | preparing entries beside apply | `raft_core/concurrent.rs`, `preparation.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
 //! | replacing a lost leader | `node/election.rs` |
@@ -43,8 +44,9 @@
 //!   stored only up to the durable end of the log, so after a crash the leader sends the missing entries again.
 //! - Votes, terms and acknowledgments are sent only after they are durable. A leader may send appends before its own
 //!   write completes, because they promise nothing about its disk.
-//! - The commit index is written with the next batch, so it may lag after a crash. The next leader commits the entries
-//!   again, or the state's applied index shows that they were committed.
+//! - The commit index is written with the next batch, so it may lag after a power cut. The next leader commits the
+//!   entries again, or the state's applied index shows that they were committed. After a kill it includes the log's
+//!   entries that were published (`known_commit.rs`).
 //! - Startup rejects a log that ends before the state, starts after it, or has another term at the applied index.
 //!   Replay changes only memory, so a rejection leaves the stored state and the entries untouched.
 //! - A snapshot replaces the state and the log atomically (`raft_core/snapshots.rs`).
@@ -69,6 +71,7 @@ mod deprecated;
 mod driver;
 mod due;
 mod extension;
+mod known_commit;
 mod membership;
 mod node;
 mod policy;

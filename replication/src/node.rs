@@ -321,7 +321,7 @@ impl Node {
         self.raft.commit()
     }
 
-    /// The commit index at the start. The log or the stored state has it, so it is durable.
+    /// The commit index at the start. It is durable up to the last held change (`raft_core/held_changes.rs`).
     pub(crate) fn initial_commit(&self) -> u64 {
         self.initial_commit
     }

@@ -251,6 +251,8 @@ impl<S: ReplicatedState> RaftCore<S> {
             let progress = Progress { commit: self.node.commit(), applied: at.index, term: self.node.term() };
             set_flag(&self.status.cells().is_learner, self.node.membership().learners.contains(&self.id));
             batch.publish = Some((progress, at.term));
+            // After a restart, the only voter commits its whole log before it accepts clients.
+            batch.commit = (!self.node.is_sole_voter()).then_some(at);
             self.apply.publishing = Some(at);
         }
         if only_up_to.is_none() && !self.shutdown.is_stopping {

@@ -1,7 +1,7 @@
 //! Changes that are applied only when a commit index that includes them is durable, which costs one more write.
 //!
-//! The commit index is usually written late, so a member that restarts does not know that its last entries are
-//! committed. That matters for two kinds of changes:
+//! The commit index is usually synced late. A member remembers it after a kill (`known_commit.rs`), but after a power
+//! cut it may not know that its last entries are committed. That is not acceptable for two kinds of changes:
 //!
 //! - A change of users or permissions. A replica serves clients without a leader, and so does a member that waits for
 //!   its peer. Neither may forget a change that it has enforced.

@@ -177,7 +177,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             committed_bytes: limits.committed_bytes_per_turn,
         };
         let applied = state.last_applied();
-        let (restored, storage, markers) = startup::restore(log, config, &state)?;
+        let (restored, storage, markers, known_commit) = startup::restore(log, config, &state)?;
         markers.check_diverged(config)?;
         let mut node = Node::new(&node_config, restored)?;
         node.set_ticks_per_second(config.ticks_in(Duration::from_secs(1)));
@@ -189,7 +189,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
         let queue = Arc::new(Queue::new(limits.clone()));
         let status = Status::default();
-        let state = State::new(state, Arc::clone(&queue), status.clone());
+        let state = State::new(state, known_commit, Arc::clone(&queue), status.clone());
         let concurrent_work = if state.is_detached() { state.concurrent_work() } else { None };
         let concurrent = ConcurrentJobs::new(concurrent_work);
         let mut core = RaftCore {
@@ -450,6 +450,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         if self.storage.is_idle() {
             self.storage.seal();
             self.storage.flush()?;
+        }
+        if self.storage.is_sealed() {
+            self.state.known_commit().remove();
         }
         self.publish_log_stats();
         Ok(())

@@ -3,6 +3,7 @@
 use std::mem;
 
 use entries::{Entry, Error, ReplicatedState};
+use mutants::fault;
 
 use super::RaftCore;
 use super::held_changes::is_held;
@@ -67,12 +68,19 @@ impl<S: ReplicatedState> RaftCore<S> {
         // A state that is ahead of the log cannot be stored, which a full disk and the end of a recovery need.
         let must_be_stored =
             self.storage.is_blocked() || self.storage.is_out_of_space() || self.node.is_recovering();
-        if count > 0 && self.state.is_detached() && !must_be_stored {
+        if count > 0 && self.state.is_detached() && !must_be_stored && !self.may_serve_without_leader() {
             let inspect = self.state.inspect();
             let needs_disk =
                 |entry: &Entry| entry.is_membership_change() || is_held(&self.node, inspect, entry);
             self.apply.extend(self.node.read_entries(next, count).take_while(|entry| !needs_disk(entry)));
         }
+    }
+
+    /// Whether this member may serve its data after a restart, before it has caught up. Its log must then have every
+    /// entry that it has shown. A replica does so, and any learner can be restarted as one.
+    fn may_serve_without_leader(&self) -> bool {
+        fault!(ReplicaFault::ShowsUnwritten, return false);
+        !self.node.membership().voters.contains(&self.id)
     }
 
     /// Whether `take_write` may return one.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use entries::{ConcurrentWork, Detached, Entry, EntryKind, Inspect, Leadership, ReplicatedState, Status};
 
 use crate::apply_stage::{ApplyBatch, ApplyStage};
+use crate::known_commit::KnownCommit;
 use crate::queue::Queue;
 
 pub(crate) struct State<S: ReplicatedState> {
@@ -23,7 +24,12 @@ pub(crate) struct State<S: ReplicatedState> {
 }
 
 impl<S: ReplicatedState> State<S> {
-    pub(super) fn new(machine: S, queue: Arc<Queue<S::Ticket>>, status: Status) -> State<S> {
+    pub(super) fn new(
+        machine: S,
+        known_commit: KnownCommit,
+        queue: Arc<Queue<S::Ticket>>,
+        status: Status,
+    ) -> State<S> {
         let mut state = State {
             stage: None,
             detached: machine.detach(),
@@ -31,7 +37,7 @@ impl<S: ReplicatedState> State<S> {
             is_memory_exhausted: false,
             memory_left_on_full_disk: None,
         };
-        state.put_back(Box::new(ApplyStage::new(machine, queue, status)));
+        state.put_back(Box::new(ApplyStage::new(machine, known_commit, queue, status)));
         state
     }
 
@@ -53,6 +59,10 @@ impl<S: ReplicatedState> State<S> {
 
     pub(super) fn batch(&mut self) -> &mut ApplyBatch<S::Ticket> {
         &mut self.stage.as_mut().expect("no worker has the state machine").batch
+    }
+
+    pub(super) fn known_commit(&mut self) -> &mut KnownCommit {
+        &mut self.stage.as_mut().expect("no worker has the state machine").known_commit
     }
 
     pub(crate) fn borrow(&mut self) -> Box<ApplyStage<S>> {

@@ -7,15 +7,17 @@ mod tests;
 use entries::{Config, Error, LogContents, MarkerFile, Markers, Membership, ReplicatedState};
 
 use self::force_new_cluster::{UNUSED_WITNESS, remove_other_members};
+use crate::known_commit::KnownCommit;
 use crate::node::InitialState;
+use crate::node::ready::Persist;
 use crate::storage::Storage;
 
-/// Splits the log into the node's initial state, the storage and the markers.
+/// Splits the log into the node's initial state, the storage, the markers and the record of the commit index.
 pub(crate) fn restore<S: ReplicatedState>(
     log: LogContents,
     config: &Config,
     state: &S,
-) -> Result<(InitialState, Storage, Markers), Error> {
+) -> Result<(InitialState, Storage, Markers, KnownCommit), Error> {
     let LogContents { wal, mut markers, identity, before, entries, hard_state, is_forced_learner, .. } = log;
     let membership = Membership::decode(&state.stored_conf_state())?;
     let applied = state.last_applied();
@@ -24,7 +26,13 @@ pub(crate) fn restore<S: ReplicatedState>(
     // The check has shown that the log continues the state, so no installation is in progress.
     markers.end_installing()?;
 
+    let mut known_commit = KnownCommit::new(wal.commit_file(&config.wal_dir));
     let mut storage = Storage::new(wal, config.append_bytes());
+    if known_commit.restore(&mut restored) {
+        // The log's next write makes it durable.
+        storage
+            .push(0, Persist { entries: Vec::new(), hard_state: Some(restored.hard_state), can_wait: true });
+    }
     if let Some(promotion) = &config.force_new_cluster {
         let unused_witness = is_forced_learner.then_some(UNUSED_WITNESS);
         let changes = remove_other_members(identity.member_id, promotion, unused_witness, &mut restored)?;
@@ -34,5 +42,5 @@ pub(crate) fn restore<S: ReplicatedState>(
         // No other member is left that could end a recovery.
         markers.clear(|marker| marker == MarkerFile::Recovering)?;
     }
-    Ok((restored, storage, markers))
+    Ok((restored, storage, markers, known_commit))
 }

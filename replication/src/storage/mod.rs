@@ -342,6 +342,11 @@ impl Storage {
         }
     }
 
+    /// Whether the log has all that was pushed, including the commit index.
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.is_idle() && !self.needs_seal
+    }
+
     pub(crate) fn release_spares(&mut self) {
         if let Some(wal) = &mut self.wal {
             wal.trim_spares();

@@ -12,7 +12,7 @@ use api::v3electionpb::election_client::ElectionClient;
 use api::v3electionpb::{CampaignRequest, LeaderRequest};
 use api::v3lockpb::LockRequest;
 use bytes::Bytes;
-use cluster_tests::{Client, Cluster, Plan, Role, eventually};
+use cluster_tests::{Client, Cluster, Member, Plan, Role, eventually};
 use test_support::{TIMEOUT, http, server_binary};
 use tests::{enable_auth, raw, visible_state};
 use tokio::time::timeout;
@@ -119,6 +119,25 @@ async fn restarts_without_its_voters() -> Result<()> {
 
     cluster.start().await?;
     assert_eq!(client.get("key").await?.as_deref(), Some("second"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn keeps_its_last_write_after_a_kill() -> Result<()> {
+    let mut cluster = start(Plan::of(1)).await?;
+    let client = cluster[1].client();
+    client.put("key", "second").await?;
+    cluster[1].kill()?;
+    cluster[0].kill()?;
+    cluster[1].start()?;
+    let value = eventually("the replica serves", async || Ok(client.get_local("key").await?)).await?;
+    assert_eq!(value.as_deref(), Some("second"));
+
+    // Only a member that is killed leaves the file, and the only voter needs none.
+    let has_file = |member: &Member| member.data_dir().join("member/wal/committed").exists();
+    assert!(has_file(&cluster[1]) && !has_file(&cluster[0]));
+    cluster[1].terminate().await?;
+    assert!(!has_file(&cluster[1]));
     Ok(())
 }
 

@@ -1,6 +1,6 @@
-//! Faults of replicas, which `server/src/simulation/tests/replicas.rs` must find.
+//! Faults of replicas, which `replicas.rs` and `kills.rs` in `server/src/simulation/tests` must find.
 
-/// Each breaks a rule of `server/src/member/cluster/replica.rs`.
+/// Each breaks a rule of `server/src/member/cluster/replica.rs` or `replication/src/known_commit.rs`.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaFault {
@@ -16,4 +16,8 @@ pub enum ReplicaFault {
     RaisesNoSpace,
     /// The voters compare their hashes with those of learners.
     ComparesLearners,
+    /// A killed member, of any role, knows only the commit index that its log has.
+    ForgetsCommit,
+    /// A learner publishes entries before it has written them.
+    ShowsUnwritten,
 }

@@ -17,6 +17,7 @@
 //!   member/witness       the last record of the witness that this member has seen
 //!   member/two-copies    with a witness: the peer has every committed entry; safe to delete
 //!   member/wal/          WAL segments (unless --wal-dir is set)
+//!   member/wal/committed with peers: the last entry shown to clients, for a start after a kill; safe to delete
 //! ```
 //!
 //! `member/` is the whole state ([`Contents`]). A directory that belongs to etcd or a newer Graven, or that is not

@@ -117,7 +117,7 @@ impl Directories {
         let segments = files::log_files(&wal);
         names.retain(|name| {
             segments.contains(&wal.join(name))
-                || [files::WAL_LOCK, "0.tmp", "1.tmp"].contains(&name.as_str())
+                || [files::WAL_LOCK, wal::CommitFile::NAME, "0.tmp", "1.tmp"].contains(&name.as_str())
                 || name.ends_with(".wal.broken")
         });
         Ok(names)
