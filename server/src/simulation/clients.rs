@@ -259,6 +259,7 @@ impl World {
                 if id % AUDIT_EVERY == 0 || self.audits_all || self.host(member).has_disk_fault() {
                     self.audit_response(member, at);
                 }
+                self.kill_if_due(member);
             }
             self.complete_rpc(call, respond);
         }

@@ -118,7 +118,9 @@ impl Disk {
 
     /// A new disk with what the end of the process would leave.
     pub(super) fn written_copy(&self) -> Disk {
-        self.copy_with(self.fake.image())
+        let copy = self.copy_with(self.fake.image());
+        copy.fake.set_unsynced_files(self.fake.unsynced_files());
+        copy
     }
 
     fn copy_with(&self, image: Image) -> Disk {

@@ -140,7 +140,7 @@ impl World {
         }
     }
 
-    fn has_durably(&self, host: &Host, at: Position) -> bool {
+    pub(super) fn has_durably(&self, host: &Host, at: Position) -> bool {
         self.durable_log(host).is_ok_and(|log| has_entry(&log, at.index, Some(at.term)))
     }
 

@@ -60,6 +60,12 @@ impl World {
                 self.after(if runs { ELECTION / 2 } else { 0 }, Event::Crash(member));
                 (0..rng.random_range(1..4)).filter(|_| runs).for_each(|_| _ = self.write(member));
             }
+            Kind::KillAfterResponse if runs => {
+                // Without a response, the kill comes a little later.
+                self.host(member).next_crash = Some(fault);
+                self.after(ELECTION, Event::Crash(member));
+                self.write(member);
+            }
             Kind::FailingDisk => {
                 self.host(member).disk.faults().syncs_until_failure = Some(rng.random_range(0..20))
             }
@@ -140,6 +146,10 @@ impl World {
 
     pub(super) fn carry_out_crash(&mut self, member: u64) {
         let Some(fault) = self.hosts.get_mut(&member).and_then(|host| host.next_crash.take()) else { return };
+        if fault.kind == Kind::KillAfterResponse {
+            self.report_gone(member);
+            return self.kill_process(member, fault.lasts);
+        }
         if fault.kind == Kind::Crash {
             if fault.seed % 4 != 0 {
                 self.report_gone(member);

@@ -53,8 +53,10 @@ pub(super) struct Host {
     watched: i64,
     /// By `Stage`.
     pub(super) schedules: [Schedule; 4],
-    /// A crash or power cut that waits for a log write.
+    /// A crash or power cut that waits for a log write, or a kill that waits for a response.
     pub(super) next_crash: Option<Fault>,
+    /// Its next start must know that the entries up to this index are committed.
+    pub(super) shown_before_kill: u64,
 }
 
 impl Host {
@@ -118,6 +120,7 @@ impl World {
             watched: 0,
             schedules: Default::default(),
             next_crash: None,
+            shown_before_kill: 0,
         };
         self.hosts.insert(id, host);
         let phase = self.rng.random_range(0..TICK);
@@ -152,6 +155,7 @@ impl World {
                 let is_compressed = process.stepper.state().machine.store().saved_bytes() > 0;
                 host.process = Some(process);
                 self.count("starts");
+                self.check_start_after_kill(id);
                 if is_compressed {
                     self.count("starts with compressed values");
                 }
@@ -233,6 +237,7 @@ impl World {
         let host = self.hosts.get_mut(&id).unwrap();
         host.schedules.iter_mut().for_each(|schedule| schedule.busy_until = 0);
         host.disk.crash(&mut self.rng);
+        host.shown_before_kill = 0;
         if host.disk.faults().flipped.take().is_some() {
             (host.corrupted, host.durable) = (Some(DATABASE), DurableState::default());
         }

@@ -9,8 +9,8 @@
 //! There are two kinds of tests. A **scenario** in `tests` is a fixed sequence of RPCs and faults with known outcomes;
 //! `scenario.rs` shows how to write one. A **seeded run**, the subject of this file, has random clients and faults.
 //!
-//! `stages` decides when raft, the log and apply run. `oracle`, `durability`, `rpc_checks`, `task_checks` and `watcher`
-//! check invariants at every step of both kinds; `phases` checks the final state of a seeded run. A failing run is
+//! `stages` decides when raft, the log and apply run. `oracle`, `durability`, `kills`, `rpc_checks`, `task_checks` and
+//! `watcher` check invariants in both kinds; `phases` checks the final state of a seeded run. A failing run is
 //! shrunk to fewer faults, and printed as a command that repeats it with a trace. For a long search:
 //!
 //! ```text
@@ -32,6 +32,7 @@ mod event_loop;
 mod every_call;
 mod faults;
 mod host;
+mod kills;
 mod live_corruption;
 mod mistakes;
 mod model;
@@ -89,6 +90,8 @@ const SITUATIONS: &[&str] = &[
     "proposals held for few cores",
     "jobs that prepare",
     "crashes during a job",
+    "responses before a kill",
+    "starts checked after a kill",
     "votes checked",
     "durable indexes announced",
     "peers reported gone",
@@ -109,6 +112,8 @@ const SITUATIONS: &[&str] = &[
 /// The same for two members with a witness, each with the number of seeds that must contain it.
 const WITNESS_SITUATIONS: &[(&str, u64)] = &[
     ("fault PowerCut", QUICK_WITNESS_SEEDS),
+    ("responses before a kill", QUICK_WITNESS_SEEDS),
+    ("starts checked after a kill", QUICK_WITNESS_SEEDS),
     ("witness: conflicts", QUICK_WITNESS_SEEDS),
     ("witness: leaders that go alone", QUICK_WITNESS_SEEDS),
     ("witness: returns", QUICK_WITNESS_SEEDS),

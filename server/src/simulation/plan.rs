@@ -60,6 +60,8 @@ impl fmt::Display for Case {
 pub(super) enum Kind {
     Crash,
     PowerCut,
+    /// The process ends right after its response to a write, and its machine keeps running.
+    KillAfterResponse,
     /// One of the next syncs fails, and the member crashes.
     FailingDisk,
     /// Like `FailingDisk`, counted from the next start or snapshot.
@@ -280,6 +282,14 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         let lasts = rng.random_range(shortest..longest * ELECTION);
         let fault =
             Fault { kind, at: rng.random_range(FAULTS_START..FAULTS_END - lasts), lasts, seed: rng.random() };
+        faults.extend((case.faults >> number & 1 == 1).then_some(fault));
+    }
+    // Every run has these. Beside a witness, the peer also gets time to go alone and to write.
+    let longest = if has_witness { 2 * ELECTION } else { ELECTION };
+    for number in 60..u64::BITS {
+        let lasts = rng.random_range(1..longest);
+        let at = rng.random_range(FAULTS_START..FAULTS_END - ELECTION - longest);
+        let fault = Fault { kind: Kind::KillAfterResponse, at, lasts, seed: rng.random() };
         faults.extend((case.faults >> number & 1 == 1).then_some(fault));
     }
     (settings, faults)

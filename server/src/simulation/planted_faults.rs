@@ -21,11 +21,12 @@ const MUTANT_SEEDS: u64 = 60;
 fn known_seed(mutant: Mutant) -> u64 {
     use Mutant::*;
     match mutant {
-        ReadContextReused | ForcedKeepsLearners | UpdatePromotes => 0,
+        FormerLeaderRevokes | ForcedKeepsLearners | UpdatePromotes => 0,
         AuthRevisionDrifts | AnsweredBeforeDurable | TimeToLiveReset => 1,
-        RevokedLeaseRenewed => 1,
-        FormerLeaderKeepsLeases | CheckpointAheadOfLog | OtherMembersMessages => 3,
+        TruncatedWriteBelieved | CheckpointAheadOfLog | OtherMembersMessages => 3,
         UpkeepOutlivesSnapshot => 3,
+        FormerLeaderKeepsLeases => 7,
+        RevokedLeaseRenewed => 10,
         _ => 2,
     }
 }

@@ -225,10 +225,11 @@ impl Scenario {
         self.world.crash(member, FOREVER);
     }
 
-    /// Like `kill`, but the other members see its connections end, as after `kill -9`.
+    /// Stops a member as `kill -9` does: the other members see its connections end, and it must remember what it has shown.
     pub(super) fn kill_process(&mut self, member: u64) {
         self.world.report_gone(member);
-        self.kill(member);
+        self.world.trace_line(format_args!("kill the process of {member}"));
+        self.world.kill_process(member, FOREVER);
     }
 
     /// Starts a member that is down, and waits until its process runs. It may not have a leader yet.

@@ -199,7 +199,7 @@ impl World {
                 number,
                 StartedWrite { write, term, is_submitted, has_run: false, is_truncated: false },
             );
-            if self.host(id).next_crash.is_some() {
+            if self.host(id).next_crash.is_some_and(|fault| fault.kind != Kind::KillAfterResponse) {
                 let wait = self.rng.random_range(0..=wait + wait / 8);
                 self.after(wait, Event::Crash(id));
             }

@@ -9,6 +9,7 @@ mod disks;
 mod distance;
 mod erasure;
 mod failover;
+mod kills;
 mod leases;
 mod limits;
 mod long_reads;

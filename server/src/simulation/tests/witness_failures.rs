@@ -399,11 +399,11 @@ fn a_member_that_fails_right_after_a_write_alone_keeps_it_although_the_record_is
     let after_kill_and_power_cut = || [Disk::written_copy, Disk::durable_copy].map(keeps_only_copy);
     assert_eq!(after_kill_and_power_cut(), [true, true]);
 
-    // With this fault, no change waits for its commit index.
+    // With this fault, no change waits for a durable commit index. Only a power cut needs that.
     AdmissionFault::ForgetsPermissions.plant();
     let with_fault = after_kill_and_power_cut();
     AdmissionFault::clear();
-    assert_eq!(with_fault, [false, false]);
+    assert_eq!(with_fault, [true, false]);
 }
 
 /// The last record that it has seen names it as alone, but its last entry is not committed.
