@@ -28,7 +28,12 @@ impl KnownCommit {
 
     /// Raises the log's commit index to what an earlier process has recorded. Returns whether that is a change.
     pub(crate) fn restore(&mut self, log: &mut InitialState) -> bool {
-        let Some(commit) = self.read().and_then(|recorded| last_committed(log, recorded)) else {
+        let Some(recorded) = self.read() else { return false };
+        let Some(commit) = last_committed(log, recorded) else {
+            // It may be left from a log that was deleted, and must not apply to entries that this one gets later.
+            if let Some(file) = &mut self.file {
+                let _ = file.remove();
+            }
             return false;
         };
         log.hard_state.commit = commit;
@@ -92,6 +97,23 @@ mod tests {
     use entries::{Entry, EntryKind, HardState};
 
     use super::*;
+
+    #[test]
+    fn a_new_log_does_not_inherit_the_commit_index_of_a_deleted_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let io = std::sync::Arc::new(wal::OsIo::new());
+        let options = wal::Options { segment_bytes: wal::SMALL_SEGMENT_BYTES, ..wal::Options::default() };
+        let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
+        let wal = wal::Wal::create(dir.path(), io, metadata, start, options).unwrap();
+        let open = || KnownCommit::new(wal.commit_file(dir.path()));
+        open().record(Position { index: 9, term: 2 });
+
+        let mut log = InitialState::default();
+        assert!(!open().restore(&mut log));
+        log.entries.push(Entry { index: 1, term: 2, kind: EntryKind::Proposal, data: "x".into() });
+        assert!(!open().restore(&mut log));
+        assert_eq!(log.hard_state.commit, 0);
+    }
 
     #[test]
     fn only_entries_of_the_recorded_term_raise_the_commit_index() {
