@@ -3,7 +3,7 @@
 use engine::KeyRange;
 
 use super::range_set::{half_open, intersection};
-use super::sorted_files::SortedFiles;
+use super::sorted_files::{Change, Kind, SortedFiles};
 use super::writes::Writes;
 use super::{State, Transaction, count_step};
 use crate::Result;
@@ -72,11 +72,15 @@ impl Transaction {
                 count = count_after_write(count, existed, write.value.is_some());
             }
         }
-        let mut written = sorted_files.range(range, Side::Front)?;
-        while let Some(key) = written.key() {
-            count = count_after_write(count, self.is_stored(key)?, !written.is_deletion());
-            written.advance()?;
-        }
+        sorted_files.range(range, Side::Front)?.for_each_change(|change| {
+            count = match change {
+                Change::Key(key, written) => {
+                    count_after_write(count, self.is_stored(key)?, written.kind() == Some(Kind::Put))
+                }
+                Change::DeletedRange(deleted) => count - self.view().count(crate::KeyRange(deleted))?,
+            };
+            Ok(())
+        })?;
         Ok(count)
     }
 

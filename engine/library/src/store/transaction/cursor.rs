@@ -5,7 +5,8 @@
 //!
 //! A key that the buffer deletes or overwrites is *hidden*, and does not become visible again until the buffer is
 //! emptied. So a cursor records the longer ranges of hidden keys that it has skipped, and later cursors seek past them.
-//! The work is then linear, however many iterators begin before such a range.
+//! The work is then linear, however many iterators begin before such a range. A deleted range needs no such record,
+//! because a cursor seeks past it anyway.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use engine::{End, KeyRange};
 
 use super::range_set::{RangeSet, reaches};
-use super::sorted_files::{Merge, SortedFiles};
+use super::sorted_files::{Kind, Merge, SortedFiles};
 use super::writes::Writes;
 use super::{Transaction, count_step};
 use crate::key_range::{bounds, successor};
@@ -122,7 +123,7 @@ impl Cursor {
     fn new(context: &Context<'_>, range: &KeyRange, side: Side, copied: Copied) -> Result<Cursor> {
         let mut cursor =
             Cursor { side, copied, range: range.clone(), next: None, sources: None, unrecorded_keys: 0 };
-        let unskipped = cursor.unskipped(context.skipped);
+        let unskipped = cursor.unskipped(context);
         cursor.seek(context, unskipped)?;
         Ok(cursor)
     }
@@ -171,23 +172,21 @@ impl Cursor {
             return self.advance(context);
         };
         self.unrecorded_keys = 0;
-        // The set only saves time, so it may be forgotten.
-        if context.skipped.memory_bytes() > context.txn.buffer_bytes().max(MIN_SKIPPED_BYTES) {
-            *context.skipped = RangeSet::default();
-        }
+        forget_skipped_if_large(context.skipped, context.txn);
         context.skipped.insert(up_to(self.range.clone(), key, self.side));
 
-        let unskipped = self.unskipped(context.skipped);
+        let unskipped = self.unskipped(context);
         if unskipped == beyond(self.range.clone(), key, self.side) {
             return self.advance(context);
         }
         self.seek(context, unskipped)
     }
 
-    /// The cursor's range without a skipped part at its beginning, unless nothing is left.
-    fn unskipped(&self, skipped: &RangeSet) -> Option<KeyRange> {
+    /// The cursor's range without a skipped or deleted part at its beginning, unless nothing is left.
+    fn unskipped(&self, context: &Context<'_>) -> Option<KeyRange> {
         let mut range = Some(self.range.clone());
-        skipped.trim(&mut range, self.side);
+        context.skipped.trim(&mut range, self.side);
+        context.writes.deleted.trim(&mut range, self.side);
         range
     }
 
@@ -217,12 +216,14 @@ impl Sources {
         let pending = txn.pending.as_ref().map(|_| range.clone());
         let sorted_files =
             if sorted_files.is_empty() { None } else { Some(sorted_files.range(&range, side)?) };
-        let stored = txn.view().clone().into_range(crate::KeyRange(range)).copying(copied);
-        Ok(Sources { stored, pending, sorted_files })
+        Ok(Sources { stored: stored_in(txn, range, copied), pending, sorted_files })
     }
 
     /// Passes the next key in all sources.
     fn next(&mut self, txn: &Transaction, side: Side, copied: Copied) -> Result<Option<Found>> {
+        if let Some(key) = self.pass_deleted_ranges(txn, side, copied)? {
+            return Ok(Some(Found { key, value: Value::Deleted, lease: None }));
+        }
         let stored_key = self.stored.peek(side)?;
         let comes_first = |key: &[u8]| stored_key.is_none_or(|stored_key| !precedes(stored_key, key, side));
 
@@ -236,10 +237,11 @@ impl Sources {
         } else if let Some(sorted_files) = &mut self.sorted_files
             && let Some(key) = sorted_files.key()
             && comes_first(key)
+            && !sorted_files.is_at_bound()
         {
             let key = key.to_vec();
             let value = match copied {
-                _ if sorted_files.is_deletion() => None,
+                _ if sorted_files.kind() == Some(Kind::Deletion) => None,
                 Copied::OnlyKeys => Some(Vec::new()),
                 Copied::Entries => sorted_files.write()?.value.map(Vec::from),
             };
@@ -258,6 +260,64 @@ impl Sources {
         }
         Ok(Some(Found { key, value: value.map_or(Value::Deleted, Value::Copied), lease: None }))
     }
+
+    /// Passes the stored keys that the sorted files delete by a range, and the bounds before the next stored key.
+    ///
+    /// It stops after the start of a range, and returns that key as a deleted one. So a cursor records a long series of
+    /// ranges as skipped, even if they have no keys.
+    fn pass_deleted_ranges(
+        &mut self,
+        txn: &Transaction,
+        side: Side,
+        copied: Copied,
+    ) -> Result<Option<Vec<u8>>> {
+        let Some(files) = &mut self.sorted_files else { return Ok(None) };
+        while files.is_in_deleted_range() || files.is_at_bound() {
+            let is_stored_key_next = match (self.stored.peek(side)?, files.key()) {
+                (None, _) => false,
+                (Some(_), None) => true,
+                // A bound is below its key.
+                (Some(stored_key), Some(key)) if stored_key == key => {
+                    side == Side::Back && files.is_at_bound()
+                }
+                (Some(stored_key), Some(key)) => precedes(stored_key, key, side),
+            };
+            if is_stored_key_next && !files.is_in_deleted_range() {
+                break;
+            }
+            if is_stored_key_next {
+                self.stored = match files.rest() {
+                    Some(rest) => stored_in(txn, rest, copied),
+                    None => stored_in(txn, KeyRange::all(), copied).finished(),
+                };
+            }
+
+            match files.kind() {
+                Some(Kind::RangeEnd) => files.advance()?,
+                Some(Kind::RangeStart) => {
+                    let start = files.key().map(<[u8]>::to_vec);
+                    files.advance()?;
+                    let is_written_next = files.key() == start.as_deref() && !files.is_at_bound();
+                    if !is_written_next {
+                        return Ok(start);
+                    }
+                }
+                Some(Kind::Put | Kind::Deletion) | None => break,
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The set only saves time, so it may be forgotten.
+pub(super) fn forget_skipped_if_large(skipped: &mut RangeSet, txn: &Transaction) {
+    if skipped.memory_bytes() > txn.buffer_bytes().max(MIN_SKIPPED_BYTES) {
+        *skipped = RangeSet::default();
+    }
+}
+
+fn stored_in(txn: &Transaction, range: KeyRange, copied: Copied) -> OwnedIter {
+    txn.view().clone().into_range(crate::KeyRange(range)).copying(copied)
 }
 
 /// Whether `key` comes before `other`, seen from one side.

@@ -6,7 +6,7 @@ use engine::{End, KeyRange};
 use state::local::KeyWriter;
 
 use super::range_set::half_open;
-use super::sorted_files::Merge;
+use super::sorted_files::{Change, Merge};
 use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::key_range::successor;
@@ -80,17 +80,23 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
 }
 
 impl Applied {
-    /// Deletes the buffer's ranges, except for the keys that it puts afterward. A revision changes a key at most once.
     fn delete_ranges(&mut self, writer: &mut KeyWriter<'_, '_>, writes: &Writes) -> Result<()> {
-        for range in writes.deleted.iter() {
-            let mut start = range.start.clone();
-            for key in writes.put_keys(&range) {
-                self.delete_range(writer, KeyRange { start, end: End::Before(Bytes::copy_from_slice(key)) })?;
-                start = successor(key);
-            }
-            self.delete_range(writer, KeyRange { start, end: range.end.clone() })?;
+        writes.deleted.iter().try_for_each(|range| self.delete_around_puts(writer, writes, &range))
+    }
+
+    /// Deletes a range, except for the keys that the buffer puts afterward. A revision changes a key at most once.
+    fn delete_around_puts(
+        &mut self,
+        writer: &mut KeyWriter<'_, '_>,
+        writes: &Writes,
+        range: &KeyRange,
+    ) -> Result<()> {
+        let mut start = range.start.clone();
+        for key in writes.put_keys(range) {
+            self.delete_range(writer, KeyRange { start, end: End::Before(Bytes::copy_from_slice(key)) })?;
+            start = successor(key);
         }
-        Ok(())
+        self.delete_range(writer, KeyRange { start, end: range.end.clone() })
     }
 
     fn delete_range(&mut self, writer: &mut KeyWriter<'_, '_>, range: KeyRange) -> Result<()> {
@@ -100,7 +106,7 @@ impl Applied {
         Ok(())
     }
 
-    /// Applies the last write of each key, in key order.
+    /// Applies the last write of each key and the deleted ranges of the files, in key order.
     fn write_keys(
         &mut self,
         writer: &mut KeyWriter<'_, '_>,
@@ -108,17 +114,21 @@ impl Applied {
         sorted_files: &mut Merge,
     ) -> Result<()> {
         let mut buffered = writes.in_key_order().peekable();
-        while let Some(key) = sorted_files.key() {
+        sorted_files.for_each_change(|change| {
+            let (key, written) = match change {
+                Change::Key(key, written) => (key, written),
+                Change::DeletedRange(range) => return self.delete_around_puts(writer, writes, &range),
+            };
             let mut is_hidden = writes.deleted.contains(key);
             while let Some((newer_key, write)) = buffered.next_if(|(newer_key, _)| *newer_key <= key) {
                 is_hidden |= newer_key == key;
                 self.write_key(writer, newer_key, &write)?;
             }
             if !is_hidden {
-                self.write_key(writer, key, &sorted_files.write()?)?;
+                self.write_key(writer, key, &written.write()?)?;
             }
-            sorted_files.advance()?;
-        }
+            Ok(())
+        })?;
         for (key, write) in buffered {
             self.write_key(writer, key, &write)?;
         }

@@ -6,14 +6,12 @@
 
 use mutants::fault;
 
-use super::cursor::Cursors;
+use super::cursor::{Cursors, forget_skipped_if_large};
 use super::owner::Ownership;
 use super::range_set::RangeSet;
 use super::reads::Reads;
-use super::sorted_files::SortedFiles;
-use super::writes::{MAX_MEMORY_BYTES, Write};
+use super::writes::MAX_MEMORY_BYTES;
 use super::{Mode, State, Transaction};
-use crate::owned_iter::Side;
 use crate::store::Store;
 use crate::{Error, Result};
 
@@ -119,41 +117,10 @@ impl Transaction {
         state.cursors = Cursors::default();
         // The puts are now below the buffer, where cursors must find them.
         state.skipped.exclude(writes);
+        forget_skipped_if_large(&mut state.skipped, self);
 
-        self.write_deleted_ranges(&mut state.sorted_files, &writes.deleted)?;
-        let mut file = state.sorted_files.begin_file(&self.store);
-        for (key, write) in writes.in_key_order() {
-            file.push(key, &write)?;
-        }
-        file.finish()?;
+        state.sorted_files.begin_file(&self.store).write_all(writes)?;
         state.writes.clear();
         Ok(())
-    }
-
-    /// Sorted files have no ranges, so each key of a range gets a deletion. No other write can add a key any more.
-    fn write_deleted_ranges(&self, sorted_files: &mut SortedFiles, ranges: &RangeSet) -> Result<()> {
-        let older = sorted_files.frozen();
-        let mut file = sorted_files.begin_file(&self.store);
-        for range in ranges.iter() {
-            fault!(ExclusiveFault::KeepsFileKeyInRange, continue);
-            let mut written = older.range(&range, Side::Front)?;
-            while let Some(key) = written.key() {
-                if !written.is_deletion() {
-                    file.push(key, &Write::DELETION)?;
-                }
-                written.advance()?;
-            }
-        }
-        file.finish()?;
-        drop(older);
-
-        let mut file = sorted_files.begin_file(&self.store);
-        for range in ranges.iter() {
-            let mut stored = self.view().stored().range(&range, 0).heads_only();
-            while let Some(item) = stored.try_next().map_err(|error| self.read_failed(error))? {
-                file.push(item.key, &Write::DELETION)?;
-            }
-        }
-        file.finish()
     }
 }

@@ -39,6 +39,8 @@ mod leases;
 mod owner;
 mod pending;
 mod phases;
+#[cfg(test)]
+mod range_deletion_tests;
 mod range_set;
 mod reads;
 mod sorted_files;
@@ -289,7 +291,6 @@ impl Transaction {
             let Some(range) = half_open(range) else { return Ok(()) };
             self.end_ascending_puts(state)?;
             self.update_counts(state, &range, 0)?;
-            state.skipped.insert(range.clone());
             state.writes.delete_range(range)?;
             self.make_room(state)
         })

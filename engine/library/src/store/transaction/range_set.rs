@@ -36,6 +36,14 @@ impl RangeSet {
         self.ends.iter().map(to_range)
     }
 
+    /// The start and the end of each range, in ascending order. Only the last range may lack an end.
+    pub(super) fn bounds(&self) -> impl Iterator<Item = &[u8]> {
+        self.ends.iter().flat_map(|(start, end)| {
+            let end = if let End::Before(end) = end { Some(&end[..]) } else { None };
+            std::iter::once(&start[..]).chain(end)
+        })
+    }
+
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         self.last_up_to(Bound::Included(key)).is_some_and(|(_, end)| is_below(key, end))
     }

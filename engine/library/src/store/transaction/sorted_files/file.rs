@@ -1,12 +1,17 @@
 //! A sorted file: writes in key order in a temporary file, as a B+tree that is written once, from its leaves up.
 //!
 //! A block is a list of cells. Each has the lengths of its key and its payload, and then both. In a branch, the key is
-//! the last one of a child, and the payload is the child's [`Location`]. In a leaf, the payload is a write:
+//! the last one of a child, and the payload is the child's [`Location`]. In a leaf, the payload begins with a tag:
 //!
 //! ```text
-//!   deletion:   nothing
-//!   put:        lease (8 bytes), INLINE, value      or      lease (8 bytes), SEPARATE, the value's location
+//!   deletion:   DELETION
+//!   put:        INLINE_PUT, lease (8 bytes), value      or      SEPARATE_PUT, lease (8 bytes), the value's location
+//!   bound:      RANGE_START      or      RANGE_END
 //! ```
+//!
+//! A deleted range has two *bounds*, or only a start if it has no end. A bound comes before the write of its key. The
+//! writes between the bounds take effect after the deletion, and their tags have the bit `IN_RANGE`. So any one cell
+//! says whether the keys on each side of it are deleted.
 //!
 //! Only the root stays in memory.
 
@@ -25,16 +30,40 @@ use crate::{LeaseId, Result};
 const BLOCK_BYTES: usize = 4096;
 /// A longer value is stored outside of its leaf, so that a merge holds only one such value at a time.
 const MAX_INLINE_BYTES: usize = 1024;
-const INLINE: u8 = 0;
-const SEPARATE: u8 = 1;
 
-/// It has at least one write.
+const DELETION: u8 = 0;
+const INLINE_PUT: u8 = 1;
+const SEPARATE_PUT: u8 = 2;
+const RANGE_START: u8 = 3;
+const RANGE_END: u8 = 4;
+const IN_RANGE: u8 = 8;
+
+/// What a cell of a leaf is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::store::transaction) enum Kind {
+    Put,
+    Deletion,
+    RangeStart,
+    RangeEnd,
+}
+
+/// Which deleted ranges a file has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ranges {
+    None,
+    AllEnded,
+    /// The last one has no end.
+    LastOpen,
+}
+
+/// It has at least one cell.
 pub(super) struct SortedFile {
     pub(super) storage: TemporaryFile,
     root: Arc<Block>,
     /// The number of blocks from the root to a leaf.
     height: usize,
     first_key: Vec<u8>,
+    ranges: Ranges,
     /// 0 for a buffer, and one more for each merge of a full level.
     pub(super) level: u32,
 }
@@ -44,6 +73,7 @@ pub(super) struct FileWriter {
     /// The unfinished block of each level, from the leaf up.
     open_blocks: Vec<Block>,
     first_key: Vec<u8>,
+    ranges: Ranges,
     /// Kept for its memory.
     payload: Vec<u8>,
 }
@@ -68,30 +98,40 @@ impl SortedFile {
     }
 
     pub(super) fn may_contain(&self, key: &[u8]) -> bool {
-        &self.first_key[..] <= key && key <= self.root.last_key()
+        &self.first_key[..] <= key && !self.ends_before(key)
+    }
+
+    pub(super) fn has_ranges(&self) -> bool {
+        self.ranges != Ranges::None
     }
 
     pub(super) fn ends_before(&self, key: &[u8]) -> bool {
-        self.root.last_key() < key
+        self.root.last_key() < key && self.ranges != Ranges::LastOpen
     }
 
     /// The range must be half-open.
     pub(super) fn overlaps(&self, range: &KeyRange) -> bool {
         let is_after_range = matches!(&range.end, End::Before(end) if end[..] <= self.first_key[..]);
-        !is_after_range && &range.start[..] <= self.root.last_key()
+        !is_after_range && !self.ends_before(&range.start)
     }
 }
 
 impl FileWriter {
     pub(super) fn new(storage: TemporaryFile) -> FileWriter {
-        FileWriter { storage, open_blocks: Vec::new(), first_key: Vec::new(), payload: Vec::new() }
+        FileWriter {
+            storage,
+            open_blocks: Vec::new(),
+            first_key: Vec::new(),
+            ranges: Ranges::None,
+            payload: Vec::new(),
+        }
     }
 
     /// Begins with the writes of `file`, and shares its storage. That `SortedFile` stays valid, but must not be
     /// continued again.
     pub(super) fn continuing(file: &Arc<SortedFile>) -> Result<FileWriter> {
         // The blocks on the path to the last key are opened again, so their parents must no longer refer to them.
-        let last = FileCursor::at_or_after(file, file.root.last_key())?;
+        let last = FileCursor::at_last(file)?;
         let mut open_blocks = Vec::from_iter(last.path.iter().rev().map(|(block, _)| Block::clone(block)));
         for branch in &mut open_blocks[1..] {
             branch.pop();
@@ -99,33 +139,43 @@ impl FileWriter {
         Ok(FileWriter {
             open_blocks,
             first_key: file.first_key.clone(),
+            ranges: file.ranges,
             ..FileWriter::new(file.storage.clone())
         })
     }
 
     /// The keys must ascend.
     pub(super) fn push(&mut self, key: &[u8], write: &Write<'_>) -> Result<()> {
-        if self.open_blocks.is_empty() {
-            self.first_key = key.to_vec();
-        }
+        let in_range = if self.ranges == Ranges::LastOpen { IN_RANGE } else { 0 };
+        let Some(value) = &write.value else { return self.push_to_leaf(key, &[DELETION | in_range]) };
+
+        let is_inline = value.len() <= MAX_INLINE_BYTES;
+        let tag = if is_inline { INLINE_PUT } else { SEPARATE_PUT };
         let mut payload = std::mem::take(&mut self.payload);
         payload.clear();
-        if let Some(value) = &write.value {
-            payload.put_i64_le(write.lease.map_or(0, LeaseId::get));
-            if value.len() <= MAX_INLINE_BYTES {
-                payload.put_u8(INLINE);
-                payload.put_slice(value);
-            } else {
-                payload.put_u8(SEPARATE);
-                payload.put_slice(&self.storage.append(value)?.encode());
-            }
+        payload.put_u8(tag | in_range);
+        payload.put_i64_le(write.lease.map_or(0, LeaseId::get));
+        if is_inline {
+            payload.put_slice(value);
+        } else {
+            payload.put_slice(&self.storage.append(value)?.encode());
         }
-        self.push_cell(0, key, &payload)?;
+        self.push_to_leaf(key, &payload)?;
         self.payload = payload;
         Ok(())
     }
 
-    /// Call it after at least one write.
+    /// Starts a deleted range, or ends the one that has started. Call it before the write of the same key.
+    pub(super) fn push_bound(&mut self, key: &[u8]) -> Result<()> {
+        let (tag, ranges) = match self.ranges {
+            Ranges::None | Ranges::AllEnded => (RANGE_START, Ranges::LastOpen),
+            Ranges::LastOpen => (RANGE_END, Ranges::AllEnded),
+        };
+        self.ranges = ranges;
+        self.push_to_leaf(key, &[tag])
+    }
+
+    /// Call it after at least one cell.
     pub(super) fn finish(mut self, level: u32) -> Result<SortedFile> {
         // Writing a block adds a cell to its parent, which may add a level.
         let mut height = 1;
@@ -134,8 +184,16 @@ impl FileWriter {
             height += 1;
         }
         self.storage.flush()?;
-        let root = Arc::new(self.open_blocks.pop().expect("the file has a write"));
-        Ok(SortedFile { storage: self.storage, root, height, first_key: self.first_key, level })
+        let root = Arc::new(self.open_blocks.pop().expect("the file has a cell"));
+        let FileWriter { storage, first_key, ranges, .. } = self;
+        Ok(SortedFile { storage, root, height, first_key, ranges, level })
+    }
+
+    fn push_to_leaf(&mut self, key: &[u8], payload: &[u8]) -> Result<()> {
+        if self.open_blocks.is_empty() {
+            self.first_key = key.to_vec();
+        }
+        self.push_cell(0, key, payload)
     }
 
     fn push_cell(&mut self, depth: usize, key: &[u8], payload: &[u8]) -> Result<()> {
@@ -163,16 +221,20 @@ impl FileWriter {
 }
 
 impl FileCursor {
-    /// At the first key that is not below `key`.
+    /// At the first cell that is not below `key`.
     pub(super) fn at_or_after(file: &Arc<SortedFile>, key: &[u8]) -> Result<FileCursor> {
         let mut cursor = FileCursor { file: Arc::clone(file), path: Vec::with_capacity(file.height) };
-        if key <= file.root.last_key() {
-            cursor.descend(|block| block.first_not_below(key))?;
-        }
+        cursor.seek(key)?;
         Ok(cursor)
     }
 
-    /// At the last key before the end of a half-open range.
+    fn at_last(file: &Arc<SortedFile>) -> Result<FileCursor> {
+        let mut cursor = FileCursor { file: Arc::clone(file), path: Vec::with_capacity(file.height) };
+        cursor.descend(|block| block.len() - 1)?;
+        Ok(cursor)
+    }
+
+    /// At the last cell before the end of a half-open range.
     pub(super) fn before(file: &Arc<SortedFile>, end: &End) -> Result<FileCursor> {
         if let End::Before(end) = end
             && &end[..] <= file.root.last_key()
@@ -181,7 +243,7 @@ impl FileCursor {
             cursor.advance(Side::Back)?;
             return Ok(cursor);
         }
-        FileCursor::at_or_after(file, file.root.last_key())
+        FileCursor::at_last(file)
     }
 
     /// `None` beyond the ends of the file.
@@ -190,24 +252,65 @@ impl FileCursor {
         Some(leaf.key(*index))
     }
 
-    pub(super) fn is_deletion(&self) -> bool {
-        self.payload().is_empty()
+    /// `None` beyond the ends of the file.
+    pub(super) fn kind(&self) -> Option<Kind> {
+        Some(match self.tag()? & !IN_RANGE {
+            DELETION => Kind::Deletion,
+            RANGE_START => Kind::RangeStart,
+            RANGE_END => Kind::RangeEnd,
+            _ => Kind::Put,
+        })
     }
 
+    pub(super) fn is_at_bound(&self) -> bool {
+        self.file.has_ranges() && matches!(self.tag(), Some(RANGE_START | RANGE_END))
+    }
+
+    /// Whether the file deletes the keys between this cell and the previous one, as seen from one side.
+    pub(super) fn is_in_deleted_range(&self, side: Side) -> bool {
+        if !self.file.has_ranges() {
+            return false;
+        }
+        match self.tag() {
+            Some(RANGE_START) => side == Side::Back,
+            Some(RANGE_END) => side == Side::Front,
+            Some(tag) => tag & IN_RANGE != 0,
+            None => side == Side::Front && self.file.ranges == Ranges::LastOpen,
+        }
+    }
+
+    /// The cursor must be at a write.
     pub(super) fn write(&self) -> Result<Write<'_>> {
         let mut payload = self.payload();
-        if payload.is_empty() {
+        let tag = payload.get_u8() & !IN_RANGE;
+        if tag == DELETION {
             return Ok(Write::DELETION);
         }
+        assert!(tag == INLINE_PUT || tag == SEPARATE_PUT, "a bound is no write");
         let lease = LeaseId::new(payload.get_i64_le());
-        let value = match payload.get_u8() {
-            INLINE => Cow::Borrowed(payload),
+        let value = match tag {
+            INLINE_PUT => Cow::Borrowed(payload),
             _ => self.file.storage.read(Location::decode(payload))?.into(),
         };
         Ok(Write { value: Some(value), lease })
     }
 
-    /// Moves to the next key, as seen from one side.
+    /// Moves to the first cell that is not below `key`. It keeps the blocks that lead to that cell too.
+    pub(super) fn seek(&mut self, key: &[u8]) -> Result<()> {
+        while let Some((block, index)) = self.path.last_mut() {
+            if block.key(0) < key && key <= block.last_key() {
+                *index = block.first_not_below(key);
+                break;
+            }
+            self.path.pop();
+        }
+        if key > self.file.root.last_key() {
+            return Ok(());
+        }
+        self.descend(|block| block.first_not_below(key))
+    }
+
+    /// Moves to the next cell, as seen from one side.
     pub(super) fn advance(&mut self, side: Side) -> Result<()> {
         while let Some((block, index)) = self.path.last_mut() {
             match side {
@@ -229,6 +332,8 @@ impl FileCursor {
             let block = if self.path.is_empty() {
                 Arc::clone(&self.file.root)
             } else {
+                #[cfg(test)]
+                super::tests::READ_BLOCKS.set(super::tests::READ_BLOCKS.get() + 1);
                 let bytes = self.file.storage.read(Location::decode(self.payload()))?;
                 Arc::new(Block::decode(bytes))
             };
@@ -236,6 +341,10 @@ impl FileCursor {
             self.path.push((block, index));
         }
         Ok(())
+    }
+
+    fn tag(&self) -> Option<u8> {
+        (!self.path.is_empty()).then(|| self.payload()[0])
     }
 
     fn payload(&self) -> &[u8] {

@@ -10,6 +10,9 @@
 //!   commit:   buffer + all files, merged -> tree
 //! ```
 //!
+//! A file has a deleted range as its two bounds, and the range hides the keys of the older files and the view. So the
+//! cost of writing it depends neither on those keys nor on the other files.
+//!
 //! A buffer whose keys all follow those of the newest file continues that file, so a load in key order has only one.
 //!
 //! A merge needs one path of blocks for each file. So [`MERGE_WIDTH`] files of one level are merged into one of the
@@ -21,20 +24,21 @@ mod filter;
 mod merge;
 mod temporary_file;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use engine::{End, KeyRange};
 
-use super::writes::Write;
+use super::writes::{Write, Writes};
 use crate::Result;
 use crate::owned_iter::Side;
 use crate::store::Store;
+pub(super) use file::Kind;
 use file::{FileCursor, FileWriter, SortedFile};
 use filter::KeyFilter;
-pub(super) use merge::Merge;
+pub(super) use merge::{Change, Merge};
 use temporary_file::TemporaryFile;
 
 /// Each level copies every write once more, and may leave one file fewer than this to each read.
@@ -49,22 +53,19 @@ const MAX_FILTER_BYTES: usize = 32 << 20;
 pub(super) struct SortedFiles {
     /// From the oldest to the newest. Their levels do not rise.
     files: Vec<Arc<SortedFile>>,
-    /// Has all keys of the files. The first read within their key ranges builds it, so a transaction without reads has
-    /// none.
+    /// Has the written keys of the files, but not their deleted ranges. The first read within their key ranges builds it,
+    /// so a transaction without reads has none.
     filter: OnceCell<KeyFilter>,
     filter_bytes: usize,
     /// The searches that a single file would have saved since the last merge of all files.
     extra_searches: Cell<u64>,
 }
 
-/// See [`SortedFiles::frozen`].
-pub(super) struct FrozenFiles(Vec<Arc<SortedFile>>);
-
 /// Writes the newest file of a [`SortedFiles`].
 pub(super) struct NewFile<'s> {
     store: &'s Store,
     sorted_files: &'s mut SortedFiles,
-    /// It is created for the first write.
+    /// It is created for the first cell.
     writer: Option<FileWriter>,
     /// The writer continues the newest file, which it then replaces.
     is_continuation: bool,
@@ -75,18 +76,16 @@ impl SortedFiles {
         self.files.is_empty()
     }
 
-    /// The last write of a key.
+    /// The last write of a key, also by a deleted range.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Write<'static>>> {
-        if !self.may_contain(key)? {
-            return Ok(None);
-        }
+        let may_have_write = self.may_have_write(key)?;
+        let files = self.files.iter().filter(|file| may_have_write || file.has_ranges());
         let mut searches = 0;
         let mut found = None;
-        for file in self.files.iter().rev().filter(|file| file.may_contain(key)) {
+        for file in files.rev().filter(|file| file.may_contain(key)) {
             searches += 1;
-            let cursor = FileCursor::at_or_after(file, key)?;
-            if cursor.key() == Some(key) {
-                found = Some(cursor.write()?.into_owned());
+            found = write_in(file, key)?;
+            if found.is_some() {
                 break;
             }
         }
@@ -94,24 +93,18 @@ impl SortedFiles {
         Ok(found)
     }
 
-    /// The last writes of the keys in a half-open range. Later files do not change the result.
+    /// The last writes and the deleted ranges within a half-open range. Later files do not change the result.
     pub(super) fn range(&self, range: &KeyRange, side: Side) -> Result<Merge> {
         let has_one_key =
             matches!(&range.end, End::Before(end) if end.strip_suffix(b"\0") == Some(&range.start));
-        if has_one_key && !self.may_contain(&range.start)? {
-            return Merge::new(&[], range, side);
-        }
-        let merge = Merge::new(&self.files, range, side)?;
+        let may_have_write = !has_one_key || self.may_have_write(&range.start)?;
+        let files = self.files.iter().filter(|file| may_have_write || file.has_ranges());
+        let merge = Merge::new(files, range, side)?;
         self.count_searches(merge.searched_files());
         Ok(merge)
     }
 
-    /// The files so far, to read them while a new one is written.
-    pub(super) fn frozen(&self) -> FrozenFiles {
-        FrozenFiles(self.files.clone())
-    }
-
-    /// The last write of each key, in key order.
+    /// The last write of each key and the deleted ranges, in key order.
     pub(super) fn into_merge(self) -> Result<Merge> {
         Merge::new(&self.files, &KeyRange::all(), Side::Front)
     }
@@ -132,7 +125,7 @@ impl SortedFiles {
         let _ = self.merge_from(store, 0, self.files[0].level);
     }
 
-    fn may_contain(&self, key: &[u8]) -> Result<bool> {
+    fn may_have_write(&self, key: &[u8]) -> Result<bool> {
         if let Some(filter) = self.filter.get() {
             return Ok(filter.may_contain(key));
         }
@@ -147,7 +140,9 @@ impl SortedFiles {
         let mut filter = KeyFilter::new(self.filter_bytes);
         let mut merge = Merge::new(&self.files, &KeyRange::all(), Side::Front)?;
         while let Some(key) = merge.key() {
-            filter.insert(key);
+            if !merge.is_at_bound() {
+                filter.insert(key);
+            }
             merge.advance()?;
         }
         Ok(filter)
@@ -173,7 +168,11 @@ impl SortedFiles {
         let mut writer = FileWriter::new(TemporaryFile::create(store)?);
         let mut merge = Merge::new(&self.files[first..], &KeyRange::all(), Side::Front)?;
         while let Some(key) = merge.key() {
-            writer.push(key, &merge.write()?)?;
+            if merge.is_at_bound() {
+                writer.push_bound(key)?;
+            } else {
+                writer.push(key, &merge.write()?)?;
+            }
             merge.advance()?;
         }
         let file = writer.finish(level)?;
@@ -183,31 +182,54 @@ impl SortedFiles {
     }
 }
 
-impl FrozenFiles {
-    /// See [`SortedFiles::range`].
-    pub(super) fn range(&self, range: &KeyRange, side: Side) -> Result<Merge> {
-        Merge::new(&self.0, range, side)
+/// What one file does to a key.
+fn write_in(file: &Arc<SortedFile>, key: &[u8]) -> Result<Option<Write<'static>>> {
+    let mut cursor = FileCursor::at_or_after(file, key)?;
+    while cursor.key() == Some(key) {
+        if !cursor.is_at_bound() {
+            return Ok(Some(cursor.write()?.into_owned()));
+        }
+        cursor.advance(Side::Front)?;
     }
+    Ok(cursor.is_in_deleted_range(Side::Front).then_some(Write::DELETION))
 }
 
 impl NewFile<'_> {
+    /// Writes a whole buffer.
+    pub(super) fn write_all(mut self, writes: &Writes) -> Result<()> {
+        let mut bounds = writes.deleted.bounds().peekable();
+        for (key, write) in writes.in_key_order() {
+            while let Some(bound) = bounds.next_if(|bound| *bound <= key) {
+                self.writer_from(bound)?.push_bound(bound)?;
+            }
+            self.push(key, &write)?;
+        }
+        for bound in bounds {
+            self.writer_from(bound)?.push_bound(bound)?;
+        }
+        self.finish()
+    }
+
     /// The keys must ascend.
     pub(super) fn push(&mut self, key: &[u8], write: &Write<'_>) -> Result<()> {
-        let writer = match &mut self.writer {
-            Some(writer) => writer,
-            None => {
-                let earlier = self.sorted_files.files.last().filter(|file| file.ends_before(key));
-                self.is_continuation = earlier.is_some();
-                self.writer.insert(match earlier {
-                    Some(file) => FileWriter::continuing(file)?,
-                    None => FileWriter::new(TemporaryFile::create(self.store)?),
-                })
-            }
-        };
         if let Some(filter) = self.sorted_files.filter.get_mut() {
             filter.insert(key);
         }
-        writer.push(key, write)
+        self.writer_from(key)?.push(key, write)
+    }
+
+    /// The writer, for cells from `key` on.
+    #[inline]
+    fn writer_from(&mut self, key: &[u8]) -> Result<&mut FileWriter> {
+        if self.writer.is_none() {
+            let earlier = self.sorted_files.files.last().filter(|file| file.ends_before(key));
+            self.is_continuation = earlier.is_some();
+            self.writer = Some(match earlier {
+                Some(file) => FileWriter::continuing(file)?,
+                None => FileWriter::new(TemporaryFile::create(self.store)?),
+            });
+        }
+        Ok(self.writer.as_mut().expect("it exists by now"))
     }
 
     pub(super) fn finish(self) -> Result<()> {

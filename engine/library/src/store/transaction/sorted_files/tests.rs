@@ -10,6 +10,11 @@ use rand_chacha::ChaCha8Rng;
 use super::*;
 use crate::Error;
 
+thread_local! {
+    /// The blocks that this thread has read.
+    pub(in crate::store::transaction) static READ_BLOCKS: Cell<u32> = const { Cell::new(0) };
+}
+
 fn put(value: impl Into<Vec<u8>>) -> Write<'static> {
     Write { value: Some(value.into().into()), lease: None }
 }
