@@ -30,6 +30,7 @@ const ONLY_FOR_ROWS: &[&str] = &[
     "steady_keys",
     "memory_mib",
     "write_memory_mib",
+    "cache_mib",
     "keep",
     "prepare",
     "plot",
@@ -86,6 +87,10 @@ pub struct Args {
     /// The memory for writes: Graven's `Options::memory_bytes`. A tuned LSM tree's memtable gets a quarter of it
     #[arg(long, value_parser = value_parser!(u64).range(4..1 << 30))]
     write_memory_mib: Option<u64>,
+    /// The cache of redb, fjall and RocksDB, which in redb also has the writes [default: 8192, or a quarter of
+    /// --memory-mib]
+    #[arg(long, value_parser = value_parser!(u64).range(1..1 << 30))]
+    cache_mib: Option<u64>,
     /// Keep the directories for a later run. The last row runs on a copy if it adds or deletes keys, or compacts
     #[arg(long)]
     pub keep: bool,
@@ -140,6 +145,7 @@ impl Args {
         Settings {
             memory_bytes: self.memory_bytes(),
             write_memory_bytes,
+            chosen_cache_bytes: self.cache_mib.map(|mib| mib << 20),
             memtable_bytes: stores::memtable_bytes(self.memory_bytes(), write_memory_bytes),
             compresses: self.compressible,
             has_large_values: self.data(dataset).has_large_values(),
@@ -155,6 +161,9 @@ impl Args {
     /// The two settings of a store differ in how it writes, so by default only one of them has a turn at reads.
     /// Large values are an exception, because the tuned setting stores them in separate files.
     pub fn has_turn(&self, kind: Kind, row: Row) -> bool {
+        if row == Row::ReplaceRanges {
+            return kind.replaces_ranges();
+        }
         let has_large_values = self.data(row.dataset()).has_large_values();
         row.writes()
             || has_large_values

@@ -20,6 +20,8 @@ use crate::usage::timed;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Stage {
     Empty,
+    /// With two keys in each range of `Row::ReplaceRanges`.
+    Replaced,
     Loaded,
     /// With as many new keys as the store could put in its turn.
     Grown,
@@ -40,6 +42,7 @@ impl Stage {
     pub fn keys(self, loaded: u64) -> u64 {
         match self {
             Stage::Empty => 0,
+            Stage::Replaced => loaded / 2 * 2,
             Stage::Loaded | Stage::Grown | Stage::Maintained | Stage::Aged | Stage::Overwritten => loaded,
             Stage::Halved => loaded.div_ceil(2),
             Stage::Quartered => loaded.div_ceil(4),
@@ -91,6 +94,7 @@ impl Directory {
                 }
                 return self.set_stage(Some(wanted));
             }
+            Stage::Replaced => (Stage::Empty, Row::ReplaceRanges),
             Stage::Loaded if self.data.dataset == Dataset::Ascending => (Stage::Empty, Row::AscendingLoad),
             Stage::Loaded => (Stage::Empty, Row::Load),
             Stage::Grown => (Stage::Loaded, Row::Insert1000),

@@ -8,6 +8,8 @@ use crate::directory::Stage;
 /// The rows run in this order, so that each finds what an earlier one has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Row {
+    /// One transaction deletes a range and puts two keys in it, for half as many ranges as --keys. Only Graven and redb
+    ReplaceRanges,
     /// One transaction puts all keys in random order
     Load,
     /// Random gets after `load`
@@ -85,11 +87,12 @@ pub enum Row {
 impl Row {
     /// Whether the row runs without `--rows`.
     pub fn is_default(self) -> bool {
-        self <= Row::AscendingRange || matches!(self, Row::Scan | Row::Commit64)
+        (Row::Load..=Row::AscendingRange).contains(&self) || matches!(self, Row::Scan | Row::Commit64)
     }
 
     pub fn title(self, range_keys: usize) -> String {
         match self {
+            Row::ReplaceRanges => "a range deletion for every two puts, in one transaction".into(),
             Row::Load => "a load in random order, in one transaction".into(),
             Row::LoadedGet => "random gets".into(),
             Row::Range => format!("ranges of {range_keys}, after a load in random order"),
@@ -140,7 +143,7 @@ impl Row {
 
     pub fn stage_before(self) -> Stage {
         match self {
-            Row::Load | Row::AscendingLoad => Stage::Empty,
+            Row::ReplaceRanges | Row::Load | Row::AscendingLoad => Stage::Empty,
             Row::LoadedGet | Row::Range | Row::TransactionRange => Stage::Loaded,
             Row::AscendingRange | Row::AscendingGet | Row::AscendingGetMany | Row::Age => Stage::Loaded,
             Row::AgedRange | Row::AgedGet => Stage::Aged,
@@ -158,6 +161,7 @@ impl Row {
 
     pub fn stage_after(self) -> Stage {
         match self {
+            Row::ReplaceRanges => Stage::Replaced,
             Row::Load | Row::AscendingLoad => Stage::Loaded,
             Row::Insert1000 | Row::Insert1 => Stage::Grown,
             Row::DeleteRandom => Stage::Halved,

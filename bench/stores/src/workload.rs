@@ -60,6 +60,12 @@ impl Workload {
         let scan = |length| self.ranges(length, |starts| store.scan(starts, length));
         let all = self.data.pairs(0..self.keys);
         match row {
+            Row::ReplaceRanges => {
+                let ranges = self.data.pairs(0..self.keys / 2);
+                transaction(row.stage_after().keys(self.keys), || {
+                    store.replace_ranges(&ranges).map(|()| None)
+                })
+            }
             Row::Load => transaction(self.keys, || store.put_all(&all).map(|()| None)),
             Row::AscendingLoad => transaction(self.keys, || store.append_all(&all).map(|()| None)),
             Row::DeleteRandom => {

@@ -97,6 +97,14 @@ pub struct Pairs {
     numbers: Range<u64>,
 }
 
+/// A half-open range to delete, and the keys to put in it afterward.
+pub struct Replacement<'a> {
+    pub start: &'a [u8],
+    pub end: &'a [u8],
+    pub keys: [&'a [u8]; 2],
+    pub value: &'a [u8],
+}
+
 impl Pairs {
     pub fn for_each(&self, mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>) -> Result<()> {
         let (mut key, mut value) = self.data.pair(0);
@@ -115,6 +123,21 @@ impl Pairs {
             visit(&key)?;
         }
         Ok(())
+    }
+
+    /// Visits one range for each pair, with that pair's value. Like the paths of files, the keys of all ranges have a
+    /// long common prefix, and the ranges come in the random order of the pairs.
+    pub fn for_each_range(&self, mut visit: impl FnMut(&Replacement<'_>) -> Result<()>) -> Result<()> {
+        let unique_at = self.data.key_bytes.saturating_sub(MIN_KEY_BYTES + 1);
+        let last_at = unique_at + MIN_KEY_BYTES;
+        let mut keys = [0, 1, 2, 3].map(|last_byte| [vec![b'/'; last_at], vec![last_byte]].concat());
+        self.for_each(|pair_key, value| {
+            for key in &mut keys {
+                key[unique_at..last_at].copy_from_slice(&pair_key[..MIN_KEY_BYTES]);
+            }
+            let [start, first, second, end] = &keys;
+            visit(&Replacement { start, end, keys: [first, second], value })
+        })
     }
 
     #[cfg(feature = "lmdb")]

@@ -59,6 +59,18 @@ impl Store for Graven {
         self.write(|txn| pairs.for_each_key(|key| Ok(txn.delete(key)?)))
     }
 
+    fn replace_ranges(&self, ranges: &Pairs) -> Result<()> {
+        self.write(|txn| {
+            ranges.for_each_range(|range| {
+                txn.delete_range(range.start..range.end)?;
+                for key in range.keys {
+                    txn.put(key, range.value)?;
+                }
+                Ok(())
+            })
+        })
+    }
+
     /// An iterator borrows its transaction, so the deletions follow the walk.
     fn delete_alternate(&self) -> Result<Checksum> {
         self.write(|txn| {

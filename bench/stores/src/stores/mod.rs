@@ -15,7 +15,7 @@ mod versions;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 
 use crate::data::{Checksum, Pairs};
 pub use settings::{Settings, Tuning, memtable_bytes};
@@ -38,6 +38,11 @@ pub trait Store: Sync {
     }
 
     fn delete_all(&self, pairs: &Pairs) -> Result<()>;
+
+    /// Deletes each range of `Pairs::for_each_range`, and then puts its keys. See `Kind::replaces_ranges`.
+    fn replace_ranges(&self, _ranges: &Pairs) -> Result<()> {
+        bail!("this store does not run the row")
+    }
 
     /// Reads all keys and values in order, and deletes the second key, the fourth, and so on.
     fn delete_alternate(&self) -> Result<Checksum>;
@@ -141,6 +146,15 @@ impl Kind {
 
     pub fn is_graven(self) -> bool {
         matches!(self, Kind::Graven | Kind::GravenNoReadBack)
+    }
+
+    /// Whether the store implements `Store::replace_ranges`.
+    pub fn replaces_ranges(self) -> bool {
+        #[cfg(feature = "redb")]
+        if self == Kind::Redb {
+            return true;
+        }
+        self.is_graven()
     }
 
     /// Only an LSM tree has two settings.

@@ -56,6 +56,18 @@ impl Store for Redb {
         self.write(|table| pairs.for_each_key(|key| Ok(table.remove(key).map(drop)?)))
     }
 
+    fn replace_ranges(&self, ranges: &Pairs) -> Result<()> {
+        self.write(|table| {
+            ranges.for_each_range(|range| {
+                table.retain_in(range.start..range.end, |_, _| false)?;
+                for key in range.keys {
+                    table.insert(key, range.value)?;
+                }
+                Ok(())
+            })
+        })
+    }
+
     fn delete_alternate(&self) -> Result<Checksum> {
         self.write(|table| {
             let mut checksum = Checksum::default();

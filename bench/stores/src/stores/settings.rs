@@ -33,6 +33,8 @@ pub struct Settings {
     pub memory_bytes: Option<u64>,
     /// Graven's limit for changes that wait for a checkpoint, instead of its default.
     pub write_memory_bytes: Option<u64>,
+    /// Replaces the default of `Settings::cache_bytes`.
+    pub chosen_cache_bytes: Option<u64>,
     /// Of a tuned LSM tree.
     pub memtable_bytes: u64,
     /// Whether the values are worth compressing.
@@ -45,6 +47,7 @@ impl Default for Settings {
         Settings {
             memory_bytes: None,
             write_memory_bytes: None,
+            chosen_cache_bytes: None,
             memtable_bytes: MAX_MEMTABLE_BYTES,
             compresses: false,
             has_large_values: false,
@@ -55,7 +58,7 @@ impl Default for Settings {
 impl Settings {
     /// For a store that does not read through a memory map. Without a memory limit it holds ten million keys.
     pub fn cache_bytes(self) -> u64 {
-        self.memory_bytes.map_or(8 << 30, |limit| limit / 4)
+        self.chosen_cache_bytes.unwrap_or(self.memory_bytes.map_or(8 << 30, |limit| limit / 4))
     }
 
     /// Splits a transaction into the largest batches that an LSM tree can reasonably write. A batch and its copy in the
