@@ -127,7 +127,7 @@ extern crate self as engine;
 
 pub use btree::{BucketReport, Finding, Holes, Report, ScrubCursor, ScrubProgress};
 #[doc(hidden)]
-pub use btree::{NotCached, PinnedFile, WarmUp, WriteSettings};
+pub use btree::{ExpiryCause, NotCached, PinnedFile, ViewPriority, WarmUp, WriteSettings};
 pub use deprecated::*;
 pub use error::Error;
 pub use file::{File, OsFile};

@@ -25,6 +25,10 @@ pub(crate) const MAX_SNAPSHOTS: usize = 64;
 /// While no further snapshot can begin, one is aborted if its client reads nothing for this long.
 pub(crate) const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A snapshot's view has priority while its client reads these bytes in this time, or all that there is to read.
+pub(crate) const SNAPSHOT_PROGRESS_BYTES: usize = 1 << 20;
+pub(crate) const SNAPSHOT_PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The default of `--quota-backend-bytes`.
 pub(crate) const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 

@@ -20,6 +20,7 @@ mod tail;
 mod tests;
 mod tree;
 mod verified;
+mod view_expiry;
 mod walk;
 mod working_state;
 mod write;
@@ -56,6 +57,7 @@ pub(crate) use space::disk_state::DiskState;
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;
 pub(crate) use verified::Trust;
+pub use view_expiry::{ExpiryCause, ViewPriority};
 
 /// Opaque bytes of the tree's user, which become durable together with the data.
 pub(crate) type UserMeta = [u8; USER_META_BYTES];

@@ -6,6 +6,9 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::SlotRange;
 use crate::schema::Bucket;
 
+/// A view with priority may pin any part of the file while the free space is this many times the reserve.
+const MIN_FREE_RESERVES: u64 = 2;
+
 fn bytes(pages: u64) -> u64 {
     pages * PAGE_BYTES as u64
 }
@@ -136,8 +139,25 @@ impl Tree {
         let max_slots = max_bytes / PAGE_BYTES as u64;
         let max_file_pages = self.max_pinned_pages(retired_pages);
         if self.pages.slots_in_use() > max_slots || retired_pages > max_file_pages {
-            self.pages.views.expire(max_slots, max_file_pages);
+            // A compaction raises the pinned pages without taking any space. So a view with priority stays until little
+            // more than the reserve is free.
+            let max_priority_file_pages =
+                if self.is_nearly_full(max_file_pages) { max_file_pages } else { u64::MAX };
+            self.pages.views.expire(max_slots, max_file_pages, max_priority_file_pages);
         }
+    }
+
+    /// Whether a view with priority may need the free space of the disk. Copying data frees nothing that it pins.
+    pub(crate) fn is_space_kept_for_view(&self) -> bool {
+        let free_pages = self.max_pinned_pages(0);
+        self.retired_pages() > free_pages / 2
+            && !self.is_nearly_full(free_pages)
+            && self.pages.views.has_priority()
+    }
+
+    /// Whether writes may soon be rejected with these free pages, so that no view has a claim to them.
+    fn is_nearly_full(&self, free_pages: u64) -> bool {
+        free_pages < MIN_FREE_RESERVES * self.reserve_pages()
     }
 
     /// Frees pages that no view needs any more. Returns whether work remains.

@@ -1,7 +1,6 @@
 //! The working state, and publishing it as a view for readers.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use mutants::fault;
 
@@ -11,6 +10,7 @@ use super::pager::Pager;
 use super::search::read::{ReadTxn, View};
 use super::search::run_table::RunTables;
 use super::tail::OpenValue;
+use super::view_expiry::ViewExpiry;
 use super::{Tree, UserMeta};
 use crate::schema::{BUCKETS, Bucket};
 
@@ -36,7 +36,7 @@ impl WorkingState {
             meta: self.meta,
             open: None,
             run_tables: RunTables::default(),
-            is_expired: AtomicBool::new(false),
+            expiry: ViewExpiry::default(),
         })
     }
 
@@ -103,7 +103,7 @@ impl Tree {
             meta: self.working.meta,
             open,
             run_tables: self.pages.views.newest().run_tables.successor(),
-            is_expired: AtomicBool::new(false),
+            expiry: ViewExpiry::default(),
         }
     }
 

@@ -21,3 +21,4 @@ mod page_cache;
 mod scans;
 mod space;
 mod transcripts;
+mod view_expiry;

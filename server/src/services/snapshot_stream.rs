@@ -7,17 +7,18 @@
 //! ```
 //!
 //! The file is never stored as a whole. A thread reads one view as fast as the client consumes the chunks, and the view
-//! pins its pages until then. So the stream is aborted if the view expires because older views pin too much, or if
-//! the client has read nothing for a minute and no further snapshot can begin.
+//! pins its pages until then. While the client keeps up, that view has priority: maintenance and other reads yield to
+//! it. The stream is aborted if the view expires, or if the client has read nothing for a minute and no further snapshot
+//! can begin.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use bytes::BytesMut;
-use engine::View;
+use engine::{ExpiryCause, View, ViewPriority};
 use front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
 use snapshot::SnapshotWriter;
 use state::kv::Failure;
@@ -25,7 +26,10 @@ use state::kv::Failure;
 use super::admission::Handler;
 use crate::Member;
 use crate::kv::READ_TOO_SLOWLY;
-use crate::limits::{MAX_SNAPSHOTS, SNAPSHOT_IDLE_TIMEOUT, VIEW_CHECK_INTERVAL};
+use crate::limits::{
+    MAX_SNAPSHOTS, SNAPSHOT_IDLE_TIMEOUT, SNAPSHOT_PROGRESS_BYTES, SNAPSHOT_PROGRESS_TIMEOUT,
+    VIEW_CHECK_INTERVAL,
+};
 use crate::logging::events;
 use crate::member::SnapshotSlots;
 
@@ -35,20 +39,38 @@ const CHUNK_BYTES: usize = 32 << 10;
 const HASHED_BYTES: usize = 8 << 10;
 const MAX_QUEUED_CHUNKS: usize = 16;
 
+const CLOSED: Status = Status::fixed(Code::Canceled, "the call was canceled, or its connection was closed");
+const OUT_OF_MEMORY: Status = Status::fixed(
+    Code::ResourceExhausted,
+    "etcdserver: snapshot given up: it and newer snapshots hold memory that writes need; save one at a time",
+);
+const OUT_OF_DISK_SPACE: Status = Status::fixed(
+    Code::ResourceExhausted,
+    "etcdserver: snapshot given up: the member's disk is nearly full, and the snapshot holds space that writes need; add space, or save it from another member",
+);
+
+/// Why the stream has ended. The thread checks it also before it has anything to send, and logs it.
+type StreamEnd = Arc<OnceLock<Status>>;
+
 pub(crate) struct SnapshotStream {
     member: Arc<Member>,
     waker: StreamWaker,
-    sending: Option<(Sending, View)>,
+    sending: Option<Sending>,
 }
 
 struct Sending {
     chunks: Receiver<Chunk>,
-    /// Shows the thread that the client is still there, before it has anything to send.
-    _waiting: Arc<()>,
+    end: StreamEnd,
+    view: View,
+    /// `None` while the client is too slow.
+    priority: Option<ViewPriority>,
     /// Bytes passed to the connection, bytes that the client has consumed, and when that count last changed.
     sent: usize,
     consumed: usize,
     changed: Instant,
+    /// When the client has last kept up, and what it had consumed by then.
+    kept_up_at: Instant,
+    kept_up_bytes: usize,
     permits: SnapshotSlots,
 }
 
@@ -62,7 +84,7 @@ impl SnapshotStream {
         SnapshotStream { member, waker, sending: None }
     }
 
-    fn begin(&self, view: View, waiting: Weak<()>) -> Result<Receiver<Chunk>, Status> {
+    fn begin(&self, view: View, end: StreamEnd) -> Result<Receiver<Chunk>, Status> {
         let running = self.member.reads.snapshots().begin().ok_or_else(|| {
             let text = format!("etcdserver: no further snapshot: {MAX_SNAPSHOTS} are being sent");
             Status::new(Code::ResourceExhausted, text)
@@ -72,7 +94,7 @@ impl SnapshotStream {
         let work = move || {
             let _running = running;
             let started = member.now();
-            let chunks = ChunkSender { out, waker, waiting };
+            let chunks = ChunkSender { out, waker, end };
             let end = match send(&member, view, &chunks) {
                 Ok(()) => Status::OK,
                 Err(snapshot::Error::Store(error)) => member.status_of(Failure::Storage(error)),
@@ -92,12 +114,12 @@ impl SnapshotStream {
 
 impl Handler<SnapshotRequest> for SnapshotStream {
     fn request(&mut self, _: SnapshotRequest, out: &mut StreamOut<'_>) {
-        let (view, waiting) = (self.member.reader().view(), Arc::new(()));
-        match self.begin(view.clone(), Arc::downgrade(&waiting)) {
+        let view = self.member.reader().view();
+        let end = StreamEnd::default();
+        match self.begin(view.clone(), Arc::clone(&end)) {
             Ok(chunks) => {
-                let (changed, permits) = (out.now(), self.member.reads.snapshots().clone());
-                let sending = Sending { chunks, _waiting: waiting, sent: 0, consumed: 0, changed, permits };
-                self.sending = Some((sending, view));
+                let permits = self.member.reads.snapshots().clone();
+                self.sending = Some(Sending::new(chunks, end, view, permits, out.now()));
             }
             Err(status) => return out.finish(status),
         }
@@ -107,8 +129,8 @@ impl Handler<SnapshotRequest> for SnapshotStream {
     fn half_closed(&mut self, _: &mut StreamOut<'_>) {}
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {
-        let Some((sending, view)) = &mut self.sending else { return };
-        if let Some(end) = view.is_expired().then_some(READ_TOO_SLOWLY).or_else(|| sending.advance(out)) {
+        let Some(sending) = &mut self.sending else { return };
+        if let Some(end) = sending.advance(out) {
             // The job ends when its channel is closed.
             self.sending = None;
             out.finish(end);
@@ -117,7 +139,60 @@ impl Handler<SnapshotRequest> for SnapshotStream {
 }
 
 impl Sending {
+    fn new(
+        chunks: Receiver<Chunk>,
+        end: StreamEnd,
+        view: View,
+        permits: SnapshotSlots,
+        now: Instant,
+    ) -> Sending {
+        Sending {
+            chunks,
+            end,
+            priority: Some(view.prioritize()),
+            view,
+            sent: 0,
+            consumed: 0,
+            changed: now,
+            kept_up_at: now,
+            kept_up_bytes: 0,
+            permits,
+        }
+    }
+
+    /// Returns the status of the stream if it must end.
     fn advance(&mut self, out: &mut StreamOut<'_>) -> Option<Status> {
+        let Some(status) = self.status_after_expiry().or_else(|| self.send_chunks(out)) else {
+            self.update_priority(out);
+            return None;
+        };
+        Some(self.end.get_or_init(|| status).clone())
+    }
+
+    fn status_after_expiry(&self) -> Option<Status> {
+        Some(match self.view.expiry_cause()? {
+            _ if self.priority.is_none() => READ_TOO_SLOWLY,
+            ExpiryCause::Memory => OUT_OF_MEMORY,
+            ExpiryCause::Disk => OUT_OF_DISK_SPACE,
+        })
+    }
+
+    /// Call it after [`Sending::send_chunks`].
+    fn update_priority(&mut self, out: &mut StreamOut<'_>) {
+        let is_waiting_for_member = out.ready();
+        if is_waiting_for_member || self.consumed >= self.kept_up_bytes + SNAPSHOT_PROGRESS_BYTES {
+            self.kept_up_at = out.now();
+            self.kept_up_bytes = self.consumed;
+        }
+        if out.now() - self.kept_up_at >= SNAPSHOT_PROGRESS_TIMEOUT {
+            self.priority = None;
+        } else if self.priority.is_none() {
+            self.priority = Some(self.view.prioritize());
+        }
+    }
+
+    /// Sends as many chunks as the connection takes.
+    fn send_chunks(&mut self, out: &mut StreamOut<'_>) -> Option<Status> {
         let waiting = out.unsent_bytes();
         let consumed = self.sent - waiting.min(self.sent);
         if waiting == 0 || consumed != self.consumed {
@@ -150,11 +225,18 @@ impl Sending {
     }
 }
 
+/// This runs before the channel is closed, so the thread always finds the cause.
+impl Drop for Sending {
+    fn drop(&mut self) {
+        self.end.get_or_init(|| CLOSED);
+    }
+}
+
 /// Sends chunks from the thread to the event loop.
 struct ChunkSender {
     out: SyncSender<Chunk>,
     waker: StreamWaker,
-    waiting: Weak<()>,
+    end: StreamEnd,
 }
 
 impl ChunkSender {
@@ -164,12 +246,28 @@ impl ChunkSender {
         self.waker.wake();
         Ok(())
     }
+
+    /// Once the stream has ended, the thread's own error is only a broken pipe.
+    fn cause_of(&self, error: &snapshot::Error) -> String {
+        match self.end.get() {
+            Some(status) if !matches!(error, snapshot::Error::Store(_)) => status.message.to_string(),
+            _ => error.to_string(),
+        }
+    }
 }
 
 fn send(member: &Member, view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
     let started = member.now();
-    let saving = SnapshotWriter::for_client(view, || chunks.waiting.strong_count() > 0)?;
-    let (total_bytes, revision, storage_version) = (saving.file_bytes(), saving.revision(), saving.version());
+    let revision = view.revision();
+    // The length is unknown until the first pass has ended.
+    let log_failure = |error: &snapshot::Error, total_bytes: Option<u64>| {
+        let took = member.elapsed(started);
+        let error = chunks.cause_of(error);
+        tracing::warn!(total_bytes, revision, ?took, %error, "database snapshot was not sent");
+    };
+    let saving = SnapshotWriter::for_client(view, || chunks.end.get().is_none());
+    let saving = saving.inspect_err(|error| log_failure(error, None))?;
+    let (total_bytes, storage_version) = (saving.file_bytes(), saving.version());
     events::snapshot::sending_to_client(total_bytes, storage_version, revision);
     let file = ChunkWriter {
         chunks,
@@ -178,12 +276,9 @@ fn send(member: &Member, view: View, chunks: &ChunkSender) -> Result<(), snapsho
         chunk: Vec::with_capacity(CHUNK_BYTES),
     };
     let sent = saving.write_hashed(file).and_then(|(mut file, hash)| Ok(file.send_chunk(hash.to_vec())?));
-    let took = member.elapsed(started);
-    match &sent {
-        Ok(()) => events::snapshot::sent_to_client(total_bytes, storage_version, revision, took),
-        Err(error) => tracing::warn!(total_bytes, revision, ?took, %error, "database snapshot was not sent"),
-    }
-    sent
+    sent.inspect_err(|error| log_failure(error, Some(total_bytes)))?;
+    events::snapshot::sent_to_client(total_bytes, storage_version, revision, member.elapsed(started));
+    Ok(())
 }
 
 struct ChunkWriter<'s> {
@@ -237,15 +332,50 @@ mod tests {
         sending: Sending,
         client: FakeStreamClient,
         now: Instant,
+        store: engine::Store,
+    }
+
+    /// A view that pins a few pages in memory.
+    fn old_view(store: &mut engine::Store) -> View {
+        let mut write = store.begin();
+        write.put(b"key", b"value", 0).unwrap();
+        write.finish().unwrap();
+        store.publish();
+        let view = store.reader().view();
+        store.checkpoint_now().unwrap();
+        view
     }
 
     impl Fixture {
         fn new() -> Fixture {
             let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
             let now = Instant::now();
-            let (_waiting, permits) = Default::default();
-            let sending = Sending { chunks, _waiting, sent: 0, consumed: 0, changed: now, permits };
-            Fixture { out, sending, client: FakeStreamClient::new(1), now }
+            let file = engine::OsFile::new(fake_disk::memory_file());
+            let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+            let view = old_view(&mut store);
+            let sending = Sending::new(chunks, StreamEnd::default(), view, SnapshotSlots::default(), now);
+            Fixture { out, sending, client: FakeStreamClient::new(1), now, store }
+        }
+
+        /// The client reads this many bytes in each second.
+        fn read(&mut self, seconds: u64, bytes: usize) {
+            for _ in 0..seconds {
+                self.make_of(bytes);
+                assert_eq!(self.after(Duration::from_secs(1)), None);
+                self.client.take_sent();
+                self.client.drain();
+            }
+        }
+
+        /// Returns the end of the stream and the cause in the log, after the views have pinned too much memory.
+        fn end_without_memory(mut self) -> (Option<Status>, String) {
+            self.store.expire_views(0);
+            let status = self.after(Duration::ZERO);
+            let end = Arc::clone(&self.sending.end);
+            let chunks = ChunkSender { out: self.out, waker: self.client.waker(), end };
+            drop(self.sending);
+            let error = chunks.send_chunk(Chunk::End(Status::OK)).unwrap_err();
+            (status, chunks.cause_of(&error.into()))
         }
 
         fn take_all_permits(&self) -> impl Sized + use<> {
@@ -253,7 +383,11 @@ mod tests {
         }
 
         fn make(&self) {
-            let response = SnapshotResponse { blob: vec![1; 100].into(), ..SnapshotResponse::default() };
+            self.make_of(100);
+        }
+
+        fn make_of(&self, bytes: usize) {
+            let response = SnapshotResponse { blob: vec![1; bytes].into(), ..SnapshotResponse::default() };
             self.out.send(Chunk::Message(Frame::encode(&response, &mut BytesMut::new()))).unwrap();
         }
 
@@ -277,6 +411,33 @@ mod tests {
         }
         fixture.out.send(Chunk::End(Status::OK)).unwrap();
         assert_eq!(fixture.after(Duration::ZERO), Some(Status::OK));
+    }
+
+    #[test]
+    fn a_newer_view_ends_only_the_snapshot_of_a_slow_client() {
+        const FAST: usize = SNAPSHOT_PROGRESS_BYTES / 4;
+        const SLOW: usize = SNAPSHOT_PROGRESS_BYTES / 100;
+        for (rates, is_ended) in [([FAST, FAST], false), ([SLOW, FAST], false), ([FAST, SLOW], true)] {
+            let mut fixture = Fixture::new();
+            for rate in rates {
+                fixture.read(2 * SNAPSHOT_PROGRESS_TIMEOUT.as_secs(), rate);
+            }
+            let _of_maintenance = old_view(&mut fixture.store);
+            let logged = if is_ended { READ_TOO_SLOWLY } else { CLOSED }.message.to_string();
+            assert_eq!(
+                fixture.end_without_memory(),
+                (is_ended.then_some(READ_TOO_SLOWLY), logged),
+                "{rates:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_client_that_waits_for_the_member_is_not_called_slow() {
+        let mut fixture = Fixture::new();
+        assert_eq!(fixture.after(10 * SNAPSHOT_PROGRESS_TIMEOUT), None);
+        let _of_newer_snapshot = old_view(&mut fixture.store).prioritize();
+        assert_eq!(fixture.end_without_memory(), (Some(OUT_OF_MEMORY), OUT_OF_MEMORY.message.to_string()));
     }
 
     #[test]
@@ -316,7 +477,8 @@ mod tests {
     #[test]
     fn writing_yields_to_requests() {
         let fixture = Fixture::new();
-        let chunks = ChunkSender { out: fixture.out, waker: fixture.client.waker(), waiting: Weak::new() };
+        let chunks =
+            ChunkSender { out: fixture.out, waker: fixture.client.waker(), end: StreamEnd::default() };
         let mut file = ChunkWriter { chunks: &chunks, version: "", left: 1, chunk: Vec::new() };
         let calls = threads::PaceCalls::during(|| file.write_all(&[0]).unwrap());
         assert_eq!(calls.sites_in(file!()), 1);

@@ -8,9 +8,10 @@ use server::maintenance::CheckpointPolicy;
 use test_support::until;
 use tonic::transport::Channel;
 
-use crate::member::{Running, Setup, get, put, run};
+use crate::member::{Running, Setup, get, metric, put, run};
 
 const VALUE_BYTES: usize = 500_000;
+const SNAPSHOT: &str = "Maintenance/Snapshot";
 
 /// Starts a call on a connection of its own, and waits for the first bytes of the response.
 async fn start_call(member: &Running, method: &str, request: &impl Message) -> h2::RecvStream {
@@ -52,7 +53,12 @@ async fn ends_the_oldest_calls(dir: tempfile::TempDir, method: &str, request: im
     let oldest = start_call(&member, method, &request).await;
     write(&kv, put("w", "")).await;
     let (after_oldest, mut calls) = (member.reader.view(), Vec::new());
-    while !after_oldest.is_expired() {
+    // The views of snapshots have priority at first, so the view after the oldest one says nothing about it.
+    let has_oldest_expired = || match method {
+        SNAPSHOT => metric(&member, "etcd_disk_backend_snapshot_duration_seconds_count") > 0.0,
+        _ => after_oldest.is_expired(),
+    };
+    while !has_oldest_expired() {
         for _ in 0..6 {
             write(&kv, put("w", &value)).await;
         }
@@ -74,5 +80,5 @@ fn the_oldest_slow_range_ends() {
 
 #[test]
 fn the_oldest_slow_snapshot_ends() {
-    run(|dir| ends_the_oldest_calls(dir, "Maintenance/Snapshot", SnapshotRequest {}));
+    run(|dir| ends_the_oldest_calls(dir, SNAPSHOT, SnapshotRequest {}));
 }

@@ -2,7 +2,6 @@
 
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use crate::error::Error;
 use crate::schema::Bucket;
@@ -13,6 +12,7 @@ use crate::btree::page::{ExpectedPage, Page, PageRef, Root, Roots, RunRef, Shape
 use crate::btree::pager::Pager;
 use crate::btree::tail::OpenView;
 use crate::btree::verified::Trust;
+use crate::btree::view_expiry::ViewExpiry;
 use crate::btree::{UserMeta, Weight};
 
 /// A published state.
@@ -24,8 +24,7 @@ pub(crate) struct View {
     pub(crate) meta: UserMeta,
     pub(crate) open: Option<OpenView>,
     pub(crate) run_tables: RunTables,
-    /// The writer asks the readers of this view to end. The view stays valid.
-    pub(crate) is_expired: AtomicBool,
+    pub(crate) expiry: ViewExpiry,
 }
 
 /// An immutable state of the tree. Cheap to clone. It pins its pages until the last clone is dropped.

@@ -80,7 +80,14 @@ impl Maintainer {
     }
 
     fn may_repack(&self, store: &Store) -> bool {
-        !self.is_swapping && self.schedule.may_repack(store.checkpoint_backlog())
+        !self.is_swapping
+            && self.schedule.may_repack(store.checkpoint_backlog())
+            && !self.yields_to_backup(store)
+    }
+
+    /// On a small disk, copies would take the space without which a backup must end. But writes never wait for a backup.
+    fn yields_to_backup(&self, store: &Store) -> bool {
+        store.tree.is_space_kept_for_view() && !self.is_compaction_behind(store)
     }
 
     /// Runs one slice. Returns whether more work of this kind is ready.

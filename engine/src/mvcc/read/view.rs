@@ -10,7 +10,9 @@ use bytes::Bytes;
 use super::contents::{Contents, RevisionError};
 use super::item::Item;
 use super::newest::{NewestPublished, Published};
-use crate::btree::{Misses, NotCached, OnMiss, ReadMode, ReadTxn, ScrubCursor, ScrubProgress};
+use crate::btree::{
+    ExpiryCause, Misses, NotCached, OnMiss, ReadMode, ReadTxn, ScrubCursor, ScrubProgress, ViewPriority,
+};
 use crate::error::Error;
 use crate::limits::MAX_KEY_BYTES;
 use crate::mvcc::compression::Retained;
@@ -95,7 +97,20 @@ impl View {
     /// Whether the store needs the pages that this view pins: see [`Store::expire_views`](crate::Store::expire_views).
     #[doc(hidden)]
     pub fn is_expired(&self) -> bool {
-        self.published.txn.view.is_expired.load(Ordering::Relaxed)
+        self.expiry_cause().is_some()
+    }
+
+    /// Why the view has expired, if it has.
+    #[doc(hidden)]
+    pub fn expiry_cause(&self) -> Option<ExpiryCause> {
+        self.published.txn.view.expiry.cause()
+    }
+
+    /// For a backup. Until the result is dropped, this view expires only for newer views with priority, or if the disk
+    /// is nearly full. Other views expire in its place, and maintenance leaves it the free space of a small disk.
+    #[doc(hidden)]
+    pub fn prioritize(&self) -> ViewPriority {
+        ViewPriority::new(&self.published.txn)
     }
 
     /// The bytes that changes can take in the file, including its reserve, and on its disk, if they are fewer than

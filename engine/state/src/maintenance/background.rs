@@ -203,6 +203,11 @@ impl Background {
         }
     }
 
+    /// A hash that has not begun is skipped if the store needs the pages of its view.
+    pub(super) fn drop_expired_hash(&mut self) {
+        self.next_hash.take_if(|job| matches!(job, Job::Hash { before, .. } if before.is_expired()));
+    }
+
     /// Reads ahead the pages that the next slices need, one range at a time.
     pub(super) fn read_ahead(&mut self, ahead: ReadAhead, reader: Reader) {
         self.submit(Job::Read { ahead, reader });

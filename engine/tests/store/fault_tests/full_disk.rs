@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use engine::{
-    BackgroundWriteOutcome, CheckpointPolicy, Compression, Error, Maintainer, MaintenanceInput, Options,
-    READ_AHEAD_BYTES, Store,
+    BackgroundWriteOutcome, CheckpointPolicy, Compression, Error, ExpiryCause, Maintainer, MaintenanceInput,
+    Options, READ_AHEAD_BYTES, Store,
 };
 
 use fake_disk::FailingFile;
@@ -152,6 +152,70 @@ fn with_reserve_in(file: &Arc<FailingFile>, free_bytes: u64) -> (Store, Driver) 
     }
     file.max_bytes.store(store.sizes().file_bytes + free_bytes, Ordering::Relaxed);
     (store, driver)
+}
+
+/// A store of 12 MiB and a view of it. A compaction then drops three of every four records.
+fn compacting_beside_a_view(file: &Arc<FailingFile>, free_bytes: u64) -> (Store, Driver, engine::View) {
+    let mut store = Store::open(file.clone(), Options::default()).unwrap();
+    let mut driver = Driver::new();
+    for number in 0..3072 {
+        put(&mut store, if number % 4 == 0 { number } else { 1 }, 4 << 10);
+    }
+    driver.write_all(&mut store);
+    file.max_bytes.store(store.sizes().file_bytes + free_bytes, Ordering::Relaxed);
+    let view = store.reader().view();
+    store.compact(store.revision()).unwrap();
+    store.publish();
+    (store, driver, view)
+}
+
+#[test]
+fn maintenance_leaves_a_small_disk_to_a_backup() {
+    for has_priority in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let (mut store, mut driver, view) = compacting_beside_a_view(&file, 5 << 20);
+        let priority = has_priority.then(|| view.prioritize());
+        driver.maintainer.shrink();
+        for _ in 0..2000 {
+            driver.step_and_run(&mut store);
+            store.expire_views(u64::MAX);
+        }
+        assert_eq!(view.expiry_cause(), (!has_priority).then_some(ExpiryCause::Disk));
+        assert!(store.compaction_pending() || !has_priority, "the copies wait");
+
+        drop((view, priority));
+        assert_eq!(driver.compact(&mut store).unwrap(), 0);
+    }
+}
+
+#[test]
+fn a_backup_ends_before_writes_fill_the_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+    let (mut store, mut driver) = with_reserve_in(&file, 20 << 20);
+    let view = store.reader().view();
+    let _priority = view.prioritize();
+    for key in 0..48 {
+        put(&mut store, key, 256 << 10);
+        driver.write_all(&mut store);
+    }
+    store.compact(store.revision()).unwrap();
+    store.publish();
+    let mut keys = 48..1000;
+    while !view.is_expired() {
+        put(&mut store, keys.next().unwrap(), 256 << 10);
+        driver.input.wants_checkpoint = true;
+        (0..100).for_each(|_| driver.step_and_run(&mut store));
+        store.expire_views(u64::MAX);
+        assert_eq!(store.room_on_full_disk(), None);
+    }
+
+    assert_eq!(view.expiry_cause(), Some(ExpiryCause::Disk));
+    let held_bytes = store.held_bytes();
+    let free_bytes = file.max_bytes.load(Ordering::Relaxed) - store.sizes().in_use_bytes - held_bytes;
+    // The reserve is 3 MiB.
+    assert!(free_bytes < 7 << 20 && held_bytes > 4 << 20, "{free_bytes} bytes are free, {held_bytes} held");
 }
 
 /// After a start, the writer thread first looks for values to compress.

@@ -1,9 +1,9 @@
 //! The published views that still exist, and the retired pages that are parked with each.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::{Garbage, Location};
+use crate::btree::ExpiryCause;
 use crate::btree::search::read::View;
 
 /// One sweep checks at most this many views.
@@ -29,6 +29,26 @@ impl Pin {
     /// Whether a reader or a checkpoint holds the view.
     fn is_held(&self) -> bool {
         Arc::strong_count(&self.view) > 1
+    }
+}
+
+/// The memory that the views so far pin.
+#[derive(Default)]
+struct PinnedSlots {
+    all: u64,
+    of_largest_view: u64,
+}
+
+impl PinnedSlots {
+    fn add(&mut self, pin: &Pin) {
+        self.all += pin.garbage_slots;
+        self.of_largest_view = self.of_largest_view.max(pin.garbage_slots);
+    }
+
+    /// One view may pin all that was dirty when it was taken, however fast its reader is. So the largest view may exceed
+    /// the limit, as long as the others pin no more than a quarter of it.
+    fn exceeds(&self, max_slots: u64) -> bool {
+        self.all > max_slots && self.all - self.of_largest_view > max_slots / 4
     }
 }
 
@@ -162,23 +182,27 @@ impl Views {
         }
     }
 
-    /// Keeps the newest views that together pin no more than these pages, and expires all older ones.
-    pub(in crate::btree) fn expire(&self, max_slots: u64, max_file_pages: u64) {
-        let mut slots = 0;
-        let mut largest_slots = 0;
-        let mut file_pages = 0;
-        let mut is_exceeded = false;
-        for pin in self.reader_pins().rev() {
-            slots += pin.garbage_slots;
-            largest_slots = pin.garbage_slots.max(largest_slots);
-            file_pages += pin.garbage_pages - pin.garbage_slots;
+    /// Whether a reader has given its view priority.
+    pub(in crate::btree) fn has_priority(&self) -> bool {
+        self.pins.iter().any(|pin| pin.view.expiry.has_priority())
+    }
 
-            // One view may pin all that was dirty when it was taken, however fast its reader is. So the largest view
-            // may exceed the limit, as long as the others pin no more than a quarter of it.
-            let exceeds_memory = slots > max_slots && slots - largest_slots > max_slots / 4;
-            is_exceeded |= exceeds_memory || file_pages > max_file_pages;
-            if is_exceeded {
-                pin.view.is_expired.store(true, Ordering::Relaxed);
+    /// Keeps the newest views that together pin no more than these pages, and expires all older ones.
+    ///
+    /// The views with priority get their share of the memory first, so no other view can end them. They have their own
+    /// limit for the file.
+    pub(in crate::btree) fn expire(&self, max_slots: u64, max_file_pages: u64, max_priority_file_pages: u64) {
+        let mut slots = PinnedSlots::default();
+        for (has_priority, max_file_pages) in [(true, max_priority_file_pages), (false, max_file_pages)] {
+            let mut file_pages = 0;
+            for pin in self.reader_pins().rev().filter(|pin| pin.view.expiry.has_priority() == has_priority) {
+                slots.add(pin);
+                file_pages += pin.garbage_pages - pin.garbage_slots;
+                if slots.exceeds(max_slots) {
+                    pin.view.expiry.expire(ExpiryCause::Memory);
+                } else if file_pages > max_file_pages {
+                    pin.view.expiry.expire(ExpiryCause::Disk);
+                }
             }
         }
     }

@@ -73,6 +73,30 @@ fn at_most_one_hash_is_queued() {
 }
 
 #[test]
+fn a_queued_hash_gives_up_its_view_for_a_backup() {
+    let file = engine::OsFile::new(fake_disk::memory_file());
+    let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+    let [backup, before] = [1, 2].map(|key| {
+        let mut write = store.begin();
+        write.put(&[key], b"value", 0).unwrap();
+        write.finish().unwrap();
+        store.publish();
+        let view = store.reader().view();
+        store.checkpoint_now().unwrap();
+        view
+    });
+    let _priority = backup.prioritize();
+    let (mut background, _worker) = Background::without_thread();
+    background.is_hashing = true;
+    background.hash(before, store.reader(), 1, Arc::default());
+    for (max_bytes, held_views) in [(u64::MAX, 2), (0, 1)] {
+        store.expire_views(max_bytes);
+        background.drop_expired_hash();
+        assert_eq!((store.held_views().count(), backup.is_expired()), (held_views, false));
+    }
+}
+
+#[test]
 fn only_the_compaction_of_a_large_file_beside_writes_pauses() {
     for (memory_bytes, beside_writes, alone) in [
         (1 << 30, (READ_AHEAD_BYTES, false), (READ_AHEAD_BYTES, false)),

@@ -68,10 +68,11 @@ impl Maintainer {
     }
 
     /// Marks the oldest views as expired if views pin too much memory.
-    pub(super) fn expire_views(&self, store: &Store) {
+    pub(super) fn expire_views(&mut self, store: &Store) {
         // Views may pin as much as changes may take. The last quarter is for the time until their readers have ended.
         let max_pinned_bytes = self.max_dirty_bytes(store) as u64 / 4 * 3;
         store.expire_views(max_pinned_bytes);
+        self.background.drop_expired_hash();
     }
 
     /// While the database's disk is full: the bytes that writes may still add. See `space`.
