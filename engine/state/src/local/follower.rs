@@ -4,8 +4,9 @@
 //! keeps the pages of a pinned checkpoint ([`engine::PinnedFile`]), but not the log.
 //!
 //! A refresh reads the log first, and looks for a newer checkpoint afterward. If there is none, it applies the new
-//! entries. Otherwise it starts again from that checkpoint, so its memory is bounded like that of the writer. The order
-//! matters: a large transaction is not in the log, but its checkpoint is stored before any later entry is appended.
+//! entries. Otherwise it starts again from that checkpoint. The order matters: a large transaction is not in the log, but
+//! its checkpoint is stored before any later entry is appended. The writer bounds the memory that the entries after a
+//! checkpoint take here (`maintenance/replay_size.rs`).
 //!
 //! Each start has a state machine of its own, and the member's readers get only its last view. So they never see a
 //! revision again that they have passed.
@@ -100,7 +101,9 @@ impl Follower {
             return Err(Error::Unusable { path: source.paths.dir.clone(), reason });
         }
         member.reader.show_view_of(&replica.machine_state.reader);
-        member.set_status(MaintenanceStatus { sizes: replica.store().sizes(), ..member.status() });
+        let sizes = replica.store().sizes();
+        let changed_bytes = replica.store().checkpoint_backlog().dirty_bytes;
+        member.set_status(MaintenanceStatus { sizes, changed_bytes, ..member.status() });
         for new_revision in shown + 1..=revision {
             member.sink.published_in_history(new_revision);
         }
@@ -139,15 +142,23 @@ impl Replica {
 
     /// `None` if the follower must start again.
     fn apply_new_entries(mut self, source: &Source) -> Result<Option<Replica>, Error> {
+        // The log may still have far more entries after an old checkpoint than the writer allows after the newest.
+        if !self.has_newest_checkpoint(source)? {
+            return Ok(None);
+        }
         // The log may have released the entries. A start reports any other error.
         let Ok(entries) = self.log.read_new() else { return Ok(None) };
-        if !self.file.is_newest().map_err(|error| source.paths.of_engine(error))? {
+        if !self.has_newest_checkpoint(source)? {
             return Ok(None);
         }
         if !entries.is_empty() {
             self.apply(entries, source)?;
         }
         Ok(Some(self))
+    }
+
+    fn has_newest_checkpoint(&self, source: &Source) -> Result<bool, Error> {
+        self.file.is_newest().map_err(|error| source.paths.of_engine(error))
     }
 
     /// Skips the entries that the checkpoint has.

@@ -99,6 +99,7 @@ impl Machine {
         caller: Caller,
     ) -> Result<Result<Response, Status>, Error> {
         let paths = &self.shared.paths;
+        self.state.maintainer_mut().count_entry(at.index, entry.len());
 
         // Most puts and small transactions take this faster path.
         let simple = self.state.apply_simple(at, entry, caller).map_err(|error| paths.of_engine(error))?;
@@ -240,6 +241,9 @@ fn new_maintainer(
 
     if let Some(bytes) = options.max_changed_bytes {
         maintainer.full_bytes = maintainer.full_bytes.min(bytes);
+    }
+    if options.is_shared && options.mode != OpenMode::ReadOnly {
+        maintainer.limit_replay();
     }
     let read_memory = Arc::clone(&options.read_memory);
     let mut follower = MemoryFollower::new(move || read_memory());

@@ -20,6 +20,7 @@ use super::events::Event;
 use super::long_views::LongViews;
 use super::memory_pressure::MemoryPressure;
 use super::observer::Observer;
+use super::replay_size::ReplaySize;
 use super::requests::Requests;
 use super::scrub::{ScrubParts, Scrubber};
 use crate::kv::CompactionHashes;
@@ -79,6 +80,8 @@ pub struct Maintainer {
     /// The dirty bytes at which writes are rejected. The simulation lowers it.
     pub full_bytes: usize,
     memory_follower: Option<MemoryFollower>,
+    /// Only if other processes may read the store.
+    replay_size: Option<ReplaySize>,
     /// The records that the pending compaction has removed so far.
     compacted_records: u64,
     space: DatabaseSpace,
@@ -156,6 +159,7 @@ impl Maintainer {
             held_checkpoint: None,
             full_bytes: checkpoints.full(),
             memory_follower: None,
+            replay_size: None,
             compacted_records: 0,
             space: DatabaseSpace::default(),
             #[cfg(feature = "testing")]

@@ -34,6 +34,7 @@ mod maintainer;
 mod memory_pressure;
 mod observer;
 pub mod priority;
+mod replay_size;
 mod requests;
 mod scrub;
 mod scrub_rate;

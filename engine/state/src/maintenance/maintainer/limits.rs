@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use engine::{CheckpointPolicy, Store};
 
 use super::Maintainer;
+use crate::maintenance::replay_size::ReplaySize;
 use crate::memory::MemoryFollower;
 use crate::space::DatabaseSpace;
 
@@ -43,6 +44,32 @@ impl Maintainer {
         self.full_bytes.min(store.max_dirty_bytes())
     }
 
+    /// From now on, the limit for changes also holds for the memory that a reader in another process needs for them.
+    pub(crate) fn limit_replay(&mut self) {
+        self.replay_size = Some(ReplaySize::default());
+    }
+
+    /// Call it for each entry that is applied. See [`Maintainer::limit_replay`].
+    #[inline]
+    pub(crate) fn count_entry(&mut self, index: u64, bytes: usize) {
+        if let Some(size) = &mut self.replay_size {
+            size.add_entry(index, bytes);
+        }
+    }
+
+    /// Whether the readers in other processes need a checkpoint, so that writes need not wait for one later.
+    pub(super) fn is_replay_long(&self, store: &Store) -> bool {
+        self.replay_size
+            .as_ref()
+            .is_some_and(|size| size.bytes(store) >= self.max_dirty_bytes(store) as u64 / 2)
+    }
+
+    /// If no checkpoint fits on the disk, only deletions can end the replay's growth. So they must not wait then.
+    fn is_replay_at_limit(&self, store: &Store) -> bool {
+        let Some(size) = &self.replay_size else { return false };
+        size.bytes(store) >= self.max_dirty_bytes(store) as u64 && !self.is_out_of_space()
+    }
+
     /// Whether the member accepts no entries that add data, because too much dirty data is in memory, or the waiting
     /// extents or the history are at their hard limits. A leader that stays full transfers its leadership.
     pub fn is_full(&self, store: &Store) -> bool {
@@ -54,7 +81,7 @@ impl Maintainer {
     /// Whether the member's own callers must wait. Unlike [`Maintainer::is_full`], it includes the short stops for a
     /// compaction, which another leader would have too.
     pub(crate) fn stops_writes(&self, store: &Store) -> bool {
-        self.is_full(store) || self.engine.is_compaction_behind(store)
+        self.is_full(store) || self.engine.is_compaction_behind(store) || self.is_replay_at_limit(store)
     }
 
     /// See [`engine::Maintainer::write_pause`].
@@ -65,6 +92,7 @@ impl Maintainer {
     /// Whether the member also rejects writes that free space. They may use as much memory again.
     pub fn is_exhausted(&self, store: &Store) -> bool {
         store.checkpoint_backlog().dirty_bytes / 2 >= self.max_dirty_bytes(store)
+            || self.is_replay_at_limit(store)
     }
 
     /// Marks the oldest views as expired if views pin too much memory.

@@ -1,5 +1,6 @@
 //! One iteration of maintenance: takes the results of the threads, runs the engine's step, and hands out the new work.
 
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use engine::{BackgroundWriteOutcome, MaintenanceInput, MaintenanceOutput, ReadAhead, SliceKind, Store};
@@ -43,13 +44,14 @@ impl Maintainer {
 
         // Let the engine finish that work, run its slices, and begin what is due.
         let holds_compaction = self.background.is_hashing();
-        let wants_checkpoint = wants_checkpoint || self.log_waits_for_checkpoint();
+        let wants_checkpoint =
+            wants_checkpoint || self.log_waits_for_checkpoint() || self.is_replay_long(store);
         let input = MaintenanceInput { written, read, holds_compaction, wants_checkpoint };
         #[cfg(feature = "testing")]
         let input = self.inline.finish_due_work(input, store)?;
         let mut output = self.engine.step(store, input, &mut || (self.clock)())?;
         self.observer.stepped(&output);
-        self.writer.share_device(self.engine.should_share_device(store));
+        self.pace_writer(store);
         self.order_checkpoint_after_log(&mut output, store);
         #[cfg(feature = "testing")]
         let output = self.inline.take_new_work(output);
@@ -62,12 +64,24 @@ impl Maintainer {
         }
         self.report_compaction_lag(store);
         self.expire_views(store);
+        if let Some(size) = &mut self.replay_size {
+            size.forget_checkpointed(store);
+        }
         self.space.log_changes(store, sizes);
         if self.long_views.is_due(now) {
             self.report_long_views(store, now);
         }
 
         Ok(self.handle_output(output, store, sizes))
+    }
+
+    /// Writes soon wait for the checkpoint of a long replay, so it makes no pauses.
+    fn pace_writer(&mut self, store: &Store) {
+        let is_replay_long = self.is_replay_long(store);
+        if is_replay_long {
+            self.engine.rate().store(u64::MAX, Ordering::Relaxed);
+        }
+        self.writer.share_device(!is_replay_long && self.engine.should_share_device(store));
     }
 
     /// Tells the readers when an erasure begins or ends.
@@ -198,7 +212,6 @@ impl Maintainer {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::sync::atomic::Ordering;
     use std::time::Duration;
 
     use engine::{Applied, CheckpointPolicy, OsFile};
