@@ -10,6 +10,8 @@ use crate::{Error, Result, Retention, file_modes};
 
 /// Less would mean a checkpoint for every few writes.
 const MIN_MEMORY_BYTES: usize = 4 << 20;
+/// The readers of a shared store hold the writer's changes in their own memory, and the writer does not know their limits.
+const MAX_SHARED_MEMORY_BYTES: usize = 16 << 20;
 
 /// The settings of a [`Store`](crate::Store). They are not stored, and may differ each time it is opened.
 ///
@@ -80,6 +82,10 @@ impl Options {
     /// A reader sees only whole, durable revisions, and stays at one until [`Store::refresh`](crate::Store::refresh).
     /// It never blocks a write, even if it is stopped or killed. But until it refreshes, the writer can neither reuse
     /// nor erase the pages that it may read: see [`Store::readers`](crate::Store::readers).
+    ///
+    /// A reader holds the writes since the last checkpoint in its own memory. So the writer lowers its
+    /// [`Options::memory_bytes`] to 16 MiB, and a reader needs at most about twice that. The frequent checkpoints make
+    /// heavy writes slower, above all random ones in a large store.
     ///
     /// Only the writer lets leases expire. A reader sees their keys until it has refreshed after that, and its
     /// [`Store::time_to_live`](crate::Store::time_to_live) does not count down.
@@ -193,7 +199,7 @@ impl Options {
     /// it, and all others at the limit. The default follows the machine's memory or the cgroup's current limit: an
     /// eighth of the first 8 GiB and a quarter of the rest, from 128 MiB to 8 GiB. Random writes are fastest while the
     /// index of the keys fits into a quarter of the limit. So the default rises to at most half of the memory for an
-    /// index that then fits.
+    /// index that then fits. In a [shared](Options::shared) store, the limit is at most 16 MiB.
     ///
     /// The limit does not count writes in progress, what views and watchers hold, or the page cache.
     pub fn memory_bytes(mut self, bytes: usize) -> Options {
@@ -277,7 +283,11 @@ impl Options {
         if let Some(mode) = member.file_mode {
             file_modes::check(mode)?;
         }
-        if let Some(bytes) = self.memory_bytes {
+        let mut memory_bytes = self.memory_bytes;
+        if member.is_shared && memory_bytes.is_none_or(|bytes| bytes > MAX_SHARED_MEMORY_BYTES) {
+            memory_bytes = Some(MAX_SHARED_MEMORY_BYTES);
+        }
+        if let Some(bytes) = memory_bytes {
             if bytes < MIN_MEMORY_BYTES {
                 let reason = format!("the memory must be at least {MIN_MEMORY_BYTES} bytes, not {bytes}");
                 return Err(Error::InvalidArgument { reason });

@@ -362,6 +362,50 @@ fn a_refresh_shows_each_write_that_has_returned() {
 }
 
 #[test]
+fn a_reader_needs_little_memory_whatever_the_writer_has_written() {
+    /// The limit of the writer's changes, and one batch with its changes.
+    const MAX_BYTES: usize = 11 << 20;
+    type Fill = fn(&mut Batch, u64);
+    let loads: [(&str, Fill); 4] = [
+        ("large values", |batch, round| _ = batch.put(round.to_be_bytes(), vec![1; 1 << 20])),
+        ("small values", |batch, round| {
+            (0..2000).for_each(|key| _ = batch.put(format!("{round}/{key}"), [1; 200]));
+        }),
+        ("updates in many leaves", |batch, round| {
+            (0..200).for_each(|key| _ = batch.put(long_key((round * 200 + key) * 4), ""));
+        }),
+        ("no changes", |batch, round| {
+            (0..500).for_each(|key| _ = batch.delete(long_key(1_000_000 + round * 500 + key)));
+        }),
+    ];
+    fn long_key(number: u64) -> String {
+        format!("{number:08}{}", "k".repeat(1000))
+    }
+
+    for (name, fill) in loads {
+        let dir = memory_dir();
+        let writer = small().shared(true).memory_bytes(1 << 30).open(&dir).unwrap();
+        if name == "updates in many leaves" {
+            writer.transaction(|txn| (0..20_000).try_for_each(|key| txn.put(long_key(key), ""))).unwrap();
+        }
+        for round in 0..25 {
+            let mut batch = Batch::new();
+            fill(&mut batch, round);
+            let revision = writer.write(&batch).unwrap();
+            if round % 3 != 0 {
+                continue;
+            }
+
+            let reader = reader_options().open(&dir).unwrap();
+            assert_eq!(reader.refresh(), Ok(revision));
+            let entry_bytes = reader.member().recovery().entries as usize * batch.size_bytes();
+            let bytes = entry_bytes + reader.member().maintenance().changed_bytes;
+            assert!(bytes <= MAX_BYTES, "{name}: {bytes} bytes in round {round}");
+        }
+    }
+}
+
+#[test]
 fn a_refresh_shows_that_the_database_has_grown() {
     let dir = memory_dir();
     let writer = writer_options().open(&dir).unwrap();
