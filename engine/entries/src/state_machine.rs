@@ -277,6 +277,12 @@ pub trait Detached<T>: Inspect + Send {
     /// These proposals are about to be written to the log, and will probably be applied.
     fn appended(&self, _proposals: &mut dyn Iterator<Item = &Bytes>) {}
 
+    /// A number that changes while a batch makes progress. Such a batch does not count as hung, however long it takes.
+    #[doc(hidden)]
+    fn apply_steps(&self) -> u64 {
+        0
+    }
+
     /// A write of the entries up to `index` has started.
     fn log_write_started(&self, _index: u64) {}
 

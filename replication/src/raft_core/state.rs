@@ -99,6 +99,10 @@ impl<S: ReplicatedState> State<S> {
         }
     }
 
+    pub(super) fn apply_steps(&self) -> u64 {
+        self.detached.as_ref().map_or(0, |detached| detached.apply_steps())
+    }
+
     pub(super) fn announce_leadership(&self, leadership: Leadership) {
         if let Some(detached) = &self.detached {
             detached.leadership_changed(leadership);
