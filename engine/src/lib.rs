@@ -150,7 +150,9 @@ pub use mvcc::{
     StoreEvent, StoredChange, StoredRecord, SystemBucket, View, Write, applied, audit, check, inspect,
 };
 #[doc(hidden)]
-pub use mvcc::{DeferredChanges, FoundKey, ImportError, Steps, StoredForm, StoredImport, WriteHints};
+pub use mvcc::{
+    DeferredChanges, FoundKey, ImportError, SortedLeaseKeys, Steps, StoredForm, StoredImport, WriteHints,
+};
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub use page_counts::{PageCounts, count_pages};

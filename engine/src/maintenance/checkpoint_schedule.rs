@@ -250,6 +250,11 @@ impl Schedule {
         self.is_running = true;
     }
 
+    /// Records that a checkpoint was dropped before it ran.
+    pub(super) fn dropped(&mut self) {
+        self.is_running = false;
+    }
+
     /// Records that a checkpoint was due but had nothing to write.
     pub(super) fn found_nothing(&mut self, now: Instant) {
         self.last_start = now;

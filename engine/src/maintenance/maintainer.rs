@@ -19,6 +19,7 @@
 mod background_writes;
 mod input_output;
 mod run_slices;
+mod spills;
 #[cfg(test)]
 mod tests;
 
@@ -62,7 +63,9 @@ pub struct Maintainer {
     needs_expiry: bool,
     /// A background write has started, and no step has received its result.
     is_writing: bool,
-    /// The same, for a read-ahead.
+    /// The outcome of a background write that a spill has completed, until a step reports it.
+    completed_by_spill: Option<BackgroundWriteOutcome>,
+    /// A read-ahead has started, and no step has received its result.
     is_reading: bool,
     /// The swap after a checkpoint is in progress.
     is_swapping: bool,
@@ -95,6 +98,7 @@ impl Maintainer {
             expired_at: now,
             needs_expiry: true,
             is_writing: false,
+            completed_by_spill: None,
             is_reading: false,
             is_swapping: false,
             has_memory_to_release: false,
@@ -260,6 +264,7 @@ impl Maintainer {
         }
         let now = clock();
         self.expire_verifications_if_due(store, now);
+        output.taken = self.completed_by_spill.take();
         if let Some(written) = written {
             output.taken = Some(self.complete_write(store, written, now)?);
         }

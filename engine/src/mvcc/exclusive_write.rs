@@ -74,7 +74,7 @@ impl Store {
     pub fn spill(&mut self) -> Result<(), Error> {
         self.assert_no_partial_write();
         self.close_tail_or_poison()?;
-        self.tree.spill()
+        self.tree.spill(&mut |_| ())
     }
 
     /// Starts an early write of all closed extents that are in memory. `None` if there are none. Until
@@ -93,7 +93,7 @@ impl Store {
         self.end_extents(done)
     }
 
-    fn close_tail_or_poison(&mut self) -> Result<(), Error> {
+    pub(super) fn close_tail_or_poison(&mut self) -> Result<(), Error> {
         // The extent's records may be missing from the tree after an error.
         self.close_tail().inspect_err(|_| self.tree.poison())
     }

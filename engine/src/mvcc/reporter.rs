@@ -9,10 +9,15 @@ use super::{Change, ChangeKind, DeferredChanges, Observer, Reader, Store, StoreE
 /// The list for the next batch gets the capacity that the last batch needed, up to this many changes.
 const MAX_PREALLOCATED_CHANGES: usize = 1024;
 
+/// The memory of a deferred change once its event is built, without the event's record.
+const CHANGE_BYTES: usize = size_of::<ChangeSummary>() + size_of::<Change>();
+
 #[derive(Default)]
 pub(super) struct Reporter {
     /// The changes since [`Store::take_changes`], if they are deferred.
     deferred: Option<Vec<ChangeSummary>>,
+    /// A spill has dropped some of them.
+    is_incomplete: bool,
     observer: Option<Observer>,
 }
 
@@ -23,6 +28,18 @@ impl Reporter {
 
     pub(super) fn has_observer(&self) -> bool {
         self.observer.is_some()
+    }
+
+    #[inline]
+    pub(super) fn deferred_bytes(&self) -> usize {
+        self.deferred.as_ref().map_or(0, Vec::len) * CHANGE_BYTES
+    }
+
+    pub(super) fn drop_deferred(&mut self) {
+        if let Some(deferred) = &mut self.deferred {
+            *deferred = Vec::new();
+            self.is_incomplete = true;
+        }
     }
 
     #[inline]
@@ -81,6 +98,7 @@ impl Reporter {
     }
 
     fn take_deferred(&mut self) -> Option<Vec<ChangeSummary>> {
+        assert!(!self.is_incomplete, "an owner that spills calls `discard_incomplete_changes` first");
         let deferred = self.deferred.as_mut()?;
         if deferred.is_empty() {
             return None;
@@ -106,6 +124,15 @@ impl Store {
     #[doc(hidden)]
     pub fn defer_changes(&mut self) {
         self.reporter.deferred.get_or_insert_default();
+    }
+
+    /// Whether a spill has dropped deferred changes. If so, this drops the others, and all must be read from the history.
+    #[doc(hidden)]
+    pub fn discard_incomplete_changes(&mut self) -> bool {
+        if self.reporter.is_incomplete {
+            self.reporter.drop_deferred();
+        }
+        std::mem::take(&mut self.reporter.is_incomplete)
     }
 
     /// The changes since the last call. They must be published, and no slice of a compaction may have dropped them.

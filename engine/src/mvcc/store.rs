@@ -85,6 +85,8 @@ pub struct Store {
     pub(super) writes: WriteState,
     /// The write that lasts for several calls, if one is open.
     pub(super) exclusive: Option<ExclusiveWrite>,
+    /// An ordinary write has spilled since the last publish.
+    pub(super) has_spills: bool,
     pub(super) appender: Appender,
     pub(super) reporter: Reporter,
     pub(super) publisher: Publisher,
@@ -133,6 +135,7 @@ impl Store {
             state,
             writes: WriteState::default(),
             exclusive: None,
+            has_spills: false,
             appender: Appender::default(),
             reporter: Reporter::default(),
             publisher,
@@ -207,6 +210,9 @@ impl Store {
         fault!(Mutant::IndexStoredLate, let state = State { applied: self.durable_applied(), ..state });
         self.tree.set_meta(state.encode());
         self.publisher.publish(&mut self.tree, &self.state);
+        if self.has_spills {
+            self.end_spills();
+        }
     }
 
     /// Sets a key of a system bucket.

@@ -1,8 +1,9 @@
-//! Exclusive writes against a model, beside views that outlive their commits and aborts.
+//! Exclusive writes and the spills of logged writes against a model, beside views that outlive them.
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 use std::sync::Arc;
+use std::time::Instant;
 
 use fake_disk::{Disk, Image};
 use mutants::ExclusiveFault;
@@ -11,7 +12,10 @@ use rand_chacha::ChaCha8Rng;
 use test_size::sized;
 
 use super::memory_file;
-use crate::{Applied, Compression, Error, KeyRange, Options, Store, View, Write};
+use crate::{
+    Applied, BackgroundWrite, CheckpointPolicy, Compression, Error, KeyRange, Maintainer, Options,
+    SortedLeaseKeys, Store, View, Write,
+};
 
 /// The value and the lease of each key.
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
@@ -138,6 +142,42 @@ impl Script {
         self.check_file();
     }
 
+    /// An ordinary write with spills, which begins while a background write is in progress.
+    fn write_with_spills(&mut self) {
+        self.store.publish();
+        let mut background = if self.rng.random_bool(0.5) {
+            self.store.begin_checkpoint().map(|checkpoint| BackgroundWrite::Checkpoint(Box::new(checkpoint)))
+        } else {
+            self.store.begin_extents(1 << 20).map(BackgroundWrite::Extents)
+        };
+        let before = self.model.clone();
+        let reader = self.store.reader();
+        let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, Instant::now());
+        let mut write = self.store.begin();
+        for _ in 0..self.rng.random_range(1..400) {
+            change(&mut self.rng, &mut write, &mut self.model).unwrap();
+            if self.rng.random_bool(0.04) {
+                let written = background.take().map(|background| background.run(&mut |_| ()));
+                let is_full = self.rng.random_bool(0.2);
+                self.disk.configure(|disk| disk.full = is_full);
+                unless_full(maintainer.spill(&mut write, written, Instant::now(), &mut |_| ()));
+                self.disk.configure(|disk| disk.full = false);
+            }
+        }
+        write.finish().unwrap();
+        let old = reader.view();
+        assert_equal(&old, &before);
+        assert_eq!(crate::check(&Disk::new(self.disk.durable_image()).database()).unwrap().findings, []);
+
+        self.store.publish();
+        self.store.discard_incomplete_changes();
+        drop(self.store.take_changes());
+        let written = background.map(|background| background.run(&mut |_| ()));
+        maintainer.finish(&mut self.store, written, Instant::now()).unwrap();
+        self.hold(old, &before);
+        assert_equal(&reader.view(), &self.model);
+    }
+
     /// What a power cut leaves has the model's keys, and lists each page either as used or as free.
     fn check_file(&self) {
         let disk = Disk::new(self.disk.durable_image());
@@ -188,6 +228,41 @@ fn run_script(seed: u64) {
 fn commits_and_aborts_match_the_model_and_leak_no_page() {
     for seed in test_size::seeds(0..sized(6, 60)) {
         run_script(seed);
+    }
+}
+
+#[test]
+fn spills_of_logged_writes_match_the_model_and_leak_no_page() {
+    for seed in test_size::seeds(0..sized(6, 60)) {
+        let mut script = Script::new(seed);
+        for _ in 0..8 {
+            script.write_ordinarily();
+            script.write_with_spills();
+        }
+        script.finish();
+    }
+}
+
+#[test]
+fn the_keys_of_a_lease_are_read_in_order_while_they_are_deleted() {
+    // The long keys are absent, sorted in memory, or found by a scan of several pieces.
+    for long_keys in [0, 5, 150] {
+        let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+        let mut write = store.begin();
+        for number in 0..900_usize {
+            let padding = if number % 3 == 0 && number / 3 < long_keys { 2000 } else { 300 };
+            let key = format!("{:03}{}", number * 7 % 900, "k".repeat(padding));
+            write.put(key.as_bytes(), b"", 1).unwrap();
+            write.put(format!("{key}+").as_bytes(), b"", 2).unwrap();
+        }
+        let expected = write.view_current().lease_keys(1).unwrap();
+        let mut keys = SortedLeaseKeys::new(write.view_current(), 1).unwrap();
+        let mut found = Vec::new();
+        while let Some(key) = keys.try_next(write.view_current()).unwrap() {
+            assert!(write.delete(&key).unwrap());
+            found.push(key);
+        }
+        assert!(found.len() == 900 && found == expected, "{long_keys} long keys");
     }
 }
 

@@ -8,14 +8,17 @@
 //! All of this runs on the writer's thread. Only large values can be spilled by another thread, as an early write
 //! (`early_values`). No other background write may start in between.
 //!
+//! A write that a log contains spills in the same way (`mvcc::logged_spills`). It is never aborted, so it needs no
+//! checkpoint at its beginning, and the next ordinary checkpoint stores it.
+//!
 //! # Crash safety
 //!
-//! The first durable reference to a spilled page is the meta page of the commit, which follows a sync. Until then the
-//! free map on disk lists the page as free, and a crash opens the state from before the write.
+//! The first durable reference to a spilled page is the meta page of the next checkpoint, which follows a sync. Until
+//! then the free map on disk lists the page as free, and a crash opens the state from before the write.
 
 use super::early_values::EarlyWrite;
 use super::meta::Meta;
-use super::page_writer::{PageWriter, Placement, WriteContext};
+use super::page_writer::{PaceFn, PageWriter, Placement, WriteContext};
 use super::{CheckpointDone, used_and_free};
 use crate::btree::Tree;
 use crate::btree::page::{PageRef, Roots, RunRef};
@@ -34,12 +37,25 @@ struct Spilled {
 impl Tree {
     pub(crate) fn begin_exclusive(&mut self) {
         assert!(self.is_checkpointed(), "an exclusive write begins at a checkpoint");
+        assert_eq!(self.pages.dirty(), 0, "a checkpoint leaves no dirty page");
         self.pages.begin_exclusive();
+    }
+
+    /// Allows spills of changes that cannot be aborted. No background write may run until [`Tree::end_spills`].
+    pub(crate) fn begin_spills(&mut self) {
+        assert!(!self.has_background_write(), "a spill needs the freelist");
+        self.pages.begin_exclusive();
+    }
+
+    /// Call it right after a publish. The next checkpoint frees the pages that the changes have replaced.
+    pub(crate) fn end_spills(&mut self) {
+        assert!(self.is_published(), "the newest view contains no replaced page");
+        self.pages.end_exclusive_without_checkpoint();
     }
 
     /// Writes all dirty pages to the file, and frees their memory. No value may be open. If the file cannot hold them
     /// besides its reserve, this fails without an effect. Any other error poisons the tree.
-    pub(crate) fn spill(&mut self) -> Result<(), Error> {
+    pub(crate) fn spill(&mut self, pace: PaceFn<'_>) -> Result<(), Error> {
         assert!(self.open.is_none(), "the open value is closed before a spill");
         self.check_usable()?;
         // The pages that earlier spills have replaced are reused.
@@ -50,7 +66,7 @@ impl Tree {
         let freelist = self.checkpoints.begin_write(freelist);
         // The last checkpoint's generation suffices, because no older view refers to these pages.
         let context = WriteContext::new(self, freelist, self.generation());
-        let spilled = self.pager.run_write(|| self.write_dirty_pages(context, needed));
+        let spilled = self.pager.run_write(|| self.write_dirty_pages(context, needed, pace));
         let Spilled { roots, placements, freelist } = spilled.inspect_err(|_| self.take_back_borrowed())?;
         self.pages.take_back_freelist(freelist);
         self.checkpoints.end_write();
@@ -75,9 +91,13 @@ impl Tree {
         Some(write)
     }
 
-    fn write_dirty_pages(&self, mut context: WriteContext, needed: NeededPages) -> Result<Spilled, Error> {
-        let mut without_pauses = |_| ();
-        let mut writer = context.page_writer(&self.pager, &mut without_pauses)?;
+    fn write_dirty_pages(
+        &self,
+        mut context: WriteContext,
+        needed: NeededPages,
+        pace: PaceFn<'_>,
+    ) -> Result<Spilled, Error> {
+        let mut writer = context.page_writer(&self.pager, pace)?;
         needed.provide(&mut writer, &self.pager.growth)?;
         let roots =
             write_roots(&mut writer, self.working.roots()).inspect_err(|_| writer.free_allocated())?;

@@ -139,6 +139,20 @@ impl Maintainer {
         written: Result<BackgroundWriteDone, Error>,
         now: Instant,
     ) -> Result<BackgroundWriteOutcome, Error> {
+        let outcome = self.complete_write_unpublished(store, written, now)?;
+        if matches!(outcome, BackgroundWriteOutcome::Extents) {
+            // The published view still pins the memory of the written extents.
+            store.publish();
+        }
+        Ok(outcome)
+    }
+
+    pub(super) fn complete_write_unpublished(
+        &mut self,
+        store: &mut Store,
+        written: Result<BackgroundWriteDone, Error>,
+        now: Instant,
+    ) -> Result<BackgroundWriteOutcome, Error> {
         self.is_writing = false;
         // This is set if the write only grew the file.
         let state_before_growth = self.growth.end();
@@ -152,8 +166,6 @@ impl Maintainer {
             }
             Ok(BackgroundWriteDone::Extents(done)) => {
                 store.end_extents(done)?;
-                // The published view still pins the memory of the written extents.
-                store.publish();
                 // The disk was full, so a checkpoint that found no space may fit now.
                 if state_before_growth.is_some_and(|before| !before.can_grow()) {
                     self.schedule.retry_now(now);

@@ -144,9 +144,14 @@ impl Maintainer {
 
     /// Runs one slice of the swap. Returns whether more remains.
     pub(super) fn swap(&mut self, store: &mut Store) -> Result<bool, Error> {
-        let more = store.swap_slice(self.slices.size(SliceKind::Swap))?;
+        let more = self.swap_unpublished(store)?;
         // The published view still pins the memory of the written pages.
         store.publish();
+        Ok(more)
+    }
+
+    pub(super) fn swap_unpublished(&mut self, store: &mut Store) -> Result<bool, Error> {
+        let more = store.swap_slice(self.slices.size(SliceKind::Swap))?;
         if !more {
             self.is_swapping = false;
             self.has_memory_to_release = true;

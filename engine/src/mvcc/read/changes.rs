@@ -48,8 +48,13 @@ pub struct Changes<'v> {
 impl<'v> Contents<'v> {
     /// Every change whose main revision is at least `from`, which must not be below the compact revision.
     pub fn changes(&self, from: i64) -> Changes<'v> {
-        let records = self.records(Revision::new(from.max(0), 0));
-        Changes { contents: *self, records, linked_extent: None, done: false }
+        self.changes_from(Revision::new(from.max(0), 0))
+    }
+
+    /// Like [`Contents::changes`], from any change within a revision.
+    #[doc(hidden)]
+    pub fn changes_from(&self, from: Revision) -> Changes<'v> {
+        Changes { contents: *self, records: self.records(from), linked_extent: None, done: false }
     }
 }
 

@@ -10,7 +10,7 @@ pub(super) mod key_range;
 pub(super) mod key_sizes;
 pub(super) mod key_state;
 pub(super) mod key_values;
-mod lease_keys;
+pub(super) mod lease_keys;
 pub(super) mod live_sizes;
 mod newest;
 pub(super) mod prefetch;

@@ -127,6 +127,12 @@ impl FilePages {
         self.await_checkpoint(garbage);
     }
 
+    /// Retires pages that the newest view does not contain. `garbage` describes the same pages.
+    pub(super) fn retire_published(&mut self, range: PageRange, garbage: Garbage) {
+        self.add_pending_free(range);
+        self.await_checkpoint(garbage);
+    }
+
     /// Retires pages that the checkpoint of `epoch` has written but no view will refer to. The next checkpoint frees
     /// them.
     pub(in crate::btree) fn retire_unreferenced(&mut self, range: PageRange, epoch: u64) {

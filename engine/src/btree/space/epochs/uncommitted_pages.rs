@@ -6,7 +6,7 @@
 //! | has spilled | is retired | stays in use | is retired |
 //!
 //! No checkpoint contains a spilled page, so a retired one waits only for views. Both kinds are kept in bitmaps,
-//! because a write may touch every page of the file.
+//! because a write may touch every page of the file. The spills of a logged write use the same bitmaps.
 
 use mutants::fault;
 
@@ -80,7 +80,6 @@ impl PagesByBirth {
 impl Epochs {
     pub(in crate::btree) fn begin_exclusive(&mut self) {
         assert!(self.exclusive.is_none(), "one exclusive write is open at a time");
-        assert_eq!(self.dirty, 0, "an exclusive write begins at a checkpoint");
         self.exclusive = Some(Box::default());
     }
 
@@ -138,6 +137,16 @@ impl Epochs {
         for (range, birth) in pages.replaced.runs() {
             let first = Location::File(range.first);
             self.file.supersede(range, Garbage { first, pages: range.pages, birth, retired });
+        }
+    }
+
+    /// Like [`Epochs::commit_exclusive`], if no checkpoint has the newest view yet. The replaced pages wait for one.
+    pub(in crate::btree) fn end_exclusive_without_checkpoint(&mut self) {
+        let pages = self.exclusive.take().expect("an exclusive write is open");
+        let retired = self.views.newest().epoch;
+        for (range, birth) in pages.replaced.runs() {
+            let first = Location::File(range.first);
+            self.file.retire_published(range, Garbage { first, pages: range.pages, birth, retired });
         }
     }
 
