@@ -5,7 +5,7 @@ use std::task::Poll;
 
 use api::etcdserverpb::WatchResponse;
 use bytes::Bytes;
-use engine::{ChangeKind, Contents, View};
+use engine::{ChangeKind, Contents, Revision, View};
 use front::grpc::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
 use mutants::fault;
 
@@ -13,6 +13,7 @@ use super::candidates::{Candidates, StreamIndex};
 use super::events::StoredEvent;
 use super::fetch::HistoryFetch;
 use super::hub::Hub;
+use super::large_revision::{self, LargeRevision};
 use super::response::{self, send_events};
 use super::stream_state::StreamState;
 use super::watcher::Watcher;
@@ -21,9 +22,9 @@ use state::watch_index::Index;
 /// The records read in one slice: about a millisecond.
 const SLICE_RECORDS: usize = 4096;
 /// The comparisons of a record with a watcher in one slice.
-const SLICE_COMPARISONS: usize = 64 * SLICE_RECORDS;
+pub(super) const SLICE_COMPARISONS: usize = 64 * SLICE_RECORDS;
 /// The bytes collected for one watcher in one slice.
-const SLICE_BYTES: usize = 512 * 1024;
+pub(super) const SLICE_BYTES: usize = 512 * 1024;
 /// The bytes for all watchers in one slice. A revision is never split, so a large one serves only some of the watchers.
 const SLICE_TOTAL_BYTES: usize = 4 << 20;
 /// Revisions in one response, as in etcd.
@@ -40,6 +41,8 @@ struct Selection<'v> {
     bytes: usize,
     /// The last revision that was read.
     reached: i64,
+    /// Set in place of the other fields if the next revision is left to `large_revision`.
+    large_revision: Option<i64>,
 }
 
 struct Receiver {
@@ -79,6 +82,10 @@ pub(super) fn slice(
     else {
         return Ok(());
     };
+    if let Some(revision) = selection.large_revision {
+        stream.large_revision = Some(Box::new(LargeRevision::new(hub, stream, revision)));
+        return Ok(());
+    }
     // The watchers may have changed during the wait.
     let mut reservation = earlier.and_then(|(granted, bytes)| (selection.bytes <= bytes).then_some(granted));
     if reservation.is_none() && selection.bytes >= LARGE_RESPONSE_BYTES {
@@ -139,7 +146,7 @@ fn select_or_fetch<'v>(
 ) -> Result<Option<Selection<'v>>, engine::Error> {
     let watchers = || stream.unsynced_watchers().map(|(_, watcher)| watcher);
     let from = watchers().map(|watcher| watcher.next).min().unwrap_or(i64::MAX);
-    let fetched = stream.fetch.as_ref().and_then(|fetch| Some(fetch.from..=fetch.until()?));
+    let fetched = stream.fetch.as_ref().and_then(|fetch| Some(fetch.from.main..=fetch.until()?));
     let fetched = fetched.filter(|fetched| fetched.contains(&from));
     let until = fetched.as_ref().map_or(i64::MAX, |fetched| *fetched.end());
     let select = |view| select(view, stream, index, &hub.budget, until);
@@ -147,6 +154,7 @@ fn select_or_fetch<'v>(
     let is_first = fetched.is_some_and(|fetched| *fetched.start() == from);
     let selection = if is_first { Some(select(view)) } else { view.if_cached(select).ok() };
     if selection.is_none() {
+        let from = Revision::new(from, 0);
         stream.fetch = Some(HistoryFetch::start(&hub.fetch, &hub.reader, &stream.waker, from, watchers()));
     }
     selection.transpose()
@@ -167,8 +175,9 @@ fn select<'v>(
         stream.unsynced_watchers().filter(is_behind).map(receiver).collect();
     // The watchers at the end are the first to be left out, so those that are furthest behind always advance.
     behind.sort_by_key(|(_, watcher)| watcher.next);
+    let reached = view.revision();
     let mut selection =
-        Selection { events: Vec::new(), receivers: Vec::new(), bytes: 0, reached: view.revision() };
+        Selection { events: Vec::new(), receivers: Vec::new(), bytes: 0, reached, large_revision: None };
     let Some(from) = behind.first().map(|(_, watcher)| watcher.next) else { return Ok(selection) };
     let max_bytes = max_slice_bytes(budget);
     let mut candidates = Candidates::new(index, behind.iter().map(|(receiver, _)| receiver.watch_id));
@@ -188,6 +197,10 @@ fn select<'v>(
             (previous, previous_events, previous_bytes) = (last, behind[0].0.events.len(), behind[0].0.bytes);
             last = change.revision.main;
             revisions += 1;
+        }
+        if change.revision.sub >= large_revision::MAX_RECORDS {
+            selection.large_revision = Some(last);
+            break;
         }
         records += 1;
         // The event's indexes without and with the previous key-value.
@@ -226,8 +239,14 @@ fn select<'v>(
             break;
         }
         if selection.bytes > budget.overdraft_limit() {
+            // Fragments need not be in memory together.
+            selection.large_revision = behind[0].1.fragment.then_some(last);
             break;
         }
+    }
+    if selection.large_revision.is_some() && revisions > 1 {
+        // The revisions before it get a slice of their own.
+        return select(view, stream, index, budget, previous);
     }
     selection.receivers = behind.into_iter().map(|(receiver, _)| receiver).collect();
     selection.receivers.sort_by_key(|receiver| receiver.watch_id);
@@ -285,17 +304,27 @@ fn cancel_compacted(
     );
     let lost = stream.unsynced_watchers().filter(|(_, watcher)| watcher.next < compacted);
     let lost: Vec<i64> = lost.map(|(id, _)| id).collect();
-    for watch_id in &lost {
-        stream.compacted.insert(*watch_id);
-        let header = Some((hub.header)(0));
-        let reply =
-            WatchResponse { header, watch_id: *watch_id, compact_revision: compacted, ..Default::default() };
-        cancel(hub, stream, index, reply, out);
+    for watch_id in lost {
+        cancel_as_compacted(hub, compacted, watch_id, stream, index, out);
     }
 }
 
+pub(super) fn cancel_as_compacted(
+    hub: &Hub,
+    compacted: i64,
+    watch_id: i64,
+    stream: &mut StreamState,
+    index: &mut Index<(u64, i64)>,
+    out: &mut StreamOut<'_>,
+) {
+    stream.compacted.insert(watch_id);
+    let header = Some((hub.header)(0));
+    let reply = WatchResponse { header, watch_id, compact_revision: compacted, ..Default::default() };
+    cancel(hub, stream, index, reply, out);
+}
+
 /// Removes the unsynced watcher that `reply` names, and tells the client.
-fn cancel(
+pub(super) fn cancel(
     hub: &Hub,
     stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,

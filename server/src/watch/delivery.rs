@@ -25,6 +25,7 @@ pub(super) fn deliver(
         return Ok(());
     }
     let (view, mut events, mut sent) = (OnceCell::new(), Vec::new(), 0);
+    let is_between_fragments = stream.is_between_fragments();
     for delivery in stream.deliveries.drain(..) {
         let Delivery { watch_id, revision, .. } = delivery;
         let batch = &*stream.batches[delivery.batch];
@@ -33,7 +34,8 @@ pub(super) fn deliver(
             continue;
         }
         let small = delivery.only_event().and_then(|at| batch.small_change(at, watcher));
-        let can_send = out.ready()
+        let can_send = !is_between_fragments
+            && out.ready()
             && (small.is_some()
                 || encode_events(hub, (batch, &delivery), watcher, &view, &mut events, out.buffer())?);
         if !can_send {

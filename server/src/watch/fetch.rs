@@ -3,21 +3,22 @@
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 
-use engine::{KeyRange, View};
+use engine::{KeyRange, Revision, View};
 use front::grpc::StreamWaker;
 use state::watch_index::Index;
 
 use super::events::StoredEvent;
+use super::large_revision;
 use super::watcher::Watcher;
 use crate::fetch::FetchThreads;
 
-/// A fetch ends with the revision that reaches one of these.
+/// A fetch ends with the revision that reaches one of these, or after one slice of a large revision.
 const MAX_RECORDS: usize = 4096;
 const MAX_BYTES: usize = 2 << 20;
 const MAX_PREVIOUS_VALUES: usize = 128;
 
 pub(super) struct HistoryFetch {
-    pub(super) from: i64,
+    pub(super) from: Revision,
     until: Arc<OnceLock<i64>>,
 }
 
@@ -27,7 +28,7 @@ impl HistoryFetch {
         threads: &FetchThreads,
         reader: &engine::Reader,
         waker: &StreamWaker,
-        from: i64,
+        from: Revision,
         watchers: impl Iterator<Item = &'w Watcher>,
     ) -> HistoryFetch {
         let with_previous: Vec<_> =
@@ -50,14 +51,16 @@ impl HistoryFetch {
     }
 }
 
-fn load(view: &View, from: i64, with_previous: &[KeyRange]) -> Result<i64, engine::Error> {
+fn load(view: &View, from: Revision, with_previous: &[KeyRange]) -> Result<i64, engine::Error> {
     let mut index = Index::default();
     with_previous.iter().for_each(|range| index.insert(range, ()));
-    let mut changes = view.changes(from.max(view.compact_revision()));
-    let (mut records, mut bytes, mut until, mut replacing) = (0, 0, from, Vec::new());
+    let mut changes = view.contents().changes_from(from.max(Revision::new(view.compact_revision(), 0)));
+    let (mut records, mut bytes, mut until, mut replacing) = (0, 0, from.main, Vec::new());
     while let Some(change) = changes.try_next()? {
         let is_full = records >= MAX_RECORDS || bytes >= MAX_BYTES || replacing.len() >= MAX_PREVIOUS_VALUES;
-        if is_full && change.revision.main > until {
+        let first_sub = if change.revision.main == from.main { from.sub } else { 0 };
+        let is_past_slice = change.revision.sub - first_sub > large_revision::MAX_RECORDS;
+        if is_past_slice || (is_full && change.revision.main > until) {
             break;
         }
         until = change.revision.main;

@@ -128,8 +128,8 @@ impl Hub {
         work(&self.router)
     }
 
-    /// A snapshot at `revision` has replaced the state, so watchers read their missing events from its history. The
-    /// apply thread calls this in order with the batches.
+    /// A snapshot or a very large batch has advanced the store to `revision`, so watchers read their missing events from
+    /// its history. The apply thread calls this in order with the batches.
     pub fn installed(&self, revision: i64) {
         self.routing(|router| router.installed(revision));
     }

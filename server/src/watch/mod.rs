@@ -26,6 +26,8 @@
 //!
 //! The same happens if a previous value is not in the page cache. `catch_up` then waits for `fetch`.
 //!
+//! A revision may have millions of events. Apply does not post those, and `large_revision` reads them in slices.
+//!
 //! Except for `moves`, only a loop's thread uses its watchers. A batch is posted only to loops that may watch one of
 //! its keys (`router`). Each of them holds one reference to it, and encodes an event once for all its watchers, so
 //! loops write nothing that they share for an event or a delivery.
@@ -38,8 +40,9 @@
 //! unsynced to synced safe: the watcher has read history up to some view's revision, and posts up to that revision are
 //! below its cursor.
 //!
-//! When a snapshot replaces the state, no batch contains its changes. The loops are notified in order with the batches.
-//! Every watcher whose cursor, or whose loop's last seen revision, is below the new revision becomes unsynced.
+//! When a snapshot replaces the state, or a batch is too large to post, no batch contains the changes. The loops are
+//! notified in order with the batches. Every watcher whose cursor, or whose loop's last seen revision, is below the new
+//! revision becomes unsynced.
 //!
 //! # Why progress notifications are monotonic
 //!
@@ -56,6 +59,9 @@ mod events;
 mod fetch;
 mod filter;
 mod hub;
+mod large_revision;
+#[cfg(test)]
+mod large_revision_tests;
 mod moves;
 mod progress;
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl Progress {
         // A watcher that became unsynced after the request must catch up first.
         let requested_at = stream.progress_requested_at.filter(|at| stream.is_synced_at(*at));
         let ticks = self.next_tick.is_some_and(|at| at <= out.now());
-        if requested_at.is_none() && !ticks {
+        if (requested_at.is_none() && !ticks) || stream.is_between_fragments() {
             return None;
         }
         *seen = hub.router.advance(stream.loop_id, *seen);

@@ -43,6 +43,18 @@ pub(super) fn with_event(
     begin(header, watch_id, buffer).finish_with(event)
 }
 
+/// A response with encoded events, which it shares. `has_more` makes it a fragment that is not the last.
+pub(super) fn fragment(
+    header: &ResponseHeader,
+    watch_id: i64,
+    events: Bytes,
+    has_more: bool,
+    buffer: &mut BytesMut,
+) -> Frame {
+    let head = WatchResponse { header: Some(*header), watch_id, ..WatchResponse::default() };
+    encode_fragment(&head, has_more, &[events], buffer)
+}
+
 /// The usual response. A small event is cheaper to encode for each watcher than to share.
 pub(super) fn with_change(
     header: &ResponseHeader,

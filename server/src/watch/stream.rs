@@ -17,8 +17,9 @@ use super::catch_up;
 use super::client::WatchClient;
 use super::delivery::deliver;
 use super::hub::{Hub, LoopState};
+use super::large_revision;
 use super::progress::Progress;
-use super::response::{self, NO_WATCHER};
+use super::response::NO_WATCHER;
 use super::watcher::Watcher;
 use crate::limits::MAX_WATCHERS;
 
@@ -101,7 +102,7 @@ impl WatchStream {
             cancel_reason: reason,
             ..WatchResponse::default()
         };
-        self.reply(&reply, out);
+        self.reply(reply, out);
     }
 
     /// Cancels every watcher for which `may` fails, with that reason, before it gets further events.
@@ -123,7 +124,7 @@ impl WatchStream {
             let header = Some((hub.header)(hub.reader.view().revision()));
             let canceled =
                 WatchResponse { header, watch_id, canceled: true, cancel_reason, ..WatchResponse::default() };
-            self.reply(&canceled, out);
+            self.reply(canceled, out);
         }
     }
 
@@ -154,7 +155,7 @@ impl WatchStream {
                 reply.cancel_reason = reason.to_owned();
             }
         }
-        self.reply(&reply, out);
+        self.reply(reply, out);
         if request.progress_notify {
             self.progress.start_ticks(out.now());
         }
@@ -207,7 +208,7 @@ impl WatchStream {
         let current = hub.reader.view().revision();
         let header = Some((hub.header)(current));
         let reply = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
-        self.reply(&reply, out);
+        self.reply(reply, out);
     }
 
     fn request_progress(&mut self) {
@@ -242,32 +243,41 @@ impl WatchStream {
             stream.claim = claim;
             behind = true;
         } else if !stream.unsynced.is_empty() {
-            if let Err(error) = catch_up::slice(hub, self.number, stream, index, claim, out) {
+            let sliced = if stream.large_revision.is_some() {
+                large_revision::slice(hub, self.number, stream, index, claim.map(|(claim, _)| claim), out)
+            } else {
+                catch_up::slice(hub, self.number, stream, index, claim, out)
+            };
+            if let Err(error) = sliced {
                 return close_with_error(&error, out);
             }
+            stream.send_held_replies(out);
             behind = !stream.unsynced.is_empty() && stream.claim.is_none() && !stream.is_fetching();
             pending_progress = self.progress.send(hub, stream, seen, out);
         }
+        let is_building = stream.large_revision.as_ref().is_some_and(|large| large.is_building());
         match pending_progress {
             Some(from) => hub.await_revision(self.id, &mut state, self.number, from),
             None => _ = await_progress.remove(&self.number),
         }
         drop(state);
-        if behind && out.ready() {
+        if behind && (is_building || out.ready()) {
             out.wake_at(out.now());
         } else if let Some(at) = self.progress.next_tick().filter(|at| *at > out.now()) {
             out.wake_at(at);
         }
     }
 
-    fn reply(&mut self, reply: &WatchResponse, out: &mut StreamOut<'_>) {
+    fn reply(&mut self, reply: WatchResponse, out: &mut StreamOut<'_>) {
         let named = reply.header.as_ref().map_or(0, |header| header.revision);
-        if let Some(stream) = self.hub.state(self.id).streams.get_mut(&self.number) {
-            stream.sent_revision = stream.sent_revision.max(named);
-        }
-        self.unread_responses = if out.ready() { 0 } else { self.unread_responses + 1 };
-        let frame = response::plain(reply, out.buffer());
-        out.send(frame);
+        let mut state = self.hub.state(self.id);
+        let stream = state.streams.get_mut(&self.number).expect("the stream is registered while it lives");
+        stream.sent_revision = stream.sent_revision.max(named);
+        let is_read = out.ready() && !stream.is_between_fragments();
+        self.unread_responses = if is_read { 0 } else { self.unread_responses + 1 };
+        stream.held_replies.push(reply);
+        stream.send_held_replies(out);
+        drop(state);
         if self.unread_responses > MAX_UNREAD_RESPONSES {
             out.finish(Status::new(Code::ResourceExhausted, "etcdserver: too many unread watch responses"));
         }

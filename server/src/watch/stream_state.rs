@@ -3,8 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use api::etcdserverpb::WatchResponse;
 use engine::ChangeKind;
-use front::grpc::{Claim, StreamWaker};
+use front::grpc::{Claim, StreamOut, StreamWaker};
 use front::loops::LoopId;
 use mutants::fault;
 use state::watch_index::FoldedMultiply;
@@ -12,6 +13,8 @@ use state::watch_index::FoldedMultiply;
 use super::client::WatchClient;
 use super::events::LoopBatch;
 use super::fetch::HistoryFetch;
+use super::large_revision::LargeRevision;
+use super::response;
 use super::watcher::Watcher;
 
 pub(super) struct StreamState {
@@ -38,6 +41,10 @@ pub(super) struct StreamState {
     pub(super) claim: Option<(Claim, usize)>,
     /// The last load of history from the device.
     pub(super) fetch: Option<HistoryFetch>,
+    /// While this is set, it takes the place of the slices of history.
+    pub(super) large_revision: Option<Box<LargeRevision>>,
+    /// The responses to requests that arrived between two fragments.
+    pub(super) held_replies: Vec<WatchResponse>,
 }
 
 /// The events of one revision for one watcher, queued until its stream runs.
@@ -79,11 +86,30 @@ impl StreamState {
             progress_requested_at: None,
             claim: None,
             fetch: None,
+            large_revision: None,
+            held_replies: Vec::new(),
         }
     }
 
     pub(super) fn is_fetching(&self) -> bool {
         self.fetch.as_ref().is_some_and(|fetch| fetch.until().is_none())
+    }
+
+    /// While this is true, the stream must send nothing but the next fragment.
+    #[inline]
+    pub(super) fn is_between_fragments(&self) -> bool {
+        self.large_revision.as_ref().is_some_and(|large| large.is_between_fragments())
+    }
+
+    /// Does nothing between two fragments.
+    pub(super) fn send_held_replies(&mut self, out: &mut StreamOut<'_>) {
+        if self.is_between_fragments() {
+            return;
+        }
+        for reply in std::mem::take(&mut self.held_replies) {
+            let frame = response::plain(&reply, out.buffer());
+            out.send(frame);
+        }
     }
 
     pub(super) fn insert(&mut self, watch_id: i64, watcher: Watcher) {
@@ -102,6 +128,7 @@ impl StreamState {
             self.watchers.shrink_to(2 * self.watchers.len());
         }
         self.unsynced.remove(&watch_id);
+        self.large_revision = self.large_revision.take().and_then(|large| large.without(watch_id));
         self.starts.remove(&(watcher.start, watch_id));
         Some(watcher)
     }

@@ -132,6 +132,13 @@ impl Harness {
         while self.route() {}
     }
 
+    /// Ends a batch that is too large to post.
+    pub(super) fn publish_in_history(&mut self) {
+        self.store.publish();
+        self.batch.clear();
+        self.hub.installed(self.store.revision());
+    }
+
     /// The first half of `publish`: readers see the batch.
     pub(super) fn make_visible(&mut self) {
         self.store.publish();
