@@ -41,6 +41,10 @@ impl MemoryFollower {
         MemoryFollower { keeps_index_dirty: true, ..self }
     }
 
+    pub(crate) fn read_now(&mut self) -> u64 {
+        (self.read)()
+    }
+
     /// The memory, if a reading is due.
     pub(crate) fn poll(&mut self, now: Instant) -> Option<u64> {
         if self.next_read.is_some_and(|due| now < due) {

@@ -17,8 +17,8 @@ pub(crate) trait ChangeSink: Send {
         true
     }
 
-    /// A snapshot has replaced the state, and readers already see it. The changes up to `revision` are in its history,
-    /// and in no batch.
+    /// A snapshot has replaced the state, or a batch was too large for `publish`. Readers already see the result. The
+    /// changes up to `revision` are only in its history.
     fn installed(&self, revision: i64);
 
     /// A permission may have been revoked, so watchers must be authorized again.

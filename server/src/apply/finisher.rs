@@ -23,6 +23,8 @@ const MAX_ARENAS: usize = 64;
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) changes: Option<DeferredChanges>,
+    /// Replaces `changes` after a spill: watchers read the changes up to this revision from the history.
+    pub(super) history_revision: Option<i64>,
     pub(super) permissions_revoked: bool,
     pub(super) executed: Executed,
     pub(super) responses: Vec<(CallId, Response)>,
@@ -70,6 +72,9 @@ impl Finisher {
         fault!(ApplyFault::RespondsBeforeEvents, self.respond(batch, handles));
         if let Some(changes) = batch.changes.take().filter(|_| self.changes.wants_changes()) {
             self.publish(changes, handles);
+        }
+        if let Some(revision) = batch.history_revision.take() {
+            self.changes.installed(revision);
         }
         if std::mem::take(&mut batch.permissions_revoked) {
             self.changes.permissions_changed();

@@ -1,6 +1,7 @@
 //! What raft may ask about proposals and callers while another thread applies entries.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use replication::{Detached, Inspect, Leadership, SpaceEffect};
@@ -17,6 +18,7 @@ pub(super) struct Inspector {
     pub(super) log_writes: Arc<LogWrites>,
     pub(super) prefetcher: Prefetcher,
     pub(super) notifier: Arc<TaskNotifier>,
+    pub(super) apply_steps: Arc<AtomicU64>,
 }
 
 impl Inspect for Inspector {
@@ -48,6 +50,10 @@ impl Detached<Waiter> for Inspector {
 
     fn appended(&self, proposals: &mut dyn Iterator<Item = &Bytes>) {
         self.prefetcher.start(proposals);
+    }
+
+    fn apply_steps(&self) -> u64 {
+        self.apply_steps.load(Ordering::Relaxed)
     }
 
     fn log_write_started(&self, index: u64) {

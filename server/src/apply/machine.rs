@@ -59,13 +59,6 @@ impl Applier {
         maintainer: Maintainer,
         changes: Box<dyn ChangeSink>,
     ) -> Result<Applier, engine::Error> {
-        let log_writes = Arc::new(LogWrites::new(Arc::clone(&handles.clock)));
-        let inspector = Inspector {
-            proposals: ProposalInspector(handles.members.clone()),
-            log_writes: Arc::clone(&log_writes),
-            prefetcher: Prefetcher::new(store.reader(), Arc::clone(&handles.fetch)),
-            notifier: Arc::clone(&handles.notifier),
-        };
         let parts = state::apply::Parts {
             cluster_id: handles.cluster_id,
             member_id: handles.member_id,
@@ -77,8 +70,17 @@ impl Applier {
             maintainer: maintainer.work,
             host: Arc::new(ServerHost(handles.clone())),
         };
+        let mut machine = StateMachine::new(store, parts)?;
+        let log_writes = Arc::new(LogWrites::new(Arc::clone(&handles.clock)));
+        let inspector = Inspector {
+            proposals: ProposalInspector(handles.members.clone()),
+            log_writes: Arc::clone(&log_writes),
+            prefetcher: Prefetcher::new(machine.store().reader(), Arc::clone(&handles.fetch)),
+            notifier: Arc::clone(&handles.notifier),
+            apply_steps: machine.enable_spills(),
+        };
         Ok(Applier {
-            machine: StateMachine::new(store, parts)?,
+            machine,
             batch: Batch::default(),
             finisher: Finisher::new(handles, changes),
             stopwatch: Stopwatch::new(handles, log_writes),
@@ -101,6 +103,11 @@ impl Applier {
         self.machine.maintainer_mut().follow_memory(follower);
     }
 
+    /// A batch that waits for disk space stops the member once `must_stop` returns true.
+    pub(crate) fn end_waits_when(&mut self, must_stop: state::apply::MustStop) {
+        self.machine.end_waits_when(must_stop);
+    }
+
     pub(crate) fn join_on_drop(&mut self) {
         self.machine.maintainer_mut().join_on_drop();
     }
@@ -108,6 +115,11 @@ impl Applier {
     #[cfg(test)]
     pub(crate) fn maintainer_mut(&mut self) -> &mut state::maintenance::Maintainer {
         self.machine.maintainer_mut()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn apply_steps(&self) -> Arc<std::sync::atomic::AtomicU64> {
+        Arc::clone(&self.inspector.apply_steps)
     }
 
     /// The store, for tests and for shutdown.
@@ -150,6 +162,16 @@ impl Applier {
                 self.apply_general(at, proposal.clone(), waiter.copied(), started);
             }
             Err(error) => self.fail_request(ticket, &error),
+        }
+    }
+
+    /// Single puts do not check the memory themselves.
+    #[inline]
+    fn spill_if_due(&mut self) {
+        if !self.failed.get()
+            && let Err(error) = self.machine.spill_if_due()
+        {
+            self.fail(&error);
         }
     }
 
@@ -268,12 +290,14 @@ impl Apply for Applier {
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
         self.apply_one(at, &proposal, waiter.as_ref());
+        self.spill_if_due();
     }
 
     fn apply_proposals(&mut self, entries: &mut [Entry], waiters: &mut [Option<Waiter>]) {
         for (entry, waiter) in entries.iter().zip(waiters) {
             self.apply_one(Position { index: entry.index, term: entry.term }, &entry.data, waiter.as_ref());
         }
+        self.spill_if_due();
     }
 
     fn apply_conf_change(
@@ -354,6 +378,9 @@ impl Apply for Applier {
         let published = self.machine.publish_deferred();
         let Ok((published, changes)) = published.inspect_err(|error| self.fail(error)) else { return };
         self.batch.changes = changes;
+        if self.machine.take_changes_in_history() {
+            self.batch.history_revision = Some(self.store().revision());
+        }
         if published.executed.has_puts() {
             self.handles.quota.note_added();
         }

@@ -29,6 +29,8 @@ mod etcd_entry_tests;
 #[cfg(test)]
 mod finisher_tests;
 #[cfg(test)]
+mod large_write_tests;
+#[cfg(test)]
 mod metrics_tests;
 #[cfg(test)]
 mod nested_txn_tests;

@@ -1,5 +1,6 @@
 //! Assembles a server's member (`member/assembly.rs`) from its files and configuration, and starts its threads.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -45,6 +46,7 @@ pub(super) struct Assembled {
     tasks: BackgroundTasks,
     pub(super) links: PeerLinks,
     transport: RaftTransport,
+    stop_flag: StopFlag,
     driver: Driver<Applier>,
     _watchdog: Option<Watchdog>,
     _peers_file: PeersFileWriter,
@@ -54,6 +56,16 @@ pub(super) struct Assembled {
     audit: Arc<OnceLock<AuditHandle>>,
     /// This start has made the member a cluster of its own.
     is_forced: bool,
+}
+
+/// Set when it is dropped. It ends a wait of the apply stage for disk space, because the driver waits for that stage.
+#[derive(Default)]
+struct StopFlag(Arc<AtomicBool>);
+
+impl Drop for StopFlag {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
 impl Assembled {
@@ -95,6 +107,7 @@ impl Assembled {
         drop(self.warm_up);
         drop(self.tasks);
         drop(self.links);
+        drop(self.stop_flag);
         self.driver.stop()?.checkpoint_before_stop()?;
         Ok(())
     }
@@ -102,6 +115,7 @@ impl Assembled {
 
 /// What starts between the state machine and the member. The fields are in shutdown order.
 struct Raft {
+    stop_flag: StopFlag,
     driver: Driver<Applier>,
     transport: RaftTransport,
     peers_file: PeersFileWriter,
@@ -157,6 +171,10 @@ pub(super) fn assemble(
             handles.members.allow_outdated_etcd();
         }
         machine.join_on_drop();
+        let stop_flag = StopFlag::default();
+        let is_stopping = Arc::clone(&stop_flag.0);
+        let is_interrupted = hosting.interruption();
+        machine.end_waits_when(Box::new(move || is_stopping.load(Ordering::Relaxed) || is_interrupted()));
         let proposer = Arc::<OnceLock<_>>::default();
         machine.follow_memory(super::memory_limit::follower(
             config,
@@ -219,7 +237,7 @@ pub(super) fn assemble(
         transport.connect(driver.peers().clone(), handles.reader.clone());
         let raft = RaftHandles::of(&driver, log_watch.clone());
         force::finish(config, &data_dir, retired.as_deref())?;
-        Ok((Raft { driver, transport, peers_file }, raft))
+        Ok((Raft { stop_flag, driver, transport, peers_file }, raft))
     };
     let warm_up = WarmUpThread::start(store.reader());
     let options = member_options(config, scrub, &data_dir)?;
@@ -265,6 +283,7 @@ pub(super) fn assemble(
             tasks,
             links,
             transport: raft.transport,
+            stop_flag: raft.stop_flag,
             driver: raft.driver,
             _watchdog: watchdog,
             _peers_file: raft.peers_file,

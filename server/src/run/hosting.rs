@@ -86,6 +86,12 @@ impl Hosting {
         self.embedded().and_then(|state| state.must_stop.get()).map_or(Ok(()), |()| Err(Interrupted))
     }
 
+    /// Returns a function that tells whether [`Hosting::check`] fails. It keeps none of the member's resources.
+    pub(super) fn interruption(&self) -> impl Fn() -> bool + Send + use<> {
+        let state = self.embedded().map(Arc::downgrade).unwrap_or_default();
+        move || state.upgrade().is_some_and(|state| state.must_stop.get().is_some())
+    }
+
     pub(super) fn on_removed(&self) {
         self.embedded().inspect(|state| state.request_stop());
     }

@@ -7,8 +7,8 @@
 //!
 //! All of this assumes that the stored state has only committed entries. A crash during a start is harmless:
 //!
-//! - The replay changes only memory, so the next start repeats it. A log that is too long for that is verified before
-//!   the state is stored (`long_log.rs`).
+//! - The replay changes only memory and free pages, so the next start repeats it. A log that is too long for that is
+//!   verified before the state is stored (`long_log.rs`).
 //! - A log that was created but never written is bootstrapped again.
 //! - A marker stays until the state and the log agree, so the next start completes the installation of a snapshot.
 

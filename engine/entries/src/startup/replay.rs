@@ -1,8 +1,8 @@
 //! Applies entries while the log is still being read.
 //!
 //! An entry is applied once a commit index in the log covers it, because it can no longer be replaced. Replay changes
-//! only memory and never calls `run_maintenance`, so a log that is later rejected leaves the stored state and the
-//! entries untouched.
+//! only memory, and free pages of the database for a very large entry. It never calls `run_maintenance`, so a log that
+//! is later rejected leaves the stored state and the entries untouched.
 //!
 //! The replay stops at the first membership change, or when the state's memory is full. The later entries and the
 //! uncommitted ones stay in the `Log`, and are applied by `sole_member.rs` or by the raft driver.

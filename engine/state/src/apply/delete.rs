@@ -3,7 +3,10 @@
 use api::etcdserverpb::{DeleteRangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::{Item, KeyRange, Write};
+use grpc::Status;
 
+use super::Host;
+use super::spills::Spiller;
 use crate::kv::{Failure, append_record, max_message_bytes};
 use crate::metrics::Operations;
 use crate::wire;
@@ -18,21 +21,25 @@ const MAX_PIECE_KEYS: usize = 1024;
 const MAX_PIECE_BYTES: usize = 256 << 10;
 
 /// The field `prev_kvs` of the response.
-#[derive(Default)]
 struct Previous {
     records: BytesMut,
+    /// A larger response cannot be sent, so it needs no further values.
+    max_bytes: usize,
     /// For a value that is stored compressed.
     buffer: Vec<u8>,
 }
 
-/// Deletes, and appends the `DeleteRangeResponse`.
+/// Deletes, and appends the `DeleteRangeResponse`. Returns the status that replaces it if its previous values exceed the
+/// host's limit, which they do only if they have grown since the proposal.
 pub(super) fn execute(
     write: &mut Write<'_>,
     request: &DeleteRangeRequest,
     header: ResponseHeader,
     counted: &mut Operations,
     out: Option<&mut BytesMut>,
-) -> Result<(), Failure> {
+    host: &dyn Host,
+    spiller: &mut Spiller<'_>,
+) -> Result<Option<Status>, Failure> {
     counted.deletes += 1;
     if request.prev_kv {
         counted.ranges += 1;
@@ -40,13 +47,16 @@ pub(super) fn execute(
 
     // The records wait in `previous`, because the response has them after the revision and the count.
     let wants_previous = request.prev_kv && out.is_some();
-    let mut previous = wants_previous.then(Previous::default);
+    let mut previous = wants_previous.then(|| Previous::new(host));
     let deleted = if request.range_end.is_empty() {
-        delete_key(write, &request.key, previous.as_mut())?
+        delete_key(write, &request.key, previous.as_mut(), spiller)?
     } else {
         let range = KeyRange::from_etcd(request.key.clone(), request.range_end.clone());
-        delete_range(write, range, previous.as_mut())?
+        delete_range(write, range, previous.as_mut(), spiller)?
     };
+    if previous.as_ref().is_some_and(|previous| previous.records.len() > host.response_limit()) {
+        return Ok(Some(host.response_too_large()));
+    }
 
     if let Some(out) = out {
         let header = ResponseHeader { revision: write.current_revision(), ..header };
@@ -56,7 +66,7 @@ pub(super) fn execute(
             out.extend_from_slice(&previous.records);
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Returns the number of deleted keys.
@@ -64,6 +74,7 @@ fn delete_key(
     write: &mut Write<'_>,
     key: &[u8],
     previous: Option<&mut Previous>,
+    spiller: &mut Spiller<'_>,
 ) -> Result<i64, engine::Error> {
     if let Some(previous) = previous
         && let Some(item) = write.view_current().get(key, 0)?
@@ -71,6 +82,7 @@ fn delete_key(
         previous.add(&item)?;
     }
     let existed = write.delete(key)?;
+    spiller.after_change(write)?;
     Ok(i64::from(existed))
 }
 
@@ -79,6 +91,7 @@ fn delete_range(
     write: &mut Write<'_>,
     mut rest: KeyRange,
     mut previous: Option<&mut Previous>,
+    spiller: &mut Spiller<'_>,
 ) -> Result<i64, engine::Error> {
     let mut deleted = 0;
     loop {
@@ -86,6 +99,7 @@ fn delete_range(
         let piece = first_piece(write, &rest, previous.as_deref_mut())?;
         for key in &piece.keys {
             write.delete(key)?;
+            spiller.after_change(write)?;
             deleted += 1;
         }
         match piece.keys.last() {
@@ -109,6 +123,9 @@ fn first_piece(
 ) -> Result<Piece, engine::Error> {
     let mut piece = Piece::default();
     let mut found = write.view_current().range(range, 0);
+    if previous.is_none() {
+        found = found.heads_only();
+    }
     while !piece.is_full()
         && let Some(item) = found.try_next()?
     {
@@ -128,9 +145,13 @@ impl Piece {
 }
 
 impl Previous {
+    fn new(host: &dyn Host) -> Previous {
+        let max_bytes = max_message_bytes().min(host.response_limit());
+        Previous { records: BytesMut::new(), max_bytes, buffer: Vec::new() }
+    }
+
     fn add(&mut self, item: &Item<'_, '_>) -> Result<(), engine::Error> {
-        // A response over the limit cannot be sent, so it needs no further values.
-        if self.records.len() <= max_message_bytes() {
+        if self.records.len() <= self.max_bytes {
             append_record(&mut self.records, PREV_KVS, item.read_record(&mut self.buffer)?);
         }
         Ok(())

@@ -3,13 +3,14 @@
 use api::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantResponse};
 use api::leasepb;
 use bytes::Bytes;
-use engine::{Store, SystemBucket};
+use engine::{SortedLeaseKeys, Store, SystemBucket};
 use prost::Message;
 
 use super::Host;
 use super::errors::decode;
 use super::put::lease_exists;
 use super::response_writer::{ApplyResult, ResponseWriter};
+use super::spills::Spiller;
 use crate::kv::Failure;
 use crate::lease::{CLOCK_KEY, ClockReading, ExactTimes, Grant, Lessor, MAX_TTL_SECONDS};
 use crate::metrics::Operations;
@@ -51,16 +52,18 @@ pub(super) fn revoke(
     lessor: &Lessor,
     id: i64,
     counted: &mut Operations,
+    spiller: &mut Spiller<'_>,
 ) -> Result<(), Failure> {
     if !lease_exists(store.contents(), id)? {
         return Err(grpc::LEASE_NOT_FOUND.into());
     }
 
-    let keys = store.contents().lease_keys(id)?;
+    let mut keys = SortedLeaseKeys::new(store.contents(), id)?;
     let mut write = store.begin();
-    for key in keys {
+    while let Some(key) = keys.try_next(write.view_current())? {
         counted.deletes += 1;
         write.delete(&key)?;
+        spiller.after_change(&mut write)?;
     }
     write.finish()?;
 

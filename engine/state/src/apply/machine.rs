@@ -8,6 +8,7 @@ mod install;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use api::etcdserverpb::{CompactionResponse, PutRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
@@ -22,6 +23,7 @@ use super::errors::{ApplyError, undecodable};
 use super::membership::MembershipApplier;
 use super::response_writer::ApplyResult;
 use super::simple_write::{CheckedWrite, changed_keys};
+use super::spills::{MustStop, Spills};
 use super::{Host, SimpleResponse, divergence, lease};
 use crate::alarm::Alarms;
 use crate::auth::Access;
@@ -105,6 +107,9 @@ pub struct StateMachine {
     /// The operations of the current batch, for the metrics.
     executed: Executed,
     maintainer: Maintainer,
+    spills: Spills,
+    /// The last published batch has spilled, until the caller asks.
+    has_changes_in_history: bool,
     /// Responses are encoded here and then split off, so that several share one allocation.
     response_arena: BytesMut,
     leadership: Leadership,
@@ -146,6 +151,8 @@ impl StateMachine {
             host,
             executed: Executed::default(),
             maintainer,
+            spills: Spills::disabled(),
+            has_changes_in_history: false,
             response_arena: BytesMut::with_capacity(ARENA_CHUNK_BYTES),
             leadership: Leadership::default(),
             had_leader: false,
@@ -157,6 +164,36 @@ impl StateMachine {
     /// Reads and keeps in `file` the values of `--max-learners` with which etcd's entries were applied.
     pub fn open_learner_limits(&mut self, file: PathBuf) -> std::io::Result<()> {
         self.membership.learner_limits.open(file)
+    }
+
+    /// From now on, a batch that outgrows its memory writes to the database. The caller must then use
+    /// [`StateMachine::take_changes_in_history`]. Returns a counter that increases while a long batch makes progress.
+    #[doc(hidden)]
+    pub fn enable_spills(&mut self) -> Arc<AtomicU64> {
+        self.spills.enable(&self.store, &self.maintainer);
+        Arc::clone(&self.spills.steps)
+    }
+
+    /// A batch that waits for disk space fails with a storage error once `must_stop` returns true.
+    #[doc(hidden)]
+    pub fn end_waits_when(&mut self, must_stop: MustStop) {
+        self.spills.must_stop = must_stop;
+    }
+
+    /// Spills if the entries of this batch have outgrown their memory together. Call it every few entries.
+    #[doc(hidden)]
+    #[inline]
+    pub fn spill_if_due(&mut self) -> Result<(), engine::Error> {
+        if !self.spills.is_due(&self.store) {
+            return Ok(());
+        }
+        self.spills.with(&mut self.maintainer).after_change(&mut self.store.begin())
+    }
+
+    /// Whether the batch that was just published has spilled. Its changes are then only in the history.
+    #[doc(hidden)]
+    pub fn take_changes_in_history(&mut self) -> bool {
+        std::mem::take(&mut self.has_changes_in_history)
     }
 
     /// The store, including the unpublished batch.
@@ -253,7 +290,8 @@ impl StateMachine {
         self.advance(at);
         fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
         let kind = write.response_kind();
-        let revision = write.execute(&mut self.store, &mut self.executed)?;
+        let spiller = self.spills.with(&mut self.maintainer);
+        let revision = write.execute(&mut self.store, &mut self.executed, spiller)?;
 
         let ResponseHeader { cluster_id, member_id, raft_term, .. } = self.header;
         let header = grpc::header::Header { cluster_id, member_id, revision, raft_term };
@@ -343,7 +381,9 @@ impl StateMachine {
         let executed = std::mem::take(&mut self.executed);
         let published = Published { permissions_revoked: revoked_now || revoked_earlier, executed };
         // The changes are read from the published view, so they are taken after the store is published.
+        self.has_changes_in_history = self.store.discard_incomplete_changes();
         let changes = self.store.take_changes();
+        self.spills.begin_batch(&self.store, &self.maintainer);
         Ok((published, changes))
     }
 
@@ -358,7 +398,9 @@ impl StateMachine {
             // The arena may still hold the allocation of a large response.
             self.response_arena = BytesMut::with_capacity(ARENA_CHUNK_BYTES);
         }
-        self.maintainer.turn(&mut self.store, &self.sizes, wants_checkpoint)
+        let maintenance = self.maintainer.turn(&mut self.store, &self.sizes, wants_checkpoint);
+        self.spills.begin_batch(&self.store, &self.maintainer);
+        maintenance
     }
 
     /// Runs a slice of compaction before the batch is published, and returns whether another may follow.

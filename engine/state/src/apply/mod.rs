@@ -12,7 +12,8 @@
 //! | the leadership | lease expiry and response headers |
 //! | the clock, the quota, the releases of etcd members | metrics, logs and later proposals |
 //!
-//! Apply waits only to record `--max-learners` for an entry of etcd that adds a learner.
+//! Apply waits only to record `--max-learners` for an entry of etcd that adds a learner, and to move the changes of a
+//! large batch to the database (`spills.rs`).
 //!
 //! # A batch
 //!
@@ -57,6 +58,7 @@ mod received_snapshot;
 mod response_writer;
 mod simple_response;
 mod simple_write;
+mod spills;
 mod txn;
 mod txn_responses;
 
@@ -73,3 +75,5 @@ pub use response_writer::{ApplyResult, corruption_status};
 pub use simple_response::SimpleResponse;
 #[doc(hidden)]
 pub use simple_write::prepare_writes;
+#[doc(hidden)]
+pub use spills::MustStop;

@@ -8,6 +8,7 @@ use mutants::fault;
 use super::Host;
 use super::put::lease_exists;
 use super::simple_response::{MAX_PUT_RESPONSE_BYTES, ResponseKind};
+use super::spills::Spiller;
 use crate::kv::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite, max_message_bytes};
 use crate::metrics::{Executed, Operations};
 
@@ -97,7 +98,12 @@ impl<'e> CheckedWrite<'e> {
     /// Writes, and returns the revision for the response. As in `txn.rs`, the metrics count the compares as a store
     /// transaction of their own.
     #[inline]
-    pub(super) fn execute(self, store: &mut Store, executed: &mut Executed) -> Result<i64, Error> {
+    pub(super) fn execute(
+        self,
+        store: &mut Store,
+        executed: &mut Executed,
+        mut spiller: Spiller<'_>,
+    ) -> Result<i64, Error> {
         let mut write = store.begin();
         let mut counted = Operations::default();
         match self {
@@ -118,6 +124,7 @@ impl<'e> CheckedWrite<'e> {
                         }
                         SimpleOp::Range => unreachable!("a checked branch has no range"),
                     }
+                    spiller.after_change(&mut write)?;
                 }
             }
         }

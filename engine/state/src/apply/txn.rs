@@ -7,6 +7,7 @@ use grpc::{Code, Status};
 use mutants::fault;
 
 use super::response_writer::{ApplyResult, ResponseWriter};
+use super::spills::Spiller;
 use super::txn_responses::Responses;
 use super::{Host, delete, put};
 use crate::kv::{
@@ -28,6 +29,7 @@ pub(super) fn execute(
     writer: &mut ResponseWriter<'_>,
     host: &dyn Host,
     executed: &mut Executed,
+    spiller: &mut Spiller<'_>,
 ) -> Result<ApplyResult, Failure> {
     // The compares and the checks see the state before the first operation.
     let start = write.view_current();
@@ -42,7 +44,7 @@ pub(super) fn execute(
     let mut responses = Responses::default();
     let mut counted = Operations::default();
     let wanted_responses = writer.has_caller().then_some(&mut responses);
-    let too_large = run(&mut write, &path, host, &mut counted, wanted_responses)?;
+    let too_large = run(&mut write, &path, host, &mut counted, wanted_responses, spiller)?;
     executed.add(counted);
     let revision = write.finish()?.revision;
 
@@ -100,6 +102,7 @@ fn run(
     host: &dyn Host,
     counted: &mut Operations,
     mut out: Option<&mut Responses>,
+    spiller: &mut Spiller<'_>,
 ) -> Result<Option<Status>, Failure> {
     let limit = host.response_limit();
     // The header of an operation's response has only a revision.
@@ -141,9 +144,14 @@ fn run(
                 }
                 let run = |out: Option<&mut BytesMut>| put::execute(write, request, header, counted, out);
                 with_response(out.as_deref_mut(), RESPONSE_PUT, run)?;
+                spiller.after_change(write)?;
             }
             Step::Run(Op::DeleteRange(request)) => {
-                let run = |out: Option<&mut BytesMut>| delete::execute(write, request, header, counted, out);
+                let run = |out: Option<&mut BytesMut>| {
+                    let status = delete::execute(write, request, header, counted, out, host, spiller)?;
+                    too_large = too_large.take().or(status);
+                    Ok(())
+                };
                 with_response(out.as_deref_mut(), RESPONSE_DELETE_RANGE, run)?;
             }
             Step::Run(Op::Txn(_) | Op::Unknown) => {}

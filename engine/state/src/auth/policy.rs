@@ -294,10 +294,7 @@ impl AuthPolicy {
         if self.require_root(principal).is_ok() {
             return Ok(());
         }
-        for key in contents().lease_keys(lease)? {
-            self.access_of(principal)?.check(kind, &key, b"")?;
-        }
-        Ok(())
+        check_lease_keys(contents(), lease, |key| self.access_of(principal)?.check(kind, key, b""))
     }
 
     /// Checks the root role against the current policy, at any auth revision.
@@ -340,6 +337,20 @@ impl AuthPolicy {
         });
         KeyRanges::merge(matching.map(|granted| (granted.key.clone(), granted.range_end.clone())))
     }
+}
+
+/// Checks the keys of a lease one at a time, because they may not fit into memory.
+fn check_lease_keys(
+    contents: Contents<'_>,
+    lease: i64,
+    check: impl Fn(&[u8]) -> Result<(), Status>,
+) -> Result<(), Failure> {
+    let mut result = Ok(());
+    contents.visit_lease_keys(lease, |key| {
+        result = check(key);
+        result.is_ok()
+    })?;
+    Ok(result?)
 }
 
 fn require_user(principal: Principal<'_>) -> Result<(), Status> {
@@ -386,9 +397,7 @@ impl UserAccess<'_> {
 
         let is_root = self.merged_permissions.is_none();
         if put.lease != 0 && !is_root {
-            for key in contents().lease_keys(put.lease)? {
-                self.check_write(&key, b"")?;
-            }
+            check_lease_keys(contents(), put.lease, |key| self.check_write(key, b""))?;
         }
         Ok(())
     }

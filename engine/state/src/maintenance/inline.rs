@@ -21,6 +21,11 @@ impl Inline {
         self.turns.is_some()
     }
 
+    /// The write in progress, for a caller that cannot wait until it is due.
+    pub(super) fn take_write(&mut self) -> Option<BackgroundWrite> {
+        self.write.take()
+    }
+
     /// Before an iteration: finishes the work that is due.
     pub(super) fn finish_due_work(
         &mut self,

@@ -6,6 +6,7 @@
 mod checkpoints;
 mod limits;
 mod reports;
+mod spills;
 mod step;
 
 use std::io;

@@ -1,6 +1,7 @@
 //! Writes wait at their bounds, and the probes tell an overload from a stall.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb::{DeleteRangeRequest, PutResponse};
@@ -13,7 +14,7 @@ use crate::Member;
 use crate::config::HttpOptions;
 use crate::member::NOT_PROPOSED;
 use crate::services::Router;
-use crate::simulation::plan::{Kind, Millis};
+use crate::simulation::plan::{ELECTION, Kind, Millis};
 use crate::simulation::process::MAX_PENDING;
 use crate::simulation::scenario::{Scenario, cluster};
 use crate::simulation::scenario_clients::{Client, Pending, put_request};
@@ -197,4 +198,24 @@ fn the_first_probe_finds_a_rested_member_that_applies_nothing() {
     assert!(!is_ready(&member));
     cluster.run_until_idle();
     assert!(is_ready(&member));
+}
+
+#[test]
+fn a_leader_stays_during_a_long_batch_for_as_long_as_that_makes_progress() {
+    let cluster = &mut cluster(3);
+    cluster.run_until_idle();
+    let leader = cluster.leader();
+    let steps = cluster.world.process(leader).stepper.state().machine.apply_steps();
+    cluster.world.begin_fault(leader, Kind::StuckApply, cluster.world.now + 40 * ELECTION);
+    let write = cluster.send(leader, put_request("key", ""));
+    cluster.run_for(ELECTION);
+    cluster.abandon(write);
+    for _ in 0..5 {
+        cluster.run_for(4 * ELECTION);
+        steps.fetch_add(1, Ordering::Relaxed);
+    }
+    assert_eq!(cluster.world.leader(), Some(leader));
+
+    cluster.run_for(13 * ELECTION);
+    assert!(cluster.world.leader().is_some_and(|next| next != leader));
 }

@@ -105,12 +105,18 @@ impl StateMachine {
         let header = self.header;
         let mut writer = ResponseWriter::new(&mut self.response_arena, header, caller);
         let mut counted = Operations::default();
+        let mut spiller = self.spills.with(&mut self.maintainer);
         let mut write = self.store.begin();
-        let response =
-            writer.build(|out| delete::execute(&mut write, &request, header, &mut counted, out))?;
+        let mut too_large = None;
+        let response = writer.build(|out| {
+            let host = &*self.host;
+            too_large = delete::execute(&mut write, &request, header, &mut counted, out, host, &mut spiller)?;
+            Ok(())
+        })?;
         write.finish()?;
 
         self.executed.add(counted);
+        let response = too_large.map_or(response, ApplyResult::TooLarge);
         Ok(response)
     }
 
@@ -120,7 +126,8 @@ impl StateMachine {
 
         let mut writer = ResponseWriter::new(&mut self.response_arena, self.header, caller);
         let write = self.store.begin();
-        txn::execute(write, &request, &mut writer, &*self.host, &mut self.executed)
+        let mut spiller = self.spills.with(&mut self.maintainer);
+        txn::execute(write, &request, &mut writer, &*self.host, &mut self.executed, &mut spiller)
     }
 
     /// Moves the compact revision. Maintenance removes the records later.
@@ -186,7 +193,8 @@ impl StateMachine {
     /// Removes a lease with its keys, and reports that to the metrics.
     pub(crate) fn remove_lease(&mut self, id: i64) -> Result<(), Failure> {
         let mut counted = Operations::default();
-        lease::revoke(&mut self.store, &self.lessor, id, &mut counted)?;
+        let mut spiller = self.spills.with(&mut self.maintainer);
+        lease::revoke(&mut self.store, &self.lessor, id, &mut counted, &mut spiller)?;
         self.executed.add(counted);
         self.host.lease_revoked();
         Ok(())
