@@ -55,8 +55,8 @@ fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
             return false;
         };
         // The number of keys only sets the pace. A read error is ignored: apply reads the same pages and handles it.
-        let keys = member.reader().view().lease_keys(expired.id).map_or(0, |keys| keys.len());
-        pacer.proposed(now, keys);
+        let keys = member.reader().view().contents().count_lease_keys(expired.id).unwrap_or(0);
+        pacer.proposed(now, keys as usize);
         revoke(member, expired);
     }
     true

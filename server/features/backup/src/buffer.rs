@@ -18,6 +18,8 @@ use crate::point::{Point, Time};
 pub const MAX_BUFFER_BYTES: usize = 1 << 30;
 /// Batches are collected in chunks of about this size, and released by the chunk.
 const CHUNK_BYTES: usize = 32 << 10;
+/// The memory that the lists for an entry and a batch keep for the next one.
+const KEPT_BYTES: usize = 32 * CHUNK_BYTES;
 /// The number of segments before lost entries that a buffer keeps.
 const MAX_EARLIER_SEGMENTS: usize = 16;
 
@@ -303,7 +305,9 @@ impl Recorder {
         }
         Entry { point: self.point, source: self.source(), effects: &self.effects }.encode(&mut self.batch);
         self.batch_end = self.point;
+        // The batch is copied once more, so a large entry must not stay here too.
         self.effects.clear();
+        self.effects.shrink_to(KEPT_BYTES);
     }
 
     fn close_batch(&mut self) {
@@ -327,7 +331,7 @@ impl Recorder {
         (self.is_open, self.lost_at) = (false, None);
         for scratch in [&mut self.effects, &mut self.batch] {
             scratch.clear();
-            scratch.shrink_to(32 * CHUNK_BYTES);
+            scratch.shrink_to(KEPT_BYTES);
         }
     }
 }

@@ -159,7 +159,7 @@ impl<'s> Replay<'s> {
         for id in leases {
             let key = id.to_be_bytes();
             if self.store.system_get(SystemBucket::Lease, &key)?.is_none()
-                && !self.store.contents().lease_keys(id)?.is_empty()
+                && self.store.contents().count_lease_keys(id)? > 0
             {
                 let lease = leasepb::Lease { id, ttl: UNKNOWN_TTL_SECONDS, remaining_ttl: 0 };
                 self.store.system_put(SystemBucket::Lease, &key, &lease.encode_to_vec())?;

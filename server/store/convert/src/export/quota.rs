@@ -94,7 +94,7 @@ impl Forecast<'_> {
             InternalRaftRequest { txn: Some(txn), .. } => self.txn_bytes(&txn)?,
             InternalRaftRequest { lease_grant: Some(_), .. } => RECORD_OVERHEAD_BYTES,
             InternalRaftRequest { lease_revoke: Some(revoke), .. } => {
-                self.view.lease_keys(revoke.id)?.len() as u64 * (RECORD_OVERHEAD_BYTES + KEY_BYTES)
+                self.view.contents().count_lease_keys(revoke.id)? * (RECORD_OVERHEAD_BYTES + KEY_BYTES)
             }
             InternalRaftRequest { alarm: Some(alarm), .. } => {
                 match alarm.action() {
