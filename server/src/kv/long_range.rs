@@ -6,6 +6,7 @@
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::Contents;
+use front::grpc::Status;
 use state::kv::allowance::check_message_size;
 use state::kv::range::{HEADER, KVS, RangeSummary, effective_revision};
 use state::kv::record::Projection;
@@ -41,11 +42,21 @@ pub(super) struct Output<'s> {
     pub(super) bytes: usize,
     /// `None` in the first pass.
     sender: Option<&'s mut PieceSender>,
+    /// The pass ends with this error as soon as it exceeds these bytes.
+    pub(super) limit: Option<(usize, &'s Status)>,
 }
 
 impl<'s> Output<'s> {
     pub(super) fn new(sender: Option<&'s mut PieceSender>) -> Output<'s> {
-        Output { bytes: 0, sender }
+        Output { bytes: 0, sender, limit: None }
+    }
+
+    #[inline]
+    fn check_size(&self) -> Result<(), Status> {
+        match self.limit {
+            Some((max_bytes, error)) if self.bytes > max_bytes => Err(error.clone()),
+            _ => check_message_size(self.bytes),
+        }
     }
 
     /// Like [`Output::write`], if the bytes fit into the current piece. Returns whether they did.
@@ -62,7 +73,7 @@ impl<'s> Output<'s> {
     /// Writes and clears `fields`, then writes `record`.
     pub(super) async fn write(&mut self, fields: &mut BytesMut, record: &[u8]) -> Result<(), Failure> {
         self.bytes += fields.len() + record.len();
-        check_message_size(self.bytes)?;
+        self.check_size()?;
         if let Some(sender) = &mut self.sender {
             sender.write(fields).await?;
             sender.write(record).await?;
@@ -206,7 +217,7 @@ impl<'r, 'v> LongRange<'r, 'v> {
                 }
                 self.keys += 1;
                 out.bytes += wire::bytes_len(record_bytes);
-                check_message_size(out.bytes)?;
+                out.check_size()?;
             }
             if let Some(summary) = self.summary_at_limit()? {
                 return Ok(summary);

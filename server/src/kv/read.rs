@@ -4,6 +4,7 @@
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
 use engine::Contents;
+use front::grpc::Status;
 use prost::encoding::uint64;
 use state::kv::allowance::{Allowance, check_message_size};
 use state::kv::range::append_within;
@@ -198,10 +199,16 @@ impl<'r, 'v> LongResponse<'r, 'v> {
 
     /// Returns the length of the message.
     pub(crate) async fn measure(&mut self) -> Result<usize, Failure> {
+        self.measure_within(None).await
+    }
+
+    /// Like `measure`, but with a `limit` it returns that error as soon as the ranges exceed those bytes.
+    pub(crate) async fn measure_within(&mut self, limit: Option<(usize, &Status)>) -> Result<usize, Failure> {
         let mut total = self.layout.txn_fields.as_ref().map_or(0, BytesMut::len);
         let has_several = self.ranges.len() > 1;
         for range in &mut self.ranges {
             let mut out = Output::new(None);
+            out.limit = limit.map(|(max_bytes, error)| (max_bytes.saturating_sub(total), error));
             range.write(&self.layout.header, &mut out).await?;
             if has_several {
                 range.drop_rows();

@@ -246,9 +246,12 @@ fn what_can_never_fit_is_rejected_before_it_has_an_effect() {
         budget(&member, MIB);
         let text = "etcdserver: request needs more memory than --response-memory-bytes (4194304) allows";
         let expected = (Code::ResourceExhausted, text.to_owned());
-        assert_eq!(error_of(kv.delete_range(delete_all()).await), expected);
+        let advice =
+            "a write may return 524288 bytes: omit prev_kv, or read the keys with a separate request";
+        let rejected = (Code::ResourceExhausted, format!("{text}; {advice}"));
+        assert_eq!(error_of(kv.delete_range(delete_all()).await), rejected);
         let writing = txn([Request::RequestPut(put("written", "")), Request::RequestRange(get("k", "l"))]);
-        assert_eq!(error_of(kv.txn(writing).await), expected);
+        assert_eq!(error_of(kv.txn(writing).await), rejected);
         assert_eq!(kv.range(get("\0", "\0")).await.unwrap().into_inner().kvs.len(), 3000);
 
         // The estimate cannot see what the transaction itself writes, so apply drops the response.
@@ -265,6 +268,29 @@ fn what_can_never_fit_is_rejected_before_it_has_an_effect() {
         kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
         let canceled = events.message().await.unwrap().unwrap();
         assert_eq!((canceled.canceled, &*canceled.cancel_reason, canceled.events.len()), (true, text, 0));
+        member.stop();
+    });
+}
+
+#[test]
+fn the_keys_of_a_lease_are_listed_only_within_the_budget() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let mut kv = client(&member).await;
+        let mut leases = LeaseClient::new(member.channel().await);
+        leases.lease_grant(LeaseGrantRequest { id: 1, ttl: 1000 }).await.unwrap();
+        for number in 0..6 {
+            let key = format!("{number}{}", "k".repeat(100_000));
+            kv.put(PutRequest { lease: 1, ..put(&key, "") }).await.unwrap();
+        }
+        let request = LeaseTimeToLiveRequest { id: 1, keys: true };
+        assert_eq!(leases.lease_time_to_live(request).await.unwrap().into_inner().keys.len(), 6);
+
+        budget(&member, MIB / 4);
+        let text = "etcdserver: request needs more memory than --response-memory-bytes (1048576) allows; ask for the \
+                    lease without its keys";
+        let expected = (Code::ResourceExhausted, text.to_owned());
+        assert_eq!(error_of(leases.lease_time_to_live(request).await), expected);
         member.stop();
     });
 }

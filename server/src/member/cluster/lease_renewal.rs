@@ -9,10 +9,11 @@ use api::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
+use bytes::Bytes;
 use front::grpc::Status;
 use peers::{Request, Response};
 use prost::Message;
-use state::kv::{Operation, Proposal};
+use state::kv::{Failure, Operation, Proposal};
 use state::lease::Renewal;
 use tokio::time::{sleep, timeout};
 
@@ -143,11 +144,26 @@ impl Member {
     ) -> TimeToLive {
         let id = request.id;
         let Some(left) = self.lessor().remaining(id) else { return Ok(None) };
-        let keys = if request.keys { view.lease_keys(id) } else { Ok(Vec::new()) };
-        let keys = keys.map_err(|error| self.status_of(error.into()))?;
+        let keys = if request.keys { self.list_lease_keys(view, id) } else { Ok(Vec::new()) };
+        let keys = keys.map_err(|failure| self.status_of(failure))?;
         // The member that responds to the client fills in the header. etcd followers require it to be present.
         let header = Some(Default::default());
         Ok(Some(LeaseTimeToLiveResponse { header, id, ttl: left.seconds, granted_ttl: left.ttl, keys }))
+    }
+
+    /// Fails if the list and its copy in the response would exceed the budget for responses.
+    fn list_lease_keys(&self, view: &engine::View, id: i64) -> Result<Vec<Bytes>, Failure> {
+        let max_bytes = self.budget().overdraft_limit();
+        let mut bytes = 0;
+        view.contents().visit_lease_keys(id, |key| {
+            bytes += 2 * (size_of::<Bytes>() + key.len());
+            bytes <= max_bytes
+        })?;
+        if bytes > max_bytes {
+            let Status { code, message, .. } = self.budget().too_large();
+            return Err(Status::new(code, format!("{message}; ask for the lease without its keys")).into());
+        }
+        Ok(view.lease_keys(id)?)
     }
 
     pub(crate) async fn checkpoint(

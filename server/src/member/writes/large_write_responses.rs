@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use front::grpc::{Call, CallTimer, Outcome, Reservation};
+use front::grpc::{Call, CallTimer, MemoryBudget, Outcome, Reservation, Status};
 use replication::SpaceEffect;
 use state::kv::{Failure, Operation, WriteReads, effective_revision};
 
@@ -81,7 +81,7 @@ impl Member {
             let mut response = LongResponse::new(view.contents(), Layout::of_ranges(&reads)).await?;
             let sort_bytes = response.sort_bytes();
             if sort_bytes > budget.limit() {
-                return Err(budget.too_large().into());
+                return Err(response_too_large(budget).into());
             }
             if sort_bytes > 0 {
                 rows = budget.try_reserve_with_overdraft(rows, sort_bytes)?;
@@ -93,9 +93,18 @@ impl Member {
                     continue;
                 }
             }
-            break sort_bytes + COPIES * response.measure().await?;
+            let max_bytes = budget.limit().saturating_sub(sort_bytes) / COPIES;
+            let too_large = response_too_large(budget);
+            break sort_bytes + COPIES * response.measure_within(Some((max_bytes, &too_large))).await?;
         };
         drop(rows);
         Ok(budget.reserve(bytes).await?)
     }
+}
+
+fn response_too_large(budget: &MemoryBudget) -> Status {
+    let Status { code, message, .. } = budget.too_large();
+    let max_bytes = budget.limit() / COPIES;
+    let advice = "omit prev_kv, or read the keys with a separate request";
+    Status::new(code, format!("{message}; a write may return {max_bytes} bytes: {advice}"))
 }
