@@ -10,6 +10,7 @@ mod drills;
 mod faults;
 mod history;
 mod hub;
+mod large_writes;
 mod layers;
 mod limits;
 mod migration;
@@ -84,6 +85,8 @@ enum Trial {
     Replica(replica::Options),
     /// One member with little memory and a small disk, under clients that reach all its limits
     Limits(limits::Options),
+    /// Members with little memory apply a write of millions of keys, beside watchers and probes
+    LargeWrites(large_writes::Options),
     /// A long mixed load with changes of leader, under which the heap in use must stay flat
     Soak(soak::Options),
 }
@@ -113,6 +116,7 @@ impl Trial {
             Self::WitnessUpgrade(options) => witness::upgrade::run(options).await,
             Self::Replica(options) => replica::run(options).await,
             Self::Limits(options) => limits::run(options, rng).await,
+            Self::LargeWrites(options) => large_writes::run(options, rng).await,
             Self::Soak(options) => soak::run(options, rng).await,
         }
     }

@@ -33,7 +33,7 @@ impl Cgroup {
         script(dir, program, &format!("echo $$ >'{}/cgroup.procs'\nexec", self.0.display()))
     }
 
-    pub(super) fn has_killed(&self) -> bool {
+    pub(crate) fn has_killed(&self) -> bool {
         let is_kill = |line: &str| line.strip_prefix("oom_kill ").is_some_and(|count| count != "0");
         fs::read_to_string(self.0.join("memory.oom_control")).is_ok_and(|text| text.lines().any(is_kill))
     }
@@ -48,7 +48,7 @@ impl Drop for Cgroup {
 }
 
 /// Writes a script into `dir` that runs `program` in a mount namespace whose only cgroup file shows this limit.
-pub(super) fn program_with_shown_limit(dir: &Path, program: &Path, bytes: u64) -> anyhow::Result<PathBuf> {
+pub(crate) fn program_with_shown_limit(dir: &Path, program: &Path, bytes: u64) -> anyhow::Result<PathBuf> {
     let launcher = format!(
         r#"exec unshare --mount sh -ec 'mount -t tmpfs tmpfs /sys/fs/cgroup; mkdir /sys/fs/cgroup/memory
 echo {bytes} | tee /sys/fs/cgroup/memory.max >/sys/fs/cgroup/memory/memory.limit_in_bytes
@@ -74,13 +74,13 @@ pub(crate) fn anonymous_bytes(pid: u32) -> anyhow::Result<u64> {
 
 /// The highest anonymous memory of a process, which a thread samples until this is dropped.
 #[derive(Default)]
-pub(super) struct Peak {
+pub(crate) struct Peak {
     pid: AtomicU32,
     bytes: AtomicU64,
 }
 
 impl Peak {
-    pub(super) fn start() -> Arc<Self> {
+    pub(crate) fn start() -> Arc<Self> {
         let peak = Arc::new(Self::default());
         let weak = Arc::downgrade(&peak);
         std::thread::spawn(move || {
@@ -92,7 +92,7 @@ impl Peak {
         peak
     }
 
-    pub(super) fn follow(&self, pid: u32) {
+    pub(crate) fn follow(&self, pid: u32) {
         self.pid.store(pid, Ordering::Relaxed);
     }
 
@@ -102,7 +102,7 @@ impl Peak {
     }
 
     /// The peak since the last call. It includes the present, because the thread may not have run meanwhile.
-    pub(super) fn take(&self) -> u64 {
+    pub(crate) fn take(&self) -> u64 {
         self.sample();
         self.bytes.swap(0, Ordering::Relaxed)
     }
