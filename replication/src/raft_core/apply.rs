@@ -47,6 +47,9 @@ pub(super) struct ApplyQueue {
     pub(super) is_running_short: bool,
     /// Ticks since a batch last ended. Every tick asks for one, unless the member is idle.
     pub(super) stalled_ticks: u64,
+    /// Those of them since the stage's count of its steps last changed, and that count.
+    pub(super) hung_ticks: u64,
+    steps: u64,
 }
 
 /// Describes the next batch, for the choice of its thread.
@@ -61,6 +64,13 @@ pub(crate) struct ApplyDemand {
 impl ApplyQueue {
     pub(super) fn new(applied: Position) -> ApplyQueue {
         ApplyQueue { started: applied, published: applied, ..ApplyQueue::default() }
+    }
+
+    /// A tick has passed since a batch last ended. `steps` is the result of `Detached::apply_steps`.
+    pub(super) fn count_stalled_tick(&mut self, steps: u64) {
+        self.stalled_ticks += 1;
+        let has_progressed = mem::replace(&mut self.steps, steps) != steps;
+        self.hung_ticks = if has_progressed { 1 } else { self.hung_ticks + 1 };
     }
 
     pub(super) fn len(&self) -> usize {
@@ -348,6 +358,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.state.put_back(stage);
         self.concurrent.skip_up_to(self.apply.started.index);
         self.apply.stalled_ticks = 0;
+        self.apply.hung_ticks = 0;
         self.apply.is_running_short = false;
 
         // The stage is back before an error returns, because the state machine must be told of the failure.

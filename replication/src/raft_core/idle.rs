@@ -57,7 +57,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Runs every tick.
     pub(super) fn maintain_unless_idle(&mut self) -> Result<(), Error> {
         if !self.can_skip_maintenance() {
-            self.apply.stalled_ticks += 1;
+            self.apply.count_stalled_tick(self.state.apply_steps());
             self.apply.needs_maintenance = true;
             return Ok(());
         }

@@ -1,8 +1,8 @@
 //! Detects that this member cannot keep up with its leader, and rejects its callers so that they use another member.
 //!
 //! A member lags if it has not applied an entry two election timeouts after it learned that the entry is committed. Time
-//! spent in long batches of the apply stage does not count, up to a limit of ten election timeouts. A member that has no
-//! space for a committed entry lags at once.
+//! spent in long batches of the apply stage does not count, up to a limit of ten election timeouts without progress. A
+//! member that has no space for a committed entry lags at once.
 //!
 //! For example, with an election timeout of 1 s, a follower learns that entry 100 is committed. If it applies only short
 //! batches and has not reached that entry 2 s later, it lags. If one large transaction takes 5 s meanwhile, it lags after
@@ -45,7 +45,12 @@ impl LagTracker {
         }
         // All members apply a long transaction at the same time, so another member would not serve the callers sooner.
         let is_in_long_batch = apply.stalled_ticks >= LONG_BATCH_TICKS;
-        if is_in_long_batch && self.excused_ticks < STALL_ELECTIONS * clock.election_ticks {
+        let is_in_large_write =
+            apply.stalled_ticks > clock.election_ticks && apply.hung_ticks <= clock.election_ticks;
+        if is_in_large_write {
+            self.target_tick += 1;
+            self.excused_ticks = 0;
+        } else if is_in_long_batch && self.excused_ticks < STALL_ELECTIONS * clock.election_ticks {
             self.target_tick += 1;
             self.excused_ticks += 1;
         }

@@ -28,9 +28,6 @@ pub(super) struct TransferTimers {
     commit: u64,
     /// The last time at which the commit index advanced or covered the whole log.
     last_committed: u64,
-    /// The steps of the apply stage, and the last time at which they changed.
-    apply_steps: u64,
-    last_apply_step: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -89,17 +86,9 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// A leader whose log or apply stage hangs still sends heartbeats, so no follower would replace it. Runs every tick.
     pub(super) fn transfer_if_stalled(&mut self) {
-        // Every member takes long for a large write, so only the time without progress counts.
-        let apply_steps = self.state.apply_steps();
-        if apply_steps != self.transfers.apply_steps {
-            self.transfers.apply_steps = apply_steps;
-            self.transfers.last_apply_step = self.clock.tick;
-        }
-        let hung_ticks = self.apply.stalled_ticks.min(self.clock.tick - self.transfers.last_apply_step);
-
         let reason = if self.storage.stalled_ticks() > self.clock.election_ticks {
             "the disk does not respond"
-        } else if hung_ticks > STALL_ELECTIONS * self.clock.election_ticks {
+        } else if self.apply.hung_ticks > STALL_ELECTIONS * self.clock.election_ticks {
             "committed entries are not applied"
         } else {
             return;

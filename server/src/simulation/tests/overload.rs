@@ -219,3 +219,22 @@ fn a_leader_stays_during_a_long_batch_for_as_long_as_that_makes_progress() {
     cluster.run_for(13 * ELECTION);
     assert!(cluster.world.leader().is_some_and(|next| next != leader));
 }
+
+#[test]
+fn a_follower_serves_during_a_long_batch_for_as_long_as_that_makes_progress() -> Result {
+    let cluster = &mut cluster(3);
+    cluster.run_until_idle();
+    let [leader, follower, _] = cluster.leader_first();
+    let steps = cluster.world.process(follower).stepper.state().machine.apply_steps();
+    cluster.world.begin_fault(follower, Kind::StuckApply, cluster.world.now + 40 * ELECTION);
+    cluster.call(leader, put_request("key", ""))?;
+    for _ in 0..5 {
+        cluster.run_for(4 * ELECTION);
+        assert_eq!(cluster.status(follower).lag(), None);
+        steps.fetch_add(1, Ordering::Relaxed);
+    }
+
+    cluster.run_for(14 * ELECTION);
+    assert!(cluster.status(follower).lag().is_some());
+    Ok(())
+}
