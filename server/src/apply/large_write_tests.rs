@@ -47,7 +47,7 @@ impl ChangeSink for Sink {
 
 /// What must not depend on the memory.
 #[derive(Debug, PartialEq)]
-struct Outcome {
+struct BatchResult {
     responses: Vec<ProposalResult>,
     revision: i64,
     hash: u32,
@@ -124,10 +124,10 @@ impl Member {
         }
     }
 
-    fn end_batch(&mut self) -> Outcome {
+    fn end_batch(&mut self) -> BatchResult {
         let responses = self.fixture.end_batch().into_iter().map(|(_, response)| response).collect();
         let view = self.fixture.view();
-        Outcome { responses, revision: view.revision(), hash: view.contents().hash_all().unwrap() }
+        BatchResult { responses, revision: view.revision(), hash: view.contents().hash_all().unwrap() }
     }
 
     fn memory_bytes(&self) -> usize {
@@ -154,7 +154,7 @@ impl Member {
     }
 }
 
-fn without_limit(image: &Image, writes: &[Write]) -> (Outcome, Member) {
+fn without_limit(image: &Image, writes: &[Write]) -> (BatchResult, Member) {
     let mut member = Member::open(Disk::new(image.clone()), usize::MAX);
     member.apply(writes);
     assert!(member.memory_bytes() > LIMIT_BYTES, "the write is too small");

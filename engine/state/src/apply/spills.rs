@@ -14,7 +14,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use engine::{Error, Store, Write};
 
@@ -22,9 +21,6 @@ use crate::maintenance::Maintainer;
 
 /// A batch may always add this much without a spill.
 const MIN_BATCH_BYTES: usize = 4 << 20;
-
-/// The time between two attempts to spill while apply waits for disk space.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tells a wait for disk space whether the member must stop.
 pub type MustStop = Box<dyn Fn() -> bool + Send>;
@@ -153,7 +149,7 @@ impl Spiller<'_> {
             if (self.spills.must_stop)() {
                 return Err(error);
             }
-            std::thread::sleep(RETRY_INTERVAL);
+            self.maintainer.pause_before_next_spill();
         }
         tracing::info!("the large write continues");
         Ok(())

@@ -1,8 +1,13 @@
-//! The maintainer's part in the spills of a batch (`apply/spills.rs`).
+//! The maintainer's part in the spills of a batch (`apply/spills.rs`). It has all the waits that they need.
+
+use std::time::Duration;
 
 use engine::{Store, Write};
 
 use super::Maintainer;
+
+/// The time between two attempts to spill on a full disk.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Maintainer {
     /// Completes the background write in progress, and moves all changes from memory to the file. `on_chunk` is called
@@ -18,6 +23,11 @@ impl Maintainer {
         #[cfg(feature = "testing")]
         let written = written.or_else(|| Some(self.inline.take_write()?.run(&mut |_| ())));
         self.engine.spill(write, written, (self.clock)(), on_chunk)
+    }
+
+    /// For a batch that cannot continue until the disk has space.
+    pub(crate) fn pause_before_next_spill(&self) {
+        std::thread::sleep(RETRY_INTERVAL);
     }
 
     /// The most changes that may stay in memory while the disk has no space for them: half of the process's memory, but
