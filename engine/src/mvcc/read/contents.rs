@@ -13,6 +13,7 @@ use crate::btree::{
     BucketView, CopyingCursor, Cursor, OpenBytes, ReadContext, ReadMode, ReadTxn, Tree, Trust, Value,
 };
 use crate::error::Error;
+use crate::limits::MAX_KEY_BYTES;
 use crate::mmap::prefetch;
 use crate::mvcc::compression::Retained;
 use crate::mvcc::inconsistencies::{malformed_head, malformed_record, misplaced_record};
@@ -193,6 +194,13 @@ impl<'v> Contents<'v> {
 
     pub(crate) fn saved_bytes(&self) -> u64 {
         self.state.saved_bytes
+    }
+
+    /// An upper bound for the total length of any `keys` different keys.
+    #[doc(hidden)]
+    pub fn max_key_bytes(&self, keys: u64) -> u64 {
+        let stored = self.state.history_bytes.saturating_sub(self.state.saved_bytes);
+        if self.state.long_keys { stored } else { stored.min(keys.saturating_mul(MAX_KEY_BYTES as u64)) }
     }
 
     /// Whether any extent has a compressed value.

@@ -134,6 +134,14 @@ impl Contents<'_> {
         Ok(short_keys.saturating_add(long_keys))
     }
 
+    /// The number of keys that have any lease, in O(1).
+    #[doc(hidden)]
+    pub fn count_leased_keys(&self) -> Result<u64, Error> {
+        let short_keys = self.bucket(schema::LEASE_KEYS).count(Bound::Unbounded, Bound::Unbounded)?;
+        let long_keys = self.bucket(schema::LONG_LEASE_KEYS).count(Bound::Unbounded, Bound::Unbounded)?;
+        Ok(short_keys.saturating_add(long_keys))
+    }
+
     /// Passes the keys of a lease to `visit` while that returns true: first the short keys in their order, and then the
     /// long keys in the order of their revisions.
     #[doc(hidden)]

@@ -14,7 +14,6 @@ use crate::btree::{
     ExpiryCause, Misses, NotCached, OnMiss, ReadMode, ReadTxn, ScrubCursor, ScrubProgress, ViewPriority,
 };
 use crate::error::Error;
-use crate::limits::MAX_KEY_BYTES;
 use crate::mvcc::compression::Retained;
 use crate::mvcc::layout::state::State;
 use crate::mvcc::{
@@ -123,9 +122,7 @@ impl View {
     /// An upper bound for the total length of any `keys` different keys.
     #[doc(hidden)]
     pub fn max_key_bytes(&self, keys: u64) -> u64 {
-        let state = &self.published.state;
-        let stored = state.history_bytes.saturating_sub(state.saved_bytes);
-        if state.long_keys { stored } else { stored.min(keys.saturating_mul(MAX_KEY_BYTES as u64)) }
+        self.contents().max_key_bytes(keys)
     }
 
     /// How far the log had been applied.

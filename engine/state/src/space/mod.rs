@@ -90,6 +90,7 @@
 mod database;
 mod range_deletions;
 mod scattered_deletions;
+pub mod write_cost;
 
 pub(crate) use database::DatabaseSpace;
 pub use range_deletions::Deletions;
