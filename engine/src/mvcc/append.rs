@@ -114,7 +114,8 @@ impl Store {
     ) -> Result<Location, Error> {
         let bytes = record.len();
         // Deletions continue on a full disk, so their extents must fit into single free pages there.
-        let length = if record.is_tombstone() { self.extent_length() } else { self.usual_extent_length() };
+        let needs_single_page = record.is_tombstone() && self.tree.is_short_of_runs();
+        let length = if needs_single_page { Length::Shortest } else { self.usual_extent_length() };
         if !self.appender.accepts(revision, bytes, length) {
             self.close_tail()?;
             self.appender.tail = Some(self.open_tail(revision, bytes, length)?);

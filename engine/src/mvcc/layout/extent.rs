@@ -408,6 +408,8 @@ pub(crate) enum Length {
     /// One page, unless more than a fifth of it would stay empty. The free pages of a file that cannot grow may all be
     /// single ones, because scattered deletions replace single leaves.
     Short,
+    /// One page, unless a single record is longer. For the deletions in such a file, which cannot wait for a longer gap.
+    Shortest,
 }
 
 impl Length {
@@ -422,7 +424,7 @@ impl Length {
         match self {
             Length::Normal => EXTENT_MIN_BYTES,
             Length::Page => PAGE_BYTES / 4 * 3,
-            Length::Short => PAGE_BYTES,
+            Length::Short | Length::Shortest => PAGE_BYTES,
         }
     }
 
@@ -435,6 +437,7 @@ impl Length {
             Length::Normal => return false,
             Length::Page => MAX_EMPTY_DIVISOR_OF_PAGE,
             Length::Short => MAX_EMPTY_DIVISOR_OF_SHORT,
+            Length::Shortest => 1,
         };
         let before = run_bytes(count, bytes);
         let after = run_bytes(count + 1, bytes + next);
