@@ -45,8 +45,6 @@ pub struct Batch {
     pub(crate) has_delete: bool,
     /// Whether a deleted range has no end.
     pub(crate) has_unbounded_delete: bool,
-    /// The ranges among the encoded operations.
-    pub(crate) deleted_ranges: Vec<engine::KeyRange>,
     /// The directory of each store whose keyspaces it uses, and the name of one of those.
     stores: Vec<(PathBuf, String)>,
 }
@@ -157,10 +155,6 @@ impl Batch {
             let mut hasher = DefaultHasher::new();
             hasher.write(key);
             self.key_hashes.push(hasher.finish());
-        }
-        if let Operation::Delete { key, range_end: range_end @ [_, ..] } = operation {
-            let range = engine::KeyRange::from_etcd(key.to_vec().into(), range_end.to_vec().into());
-            self.deleted_ranges.push(range);
         }
         self
     }

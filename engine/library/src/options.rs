@@ -201,7 +201,8 @@ impl Options {
     /// index of the keys fits into a quarter of the limit. So the default rises to at most half of the memory for an
     /// index that then fits. In a [shared](Options::shared) store, the limit is at most 16 MiB.
     ///
-    /// The limit does not count writes in progress, what views and watchers hold, or the page cache.
+    /// A write whose changes would take more than a quarter of the limit goes directly to the database. The limit does not
+    /// count the copies of a request in progress, what views and watchers hold, or the page cache.
     pub fn memory_bytes(mut self, bytes: usize) -> Options {
         self.memory_bytes = Some(bytes);
         self

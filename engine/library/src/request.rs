@@ -1,7 +1,5 @@
 //! Encodes writes as etcd's requests, and validates them by the server's rules.
 
-mod unlogged;
-
 use std::borrow::Cow;
 use std::collections::HashMap;
 

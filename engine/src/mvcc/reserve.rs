@@ -27,20 +27,62 @@ impl Store {
         self.tree.room_on_full_disk()
     }
 
-    /// Whether a checkpoint and a compaction still fit after deletions that change `bytes` of pages.
+    /// Whether the file holds `bytes` of further changes, and most of its reserve.
     #[doc(hidden)]
-    pub fn has_room_to_delete(&self, bytes: u64) -> bool {
-        self.tree.has_room_to_delete(bytes.div_ceil(PAGE_BYTES as u64))
+    #[inline]
+    pub fn has_room_to_add(&self, bytes: u64) -> bool {
+        self.tree.has_room_to_add(pages(bytes))
     }
 
-    /// For the extents that deletions and a compaction add.
+    /// Like [`Store::has_room_to_add`], but may grow the file. A record of `longest_bytes` also gets consecutive pages,
+    /// which fails during a background write.
+    #[doc(hidden)]
+    pub fn make_room_to_add(&mut self, bytes: u64, longest_bytes: u64) -> Result<bool, Error> {
+        self.tree.make_room_to_add(pages(bytes), pages(longest_bytes))
+    }
+
+    /// The bytes of the file that deletions may change, so that a checkpoint and a compaction still fit.
+    #[doc(hidden)]
+    pub fn room_to_delete(&self) -> u64 {
+        bytes(self.tree.pages_for_deletions())
+    }
+
+    /// Whether [`Store::room_to_delete`] has `bytes`, and the reserve has consecutive pages for their records.
+    #[doc(hidden)]
+    pub fn has_room_to_delete(&self, bytes: u64) -> bool {
+        self.tree.has_room_to_delete(pages(bytes))
+    }
+
+    /// Grows the file until [`Store::room_to_delete`] has `bytes`, and prepares it for their records. Returns false if it
+    /// cannot, which a background write may also cause.
+    #[doc(hidden)]
+    pub fn make_room_to_delete(&mut self, bytes: u64) -> Result<bool, Error> {
+        self.tree.make_room_to_delete(pages(bytes))
+    }
+
+    /// The bytes by which the file can grow, if its disk reports that.
+    #[doc(hidden)]
+    pub fn available_bytes(&self) -> Option<u64> {
+        self.tree.available_pages().map(bytes)
+    }
+
+    /// The changes that need no room in the file yet, because its disk is far from full. This makes a system call.
+    #[doc(hidden)]
+    pub fn ample_bytes(&self) -> u64 {
+        bytes(self.tree.ample_pages())
+    }
+
+    /// For the extents that a compaction adds.
     pub(super) fn extent_length(&self) -> Length {
         if self.tree.is_short_of_runs() { Length::Short } else { self.usual_extent_length() }
     }
+}
 
-    /// Like [`Store::has_room_to_delete`], but may grow the file by that much.
-    #[doc(hidden)]
-    pub fn make_room_to_delete(&mut self, bytes: u64) -> Result<bool, Error> {
-        self.tree.make_room_to_delete(bytes.div_ceil(PAGE_BYTES as u64))
-    }
+#[inline]
+fn pages(bytes: u64) -> u64 {
+    bytes.div_ceil(PAGE_BYTES as u64)
+}
+
+fn bytes(pages: u64) -> u64 {
+    pages.saturating_mul(PAGE_BYTES as u64)
 }

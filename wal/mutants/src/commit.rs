@@ -1,4 +1,5 @@
-//! Faults of the library's commits, which `disk_faults.rs` and `power_cuts.rs` among its tests must find.
+//! Faults of the library's commits, which `disk_faults.rs`, `power_cuts.rs` and `model/large_writes` among its tests
+//! must find.
 
 /// A mistake in the use of the log.
 #[doc(hidden)]
@@ -10,4 +11,10 @@ pub enum CommitFault {
     ReleasesApplied,
     /// The replay applies its entries twice.
     RepeatsEntries,
+    /// The cost of a write with puts does not include its deleted ranges.
+    IgnoresRangesBesidePuts,
+    /// The end of a lease goes through the log, whatever memory it takes.
+    LogsLargeLease,
+    /// The log takes a write that adds data although the database has no room for it.
+    AddsWithoutRoom,
 }

@@ -3,19 +3,19 @@
 use bytes::Bytes;
 use engine::End;
 use state::local;
+use state::space::write_cost::{FirstKeys, WriteCost};
 
 use super::Store;
-use super::deletion_memory::key_at_limit;
 use crate::key_range::successor;
 use crate::limits::MAX_QUEUED_CHANGES;
 use crate::{Error, KeyRange, Result};
 
 /// Other writes wait for at most one piece, which takes a few milliseconds. Its events fit into a watcher's queue.
-const MAX_PIECE_KEYS: usize = 1000;
+const MAX_PIECE_KEYS: u64 = 1000;
 /// A piece may take this fraction of the memory that one write may take.
 const PIECE_MEMORY_DIVISOR: usize = 4;
 
-const _: () = assert!(MAX_PIECE_KEYS <= MAX_QUEUED_CHANGES);
+const _: () = assert!(MAX_PIECE_KEYS <= MAX_QUEUED_CHANGES as u64);
 
 /// # Clearing
 impl Store {
@@ -27,8 +27,8 @@ impl Store {
     /// Each piece has up to 1,000 keys and a revision of its own, in ascending order of the keys. Readers see each
     /// piece, and a watcher sees each deletion once. A key that is put meanwhile may remain.
     ///
-    /// It has the errors of [`Store::delete_range`]. After an error or a crash, the keys up to some point are deleted,
-    /// and another call deletes the rest.
+    /// It has the errors of [`Store::delete_range`], but on a full disk it first makes its pieces smaller. After an error
+    /// or a crash, the keys up to some point are deleted, and another call deletes the rest.
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
@@ -40,13 +40,26 @@ impl Store {
     pub fn clear_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
         let mut rest = self.up_to_last_key(range.into().0)?;
         let mut deleted = 0;
-        while let Some(end) = self.end_of_piece(&rest)? {
-            let piece = engine::KeyRange { start: rest.start, end: End::Before(end.clone()) };
-            deleted += self.delete_range(KeyRange(piece))?;
+        let mut max_keys = MAX_PIECE_KEYS;
+        loop {
+            let (keys, end) = self.first_piece(&rest, max_keys)?;
+            let piece = engine::KeyRange {
+                start: rest.start.clone(),
+                end: end.clone().map_or(rest.end.clone(), End::Before),
+            };
+            match self.delete_range(KeyRange(piece)) {
+                Err(Error::Rejected { .. }) if keys > 1 => {
+                    max_keys = keys / 2;
+                    continue;
+                }
+                result => deleted += result?,
+            }
+
+            let Some(end) = end else { return Ok(deleted) };
             rest.start = end;
+            max_keys = (2 * max_keys).min(MAX_PIECE_KEYS);
             self.wait_for_maintenance()?;
         }
-        Ok(deleted + self.delete_range(KeyRange(rest))?)
     }
 
     /// Ends a range after its last key. Otherwise a writer that appends keys could keep the clearing from ending.
@@ -58,14 +71,20 @@ impl Store {
         }
     }
 
-    /// The exclusive end of the first piece of a range. `None` if that is the last piece.
-    fn end_of_piece(&self, range: &engine::KeyRange) -> Result<Option<Bytes>> {
-        let max_bytes = self.shared.load_bytes / PIECE_MEMORY_DIVISOR;
+    /// The number of keys in the first piece of a range, and its exclusive end unless it is the last piece.
+    fn first_piece(&self, range: &engine::KeyRange, max_keys: u64) -> Result<(u64, Option<Bytes>)> {
+        let bound = WriteCost::memory_bound((self.shared.load_bytes / PIECE_MEMORY_DIVISOR) as u64);
         // Each piece has a view of its own, because an old view would keep the pages that the deletions replace.
-        let last_key = key_at_limit(&self.newest()?, range, MAX_PIECE_KEYS, max_bytes);
-        let last_key = last_key.map_err(|error| Error::from_read(&self.shared.member, error))?;
-        let end = last_key.map(|key| successor(&key));
-        Ok(end.filter(|end| range.contains(end)))
+        let view = self.newest()?;
+        let first =
+            WriteCost::first_keys_within(view.contents(), std::slice::from_ref(range), bound, max_keys);
+        match first.map_err(|error| Error::from_read(&self.shared.member, error))? {
+            // A very long key is a piece of its own.
+            FirstKeys { count: 0, next: Some(key) } => {
+                Ok((1, Some(successor(&key)).filter(|end| range.contains(end))))
+            }
+            FirstKeys { count, next } => Ok((count, next)),
+        }
     }
 
     /// Deletions may take twice the memory at which puts wait, and never wait for a compaction. Without this wait they

@@ -1,9 +1,7 @@
 //! The handle of an open store: opening and closing, reads, writes and watches.
 
 mod clear;
-mod deletion_memory;
 mod keyspace;
-mod large_deletions;
 mod leases;
 mod loader;
 mod maintenance;
@@ -251,19 +249,14 @@ impl Store {
     /// database, which always syncs. The same holds for a range in a batch or a transaction. On a full disk, a range
     /// that has no room fails with [`Error::Rejected`] or [`Error::NoSpace`], and nothing is deleted.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        let range = range.into();
-        if self.is_large_deletion(std::slice::from_ref(&range.0), self.shared.load_bytes)? {
-            match self.delete_range_unlogged(&range.0) {
-                // Only the log may use the reserve.
-                Err(Error::NoSpace { .. }) => {}
-                deleted => return deleted,
-            }
-        }
-        let (key, range_end) = range.into_etcd();
+        let (key, range_end) = range.into().into_etcd();
         self.delete_keys(&key, &range_end)
     }
 
     /// Applies a batch atomically, and returns the revision after it. That is a new revision if any key has changed.
+    ///
+    /// A batch whose changes would take more than a quarter of [`Options::memory_bytes`] is written directly to the
+    /// database, which always syncs.
     pub fn write(&self, batch: &Batch) -> Result<Revision> {
         if batch.is_empty() {
             return self.revision();
@@ -298,7 +291,8 @@ impl Store {
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
         batch.check_store(&self.shared.dir)?;
         let request = ValidRequest::txn(conditions.as_ref(), batch)?;
-        let Some(revision) = self.commit_batch(request, batch)? else { return Ok(None) };
+        let Some(response) = self.commit(request)? else { return Ok(None) };
+        let revision = response.revision();
         self.after_batch(revision, batch);
         Ok(Some(revision))
     }
@@ -335,7 +329,8 @@ impl Store {
         let _in_flight = self.begin_write(Phase::Direct)?;
         let pending = request.submit(&self.shared.member)?;
         // This thread now commits all queued requests, or waits for the thread that does. The steps are in
-        // `Committer::commit` (`engine/state/src/local/commit.rs`).
+        // `Committer::commit` (`engine/state/src/local/commit.rs`), and `Committer::route` decides whether the
+        // request needs too much memory or disk space.
         pending.wait().map_err(Error::from_member)
     }
 

@@ -1,4 +1,4 @@
-//! Deletions of more keys than fit into the memory limit.
+//! Deletions and batches of more keys than fit into the memory limit.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -232,6 +232,25 @@ fn an_atomic_deletion_of_any_size_stays_within_the_memory_limit() {
     }
 }
 
+/// The batch itself is small, but it changes every leaf.
+#[test]
+fn a_batch_of_scattered_keys_stays_within_the_memory_limit() {
+    let dir = filled_directory();
+    let measured = Measured::open(small(), &dir);
+    let store = &measured.store;
+    let mut batch = Batch::new();
+    for number in (0..KEYS).rev().step_by(8) {
+        batch.put(format!("events/{number:05}"), "new");
+    }
+    let mut watcher = store.watch(..).unwrap();
+    let revision = store.write(batch.delete("events")).unwrap();
+    assert_eq!(store.put("later", ""), Ok(revision + 1));
+    assert!(measured.peak_bytes() < MEMORY_BYTES / 2, "{}", measured.peak_bytes());
+
+    let events = watcher.recv().unwrap();
+    assert_eq!((events.len(), events[0].key()), (batch.len(), &b"events/07999"[..]));
+}
+
 #[test]
 fn a_large_deletion_that_fails_changes_nothing() {
     let dir = filled_directory();
@@ -277,17 +296,10 @@ fn few_long_keys_are_a_large_deletion() {
 #[test]
 fn large_deletions_and_clearing_continue_on_a_full_disk() {
     type Deletion = fn(&Store, KeyRange) -> graven::Result<()>;
-    let deletions: [Deletion; 5] = [
+    let deletions: [Deletion; 4] = [
         |store, range| store.delete_range(range).map(drop),
         |store, range| store.write(Batch::new().delete_range(range)).map(drop),
         |store, range| store.transaction(|txn| txn.delete_range(&range)),
-        // The deletions of absent keys outgrow the buffer, so the closure writes sorted files.
-        |store, range| {
-            store.transaction(|txn| {
-                txn.delete_range(&range)?;
-                (0..2).try_for_each(|number| txn.delete(format!("absent/{number:010000}")))
-            })
-        },
         |store, range| store.clear_range(range).map(drop),
     ];
     let disk = Disk::new(Image::default());
@@ -299,7 +311,7 @@ fn large_deletions_and_clearing_continue_on_a_full_disk() {
     let value = test_support::incompressible(20_000);
     for (call, delete) in deletions.into_iter().enumerate() {
         let disk = disk.fork();
-        let store = options(&disk).buffer_bytes(8 << 10).open(&dir).unwrap();
+        let store = options(&disk).open(&dir).unwrap();
         store.put("the first write restores the reserve", "").unwrap();
         store.member().checkpoint().unwrap();
         disk.configure(|behavior| behavior.full = true);

@@ -27,6 +27,7 @@ mod opening;
 mod other_processes;
 mod power_cuts;
 mod retention;
+mod room;
 mod setup;
 mod snapshots;
 mod sorted_loads;

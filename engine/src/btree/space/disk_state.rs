@@ -7,6 +7,8 @@
 //! | an early write, which may have no values ([`NeededPages::provide`]) | any | `Available` | `Low` or `Full` |
 //! | between the chunks of any write ([`Growth::grow_as_requested`]) | `Available` | no change | `Low` |
 //! | the writer ([`Tree::secure_reserve`]) | `Available`, `Low` | no change | `Low` or `Full` |
+//! | before a large write is accepted ([`Tree::make_room_to_add`]) | any | no change | no change |
+//! | the gaps for a large deletion ([`Tree::make_room_to_delete`]) | `Available`, `Low` | no change | `Full` |
 //! | a page that is being written ([`Growth::allocation_failed`]) | any | no change | `Full` |
 //!
 //! The thread of the background writes makes most attempts. But it also compresses, and has a low priority. Until it
@@ -198,6 +200,76 @@ impl Tree {
                 pager.growth.set_state(state);
                 Ok(false)
             }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Grows the file until it has room for `pages` further dirty pages beside the reserve, and for values of
+    /// `longest_run` consecutive pages among them. False if it cannot, or cannot tell during a background write.
+    pub(crate) fn make_room_to_add(&mut self, pages: u64, longest_run: u64) -> Result<bool, Error> {
+        while self.pages.sweep() {}
+        let needed = self.allocated_and_dirty_pages() + pages + self.reserve_pages_with(pages);
+        if !self.has_room_to_add(pages) && !self.grow_to(needed)? {
+            return Ok(false);
+        }
+        // A disk that does not report its space never counts as ample, so each large value would wait for the freelist.
+        let needs_gaps = longest_run > EXTENT_PAGES.into()
+            && self.reserve_pages_with(pages) > 0
+            && self.available_pages().is_some();
+        if needs_gaps { self.make_gaps(self.pages.dirty() + pages, longest_run) } else { Ok(true) }
+    }
+
+    /// Single pages may be allocated first and in the same gaps, so these are longer than the values.
+    fn make_gaps(&mut self, pages: u64, longest_run: u64) -> Result<bool, Error> {
+        let gap = pages.clamp(longest_run, 2 * longest_run);
+        let Some(freelist) = self.pages.file.freelist() else { return Ok(false) };
+        let missing = freelist.missing_in_runs(pages, u32::try_from(gap).unwrap_or(u32::MAX));
+        if missing == 0 {
+            return Ok(true);
+        }
+
+        let unused_at_end = (freelist.pages() - freelist.used_end()) % gap;
+        let end = freelist.pages() + missing.next_multiple_of(gap) - unused_at_end;
+        if !self.grow_to(end)? {
+            return Ok(false);
+        }
+        // A background write would add the new pages in steps, and ask for a whole gap after each.
+        self.pages.file.lengthen(end);
+        Ok(true)
+    }
+
+    /// Grows the file until [`Tree::pages_for_deletions`] has `pages`. False if it cannot.
+    pub(crate) fn make_room_to_delete(&mut self, pages: u64) -> Result<bool, Error> {
+        while self.pages.sweep() {}
+        if pages > self.pages_for_deletions()
+            && !self.grow_to(self.pages_needed_before_deletions() + pages)?
+        {
+            return Ok(false);
+        }
+        if self.has_room_to_delete(pages) || self.available_pages().is_none() {
+            return Ok(true);
+        }
+        if self.pages.file.freelist().is_none() {
+            return Ok(false);
+        }
+        // At most half of the pages have records. In the state `Full`, those need no gaps.
+        if !self.make_gaps(pages / 2, (EXTENT_PAGES / 2).into())? {
+            self.pager.growth.set_state(DiskState::Full);
+        }
+        Ok(true)
+    }
+
+    /// Waits for a background write that is using the file. A failure says nothing about the room for smaller writes.
+    fn grow_to(&self, end: u64) -> Result<bool, Error> {
+        let pager = &*self.pager;
+        let file = LockedFile::new(&*self.file, pager);
+        let current = pager.file_pages();
+        if end <= current {
+            return Ok(true);
+        }
+        match pager.run_write(|| file.lengthen(current, end - current, self.grow_pages)) {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_lack_of_space() => Ok(false),
             Err(error) => Err(error),
         }
     }

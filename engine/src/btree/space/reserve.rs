@@ -17,6 +17,9 @@ const ROOM_STEP_PAGES: u64 = 16;
 /// The most that deletions leave for the compaction after them.
 const MAX_COMPACTION_PAGES: u64 = MIB_PAGES / 2;
 
+/// A disk with this much more than a write needs will still have the space when the file grows in the background.
+const AMPLE_PAGES: u64 = 256 * MIB_PAGES;
+
 /// What the manual asks for the log, which is usually on the same disk.
 const LOG_PAGES: u64 = 1536 * MIB_PAGES;
 
@@ -103,10 +106,15 @@ impl Tree {
     }
 
     pub(in crate::btree) fn reserve_pages(&self) -> u64 {
+        self.reserve_pages_with(0)
+    }
+
+    /// The reserve after `more_pages` further dirty pages.
+    pub(super) fn reserve_pages_with(&self, more_pages: u64) -> u64 {
         // Removed pages count until a checkpoint frees them. Otherwise a large compaction would shrink the reserve at
         // once, and new changes could take the pages which that checkpoint needs.
         let changed = self.pages.file.awaiting_checkpoint().max(self.pages.dirty());
-        let used = self.pages.file.in_use() + changed;
+        let used = self.pages.file.in_use() + changed + more_pages;
         match self.reserve.size {
             Size::None => 0,
             Size::OfClosedFile => closed_reserve_for(used),
@@ -176,29 +184,49 @@ impl Tree {
         self.free_pages().saturating_sub(needed)
     }
 
-    /// Whether deletions may change `pages` more pages, and still leave room for a compaction. The free space of the
-    /// disk counts if it is known.
-    pub(crate) fn has_room_to_delete(&self, pages: u64) -> bool {
-        let reserve = self.reserve_pages();
-        let for_compaction = (reserve / 4).min(MAX_COMPACTION_PAGES);
-        let needed = pages + for_compaction;
-        if reserve == 0 || needed <= self.deletion_room_pages() {
-            return true;
+    /// The part of the deletion room that leaves room for a compaction. It is unlimited without a reserve.
+    pub(crate) fn pages_for_deletions(&self) -> u64 {
+        if self.reserve_pages() == 0 {
+            return u64::MAX;
         }
-        if !self.disk_state().can_grow() {
-            return false;
-        }
-        let on_disk = self.pager.available_bytes().unwrap_or(0) / PAGE_BYTES as u64;
-        needed + self.pages.dirty() <= on_disk
+        self.pager.file_pages().saturating_sub(self.pages_needed_before_deletions())
     }
 
-    /// Like [`Tree::has_room_to_delete`], but first frees what no view needs any more, and tries to grow the file.
-    pub(crate) fn make_room_to_delete(&mut self, pages: u64) -> Result<bool, Error> {
-        while self.pages.sweep() {}
-        if self.has_room_to_delete(pages) {
-            return Ok(true);
+    /// Half of the reserve is in gaps that hold an extent, unless the records of deletions take single pages anyway.
+    pub(crate) fn has_room_to_delete(&self, pages: u64) -> bool {
+        let reserve = self.reserve_pages();
+        let needs_no_further_gaps = reserve == 0 || pages <= reserve / 2 || self.is_short_of_runs();
+        needs_no_further_gaps && pages <= self.pages_for_deletions()
+    }
+
+    pub(super) fn pages_needed_before_deletions(&self) -> u64 {
+        let for_checkpoint =
+            self.checkpoint_memory_bytes() / PAGE_BYTES as u64 + self.checkpoints.free_map_len();
+        let for_compaction = (self.reserve_pages() / 4).min(MAX_COMPACTION_PAGES);
+        self.pages.file.allocated() + for_checkpoint + for_compaction
+    }
+
+    /// Whether three quarters of the reserve are free after `pages` further dirty pages.
+    #[inline]
+    pub(crate) fn has_room_to_add(&self, pages: u64) -> bool {
+        let reserve = self.reserve_pages_with(pages);
+        let needed = self.allocated_and_dirty_pages() + pages + reserve - reserve / 4;
+        reserve == 0 || needed <= self.pager.file_pages()
+    }
+
+    /// The pages by which the file can grow, if its disk reports that. This makes a system call.
+    pub(crate) fn available_pages(&self) -> Option<u64> {
+        let on_disk = self.pager.available_bytes()? / PAGE_BYTES as u64;
+        Some(on_disk.min(self.pager.max_pages().saturating_sub(self.pager.file_pages())))
+    }
+
+    /// The dirty pages that may be added before the file has grown, because its disk is far from full.
+    pub(crate) fn ample_pages(&self) -> u64 {
+        if !self.disk_state().can_grow() {
+            return 0;
         }
-        self.secure_reserve(pages)
+        let needed = self.pages.dirty() + self.reserve_pages() + AMPLE_PAGES;
+        self.available_pages().map_or(0, |available| available.saturating_sub(needed))
     }
 
     /// Tells the views the deletion room. Do not call it during a swap, in which pages count twice.

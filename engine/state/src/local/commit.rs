@@ -4,13 +4,13 @@
 //! thread runs the round. The details of the steps are in `commit/`: `admission.rs` checks a request, `group.rs`
 //! applies and answers the requests, and `maintenance.rs` has the work between two groups. `log.rs` passes a group to
 //! the write-ahead log as one batch. A *tick* is [`Options::tick`], 100 ms by default.
-//! `without_log.rs`, `key_writer.rs` and `large_leases.rs` have the writes that bypass the log.
+//! `route.rs` decides which writes bypass the log, and `without_log.rs` and `key_writer.rs` write those.
 
 mod admission;
 mod group;
 mod key_writer;
-mod large_leases;
 mod maintenance;
+mod route;
 mod without_log;
 
 use std::collections::VecDeque;
@@ -32,6 +32,7 @@ use super::{Error, Options};
 use crate::data_dir::DataDir;
 use group::Group;
 pub use key_writer::KeyWriter;
+pub(super) use route::{Route, Routes, Write};
 
 /// The log and the state machine. One thread at a time has them.
 pub(super) struct Committer {
@@ -71,7 +72,8 @@ impl Committer {
 
         // 1. Take the requests that have arrived since the last round, so that they share one sync.
         while let Some(request) = self.next_request_of_group(requests) {
-            // 2. Check the request's condition and the space for it. An entry in the log cannot be taken back.
+            // 2. Check the request's condition and the space for it. An entry in the log cannot be taken back. A write
+            //    that is too large for the memory goes directly to the database here.
             let early_outcome = self.admit(request)?;
 
             // 3. Give its entry the next index of the log, unless step 2 has decided it. The entry is only in memory.

@@ -7,11 +7,14 @@ use std::sync::Arc;
 use std::{fmt, mem, thread};
 
 use engine::{ForkDetector, KeyRange, View};
+use entries::SpaceEffect;
 
-use super::commit::{Committer, KeyWriter};
+use super::commit::{Committer, KeyWriter, Route, Routes, Write};
 use super::propose::Proposals;
 use super::queue::Queue;
+use super::request::EncodedRequest;
 use super::{AccessError, Error, LocalMember, Request, Response};
+use crate::space::write_cost::KeyChange;
 
 /// The only writer of a member, until it is committed or dropped. Dropping it, also in a panic, discards its writes.
 /// After an error, all its calls return that error. Closing the member discards it too, and it then returns
@@ -90,18 +93,41 @@ impl Exclusive {
         self.write(Committer::commit_exclusive)
     }
 
-    /// Ends a transaction that has changed nothing with an ordinary request, before any that waits. The response has
-    /// only the revision.
+    /// Ends a transaction that has changed nothing with a request as for [`LocalMember::submit`], before any that
+    /// waits. The response has only the revision.
     pub fn commit_logged(mut self, request: Request<'_>) -> Result<Response, Error> {
         self.check()?;
         if self.has_written {
             self.write(Committer::abort_unchanged_exclusive)?;
             self.has_written = false;
         }
-        let pending = self.proposals.end_exclusive_with(request.into())?;
+        let pending = self.proposals.end_exclusive_with(EncodedRequest::of_library(request))?;
         self.has_ended = true;
         let response = pending.wait()?;
         Ok(response.expect("a request without a check is never skipped"))
+    }
+
+    /// Ends a transaction that has written nothing with these puts of different keys, and returns their revision. Unlike
+    /// [`Exclusive::write_keys`], it refuses them at once if the disk is too full.
+    pub fn commit_puts<'a>(
+        mut self,
+        puts: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone + Sync,
+    ) -> Result<i64, Error> {
+        self.check()?;
+        assert!(!self.has_written, "the transaction has written nothing");
+        self.has_written = true;
+        let write = Write {
+            changes: puts.map(|(key, value)| KeyChange::Put { key, value, lease: 0 }),
+            single_keys: None,
+            request_bytes: 0,
+            effect: SpaceEffect::Needs,
+            routes: Routes::OnlyExclusive,
+        };
+        match self.queue().with_committer(|committer| committer.route(&write))? {
+            Route::Exclusive(written) => Ok(written.revision),
+            Route::Refusal(error) => Err(error),
+            Route::Log(_) => unreachable!("the write has no entry"),
+        }
     }
 
     /// Discards the writes so far. The transaction continues.

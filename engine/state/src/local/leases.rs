@@ -101,7 +101,7 @@ impl Leases {
         let expired = std::mem::take(&mut *threads::lock(&self.expired_while_closed));
         match expired.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids)) {
             // Only leases that age promise that no expired key is visible. The others expire when there is space.
-            Err(Error::NoSpace { .. }) if !self.ages_while_closed => Ok(()),
+            Err(Error::NoSpace { .. } | Error::Rejected(_)) if !self.ages_while_closed => Ok(()),
             Err(error) => Err(error),
             Ok(()) => self.checkpoint_for_aging(),
         }

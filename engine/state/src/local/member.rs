@@ -15,7 +15,7 @@ use super::follower::Sharing;
 use super::leases::Leases;
 use super::member_state::MemberState;
 use super::propose::Proposals;
-use super::request::Origin;
+use super::request::{EncodedRequest, Origin};
 use super::tasks::Tasks;
 use super::{
     AccessError, ChangeSink, Check, DeletionPolicy, Error, LeaseTime, MaintenanceStatus, Options, Pending,
@@ -108,12 +108,15 @@ impl LocalMember {
     }
 
     /// Queues a request, which is written only if `check` returns true. Requests are applied in the order of these calls.
-    /// The response has only its revision, except that of a [`Request::DeleteRange`].
+    /// The response has only its revision, and that of a [`Request::DeleteRange`] the number of keys.
+    ///
+    /// A large request bypasses the log. So it may have only keys, values, leases and ranges, and a transaction only puts
+    /// and deletions in its branch `success`.
     #[doc(hidden)]
     pub fn submit(&self, request: Request<'_>, check: Option<Check>) -> Result<Pending<'_>, Error> {
         self.check_process()?;
         let caller = if matches!(request, Request::DeleteRange(_)) { Caller::Request } else { Caller::None };
-        self.proposals.submit(request.into(), caller, check)
+        self.proposals.submit(EncodedRequest::of_library(request), caller, check)
     }
 
     /// Returns when all requests that have returned are durable.

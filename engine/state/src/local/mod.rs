@@ -17,8 +17,8 @@
 //! - Without `Options::syncs_writes`, a write of keys or leases is acknowledged before it is durable. Its entry is
 //!   appended to the log later, in order, and before any checkpoint that contains it. Until then the kernel has it in
 //!   another file (`storage/unsynced.rs`), unless `Options::buffers_writes` is set.
-//! - An exclusive transaction (`exclusive_handle.rs`) has no entry with its writes. It is durable with a checkpoint of
-//!   its own.
+//! - An exclusive transaction (`exclusive_handle.rs`) has no entry with its writes, and neither has a write that is too
+//!   large for the memory (`commit/route.rs`). Each is durable with a checkpoint of its own.
 //! - The first storage error *poisons* the member (`member_state.rs`): every waiting and later call returns it, and no
 //!   last checkpoint is written. The next opening recovers as after a crash.
 //! - The entries are those that the server writes, so each can open what the other has left.
@@ -51,6 +51,7 @@ mod exclusive_handle;
 mod expiry;
 mod failures;
 mod follower;
+mod key_changes;
 mod leases;
 mod log;
 mod machine;

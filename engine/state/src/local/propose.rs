@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
-use api::etcdserverpb::DeleteRangeRequest;
 use bytes::{Buf, BufMut};
 use entries::SpaceEffect;
-use prost::Message;
 
+use super::key_changes::count_single_keys;
 use super::member_state::MemberState;
 use super::queue::{NewEntry, Queue, Queued};
 use super::request::{EncodedRequest, Origin, rejection};
-use super::stack::with_enough_stack;
 use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{AccessError, Check, Error, Response};
 use crate::apply::Caller;
-use crate::kv::{Failure, Header, Operation, Proposal, RequestIds, SimpleTxn, Txn};
-use crate::space::Deletions;
+use crate::kv::{Header, Proposal, RequestIds};
 
 /// Proposes for the callers and for the member's own tasks.
 pub(super) struct Proposals {
@@ -106,7 +103,11 @@ impl Proposals {
         if self.shared.has_memory(effect) {
             return Ok(());
         }
-        self.shared.wait_until(|_| self.shared.has_memory(effect))
+        match self.shared.wait_until(|_| self.shared.has_memory(effect)) {
+            // No checkpoint fits, so only deletions and a compaction can free the memory. Their room limits them.
+            Err(Error::NoSpace { .. }) if effect == SpaceEffect::Frees => Ok(()),
+            waited => waited,
+        }
     }
 
     /// Ends the exclusive transaction by queuing this request before all others. After an error it is still open.
@@ -144,9 +145,7 @@ impl Proposals {
         caller: Caller,
         check: Option<Check>,
     ) -> Result<NewEntry, Error> {
-        let EncodedRequest { operation, body, space_effect, origin } = request;
-        self.check_room(request)?;
-
+        let EncodedRequest { operation, body, space_effect, origin, routes } = request;
         let header = Header { id: self.ids.next(), ..self.user };
         let encoded = Proposal::wrap(header, operation, body);
         let bytes = encoded.remaining();
@@ -163,34 +162,17 @@ impl Proposals {
 
         let mut data = Vec::with_capacity(bytes);
         data.put(encoded);
-        let writes_only_keys = matches!(operation, Operation::Put | Operation::DeleteRange | Operation::Txn);
-        let durability = request.durability();
-        Ok(NewEntry { data: data.into(), space_effect, writes_only_keys, durability, caller, check })
-    }
-
-    /// Rejects a deletion that is too large for the disk. On a full disk, a transaction with puts is rejected anyway.
-    fn check_room(&self, request: EncodedRequest<'_>) -> Result<(), Error> {
-        let view = || self.shared.reader.view();
-        // A request that cannot be decoded is left to the state machine, which rejects it.
-        let checked = match (request.operation, request.space_effect) {
-            (Operation::DeleteRange, _) => {
-                let Ok(delete) = DeleteRangeRequest::decode(request.body) else { return Ok(()) };
-                with_enough_stack(|| delete.check_room(view))
-            }
-            // A simple transaction has no ranges, and its decoding needs no memory.
-            (Operation::Txn, SpaceEffect::Frees) if SimpleTxn::decode(request.body).is_none() => {
-                let Ok(txn) = Txn::decode_request(request.body.to_vec().into()) else { return Ok(()) };
-                with_enough_stack(|| txn.check_room(view))
-            }
-            _ => return Ok(()),
-        };
-        let Err(failure) = checked else { return Ok(()) };
-
-        self.shared.check()?;
-        match failure {
-            Failure::Rejected(status) => Err(Error::Rejected(status.message.to_string())),
-            Failure::Storage(error) => Err(self.shared.read_failed(error)),
-        }
+        Ok(NewEntry {
+            data: data.into(),
+            space_effect,
+            operation,
+            request_bytes: body.len(),
+            single_keys: count_single_keys(operation, body),
+            routes,
+            durability: request.durability(),
+            caller,
+            check,
+        })
     }
 }
 

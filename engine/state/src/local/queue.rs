@@ -18,13 +18,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use entries::SpaceEffect;
 
-use super::commit::Committer;
+use super::commit::{Committer, Routes};
 use super::member_state::MemberState;
 use super::request::{Durability, Origin};
 use super::stack::with_enough_stack;
 use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{Check, Error};
 use crate::apply::Caller;
+use crate::kv::Operation;
 
 /// While callers run rounds, they also run maintenance, so `graven-store` need not compete with them at once.
 const MIN_DELAY_AFTER_CALLER: Duration = Duration::from_millis(1);
@@ -65,7 +66,11 @@ pub(super) struct Queued {
 pub(super) struct NewEntry {
     pub(super) data: Bytes,
     pub(super) space_effect: SpaceEffect,
-    pub(super) writes_only_keys: bool,
+    pub(super) operation: Operation,
+    /// These three are for [`Write`](super::commit::Write).
+    pub(super) request_bytes: usize,
+    pub(super) single_keys: Option<u64>,
+    pub(super) routes: Routes,
     pub(super) durability: Durability,
     pub(super) caller: Caller,
     pub(super) check: Option<Check>,

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use entries::SpaceEffect;
 
 use super::Error;
+use super::commit::Routes;
 use super::failures::Paths;
 use crate::kv::Operation;
 use crate::status::{self, Status};
@@ -54,11 +55,24 @@ pub(super) struct EncodedRequest<'a> {
     pub(super) body: &'a [u8],
     pub(super) space_effect: SpaceEffect,
     pub(super) origin: Origin,
+    pub(super) routes: Routes,
 }
 
 impl<'a> EncodedRequest<'a> {
     pub(super) fn new(operation: Operation, body: &'a [u8]) -> EncodedRequest<'a> {
-        EncodedRequest { operation, body, space_effect: operation.space_effect(), origin: Origin::Caller }
+        let routes = if operation == Operation::LeaseRevoke { Routes::Both } else { Routes::OnlyLog };
+        EncodedRequest {
+            operation,
+            body,
+            space_effect: operation.space_effect(),
+            origin: Origin::Caller,
+            routes,
+        }
+    }
+
+    /// For a request of the library, which may bypass the log: see [`LocalMember::submit`](super::LocalMember::submit).
+    pub(super) fn of_library(request: Request<'a>) -> EncodedRequest<'a> {
+        EncodedRequest { routes: Routes::Both, ..request.into() }
     }
 
     pub(super) fn durability(&self) -> Durability {

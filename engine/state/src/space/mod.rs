@@ -38,9 +38,13 @@
 //! compaction moves are stored one page at a time, because the free pages may be single ones. In every state, the views
 //! of slow readers expire before they pin more pages than are still free.
 //!
-//! The reserve can still be exceeded: by entries in flight, by a value for which no gap is long enough, or by deletions
-//! that no check covers. The checkpoint then fails, and is retried with backoff. The log keeps the changes, and the
-//! room is also limited by the memory for them.
+//! The state `Available` does not say that a large write fits. So unless the disk is far from full, the library grows the
+//! file before it accepts a write that would use more than a quarter of the reserve.
+//!
+//! The reserve can still be exceeded: by a server's entries in flight, by a value for which no gap is long enough, or by
+//! deletions that no check covers. The checkpoint then fails, and is retried with backoff. The log keeps the changes,
+//! and the room is also limited by the memory for them. The library's deletions and compactions do not wait for that
+//! memory, because only they can free it.
 //!
 //! # The log
 //!
@@ -60,20 +64,20 @@
 //!
 //! | question | answered by | the server asks in | the library asks in |
 //! |---|---|---|---|
-//! | Does a range deletion fit? | `range_deletions` | `services/kv.rs` | `local/propose.rs` |
-//! | Has the database room? | `database` | `raft_core/quorum_space.rs` | `local/commit/admission.rs` |
+//! | What does a write cost? | `write_cost` | `services/kv.rs` | `local/commit/route.rs` |
+//! | Does a deletion fit? | `range_deletions`; in the library `waiting_deletion` | `services/kv.rs` | `local/commit/route.rs` |
+//! | Has the database room? | `database` | `raft_core/quorum_space.rs` | `local/commit/admission.rs`, `route.rs` |
 //! | Has the log room? | its reserve, and `wal::append_cost` | `raft_core/quorum_space.rs` | `local/commit/admission.rs` |
 //! | Has a quorum room? | the followers' reports of their room | `raft_core/quorum_space.rs` | |
-//! | Do scattered deletions fit? | `scattered_deletions` | | `local/commit/admission.rs` |
 //!
 //! A leader appends an entry that needs space only if a quorum has room for it, so a quorum always keeps its reserve. A
 //! deleted key takes about 100 bytes and twice its name until a compaction, and a scattered one about 8 KiB until a
 //! checkpoint.
 //!
-//! Only the library asks the last question. One of its writes may delete a million keys, and it can delay that write
-//! until a checkpoint has freed pages. A server's transaction is limited by `--max-txn-ops`, and the server relies on the
-//! early checkpoint above. That is weaker: it never checks single keys against the free pages, so many deletions can
-//! exceed the reserve. Neither checks the keys that end with a lease.
+//! The library checks every deletion, also of single keys and by the end of a large lease. One of its writes may delete a
+//! million keys, and it can delay that write until a checkpoint has freed pages. A server checks only ranges. Its
+//! transactions are limited by `--max-txn-ops`, and it relies on the early checkpoint above. That is weaker: many
+//! deletions of single keys, or the end of a large lease, can exceed the reserve.
 //!
 //! # An example
 //!
@@ -89,9 +93,9 @@
 
 mod database;
 mod range_deletions;
-mod scattered_deletions;
+mod waiting_deletion;
 pub mod write_cost;
 
 pub(crate) use database::DatabaseSpace;
 pub use range_deletions::Deletions;
-pub(crate) use scattered_deletions::{Decision, ScatteredDeletions};
+pub(crate) use waiting_deletion::{Decision, WaitingDeletion};

@@ -1,4 +1,4 @@
-//! Rejects a range deletion that a nearly full disk cannot store.
+//! Lets a server reject a range deletion that a nearly full disk cannot store.
 //!
 //! A deletion first adds data: a record and a changed head for each key. Only a later compaction and its checkpoint free
 //! pages, so a deletion that exceeds the free pages would prevent that checkpoint. The check runs before the request is
@@ -7,17 +7,16 @@
 use std::borrow::Borrow;
 
 use api::etcdserverpb::DeleteRangeRequest;
-use engine::{End, KeyRange, View};
+use engine::{KeyRange, View};
 
+use super::write_cost::{WriteCost, merge_ranges};
 use crate::kv::{Failure, Op, Txn};
 use crate::status::{Code, Status};
 
-/// A deleted key takes about this many bytes, and twice its name.
-const KEY_BYTES: u64 = 100;
 /// A deletion may take this fraction of the room. The rest is for the compaction and for the next deletion.
-const ROOM_DIVISOR: u64 = 2;
+pub(super) const ROOM_DIVISOR: u64 = 2;
 /// This many keys can always be deleted at once.
-const MIN_KEYS: u64 = 16;
+pub(super) const MIN_KEYS: u64 = 16;
 /// Bounds the time for a transaction with many nested ones.
 const MAX_RANGES: usize = 1024;
 
@@ -33,7 +32,7 @@ pub trait Deletions {
         let ranges = self.deletions().filter(|delete| !delete.range_end.is_empty()).take(MAX_RANGES);
         let mut ranges: Vec<_> =
             ranges.map(|delete| KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone())).collect();
-        merge(&mut ranges);
+        merge_ranges(&mut ranges);
         if ranges.is_empty() {
             return Ok(());
         }
@@ -53,11 +52,6 @@ impl Deletions for Txn {
     }
 }
 
-/// The room that the deletion of these keys requires.
-fn needed_room(keys: u64, name_bytes: u64) -> u64 {
-    ROOM_DIVISOR * (keys * KEY_BYTES + 2 * name_bytes)
-}
-
 /// Fails if the keys of the ranges do not fit into the room.
 fn check(view: &View, ranges: &[KeyRange]) -> Result<(), Failure> {
     let keys = ranges.iter().map(|range| view.count(range, 0)).sum::<Result<u64, _>>()?;
@@ -66,54 +60,21 @@ fn check(view: &View, ranges: &[KeyRange]) -> Result<(), Failure> {
     }
 
     // The names need no reading if even the longest possible ones fit.
-    let max_needed = needed_room(keys, view.max_key_bytes(keys));
+    let max_needed = ROOM_DIVISOR * WriteCost::of_keys(keys, view.max_key_bytes(keys)).disk_bytes;
     let Some(room) = view.room_below(max_needed) else { return Ok(()) };
 
-    // The scan ends at the first key that does not fit.
-    let mut fitting = 0;
-    let mut name_bytes = 0;
-    for range in ranges {
-        let mut found = view.range(range, 0).heads_only();
-        while let Some(item) = found.try_next()? {
-            name_bytes += item.key.len() as u64;
-            if fitting >= MIN_KEYS && needed_room(fitting + 1, name_bytes) > room {
-                let message = format!(
-                    "etcdserver: the disk is too full to delete {keys} keys at once; delete at most the first \
-                     {fitting} of them, compact, and repeat"
-                );
-                return Err(Status::new(Code::ResourceExhausted, message).into());
-            }
-            fitting += 1;
-        }
+    let bound = WriteCost::disk_bound(room / ROOM_DIVISOR);
+    let first = WriteCost::first_keys_within(view.contents(), ranges, bound, u64::MAX)?;
+    if first.next.is_none() {
+        return Ok(());
     }
-    Ok(())
+    Err(Status::new(Code::ResourceExhausted, too_many_keys(keys, first.count.max(MIN_KEYS))).into())
 }
 
-/// Sorts the ranges, and merges those that overlap. None of them is a single key.
-fn merge(ranges: &mut Vec<KeyRange>) {
-    ranges.retain(|range| !range.is_empty());
-    ranges.sort_unstable_by(|one, other| one.start.cmp(&other.start));
-    ranges.dedup_by(|next, merged| {
-        let overlaps = merged.contains(&next.start);
-        let ends_later = matches!(&merged.end, End::Before(end) if next.contains(end));
-        if overlaps && ends_later {
-            merged.end = next.end.clone();
-        }
-        overlaps
-    });
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn overlapping_ranges_count_once() {
-        let range =
-            |(start, end): (&'static str, &'static str)| KeyRange::from_etcd(start.into(), end.into());
-        let given = [("x", "y"), ("b", "c"), ("a", "d"), ("c", "f"), ("h", "g"), ("m", "p"), ("n", "\0")];
-        let mut ranges = given.map(range).to_vec();
-        merge(&mut ranges);
-        assert_eq!(ranges, [("a", "f"), ("m", "\0")].map(range));
-    }
+/// The message of a rejection.
+pub(super) fn too_many_keys(keys: u64, fitting: u64) -> String {
+    format!(
+        "etcdserver: the disk is too full to delete {keys} keys at once; delete at most the first {fitting} of them, \
+         compact, and repeat"
+    )
 }

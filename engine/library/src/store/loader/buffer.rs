@@ -58,7 +58,7 @@ impl Buffer {
     }
 
     /// The last put of each key. They are sorted when this returns.
-    pub(super) fn in_key_order(&mut self) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pub(super) fn in_key_order(&mut self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
         let bytes = &self.bytes[..];
         self.puts.sort_unstable_by_key(|put| (put.key(bytes), put.start));
         let by_key = self.puts.chunk_by(|one, other| one.key(bytes) == other.key(bytes));

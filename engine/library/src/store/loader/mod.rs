@@ -9,6 +9,7 @@
 mod buffer;
 
 use state::local;
+use state::space::write_cost::{LEAF_BYTES, WriteCost, index_bytes_between};
 
 use super::{Phase, Store};
 use crate::request::check_size;
@@ -20,14 +21,10 @@ const BATCH_BYTES: usize = 2 << 20;
 /// The buffer's offsets have 32 bits.
 const MAX_SORTED_BYTES: usize = 1 << 30;
 
-/// A put may copy a leaf of the tree into memory, however short it is.
-const LEAF_BYTES: usize = 4096;
-/// The copies of a put: in the buffer, the batch, the request, the log entry, the log's buffer, the history and the tree.
-const COPIES: usize = 7;
-/// About what the index takes for a key beyond its bytes: its head, and its share of a leaf's free space.
-const INDEX_BYTES_PER_KEY: usize = 48;
+/// The cost of a write does not count these copies of its request: the buffer, the batch, the entry and the log's buffer.
+const REQUEST_COPIES: usize = 4;
 /// Puts of this size are not sorted, because a leaf for each is only a few times their own bytes.
-const LARGE_PUT_BYTES: usize = LEAF_BYTES / 4;
+const LARGE_PUT_BYTES: usize = LEAF_BYTES as usize / 4;
 
 // An operation has more than four bytes.
 const _: () = assert!(BATCH_BYTES / 4 <= MAX_BATCH_OPERATIONS);
@@ -101,7 +98,7 @@ impl Loader {
     pub fn flush(&mut self) -> Result<Revision> {
         let revision = if self.is_sorting {
             match self.write_sorted() {
-                // The transaction needs space for all its leaves at once. Batches can use the space that is left.
+                // A load is not atomic, so a refused part can be split. Batches need no space for all leaves at once.
                 Err(Error::NoSpace { .. }) => self.write_batches()?,
                 written => written?,
             }
@@ -132,9 +129,8 @@ impl Loader {
             return Ok(false);
         }
 
-        let key_bytes = self.buffer.keys().map(<[u8]>::len).sum::<usize>() / self.buffer.len();
-        let keys_between = self.store.view()?.count(lowest..=highest)?;
-        let index_bytes = keys_between * (key_bytes + INDEX_BYTES_PER_KEY) as u64;
+        let index_bytes = index_bytes_between(self.store.newest()?.contents(), lowest, highest);
+        let index_bytes = index_bytes.map_err(|error| Error::from_read(&self.store.shared.member, error))?;
         // A checkpoint is due at half of `load_bytes`.
         Ok(index_bytes > self.store.shared.load_bytes as u64 / 2)
     }
@@ -142,14 +138,11 @@ impl Loader {
     /// Writes the whole buffer, or nothing.
     fn write_sorted(&mut self) -> Result<Revision> {
         // Other writes need not wait for the sorting.
-        let mut puts = self.buffer.in_key_order();
+        let puts = self.buffer.in_key_order();
 
         let in_flight = self.store.begin_write(Phase::Direct)?;
-        let mut writer = self.store.shared.member.begin_exclusive().map_err(Error::from_member)?;
-        let written = writer.write_keys(|keys| puts.try_for_each(|(key, value)| keys.put(key, value, 0)));
-        written.flatten().map_err(Error::from_member)?;
-        drop(puts);
-        let revision = writer.commit().map_err(Error::from_member)?;
+        let writer = self.store.shared.member.begin_exclusive().map_err(Error::from_member)?;
+        let revision = writer.commit_puts(puts).map_err(Error::from_member)?;
         drop(in_flight);
 
         self.store.after_write(revision, self.buffer.batch_bytes());
@@ -188,6 +181,7 @@ fn write_in_order<'a>(
 }
 
 fn fits_into_batch(store: &Store, bytes: usize, puts: usize) -> bool {
-    let memory_bytes = COPIES * bytes + LEAF_BYTES * puts;
+    let cost = WriteCost::of_single_keys(puts as u64, bytes as u64);
+    let memory_bytes = cost.memory_bytes as usize + REQUEST_COPIES * bytes;
     bytes <= BATCH_BYTES && memory_bytes <= store.shared.load_bytes
 }

@@ -129,55 +129,15 @@ pub(super) fn run<T, E: From<Error>>(
     }
     let mut txn = store.begin_exclusive()?;
     let result = call(&mut txn, body);
-    commit_large(store, txn, result, body)?.ok_or_else(|| Error::Conflict.into())
+    commit_large(txn, result?)?.ok_or_else(|| Error::Conflict.into())
 }
 
 /// Commits a closure's attempt that is exclusive or must become so. Returns `None` after a conflict.
-fn commit_large<T, E: From<Error>>(
-    store: &Store,
-    txn: Transaction,
-    result: Result<T, E>,
-    body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
-) -> Result<Option<T>, E> {
-    let only_deletes = !txn.state().has_put;
-    let failure = txn.state().failure.clone();
-    let committed = match (result, failure) {
-        (Ok(value), _) => commit(txn).map(|_| value),
-        (Err(_), Some(no_space @ Error::NoSpace { .. })) if only_deletes => {
-            drop(txn);
-            Err(no_space)
-        }
-        (Err(error), _) => return Err(error),
-    };
-    match committed {
-        Ok(value) => Ok(Some(value)),
+fn commit_large<T>(txn: Transaction, value: T) -> Result<Option<T>> {
+    match commit(txn) {
+        Ok(_) => Ok(Some(value)),
         Err(Error::Conflict) => Ok(None),
-        Err(no_space @ Error::NoSpace { .. }) if only_deletes => {
-            run_through_log(store, body)?.map(Some).ok_or_else(|| no_space.into())
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// An exclusive commit must leave the reserve of the database, which exists for deletions. So on a full disk a closure
-/// that only deletes runs again, with the limits of a batch. Returns `None` if it exceeds them.
-fn run_through_log<T, E: From<Error>>(
-    store: &Store,
-    body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
-) -> Result<Option<T>, E> {
-    loop {
-        let mut txn = store.begin()?;
-        let result = call(&mut txn, body);
-        if txn.state().failure.as_ref().is_some_and(exceeds_log_entry) {
-            return Ok(None);
-        }
-        let value = result?;
-        match commit(txn) {
-            Ok(_) => return Ok(Some(value)),
-            Err(Error::Conflict) => {}
-            Err(error) if exceeds_log_entry(&error) => return Ok(None),
-            Err(error) => return Err(error.into()),
-        }
+        Err(error) => Err(error),
     }
 }
 
@@ -194,7 +154,7 @@ fn run_optimistically<T, E: From<Error>>(
         return Ok(None);
     }
     if txn.needs_exclusive_commit() {
-        return commit_large(store, txn, result, body);
+        return Ok(commit_large(txn, result?)?);
     }
     let value = result?;
     if !txn.has_writes() {
@@ -346,10 +306,6 @@ fn try_submit<'s>(
     let counts = reads.counts;
     fault!(TransactionFault::IgnoresEndOfLease, let counts = Default::default());
     let request = request.if_counts(counts);
-    if let Some(committed) = store.commit_if_large(&request, &batch, store.shared.sequencer.buffer_bytes) {
-        pending.wait_for_all();
-        return Ok(Some(Submitted { queued: None, outcome: Arc::new(committed.into()), batch }));
-    }
     let queued = match request.submit(&store.shared.member) {
         // The rejected writes may follow from a state that will never exist.
         Err(_) if is_of_this_turn && has_read_values => return Ok(None),

@@ -1,4 +1,4 @@
-//! The commit of an exclusive transaction. A small one goes through the log. A large one passes its buffer and its
+//! The commit of an exclusive transaction. A small one is written as a batch. A large one passes its buffer and its
 //! sorted files to the tree, in key order.
 
 use bytes::Bytes;
@@ -21,7 +21,7 @@ struct Applied {
 
 impl Transaction {
     /// Whether only [`commit`] can commit the transaction. A large deletion alone does not need that, because any batch
-    /// may have one (`large_deletions.rs`).
+    /// may have one.
     pub(super) fn needs_exclusive_commit(&self) -> bool {
         let state = self.state();
         match state.mode {
@@ -30,11 +30,6 @@ impl Transaction {
             Mode::Exclusive(_) => true,
         }
     }
-
-    fn deletes_many_keys(&self, writes: &Writes) -> Result<bool> {
-        let ranges = Vec::from_iter(writes.deleted.iter());
-        self.store.is_large_deletion(&ranges, self.buffer_bytes())
-    }
 }
 
 /// Makes a transaction with writes exclusive if it is not, and commits it.
@@ -42,7 +37,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     let is_small = {
         let mut state = txn.state();
         txn.become_exclusive(&mut state)?;
-        txn.fits_into_log(&state) && !txn.deletes_many_keys(&state.writes)?
+        txn.fits_into_log(&state)
     };
     let store = txn.store.clone();
     // This drops the views, which would keep the pages that the commit replaces.

@@ -210,6 +210,11 @@ impl FilePages {
         self.deferred.shrink_to_fit();
     }
 
+    /// Adds the pages below `end`, which the file has. The freelist must not be borrowed.
+    pub(in crate::btree) fn lengthen(&mut self, end: u64) {
+        self.freelist.as_mut().expect("no background write is in progress").extend_free(end);
+    }
+
     /// Shortens the freelist to `free_at_end` pages after the last page in use, but to at least `min_pages`. Returns
     /// whether it became shorter, or `None` while it is borrowed.
     pub(in crate::btree) fn shorten(&mut self, min_pages: u64, free_at_end: u64) -> Option<bool> {

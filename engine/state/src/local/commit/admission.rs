@@ -1,14 +1,19 @@
-//! Decides whether a request gets an entry in the log: its condition must be true, and the database and the log must
-//! have room for it. `space/mod.rs` explains the room and the reserves.
+//! Decides whether a request gets an entry in the log: its condition must be true, the database and the log must have
+//! room for it, and it must fit into the memory (`route.rs`). `space/mod.rs` explains the room and the reserves.
 
+use api::etcdserverpb::DeleteRangeResponse;
 use bytes::Bytes;
 use entries::SpaceEffect;
+use prost::Message as _;
 
-use super::Committer;
+use super::without_log::Written;
+use super::{Committer, Route, Write};
+use crate::kv::Operation;
+use crate::local::key_changes::KeyChanges;
 use crate::local::queue::{NewEntry, Queued};
 use crate::local::ticket::Outcome;
 use crate::local::{Check, Error, Response};
-use crate::space::{Decision, ScatteredDeletions};
+use crate::space::write_cost::WriteCost;
 
 impl Committer {
     /// Returns `None` if the request's entry is to be written, and otherwise the request's outcome. An error is a
@@ -24,17 +29,15 @@ impl Committer {
         {
             return Ok(Some(Outcome::Skipped));
         }
-        if !entry.writes_only_keys
-            && let Some(revision) = self.revoke_large_lease(entry)?
-        {
-            return Ok(Some(Outcome::Applied(Ok(Response { revision, ..Response::default() }))));
-        }
-        if let Some(rejection) = self.find_room_in_database(entry)? {
-            return Ok(Some(Outcome::Rejected(rejection)));
-        }
+        let cost = match self.route_entry(entry)? {
+            Route::Log(cost) => cost,
+            Route::Exclusive(written) => return Ok(Some(Outcome::Applied(Ok(response_to(entry, written))))),
+            Route::Refusal(error) => return Ok(Some(Outcome::Rejected(error))),
+        };
         if !self.find_room_in_log(entry)? {
             return Ok(Some(Outcome::Rejected(self.log.rejection(&self.shared.paths.log))));
         }
+        self.group.disk_bytes += cost.disk_bytes;
         Ok(None)
     }
 
@@ -45,42 +48,22 @@ impl Committer {
         check(contents).map_err(|error| self.shared.paths.of_engine(error))
     }
 
-    /// Returns the entry's rejection if there is no room.
-    fn find_room_in_database(&mut self, entry: &NewEntry) -> Result<Option<Error>, Error> {
+    fn route_entry(&mut self, entry: &NewEntry) -> Result<Route, Error> {
         // Closing may have cut the reserve off the file. The first write after an opening restores it.
         self.with_reserve(engine::Store::restore_reserve)?;
 
-        let group_bytes = self.group.entry_bytes() + entry.data.len() as u64;
-        match entry.space_effect {
-            SpaceEffect::Needs => Ok(self.machine.check_room(wal::append_cost(group_bytes)).err()),
-            SpaceEffect::Frees if !entry.writes_only_keys => Ok(None),
-            SpaceEffect::Frees
-                if ScatteredDeletions::always_fit(self.machine.state().store(), group_bytes) =>
-            {
-                Ok(None)
-            }
-            SpaceEffect::Frees => self.make_room_to_delete(&entry.data),
-        }
-    }
-
-    /// Writes checkpoints until the database has room for this entry, or returns its rejection.
-    fn make_room_to_delete(&mut self, entry: &Bytes) -> Result<Option<Error>, Error> {
-        // The room is known only when all earlier entries are applied.
-        if self.group.has_unapplied() {
-            self.commit_partial_group()?;
-        }
-
-        let mut deletions = ScatteredDeletions::of(entry.clone());
-        loop {
-            match self.with_reserve(|store| deletions.decide(store))? {
-                Decision::Accept => return Ok(None),
-                Decision::Checkpoint => self.checkpoint_and_recycle_log()?,
-                Decision::Reject(advice) => return Ok(Some(Error::Rejected(advice))),
-                Decision::NoSpace => {
-                    return Ok(Some(Error::NoSpace { path: self.shared.paths.database.clone() }));
-                }
+        let request_bytes = entry.request_bytes as u64;
+        if entry.space_effect == SpaceEffect::Needs {
+            let group_bytes = self.group.entry_bytes() + entry.data.len() as u64;
+            if let Err(error) = self.machine.check_room(wal::append_cost(group_bytes)) {
+                return Ok(Route::Refusal(error));
             }
         }
+        let Some(changes) = KeyChanges::of_entry(entry.operation, &entry.data) else {
+            return Ok(Route::Log(WriteCost::default()));
+        };
+        let &NewEntry { single_keys, space_effect: effect, routes, .. } = entry;
+        self.route(&Write { changes, single_keys, request_bytes, effect, routes })
     }
 
     /// Returns whether the log has room for the entry.
@@ -106,7 +89,7 @@ impl Committer {
     }
 
     /// Commits the group so far and writes a checkpoint, so that the log can reuse its older segments.
-    fn checkpoint_and_recycle_log(&mut self) -> Result<(), Error> {
+    pub(super) fn checkpoint_and_recycle_log(&mut self) -> Result<(), Error> {
         self.commit_partial_group()?;
         self.checkpoint_now()?;
         let checkpointed = self.machine.checkpointed_index();
@@ -115,13 +98,15 @@ impl Committer {
         }
         Ok(())
     }
+}
 
-    /// Calls the store for its reserve, and converts its error.
-    fn with_reserve<T>(
-        &mut self,
-        call: impl FnOnce(&mut engine::Store) -> Result<T, engine::Error>,
-    ) -> Result<T, Error> {
-        let store = self.machine.state_mut().store_for_reserve();
-        call(store).map_err(|error| self.shared.paths.of_engine(error))
-    }
+/// It has only what the callers of a request that may bypass the log read.
+fn response_to(entry: &NewEntry, written: Written) -> Response {
+    let encoded = if entry.operation == Operation::DeleteRange {
+        let deleted = written.deleted_keys.cast_signed();
+        DeleteRangeResponse { deleted, ..DeleteRangeResponse::default() }.encode_to_vec().into()
+    } else {
+        Bytes::new()
+    };
+    Response { encoded, revision: written.revision }
 }

@@ -21,6 +21,10 @@ pub(super) struct Group {
     /// The requests that are applied or have no entry. They wait until the group is published.
     finished: Vec<(Ticket, Outcome)>,
     entry_bytes: u64,
+    /// About what its entries need in the database.
+    pub(super) disk_bytes: u64,
+    /// See [`engine::Store::ample_bytes`]. `None` until an entry of this group needs it.
+    pub(super) ample_bytes: Option<u64>,
     /// The round must sync the log before it responds.
     pub(super) must_sync: bool,
     forbids_early_apply: bool,
@@ -86,6 +90,8 @@ impl Group {
     pub(super) fn respond(&mut self) {
         assert!(self.unapplied.is_empty(), "a group is applied before it is answered");
         self.entry_bytes = 0;
+        self.disk_bytes = 0;
+        self.ample_bytes = None;
         self.forbids_early_apply = false;
         for (ticket, outcome) in self.finished.drain(..) {
             ticket.complete(outcome);

@@ -12,6 +12,7 @@ use super::Committer;
 use super::without_log::KeysToDelete;
 use crate::kv::Operation;
 use crate::local::Error;
+use crate::space::write_cost::{KeyChange, LEAF_BYTES, key_range};
 
 /// Extents are written early once they take this fraction of the memory for changes, or this many bytes. The commit
 /// waits for the last part.
@@ -22,7 +23,6 @@ const MIN_EARLIER_EXTENT_BYTES: usize = 2 << 20;
 
 /// The memory is checked after writes that may have taken this much. Each key may change a leaf of its own.
 const CHECK_INTERVAL_BYTES: usize = 64 << 10;
-const LEAF_BYTES: usize = 4096;
 
 type ExtentResult = Result<ExtentWriteDone, engine::Error>;
 
@@ -92,6 +92,32 @@ impl KeyWriter<'_, '_> {
         })
     }
 
+    /// Returns the number of deleted keys.
+    pub(super) fn apply(&mut self, change: KeyChange<'_>) -> Result<u64, Error> {
+        match change {
+            KeyChange::Put { key, value, lease } => self.put(key, value, lease).map(|()| 0),
+            KeyChange::Delete { key, range_end } => self.delete_range(&key_range(key, range_end)),
+            KeyChange::EndLease(id) => self.unless_failed(|writer| writer.delete_lease(id)),
+        }
+    }
+
+    /// Deletes the keys of a lease, which also detaches them, and then its record. The lessor still has it.
+    fn delete_lease(&mut self, id: i64) -> Result<u64, Error> {
+        let mut deleted = 0;
+        loop {
+            let committer = &mut *self.committer;
+            let part =
+                committer.write_exclusive(|write| KeysToDelete::first_of_lease(id, write.view_current()))?;
+            let keys = committer.write_exclusive(|write| part.delete(write))?;
+            if keys == 0 {
+                committer.with_store(|store| store.system_delete(SystemBucket::Lease, &id.to_be_bytes()))?;
+                return Ok(deleted);
+            }
+            deleted += keys;
+            self.make_room()?;
+        }
+    }
+
     fn unless_failed<T>(&mut self, call: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         if let Some(error) = &self.error {
             return Err(error.clone());
@@ -120,7 +146,7 @@ impl KeyWriter<'_, '_> {
     }
 
     fn after_write(&mut self, bytes: usize) -> Result<(), Error> {
-        self.unchecked_bytes += bytes + LEAF_BYTES;
+        self.unchecked_bytes += bytes + LEAF_BYTES as usize;
         if self.unchecked_bytes < CHECK_INTERVAL_BYTES {
             return Ok(());
         }

@@ -16,11 +16,19 @@ use super::Committer;
 use crate::kv::Operation;
 use crate::local::Error;
 use crate::local::log::Log;
+use crate::space::write_cost::KeyChange;
 
 /// Keys are deleted in parts of at most this many keys, and about this many bytes of keys. Each key may change a page
 /// of its own, so the changes of a part exceed the limit for memory by at most a few MiB.
 const PART_KEYS: usize = 256;
 const PART_BYTES: usize = 1 << 20;
+
+/// The result of [`Committer::commit_changes`].
+#[derive(Clone, Copy)]
+pub(in crate::local) struct Written {
+    pub(in crate::local) revision: i64,
+    pub(super) deleted_keys: u64,
+}
 
 impl Committer {
     /// Opens an exclusive write in the store.
@@ -69,6 +77,7 @@ impl Committer {
     }
 
     /// The memory for the changes: half of the member's limit. The other half is left to the buffers of the caller.
+    #[inline]
     pub(super) fn max_exclusive_bytes(&self) -> usize {
         let state = self.machine.state();
         state.maintainer().max_dirty_bytes(state.store()) / 2
@@ -94,6 +103,37 @@ impl Committer {
         Ok(revision)
     }
 
+    /// Writes the changes in the open exclusive write, and commits it. They change no key twice, and a lease that they
+    /// end has keys. After an error the write may still be open.
+    pub(super) fn commit_changes<'a>(
+        &mut self,
+        changes: impl Iterator<Item = KeyChange<'a>>,
+    ) -> Result<Written, Error> {
+        let mut deleted_keys = 0;
+        let mut ended_leases = Vec::new();
+        self.write_keys(|keys| {
+            for change in changes {
+                deleted_keys += keys.apply(change)?;
+                if let KeyChange::EndLease(id) = change {
+                    ended_leases.push(id);
+                }
+            }
+            Ok::<_, Error>(())
+        })??;
+        if ended_leases.is_empty() {
+            return Ok(Written { revision: self.commit_exclusive()?, deleted_keys });
+        }
+
+        let revision = self.store_exclusive()?;
+        // The lessor cannot undo this, so it comes after the last step that may fail. As with an entry, it comes before
+        // the readers see the deletions.
+        for id in ended_leases {
+            self.machine.state_mut().forget_lease(id);
+        }
+        self.publish_exclusive(revision)?;
+        Ok(Written { revision, deleted_keys })
+    }
+
     /// Makes the exclusive write durable, and returns its revision.
     ///
     /// | a crash after step | the next opening finds |
@@ -101,7 +141,7 @@ impl Committer {
     /// | 1 or 2 | the state from before the write |
     /// | 3 | the same, and an empty entry, which changes nothing |
     /// | 4 | the whole write |
-    pub(super) fn store_exclusive(&mut self) -> Result<i64, Error> {
+    fn store_exclusive(&mut self) -> Result<i64, Error> {
         // 1. Spill the rest. Unlike a checkpoint, that leaves the reserve of the database.
         self.write_database(Store::spill)?;
         self.check_directory(Instant::now())?;
@@ -133,7 +173,7 @@ impl Committer {
     }
 
     /// Shows a durable exclusive write to the readers, and then to the watchers.
-    pub(super) fn publish_exclusive(&mut self, revision: i64) -> Result<(), Error> {
+    fn publish_exclusive(&mut self, revision: i64) -> Result<(), Error> {
         self.machine.publish()?;
         self.shared.sink.published_in_history(revision);
         self.last_request = Instant::now();
@@ -213,7 +253,7 @@ impl Committer {
         }
     }
 
-    fn no_space_in_database(&self) -> Error {
+    pub(super) fn no_space_in_database(&self) -> Error {
         Error::NoSpace { path: self.shared.paths.database.clone() }
     }
 
@@ -241,7 +281,16 @@ impl KeysToDelete {
         Ok(part)
     }
 
-    pub(super) fn push(&mut self, key: &[u8]) {
+    pub(super) fn first_of_lease(id: i64, contents: Contents<'_>) -> Result<KeysToDelete, engine::Error> {
+        let mut part = KeysToDelete::default();
+        contents.visit_lease_keys(id, |key| {
+            part.push(key);
+            !part.is_full()
+        })?;
+        Ok(part)
+    }
+
+    fn push(&mut self, key: &[u8]) {
         self.bytes += key.len();
         self.keys.push(key.to_vec());
     }
@@ -250,7 +299,7 @@ impl KeysToDelete {
         self.keys.last().map(Vec::as_slice)
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.keys.len() >= PART_KEYS || self.bytes >= PART_BYTES
     }
 

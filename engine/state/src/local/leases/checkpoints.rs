@@ -107,7 +107,8 @@ impl Leases {
 
         // Two encoded messages in a row are one message with the fields of both.
         let body = &[request.encode_to_vec(), times.encode_to_vec()].concat();
-        let request = EncodedRequest { operation: Operation::LeaseCheckpoint, body, space_effect, origin };
+        let request =
+            EncodedRequest { space_effect, origin, ..EncodedRequest::new(Operation::LeaseCheckpoint, body) };
         self.proposals.submit(request, Caller::None, None)
     }
 

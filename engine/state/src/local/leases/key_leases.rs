@@ -55,7 +55,7 @@ impl Leases {
         let unneeded = self.find_unneeded(key, &mut last_examined);
         let unneeded = unneeded.map_err(|error| self.proposals.shared.read_failed(error))?;
         let grant = self.submit_grant(lease, ttl_seconds)?;
-        let put = self.proposals.submit(Request::Put(put).into(), Caller::None, None)?;
+        let put = self.proposals.submit(EncodedRequest::of_library(Request::Put(put)), Caller::None, None)?;
         // A revocation that fails is not the put's failure. A later put finds that lease again.
         let revocations: Vec<_> = unneeded.into_iter().flat_map(|id| self.revoke_if_empty(id)).collect();
         drop(last_examined);

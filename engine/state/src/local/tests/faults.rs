@@ -55,7 +55,7 @@ fn a_full_database_disk_is_an_error_until_there_is_space() {
     file.max_bytes.store(u64::MAX, Ordering::SeqCst);
     advance(60);
     wait_until("a put succeeds", || put(&member, "key", b"again").is_ok());
-    member.checkpoint().unwrap();
+    wait_until("a checkpoint succeeds", || member.checkpoint().is_ok());
     member.close().unwrap();
 }
 

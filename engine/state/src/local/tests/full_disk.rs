@@ -6,7 +6,6 @@ use fake_disk::FailingFile;
 use test_support::half_compressible;
 
 use super::*;
-use crate::space::ScatteredDeletions;
 
 const OLD_BYTES: usize = 12 << 20;
 
@@ -77,22 +76,21 @@ fn deleting_old_keys_makes_room() {
     }
 }
 
+/// The disk accepts the growth of the file but not the write, as one that copies on write may.
 #[test]
-fn many_deletions_need_no_check_if_the_disk_holds_the_whole_store_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
-    let options = Options { database: Some(file.clone()), ..options() };
-    let member = try_open(&dir.path().join("data"), options).unwrap();
-    put_keys(&member, "old", incompressible, 500_000);
-    let always_fit = |disk_bytes| {
-        file.max_bytes.store(disk_bytes, Ordering::SeqCst);
-        let queue = member.proposals.queue().unwrap();
-        queue
-            .with_committer(|committer| Ok(ScatteredDeletions::always_fit(committer.store(), 4 << 20)))
-            .unwrap()
-    };
-    assert!(always_fit(300 << 20));
-    assert!(!always_fit(100 << 20));
+fn deletions_and_compactions_do_not_wait_for_a_checkpoint_that_cannot_be_written() {
+    let disk = fake_disk::Disk::default();
+    let dir = test_support::memory_dir();
+    let database = Arc::new(disk.database());
+    let options = Options { database: Some(database), max_changed_bytes: Some(128 << 10), ..options() };
+    let member = try_open(dir.path(), options).unwrap();
+    disk.set_hook(|op| matches!(op, fake_disk::Op::Write { .. }).then_some(fake_disk::Fault::Enospc));
+    put(&member, "old/large", &incompressible(1 << 20)).unwrap();
+    assert!(matches!(member.checkpoint(), Err(Error::NoSpace { .. })));
+    assert!(matches!(put(&member, "new", b""), Err(Error::NoSpace { .. })));
+
+    delete_and_compact(&member, &range("old/", "old0")).unwrap();
+    wait_until("the value has left the memory", || member.maintenance().changed_bytes < 128 << 10);
 }
 
 /// The number of keys that the rejection of a deletion allows.

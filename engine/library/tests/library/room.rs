@@ -1,0 +1,100 @@
+//! A write that the disk has no room for is refused, and the store can then free its space. `model/large_writes` tries
+//! many more such writes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use fake_disk::FailingFile;
+use graven::{Batch, Error, LeaseId, Options, Store};
+use tempfile::TempDir;
+use test_support::{incompressible, memory_dir, wait_until};
+
+const MIB: usize = 1 << 20;
+const KEYS: u64 = 5000;
+/// With the first limit the large writes are exclusive, and with the second they go through the log.
+const MEMORY_LIMITS: [usize; 2] = [4 * MIB, 1024 * MIB];
+
+/// The deletion of its keys takes more than its reserve. They all have the lease.
+struct NearlyFull {
+    store: Store,
+    lease: LeaseId,
+    revision: i64,
+    _dir: TempDir,
+}
+
+impl NearlyFull {
+    /// The store has not yet failed to grow.
+    fn new(memory_bytes: usize, left_bytes: usize) -> NearlyFull {
+        let dir = memory_dir();
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let options = Options::new().member_options(|member| member.database = Some(file.clone()));
+        let store = options.memory_bytes(memory_bytes).open(dir.path().join("store")).unwrap();
+        let lease = store.grant_lease(Duration::from_secs(1_000_000)).unwrap();
+        let put_keys = |txn: &mut graven::Transaction| {
+            (0..KEYS).try_for_each(|_| txn.put_with_lease(incompressible(1000), "", lease))
+        };
+        store.transaction(put_keys).unwrap();
+        store.defragment().unwrap();
+        file.max_bytes.store(store.database_bytes().unwrap() + left_bytes as u64, Ordering::SeqCst);
+        NearlyFull { revision: store.revision().unwrap(), store, lease, _dir: dir }
+    }
+
+    /// The steps of LIBRARY.md.
+    fn assert_is_unchanged_and_can_free_space(&self) {
+        let store = &self.store;
+        assert_eq!(store.revision(), Ok(self.revision));
+        assert_eq!(store.view().unwrap().count(..), Ok(KEYS));
+
+        while let Err(error) = store.clear_range(..) {
+            let revision = store.revision().unwrap();
+            assert!(matches!(error, Error::Rejected { .. }), "{error}");
+            assert!(store.oldest_revision().unwrap() < revision, "a compaction has not helped: {error}");
+            store.compact(revision).unwrap();
+        }
+        store.compact(store.revision().unwrap()).unwrap();
+        store.defragment().unwrap();
+        wait_until("a put succeeds", || store.put("small", "value").is_ok());
+    }
+}
+
+#[test]
+fn a_put_does_not_hide_a_large_deletion() {
+    for memory_bytes in MEMORY_LIMITS {
+        let full = NearlyFull::new(memory_bytes, 0);
+        let written = full.store.write(Batch::new().delete_range(..).put("version", "2"));
+        assert!(matches!(written, Err(Error::NoSpace { .. })), "{memory_bytes}: {written:?}");
+        full.assert_is_unchanged_and_can_free_space();
+    }
+}
+
+#[test]
+fn a_value_that_exceeds_the_rest_of_the_disk_is_refused() {
+    for memory_bytes in MEMORY_LIMITS {
+        let full = NearlyFull::new(memory_bytes, 2 * MIB);
+        let written = full.store.put("file", incompressible(12 * MIB));
+        assert!(matches!(written, Err(Error::NoSpace { .. })), "{memory_bytes}: {written:?}");
+        full.assert_is_unchanged_and_can_free_space();
+    }
+}
+
+#[test]
+fn a_value_that_fits_into_the_rest_of_the_disk_is_written() {
+    for memory_bytes in MEMORY_LIMITS {
+        let store = &NearlyFull::new(memory_bytes, 10 * MIB).store;
+        store.put("file", incompressible(6 * MIB)).unwrap();
+        store.member().checkpoint().unwrap();
+    }
+}
+
+#[test]
+fn a_lease_whose_deletions_do_not_fit_ends_after_its_keys() {
+    for memory_bytes in MEMORY_LIMITS {
+        let full = NearlyFull::new(memory_bytes, 0);
+        let refusal = full.store.revoke_lease(full.lease).unwrap_err().to_string();
+        let advice = "a lease with 5000 keys at once; delete some of them, compact, and repeat";
+        assert!(refusal.ends_with(advice), "{refusal}");
+        full.assert_is_unchanged_and_can_free_space();
+        full.store.revoke_lease(full.lease).unwrap();
+    }
+}

@@ -1,0 +1,176 @@
+//! Decides whether a deletion fits into a nearly full database, and frees pages for it.
+//!
+//! A deletion first adds data. Only a later compaction and its checkpoint free pages, so a deletion that exceeds the free
+//! pages would prevent that checkpoint.
+
+use engine::{Contents, KeyRange, Store};
+
+use super::range_deletions::{MIN_KEYS, ROOM_DIVISOR, too_many_keys};
+use super::write_cost::{KeyChange, LEAF_BYTES, WriteCost, key_range, merge_ranges};
+
+/// The most that [`MIN_KEYS`] keys take, unless their names are very long.
+const MIN_KEYS_BYTES: u64 = 4 * MIN_KEYS * LEAF_BYTES;
+/// The records of one slice of a compaction. They are few, because each may change another leaf too.
+const SLICE_RECORDS: usize = 8;
+
+/// The checkpoints that one deletion waits for. All other writes wait meanwhile.
+const MAX_CHECKPOINTS: usize = 256;
+/// Older views count as keeping the room if they pin more than this multiple of it.
+const PINNED_FACTOR: u64 = 4;
+
+/// What to do with a write that deletes keys.
+pub(crate) enum Decision {
+    Accept,
+    /// Write a checkpoint, and ask again.
+    Checkpoint,
+    /// With advice for the caller.
+    Reject(String),
+    /// Old views keep the freed pages, or too many checkpoints were needed.
+    NoSpace,
+}
+
+/// A write without puts, while it waits for room.
+pub(crate) struct WaitingDeletion {
+    cost: WriteCost,
+    /// No checkpoint helps a write that exceeds it.
+    bound: WriteCost,
+    keys: u64,
+    /// Sorted.
+    ranges: Vec<KeyRange>,
+    ends_lease: bool,
+    checkpoints: usize,
+}
+
+impl WaitingDeletion {
+    /// The deletion room that deletions of this cost require.
+    #[inline]
+    pub(crate) fn needed_room(disk_bytes: u64) -> u64 {
+        ROOM_DIVISOR * disk_bytes
+    }
+
+    /// `cost` is counted up to `bound`.
+    pub(crate) fn new<'a>(
+        contents: Contents<'_>,
+        changes: impl Iterator<Item = KeyChange<'a>>,
+        cost: WriteCost,
+        bound: WriteCost,
+    ) -> Result<WaitingDeletion, engine::Error> {
+        let mut keys = 0;
+        let mut ranges = Vec::new();
+        let mut ends_lease = false;
+        for change in changes {
+            match change {
+                KeyChange::Put { .. } | KeyChange::Delete { range_end: [], .. } => keys += 1,
+                KeyChange::Delete { key, range_end } => ranges.push(key_range(key, range_end)),
+                KeyChange::EndLease(id) => {
+                    keys += contents.count_lease_keys(id)?;
+                    ends_lease = true;
+                }
+            }
+        }
+        merge_ranges(&mut ranges);
+        for range in &ranges {
+            keys += contents.count(range, 0)?;
+        }
+        Ok(WaitingDeletion { cost, bound, keys, ranges, ends_lease, checkpoints: 0 })
+    }
+
+    /// All earlier entries must be applied and published. If a checkpoint was not enough, this continues a compaction, so
+    /// that the next one frees more.
+    pub(crate) fn decide(&mut self, store: &mut Store) -> Result<Decision, engine::Error> {
+        if self.cost.exceeds(self.bound) && !self.is_smallest() {
+            return self.reject(store);
+        }
+        // Keys must expire on a full disk too. A compaction can drop the records of such leases, even from the memory.
+        let must_proceed = self.keys == 0 || (self.ends_lease && self.is_smallest());
+        if must_proceed || store.make_room_to_delete(WaitingDeletion::needed_room(self.cost.disk_bytes))? {
+            return Ok(Decision::Accept);
+        }
+        if self.checkpoints > 0 {
+            if is_room_pinned(store) {
+                return Ok(Decision::NoSpace);
+            }
+            if !continue_compaction(store)? {
+                return self.decide_without_room(store);
+            }
+        }
+        self.checkpoints += 1;
+        Ok(if self.checkpoints > MAX_CHECKPOINTS { Decision::NoSpace } else { Decision::Checkpoint })
+    }
+
+    /// Whether it would not help to delete fewer keys.
+    fn is_smallest(&self) -> bool {
+        self.keys <= 1 || (self.keys <= MIN_KEYS && self.cost.disk_bytes <= MIN_KEYS_BYTES)
+    }
+
+    /// Rejects the write only if its caller can do something about the lack of room.
+    fn decide_without_room(&self, store: &Store) -> Result<Decision, engine::Error> {
+        let can_compact = store.compact_revision() < store.revision();
+        if self.is_smallest() {
+            // If the checkpoint has failed, only deleting and compacting can make it smaller.
+            if store.is_checkpointed() && can_compact {
+                return Ok(Decision::Reject(
+                    "the disk is too full for more deletions; compact, and repeat".into(),
+                ));
+            }
+            return Ok(Decision::Accept);
+        }
+
+        // A larger deletion then follows a compaction, which bounds the memory. It must fit by itself, because the next
+        // compaction keeps the deletions of its own revision.
+        let fits_by_itself =
+            WaitingDeletion::needed_room(self.cost.disk_bytes) <= store.checkpoint_backlog().room_bytes;
+        if !store.is_checkpointed() && !can_compact && fits_by_itself {
+            return Ok(Decision::Accept);
+        }
+        self.reject(store)
+    }
+
+    fn reject(&self, store: &Store) -> Result<Decision, engine::Error> {
+        let keys = self.keys;
+        if self.ends_lease {
+            return Ok(Decision::Reject(format!(
+                "the disk is too full to end a lease with {keys} keys at once; delete some of them, compact, and repeat"
+            )));
+        }
+
+        // The deletion of the first keys also changes the leaf before them.
+        let room_bytes = store.room_to_delete().saturating_add(store.available_bytes().unwrap_or(0));
+        let bound = WriteCost {
+            memory_bytes: self.bound.memory_bytes.saturating_sub(LEAF_BYTES),
+            disk_bytes: (room_bytes / ROOM_DIVISOR).saturating_sub(LEAF_BYTES),
+        };
+        let first = WriteCost::first_keys_within(store.contents(), &self.ranges, bound, u64::MAX)?;
+        Ok(Decision::Reject(match first.next {
+            Some(_) => too_many_keys(keys, first.count.max(1)),
+            None => format!(
+                "the disk is too full to delete {keys} keys at once; compact, and delete fewer at a time"
+            ),
+        }))
+    }
+}
+
+/// Whether older views keep most of what checkpoints have freed. More compaction would only use up the rest.
+fn is_room_pinned(store: &Store) -> bool {
+    store.held_bytes() > PINNED_FACTOR * store.checkpoint_backlog().room_bytes
+}
+
+/// Continues a compaction until its changes fill half of the free pages. Returns false if there is none, or if the last
+/// checkpoint has failed.
+fn continue_compaction(store: &mut Store) -> Result<bool, engine::Error> {
+    if !store.compaction_pending() || !store.is_checkpointed() {
+        return Ok(false);
+    }
+    loop {
+        if let Some(ahead) = store.compaction_read_ahead() {
+            let ahead = ahead.read(&store.reader().view(), engine::READ_AHEAD_BYTES)?;
+            store.finish_read_ahead(ahead);
+        }
+        let is_done = store.compact_slice(SLICE_RECORDS)?.done;
+        store.publish();
+        let backlog = store.checkpoint_backlog();
+        if is_done || backlog.dirty_bytes as u64 >= backlog.room_bytes / 2 {
+            return Ok(true);
+        }
+    }
+}
