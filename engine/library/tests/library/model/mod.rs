@@ -1,10 +1,12 @@
 //! Random calls of the whole API, compared with a naive model. `features.rs` varies the state of the store.
+//! `large_writes/` has the writes that are too large for that model.
 
 mod closures;
 mod expiry;
 mod features;
 mod inputs;
 mod keyspaces;
+mod large_writes;
 mod naive;
 mod transactions;
 
