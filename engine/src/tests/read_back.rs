@@ -15,6 +15,7 @@ enum Call {
     StartWriteBack,
     FinishWriteBack,
     Read,
+    Sync,
 }
 
 struct Buffered {
@@ -72,6 +73,7 @@ impl File for Buffered {
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.record(Call::Sync, 0, 0)?;
         self.file.sync()
     }
 
@@ -143,7 +145,8 @@ fn each_chunk_is_read_once_while_the_next_one_is_written() {
     store.checkpoint_now().unwrap();
     assert_eq!(file.ranges(Call::Read), file.ranges(Call::Write));
 
-    let calls = Vec::from_iter(file.calls.lock().unwrap().iter().map(|(call, ..)| *call));
+    let mut calls = Vec::from_iter(file.calls.lock().unwrap().iter().map(|(call, ..)| *call));
+    calls.retain(|call| *call != Call::Sync);
     let chunk = [Call::Write, Call::StartWriteBack];
     assert_eq!(calls[..8], [&chunk[..], &chunk, &[Call::Read], &chunk, &[Call::Read]].concat());
 }
@@ -172,5 +175,27 @@ fn the_length_of_the_chunks_suits_the_write() {
         let crosses_huge_page =
             |(offset, bytes): &(u64, u64)| offset >> 21 != (offset + bytes - PAGE_BYTES as u64) >> 21;
         assert!(!chunks.iter().any(crosses_huge_page), "{chunks:?}");
+    }
+}
+
+#[test]
+fn a_light_early_write_is_synced_in_small_chunks() {
+    for (values, has_long_chunks, expected) in
+        [(150, false, 1..=32 << 10), (150, true, 500 << 10..=1 << 20), (800, false, 3 << 20..=4 << 20)]
+    {
+        let (mut store, file) = Buffered::open(values, None);
+        store.write_settings_mut().has_long_chunks = has_long_chunks;
+        write_extents(&mut store).unwrap();
+
+        let mut unsynced = 0;
+        let mut most = 0;
+        for (call, _, bytes) in file.calls.lock().unwrap().iter() {
+            match call {
+                Call::Write => unsynced += bytes,
+                Call::Sync => most = most.max(std::mem::take(&mut unsynced)),
+                _ => {}
+            }
+        }
+        assert!(expected.contains(&most) && unsynced == 0, "{most} and {unsynced} bytes");
     }
 }

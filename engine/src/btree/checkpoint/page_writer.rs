@@ -114,6 +114,8 @@ impl WriteContext {
             read_back,
             in_flight: ChunksInFlight::default(),
             delays_commits: !self.is_exclusive,
+            has_long_chunks: self.settings.has_long_chunks,
+            syncs_each_chunk: false,
         })
     }
 
@@ -165,6 +167,10 @@ pub(in crate::btree) struct PageWriter<'a> {
     pub(super) in_flight: ChunksInFlight,
     /// False for an exclusive write, and for a store that does not serve yet.
     delays_commits: bool,
+    has_long_chunks: bool,
+    /// On FUSE and network file systems, only a sync passes a chunk to the device. Small chunks would otherwise reach it
+    /// together. An owner that accepts long chunks does without these syncs.
+    syncs_each_chunk: bool,
 }
 
 /// Writing pages from the arena.
@@ -259,13 +265,14 @@ impl PageWriter<'_> {
         let bytes: usize = runs.iter().map(|run| run.slots().bytes()).sum();
         if LIGHT_WRITE_BYTES.contains(&bytes) && self.delays_commits {
             self.buffer = new_buffer(LIGHT_CHUNK_BYTES)?;
+            self.syncs_each_chunk = needs_sync && !self.has_long_chunks;
         }
 
         if let Err(error) = self.write_and_flush(runs) {
             self.free_allocated();
             return Err(error);
         }
-        if needs_sync {
+        if needs_sync && !self.syncs_each_chunk {
             self.locked_file().sync(0)?;
         }
         Ok(self.finish()?.placements)
@@ -447,6 +454,9 @@ impl PageWriter<'_> {
         }
         let range = PageRange::new(self.buffer_start, pages_in(bytes));
         self.locked_file().write_at(range.offset(), bytes)?;
+        if self.syncs_each_chunk {
+            self.locked_file().sync(range.offset())?;
+        }
         self.start_read_back(range)?;
         self.buffer.clear();
         (self.pace)(range.bytes() as u64);
