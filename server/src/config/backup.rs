@@ -8,6 +8,9 @@ use backup::{Location, MAX_BUFFER_BYTES, Options};
 use super::{ConfigError, Flags, reject};
 
 const MIN_BUFFER_BYTES: usize = 64 << 10;
+/// The default buffer takes at most this fraction of the memory. A large write is copied up to three times on its way
+/// there, in a replay too.
+const MEMORY_DIVISOR: u64 = 16;
 
 /// `--backup-url` and its related flags.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +47,11 @@ impl Backup {
         if location.directory().zip(data_dir).is_some_and(|(dir, data_dir)| dir.starts_with(data_dir)) {
             return reject("--backup-url must not lie in the data directory");
         }
-        let buffer_bytes = usize::try_from(flags.uint("backup-buffer-bytes")).unwrap_or(usize::MAX);
+        let mut buffer_bytes = flags.uint("backup-buffer-bytes");
+        if !flags.is_given("backup-buffer-bytes") {
+            buffer_bytes = limit_to_memory(buffer_bytes, state::memory::bytes());
+        }
+        let buffer_bytes = usize::try_from(buffer_bytes).unwrap_or(usize::MAX);
         if !(MIN_BUFFER_BYTES..=MAX_BUFFER_BYTES).contains(&buffer_bytes) {
             return reject(format!(
                 "--backup-buffer-bytes must be from {MIN_BUFFER_BYTES} to {MAX_BUFFER_BYTES} (set to {buffer_bytes})"
@@ -61,5 +68,20 @@ impl Backup {
             retention: at_least("backup-retention", Duration::from_secs(1))?,
         };
         Ok(Some(Backup { options, key_file, buffer_bytes }))
+    }
+}
+
+fn limit_to_memory(buffer_bytes: u64, memory_bytes: u64) -> u64 {
+    buffer_bytes.min(memory_bytes / MEMORY_DIVISOR).max(MIN_BUFFER_BYTES as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_buffer_shrinks_below_one_gibibyte_of_memory() {
+        let mebibytes = |memory: u64| limit_to_memory(64 << 20, memory << 20) >> 20;
+        assert_eq!([128, 256, 1024, 8192].map(mebibytes), [8, 16, 64, 64]);
     }
 }

@@ -414,7 +414,7 @@ pub const FLAGS: &[Flag] = &[
         "backup-buffer-bytes",
         Uint,
         "67108864",
-        "Memory for changes that are not backed up yet; beyond it the backup has a gap.",
+        "Memory for changes that are not backed up yet; beyond it the backup has a gap. By default at most a 16th of the memory.",
     ),
     own("witness-cacert", Text, "", "PEM file of the CAs that the witness's store is verified with."),
     own("witness-cert", Text, "", "Client certificate for the cluster that holds the witness."),
