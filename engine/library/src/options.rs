@@ -160,6 +160,8 @@ impl Options {
     /// each such lease. A [read-only](Options::read_only) store deletes them only in memory. A reader of a
     /// [shared](Options::shared) store cannot do that, so it rejects this option.
     ///
+    /// - If the disk is too full to end a lease with several keys, the store opens with them, so that the program can
+    ///   free space. They stay visible until there is room.
     /// - Leases also age after a crash, because each grant and each [`Store::keep_alive`](crate::Store::keep_alive)
     ///   stores its deadline. So a keep-alive costs as much as a put.
     /// - An open store follows the monotonic clock. It records the wall time for the next opening, but never a time

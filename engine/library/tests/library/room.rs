@@ -10,8 +10,11 @@ use graven::{Batch, Error, LeaseId, Options, Store};
 use tempfile::TempDir;
 use test_support::{incompressible, memory_dir, wait_until};
 
+use crate::setup::Clock;
+
 const MIB: usize = 1 << 20;
 const KEYS: u64 = 5000;
+const TTL: Duration = Duration::from_secs(1_000_000);
 /// With the first limit the large writes are exclusive, and with the second they go through the log.
 const MEMORY_LIMITS: [usize; 2] = [4 * MIB, 1024 * MIB];
 
@@ -20,24 +23,43 @@ struct NearlyFull {
     store: Store,
     lease: LeaseId,
     revision: i64,
-    _dir: TempDir,
+    options: Options,
+    file: Arc<FailingFile>,
+    dir: TempDir,
 }
 
 impl NearlyFull {
     /// The store has not yet failed to grow.
     fn new(memory_bytes: usize, left_bytes: usize) -> NearlyFull {
+        NearlyFull::with(Options::new().memory_bytes(memory_bytes), left_bytes, |_| ())
+    }
+
+    /// `prepare` runs before the disk is full.
+    fn with(options: Options, left_bytes: usize, prepare: impl FnOnce(&Store)) -> NearlyFull {
         let dir = memory_dir();
         let file = Arc::new(FailingFile::open(&dir.path().join("db")));
-        let options = Options::new().member_options(|member| member.database = Some(file.clone()));
-        let store = options.memory_bytes(memory_bytes).open(dir.path().join("store")).unwrap();
-        let lease = store.grant_lease(Duration::from_secs(1_000_000)).unwrap();
+        let options = options.member_options(|member| member.database = Some(file.clone()));
+        let store = options.open(dir.path().join("store")).unwrap();
+        let lease = store.grant_lease(TTL).unwrap();
         let put_keys = |txn: &mut graven::Transaction| {
             (0..KEYS).try_for_each(|_| txn.put_with_lease(incompressible(1000), "", lease))
         };
         store.transaction(put_keys).unwrap();
+        prepare(&store);
         store.defragment().unwrap();
         file.max_bytes.store(store.database_bytes().unwrap() + left_bytes as u64, Ordering::SeqCst);
-        NearlyFull { revision: store.revision().unwrap(), store, lease, _dir: dir }
+        NearlyFull { revision: store.revision().unwrap(), store, lease, options, file, dir }
+    }
+
+    /// Opens the store when twice the TTL has passed.
+    fn reopen_after_expiry(self) -> NearlyFull {
+        self.store.close().unwrap();
+        let options = self.options.clone().member_options(|member| {
+            let wall_clock = Arc::clone(&member.wall_clock);
+            member.wall_clock = Arc::new(move || wall_clock() + 2 * TTL);
+        });
+        let store = options.open(self.dir.path().join("store")).unwrap();
+        NearlyFull { store, ..self }
     }
 
     /// The steps of LIBRARY.md.
@@ -97,4 +119,47 @@ fn a_lease_whose_deletions_do_not_fit_ends_after_its_keys() {
         full.assert_is_unchanged_and_can_free_space();
         full.store.revoke_lease(full.lease).unwrap();
     }
+}
+
+#[test]
+fn a_store_opens_while_an_expired_lease_waits_for_room() {
+    for memory_bytes in MEMORY_LIMITS {
+        let clock = Clock::default();
+        let options = clock.options().memory_bytes(memory_bytes).age_leases_while_closed(true);
+        // The opening revokes these in more than one group, after the large lease.
+        let put_tokens = |store: &Store| {
+            (0..1100).for_each(|_| _ = store.grant_lease(TTL).unwrap());
+            store.put_with_ttl("token", "", TTL).unwrap();
+        };
+        let mut full = NearlyFull::with(options.sync_writes(false), 0, put_tokens).reopen_after_expiry();
+        assert_eq!(full.store.get("token"), Ok(None));
+        assert_eq!(full.store.leases(), Ok(vec![full.lease]));
+
+        full.revision += 1;
+        full.assert_is_unchanged_and_can_free_space();
+        wait_until_no_lease(&full.store, &clock);
+    }
+}
+
+#[test]
+fn an_expired_lease_that_waits_for_room_delays_no_other_and_ends_when_it_has_room() {
+    for memory_bytes in MEMORY_LIMITS {
+        let clock = Clock::default();
+        let put_token = |store: &Store| _ = store.put_with_ttl("token", "", 2 * TTL).unwrap();
+        let full = NearlyFull::with(clock.options().memory_bytes(memory_bytes), 0, put_token);
+        clock.advance(3 * TTL.as_secs());
+        wait_until("the token expires", || full.store.get("token") == Ok(None));
+        assert_eq!(full.store.view().unwrap().count(..), Ok(KEYS));
+
+        full.file.max_bytes.store(u64::MAX, Ordering::SeqCst);
+        wait_until_no_lease(&full.store, &clock);
+        wait_until("its keys are gone", || full.store.view().unwrap().count(..) == Ok(0));
+    }
+}
+
+fn wait_until_no_lease(store: &Store, clock: &Clock) {
+    wait_until("the revocation is repeated", || {
+        clock.advance(1);
+        store.leases() == Ok(vec![])
+    });
 }

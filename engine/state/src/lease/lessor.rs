@@ -357,6 +357,24 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_revocation_that_fails_is_not_repeated_at_once() {
+        for (attempt, delay) in [(0, 3), (5, 20), (3600, 60)] {
+            let (lessor, clock) = lessor();
+            let advance = |seconds| *clock.lock().unwrap() += Duration::from_secs(seconds);
+            lessor.granted(7, 2);
+            advance(2);
+            assert_eq!(lessor.scan().len(), 1);
+            let proposed_at = lessor.now();
+            advance(attempt);
+            lessor.delay_retry(7, proposed_at);
+            assert_eq!(lessor.time_to_next_expiry(), Some(Duration::from_secs(delay)));
+            assert_eq!(lessor.renew(7), Renewal::Expiring);
+            advance(delay);
+            assert_eq!(lessor.scan().len(), 1);
+        }
+    }
+
+    #[test]
     fn renewed_leases_stay_far_from_their_expiry() {
         let (lessor, clock) = lessor();
         lessor.granted(7, 60);

@@ -99,29 +99,39 @@ impl Leases {
     /// The last step of opening for writing. It may wait for maintenance, so it must not run on `graven-store`.
     pub(super) fn finish_opening(&self) -> Result<(), Error> {
         let expired = std::mem::take(&mut *threads::lock(&self.expired_while_closed));
-        match expired.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids)) {
-            // Only leases that age promise that no expired key is visible. The others expire when there is space.
-            Err(Error::NoSpace { .. } | Error::Rejected(_)) if !self.ages_while_closed => Ok(()),
-            Err(error) => Err(error),
-            Ok(()) => self.checkpoint_for_aging(),
-        }
+        expired.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids))?;
+        self.checkpoint_for_aging()
     }
 
+    /// A lease that may wait for room stays expired, so the store's thread repeats its revocation.
     fn revoke_together(&self, ids: &[i64]) -> Result<(), Error> {
         let mut revocations = Vec::new();
         for &id in ids {
             let body = LeaseRevokeRequest { id }.encode_to_vec();
             let request = EncodedRequest::new(Operation::LeaseRevoke, &body);
-            revocations.push(self.proposals.submit(request, Caller::None, None)?);
+            revocations.push((id, self.proposals.submit(request, Caller::None, None)?));
         }
-        for revocation in revocations {
+        for (id, revocation) in revocations {
             match revocation.wait() {
                 // The store's thread may have been first.
                 Ok(_) | Err(Error::LeaseNotFound) => {}
+                Err(error) if is_refusal(&error) && self.may_outlast_opening(id)? => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(())
+    }
+
+    /// Only leases that age promise that no expired key is visible. But a lease with many keys may need the program to
+    /// delete some of them, which needs an open store.
+    fn may_outlast_opening(&self, id: i64) -> Result<bool, Error> {
+        if !self.ages_while_closed {
+            return Ok(true);
+        }
+        let shared = &self.proposals.shared;
+        let keys = shared.reader.view().contents().count_lease_keys(id);
+        // The store's thread may have ended the lease since the refusal.
+        Ok(keys.map_err(|error| shared.read_failed(error))? > 1 || !self.is_stored(id)?)
     }
 
     /// Returns the id and the TTL of the new lease.
@@ -247,9 +257,11 @@ impl Leases {
         let body = LeaseRevokeRequest { id }.encode_to_vec();
         let lessor = Arc::clone(&self.lessor);
         let shared = Arc::clone(&self.proposals.shared);
+        let proposed_at = lessor.now();
         let done = move |result: Result<Response, Error>| {
-            if let Ok(response) = &result {
-                shared.add_expired(response.revision());
+            match &result {
+                Ok(response) => shared.add_expired(response.revision()),
+                Err(_) => lessor.delay_retry(id, proposed_at),
             }
             lessor.revocation_ended(revocation_outcome(result.map(drop)));
         };
@@ -270,6 +282,10 @@ pub(super) fn remove_in_memory(
         }
     }
     machine.publish()
+}
+
+fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::NoSpace { .. } | Error::Rejected(_))
 }
 
 /// A lease that a caller has revoked meanwhile is no failure.

@@ -3,13 +3,17 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use super::{Deadlines, Lease, seconds};
+use super::{Deadlines, Lease, REVOKE_RETRY_INTERVAL, seconds};
 use crate::lease::checkpoint::max_drift_seconds;
 use crate::lease::schedule::CheckpointSchedule;
 use crate::lease::seconds_rounded_up;
 
 /// The delay before a checkpoint that was not applied is due again.
 const CHECKPOINT_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The delay after a failed revocation is this multiple of its duration, up to the maximum.
+const REVOKE_BACKOFF_FACTOR: u32 = 4;
+const MAX_REVOKE_BACKOFF: Duration = Duration::from_secs(60);
 
 /// What the library stores for a lease.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +44,16 @@ impl Lease {
 }
 
 impl Deadlines {
+    /// All writes wait while a large lease tries to find room. So the next attempt leaves most of the time to them.
+    pub(in crate::lease) fn delay_retry(&mut self, id: i64, attempt: Duration, now: Instant) {
+        let Some(lease) = self.leases.get_mut(id) else { return };
+        let Some(old) = lease.check_at else { return };
+        let at = now + (attempt * REVOKE_BACKOFF_FACTOR).clamp(REVOKE_RETRY_INTERVAL, MAX_REVOKE_BACKOFF);
+        lease.check_at = Some(at);
+        self.queue.remove(&(old, id));
+        self.queue.insert((at, id));
+    }
+
     /// Makes this member primary, without adding time to any lease. `exact` has the remaining times of the leases with
     /// an exact deadline, in the order of their ids.
     pub(in crate::lease) fn resume(&mut self, term: u64, exact: &[(i64, Duration)], now: Instant) {

@@ -43,6 +43,12 @@ impl Lessor {
         next.is_some_and(|at| at + delay < self.now())
     }
 
+    /// Call it when the revocation of an expired lease has failed.
+    pub(crate) fn delay_retry(&self, id: i64, proposed_at: Instant) {
+        let now = self.now();
+        self.deadlines_mut().delay_retry(id, now.saturating_duration_since(proposed_at), now);
+    }
+
     pub(crate) fn first_id(&self, range: RangeInclusive<i64>) -> Option<i64> {
         self.deadlines().first_id(range)
     }
