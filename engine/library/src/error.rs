@@ -12,6 +12,10 @@ use crate::Revision;
 const ANY_SIZE: &str =
     "Store::transaction and Store::begin_exclusive take any number of smaller writes atomically";
 
+/// What to do about a full disk.
+const FREE_SPACE: &str =
+    "free space on it, or drop old views and call Store::clear_range, Store::compact and Store::defragment";
+
 /// The result of a call to the store.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -198,7 +202,9 @@ impl fmt::Display for Error {
             Self::Corrupt { path, reason } | Self::Io { path, reason, .. } => {
                 f.write_str(&with_path(path, reason))
             }
-            Self::NoSpace { path } => write!(f, "no space left for {path}", path = path.display()),
+            Self::NoSpace { path } => {
+                write!(f, "no space left for {path}: its disk is too full; {FREE_SPACE}", path = path.display())
+            }
             Self::Unavailable { path, reason, .. } => {
                 write!(f, "cannot open a file in {path}: {reason}", path = path.display())
             }

@@ -96,6 +96,8 @@ fn a_value_that_exceeds_the_rest_of_the_disk_is_refused() {
         let full = NearlyFull::new(memory_bytes, 2 * MIB);
         let written = full.store.put("file", incompressible(12 * MIB));
         assert!(matches!(written, Err(Error::NoSpace { .. })), "{memory_bytes}: {written:?}");
+        let refusal = written.unwrap_err().to_string();
+        assert!(refusal.contains("disk is too full") && refusal.contains("Store::clear_range"), "{refusal}");
         full.assert_is_unchanged_and_can_free_space();
     }
 }
