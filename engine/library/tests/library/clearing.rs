@@ -296,10 +296,17 @@ fn few_long_keys_are_a_large_deletion() {
 #[test]
 fn large_deletions_and_clearing_continue_on_a_full_disk() {
     type Deletion = fn(&Store, KeyRange) -> graven::Result<()>;
-    let deletions: [Deletion; 4] = [
+    let deletions: [Deletion; 5] = [
         |store, range| store.delete_range(range).map(drop),
         |store, range| store.write(Batch::new().delete_range(range)).map(drop),
         |store, range| store.transaction(|txn| txn.delete_range(&range)),
+        // The deletions of absent keys outgrow the buffer, so the closure writes sorted files.
+        |store, range| {
+            store.transaction(|txn| {
+                txn.delete_range(&range)?;
+                (0..2).try_for_each(|number| txn.delete(format!("absent/{number:010000}")))
+            })
+        },
         |store, range| store.clear_range(range).map(drop),
     ];
     let disk = Disk::new(Image::default());
@@ -311,7 +318,7 @@ fn large_deletions_and_clearing_continue_on_a_full_disk() {
     let value = test_support::incompressible(20_000);
     for (call, delete) in deletions.into_iter().enumerate() {
         let disk = disk.fork();
-        let store = options(&disk).open(&dir).unwrap();
+        let store = options(&disk).buffer_bytes(8 << 10).open(&dir).unwrap();
         store.put("the first write restores the reserve", "").unwrap();
         store.member().checkpoint().unwrap();
         disk.configure(|behavior| behavior.full = true);

@@ -129,15 +129,56 @@ pub(super) fn run<T, E: From<Error>>(
     }
     let mut txn = store.begin_exclusive()?;
     let result = call(&mut txn, body);
-    commit_large(txn, result?)?.ok_or_else(|| Error::Conflict.into())
+    commit_large(store, txn, result, body)?.ok_or_else(|| Error::Conflict.into())
 }
 
 /// Commits a closure's attempt that is exclusive or must become so. Returns `None` after a conflict.
-fn commit_large<T>(txn: Transaction, value: T) -> Result<Option<T>> {
-    match commit(txn) {
-        Ok(_) => Ok(Some(value)),
+fn commit_large<T, E: From<Error>>(
+    store: &Store,
+    txn: Transaction,
+    result: Result<T, E>,
+    body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
+) -> Result<Option<T>, E> {
+    let only_deletes = !txn.state().has_put;
+    let failure = txn.state().failure.clone();
+    let committed = match (result, failure) {
+        (Ok(value), _) => commit(txn).map(|_| value),
+        (Err(_), Some(no_space @ Error::NoSpace { .. })) if only_deletes => {
+            drop(txn);
+            Err(no_space)
+        }
+        (Err(error), _) => return Err(error),
+    };
+    match committed {
+        Ok(value) => Ok(Some(value)),
         Err(Error::Conflict) => Ok(None),
-        Err(error) => Err(error),
+        Err(no_space @ Error::NoSpace { .. }) if only_deletes => {
+            run_as_batch(store, body)?.map(Some).ok_or_else(|| no_space.into())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Sorted files need disk space, and their commit must leave the reserve of the database, which exists for deletions. So
+/// on a full disk a closure that only deletes runs again as a batch, for which `Committer::route` decides. Returns `None`
+/// if it exceeds the limits of a batch.
+fn run_as_batch<T, E: From<Error>>(
+    store: &Store,
+    body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
+) -> Result<Option<T>, E> {
+    loop {
+        let mut txn = store.begin()?;
+        let result = call(&mut txn, body);
+        if txn.state().failure.as_ref().is_some_and(exceeds_log_entry) {
+            return Ok(None);
+        }
+        let value = result?;
+        match commit(txn) {
+            Ok(_) => return Ok(Some(value)),
+            Err(Error::Conflict) => {}
+            Err(error) if exceeds_log_entry(&error) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        }
     }
 }
 
@@ -154,7 +195,7 @@ fn run_optimistically<T, E: From<Error>>(
         return Ok(None);
     }
     if txn.needs_exclusive_commit() {
-        return Ok(commit_large(txn, result?)?);
+        return commit_large(store, txn, result, body);
     }
     let value = result?;
     if !txn.has_writes() {
