@@ -3,10 +3,12 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
+use std::time::Duration;
 
 use fake_disk::{Disk, Image};
 use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Retention, Store, Transaction, Watcher};
 use tempfile::TempDir;
+use test_support::wait_until;
 
 use crate::setup::{new_store, small};
 use crate::workload;
@@ -249,6 +251,70 @@ fn a_batch_of_scattered_keys_stays_within_the_memory_limit() {
 
     let events = watcher.recv().unwrap();
     assert_eq!((events.len(), events[0].key()), (batch.len(), &b"events/07999"[..]));
+}
+
+/// Runs the writes `0..count` as one group, in that order, and returns their results.
+fn in_one_group<T: Send>(store: &Store, count: usize, write: impl Fn(usize) -> T + Sync) -> Vec<T> {
+    thread::scope(|scope| {
+        let holding_back = store.begin_exclusive().unwrap();
+        let mut threads = Vec::new();
+        for number in 0..count {
+            let write = &write;
+            threads.push(scope.spawn(move || write(number)));
+            wait_until("the write is queued", || store.member().queued_requests() > number);
+        }
+        drop(holding_back);
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    })
+}
+
+/// Each deletion fits into the log, and none has waited for memory.
+#[test]
+fn the_deletions_of_many_threads_stay_within_the_memory_limit() {
+    const THREADS: usize = 16;
+    let dir = filled_directory();
+    let measured = Measured::open(small(), &dir);
+    let events = measured.store.keyspace("events").unwrap();
+    let start = |part| name(part * KEYS / THREADS);
+    let deleted =
+        in_one_group(&measured.store, THREADS, |part| events.delete_range(start(part)..start(part + 1)));
+    assert_eq!(deleted, vec![Ok((KEYS / THREADS) as u64); THREADS]);
+    assert!(measured.peak_bytes() < MEMORY_BYTES + MEMORY_BYTES / 4, "{}", measured.peak_bytes());
+}
+
+#[test]
+fn large_batches_keep_their_place_and_their_conditions_among_unsynced_writes() {
+    let disk = Disk::new(Image::default());
+    let options = |disk: &Disk| workload::options_on(disk).memory_bytes(MEMORY_BYTES).sync_writes(false);
+    let (_dir, store) = new_store(&options(&disk));
+    let large = test_support::incompressible(MEMORY_BYTES / 2);
+    let mut watcher = store.watch(..).unwrap();
+    let if_first = |value: &str, key: &str| {
+        store.write_if([Condition::value("first", value.to_owned())], Batch::new().put(key, &large))
+    };
+    let results = in_one_group(&store, 6, |number| match number {
+        0 => store.put("first", "1").map(Some),
+        1 => if_first("1", "true"),
+        2 => store.put("first", "2").map(Some),
+        3 => if_first("1", "false"),
+        4 => store
+            .write(Batch::new().put("refused", &large).put_with_lease("x", "", LeaseId::new(7).unwrap()))
+            .map(Some),
+        _ => store.put_with_ttl("token", &large, Duration::from_secs(3600)).map(Some),
+    });
+    assert_eq!(
+        results,
+        [Ok(Some(2)), Ok(Some(3)), Ok(Some(4)), Ok(None), Err(Error::LeaseNotFound), Ok(Some(5))]
+    );
+    for key in ["first", "true", "first", "token"] {
+        assert_eq!(watcher.recv().unwrap()[0].key(), key.as_bytes());
+    }
+
+    // The last large write has synced all of them.
+    let (_dir, recovered) = new_store(&options(&disk.power_cut(0)));
+    let keys: Vec<_> = recovered.keys(..).unwrap().map(Result::unwrap).collect();
+    assert_eq!(keys, [&b"first"[..], b"token", b"true"]);
+    assert_eq!(recovered.lease_keys(recovered.leases().unwrap()[0]), Ok(vec![b"token".to_vec()]));
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl Committer {
         if !self.find_room_in_log(entry)? {
             return Ok(Some(Outcome::Rejected(self.log.rejection(&self.shared.paths.log))));
         }
-        self.group.disk_bytes += cost.disk_bytes;
+        self.group.cost = self.group.cost + cost;
         Ok(None)
     }
 

@@ -9,6 +9,7 @@ use crate::local::machine::Machine;
 use crate::local::queue::NewEntry;
 use crate::local::request::Durability;
 use crate::local::ticket::{Outcome, Ticket};
+use crate::space::write_cost::WriteCost;
 
 /// The keys of this many entries are looked up together. Their leaves stay in the CPU's cache until they are applied.
 const LOOKUP_ENTRIES: usize = 128;
@@ -21,8 +22,8 @@ pub(super) struct Group {
     /// The requests that are applied or have no entry. They wait until the group is published.
     finished: Vec<(Ticket, Outcome)>,
     entry_bytes: u64,
-    /// About what its entries need in the database.
-    pub(super) disk_bytes: u64,
+    /// About what its entries need in memory and in the database.
+    pub(super) cost: WriteCost,
     /// See [`engine::Store::ample_bytes`]. `None` until an entry of this group needs it.
     pub(super) ample_bytes: Option<u64>,
     /// The round must sync the log before it responds.
@@ -90,7 +91,7 @@ impl Group {
     pub(super) fn respond(&mut self) {
         assert!(self.unapplied.is_empty(), "a group is applied before it is answered");
         self.entry_bytes = 0;
-        self.disk_bytes = 0;
+        self.cost = WriteCost::default();
         self.ample_bytes = None;
         self.forbids_early_apply = false;
         for (ticket, outcome) in self.finished.drain(..) {

@@ -23,6 +23,10 @@ use crate::space::{Decision, WaitingDeletion};
 
 /// A smaller write is not worth the checkpoints and syncs of an exclusive one, whatever the limit for memory is.
 const MIN_LOGGED_BYTES: u64 = 1 << 20;
+/// The limit for memory is this multiple of what one write may usually take in the log.
+const SHARES_OF_LIMIT: u64 = 4;
+/// A write below this fraction of such a share needs no check of the memory beyond its caller's wait.
+const UNCHECKED_MEMORY_DIVISOR: u64 = 16;
 /// A smaller request has no value that needs more consecutive pages than the reserve keeps.
 const MAX_UNCHECKED_REQUEST_BYTES: u64 = 64 << 10;
 
@@ -80,6 +84,9 @@ impl Committer {
 
         // 2. A small write goes through the log, if the database has room.
         if !is_large {
+            if cost.memory_bytes > max_bytes / UNCHECKED_MEMORY_DIVISOR {
+                self.free_memory_above(SHARES_OF_LIMIT * max_bytes)?;
+            }
             if self.clearly_has_room(write, cost) {
                 return Ok(Route::Log(cost));
             }
@@ -99,7 +106,7 @@ impl Committer {
 
         // 4. The disk is too full for that. A checkpoint has just freed the memory, so the log may take as much as the
         //    limit at which such writes wait.
-        let shares = if write.effect == SpaceEffect::Needs { 2 } else { 4 };
+        let shares = if write.effect == SpaceEffect::Needs { SHARES_OF_LIMIT / 2 } else { SHARES_OF_LIMIT };
         self.find_room(write, shares * max_bytes)
     }
 
@@ -129,11 +136,29 @@ impl Committer {
         self.read(|contents| WriteCost::count(contents, write.changes.clone(), bound))
     }
 
+    /// Callers wait for memory before they queue their requests. So the writes of many threads can all pass that wait,
+    /// and exceed the limit together.
+    fn free_memory_above(&mut self, limit_bytes: u64) -> Result<(), Error> {
+        if self.changed_bytes() + self.group.cost.memory_bytes < limit_bytes {
+            return Ok(());
+        }
+        // The group's cost is a high estimate.
+        self.commit_partial_group()?;
+        if self.changed_bytes() >= limit_bytes && !self.machine.state().maintainer().is_out_of_space() {
+            self.checkpoint_and_recycle_log()?;
+        }
+        Ok(())
+    }
+
+    fn changed_bytes(&self) -> u64 {
+        self.machine.state().store().checkpoint_backlog().dirty_bytes as u64
+    }
+
     /// Whether the file or its disk holds the group so far and this write. It makes at most one system call in a round.
     #[inline]
     fn clearly_has_room<C>(&mut self, write: &Write<C>, cost: WriteCost) -> bool {
         let store = self.machine.state().store();
-        let mut bytes = self.group.disk_bytes + cost.disk_bytes;
+        let mut bytes = self.group.cost.disk_bytes + cost.disk_bytes;
         let fits_into_file = match write.effect {
             SpaceEffect::Needs => {
                 fault!(CommitFault::AddsWithoutRoom, return true);
@@ -174,7 +199,7 @@ impl Committer {
     /// Grows the file before the write is accepted, so that no other file can take the space. Otherwise returns the
     /// refusal.
     fn make_room_to_add(&mut self, cost: WriteCost, longest_put_bytes: u64) -> Result<Option<Error>, Error> {
-        let bytes = self.group.disk_bytes + cost.disk_bytes;
+        let bytes = self.group.cost.disk_bytes + cost.disk_bytes;
         if self.with_reserve(|store| store.make_room_to_add(bytes, longest_put_bytes))? {
             return Ok(None);
         }
