@@ -159,9 +159,9 @@ fn commit_large<T, E: From<Error>>(
     }
 }
 
-/// Sorted files need disk space, and their commit must leave the reserve of the database, which exists for deletions. So
-/// on a full disk a closure that only deletes runs again as a batch, for which `Committer::route` decides. Returns `None`
-/// if it exceeds the limits of a batch.
+/// Sorted files need disk space, and their commit must leave the reserve of the database, which exists for deletions.
+/// So on a full disk a closure that only deletes runs again as a batch, for which `Committer::route` decides. Returns
+/// `None` if it exceeds the limits of a batch.
 fn run_as_batch<T, E: From<Error>>(
     store: &Store,
     body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
