@@ -290,7 +290,7 @@ fn large_batches_keep_their_place_and_their_conditions_among_unsynced_writes() {
     let large = test_support::incompressible(MEMORY_BYTES / 2);
     let mut watcher = store.watch(..).unwrap();
     let if_first = |value: &str, key: &str| {
-        store.write_if([Condition::value("first", value.to_owned())], Batch::new().put(key, &large))
+        store.write_if([Condition::value("first", value)], Batch::new().put(key, &large))
     };
     let results = in_one_group(&store, 6, |number| match number {
         0 => store.put("first", "1").map(Some),
