@@ -6,7 +6,6 @@ use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use mutants::fault;
@@ -21,10 +20,6 @@ use crate::logging::rotated::RotatedFile;
 
 const NO_ROTATION: Rotation = Rotation { largest_bytes: u64::MAX, days: 0, backups: 0, compress: false };
 const NEW_FILE_MODE: u32 = 0o600;
-/// A collector that restarts may remove its pipe, and could not create it again over a file. Meanwhile the lines
-/// wait in their queue. A stop waits longer than this for them.
-const NEW_PIPE_TIMEOUT: Duration = Duration::from_secs(3);
-const NEW_PIPE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What the audit log's thread needs of its destination.
 pub(super) trait LineSink {
@@ -47,32 +42,12 @@ enum Output {
     Opened(Stream),
     /// Standard output or standard error, which is never opened again.
     Inherited(Stream),
-    /// The last attempt to open the path failed, for example because a pipe has no reader.
+    /// The last attempt to open the path failed. A pipe has not had a reader yet, or has been removed.
     Closed {
         error: io::Error,
-        was: FileKind,
+        /// The mode with which to create a missing file. `None` for a pipe, which its reader creates.
+        mode: Option<u32>,
     },
-}
-
-/// What was at the path last. It decides what replaces a missing output.
-#[derive(Clone, Copy)]
-enum FileKind {
-    /// A new file gets this mode.
-    Regular { mode: u32 },
-    /// A file replaces it, unless a new pipe appears soon.
-    Pipe,
-    /// Nothing replaces it.
-    Device,
-}
-
-impl FileKind {
-    fn of(metadata: &Metadata) -> FileKind {
-        match metadata.file_type() {
-            kind if kind.is_file() => FileKind::Regular { mode: metadata.mode() },
-            kind if kind.is_fifo() => FileKind::Pipe,
-            _ => FileKind::Device,
-        }
-    }
 }
 
 /// Fails if a start could not open the destination. Changes nothing.
@@ -112,19 +87,6 @@ fn check_kind(settings: &AuditSettings) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits for a new pipe at `path`. Returns true if there is none after the timeout, and a file can be created.
-fn is_pipe_gone(path: &Path) -> bool {
-    let started = Instant::now();
-    while !path.exists() && check_writable(path).is_ok() {
-        if started.elapsed() >= NEW_PIPE_TIMEOUT {
-            tracing::warn!(?path, "the audit log's pipe was removed; writing to a file in its place");
-            return true;
-        }
-        std::thread::sleep(NEW_PIPE_POLL_INTERVAL);
-    }
-    false
-}
-
 /// Never waits. Creates a missing file if it has a `mode`.
 fn open_path(path: &Path, mode: Option<u32>) -> io::Result<File> {
     let flags = (OFlags::NONBLOCK | OFlags::NOCTTY).bits().cast_signed();
@@ -151,7 +113,7 @@ impl Destination {
         }
         check_kind(settings)?;
         let rotation = settings.rotation.filter(|_| !path.is_symlink()).unwrap_or(NO_ROTATION);
-        let output = Output::Closed { error: io::ErrorKind::NotConnected.into(), was: FileKind::Pipe };
+        let output = Output::Closed { error: io::ErrorKind::NotConnected.into(), mode: None };
         let mut destination = Destination { path: path.clone(), rotation, output, watch: None };
         match open_path(path, Some(NEW_FILE_MODE)) {
             Ok(file) => destination.switch_to(file)?,
@@ -194,26 +156,22 @@ impl Destination {
         }
         let open = self.file().and_then(|file| file.metadata().ok());
         let is_removed = open.as_ref().is_none_or(|open| open.nlink() == 0);
-        let kind = open.as_ref().map_or(FileKind::Regular { mode: NEW_FILE_MODE }, FileKind::of);
-        let (mut was, loss) = match &self.output {
+        let (mode, loss) = match &self.output {
             Output::Inherited(_) => return None,
             Output::File(rotated) => {
                 fault!(AuditFault::KeepsRenamedFile, return None);
-                (kind, self.watch.as_ref().and_then(|watch| watch.removal(&rotated.file)))
+                let loss = self.watch.as_ref().and_then(|watch| watch.removal(&rotated.file));
+                (open.map(|open| open.mode()), loss)
             }
-            Output::Opened(stream) => (kind, stream.has_unread_bytes().then_some(Loss::Unread)),
-            Output::Closed { was, .. } => (*was, None),
+            Output::Opened(stream) => (None, stream.has_unread_bytes().then_some(Loss::Unread)),
+            Output::Closed { mode, .. } => (*mode, None),
         };
-        if matches!(was, FileKind::Pipe) && is_removed && is_pipe_gone(&self.path) {
-            was = FileKind::Regular { mode: NEW_FILE_MODE };
-        }
-        let mode = if let FileKind::Regular { mode } = was { Some(mode) } else { None };
         match open_path(&self.path, mode).and_then(|file| self.switch_to(file)) {
             Ok(()) => loss,
             // A renamed file or pipe can still be read.
             Err(_) if !is_removed => None,
             Err(error) => {
-                self.output = Output::Closed { error, was };
+                self.output = Output::Closed { error, mode };
                 self.watch = None;
                 loss
             }

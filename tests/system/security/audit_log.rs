@@ -426,29 +426,11 @@ async fn s23_a_pipe_without_a_reader_is_a_gap_and_a_new_pipe_is_followed() {
     client.put("unread", "").await.unwrap();
     wait_until("the pipe has the line", || rustix::io::ioctl_fionread(&pipe).unwrap() > 0);
     drop(pipe);
-    rustix::fs::mkfifoat(CWD, dir.path().join("new"), Mode::RWXU).unwrap();
-    fs::rename(dir.path().join("new"), &path).unwrap();
-    client.put("no new reader", "").await.unwrap();
-    wait_until("the line is dropped", || dropped(address) == 2);
-    assert_lines(&first_lines(1).0, &[json!({"event": "gap", "dropped": 1, "reason": "unread"})]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn s23_a_file_takes_the_place_of_a_removed_pipe() {
-    let dir = memory_dir();
-    let path = dir.path().join("audit");
-    rustix::fs::mkfifoat(CWD, &path, Mode::RWXU).unwrap();
-    let (mut member, address, client) = start(dir.path(), "").await;
-    let pipe = BufReader::new(fs::File::open(&path).unwrap());
-    assert_lines(&parse(&pipe.lines().next().unwrap().unwrap()), &[json!({"event": "start"})]);
     fs::remove_file(&path).unwrap();
-
     client.put("no pipe", "").await.unwrap();
-    let text = || fs::read_to_string(&path).unwrap_or_default();
-    wait_until("the line is written or dropped", || text().ends_with("}\n") || dropped(address) > 0);
-    assert_lines(&parse(&text()), &[json!({"revision": 2})]);
-    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-    member.line("the audit log's pipe was removed");
+    wait_until("the line is dropped", || dropped(address) == 2);
+    rustix::fs::mkfifoat(CWD, &path, Mode::RWXU).unwrap();
+    assert_lines(&first_lines(1).0, &[json!({"event": "gap", "dropped": 1, "reason": "unread"})]);
 }
 
 /// With journald's default, a busy member's lines on standard output would be missing without a gap.
