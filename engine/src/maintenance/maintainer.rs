@@ -23,6 +23,7 @@ mod spills;
 #[cfg(test)]
 mod tests;
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -63,8 +64,9 @@ pub struct Maintainer {
     needs_expiry: bool,
     /// A background write has started, and no step has received its result.
     is_writing: bool,
-    /// The outcome of a background write that a spill has completed, until a step reports it.
-    completed_by_spill: Option<BackgroundWriteOutcome>,
+    /// The outcome of a background write that a spill has completed, until a step reports it. Its error would
+    /// cost this type its unwind safety, but is never changed.
+    completed_by_spill: AssertUnwindSafe<Option<BackgroundWriteOutcome>>,
     /// A read-ahead has started, and no step has received its result.
     is_reading: bool,
     /// The swap after a checkpoint is in progress.
@@ -98,7 +100,7 @@ impl Maintainer {
             expired_at: now,
             needs_expiry: true,
             is_writing: false,
-            completed_by_spill: None,
+            completed_by_spill: AssertUnwindSafe(None),
             is_reading: false,
             is_swapping: false,
             has_memory_to_release: false,

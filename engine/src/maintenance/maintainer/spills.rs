@@ -22,7 +22,7 @@ impl Maintainer {
     ) -> Result<(), Error> {
         let store = write.store_mut();
         if let Some(written) = written {
-            self.completed_by_spill = Some(self.complete_write_unpublished(store, written, now)?);
+            *self.completed_by_spill = Some(self.complete_write_unpublished(store, written, now)?);
         } else if self.is_writing {
             self.is_writing = false;
             self.schedule.dropped();
