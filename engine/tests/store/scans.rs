@@ -31,7 +31,9 @@ fn get(view: Contents<'_>, number: usize) -> Result<(), engine::Error> {
 fn cached_keys(store: &Store) -> Vec<usize> {
     store.expire_verifications();
     let view = store.reader().view();
-    (0..KEYS).filter(|number| view.contents().if_cached(|view| get(view, *number)).is_ok()).collect()
+    let is_cached = |number| view.contents().if_cached(|view| get(view, number)).is_ok();
+    // One get in 256 also adds a leaf to the table of runs, and fails if that leaf is missing. The next one does not.
+    (0..KEYS).filter(|number| is_cached(*number) || is_cached(*number)).collect()
 }
 
 struct Database(PathBuf, #[expect(dead_code, reason = "it removes the file")] tempfile::TempDir);
