@@ -5,7 +5,6 @@
 //! | [`WriteCost::of_single_keys`] | a high estimate, for a write without ranges and ended leases | nothing |
 //! | [`WriteCost::at_most`] | a high estimate, for any write | one count for each range and lease |
 //! | [`WriteCost::count`] | a close estimate, or one above a bound | the keys, until the bound is passed |
-//! | [`WriteCost::estimate`] | the second if that is within a bound, and otherwise the third | |
 //!
 //! Each changed key adds a record to the history, and changes a leaf of the index. Keys that are close together share
 //! that leaf. A key with a lease also changes a leaf of the index of leases.
@@ -158,16 +157,6 @@ impl WriteCost {
         single_keys.sort_unstable();
         counter.add_leaves(&single_keys)?;
         Ok(counter.cost())
-    }
-
-    /// Use it to decide whether a write exceeds `bound`. It reads no key if the write is clearly within the bound.
-    pub fn estimate<'a>(
-        contents: Contents<'_>,
-        changes: impl Iterator<Item = KeyChange<'a>> + Clone,
-        bound: WriteCost,
-    ) -> Result<WriteCost, Error> {
-        let at_most = WriteCost::at_most(contents, changes.clone())?;
-        if at_most.exceeds(bound) { WriteCost::count(contents, changes, bound) } else { Ok(at_most) }
     }
 
     /// The first keys of sorted ranges that can be deleted within `bound`. It stops at `max_keys`.

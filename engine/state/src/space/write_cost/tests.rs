@@ -83,7 +83,7 @@ fn counting_stops_at_the_bound() {
     let store = checkpointed_store();
     let bound = WriteCost::memory_bound(100_000);
     for change in [KeyChange::Delete { key: b"\0", range_end: b"\0" }, KeyChange::EndLease(LEASE)] {
-        let cost = WriteCost::estimate(store.contents(), [change].into_iter(), bound).unwrap();
+        let cost = WriteCost::count(store.contents(), [change].into_iter(), bound).unwrap();
         assert!(cost.exceeds(bound) && cost.memory_bytes < 2 * bound.memory_bytes, "{change:?}: {cost:?}");
     }
 
