@@ -180,11 +180,11 @@ fn the_length_of_the_chunks_suits_the_write() {
 
 #[test]
 fn a_light_early_write_is_synced_in_small_chunks() {
-    for (values, has_long_chunks, expected) in
-        [(150, false, 1..=32 << 10), (150, true, 500 << 10..=1 << 20), (800, false, 3 << 20..=4 << 20)]
+    for (values, syncs_light_chunks, expected) in
+        [(150, true, 1..=32 << 10), (150, false, 500 << 10..=1 << 20), (800, true, 3 << 20..=4 << 20)]
     {
         let (mut store, file) = Buffered::open(values, None);
-        store.write_settings_mut().has_long_chunks = has_long_chunks;
+        store.write_settings_mut().syncs_light_chunks = syncs_light_chunks;
         write_extents(&mut store).unwrap();
 
         let mut unsynced = 0;

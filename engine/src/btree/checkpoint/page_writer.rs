@@ -42,11 +42,14 @@ pub struct WriteSettings {
     pub reads_back: bool,
     /// Chunks have up to 2 MiB instead of 256 KiB. A write of the WAL may have to wait for one.
     pub has_long_chunks: bool,
+    /// Whether a light, buffered early write syncs each chunk. On FUSE and network file systems, only a sync passes a
+    /// chunk to the device, so small chunks would otherwise reach it together.
+    pub syncs_light_chunks: bool,
 }
 
 impl Default for WriteSettings {
     fn default() -> WriteSettings {
-        WriteSettings { reads_back: true, has_long_chunks: false }
+        WriteSettings { reads_back: true, has_long_chunks: false, syncs_light_chunks: true }
     }
 }
 
@@ -114,7 +117,7 @@ impl WriteContext {
             read_back,
             in_flight: ChunksInFlight::default(),
             delays_commits: !self.is_exclusive,
-            has_long_chunks: self.settings.has_long_chunks,
+            syncs_light_chunks: self.settings.syncs_light_chunks,
             syncs_each_chunk: false,
         })
     }
@@ -167,9 +170,9 @@ pub(in crate::btree) struct PageWriter<'a> {
     pub(super) in_flight: ChunksInFlight,
     /// False for an exclusive write, and for a store that does not serve yet.
     delays_commits: bool,
-    has_long_chunks: bool,
-    /// On FUSE and network file systems, only a sync passes a chunk to the device. Small chunks would otherwise reach it
-    /// together. An owner that accepts long chunks does without these syncs.
+    /// See [`WriteSettings::syncs_light_chunks`].
+    syncs_light_chunks: bool,
+    /// Whether that setting applies to this write.
     syncs_each_chunk: bool,
 }
 
@@ -265,7 +268,7 @@ impl PageWriter<'_> {
         let bytes: usize = runs.iter().map(|run| run.slots().bytes()).sum();
         if LIGHT_WRITE_BYTES.contains(&bytes) && self.delays_commits {
             self.buffer = new_buffer(LIGHT_CHUNK_BYTES)?;
-            self.syncs_each_chunk = needs_sync && !self.has_long_chunks;
+            self.syncs_each_chunk = needs_sync && self.syncs_light_chunks;
         }
 
         if let Err(error) = self.write_and_flush(runs) {

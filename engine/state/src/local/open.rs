@@ -311,6 +311,7 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<Op
     let settings = store.write_settings_mut();
     settings.reads_back = options.reads_back;
     settings.has_long_chunks = true;
+    settings.syncs_light_chunks = false;
 
     let has_peer_file = directory::has_peer_file(paths);
     // A read-only member finds a foreign database after its replay, because that database does not list the member.
