@@ -43,3 +43,16 @@ fn views_with_priority_expire_only_for_each_other() {
         assert_eq!(Vec::from_iter(views.iter().map(View::expiry_cause)), expected, "{prioritized:?}");
     }
 }
+
+#[test]
+fn an_expired_view_with_priority_ends_no_other_view() {
+    let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+    let views = pinning_views(&mut store, 4);
+    let expired = || Vec::from_iter(views.iter().map(|view| view.expiry_cause().is_some()));
+    store.expire_views(MAX_BYTES);
+    assert_eq!(expired(), [true, true, false, false]);
+
+    let _priority = views[0].prioritize();
+    store.expire_views(MAX_BYTES);
+    assert_eq!(expired(), [true, true, false, false]);
+}

@@ -33,7 +33,7 @@ impl Pin {
 }
 
 /// The memory that the views so far pin.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct PinnedSlots {
     all: u64,
     of_largest_view: u64,
@@ -190,20 +190,37 @@ impl Views {
     /// Keeps the newest views that together pin no more than these pages, and expires all older ones.
     ///
     /// The views with priority get their share of the memory first, so no other view can end them. They have their own
-    /// limit for the file.
+    /// limit for the file. One that has expired gets no share, because its reader is about to drop it.
     pub(in crate::btree) fn expire(&self, max_slots: u64, max_file_pages: u64, max_priority_file_pages: u64) {
-        let mut slots = PinnedSlots::default();
-        for (has_priority, max_file_pages) in [(true, max_priority_file_pages), (false, max_file_pages)] {
-            let mut file_pages = 0;
-            for pin in self.reader_pins().rev().filter(|pin| pin.view.expiry.has_priority() == has_priority) {
-                slots.add(pin);
-                file_pages += pin.garbage_pages - pin.garbage_slots;
-                if slots.exceeds(max_slots) {
-                    pin.view.expiry.expire(ExpiryCause::Memory);
-                } else if file_pages > max_file_pages {
-                    pin.view.expiry.expire(ExpiryCause::Disk);
-                }
-            }
+        let has_priority = |pin: &&Pin| pin.view.expiry.has_priority();
+        let unexpired = self.reader_pins().rev().filter(|pin| pin.view.expiry.cause().is_none());
+        let with_priority = unexpired.filter(has_priority);
+        let kept = expire_beyond(with_priority, PinnedSlots::default(), max_slots, max_priority_file_pages);
+
+        let others = self.reader_pins().rev().filter(|pin| !has_priority(pin));
+        expire_beyond(others, kept, max_slots, max_file_pages);
+    }
+}
+
+/// Expires the views from the first one that exceeds a limit. Returns `slots` with the memory of the views before it.
+fn expire_beyond<'p>(
+    pins: impl Iterator<Item = &'p Pin>,
+    mut slots: PinnedSlots,
+    max_slots: u64,
+    max_file_pages: u64,
+) -> PinnedSlots {
+    let mut kept = slots;
+    let mut file_pages = 0;
+    for pin in pins {
+        slots.add(pin);
+        file_pages += pin.garbage_pages - pin.garbage_slots;
+        if slots.exceeds(max_slots) {
+            pin.view.expiry.expire(ExpiryCause::Memory);
+        } else if file_pages > max_file_pages {
+            pin.view.expiry.expire(ExpiryCause::Disk);
+        } else {
+            kept = slots;
         }
     }
+    kept
 }
