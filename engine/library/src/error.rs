@@ -152,10 +152,10 @@ pub enum Error {
         /// The newest revision that can be read.
         current: Revision,
     },
-    /// State that a server has left in the directory, such as an alarm, forbids the write.
+    /// The store's state forbids the write, as when the disk is too full for a deletion. Nothing was changed.
     #[non_exhaustive]
     Rejected {
-        /// The message that a client of the server would get.
+        /// The cause, and the remedy if there is one.
         reason: String,
     },
     /// The store is closed.
@@ -296,13 +296,19 @@ impl Error {
             local::Error::NoSpace { path } => Error::NoSpace { path },
             local::Error::TooLarge { bytes, limit } => Error::TooLarge { bytes, limit },
             local::Error::LeaseNotFound => Error::LeaseNotFound,
-            local::Error::Rejected(reason) => Error::Rejected { reason },
+            local::Error::Rejected(reason) => Error::rejected(&reason),
             local::Error::Closed => Error::Closed,
             // Only a compaction returns these, and `Store::compact` handles them.
             local::Error::Compacted | local::Error::FutureRevision => {
                 Error::Rejected { reason: error.to_string() }
             }
         }
+    }
+
+    /// The state machine's messages have a prefix for the clients of a server.
+    pub(crate) fn rejected(message: &str) -> Error {
+        let reason = message.strip_prefix("etcdserver: ").unwrap_or(message);
+        Error::Rejected { reason: reason.to_owned() }
     }
 
     /// Poisons the store with the error of a read.

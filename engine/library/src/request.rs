@@ -166,9 +166,5 @@ pub(crate) fn check_size(bytes: usize, operations: usize) -> Result<()> {
 }
 
 fn rejection(status: Status) -> Error {
-    if status == status::EMPTY_KEY {
-        Error::EmptyKey
-    } else {
-        Error::Rejected { reason: status.message.into_owned() }
-    }
+    if status == status::EMPTY_KEY { Error::EmptyKey } else { Error::rejected(&status.message) }
 }

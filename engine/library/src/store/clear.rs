@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use engine::End;
 use state::local;
+use state::space::DISK_TOO_FULL;
 use state::space::write_cost::{FirstKeys, WriteCost};
 
 use super::Store;
@@ -48,7 +49,7 @@ impl Store {
                 end: end.clone().map_or(rest.end.clone(), End::Before),
             };
             match self.delete_range(KeyRange(piece)) {
-                Err(Error::Rejected { .. }) if keys > 1 => {
+                Err(Error::Rejected { reason }) if keys > 1 && reason.starts_with(DISK_TOO_FULL) => {
                     max_keys = keys / 2;
                     continue;
                 }

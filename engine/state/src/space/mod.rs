@@ -97,5 +97,5 @@ mod waiting_deletion;
 pub mod write_cost;
 
 pub(crate) use database::DatabaseSpace;
-pub use range_deletions::Deletions;
+pub use range_deletions::{DISK_TOO_FULL, Deletions};
 pub(crate) use waiting_deletion::{Decision, WaitingDeletion};

@@ -20,6 +20,10 @@ pub(super) const MIN_KEYS: u64 = 16;
 /// Bounds the time for a transaction with many nested ones.
 const MAX_RANGES: usize = 1024;
 
+/// The reason of every rejection of a deletion for lack of room begins with this. No other reason does.
+#[doc(hidden)]
+pub const DISK_TOO_FULL: &str = "the disk is too full";
+
 /// A request that may delete keys.
 #[doc(hidden)]
 pub trait Deletions {
@@ -68,13 +72,13 @@ fn check(view: &View, ranges: &[KeyRange]) -> Result<(), Failure> {
     if first.next.is_none() {
         return Ok(());
     }
-    Err(Status::new(Code::ResourceExhausted, too_many_keys(keys, first.count.max(MIN_KEYS))).into())
+    let reason = too_many_keys(keys, first.count.max(MIN_KEYS));
+    Err(Status::new(Code::ResourceExhausted, format!("etcdserver: {reason}")).into())
 }
 
-/// The message of a rejection.
+/// The reason of a rejection.
 pub(super) fn too_many_keys(keys: u64, fitting: u64) -> String {
     format!(
-        "etcdserver: the disk is too full to delete {keys} keys at once; delete at most the first {fitting} of them, \
-         compact, and repeat"
+        "{DISK_TOO_FULL} to delete {keys} keys at once; delete at most the first {fitting} of them, compact, and repeat"
     )
 }

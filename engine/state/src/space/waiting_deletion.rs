@@ -5,7 +5,7 @@
 
 use engine::{Contents, KeyRange, Store};
 
-use super::range_deletions::{MIN_KEYS, ROOM_DIVISOR, too_many_keys};
+use super::range_deletions::{DISK_TOO_FULL, MIN_KEYS, ROOM_DIVISOR, too_many_keys};
 use super::write_cost::{KeyChange, LEAF_BYTES, WriteCost, key_range, merge_ranges};
 
 /// The most that [`MIN_KEYS`] keys take, unless their names are very long.
@@ -23,7 +23,7 @@ pub(crate) enum Decision {
     Accept,
     /// Write a checkpoint, and ask again.
     Checkpoint,
-    /// With advice for the caller.
+    /// The reason begins with [`DISK_TOO_FULL`], and has advice for the caller.
     Reject(String),
     /// Old views keep the freed pages, or too many checkpoints were needed.
     NoSpace,
@@ -109,9 +109,9 @@ impl WaitingDeletion {
         if self.is_smallest() {
             // If the checkpoint has failed, only deleting and compacting can make it smaller.
             if store.is_checkpointed() && can_compact {
-                return Ok(Decision::Reject(
-                    "the disk is too full for more deletions; compact, and repeat".into(),
-                ));
+                return Ok(Decision::Reject(format!(
+                    "{DISK_TOO_FULL} for more deletions; compact, and repeat"
+                )));
             }
             return Ok(Decision::Accept);
         }
@@ -130,7 +130,7 @@ impl WaitingDeletion {
         let keys = self.keys;
         if self.ends_lease {
             return Ok(Decision::Reject(format!(
-                "the disk is too full to end a lease with {keys} keys at once; delete some of them, compact, and repeat"
+                "{DISK_TOO_FULL} to end a lease with {keys} keys at once; delete some of them, compact, and repeat"
             )));
         }
 
@@ -143,9 +143,9 @@ impl WaitingDeletion {
         let first = WriteCost::first_keys_within(store.contents(), &self.ranges, bound, u64::MAX)?;
         Ok(Decision::Reject(match first.next {
             Some(_) => too_many_keys(keys, first.count.max(1)),
-            None => format!(
-                "the disk is too full to delete {keys} keys at once; compact, and delete fewer at a time"
-            ),
+            None => {
+                format!("{DISK_TOO_FULL} to delete {keys} keys at once; compact, and delete fewer at a time")
+            }
         }))
     }
 }
