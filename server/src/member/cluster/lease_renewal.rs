@@ -155,15 +155,19 @@ impl Member {
     fn list_lease_keys(&self, view: &engine::View, id: i64) -> Result<Vec<Bytes>, Failure> {
         let max_bytes = self.budget().overdraft_limit();
         let mut bytes = 0;
+        let mut keys = Vec::new();
         view.contents().visit_lease_keys(id, |key| {
             bytes += 2 * (size_of::<Bytes>() + key.len());
+            keys.push(Bytes::copy_from_slice(key));
             bytes <= max_bytes
         })?;
         if bytes > max_bytes {
             let Status { code, message, .. } = self.budget().too_large();
             return Err(Status::new(code, format!("{message}; ask for the lease without its keys")).into());
         }
-        Ok(view.lease_keys(id)?)
+        // Long keys are visited last, in the order of their revisions.
+        keys.sort_unstable();
+        Ok(keys)
     }
 
     pub(crate) async fn checkpoint(
