@@ -47,8 +47,9 @@ fn state_and_rules_do_not_depend_on_rpcs() {
     }
 }
 
+/// A spill waits for the disk, but only through the maintainer.
 #[test]
-fn apply_reads_no_clock_and_never_waits() {
+fn apply_has_no_clock_randomness_or_sleep_of_its_own() {
     let sources =
         ["server/src/apply", "engine/state/src/apply"].map(|dir| production_sources(&root().join(dir)));
     let sources = sources.concat();
