@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
 use bytes::Bytes;
-use engine::{Change, ChangeKind, KeyRange, Revision};
+use engine::{Change, ChangeKind, KeyRange, Revision, Store};
 use fake_disk::{Disk, Fault, Image, Op};
 use prost::Message;
-use replication::Maintain;
+use replication::{Maintain, Snapshot, Snapshots};
+use state::apply::Received;
 use state::kv::Operation;
 use state::maintenance::CheckpointPolicy;
 use state::memory::MemoryFollower;
@@ -130,6 +131,16 @@ impl Member {
         BatchResult { responses, revision: view.revision(), hash: view.contents().hash_all().unwrap() }
     }
 
+    /// Installs the state of `leader`, which must be checkpointed, on a new disk.
+    fn install_snapshot_of(&mut self, leader: &Member) {
+        let Snapshot { at, conf_state, .. } = leader.fixture.machine.take_snapshot();
+        self.disk = Disk::new(leader.disk.durable_image());
+        let store = Store::open(Arc::new(self.disk.database()), engine::Options::default()).unwrap();
+        let state = Received { store, keep: Box::new(|| Ok(())) };
+        self.fixture.machine.install_snapshot(Snapshot { at, conf_state, state });
+        self.fixture.at = at;
+    }
+
     fn memory_bytes(&self) -> usize {
         self.fixture.machine.store().memory_bytes() as usize
     }
@@ -214,6 +225,47 @@ fn a_large_write_begins_beside_a_checkpoint_that_runs_or_waits_for_the_log() {
         let durable_index = member.fixture.machine.store().durable_applied().index;
         assert_eq!(durable_index, if is_log_durable { index } else { stored_index });
         member.fixture.machine.log_durable(u64::MAX);
+        member.check_checkpoint();
+    }
+}
+
+#[test]
+fn a_snapshot_is_installed_between_two_large_writes() {
+    let image = loaded_image();
+    let mut leader = Member::open(Disk::new(image.clone()), usize::MAX);
+    leader.apply(&delete_range());
+    let new_key = |number| PutRequest { key: key(number), ..PutRequest::default() }.encode_to_vec();
+    leader.apply(&Vec::from_iter((0..KEYS).map(|number| (Operation::Put, new_key(number)))));
+    let installed = leader.end_batch();
+    leader.fixture.machine.checkpoint_before_stop().unwrap();
+    let mut unlimited = Member::open(Disk::new(image.clone()), usize::MAX);
+    unlimited.install_snapshot_of(&leader);
+    unlimited.apply(&delete_range());
+    let expected = unlimited.end_batch();
+
+    // The replaced store has no checkpoint, one that waits for the log, or one that runs.
+    for log_durable in [None, Some(0), Some(u64::MAX)] {
+        let mut member = Member::open(Disk::new(image.clone()), LIMIT_BYTES);
+        member.apply(&delete_range());
+        let spilled = member.end_batch();
+        assert_eq!(member.history_revision.load(Ordering::Relaxed), spilled.revision, "{log_durable:?}");
+        if let Some(index) = log_durable {
+            member.fixture.machine.log_durable(index);
+            member.fixture.pass(CheckpointPolicy::default().interval);
+            member.fixture.machine.run_maintenance();
+        }
+
+        member.install_snapshot_of(&leader);
+        member.fixture.machine.log_durable(u64::MAX);
+        member.apply(&delete_range());
+        assert!(member.memory_bytes() < LIMIT_BYTES, "{log_durable:?}: {} bytes", member.memory_bytes());
+        assert_eq!(member.fixture.view().revision(), installed.revision, "{log_durable:?}");
+
+        assert_eq!(member.end_batch(), expected, "{log_durable:?}");
+        assert_eq!(member.history_revision.load(Ordering::Relaxed), expected.revision, "{log_durable:?}");
+        assert_eq!(member.history(expected.revision).len(), KEYS, "{log_durable:?}");
+        let durable_index = member.fixture.machine.store().durable_applied().index;
+        assert_eq!(durable_index, leader.fixture.at.index, "{log_durable:?}");
         member.check_checkpoint();
     }
 }

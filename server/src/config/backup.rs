@@ -24,7 +24,11 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub(super) fn from_flags(flags: &Flags, data_dir: &Path) -> Result<Option<Backup>, ConfigError> {
+    pub(super) fn from_flags(
+        flags: &Flags,
+        data_dir: &Path,
+        memory_bytes: u64,
+    ) -> Result<Option<Backup>, ConfigError> {
         let key_file = Some(flags.text("backup-key-file")).filter(|file| !file.is_empty()).map(PathBuf::from);
         let ca_file = Some(flags.text("backup-ca-file")).filter(|file| !file.is_empty()).map(PathBuf::from);
         let mut location: Location = match flags.text("backup-url") {
@@ -49,7 +53,7 @@ impl Backup {
         }
         let mut buffer_bytes = flags.uint("backup-buffer-bytes");
         if !flags.is_given("backup-buffer-bytes") {
-            buffer_bytes = limit_to_memory(buffer_bytes, state::memory::bytes());
+            buffer_bytes = limit_to_memory(buffer_bytes, memory_bytes);
         }
         let buffer_bytes = usize::try_from(buffer_bytes).unwrap_or(usize::MAX);
         if !(MIN_BUFFER_BYTES..=MAX_BUFFER_BYTES).contains(&buffer_bytes) {
@@ -77,11 +81,25 @@ fn limit_to_memory(buffer_bytes: u64, memory_bytes: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Parsed;
     use super::*;
+
+    fn buffer_bytes(more_flags: &str, memory_bytes: u64) -> usize {
+        let line = format!("--backup-url=/backups {more_flags}");
+        let words = line.split_whitespace().map(str::to_owned);
+        let Parsed::Run(flags) = Flags::parse(words, []).unwrap() else { panic!("unexpected --help") };
+        Backup::from_flags(&flags, Path::new("/data"), memory_bytes).unwrap().unwrap().buffer_bytes
+    }
 
     #[test]
     fn the_default_buffer_shrinks_below_one_gibibyte_of_memory() {
-        let mebibytes = |memory: u64| limit_to_memory(64 << 20, memory << 20) >> 20;
+        let mebibytes = |memory: u64| buffer_bytes("", memory << 20) >> 20;
         assert_eq!([128, 256, 1024, 8192].map(mebibytes), [8, 16, 64, 64]);
+        assert_eq!(buffer_bytes("", 0), MIN_BUFFER_BYTES);
+    }
+
+    #[test]
+    fn a_given_buffer_does_not_shrink_even_if_it_equals_the_default() {
+        assert_eq!(buffer_bytes("--backup-buffer-bytes=67108864", 128 << 20), 64 << 20);
     }
 }

@@ -180,7 +180,7 @@ impl Config {
             cluster,
             client_tls,
             peer_tls,
-            backup: Backup::from_flags(flags, &storage.data_dir)?,
+            backup: Backup::from_flags(flags, &storage.data_dir, state::memory::bytes())?,
             witness: witness::from_flags(flags)?,
             storage,
             auto_compaction,

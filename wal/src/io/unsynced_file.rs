@@ -37,7 +37,7 @@ impl OsUnsyncedFile {
         Self { io, path, writer: None }
     }
 
-    fn create(&self, contents: &[u8]) -> io::Result<Writer> {
+    fn create(&self, contents: &[u8], allows_map: fn(&fs::File) -> bool) -> io::Result<Writer> {
         let file = self.io.open_file(&self.path, OFlags::RDWR | OFlags::CREATE)?;
         self.io.set_file_mode(&file);
         // If this fails, a write fails only when the disk is full.
@@ -47,7 +47,7 @@ impl OsUnsyncedFile {
         block[..contents.len()].copy_from_slice(contents);
         file.write_all_at(&block, 0)?;
 
-        if system::allows_mapped_writes(&file)
+        if allows_map(&file)
             && let Ok(map) = SharedMap::new(&file)
         {
             return Ok(Writer::Map(map));
@@ -69,7 +69,7 @@ impl UnsyncedFile for OsUnsyncedFile {
         match &mut self.writer {
             Some(Writer::Map(map)) => map.overwrite(contents),
             Some(Writer::File(file)) => file.write_all_at(contents, 0)?,
-            None => self.writer = Some(self.create(contents)?),
+            None => self.writer = Some(self.create(contents, system::allows_mapped_writes)?),
         }
         Ok(())
     }
@@ -106,5 +106,32 @@ impl Drop for SharedMap {
     fn drop(&mut self) {
         // SAFETY: this is the range that `new` has mapped, and nothing else points to it.
         let _ = unsafe { munmap(self.0.cast(), FILE_BYTES) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_map_each_write_replaces_the_start_of_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("unsynced");
+        let block = |start: &[u8]| [start, &[0; FILE_BYTES][start.len()..]].concat();
+        fs::write(&path, "from an earlier process").unwrap();
+
+        let mut file = OsUnsyncedFile::new(OsIo::new(), path.clone());
+        file.writer = Some(file.create(b"one", |_| false).unwrap());
+        assert_eq!(fs::read(&path).unwrap(), block(b"one"));
+        for contents in [b"two", b"six"] {
+            file.overwrite(contents).unwrap();
+            assert!(matches!(file.writer, Some(Writer::File(_))));
+            assert_eq!(fs::read(&path).unwrap(), block(contents));
+        }
+
+        file.remove().unwrap();
+        assert!(!path.exists());
+        file.overwrite(b"ten").unwrap();
+        assert_eq!(file.read().unwrap(), block(b"ten"), "it does not write to the removed file");
     }
 }
