@@ -138,7 +138,10 @@ fn a_deletion_whose_leaves_exceed_the_reserve_is_rejected() {
         .step_by(80)
         .for_each(|number| _ = ranges.delete_range(long_key(number)..long_key(number + 1)));
     let error = store.write(&ranges).unwrap_err();
-    let expected = "the write was rejected: the disk is too full to delete 250 keys at once; delete at most";
+    assert!(error.to_string().contains("too full to delete 250 keys at once"), "{error}");
+    let error = store.delete_range(..).unwrap_err();
+    let expected =
+        "the write was rejected: the disk is too full to delete 20000 keys at once; delete at most";
     assert!(error.to_string().starts_with(expected), "{error}");
     assert_eq!(store.view().unwrap().count(..).unwrap(), 20_000);
     store.write(&deletion_of(&Vec::from_iter(0..250))).unwrap();
