@@ -30,7 +30,12 @@ pub(super) fn map_file(file: &dyn File, options: &TreeOptions, len: u64) -> Resu
     let max_bytes = whole_pages(within_limit(options.reserve_bytes, FILE_SHARE)).max(len);
     // A new file gets its meta pages at once.
     let needed = len.max(META_PAGE_COUNT * PAGE_BYTES as u64).min(max_bytes);
-    let map = |wanted| map_up_to(file, needed, wanted).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e));
+    let map = |wanted| {
+        map_up_to(file, needed, wanted).map_err(|error| {
+            let operation = if is_out_of_address_space(&error) { NO_ADDRESS_SPACE } else { "map" };
+            Error::io(operation, 0, error)
+        })
+    };
 
     if file.reserves_at_once() {
         // This map never grows, so the file is limited to what the OS has granted.

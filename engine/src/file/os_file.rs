@@ -286,6 +286,15 @@ impl Direct {
     }
 }
 
+/// The kernel's text for a file system without shared maps is "No such device".
+fn explain_refused_map(error: io::Error) -> io::Error {
+    if Errno::from_io_error(&error) != Some(Errno::NODEV) {
+        return error;
+    }
+    let cause = "the file system refuses a shared mmap, as FUSE does without a page cache (direct_io, cache.files=off)";
+    io::Error::new(io::ErrorKind::Unsupported, format!("{cause}: {error}"))
+}
+
 impl File for OsFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let direct = if self.is_direct() { self.direct_for(bytes, offset) } else { None };
@@ -324,7 +333,7 @@ impl File for OsFile {
     }
 
     fn map(&self, reserve: u64) -> io::Result<Map> {
-        let mut map = Map::of_file(&self.file, reserve)?;
+        let mut map = Map::of_file(&self.file, reserve).map_err(explain_refused_map)?;
         if self.handles_signal {
             map = map.watched(&self.name);
         }

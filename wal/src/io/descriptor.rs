@@ -1,4 +1,5 @@
-//! An open file of the log: the lock that covers its writes through io_uring, and the check that it is not deleted.
+//! An open file of the log: the lock that covers its writes through io_uring, the check that it is not deleted, and
+//! its change from direct I/O to the page cache.
 
 use std::fs::File;
 use std::io;
@@ -7,12 +8,15 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, Mode, OFlags, fcntl_getfl, fcntl_setfl, flock};
+use rustix::io::retry_on_intr;
 
 use super::system;
 
 pub(super) struct Descriptor {
     fd: File,
+    /// The same file without `O_DIRECT`. Once it is set, it replaces `fd` for all I/O.
+    reopened: OnceLock<File>,
     /// Set at the first attempt to lock the file.
     is_locked: OnceLock<bool>,
     detects_deletion: bool,
@@ -22,7 +26,36 @@ pub(super) struct Descriptor {
 
 impl Descriptor {
     pub(super) fn new(fd: OwnedFd) -> Self {
-        Self { fd: fd.into(), is_locked: OnceLock::new(), detects_deletion: false, avoids_ring: false.into() }
+        Self {
+            fd: fd.into(),
+            reopened: OnceLock::new(),
+            is_locked: OnceLock::new(),
+            detects_deletion: false,
+            avoids_ring: false.into(),
+        }
+    }
+
+    pub(super) fn is_direct(&self) -> bool {
+        system::DIRECT.is_some_and(|direct| fcntl_getfl(self).is_ok_and(|flags| flags.contains(direct)))
+    }
+
+    /// Switches the file to the page cache, and returns whether that is a change. A device with blocks larger than the
+    /// log's rejects direct I/O with `EINVAL`, before it does anything. So does a FUSE process with unaligned buffers.
+    pub(super) fn switch_to_page_cache(&self) -> bool {
+        let (Some(direct), Ok(flags)) = (system::DIRECT, fcntl_getfl(self)) else { return false };
+        if !flags.contains(direct) {
+            return false;
+        }
+        // A FUSE process has opened its own file with `O_DIRECT`, and does not learn of a later change of the flags.
+        if !system::allows_ring_writes(&self.fd)
+            && let Some(path) = system::path_of(&self.fd)
+            && let flags = (flags & OFlags::RWMODE) | OFlags::CLOEXEC
+            && let Ok(reopened) = retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))
+        {
+            self.reopened.get_or_init(|| reopened.into());
+            return true;
+        }
+        fcntl_setfl(&self.fd, flags - direct).is_ok()
     }
 
     /// Turns on [`Descriptor::check_not_deleted`], unless the file system has no link counts. In memory nothing is
@@ -63,12 +96,12 @@ impl Deref for Descriptor {
     type Target = File;
 
     fn deref(&self) -> &File {
-        &self.fd
+        self.reopened.get().unwrap_or(&self.fd)
     }
 }
 
 impl AsFd for Descriptor {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.fd.as_fd()
+        File::as_fd(self)
     }
 }

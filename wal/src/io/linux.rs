@@ -10,6 +10,7 @@ use rustix::fs::{AtFlags, FallocateFlags, IFlags, OFlags, StatxFlags, fallocate,
 use rustix::io::{Errno, ReadWriteFlags, pwritev2, retry_on_intr};
 
 use super::Overwriting;
+use crate::segment::sector::BLOCK;
 
 /// The flag for I/O that bypasses the page cache, if there is one.
 pub(super) const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
@@ -41,6 +42,15 @@ fn magic_of(file: impl AsFd) -> io::Result<u64> {
 /// Whether a write with `RWF_DSYNC` is known to flush.
 pub(super) fn has_durable_writes(file: &File) -> bool {
     magic_of(file).is_ok_and(|magic| DURABLE_WRITES.contains(&magic))
+}
+
+/// False if direct I/O needs a larger alignment than the log's blocks have. A trial write can't tell, because it may be
+/// aligned by chance.
+pub(super) fn accepts_direct_blocks(file: &File) -> bool {
+    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+    // Both fields are zero if the kernel or the file system does not report them.
+    let Ok(found) = statx(file, c"", flags, StatxFlags::DIOALIGN) else { return true };
+    found.stx_dio_offset_align.max(found.stx_dio_mem_align) as usize <= BLOCK
 }
 
 /// Whether any build of the log may have written the file through io_uring.

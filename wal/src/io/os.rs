@@ -106,11 +106,12 @@ impl OsIo {
         }
     }
 
-    /// Opens a file for direct I/O. Returns `None` if the system or the file system does not have that.
+    /// Opens a file for direct I/O. Returns `None` if the system or the file system does not have that for the log's
+    /// blocks.
     fn open_direct(&self, path: &Path, flags: OFlags) -> io::Result<Option<fs::File>> {
         let Some(direct) = system::DIRECT else { return Ok(None) };
         match self.open_file(path, flags | direct) {
-            Ok(file) => Ok(Some(file)),
+            Ok(file) => Ok(Some(file).filter(system::accepts_direct_blocks)),
             Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::OPNOTSUPP)) => {
                 Ok(None)
             }

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use rustix::fs::OFlags;
 use rustix::io::{Errno, retry_on_intr};
 
 use super::descriptor::Descriptor;
@@ -84,10 +83,12 @@ impl OsFile {
         let errno = error.raw_os_error().map(Errno::from_raw_os_error);
         let is_unsupported =
             matches!(errno, Some(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM | Errno::INVAL));
-        if self.has_written || !is_unsupported {
+        let failed = self.chosen.method;
+        // FUSE reports no alignment, so earlier writes may have been aligned by chance. No write is in flight there.
+        let may_be_unaligned = errno == Some(Errno::INVAL) && failed == Method::Fdatasync;
+        if !is_unsupported || (self.has_written && !may_be_unaligned) {
             return false;
         }
-        let failed = self.chosen.method;
         let next = match failed {
             Method::Ring => Method::DirectDsync,
             Method::Auto | Method::DirectDsync => Method::Dsync,
@@ -95,23 +96,11 @@ impl OsFile {
         };
         // These steps give up direct I/O, so they help only if the file has used it.
         let leaves_direct_io = matches!(failed, Method::Auto | Method::DirectDsync | Method::Fdatasync);
-        if leaves_direct_io && !self.switch_to_page_cache() {
+        if leaves_direct_io && !self.fd.switch_to_page_cache() {
             return false;
         }
         self.chosen.fall_back(next, || format!("{failed:?}: {error}"));
         true
-    }
-
-    /// Switches the file to the page cache, and returns whether that is a change. A device with blocks larger than the
-    /// log's rejects direct I/O with `EINVAL`, before it does anything.
-    fn switch_to_page_cache(&self) -> bool {
-        let flags = self.flags();
-        let Some(direct) = system::DIRECT else { return false };
-        flags.contains(direct) && rustix::fs::fcntl_setfl(&self.fd, flags - direct).is_ok()
-    }
-
-    fn flags(&self) -> OFlags {
-        rustix::fs::fcntl_getfl(&self.fd).unwrap_or(OFlags::empty())
     }
 }
 
@@ -130,7 +119,7 @@ impl File for OsFile {
                 Err(Errno::INTR) => {}
                 // The file ended within a block, and `O_DIRECT` cannot continue from there.
                 Err(Errno::INVAL) if !filled.is_multiple_of(SECTOR) => break,
-                Err(Errno::INVAL) if filled == 0 && self.switch_to_page_cache() => {}
+                Err(Errno::INVAL) if filled == 0 && self.fd.switch_to_page_cache() => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -170,7 +159,7 @@ impl File for OsFile {
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
         loop {
             match retry_on_intr(|| rustix::io::pwrite(&self.fd, bytes, offset)) {
-                Err(Errno::INVAL) if self.switch_to_page_cache() => {
+                Err(Errno::INVAL) if self.fd.switch_to_page_cache() => {
                     self.chosen.refused.get_or_insert_with(|| format!("O_DIRECT: {}", Errno::INVAL));
                     if self.chosen.method != Method::Fdatasync {
                         self.chosen.method = Method::Dsync;
@@ -183,8 +172,7 @@ impl File for OsFile {
 
     /// Also with [`Method::Fdatasync`], on a file system whose durable writes are not trusted.
     fn is_direct(&self) -> bool {
-        let flags = self.flags();
-        system::DIRECT.is_some_and(|direct| flags.contains(direct))
+        self.fd.is_direct()
     }
 
     fn sync(&mut self) -> io::Result<()> {
