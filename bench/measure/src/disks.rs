@@ -171,7 +171,7 @@ impl Disk {
     }
 
     /// A multipath NVMe disk is in the directory of its subsystem, beside links to the controllers that have its paths.
-    fn nvme_paths(&self) -> Vec<PathBuf> {
+    pub(crate) fn nvme_paths(&self) -> Vec<PathBuf> {
         let Some(subsystem) = self.path.parent().filter(|_| self.name.starts_with("nvme")) else {
             return Vec::new();
         };
