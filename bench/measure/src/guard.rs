@@ -9,12 +9,9 @@ use rustix::fs::Access;
 
 use crate::error::Result;
 use crate::outputs::check_outputs;
+use crate::space::{Reserve, SpaceGuard, SpaceNeed};
 use crate::storage::Storage;
-use crate::units::bytes;
-use crate::work_dir::{free_bytes, usage};
-
-/// Space to leave free, because a full disk harms its other users.
-const RESERVE_BYTES: u64 = 64 << 20;
+use crate::work_dir::usage;
 
 /// Checks that `dir` is a writable directory, and not stored in memory at any layer unless `allow_tmpfs` is set.
 pub fn check_dir(dir: &Path, allow_tmpfs: bool) -> Result<()> {
@@ -66,18 +63,9 @@ pub fn check_no_member(dir: &Path) -> Result<()> {
     }
 }
 
-/// Checks that `at_once` bytes plus a reserve are free. `remedy` is appended to the error.
+/// Checks that `at_once` bytes plus a reserve are free, also below a sparse image. `remedy` is appended to the error.
 pub fn check_space(dir: &Path, at_once: u64, remedy: &str) -> Result<()> {
-    let free = free_bytes(dir)?;
-    if at_once.saturating_add(RESERVE_BYTES) > free {
-        let what = format!(
-            "has too little space: {} are needed at one time and {} are free; {remedy}",
-            bytes(at_once + RESERVE_BYTES),
-            bytes(free),
-        );
-        return Err(usage(dir, &what));
-    }
-    Ok(())
+    SpaceGuard::new(dir, Reserve::Small).check(SpaceNeed::overwrites(at_once, at_once), remedy)
 }
 
 /// Checks that an output file is writable, so that a long measurement does not fail at its end.

@@ -9,6 +9,8 @@ mod cgroups;
 mod cleanup;
 pub mod cpu;
 mod deprecated;
+mod device_counter;
+mod direct_io;
 pub mod disks;
 mod duration;
 mod error;
@@ -31,6 +33,7 @@ mod root;
 mod saved;
 mod sensors;
 mod setup;
+mod space;
 mod stop;
 mod storage;
 mod system_tool;
@@ -49,6 +52,10 @@ pub use baseline::{DiskBaseline, Probe};
 pub use cgroups::Cgroups;
 pub use cleanup::{PanicCleanup, install_cleanup_hook};
 pub use deprecated::*;
+#[doc(hidden)]
+pub use device_counter::{DeviceCounter, Traffic};
+#[doc(hidden)]
+pub use direct_io::DirectIo;
 pub use duration::{parse_duration, parse_duration_or_zero};
 pub use error::{Error, Result};
 pub use hypervisor::virtualization;
@@ -69,6 +76,8 @@ pub use saved::{Format, SavedReport, read_text};
 pub use sensors::DriveSensors;
 #[doc(hidden)]
 pub use setup::{Setup, run_facts};
+#[doc(hidden)]
+pub use space::{Reserve, Space, SpaceGuard, SpaceNeed};
 pub use stop::Stop;
 #[doc(hidden)]
 pub use storage::{Storage, opaque_reason};
