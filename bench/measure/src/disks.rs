@@ -1,5 +1,7 @@
-//! Finds the disks below a file system, through partitions, device mapper, RAID and loop devices, and reads their I/O
-//! counters. Only the bottom disks show the effect of a sync: the kernel counts flushes only on devices with a queue,
+//! Finds the disks below a file system, and below its journal, through partitions, device mapper and RAID, and reads
+//! their I/O counters.
+//!
+//! Only the bottom disks show the effect of a sync: the kernel counts flushes only on devices with a queue,
 //! and the I/O of other partitions only on the whole disk.
 
 use std::ffi::OsStr;
@@ -9,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 #[expect(deprecated, reason = "keeps the old names working")]
 pub use crate::deprecated::nested::Stack;
+use crate::journal::Journal;
 use crate::mount::Mount;
 use crate::overlay::upper_file_system;
 use crate::public_text::public_path;
@@ -99,6 +102,10 @@ impl DeviceStack {
             for other in mount.map(|mount| other_devices(root, mount, &path)).unwrap_or_default() {
                 let text = stack.descend(&other, MAX_DEPTH);
                 stack.text += &format!(" and {text}");
+            }
+            if let Some(Journal::On(journal)) = mount.map(|mount| Journal::of(root, mount, &path)) {
+                let text = stack.descend(&journal, MAX_DEPTH);
+                stack.text += &format!(" with its journal on {text}");
             }
             stack.top = Some(path);
         }
@@ -225,15 +232,20 @@ pub(crate) fn entries(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// The `/sys` path of a device in `/dev`.
-fn named_device(root: &Path, node: &str) -> Option<PathBuf> {
+pub(crate) fn named_device(root: &Path, node: &str) -> Option<PathBuf> {
     let name = node.strip_prefix("/dev/")?;
     // A device mapper name is a symlink in /dev, and its target is the kernel's name.
     let link = fs::read_link(root.join(format!("dev/{name}"))).ok();
     let kernel = link.as_ref().and_then(|link| link.file_name()?.to_str()).unwrap_or(name).replace('/', "!");
-    root.join(format!("sys/class/block/{kernel}")).canonicalize().ok()
+    let devices = root.join("sys/class/block");
+    devices.join(kernel).canonicalize().ok().or_else(|| {
+        // A container has no such symlink.
+        let volume = name.strip_prefix("mapper/")?;
+        entries(&devices).into_iter().find(|device| read(&device.join("dm/name")).as_deref() == Some(volume))
+    })
 }
 
-/// The devices of a file system besides `first`: the rest of a btrfs, or the log and the realtime device of an XFS.
+/// The devices for data besides `first`: the rest of a btrfs, or the realtime device of an XFS.
 fn other_devices(root: &Path, mount: &Mount, first: &Path) -> Vec<PathBuf> {
     if mount.kind == "btrfs" {
         let mut all =
@@ -241,8 +253,7 @@ fn other_devices(root: &Path, mount: &Mount, first: &Path) -> Vec<PathBuf> {
         let own = all.find(|devices| devices.iter().any(|device| device == first));
         return own.into_iter().flatten().filter(|device| device != first).collect();
     }
-    let nodes = ["logdev", "rtdev"].into_iter().filter_map(|option| mount.value(option));
-    nodes.filter_map(|node| named_device(root, &String::from_utf8_lossy(&node))).collect()
+    Vec::from_iter(mount.value("rtdev").and_then(|node| named_device(root, &String::from_utf8_lossy(&node))))
 }
 
 /// The path of a loop device's file. The kernel appends ` (deleted)` to that of a deleted file.

@@ -18,6 +18,7 @@ pub mod fio;
 pub mod guard;
 pub mod hdr_log;
 mod hypervisor;
+mod journal;
 mod latencies;
 pub mod machine;
 mod mailbox;

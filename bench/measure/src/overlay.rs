@@ -28,7 +28,7 @@ pub(crate) fn upper_file_system(root: &Path, overlay: &Mount, path: &Path) -> Op
 }
 
 /// An overlay reports the blocks and inodes of its upper file system.
-fn has_same_usage(one: &Path, other: &Path) -> bool {
+pub(crate) fn has_same_usage(one: &Path, other: &Path) -> bool {
     let usage = |path| statvfs(path).ok().map(|it| [it.f_blocks, it.f_bfree, it.f_files, it.f_ffree]);
     (0..COMPARISONS).any(|_| usage(one).is_some_and(|found| Some(found) == usage(other)))
 }

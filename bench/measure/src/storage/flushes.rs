@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::disks::{DeviceStack, Disk, entries};
+use crate::disks::{DeviceStack, entries};
 use crate::mount::Mount;
 use crate::root::read_trimmed;
 
@@ -22,26 +22,16 @@ pub(super) fn disabled_by_option(root: &Path, mount: &Mount, devices: &DeviceSta
 }
 
 /// An administrator has told the kernel that a disk or a volume has no write cache.
-pub(super) fn disabled_by_queue(devices: &DeviceStack) -> Option<String> {
-    let disk = devices.disks.iter().find(|disk| is_write_through(&disk.path) && reports_cache(disk));
-    let name = match disk {
-        Some(disk) => disk.name.clone(),
-        None => volume_without_flushes(devices.top.as_ref()?, MAX_DEPTH)?,
-    };
-    Some(format!(
+pub(super) fn disabled_by_queue(name: &str) -> String {
+    format!(
         "{name} has a volatile write cache, but the kernel is configured not to flush it (queue/write_cache is \
          `write through`)."
-    ))
+    )
 }
 
-/// Whether the drive itself says that its cache is on.
-fn reports_cache(disk: &Disk) -> bool {
-    let scsi = entries(&disk.path.join("device/scsi_disk"));
-    let virtio = [&disk.path];
-    let mut modes = scsi.iter().chain(virtio).filter_map(|dir| read_trimmed(&dir.join("cache_type")));
-    // The NVMe driver enables FUA only for a drive with a volatile cache.
-    let nvme = disk.name.starts_with("nvme") && disk.read("queue/fua").as_deref() == Some("1");
-    nvme || modes.any(|mode| mode.starts_with("write back"))
+/// The same for `device`, or for a volume below it.
+pub(super) fn disabled_by_volume(device: &Path) -> Option<String> {
+    volume_without_flushes(device, MAX_DEPTH).map(|name| disabled_by_queue(&name))
 }
 
 /// The name of a device that takes no flushes, although a device directly below it needs them.

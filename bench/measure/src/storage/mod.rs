@@ -4,21 +4,25 @@
 //! overlay on ext4 on loop0 (the file /data/image) on xfs on dm-0 (LVM) on sda2 (partition) on sda
 //! ```
 //!
-//! A [`DeviceStack`] has the block devices of one file system. An overlay and a loop device each lead to another file
-//! system. Nothing is written or measured here.
+//! A [`DeviceStack`] has the block devices of one file system. An overlay, a loop device and some FUSE mounts lead to
+//! another file system. Nothing is written or measured here.
 
 mod backing_file;
+mod drive_cache;
 mod flushes;
+mod fuse;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::path::Path;
 
 use crate::disks::{DeviceStack, Disk};
+use crate::journal::Journal;
 use crate::mount::Mount;
 use crate::overlay::upper_file_system;
 use crate::root::DirLocation;
 use backing_file::Backing;
+use drive_cache::DriveCache;
 
 /// Bounds the descent, in case a path leads back to a higher layer.
 const MAX_DEPTH: usize = 16;
@@ -39,10 +43,20 @@ pub struct Storage {
     pub dropped_syncs: Option<String>,
     /// A sentence on the layer that cannot be followed.
     pub unknown: Option<String>,
+    /// A sentence on a journal or a cache that may lose synced data, and that this process cannot examine.
+    pub doubt: Option<String>,
+    /// Whether a file system in any layer has its journal on another device.
+    pub has_outer_journal: bool,
+    /// The disks whose own storage cannot be followed, such as a loop device on FUSE.
+    pub opaque_disks: Vec<Disk>,
+    /// For each FUSE mount that passes its files on, the disks that its syncs must reach.
+    pub below_fuse: Vec<Vec<Disk>>,
     /// Whether an overwrite can take new blocks in any layer.
     pub copies_on_write: bool,
     /// The block devices of each file system that has some, from the top down.
     stacks: Vec<DeviceStack>,
+    /// How many layers could not be followed.
+    unknown_layers: usize,
 }
 
 impl Storage {
@@ -68,13 +82,7 @@ impl Storage {
 
     /// The disks of all layers, with the loop devices, from the top down.
     pub fn disks(&self) -> Vec<Disk> {
-        let mut disks: Vec<Disk> = Vec::new();
-        for disk in self.stacks.iter().flat_map(|stack| &stack.disks) {
-            if !disks.iter().any(|known| known.name == disk.name) {
-                disks.push(disk.clone());
-            }
-        }
-        disks
+        distinct(self.stacks.iter().flat_map(|stack| &stack.disks))
     }
 
     /// The lowest disks that are known. They are loop devices only if there are no others.
@@ -112,11 +120,39 @@ impl Storage {
         if let Some(reason) = opaque_reason(&kind) {
             self.note_unknown(&kind, reason);
         }
-        if devices.disks.is_empty() {
+        let Some(device) = &devices.top else {
             self.note_unknown(&kind, "the kernel reports no block device");
-            return kind;
+            return match mount.and_then(|mount| self.follow_fuse(root, &mount, &place.path, depth)) {
+                Some(below) => format!("{kind} on {below}"),
+                None => kind,
+            };
+        };
+        if let Some(mount) = &mount {
+            self.note_journal(&kind, Journal::of(root, mount, device));
         }
         format!("{kind} on {}", self.follow_devices(root, &devices, depth))
+    }
+
+    /// `None` if the mount is of another kind, or if its files are not visible elsewhere.
+    fn follow_fuse(&mut self, root: &Path, mount: &Mount, path: &Path, depth: usize) -> Option<String> {
+        let depth = depth.checked_sub(1)?;
+        let (mut texts, mut first_stacks) = (Vec::new(), Vec::new());
+        for store in fuse::stores(root, mount, path) {
+            let higher_stacks = self.stacks.len();
+            texts.push(self.follow_file_system(root, &DirLocation::of(&store), depth));
+            first_stacks.push(self.stacks.get(higher_stacks).map(|stack| stack.disks.clone()));
+        }
+        // A store without disks may get all the syncs.
+        if let Some(stacks) = first_stacks.into_iter().collect::<Option<Vec<_>>>()
+            && !stacks.is_empty()
+        {
+            self.below_fuse.push(distinct(stacks.iter().flatten()));
+        }
+        match texts.as_slice() {
+            [] => None,
+            [one] => Some(one.clone()),
+            several => Some(format!("[{}]", several.join(", "))),
+        }
     }
 
     fn follow_overlay(&mut self, root: &Path, overlay: &Mount, path: &Path, depth: usize) -> String {
@@ -132,9 +168,11 @@ impl Storage {
 
     fn follow_devices(&mut self, root: &Path, devices: &DeviceStack, depth: usize) -> String {
         self.stacks.push(devices.clone());
-        self.note_dropped(flushes::disabled_by_queue(devices));
+        self.note_dropped(devices.top.as_deref().and_then(flushes::disabled_by_volume));
         let mut text = devices.text.clone();
         for disk in &devices.disks {
+            self.note_unflushed_cache(root, disk);
+            let unknown_before = self.unknown_layers;
             let is_any_of = |drivers: &[&str]| drivers.iter().any(|driver| disk.name.starts_with(driver));
             if is_any_of(&["ram", "zram", "nullb"])
                 || disk.read("device/model").as_deref() == Some("scsi_debug")
@@ -151,6 +189,9 @@ impl Storage {
                     text += &format!("; {} is", disk.name);
                 }
                 text += &format!(" on {below}");
+            }
+            if self.unknown_layers > unknown_before {
+                self.opaque_disks.push(disk.clone());
             }
         }
         text
@@ -186,13 +227,55 @@ impl Storage {
         text
     }
 
+    fn note_journal(&mut self, kind: &str, journal: Journal) {
+        self.has_outer_journal |= journal != Journal::Inside;
+        match journal {
+            Journal::Inside => {}
+            Journal::On(device) => self.note_dropped(flushes::disabled_by_volume(&device)),
+            Journal::Hidden => {
+                self.doubt.get_or_insert(format!(
+                    "The journal of {kind} is on another device, which cannot be identified here: run this outside a \
+                     container."
+                ));
+            }
+        }
+    }
+
+    fn note_unflushed_cache(&mut self, root: &Path, disk: &Disk) {
+        if !flushes::is_write_through(&disk.path) {
+            return;
+        }
+        match DriveCache::of(root, disk) {
+            DriveCache::Off => {}
+            DriveCache::On => self.note_dropped(Some(flushes::disabled_by_queue(&disk.name))),
+            DriveCache::Uncertain(tool) => {
+                self.doubt.get_or_insert(format!(
+                    "{} has a write cache that the kernel does not flush, which is safe only if the cache is off: \
+                     install {tool} and run this as root, so that the drive is asked.",
+                    disk.name
+                ));
+            }
+        }
+    }
+
     fn note_dropped(&mut self, reason: Option<String>) {
         self.dropped_syncs = self.dropped_syncs.take().or(reason);
     }
 
     fn note_unknown(&mut self, layer: &str, reason: &str) {
+        self.unknown_layers += 1;
         self.unknown.get_or_insert(format!("The storage cannot be followed below {layer}: {reason}."));
     }
+}
+
+fn distinct<'a>(all: impl Iterator<Item = &'a Disk>) -> Vec<Disk> {
+    let mut disks: Vec<Disk> = Vec::new();
+    for disk in all {
+        if !disks.iter().any(|known| known.name == disk.name) {
+            disks.push(disk.clone());
+        }
+    }
+    disks
 }
 
 /// The name of the file system, if it is an in-memory one.

@@ -1,0 +1,54 @@
+//! Finds the directories that store the files of a FUSE mount, if its process passes them on to other file systems.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use crate::mount::Mount;
+use crate::overlay::has_same_usage;
+use crate::root::DirLocation;
+
+/// These keep their files in a directory that the mount table does not name.
+const UNNAMED_STORES: [&str; 4] = ["fuse.fuse-overlayfs", "fuse.encfs", "fuse.unionfs", "fuse.unionfs-fuse"];
+/// The limit of an extended attribute.
+const MAX_ATTRIBUTE_BYTES: usize = 64 << 10;
+
+/// A path on each file system that can get a new file. `path` is in the mount. Empty if none is visible.
+pub(super) fn stores(root: &Path, mount: &Mount, path: &Path) -> Vec<PathBuf> {
+    if mount.kind != "fuse" && !mount.kind.starts_with("fuse.") {
+        return Vec::new();
+    }
+    // A mount can cover its own source.
+    let own_device = DirLocation::of(path).device;
+    let is_other =
+        |dir: &PathBuf| dir.is_absolute() && dir.is_dir() && DirLocation::of(dir).device != own_device;
+    let branches = mergerfs_branches(mount);
+    if !branches.is_empty() {
+        return if branches.iter().all(is_other) { branches } else { Vec::new() };
+    }
+    let source = PathBuf::from(&mount.source);
+    let mut candidates = Vec::new();
+    if source.is_absolute() || UNNAMED_STORES.contains(&mount.kind.as_str()) {
+        // The usage of a file system also passes through overlays and other FUSE mounts, which are then left out.
+        let is_on_device =
+            |mount: &Mount| mount.source.starts_with("/dev/") && !mount.kind.starts_with("fuse");
+        candidates.push(source);
+        candidates.extend(Mount::all(root).into_iter().filter(is_on_device).map(|mount| mount.point));
+    }
+    Vec::from_iter(candidates.into_iter().find(|dir| is_other(dir) && has_same_usage(dir, path)))
+}
+
+/// The writable branches. mergerfs lists them as `/a=RW:/b=RO`, in an attribute of its control file.
+fn mergerfs_branches(mount: &Mount) -> Vec<PathBuf> {
+    if mount.kind != "fuse.mergerfs" {
+        return Vec::new();
+    }
+    let mut list = vec![0; MAX_ATTRIBUTE_BYTES];
+    let length = rustix::fs::getxattr(mount.point.join(".mergerfs"), "user.mergerfs.branches", &mut list[..]);
+    list[..length.unwrap_or(0)].split(|byte| *byte == b':').filter_map(writable_branch).collect()
+}
+
+fn writable_branch(entry: &[u8]) -> Option<PathBuf> {
+    let (path, mode) = entry.split_at(entry.iter().rposition(|byte| *byte == b'=')?);
+    mode.starts_with(b"=RW").then(|| OsStr::from_bytes(path).into())
+}
