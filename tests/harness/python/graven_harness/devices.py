@@ -158,8 +158,8 @@ def mounted(disk: Disk, arguments: argparse.Namespace, layer: Path, size: int = 
 
 
 def attach(cleanup: contextlib.ExitStack, image: Path, size: int, *, direct: bool, write_through: bool) -> str:
-    """Creates a sparse image, and returns its loop device."""
-    with image.open("wb") as file:
+    """Creates a sparse image unless it exists, and returns its loop device."""
+    with image.open("ab") as file:
         file.truncate(size)
     loop = disks.run(["losetup", "--find", "--show", f"--direct-io={'on' if direct else 'off'}", image]).strip()
     cleanup.callback(disks.run, ["losetup", "--detach", loop])
@@ -170,10 +170,10 @@ def attach(cleanup: contextlib.ExitStack, image: Path, size: int, *, direct: boo
     return loop
 
 
-def make_file_system(file_system: str, device: str) -> None:
+def make_file_system(file_system: str, device: str, *options: str) -> None:
     if not shutil.which(f"mkfs.{file_system}"):
         raise CommandFailed(f"mkfs.{file_system} is missing: install e2fsprogs, xfsprogs and btrfs-progs")
-    disks.run([f"mkfs.{file_system}", "-q", *FILE_SYSTEMS[file_system], device])
+    disks.run([f"mkfs.{file_system}", "-q", *FILE_SYSTEMS[file_system], *options, device])
 
 
 def mount(cleanup: contextlib.ExitStack, words: list[str], directory: Path) -> None:

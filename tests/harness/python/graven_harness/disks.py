@@ -60,8 +60,12 @@ def build(name: str) -> Path:
 
 
 @contextlib.contextmanager
-def storage(settings: str | list[str], arguments: argparse.Namespace, layer: Path) -> Iterator[Path]:
-    """Yields a directory on the given storage: "disk", "tmpfs", or a FUSE layer with these settings."""
+def storage(settings: str | list[str], arguments: argparse.Namespace, layer: Path,
+            backing: Path | None = None) -> Iterator[Path]:
+    """Yields a directory on the given storage: "disk", "tmpfs", or a FUSE layer with these settings.
+
+    The layer's files outlast it if they have a `backing` directory.
+    """
     with contextlib.ExitStack() as stack:
         if settings == "disk":
             yield stack.enter_context(temp_dir(arguments.dir))
@@ -69,7 +73,8 @@ def storage(settings: str | list[str], arguments: argparse.Namespace, layer: Pat
             yield stack.enter_context(temp_dir("/dev/shm"))
         else:
             # Back the layer with memory and skip its syncs, so that only the injected delays count.
-            backing, mounted = stack.enter_context(temp_dir("/dev/shm")), stack.enter_context(temp_dir("/tmp"))
+            backing = backing or stack.enter_context(temp_dir("/dev/shm"))
+            mounted = stack.enter_context(temp_dir("/tmp"))
             args = [str(layer), "mount", str(backing), str(mounted), "--backing-sync", "no", *settings]
             group = stack.enter_context(ProcessGroup())
             process = group.start("the layer", [*priority(arguments), *args], **OWN_SESSION)

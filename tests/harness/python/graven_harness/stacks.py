@@ -1,6 +1,5 @@
-"""Generates stacks of real mounts, with a stall or a slowdown at any moment. The truth is what was planted."""
+"""Generates stacks of real mounts: sound ones, and ones with a defect, or a stall or a slowdown at any moment."""
 
-import argparse
 import contextlib
 import random
 import stat
@@ -11,11 +10,14 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from . import devices, disks
-from .devices import Device, Disk
-from .processes import temp_dir
+from .devices import FILE_SYSTEMS, Device, Disk
 
-DEFECTS = ["stall", "volatile", "slowdown", "memory", "stall", "nobarrier", "slowdown", "memory", "stall", "no flushes"]
+DEFECTS = ["stall", "volatile", "slowdown", "memory", "nobarrier", "no flushes", "journal in memory", "lying journal",
+           "lying disk", "FUSE without syncs", "no shared map", "deleted image"]
+# Only a power cut proves these, so "could not tell" is right too.
+UNPROVABLE_DEFECTS = ["lying journal", "lying disk", "FUSE without syncs", "deleted image"]
+# Debian's programs, each with the options that let a member start.
+FUSE = {"bindfs": "defaults", "fuse-overlayfs": "defaults", "mergerfs": "cache.files=partial"}
 ZRAM_CONTROL = Path("/sys/class/zram-control")
 # A disk is clearly unfit after a stall of this length, or if its syncs are slow for this share of the run.
 MIN_STALL_SECONDS = 1.3
@@ -24,7 +26,7 @@ MIN_SLOW_SHARE = 0.04
 
 @dataclass
 class Mount:
-    # `bind`, `overlay`, or a file system on a loop device.
+    # `bind`, `overlay`, one of `FUSE`, or a file system on a loop device.
     kind: str
     options: str = "defaults"
     features: list[str] = field(default_factory=list)
@@ -32,6 +34,19 @@ class Mount:
     def __str__(self) -> str:
         details = [word for word in [self.options, *self.features] if word != "defaults"]
         return f"{self.kind} ({', '.join(details)})" if details else self.kind
+
+
+@dataclass
+class Journal:
+    """The device with the journal of one ext4 or XFS."""
+
+    # 0 is the file system at the bottom, and 1 the first of the mounts.
+    level: int
+    # A second simulated disk, a loop device on a `tmpfs`, or `zram`.
+    device: Disk | str
+
+    def __str__(self) -> str:
+        return f"the journal of level {self.level} on {describe(self.device)}"
 
 
 @dataclass
@@ -56,12 +71,25 @@ class Stack:
     mounts: list[Mount]
     # `tmpfs`, `ramfs` or `zram`, in place of the simulated disk.
     memory: str = ""
+    journal: Journal | None = None
     delay: Delay | None = None
 
     def __str__(self) -> str:
-        device = self.memory or f"simulated, write-through {self.disk.settings['write-through']}"
+        device = describe(self.memory or self.disk)
         bottom = device if device.endswith("fs") else Mount(self.disk.file_system, self.disk.mount_options, [device])
-        return " on ".join(map(str, [*reversed(self.mounts), bottom])) + (f"; {self.delay}" if self.delay else "")
+        layers = " on ".join(map(str, [*reversed(self.mounts), bottom]))
+        return "; ".join(str(part) for part in [layers, self.journal, self.delay] if part)
+
+    def is_provable(self) -> bool:
+        """Whether the defect can be seen without a power cut. A FUSE mount can hide any."""
+        return self.defect not in UNPROVABLE_DEFECTS and not any(mount.kind in FUSE for mount in self.mounts)
+
+
+def describe(device: Disk | str) -> str:
+    if isinstance(device, str):
+        return device
+    lies = ", drops syncs" if "drop-syncs" in device.settings else ""
+    return f"simulated, write-through {device.settings['write-through']}{lies}"
 
 
 def has_mapper() -> bool:
@@ -78,21 +106,21 @@ def generate(seed: int, run_seconds: float) -> Stack:
     """An even seed gives a disk that is clearly fit. An odd one gives a disk of the same kind with one defect."""
     rng = random.Random(f"stack {seed}")
     defect = DEFECTS[seed // 2 % len(DEFECTS)] if seed % 2 else ""
-    settings = {"sync-latency": f"{rng.randint(200, 600)}us", "write-through": rng.choice(["yes", "no"])}
-    stack = Stack(defect, Disk(rng.choice(list(devices.FILE_SYSTEMS)), settings), draw_mounts(rng, defect))
+    stack = Stack(defect, draw_disk(rng), draw_mounts(rng, defect))
     # Below another file system, btrfs turns a sync into dozens of writes in a row. Such a disk is not clearly fit.
-    if stack.disk.file_system == "btrfs" and any(mount.kind in devices.FILE_SYSTEMS for mount in stack.mounts):
+    is_nested = any(mount.kind in FILE_SYSTEMS for mount in stack.mounts)
+    if stack.disk.file_system == "btrfs" and (is_nested or "journal" in defect):
         stack.disk.file_system = "ext4"
     # The probes at the start and the last writes are short, so they get half of the delays.
     start = run_seconds * rng.choice([0, rng.uniform(0, 0.1), rng.uniform(0.9, 1), *(rng.random() for _ in range(3))])
     match defect:
         case "memory":
-            stack.memory = rng.choice(["tmpfs", "ramfs", "zram"])
-            if stack.memory == "zram" and not can_add_zram():
-                stack.memory = "tmpfs"
-        case "nobarrier" if all(mount.options == "defaults" for mount in stack.mounts):
-            file_system = rng.choice(["ext4", "btrfs"])
-            stack.disk = Disk(file_system, {**settings, "write-through": "no"}, mount_options="nobarrier")
+            stack.memory = draw_memory(rng, ["tmpfs", "ramfs", "zram"])
+        case "nobarrier" if not any("barrier" in mount.options for mount in stack.mounts):
+            settings = {**stack.disk.settings, "write-through": "no"}
+            stack.disk = Disk(rng.choice(["ext4", "btrfs"]), settings, mount_options="nobarrier")
+        case "lying disk":
+            stack.disk.settings["drop-syncs"] = "1"
         case "stall":
             stack.delay = Delay(start, rng.uniform(1.5, 4))
         case "slowdown":
@@ -100,97 +128,78 @@ def generate(seed: int, run_seconds: float) -> Stack:
             stack.delay = Delay(start, seconds, f"{rng.randint(150, 600)}ms")
         case "":
             stack.delay = rng.choice([None, Delay(start, 0.01), Delay(start, run_seconds, "800us")])
+    stack.journal = draw_journal(rng, stack)
     return stack
 
 
-def draw_mounts(rng: random.Random, defect: str) -> list[Mount]:
-    def draw(kind: str, options: str = "defaults") -> Mount:
-        choices = {"bind": [], "overlay": ["lower in memory"]}.get(kind, ["direct", "image deleted", "mapper"])
-        features = [feature for feature in [*choices, "covers a tmpfs"] if rng.random() < 0.25]
-        return Mount(kind, options, [feature for feature in features if feature != "mapper" or has_mapper()])
+def draw_disk(rng: random.Random) -> Disk:
+    settings = {"sync-latency": f"{rng.randint(200, 600)}us", "write-through": rng.choice(["yes", "no"])}
+    return Disk(rng.choice(list(FILE_SYSTEMS)), settings)
 
-    file_systems = list(devices.FILE_SYSTEMS)
+
+def draw_memory(rng: random.Random, kinds: list[str]) -> str:
+    kind = rng.choice(kinds)
+    return "tmpfs" if kind == "zram" and not can_add_zram() else kind
+
+
+def draw_journal(rng: random.Random, stack: Stack) -> Journal | None:
+    kinds = ["" if stack.memory else stack.disk.file_system, *(mount.kind for mount in stack.mounts)]
+    levels = [level for level, kind in enumerate(kinds) if kind in ["ext4", "xfs"]]
+    if not levels or ("journal" not in stack.defect and rng.random() < 0.7):
+        return None
+    disk = draw_disk(rng)
+    if stack.defect == "lying journal":
+        disk.settings["drop-syncs"] = "1"
+    is_in_memory = stack.defect == "journal in memory"
+    return Journal(rng.choice(levels), draw_memory(rng, ["tmpfs", "zram"]) if is_in_memory else disk)
+
+
+def draw_mounts(rng: random.Random, defect: str) -> list[Mount]:
+    def draw(kind: str, options: str = "") -> Mount:
+        choices = ["direct", "mapper"] if kind in FILE_SYSTEMS else ["lower in memory"] if "overlay" in kind else []
+        # A deleted image is a defect itself, and it makes the others harder to find.
+        if kind in FILE_SYSTEMS and defect in ["memory", "volatile", "nobarrier"]:
+            choices.append("image deleted")
+        features = [feature for feature in [*choices, "covers a tmpfs"] if rng.random() < 0.25]
+        features = [feature for feature in features if feature != "mapper" or has_mapper()]
+        return Mount(kind, options or FUSE.get(kind, "defaults"), features)
+
+    file_systems = list(FILE_SYSTEMS)
     while True:
-        mounts = [draw(rng.choice(["bind", "overlay", rng.choice(file_systems)])) for _ in range(rng.randint(0, 3))]
+        kinds = [rng.choice(["bind", "overlay", rng.choice(file_systems), rng.choice(list(FUSE))])
+                 for _ in range(rng.randint(0, 3))]
+        mounts = [draw(kind) for kind in kinds]
         # Each file system multiplies the syncs, so a disk below several is not clearly fit.
-        if sum(mount.kind in file_systems for mount in mounts) > 1 + (defect == "memory"):
+        if sum(kind in file_systems for kind in kinds) > {"memory": 2, "deleted image": 0}.get(defect, 1):
             continue
-        if defect == "volatile":
-            mounts.append(draw("overlay", "volatile"))
-        elif defect == "nobarrier" and rng.random() < 0.5:
-            mounts.append(draw(*rng.choice([("ext4", "nobarrier"), ("ext4", "barrier=0"), ("btrfs", "nobarrier")])))
-        elif defect == "no flushes":
-            # The writes stay in the page cache of the image.
-            mounts.append(Mount(rng.choice(file_systems), features=["write through"]))
+        match defect:
+            case "volatile":
+                mounts.append(draw("overlay", "volatile"))
+            case "nobarrier" if rng.random() < 0.5:
+                options = [("ext4", "nobarrier"), ("ext4", "barrier=0"), ("btrfs", "nobarrier")]
+                mounts.append(draw(*rng.choice(options)))
+            case "no flushes":
+                # The writes stay in the page cache of the image.
+                mounts.append(Mount(rng.choice(file_systems), features=["write through"]))
+            case "FUSE without syncs":
+                mounts.append(draw("fuse-overlayfs", "fsync=0"))
+            case "deleted image":
+                mounts.append(Mount(rng.choice(file_systems), features=["image deleted"]))
         rng.shuffle(mounts)
-        # The kernel rejects an upper directory on another overlay.
-        if "overlay overlay" not in " ".join(mount.kind for mount in mounts if mount.kind != "bind"):
+        if defect == "no shared map":
+            # A file system above it would have its own page cache.
+            mounts.append(draw(*rng.choice([("bindfs", "direct_io"), ("mergerfs", "cache.files=off")])))
+        layers = [mount for mount in mounts if mount.kind != "bind"]
+        if all(can_mount(upper, lower) for lower, upper in zip(layers, layers[1:], strict=False)):
             return mounts
 
 
-@contextlib.contextmanager
-def mounted(stack: Stack, arguments: argparse.Namespace, layer: Path) -> Iterator[tuple[Path, Device | None]]:
-    """Yields the top directory, and the simulated disk if there is one."""
-    with contextlib.ExitStack() as cleanup:
-        root = cleanup.enter_context(temp_dir())
-        device = None if stack.memory else cleanup.enter_context(devices.mounted(stack.disk, arguments, layer))
-        directories = [device.directory if device else mount_memory(cleanup, stack, root / "bottom")]
-        for level, mount in enumerate(stack.mounts):
-            # The kernel escapes the space in its list of mounts.
-            directories.append(root / f"level {level}")
-            mount_above(cleanup, mount, *directories[-2:])
-        disks.run(["sync", "--file-system", *reversed(directories)])
-        if device:
-            cleanup.enter_context(device.limited(rested=True))
-        yield directories[-1], device
-
-
-def mount_memory(cleanup: contextlib.ExitStack, stack: Stack, directory: Path) -> Path:
-    if stack.memory != "zram":
-        devices.mount(cleanup, ["-t", stack.memory, "none"], directory)
-        return directory
-    number = (ZRAM_CONTROL / "hot_add").read_text().strip()
-    cleanup.callback((ZRAM_CONTROL / "hot_remove").write_text, number)
-    Path(f"/sys/block/zram{number}/disksize").write_text(str(devices.IMAGE_BYTES))
-    devices.make_file_system(stack.disk.file_system, f"/dev/zram{number}")
-    devices.mount(cleanup, [f"/dev/zram{number}"], directory)
-    return directory
-
-
-def mount_above(cleanup: contextlib.ExitStack, mount: Mount, below: Path, directory: Path) -> None:
-    if "covers a tmpfs" in mount.features:
-        devices.mount(cleanup, ["-t", "tmpfs", "none"], directory)
-    if mount.kind == "bind":
-        (below / "bound").mkdir()
-        source = ["--bind", f"{below}/bound"]
-    elif mount.kind == "overlay":
-        names = ["lowerdir", "upperdir", "workdir"]
-        for name in names:
-            (below / name).mkdir()
-        if "lower in memory" in mount.features:
-            devices.mount(cleanup, ["-t", "tmpfs", "none"], below / "lowerdir")
-        source = ["-t", "overlay", "-o", ",".join(f"{name}={below / name}" for name in names), "none"]
-    else:
-        source = [block_device(cleanup, mount.features, below / "image")]
-        devices.make_file_system(mount.kind, source[0])
-    devices.mount(cleanup, ["-o", mount.options, *source], directory)
-
-
-def block_device(cleanup: contextlib.ExitStack, features: list[str], image: Path) -> str:
-    size = devices.IMAGE_BYTES * 3 // 4
-    loop = devices.attach(cleanup, image, size, direct=False, write_through="write through" in features)
-    if "direct" in features:
-        # This fails on a file system without direct I/O, and the device stays buffered.
-        disks.run(["losetup", "--direct-io=on", loop], codes=(0, 1))
-    if "image deleted" in features:
-        image.unlink()
-    if "mapper" not in features:
-        return loop
-    name = f"graven-test-{Path(loop).name}"
-    disks.run(["dmsetup", "create", name, "--table", f"0 {size // 512} linear {loop} 0"])
-    cleanup.callback(disks.run, ["dmsetup", "remove", "--retry", name])
-    disks.run(["dmsetup", "mknodes", name])
-    return f"/dev/mapper/{name}"
+def can_mount(upper: Mount, lower: Mount) -> bool:
+    if upper.kind == "overlay":
+        # The kernel rejects an upper directory on these.
+        return lower.kind != "overlay" and lower.kind not in FUSE
+    # These programs accept O_DIRECT, and then fail the writes.
+    return not ("direct" in upper.features and lower.kind in ["mergerfs", "fuse-overlayfs"])
 
 
 @contextlib.contextmanager

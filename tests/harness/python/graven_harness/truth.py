@@ -5,6 +5,7 @@ import base64
 import contextlib
 import json
 import math
+import signal
 import time
 import zlib
 from collections.abc import Iterator
@@ -13,8 +14,9 @@ from typing import Any
 
 from . import disks
 from .devices import Device
+from .machines import Machine
 from .member import Member, b64
-from .processes import ProcessGroup, temp_dir, wait_until
+from .processes import CommandFailed, ProcessGroup, temp_dir, wait_until
 
 # The load and the bounds of docs/reference/DISK.md.
 SPEED = 2
@@ -24,6 +26,9 @@ WRITES = ["lease renewal", "node status", "pod create", "pod update", "pod delet
 # Graven writes a checkpoint at least once in this time.
 SECONDS = 60
 WARM_UP_SECONDS = 4
+# The keys that are put before a power cut. Small segments are cheap to preallocate.
+KEYS = 50
+SMALL_LOG = "--wal-segment-bytes=4194304"
 
 
 def new_member(program: Path, device: Device, arguments: argparse.Namespace) -> Member:
@@ -65,6 +70,26 @@ def measure(program: Path, bench: Path, device: Device, arguments: argparse.Name
         found = control_plane(member, bench, device, device.limited(rested=False), arguments)
     excess = found["excess"] if is_durable else FAILED_EXCESS
     return {**found, "puts_per_second": round(rate, 1), "durable": is_durable, "excess": excess}
+
+
+def failure_over_a_cut(program: Path, machine: Machine, arguments: argparse.Namespace) -> str:
+    """What goes wrong for a new member whose power is cut after its puts. Empty if it starts and keeps its keys."""
+    member = disks.server(program, machine.directory, arguments)
+    member.flags = [SMALL_LOG]
+    failure = "does not start"
+    try:
+        with member:
+            for number in range(KEYS):
+                member.request("kv/put", key=b64(f"key {number}"), value=b64("value"))
+            member.stop(signal.SIGKILL)
+        failure = "loses its file system"
+        machine.cut_power()
+        failure = "does not start again"
+        with member:
+            kept, _ = member.count()
+    except CommandFailed as error:
+        return f"{failure} ({str(error).strip().splitlines()[-1][-200:]})"
+    return "" if kept == KEYS else f"keeps {kept} of {KEYS} keys"
 
 
 def first_minute(program: Path, bench: Path, device: Device, arguments: argparse.Namespace) -> dict[str, Any]:
