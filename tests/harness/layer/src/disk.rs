@@ -235,7 +235,7 @@ impl Disk {
         let counter = if durable_write { &self.counters.durable_writes } else { &self.counters.syncs };
         counter.fetch_add(1, Ordering::Relaxed);
         self.count_down();
-        let drops = lock(&self.throttle).drops();
+        let drops = lock(&self.throttle).is_faulty(|faults| faults.drop_syncs);
         self.counters.dropped.fetch_add(u64::from(drops), Ordering::Relaxed);
         drops
     }
@@ -366,7 +366,7 @@ impl Disk {
         let Handle::File { file, .. } = &*handle else { return Err(Errno::BADF.into()) };
         self.read_freeze.wait();
         self.counters.reads.fetch_add(1, Ordering::Relaxed);
-        self.wait(Operation::Read);
+        self.wait(Operation::Read(size as u64));
         self.powered(|| {
             let mut bytes = vec![0; size];
             let mut filled = 0;
@@ -377,6 +377,7 @@ impl Disk {
                 }
             }
             bytes.truncate(filled);
+            lock(&self.throttle).corrupt(&mut bytes);
             Ok(bytes)
         })
     }
@@ -387,6 +388,12 @@ impl Disk {
         self.freeze.wait();
         self.counters.writes.fetch_add(1, Ordering::Relaxed);
         self.counters.bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
+        if lock(&self.throttle).is_faulty(|faults| faults.fail_writes) {
+            return Err(Errno::IO.into());
+        }
+        if lock(&self.throttle).is_faulty(|faults| faults.drop_writes) {
+            return self.powered(|| Ok(()));
+        }
         let sequence = self.powered(|| match &self.volatile {
             Some(volatile) => lock(volatile).journal.write(node.id, file, offset, data),
             None => file.write_all_at(data, offset).map(|()| 0),

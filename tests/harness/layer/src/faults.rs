@@ -17,6 +17,8 @@ pub struct Faults {
     pub parallel_syncs: bool,
     /// Added to each read.
     pub read_latency: Duration,
+    /// Bytes a second that are read.
+    pub read_byte_rate: Option<f64>,
     /// A uniformly distributed extra delay of up to this much for each operation.
     pub jitter: Duration,
     /// Syncs and durable writes a second.
@@ -37,6 +39,12 @@ pub struct Faults {
     pub neighbor: Option<Neighbor>,
     /// The fraction of syncs, from 0 to 1, that are acknowledged at once and not performed.
     pub drop_syncs: f64,
+    /// The fraction of writes that are acknowledged and not performed, so that later reads return stale data.
+    pub drop_writes: f64,
+    /// The fraction of writes that fail with `EIO`.
+    pub fail_writes: f64,
+    /// The fraction of reads that return one wrong bit.
+    pub corrupt_reads: f64,
     /// Whether writes with `O_DSYNC` or `RWF_DSYNC` are durable. The kernel leaves that to the FUSE daemon: if it
     /// ignores the flag, such a write returns at once and no sync follows.
     pub durable_writes: bool,
@@ -44,7 +52,7 @@ pub struct Faults {
     pub write_through: bool,
     /// Whether syncs also sync the backing files. If not, only the injected delay remains.
     pub backing_sync: bool,
-    /// Seeds the jitter, the neighbor's arrivals and the choice of dropped syncs.
+    /// Seeds the jitter, the neighbor's arrivals and the choice of faulty operations.
     pub seed: u64,
 }
 
@@ -72,6 +80,7 @@ pub const SETTINGS: &[(&str, &str, &str)] = &[
     ("sync-latency", "1ms", "added to each sync and durable write, on top of latency"),
     ("parallel-syncs", "no", "whether syncs are served concurrently, or one at a time"),
     ("read-latency", "200us", "added to each read"),
+    ("read-byte-rate", "20MiB/s", "at most that many bytes are read"),
     ("jitter", "500us", "up to this much more, evenly distributed"),
     ("sync-rate", "100/s", "at most that many syncs and durable writes"),
     ("sync-peak", "500/s", "that many while there is credit"),
@@ -82,10 +91,13 @@ pub const SETTINGS: &[(&str, &str, &str)] = &[
     ("stall", "1s/10s", "stalls for 1 s of each 10 s, beginning 9 s from now"),
     ("neighbor", "200/s:3ms", "another process's syncs share the queue, each taking 3 ms"),
     ("drop-syncs", "1", "the share of syncs that are acknowledged and not done: 0 to 1"),
+    ("drop-writes", "0.01", "the share of writes that are acknowledged and not done"),
+    ("fail-writes", "0.01", "the share of writes that fail with EIO"),
+    ("corrupt-reads", "0.01", "the share of reads that return one wrong bit"),
     ("durable-writes", "no", "whether writes with RWF_DSYNC are durable, or return at once as usual in FUSE"),
     ("write-through", "yes", "whether each direct write is a durable write, as on a cloud volume"),
     ("backing-sync", "no", "whether honored syncs sync the backing files too"),
-    ("seed", "1", "decides jitter, the neighbor and which syncs are dropped"),
+    ("seed", "1", "decides jitter, the neighbor and which operations are faulty"),
 ];
 
 impl Default for Faults {
@@ -95,6 +107,7 @@ impl Default for Faults {
             sync_latency: Duration::ZERO,
             parallel_syncs: true,
             read_latency: Duration::ZERO,
+            read_byte_rate: None,
             jitter: Duration::ZERO,
             sync_rate: None,
             sync_peak: None,
@@ -105,6 +118,9 @@ impl Default for Faults {
             stall: None,
             neighbor: None,
             drop_syncs: 0.0,
+            drop_writes: 0.0,
+            fail_writes: 0.0,
+            corrupt_reads: 0.0,
             durable_writes: true,
             write_through: false,
             backing_sync: true,
@@ -127,12 +143,17 @@ impl Faults {
             "no" => Ok(false),
             _ => Err(wrong("is neither yes nor no")),
         };
+        let share = || {
+            let share = value.parse().ok().filter(|share: &f64| (0.0..=1.0).contains(share));
+            share.ok_or_else(|| wrong("is not a share from 0 to 1"))
+        };
         let mut next = self.clone();
         match name {
             "latency" => next.latency = time()?,
             "sync-latency" => next.sync_latency = time()?,
             "parallel-syncs" => next.parallel_syncs = choice()?,
             "read-latency" => next.read_latency = time()?,
+            "read-byte-rate" => next.read_byte_rate = limit()?,
             "jitter" => next.jitter = time()?,
             "sync-rate" => next.sync_rate = limit()?,
             "sync-peak" => next.sync_peak = limit()?,
@@ -158,10 +179,10 @@ impl Faults {
                 }
                 next.neighbor = Some(Neighbor { rate, service });
             }
-            "drop-syncs" => {
-                let share = value.parse().ok().filter(|share| (0.0..=1.0).contains(share));
-                next.drop_syncs = share.ok_or_else(|| wrong("is not a share from 0 to 1"))?;
-            }
+            "drop-syncs" => next.drop_syncs = share()?,
+            "drop-writes" => next.drop_writes = share()?,
+            "fail-writes" => next.fail_writes = share()?,
+            "corrupt-reads" => next.corrupt_reads = share()?,
             "durable-writes" => next.durable_writes = choice()?,
             "write-through" => next.write_through = choice()?,
             "backing-sync" => next.backing_sync = choice()?,
@@ -180,6 +201,7 @@ impl fmt::Display for Faults {
         writeln!(f, "latency {:?}", self.latency)?;
         writeln!(f, "sync-latency {:?}", self.sync_latency)?;
         writeln!(f, "read-latency {:?}", self.read_latency)?;
+        writeln!(f, "read-byte-rate {}", limit(self.read_byte_rate))?;
         writeln!(f, "jitter {:?}", self.jitter)?;
         writeln!(f, "sync-rate {}", limit(self.sync_rate))?;
         writeln!(f, "sync-peak {}", limit(self.sync_peak))?;
@@ -195,6 +217,9 @@ impl fmt::Display for Faults {
             None => writeln!(f, "neighbor none")?,
         }
         writeln!(f, "drop-syncs {}", self.drop_syncs)?;
+        writeln!(f, "drop-writes {}", self.drop_writes)?;
+        writeln!(f, "fail-writes {}", self.fail_writes)?;
+        writeln!(f, "corrupt-reads {}", self.corrupt_reads)?;
         let choice = |yes| if yes { "yes" } else { "no" };
         writeln!(f, "durable-writes {}", choice(self.durable_writes))?;
         writeln!(f, "parallel-syncs {}", choice(self.parallel_syncs))?;

@@ -11,7 +11,7 @@ use crate::faults::Faults;
 /// An operation that reaches the device.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Operation {
-    Read,
+    Read(u64),
     Write(u64),
     /// A durable write, or a sync, of this many bytes.
     Sync(u64),
@@ -25,6 +25,7 @@ pub(crate) struct Throttle {
     since: f64,
     syncs: Bucket,
     bytes: Bucket,
+    read_bytes: Bucket,
     neighbor: Queue,
     /// When the last sync finishes.
     last_sync_end: f64,
@@ -39,6 +40,7 @@ impl Throttle {
             since: now,
             syncs: Bucket::new(faults.sync_rate, faults.sync_peak, &faults, now),
             bytes: Bucket::new(faults.byte_rate, faults.byte_peak, &faults, now),
+            read_bytes: Bucket::new(faults.read_byte_rate, None, &faults, now),
             neighbor: Queue { generated: now, free: now },
             last_sync_end: now,
             rng: ChaCha8Rng::seed_from_u64(faults.seed),
@@ -51,7 +53,10 @@ impl Throttle {
         let mut at = now.as_secs_f64();
         let mut latency = self.faults.latency;
         match operation {
-            Operation::Read => latency = self.faults.read_latency,
+            Operation::Read(bytes) => {
+                at = self.read_bytes.take(at, bytes as f64);
+                latency = self.faults.read_latency;
+            }
             Operation::Write(bytes) => {
                 at = self.after_stall(at);
                 at = self.bytes.take(at, bytes as f64);
@@ -75,12 +80,22 @@ impl Throttle {
         if let Operation::Sync(_) = operation {
             self.last_sync_end = done;
         }
-        Duration::from_secs_f64(if operation == Operation::Read { at + latency.as_secs_f64() } else { done })
+        let is_read = matches!(operation, Operation::Read(_));
+        Duration::from_secs_f64(if is_read { at + latency.as_secs_f64() } else { done })
     }
 
-    pub(crate) fn drops(&mut self) -> bool {
-        let share = self.faults.drop_syncs;
+    /// Whether this operation is among the faulty ones, whose fraction `share` selects.
+    pub(crate) fn is_faulty(&mut self, share: fn(&Faults) -> f64) -> bool {
+        let share = share(&self.faults);
         share > 0.0 && (share >= 1.0 || unit(&mut self.rng) < share)
+    }
+
+    /// Changes one random bit, if this read is among the corrupt ones.
+    pub(crate) fn corrupt(&mut self, bytes: &mut [u8]) {
+        if !bytes.is_empty() && self.is_faulty(|faults| faults.corrupt_reads) {
+            let bit = self.rng.next_u64() as usize % (bytes.len() * 8);
+            bytes[bit / 8] ^= 1 << (bit % 8);
+        }
     }
 
     fn after_stall(&self, at: f64) -> f64 {
@@ -192,7 +207,7 @@ mod tests {
         let cost = |throttle: &mut Throttle, operation| (throttle.finish(now, operation) - now).as_micros();
         assert_eq!(cost(&mut throttle, Operation::Write(1 << 20)), 2000);
         assert_eq!(cost(&mut throttle, Operation::Sync(4096)), 5000);
-        assert_eq!(cost(&mut throttle, Operation::Read), 1000);
+        assert_eq!(cost(&mut throttle, Operation::Read(1)), 1000);
     }
 
     #[test]
@@ -230,6 +245,13 @@ mod tests {
     }
 
     #[test]
+    fn reads_have_their_own_byte_rate() {
+        let mut throttle = throttle(&[("read-byte-rate", "1000000/s"), ("byte-rate", "1/s")]);
+        let done = closed_loop(&mut throttle, Operation::Read(10_000), 4);
+        assert!(done.iter().all(|count| count.abs_diff(100) <= 2), "{done:?}");
+    }
+
+    #[test]
     fn nothing_completes_during_a_stall() {
         let mut throttle = throttle(&[("latency", "1ms"), ("stall", "1s/5s")]);
         let done = closed_loop(&mut throttle, Operation::Sync(0), 10);
@@ -237,7 +259,8 @@ mod tests {
         assert_eq!((done[4], done[9]), (0, 0), "{done:?}");
         assert!(done[3] > 900 && done[5] > 900, "{done:?}");
         assert!(
-            throttle.finish(Duration::from_millis(14_500), Operation::Read) < Duration::from_millis(14_501)
+            throttle.finish(Duration::from_millis(14_500), Operation::Read(1))
+                < Duration::from_millis(14_501)
         );
     }
 
@@ -261,7 +284,7 @@ mod tests {
     fn drops_the_configured_fraction_of_syncs() {
         let count = |share| {
             let mut throttle = throttle(&[("drop-syncs", share)]);
-            (0..10_000).filter(|_| throttle.drops()).count()
+            (0..10_000).filter(|_| throttle.is_faulty(|faults| faults.drop_syncs)).count()
         };
         assert_eq!((count("0"), count("1")), (0, 10_000));
         assert!((80..120).contains(&count("0.01")));

@@ -260,6 +260,22 @@ fn dropped_syncs_are_acknowledged_and_their_data_lost() {
 
 /// Most FUSE daemons behave like this: the kernel passes the flag on, and sends no sync.
 #[test]
+fn writes_can_be_dropped_or_fail_and_reads_be_corrupt() {
+    let mount = mount(&[]);
+    let set = |text: &str| fs::write(mount.path(CONTROL), text).unwrap();
+    fs::write(mount.backing_path("file"), [0; 100]).unwrap();
+    let file = OpenOptions::new().write(true).open(mount.path("file")).unwrap();
+    set("drop-writes 1");
+    file.write_all_at(&[1; 100], 0).unwrap();
+    set("fail-writes 1");
+    assert!(file.write_all_at(&[2; 100], 0).is_err());
+    assert_eq!(fs::read(mount.backing_path("file")).unwrap(), [0; 100]);
+    fs::write(mount.backing_path("other"), [0; 100]).unwrap();
+    set("corrupt-reads 1");
+    assert_eq!(fs::read(mount.path("other")).unwrap().iter().map(|byte| byte.count_ones()).sum::<u32>(), 1);
+}
+
+#[test]
 fn can_ignore_rwf_dsync() {
     let mount = mount(&[("volatile", "64MiB"), ("durable-writes", "no")]);
     let file = File::create_new(mount.path("f")).unwrap();
