@@ -6,6 +6,7 @@ mod job;
 mod json;
 mod latencies;
 mod normal;
+mod raw_device;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,9 @@ pub(super) fn read(text: &str, results: &mut Results) {
     let is_known = |job: &Job| job.syncs.percentiles.iter().all(|step| known.contains(&bits(step)));
     jobs.extend(etcd_perf::jobs(text).into_iter().filter(|job| job.has_cut_latency || !is_known(job)));
 
+    if !jobs.is_empty() {
+        results.notes.extend(raw_device::remark(text));
+    }
     for (index, job) in jobs.iter().enumerate() {
         let number = if jobs.len() == 1 { "the job".to_owned() } else { format!("job {}", index + 1) };
         let name = match job.name.as_str() {

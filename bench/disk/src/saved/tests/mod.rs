@@ -43,6 +43,29 @@ fn expect(text: &str, fitness: [Fitness; 2], words: &str) {
 }
 
 #[test]
+fn says_that_a_raw_device_has_no_file_system() {
+    let line = "raw device /dev/sdb1: no file system was measured";
+    let in_json =
+        |option: &str| JSON.replacen("\"job options\" : {", &format!("\"job options\" : {{ {option},"), 1);
+    for text in [
+        format!("$ fio --filename=/dev/sdb1 --fsync=1\n{TEXT}"),
+        format!("fio --filename '/dev/sdb1'\n{OLD}"),
+        format!("[global]\nfilename = /data/a:/dev/sdb1\n{SHORTENED}"),
+        format!("/dev/sdb1: (g=0): rw=write\n{TEXT}"),
+        in_json(r#""filename" : "/dev/sdb1""#),
+        in_json(r#""filename":"\/dev\/sdb1""#),
+    ] {
+        assert!(summary(&text).contains(line), "{text}");
+    }
+    for other in
+        ["--filename=/dev/shm/a", "--filename=/mnt/dev/a", ";filename=/dev/sdb1", "logical name: /dev/sdb1"]
+    {
+        assert_eq!(summary(format!("{other}\n{TEXT}")), summary(TEXT));
+    }
+    assert_eq!(summary(format!("--filename=/dev/sdb1\n{METRICS}")), summary(METRICS));
+}
+
+#[test]
 fn reads_each_format_however_it_was_saved() {
     for (sample, etcd, figures) in [
         (TEXT, Fit, "911 syncs, p50 4.42 ms, p99 14.1 ms"),
