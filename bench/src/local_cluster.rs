@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
-use measure::{DirOwner, Stop, WorkDir, note, print_line};
+use measure::{DirOwner, Reserve, SpaceGuard, SpaceNeed, Stop, WorkDir, note, print_line};
 
 use crate::client::Target;
 use crate::error::{Error, Result};
@@ -40,6 +40,9 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let stop = Stop::listen()?;
     let dir = WorkDir::create(&arguments.dir, DIR_OWNER)?;
+    // The members take as much as their clients put, and they handle a full directory themselves.
+    let guard = SpaceGuard::new(&arguments.dir, Reserve::Small);
+    guard.check(SpaceNeed::overwrites(1, 1), "free some space, or choose another --dir")?;
     let mut cluster = start(arguments, &dir, &stop)?;
     for member in &cluster.members {
         note(format_args!("{}: {}, process {}", member.name, member.target.name(0), member.pid()));
@@ -47,6 +50,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     note(format_args!("Ctrl-C stops the members and removes {}", dir.path().display()));
     print_line(cluster.members.iter().map(|member| member.target.name(0)).collect::<Vec<_>>().join(","));
     while stop.sleep(POLL_INTERVAL).is_ok() {
+        guard.ensure_images_can_grow(0)?;
         cluster.members.retain_mut(|member| {
             member.ended().inspect(|exit| note(format_args!("{} exited with {exit}", member.name))).is_none()
         });

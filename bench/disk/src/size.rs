@@ -1,19 +1,18 @@
 //! `graven-disk size`: whether a disk's byte rates and random reads suit a store of a given size.
 
 use std::fs::File;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
 use honesty::Durability;
 use measure::{
-    Align, AlignedBuffer, DirOwner, Error, Result, Setup, Stop, Table, WorkDir, free_bytes, guard, note,
-    parse_duration, print_line, public_path, units,
+    Align, AlignedBuffer, DeviceCounter, DirOwner, DirectIo, Error, Result, Setup, Stop, Table, WorkDir,
+    free_bytes, guard, note, parse_duration, print_line, public_path, units,
 };
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use rustix::fs::OFlags;
 
 use crate::outcome::Outcome;
 
@@ -82,10 +81,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let (stop, dir) = (Stop::listen()?, WorkDir::create(&arguments.dir, OWNER)?);
     guard::check_space(&arguments.dir, file_bytes, "free some space, or lower --file-mib")?;
     let free = free_bytes(&arguments.dir)?;
+    let direct_io = DirectIo::probe(dir.path())?;
+    if let DirectIo::Unavailable(reason) = &direct_io {
+        return Err(without_direct_io(reason));
+    }
     note(format_args!("measuring {}: writes {}", public_path(&arguments.dir), units::bytes(file_bytes)));
     let setup = Setup::of(&arguments.dir);
     let durability = honesty::examine(dir.path(), SYNC_TIME, &stop)?;
-    let found = measure_rates(&dir.path().join("reads"), file_bytes, arguments.duration, &stop)?;
+    let found = measure_rates(dir.path(), file_bytes, arguments.duration, &stop)?;
     let needed = arguments.needed_rates();
     // A member keeps its old database while it receives a snapshot, and the log takes up to 1.5 GiB.
     let space = (2.0 * f64::from(arguments.store_gib) + 1.5) * GIB;
@@ -109,6 +112,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
     print_line(setup.lines(OWNER.program));
     print_line(table);
+    if let DirectIo::Unverified(reason) = direct_io {
+        print_line(format_args!("A cache may have served the reads: {reason}."));
+    }
     match durability {
         Durability::Plausible => {}
         Durability::Unknown(reason) => print_line(format_args!("Syncs are not verified. {reason}")),
@@ -120,11 +126,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     Ok(if rows.iter().all(|(_, needed, found, _)| found >= needed) { Outcome::Fit } else { Outcome::Unfit })
 }
 
+fn without_direct_io(reason: &str) -> Error {
+    Error::Usage(format!("the disk's reads cannot be measured: {reason}; give a DIR that has direct I/O"))
+}
+
 /// All I/O bypasses the page cache.
-fn measure_rates(path: &Path, file_bytes: u64, duration: Duration, stop: &Stop) -> Result<Rates> {
-    let mut options = File::options();
-    options.read(true).write(true).create_new(true).custom_flags(OFlags::DIRECT.bits().cast_signed());
-    let file = options.open(path).map_err(Error::io("open for direct I/O", path))?;
+fn measure_rates(dir: &Path, file_bytes: u64, duration: Duration, stop: &Stop) -> Result<Rates> {
+    let path = &dir.join("reads");
+    let file = File::create_new(path).map_err(Error::io("create", path))?;
+    DirectIo::enable(&file).map_err(|reason| without_direct_io(&reason))?;
     let mut chunk = AlignedBuffer::new(CHUNK_BYTES);
     ChaCha8Rng::seed_from_u64(0).fill(chunk.as_mut_slice());
 
@@ -140,6 +150,7 @@ fn measure_rates(path: &Path, file_bytes: u64, duration: Duration, stop: &Stop) 
     file.sync_all().map_err(Error::io("sync", path))?;
     let written_bytes = file_bytes as f64 / started.elapsed().as_secs_f64();
 
+    let counter = DeviceCounter::start(dir);
     let started = Instant::now();
     for offset in (0..file_bytes).step_by(CHUNK_BYTES) {
         stop.check()?;
@@ -163,5 +174,9 @@ fn measure_rates(path: &Path, file_bytes: u64, duration: Duration, stop: &Stop) 
         let readers: Vec<_> = (0..READERS).map(|seed| scope.spawn(move || read_randomly(seed))).collect();
         readers.into_iter().map(|reader| reader.join().expect("a reader does not panic")).sum::<Result<u64>>()
     })?;
-    Ok(Rates { written_bytes, read_bytes, random_reads: reads as f64 / started.elapsed().as_secs_f64() })
+    let random_reads = reads as f64 / started.elapsed().as_secs_f64();
+    if counter.were_reads_cached(file_bytes + reads * READ_BYTES as u64) == Some(true) {
+        return Err(without_direct_io("the device got only a part of them"));
+    }
+    Ok(Rates { written_bytes, read_bytes, random_reads })
 }

@@ -68,6 +68,12 @@ pub fn check_space(dir: &Path, at_once: u64, remedy: &str) -> Result<()> {
     SpaceGuard::new(dir, Reserve::Small).check(SpaceNeed::overwrites(at_once, at_once), remedy)
 }
 
+/// Like [`check_space`], for files that are created and removed during the run. `written` is their total.
+#[doc(hidden)]
+pub fn check_space_for_new_files(dir: &Path, at_once: u64, written: u64, remedy: &str) -> Result<()> {
+    SpaceGuard::new(dir, Reserve::Small).check(SpaceNeed::new_files(at_once, written), remedy)
+}
+
 /// Checks that an output file is writable, so that a long measurement does not fail at its end.
 pub fn check_output(option: &str, path: &Path) -> Result<()> {
     check_outputs([(option, Some(path))])

@@ -111,11 +111,13 @@ impl SpaceGuard {
     /// Rejects a request that does not fit. `remedy` is appended to the error.
     pub fn check(&self, need: SpaceNeed, remedy: &str) -> Result<()> {
         let space = Space::of(&self.dir)?;
-        let needed = need.peak_bytes.saturating_add(self.reserve.bytes(space));
+        let reserve = self.reserve.bytes(space);
+        let needed = need.peak_bytes.saturating_add(reserve);
         if needed > space.free {
-            let (needed, free) = (bytes(needed), bytes(space.free));
+            let [needed, reserve, free] = [needed, reserve, space.free].map(bytes);
             let what = format!(
-                "has too little space: {needed} are needed at one time and {free} are free; {remedy}"
+                "has too little space: {needed} are needed at one time and {free} are free \
+                 ({reserve} stay free for others); {remedy}"
             );
             return Err(usage(&self.dir, &what));
         }

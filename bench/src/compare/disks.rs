@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use measure::machine::{Counters, Device, Machine, WriteCache};
-use measure::{DiskBaseline, Probe, ScratchDir, Stop, WorkDir, free_bytes};
+use measure::{DiskBaseline, Probe, ScratchDir, Stop, WorkDir, guard};
 
 use super::arguments::Arguments;
 use super::layer::Layer;
@@ -16,6 +16,8 @@ use crate::server::find_program;
 
 /// The size of the file for baseline probes.
 const BASELINE_BYTES: u64 = 16 << 20;
+/// The space that a load is assumed to take.
+const LOAD_BYTES: u64 = 1 << 30;
 /// Stopping a server and removing its files keeps the disk busy for a short time.
 const COOLDOWN: Duration = Duration::from_millis(250);
 
@@ -71,9 +73,10 @@ impl Disks {
         Ok(ScratchDir::create(self.disks[member % self.disks.len()].path.join(name))?)
     }
 
-    /// The free space on the fullest disk.
-    pub(super) fn free_bytes(&self) -> Result<u64> {
-        self.disks.iter().try_fold(u64::MAX, |least, disk| Ok(least.min(free_bytes(&disk.path)?)))
+    /// Fails if a disk has too little space for another load.
+    pub(super) fn check_space(&self) -> Result<()> {
+        let remedy = "choose another --dir, or a shorter --duration";
+        Ok(self.disks.iter().try_for_each(|disk| guard::check_space(&disk.path, LOAD_BYTES, remedy))?)
     }
 
     /// Probes the disks one after the other, because they may share a device. `duration` is the time for all.

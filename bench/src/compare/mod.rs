@@ -41,7 +41,7 @@ pub(crate) use document::{Document, KIND};
 use document::{Load, RoundResult, Sample, Server, Settings, load_of};
 use measure::machine::WriteCache;
 use measure::report::Page;
-use measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, median, units};
+use measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, guard, median, units};
 use measure::{note, print_line};
 use placement::ClientsAt;
 use rounds::{Rounds, Version};
@@ -186,7 +186,7 @@ fn work_dirs(arguments: &Arguments) -> Result<Vec<WorkDir>> {
 fn announce(arguments: &Arguments, commands: &[Command], dirs: &[WorkDir]) -> Result<()> {
     let (flag, given) = arguments.dirs();
     let free: Vec<u64> = dirs.iter().map(|dir| Ok(free_bytes(dir.path())?)).collect::<Result<_>>()?;
-    let (free, fullest) = free.into_iter().zip(given).min().expect("there is a directory");
+    let free = free.into_iter().min().expect("there is a directory");
     let paths: Vec<String> = dirs.iter().map(|dir| dir.path().display().to_string()).collect();
     let loads = match arguments.replay {
         Some(_) => usize::from(arguments.copies.is_none()),
@@ -208,14 +208,9 @@ fn announce(arguments: &Arguments, commands: &[Command], dirs: &[WorkDir]) -> Re
     // Each member writes the key space twice: to its WAL and to its store.
     let members_per_dir = u64::from(arguments.members) / dirs.len() as u64;
     let needed = MIN_FREE_BYTES.saturating_add(arguments.fill_bytes().saturating_mul(2 * members_per_dir));
-    if free < needed {
-        return Err(Error::Usage(format!(
-            "too little space: {} are needed and {} are free in {}; choose another {flag}, or a smaller --key-space or \
-             --value-size",
-            units::bytes(needed),
-            units::bytes(free),
-            fullest.display()
-        )));
+    let remedy = format!("choose another {flag}, or a smaller --key-space or --value-size");
+    for dir in given {
+        guard::check_space(dir, needed, &remedy)?;
     }
     Ok(())
 }

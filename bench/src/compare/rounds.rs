@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use measure::machine::Counters;
-use measure::{Progress, Stop, units};
+use measure::{Progress, Stop};
 
 use super::arguments::{Arguments, KEY_BYTES, Workload};
 use super::bytes::{Meter, ReplayBytes};
@@ -33,8 +33,6 @@ use crate::server::{Cluster, MemberAddresses, Reaper, Relay, Server};
 const PARITY_WINDOW: Duration = Duration::from_millis(250);
 /// The samples in the first round. A verdict uses those of all rounds, so each later round adds only one.
 const PARITY_SAMPLES: usize = 3;
-/// No load starts with less free space, because a full disk harms its other users.
-const RESERVE_BYTES: u64 = 1 << 30;
 /// A turn in which the host takes more of the CPU time is repeated.
 const MAX_STEAL_SHARE: f64 = 0.05;
 const FILL_CLIENTS: usize = 256;
@@ -214,7 +212,7 @@ impl Rounds<'_> {
 
     /// Sets up the leader and the disks for a load, and measures it.
     fn load(&self, server: &mut Cluster, workload: Workload, clients: u32) -> Result<Sample> {
-        check_reserve(self.disks.free_bytes()?)?;
+        self.disks.check_space()?;
         let (leader, count) = (self.leader(server)?, server.members.len());
         let slow = match workload {
             Workload::MixedSlowLeader => Some(leader),
@@ -316,7 +314,7 @@ impl Rounds<'_> {
         replay: &ReplayLoad,
         relays: &[Relay],
     ) -> Result<(Sample, ReplayBytes)> {
-        check_reserve(self.disks.free_bytes()?)?;
+        self.disks.check_space()?;
         let leader = self.leader(server)?;
         let members = self.arguments.clients_at.members(leader, server.members.len());
         let plan = self.paced_plan(
@@ -471,27 +469,5 @@ impl Rounds<'_> {
             checks_other_keys: false,
             files: load::Files::default(),
         }
-    }
-}
-
-fn check_reserve(free: u64) -> Result<()> {
-    if free < RESERVE_BYTES {
-        let (free, min) = (units::bytes(free), units::bytes(RESERVE_BYTES));
-        return Err(Error::Usage(format!(
-            "too little space: {free} are free and a load needs at least {min}; choose another --dir, or a shorter \
-             --duration"
-        )));
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keeps_a_reserve_of_free_space() {
-        assert!(check_reserve(RESERVE_BYTES).is_ok());
-        assert!(check_reserve(RESERVE_BYTES - 1).is_err_and(|error| error.to_string().contains("--dir")));
     }
 }

@@ -28,7 +28,7 @@ pub(crate) use arguments::Arguments;
 use arguments::Sizes;
 pub(crate) use child::{ChildArguments, run_child};
 use measure::machine::{Device, Machine};
-use measure::{DirOwner, DiskBaseline, Probe, Stop, WorkDir, check_outputs, free_bytes};
+use measure::{DirOwner, DiskBaseline, Probe, Stop, WorkDir, check_outputs, free_bytes, guard};
 use measure::{note, print_line};
 use report::FORMAT;
 pub(crate) use report::Report;
@@ -70,8 +70,6 @@ impl Bench {
 /// A removed row that compared other embedded stores. `--only` still accepts it.
 const OTHER_STORES: &str = "peers";
 const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
-/// Space to leave free on the disk.
-const RESERVE_BYTES: u64 = 64 << 20;
 
 /// Measures the selected rows and prints them.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
@@ -169,16 +167,8 @@ fn announce(kinds: &[&RowKind], sizes: &Sizes, quick: bool, dir: &Path) -> Resul
         size_text(at_once),
         size_text(free),
     ));
-    if at_once + RESERVE_BYTES > free {
-        return Err(Error::Usage(format!(
-            "too little space: {} are needed at one time and {} are free below {}; choose another --dir, fewer rows \
-             with --only, or a smaller --large-gb",
-            size_text(at_once + RESERVE_BYTES),
-            size_text(free),
-            dir.parent().unwrap_or(dir).display(),
-        )));
-    }
-    Ok(())
+    let remedy = "choose another --dir, fewer rows with --only, or a smaller --large-gb";
+    Ok(guard::check_space_for_new_files(dir.parent().unwrap_or(dir), at_once, written, remedy)?)
 }
 
 fn size_text(bytes: u64) -> String {

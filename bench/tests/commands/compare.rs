@@ -160,10 +160,7 @@ fn rejects_invalid_input_with_one_line() {
     let same = ["--json", indirect.to_str().unwrap(), "--html", direct.to_str().unwrap()];
     assert_rejected(path, good, good, &same, "--json and --html both name");
     let large = ["--key-space", "100000000", "--value-size", "1000000"];
-    assert_error(
-        &compare_for("5s", path, good, good, &large).output().unwrap(),
-        "graven-bench: too little space: ",
-    );
+    assert_error(&compare_for("5s", path, good, good, &large).output().unwrap(), " has too little space: ");
     assert_rejected(path, good, good, &["--json", "/nonexistent/x.json"], "give a file that can be written");
     assert_rejected(&path.join("absent"), good, good, &[], "give a directory that exists");
     let file = path.join("file");

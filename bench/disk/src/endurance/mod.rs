@@ -27,6 +27,9 @@ pub(crate) struct Endurance {
     /// By rising rate of writes.
     #[serde(default)]
     pub(crate) reads: Vec<Reads>,
+    /// A sentence, if the reads may not be those of the device.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) read_doubt: Option<String>,
     /// The drive's own count for its whole life, before and after the run.
     pub(crate) drive_written_bytes: Option<[u64; 2]>,
 }

@@ -1,9 +1,7 @@
-//! Decides beforehand how much a run writes and how much space it takes, or rejects the request.
-
-use std::path::Path;
+//! Decides beforehand how much a run writes and how much space it takes.
 
 use measure::units::{bytes, seconds};
-use measure::{Error, Result, free_bytes, public_path};
+use measure::{Error, Reserve, Result, Space, public_path};
 
 use super::arguments::Arguments;
 use crate::endurance::Load;
@@ -17,40 +15,12 @@ pub(super) const SYNCS_SPACE_BYTES: u64 = MIB;
 const DEFAULT_PASSES: u64 = 4;
 /// The most rounds that the reads beside writes take.
 const READ_ROUNDS: f64 = 11.0;
+/// What stays free for other programs.
+pub(super) const RESERVE: Reserve = Reserve::Tenth;
 
-/// The bytes of a file system. Those that are reserved for root are neither used nor free.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Space {
-    pub(super) size: u64,
-    pub(super) used: u64,
-    pub(super) free: u64,
-}
-
-impl Space {
-    pub(super) fn of(dir: &Path) -> Result<Space> {
-        let found =
-            rustix::fs::statvfs(dir).map_err(|error| Error::io("get the size of", dir)(error.into()))?;
-        Ok(Space {
-            size: found.f_blocks.saturating_mul(found.f_frsize),
-            used: found.f_blocks.saturating_sub(found.f_bfree).saturating_mul(found.f_frsize),
-            free: free_bytes(dir)?,
-        })
-    }
-
-    /// A tenth of the file system stays free: below that, a kubelet evicts pods by default.
-    pub(super) fn reserve(self) -> u64 {
-        self.size / 10
-    }
-
-    /// A drive need not collect garbage until it has used the free space and its spare area, of about a tenth.
-    pub(super) fn min_steady_bytes(self, fill_bytes: u64) -> u64 {
-        self.size.saturating_sub(self.used + fill_bytes) + self.size / 10
-    }
-
-    /// The fill level with `more` bytes, as `df` computes it.
-    pub(super) fn percent_with(self, more: u64) -> f64 {
-        100.0 * (self.used + more) as f64 / (self.used as f64 + self.free as f64)
-    }
+/// A drive need not collect garbage until it has used the free space and its spare area, of about a tenth.
+pub(super) fn min_steady_bytes(space: Space, fill_bytes: u64) -> u64 {
+    space.size.saturating_sub(space.used + fill_bytes) + space.size / 10
 }
 
 #[derive(Debug)]
@@ -96,19 +66,12 @@ impl Budget {
         }
         let needed = fill_bytes + other_bytes;
         let takes = format!("{} of the {} that are free", bytes(needed), bytes(space.free));
-        if needed + space.reserve() > space.free {
-            return Err(Error::Usage(format!(
-                "--write {write} does not fit into {dir}: it needs {takes}, and {} stay free for others; \
-                 give a smaller --write, or a smaller --space to overwrite",
-                bytes(space.reserve())
-            )));
-        }
         let announcement = format!(
             "measuring {dir}: writes up to {write} and takes {takes}; {} and slows other users of the disk; \
              everything is removed at the end{}{}",
             duration_text(arguments, check),
             fill_text(arguments, space, fill_bytes),
-            steady_text(arguments, space.min_steady_bytes(fill_bytes))
+            steady_text(arguments, min_steady_bytes(space, fill_bytes))
         );
         // The margin is for metadata, which is known only afterwards.
         let check_bytes = check.written + (write_bytes - fill_bytes - check.written) / 20;
@@ -120,7 +83,7 @@ impl Budget {
 fn fill_bytes(arguments: &Arguments, percent: f64, space: Space, other_bytes: u64) -> Result<u64> {
     let wanted = ((space.used as f64 + space.free as f64) * percent / 100.0 - space.used as f64) as u64;
     // A hundredth is for metadata, and for small writes of other programs.
-    let kept = space.reserve() + space.size / 100 + other_bytes;
+    let kept = RESERVE.bytes(space) + space.size / 100 + other_bytes;
     let possible = space.free.saturating_sub(kept);
     let problem = if space.size == 0 {
         "does not report its size".to_owned()

@@ -3,15 +3,15 @@
 //! A load runs until its rate has fallen and is steady, because the rate before a fall is steady too. The verdict
 //! follows at once, before the disk recovers. Of two verdicts, the worse one counts.
 
-use measure::Result;
 use measure::disks::{DeviceStack, WriteCache};
+use measure::{DeviceCounter, Result};
 
 use super::arguments::Arguments;
 use super::budget::SYNCS_SPACE_BYTES;
 use super::files::Files;
 use super::recording::Recording;
 use super::session::{AFTER_VERDICT, REST_SYNC_SECONDS, Session, unless_interrupted};
-use super::writers::{DeviceCounter, Writers};
+use super::writers::Writers;
 use crate::document::{Fitness, Measurement};
 use crate::endurance::{EndedBy, Load, LoadResult, Recovery, Sample, is_at_rate, last};
 use crate::verdict;
@@ -39,7 +39,7 @@ pub(super) fn measure(
             _ => (16, SYNCS_SPACE_BYTES),
         };
         let kept = if load == Load::Bytes && only.is_none() { left / 4 } else { 0 };
-        let files = Files::create(dir, load, count, files_bytes)?;
+        let files = Files::create(dir, load, count, files_bytes, &session.direct_io)?;
         let mut writers =
             Writers::new(dir, &files, load, load.default_write_bytes(), count as usize, left - kept)?;
         let result = session.run_load(&mut writers, results, 0, |level, _| level.fall.is_some())?;
@@ -47,7 +47,7 @@ pub(super) fn measure(
             let counter = DeviceCounter::start(dir);
             measurements.push(Measurement { credit_ended: true, ..session.measure_for_verdict()? });
             writers.budget_bytes =
-                writers.budget_bytes.saturating_sub(counter.bytes().saturating_sub(check_bytes));
+                writers.budget_bytes.saturating_sub(counter.max_written_bytes().saturating_sub(check_bytes));
             let recovered = recovery(session, &mut writers, fall, result.level.writes_per_second);
             result.recovery = unless_interrupted(recovered)?.flatten();
         }

@@ -4,17 +4,17 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use measure::{AlignedBuffer, BLOCK, Error, Result};
+use measure::{AlignedBuffer, BLOCK, DirectIo, Error, Result};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use rustix::fs::{FallocateFlags, IFlags, OFlags, fallocate, fcntl_setfl, ioctl_getflags, ioctl_setflags};
+use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
 
 use crate::endurance::Load;
 
 /// A load has several files, because writes to one file can wait for each other.
 pub(super) struct Files {
     pub(super) all: Vec<TestFile>,
-    /// Whether the file system accepts direct I/O.
+    /// Whether they use direct I/O.
     pub(super) direct: bool,
 }
 
@@ -26,13 +26,19 @@ pub(super) struct TestFile {
 
 impl Files {
     /// Divides `bytes` among empty files, in whole writes of `load`. The first files may get one write more.
-    pub(super) fn create(dir: &Path, load: Load, count: u64, bytes: u64) -> Result<Files> {
+    pub(super) fn create(
+        dir: &Path,
+        load: Load,
+        count: u64,
+        bytes: u64,
+        direct_io: &DirectIo,
+    ) -> Result<Files> {
         let writes = bytes / load.default_write_bytes();
-        let mut files = Files { all: Vec::new(), direct: true };
+        let mut files = Files { all: Vec::new(), direct: direct_io.is_available() };
         for number in 0..count {
             let path = dir.join(format!("{load:?}-{number}"));
             let file = File::create_new(path).map_err(Error::io("write in", dir))?;
-            files.direct &= fcntl_setfl(&file, OFlags::DIRECT).is_ok();
+            files.direct = files.direct && DirectIo::enable(&file).is_ok();
             let bytes = (writes - number).div_ceil(count) * load.default_write_bytes();
             files.all.push(TestFile { file, bytes });
         }

@@ -7,7 +7,6 @@ mod arguments;
 mod budget;
 mod durable;
 mod files;
-mod images;
 mod overwrites;
 mod recording;
 mod session;

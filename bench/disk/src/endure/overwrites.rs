@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use measure::{AlignedBuffer, BLOCK, Error, Latencies, Result};
+use measure::{AlignedBuffer, BLOCK, DeviceCounter, DirectIo, Error, Latencies, Result, Space};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-use super::budget::Space;
+use super::budget::min_steady_bytes;
 use super::files::Files;
 use super::recording::Recording;
 use super::session::{AFTER_VERDICT, Session, unless_interrupted, update_free_space};
-use super::writers::{DeviceCounter, Writers};
+use super::writers::Writers;
 use crate::document::Measurement;
 use crate::endurance::{EndedBy, Endurance, Load, Reads, TestFiles, is_at_rate, last};
 use crate::stall_monitor::StallMonitor;
@@ -31,7 +31,7 @@ pub(super) fn fill(session: &Session<'_>, left: &mut u64, endurance: &mut Endura
     // Each writer of the overwrites gets the same number of files, and each file has at least one block.
     let count = FILL_WRITERS.next_multiple_of(arguments.depth()) as u64;
     let count = count.min(bytes / arguments.block_bytes().next_multiple_of(write_bytes));
-    let files = Files::create(dir, Load::Fill, count, bytes)?;
+    let files = Files::create(dir, Load::Fill, count, bytes, &session.direct_io)?;
     for file in &files.all {
         session.ensure_may_take(file.bytes)?;
         file.preallocate();
@@ -69,7 +69,7 @@ pub(super) fn measure(
         arguments.depth(),
         left - kept_for_reads,
     )?;
-    let min_steady_bytes = arguments.fill.map_or(0, |_| space.min_steady_bytes(files.bytes()));
+    let min_steady_bytes = arguments.fill.map_or(0, |_| min_steady_bytes(space, files.bytes()));
     let result =
         session.run_load(&mut writers, &mut endurance.loads, min_steady_bytes, |level, written| {
             // SNIA's test also writes twice the capacity.
@@ -84,13 +84,27 @@ pub(super) fn measure(
     let counter = DeviceCounter::start(dir);
     let mut measurement = session.measure_for_verdict()?;
     measurement.credit_ended |= endurance.loads.iter().any(|load| load.level.fall.is_some());
-    let excess_bytes = counter.bytes().saturating_sub(session.budget.check_bytes);
+    let excess_bytes = counter.max_written_bytes().saturating_sub(session.budget.check_bytes);
     writers.budget_bytes = (writers.budget_bytes + kept_for_reads).saturating_sub(excess_bytes);
     // Without direct I/O, the page cache would serve the reads.
     if files.direct && rate > 0.0 {
-        unless_interrupted(measure_reads(session, &mut writers, rate, &mut endurance.reads))?;
+        let counter = DeviceCounter::start(dir);
+        let measured = measure_reads(session, &mut writers, rate, &mut endurance.reads);
+        compare_reads_with_device(&counter, &session.direct_io, endurance);
+        unless_interrupted(measured)?;
     }
     Ok(measurement)
+}
+
+/// Drops the reads if a cache has served them. `counter` was started before them.
+fn compare_reads_with_device(counter: &DeviceCounter, direct_io: &DirectIo, endurance: &mut Endurance) {
+    let reads: u64 = endurance.reads.iter().map(|reads| reads.latency.count).sum();
+    if counter.were_reads_cached(reads * BLOCK as u64) == Some(true) {
+        endurance.reads.clear();
+        endurance.read_doubt = Some("The reads are left out: the device got only a part of them.".to_owned());
+    } else if let DirectIo::Unverified(reason) = direct_io {
+        endurance.read_doubt = Some(format!("A cache may have served the reads: {reason}."));
+    }
 }
 
 /// `rate` is the last level of the overwrites, in writes a second.

@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 
 use measure::disks::{DeviceStack, WriteCache};
 use measure::units::{bytes, seconds};
-use measure::{DirOwner, DriveSensors, Error, Progress, Result, Stop, Storage, WorkDir, free_bytes, note};
+use measure::{
+    DirOwner, DirectIo, DriveSensors, Error, Progress, Result, Space, SpaceGuard, SpaceNeed, Stop, WorkDir,
+    free_bytes, note,
+};
 
 use super::arguments::Arguments;
-use super::budget::{Budget, Space};
+use super::budget::{Budget, RESERVE};
 use super::files::Files;
-use super::images;
 use super::recording::Recording;
 use super::writers::Writers;
 use crate::check::Plan;
@@ -40,6 +42,8 @@ pub(super) struct Session<'a> {
     pub(super) space: Space,
     pub(super) budget: Budget,
     pub(super) sensors: DriveSensors,
+    pub(super) direct_io: DirectIo,
+    guard: SpaceGuard,
     check: Plan,
     stop: Stop,
 }
@@ -58,14 +62,19 @@ impl Session<'_> {
         }
         let space = Space::of(dir)?;
         let budget = Budget::new(arguments, space, &check.cost())?;
-        let flag = if arguments.fill.is_some() { "--fill" } else { "--space" };
-        stalls.time(|| images::ensure_room(dir, budget.peak_bytes, flag))?;
-        if stalls.time(|| Storage::of(dir).copies_on_write) {
-            // An image may then grow by all that is written.
-            stalls.time(|| images::ensure_room(dir, budget.write_bytes, "--write"))?;
-        }
+        let guard = stalls.time(|| SpaceGuard::new(dir, RESERVE));
+        let Budget { peak_bytes, write_bytes, .. } = budget;
+        let remedy = match arguments.fill {
+            Some(_) => "give a smaller --fill",
+            None => "give a smaller --space to overwrite, or a smaller --write",
+        };
+        stalls.time(|| guard.check(SpaceNeed::overwrites(peak_bytes, peak_bytes), remedy))?;
+        stalls
+            .time(|| guard.check(SpaceNeed::overwrites(peak_bytes, write_bytes), "give a smaller --write"))?;
         note(format_args!("{}", budget.announcement));
-        Ok(Session { arguments, stalls, work, space, budget, sensors: DriveSensors::of(dir), check, stop })
+        let direct_io = stalls.time(|| DirectIo::probe(work.path()))?;
+        let sensors = DriveSensors::of(dir);
+        Ok(Session { arguments, stalls, work, space, budget, sensors, direct_io, guard, check, stop })
     }
 
     pub(super) fn round_seconds(&self) -> f64 {
@@ -75,14 +84,7 @@ impl Session<'_> {
     /// Fails after Ctrl-C, or if `more_bytes` would leave too little free space.
     pub(super) fn ensure_may_take(&self, more_bytes: u64) -> Result<()> {
         self.stop.check()?;
-        let (dir, least) = (&self.arguments.dir, self.space.reserve() + more_bytes);
-        if free_bytes(dir)? < least {
-            let (dir, least) = (dir.display(), bytes(least));
-            return Err(Error::Wrong(format!(
-                "stopped to leave room for others: {dir} had less than {least} free"
-            )));
-        }
-        Ok(())
+        self.guard.ensure_free(more_bytes)
     }
 
     pub(super) fn measure_for_verdict(&self) -> Result<Measurement> {

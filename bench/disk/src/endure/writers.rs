@@ -12,8 +12,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use measure::disks::{Counts, DeviceStack};
-use measure::{Error, Result};
+use measure::{DeviceCounter, Error, Result};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
@@ -94,6 +93,7 @@ impl<'a> Writers<'a> {
     ) -> Result<EndedBy> {
         let Writers { dir, files, load, write_bytes, budget_bytes, writes_per_second, .. } = *self;
         let all_writes = if load == Load::Fill { files.bytes() / write_bytes } else { u64::MAX };
+        // What the device gets counts against the budget: on btrfs, the metadata is many times a small write.
         let counter = DeviceCounter::start(dir);
         let run = &Run {
             files,
@@ -120,7 +120,8 @@ impl<'a> Writers<'a> {
             while matches!(ended_by, Ok(None)) && !threads.iter().all(|thread| thread.is_finished()) {
                 thread::sleep((run.started.elapsed() / 50).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
                 recording.add(collect());
-                let other_bytes = counter.bytes().saturating_sub(run.next_write.load(Relaxed) * write_bytes);
+                let other_bytes =
+                    counter.max_written_bytes().saturating_sub(run.next_write.load(Relaxed) * write_bytes);
                 run.max_writes.fetch_min(budget_bytes.saturating_sub(other_bytes) / write_bytes, Relaxed);
                 ended_by = poll(recording, run.started.elapsed());
             }
@@ -134,7 +135,8 @@ impl<'a> Writers<'a> {
             recording.sample();
         }
         let writes = writes.map_err(Error::io("write in", dir))?;
-        self.budget_bytes = budget_bytes.saturating_sub(counter.bytes().max(writes * write_bytes));
+        self.budget_bytes =
+            budget_bytes.saturating_sub(counter.max_written_bytes().max(writes * write_bytes));
         Ok(ended_by?.unwrap_or(if writes == all_writes { EndedBy::Done } else { EndedBy::Budget }))
     }
 }
@@ -185,24 +187,5 @@ impl Writer<'_> {
             completions.last = ended - run.started;
         }
         Ok(self.writes - writes_before)
-    }
-}
-
-/// What the device gets counts against the budget: on btrfs, the metadata is many times a small write.
-pub(super) struct DeviceCounter {
-    devices: DeviceStack,
-    before: Vec<Counts>,
-}
-
-impl DeviceCounter {
-    pub(super) fn start(dir: &Path) -> DeviceCounter {
-        let devices = DeviceStack::below(dir);
-        DeviceCounter { before: devices.counts().unwrap_or_default(), devices }
-    }
-
-    /// The most that one disk has got since the start. 0 without a block device.
-    pub(super) fn bytes(&self) -> u64 {
-        let counts = self.devices.counts().into_iter().flatten().zip(&self.before);
-        counts.map(|(now, before)| now.since(*before).written_bytes).max().unwrap_or(0)
     }
 }

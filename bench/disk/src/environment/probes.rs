@@ -1,15 +1,13 @@
 //! Facts found by experiment: whether io_uring is permitted, and the cost of a sync compared with a plain write.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::IoSlice;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Instant;
 
 use measure::units::{micros, number};
-use measure::{AlignedBuffer, Error, Latencies, Result, Stop, read_trimmed as read};
-use rustix::fs::OFlags;
+use measure::{AlignedBuffer, DirectIo, Error, Latencies, Result, Stop, read_trimmed as read};
 use rustix::io::ReadWriteFlags;
 use wal::{RingSync, RingWriter};
 
@@ -52,18 +50,11 @@ fn ring(dir: &Path) -> Result<Fact> {
 fn protection(dir: &Path, stop: &Stop) -> Result<Fact> {
     const NAME: &str = "power_loss_protection";
     let path = dir.join("protection");
-    let open = |direct: OFlags| {
-        OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .custom_flags(direct.bits() as i32)
-            .open(&path)
-    };
-    let Ok(file) = open(OFlags::DIRECT) else {
-        let why = "The estimate needs direct writes, which this file system rejects.";
+    let file = fs::File::create(&path).map_err(Error::io("create", &path))?;
+    if !DirectIo::probe(dir)?.is_available() || DirectIo::enable(&file).is_err() {
+        let why = "The estimate needs direct writes, which this file system rejects or ignores.";
         return Ok(Fact::new(NAME, "unknown", Level::Fine, why));
-    };
+    }
     let block = AlignedBuffer::new(BLOCK);
     let write = |offset: usize, flags: ReadWriteFlags| {
         rustix::io::pwritev2(&file, &[IoSlice::new(block.as_slice())], offset as u64, flags)

@@ -7,9 +7,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use measure::AlignedBuffer;
+use measure::{AlignedBuffer, DirectIo};
 use rustix::fs::OFlags;
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::io::ReadWriteFlags;
 use serde::{Deserialize, Serialize};
 use wal::{Method, RingSync, RingWriter};
 
@@ -165,16 +165,12 @@ pub(super) enum Writer {
 impl Writer {
     /// Opens an existing file. Each write uses a prefix of `bytes`. Fails if the method is unsupported.
     pub(super) fn open(way: WriteMethod, path: &Path, bytes: &[u8]) -> Result<Writer, String> {
-        let flags = match way {
-            WriteMethod::TokioUring => OFlags::DIRECT | OFlags::DSYNC,
-            _ if way.is_direct() => OFlags::DIRECT,
-            _ => OFlags::empty(),
-        };
+        let flags = if way == WriteMethod::TokioUring { OFlags::DSYNC } else { OFlags::empty() };
         let file = OpenOptions::new().write(true).custom_flags(flags.bits() as i32).open(path);
-        let file = file.map_err(|error| match error.raw_os_error().map(Errno::from_raw_os_error) {
-            Some(Errno::INVAL | Errno::OPNOTSUPP) => "the file system rejects O_DIRECT".to_owned(),
-            _ => error.to_string(),
-        })?;
+        let file = file.map_err(|error| error.to_string())?;
+        if way.is_direct() {
+            DirectIo::enable(&file)?;
+        }
         match way {
             WriteMethod::Fdatasync | WriteMethod::Dsync | WriteMethod::DirectDsync => {
                 let mut own = AlignedBuffer::new(bytes.len());

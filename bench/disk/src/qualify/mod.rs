@@ -181,7 +181,8 @@ fn announce(phases: &[&Phase], settings: &Settings, dir: &Path) -> Result<()> {
     let written = costs.clone().map(|cost| cost.written).sum();
     let peak_bytes = costs.clone().map(|cost| cost.peak_bytes).max().unwrap_or(0);
     let time = costs.map(|cost| cost.time).sum();
-    guard::check_space(dir, peak_bytes, "free some space, give another DIR, or choose fewer --phases")?;
+    let remedy = "free some space, give another DIR, or choose fewer --phases";
+    guard::check_space_for_new_files(dir, peak_bytes, written, remedy)?;
     note(format_args!(
         "measuring {}: writes up to {}, at most {} at one time ({} free); this takes about {}, or twice as long or \
          more on a slow disk; everything is removed at the end",

@@ -37,7 +37,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
         return Err(Error::Usage("fio is not installed: install it".to_owned()));
     }
     let largest = RECIPES.iter().map(|recipe| recipe.job.bytes as u64 * arguments.writes).max().unwrap_or(0);
-    guard::check_space(&arguments.dir, largest, "give fewer --writes")?;
+    let written = largest.saturating_mul(2 * RECIPES.len() as u64 * arguments.rounds as u64);
+    guard::check_space_for_new_files(&arguments.dir, largest, written, "give fewer --writes")?;
     let stop = Stop::listen()?;
     let dir = WorkDir::create(&arguments.dir, MAKER)?;
     let heads = ["recipe", "", "ours", "fio", "ours / fio", "least", "most"];

@@ -40,7 +40,7 @@ fn rejects_bad_requests_and_writes_nothing() {
         ("--write -1GiB", "such as 200GiB"),
         ("--write NaNGiB", "such as 200GiB"),
         ("--write 8MiB", "too little for a verdict"),
-        ("--write 1000TiB", "does not fit"),
+        ("--write 1000TiB", "has too little space"),
         ("--write 1GiB --space 1MiB", "from 4MiB"),
         ("--write 1GiB --tbw 0", "such as 600"),
         ("--write 1GiB --max-time 400ms", "longer --max-time"),

@@ -147,6 +147,40 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn every_command_leaves_room_below_a_sparse_image() {
+        let fill = "fallocate -l $(($(df --output=avail -k a | tail -1) - 20000))K a/other";
+        let commands = [SIZE, CHECK, QUALIFY, ENDURE, "honesty check", "watch"];
+        let stacks =
+            ["image a d", "image a d; rm a/image", "image a b; image b d", "image a b; overlay $PWD/b d"];
+        for (command, stack) in commands.into_iter().zip(stacks.into_iter().cycle()) {
+            expect(&format!("image . a; {stack}; {fill}"), command, 2, "would grow by");
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn the_page_cache_is_not_measured_as_the_disk() {
+        let journaled = "mkdir d; truncate -s 400M i; mkfs.ext4 -q i; mount -o loop,data=journal i d";
+        let random = format!("{ENDURE} --only random");
+        expect(journaled, SIZE, 2, "ignores O_DIRECT");
+        for (script, command, part) in [
+            (
+                journaled,
+                random.as_str(),
+                "no direct I/O: each write was buffered and synced, and reads were not",
+            ),
+            ("image . d", &random, "reads its file through the page cache"),
+            ("image . d", SIZE, "reads its file through the page cache"),
+        ] {
+            let (_, text) = run(script, command);
+            assert!(text.contains(part), "{script}; {command}: {text}");
+        }
+        let (_, text) = run("image . d; losetup --direct-io=on $(device d)", SIZE);
+        assert!(text.contains("free space") && !text.contains("served the reads"), "{text}");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn the_announcement_does_not_name_the_host() {
         for command in [QUALIFY, ENDURE] {
             let (_, text) = run("hostname d; mkdir d", command);
