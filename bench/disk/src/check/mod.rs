@@ -123,7 +123,8 @@ fn measure(
     let stop = Stop::listen()?;
     // This comes first, because it frees the space that a killed run has left.
     let work = stalls.create_work_dir(dir, OWNER)?;
-    stalls.time(|| guard::check_space(dir, cost.peak_bytes, "free some space, or give another DIR"))?;
+    let remedy = "free some space, or give another DIR";
+    stalls.time(|| guard::check_space_for_new_files(dir, cost.peak_bytes, cost.written, remedy))?;
     let free_bytes = Some(stalls.time(|| free_bytes(dir))?);
     document.setup = Some(stalls.time(|| Setup::of(dir)));
     let (name, bytes) = (&document.dir, units::bytes(cost.written));

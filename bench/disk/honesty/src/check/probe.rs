@@ -2,12 +2,11 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use measure::{AlignedBuffer, Error, Latencies, Result, Stop};
-use rustix::fs::OFlags;
+use measure::{AlignedBuffer, DirectIo, Error, Latencies, Result, Stop};
 
 use super::intervals::{DeviceCounts, Intervals};
 
@@ -58,16 +57,11 @@ pub(super) fn run(
     file.sync_all().map_err(fail())?;
     let copy = median(stop, time, |at| file.write_all_at(block.as_slice(), at % BLOCKS * BLOCK as u64))?;
     file.sync_all().map_err(fail())?;
-    let direct = File::options().write(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path);
-    let direct = match direct {
-        Ok(direct) => {
-            // Some file systems reject O_DIRECT only at the first write.
-            match direct.write_all_at(block.as_slice(), 0) {
-                Ok(()) => Some(median(stop, time, |_| direct.write_all_at(block.as_slice(), 0))?),
-                Err(_) => None,
-            }
-        }
-        Err(_) => None,
+    let direct = File::options().write(true).open(&path).map_err(fail())?;
+    let direct = if DirectIo::probe(dir)?.is_available() && DirectIo::enable(&direct).is_ok() {
+        Some(median(stop, time, |_| direct.write_all_at(block.as_slice(), 0))?)
+    } else {
+        None
     };
     file.sync_all().map_err(fail())?;
     let mut counted = IoCounts::default();
