@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use measure::report::{Block, Fact, Page, Section, Verdict};
+use measure::report::{Block, Fact, Page, Section};
 use measure::{Error, Result, check_outputs_beside, hdr_log, print_line};
 
 use super::document::Document;
@@ -112,7 +112,7 @@ fn page(document: &Document) -> Page {
     let mut facts = document.facts();
     if let Some(endurance) = &document.endurance {
         page.title = format!("Sustained writes on {}", drive(document));
-        lead_with(endurance, &mut page);
+        lead_with(document, endurance, &mut page);
         if let Some(percent) = endurance.files.and_then(|files| files.fill_percent) {
             page.subtitle += &format!("; filled to {percent:.0} % for the test");
             facts.push(Fact::new("fill level in the test", format!("{percent:.0} %")));
@@ -131,14 +131,14 @@ fn drive(document: &Document) -> String {
     }
 }
 
-/// Puts the three figures and the curve first. The reasons of the verdict move to its section.
-fn lead_with(endurance: &endurance::Endurance, page: &mut Page) {
-    let top = page
-        .verdict
-        .get_or_insert_with(|| Verdict { headline: "No verdict".to_owned(), ..Verdict::default() });
-    top.figures = endurance::figures(endurance);
-    if let Some(section) = page.sections.first_mut() {
-        section.blocks.splice(..0, top.reasons.drain(..).map(Block::Text));
+/// Puts the steady IOPS and the curves first. The verdict moves to its section.
+fn lead_with(document: &Document, endurance: &endurance::Endurance, page: &mut Page) {
+    let verdict = page.verdict.replace(endurance::banner(document, endurance));
+    if let Some((verdict, section)) = verdict.zip(page.sections.first_mut()) {
+        let headline = Block::Note(verdict.tone, verdict.headline);
+        section
+            .blocks
+            .splice(..0, [headline].into_iter().chain(verdict.reasons.into_iter().map(Block::Text)));
     }
     page.sections.splice(..0, endurance::sections(endurance));
 }

@@ -268,7 +268,8 @@ fn kind(path: &Path) -> String {
         return format!(" ({level})");
     }
     if let Some(file) = backing_file(path) {
-        return format!(" (the file {})", public_path(&file));
+        // Its directories can name a user or a customer.
+        return format!(" (the file {})", public_path(Path::new(file.file_name().unwrap_or_default())));
     }
     String::new()
 }

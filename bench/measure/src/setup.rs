@@ -90,7 +90,7 @@ impl Setup {
         let model = self.of_drives(|drive| drive.model.clone()).unwrap_or_else(|| "unknown model".to_owned());
         let used = self.fill_level().map(|level| format!("{level} used"));
         let kernel = self.kernel.as_ref().map(|release| format!("Linux {release}"));
-        let parts: Vec<_> = [self.stack.clone(), model].into_iter().chain(used).chain(kernel).collect();
+        let parts: Vec<_> = [self.stack(), model].into_iter().chain(used).chain(kernel).collect();
         printable(&format!("Disk: {}", parts.join(", ")))
     }
 
@@ -102,7 +102,7 @@ impl Setup {
             fact("size", self.of_drives(|drive| drive.bytes.map(bytes))),
             fact("write cache", self.of_drives(|drive| drive.write_cache.clone())),
             fact("fill level", self.fill_level()),
-            fact("stack", Some(self.stack.clone())),
+            fact("stack", Some(self.stack())),
             fact("file system", self.file_system.clone()),
             fact("mount options", self.mount_options.clone()),
             fact("kernel", self.kernel.clone()),
@@ -116,6 +116,17 @@ impl Setup {
         let lines =
             self.facts().into_iter().chain(run).map(|fact| format!("{:<14}{}", fact.name, fact.value));
         lines.collect::<Vec<_>>().join("\n")
+    }
+
+    /// Older reports have the whole path of a loop device's file. Only its name is shown.
+    fn stack(&self) -> String {
+        let mut parts = self.stack.split("(the file /");
+        let mut text = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            text += "(the file ";
+            text += part.rsplit('/').next().unwrap_or_default();
+        }
+        text
     }
 
     fn fill_level(&self) -> Option<String> {

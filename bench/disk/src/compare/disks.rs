@@ -70,6 +70,11 @@ pub(super) fn difference(disks: &[Disk], setting: impl Fn(&Document) -> Option<S
     values.windows(2).any(|pair| pair[0].1 != pair[1].1).then(|| listed.join("; "))
 }
 
+/// The nodes of each verdict, unless all are the same.
+pub(super) fn node_difference(disks: &[Disk]) -> Option<String> {
+    difference(disks, |document| Some(number(f64::from(document.check.as_ref()?.nodes))))
+}
+
 /// What decides the rates of `endure`, beside the drive.
 pub(super) fn endure_settings(document: &Document) -> Option<String> {
     let endurance = document.endurance.as_ref()?;
@@ -92,6 +97,9 @@ pub(super) fn warnings(disks: &[Disk]) -> Vec<String> {
     }));
     let loads = difference(disks, endure_settings);
     lines.extend(loads.map(|loads| format!("The loads differ, so their rates get no star ({loads}).")));
+    lines.extend(node_difference(disks).map(|nodes| {
+        format!("The nodes differ, so the p99 of a write and the wear get no star ({nodes}). The curves do not depend on them.")
+    }));
     let verdicts = difference(disks, |document| Some(document.verdict.as_ref()?.sizes.first()?.name.clone()));
     lines.extend(verdicts.map(|names| format!("The verdicts are for different requirements ({names}).")));
     let systems = difference(disks, |document| fact(document, "file system"));

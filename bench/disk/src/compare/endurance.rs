@@ -4,11 +4,11 @@ use measure::Tone;
 use measure::report::{Curve, Figure, Line, Lines, Percentiles, Section};
 use measure::units::{bytes, rounded};
 
-use super::disks::{Disk, difference, endure_settings, row, text_row};
+use super::disks::{Disk, difference, endure_settings, node_difference, row, text_row};
 use super::ranking::Better::{Higher, Lower};
 use super::ranking::{Row, Value};
 use crate::document::{Document, Program};
-use crate::endurance::{Load, LoadResult, written_axis};
+use crate::endurance::{AMPLIFICATION_NOTE, Endurance, Load, LoadResult, written_axis, years_text};
 
 const MIB: f64 = (1 << 20) as f64;
 /// The rate of a steady state may still change by twice this share.
@@ -20,8 +20,8 @@ fn result(document: &Document, load: Load) -> Option<&LoadResult> {
     document.endurance.as_ref()?.loads.iter().find(|result| result.load == load && !result.samples.is_empty())
 }
 
-/// The cache, the steady rate and the years.
-pub(super) fn key_rows(disks: &[Disk]) -> [Row; 3] {
+/// The steady IOPS and rate, the cache and the years.
+pub(super) fn key_rows(disks: &[Disk]) -> [Row; 4] {
     let amount = |amount: f64, unit: &str, error: f64| {
         Value::Figure(bytes(amount as u64) + unit, [amount * (1.0 - error), amount * (1.0 + error)])
     };
@@ -36,25 +36,39 @@ pub(super) fn key_rows(disks: &[Disk]) -> [Row; 3] {
         let rate = document.endurance.as_ref()?.main_load()?.steady_bytes_per_second();
         Some(rate.map_or_else(not_steady, |rate| amount(rate, "/s", STEADY_ERROR)))
     });
+    let iops = row(disks, "steady IOPS", Higher, |document| {
+        let level = document.endurance.as_ref()?.iops_load()?.level;
+        Some(if level.steady { Value::around(level.writes_per_second, STEADY_ERROR) } else { not_steady() })
+    });
+    let iops_load = |document: &Document| Some(document.endurance.as_ref()?.iops_load()?.title());
     let years = row(disks, "years with Graven", Higher, |document| {
         let endurance = document.endurance.as_ref().filter(|endurance| !endurance.wear.is_empty())?;
-        let years = endurance.years(Program::Graven).map(|years| Value::around(years, AMOUNT_ERROR));
+        let range = |years: f64| [years / (1.0 + AMOUNT_ERROR), years * (1.0 + AMOUNT_ERROR)];
+        let years =
+            endurance.years(Program::Graven).map(|years| Value::Figure(years_text(years), range(years)));
         Some(years.unwrap_or_else(|| Value::Text("needs --tbw".to_owned(), Tone::Faint)))
     });
     let counted =
         |document: &Document| Some(document.endurance.as_ref()?.wear.first()?.counted_by_device.to_string());
     let is_alike = difference(disks, endure_settings).is_none();
     [
-        cache.ranked_if(is_alike),
+        iops.ranked_if(is_alike && difference(disks, iops_load).is_none()),
         steady.ranked_if(is_alike),
-        years.ranked_if(difference(disks, counted).is_none() && have_similar_syncs(disks)),
+        cache.ranked_if(is_alike),
+        years.ranked_if(difference(disks, counted).is_none() && is_wear_comparable(disks)),
     ]
 }
 
-/// With slower syncs, more writes share a block, so the slower disk would have less wear.
-fn have_similar_syncs(disks: &[Disk]) -> bool {
+/// What the reader must know about the years, if there are any.
+pub(super) fn note(disks: &[Disk]) -> Option<String> {
+    let mut results = disks.iter().filter_map(|disk| disk.document.endurance.as_ref());
+    results.any(Endurance::has_years).then(|| AMPLIFICATION_NOTE.to_owned())
+}
+
+/// More nodes write more. With slower syncs, more writes share a block, so the slower disk would have less wear.
+fn is_wear_comparable(disks: &[Disk]) -> bool {
     let medians = || disks.iter().filter_map(|disk| Some(disk.document.check.as_ref()?.graven.sync_p50_us));
-    medians().all(|one| medians().all(|other| one <= 2.0 * other))
+    node_difference(disks).is_none() && medians().all(|one| medians().all(|other| one <= 2.0 * other))
 }
 
 fn not_steady() -> Value {
@@ -94,7 +108,7 @@ pub(super) fn rows(disks: &[Disk]) -> Vec<Row> {
             let wear = document.endurance.as_ref()?.wear.iter().find(|wear| wear.program == name)?;
             wear.counted_by_device.then(|| Value::around(wear.gigabytes_per_day, AMOUNT_ERROR))
         });
-        rows.push(wear.ranked_if(have_similar_syncs(disks)));
+        rows.push(wear.ranked_if(is_wear_comparable(disks)));
     }
     rows.retain(|row| row.values.iter().any(|value| *value != Value::None));
     rows

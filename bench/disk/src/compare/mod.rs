@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let setups = disks.iter().filter_map(|disk| {
         Some(format!("{}: {}", disk.name, disk.document.setup_line()?.trim_start_matches("Disk: ")))
     });
-    let lines = setups.chain(findings(&disks)).chain(warnings(&disks));
+    let lines = setups.chain(findings(&disks)).chain(endurance::note(&disks)).chain(warnings(&disks));
     lines.flat_map(|line| wrapped(&line, WIDTH)).for_each(print_line);
     print_line(STAR);
     if let Some(path) = &arguments.html {
@@ -72,7 +72,11 @@ fn check_comparable(one: &Document, other: &Document) -> std::result::Result<(),
     if one.quick != other.quick {
         return Err("only one of them was measured with --quick");
     }
-    if one.check.as_ref().zip(other.check.as_ref()).is_some_and(|(one, other)| one.nodes != other.nodes) {
+    // The curves of `endure` and of the log do not depend on the nodes. All figures of `check` do.
+    let have_curves = (one.endurance.is_some() && other.endurance.is_some())
+        || (one.commit.is_some() && other.commit.is_some());
+    let nodes = |document: &Document| document.check.as_ref().map(|check| check.nodes);
+    if !have_curves && nodes(one).zip(nodes(other)).is_some_and(|(one, other)| one != other) {
         return Err("they were measured with different --nodes");
     }
     let bytes = |document: &Document| document.commit.as_ref().map(|commit| commit.record_bytes);

@@ -2,7 +2,8 @@
 
 use measure::Tone;
 use measure::report::{
-    Bar, Bars, Curve, Fact, Figure, Knee, KneeSeries, Load, Page, Percentiles, Section, Threshold, Verdict,
+    Bar, Bars, Block, Curve, Fact, Figure, Knee, KneeSeries, Load, Page, Percentiles, Section, Threshold,
+    Verdict,
 };
 use measure::units::{number, rounded};
 
@@ -39,8 +40,9 @@ pub(super) fn page(disks: &[Disk]) -> Page {
 
 fn sustained(disks: &[Disk]) -> Option<Section> {
     disks.iter().find(|disk| disk.document.endurance.is_some())?;
-    let section =
+    let mut section =
         Section::new("endurance", "Sustained writes").with(table(disks, endurance::key_rows(disks)));
+    section.blocks.extend(endurance::note(disks).map(Block::Text));
     Some(endurance::with_charts(section, disks))
 }
 

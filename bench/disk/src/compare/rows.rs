@@ -3,7 +3,7 @@
 use measure::Tone;
 use measure::units::{micros, rounded};
 
-use super::disks::{Disk, difference, fact, row, text_row};
+use super::disks::{Disk, difference, fact, node_difference, row, text_row};
 use super::endurance;
 use super::ranking::Better::{Higher, Lower};
 use super::ranking::{Row, Value, error_of_mean};
@@ -57,7 +57,7 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
 fn verdict_rows(disks: &[Disk]) -> Vec<Row> {
     let mut rows = Vec::new();
     for program in Program::ALL {
-        rows.push(row(disks, &format!("p99 of a write, {}", program.name()), Lower, |document| {
+        let p99 = row(disks, &format!("p99 of a write, {}", program.name()), Lower, |document| {
             let check = document.check.as_ref()?;
             let (figures, us) = (check.of(program), judge(check, program).p99_us);
             let [low, high] = figures.p99_range_us.unwrap_or([us; 2]);
@@ -68,7 +68,8 @@ fn verdict_rows(disks: &[Disk]) -> Vec<Row> {
                 1..MIN_SAMPLES => Value::Figure(micros(us), [figures.sync_p50_us, f64::INFINITY]),
                 _ => Value::Figure(micros(us), [low.min(us / CHECK_ERROR), high.max(us * CHECK_ERROR)]),
             })
-        }));
+        });
+        rows.push(p99.ranked_if(node_difference(disks).is_none()));
         rows.push(text_row(disks, &format!("nodes, {}", program.name()), |document| {
             Some(count_text(document.node_search.as_ref()?.of(program)))
         }));

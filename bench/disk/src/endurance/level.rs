@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// SNIA's Solid State Storage Performance Test Specification: in a steady state, five rounds differ by at most 20 % of
 /// their mean, and their line of best fit changes by at most 10 %.
 const ROUNDS: usize = 5;
-const MAX_RANGE: f64 = 0.2;
+pub(super) const MAX_RANGE: f64 = 0.2;
 const MAX_TREND: f64 = 0.1;
 /// A rate below this multiple of another may belong to the same steady state.
 const MIN_FALL: f64 = 1.25;
@@ -35,6 +35,8 @@ pub(crate) struct Level {
     pub(crate) steady: bool,
     /// The last sample at a higher rate.
     pub(crate) fall: Option<Sample>,
+    /// The start of the five rounds that decide `steady`. They last to the end. Older reports lack it.
+    pub(crate) rounds_from_seconds: Option<f64>,
 }
 
 impl Sample {
@@ -65,14 +67,28 @@ impl Level {
             // The fall of an even decline is in its middle, and less than half of the decline can look flat.
             from = from.min(end / 2.0);
         }
-        let start = |number: usize| from + (end - from) * number as f64 / ROUNDS as f64;
         let (level, recent) = (rate(samples, from.max(since), end), rate(samples, since.max(window), end));
         // Long rounds would hide a fall that has just begun.
         let steady = since <= window
-            && is_steady(std::array::from_fn(|n| rate(samples, start(n), start(n + 1))))
+            && is_steady(rounds(from, end).map(|[from, to]| rate(samples, from, to)))
             && (recent - level).abs() <= MAX_RANGE * level;
-        Level { writes_per_second: if steady { level } else { recent }, steady, fall }
+        let writes_per_second = if steady { level } else { recent };
+        Level { writes_per_second, steady, fall, rounds_from_seconds: Some(from.max(0.0)) }
     }
+
+    /// The start of the steady window of a load that lasted `end` seconds. For an older report, the window is the
+    /// part that the rounds have certainly covered.
+    pub(super) fn steady_from(&self, end: f64) -> Option<f64> {
+        let since = self.fall.map_or(0.0, |at| at.seconds);
+        let from = self.rounds_from_seconds.unwrap_or(end - STEADY_SHARE * (end - since));
+        (self.steady && (0.0..end).contains(&from)).then_some(from)
+    }
+}
+
+/// The start and the end of each round.
+pub(super) fn rounds(from: f64, end: f64) -> [[f64; 2]; ROUNDS] {
+    let start = |number: usize| from + (end - from) * number as f64 / ROUNDS as f64;
+    std::array::from_fn(|number| [start(number), start(number + 1)])
 }
 
 /// Whether the rate was still near its mean just before `at`, and clearly lower just after it.
@@ -171,6 +187,8 @@ mod tests {
     #[test]
     fn the_steady_state_needs_five_rounds_after_the_last_step() {
         assert!(!level(&[(1000.0, 60), (100.0, 49)]).steady);
+        assert_eq!(level(&[(1000.0, 60), (100.0, 49)]).steady_from(109.0), None);
+        assert_eq!(level(&[(1000.0, 60), (100.0, 50)]).steady_from(110.0), Some(60.0));
         assert_eq!(level(&[(1000.0, 60), (500.0, 30), (50.0, 90)]).writes_per_second, 50.0);
     }
 

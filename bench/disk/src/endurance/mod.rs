@@ -1,15 +1,20 @@
 //! The results of `endure`. Older reports lack the fields that are optional or have a default.
 
+mod banner;
+mod iops;
 mod level;
 mod page;
 mod show;
+mod years;
 
 use measure::{Latencies, Summary};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use banner::banner;
 pub(crate) use level::{Level, MIN_SAMPLE_SHARE, Sample, cache_end, is_at_rate, last, rate};
-pub(crate) use page::{figures, sections};
+pub(crate) use page::sections;
 pub(crate) use show::lines;
+pub(crate) use years::{AMPLIFICATION_NOTE, years_text};
 
 use crate::phase::Program;
 
@@ -138,6 +143,11 @@ impl Endurance {
         self.first_of(&[Load::Random, Load::Bytes, Load::Syncs])
     }
 
+    /// The load that gives the steady IOPS. Small writes come first.
+    pub(crate) fn iops_load(&self) -> Option<&LoadResult> {
+        self.first_of(&[Load::Random, Load::Syncs, Load::Bytes])
+    }
+
     /// The load that gives the size of the cache.
     fn sequential_load(&self) -> Option<&LoadResult> {
         self.first_of(&[Load::Fill, Load::Bytes])
@@ -150,6 +160,10 @@ impl Endurance {
 
     pub(crate) fn years(&self, program: Program) -> Option<f64> {
         self.wear.iter().find(|wear| wear.program == program.name())?.years
+    }
+
+    pub(crate) fn has_years(&self) -> bool {
+        self.wear.iter().any(|wear| wear.years.is_some())
     }
 
     fn temperatures(&self) -> impl Iterator<Item = f64> {

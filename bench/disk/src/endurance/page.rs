@@ -1,74 +1,41 @@
-//! Renders the results of `endure` as the figures and sections of an HTML page.
+//! Renders the results of `endure` as the sections of an HTML page.
 
 use measure::report::{Block, Curve, Fact, Figure, Line, Lines, Percentiles, Scale, Section, Span};
-use measure::units::{bytes, micros, number};
+use measure::units::micros;
 use measure::{Summary, Table};
 
-use super::{Endurance, Load, LoadResult, MIB, Sample, last, written_axis};
-use crate::phase::Program;
-
-/// The cache, the steady rate and the years.
-pub(crate) fn figures(endurance: &Endurance) -> Vec<Fact> {
-    let cache = match (endurance.cache_bytes(), endurance.sequential_load()) {
-        (Some(size), _) => Fact::new("cache or credit", bytes(size)),
-        (None, Some(load)) => {
-            Fact::new(format!("end of a cache, in {}", bytes(load.written_bytes() as u64)), "not seen")
-        }
-        (None, None) => Fact::new("cache or credit", "not measured"),
-    };
-    let rate = match endurance.main_load() {
-        Some(load) => {
-            let rate = bytes((load.level.writes_per_second * load.write_bytes() as f64) as u64) + "/s";
-            match load.level.steady {
-                true => Fact::new(format!("steady rate: {}, depth {}", load.name(), load.writers), rate),
-                false => Fact::new(format!("steady rate ({rate} at the end)"), "not reached"),
-            }
-        }
-        None => Fact::new("steady rate", "not measured"),
-    };
-    let years = match Program::ALL.map(|program| endurance.years(program).map(number)) {
-        [Some(graven), Some(etcd)] => {
-            Fact::new(format!("life with Graven (etcd: {etcd})"), graven + " years")
-        }
-        _ if endurance.wear.is_empty() => Fact::new("years of life", "not measured"),
-        _ => Fact::new("years of life (needs --tbw)", "unknown"),
-    };
-    vec![cache, rate, years]
-}
+use super::{Endurance, Load, LoadResult, MIB, Sample, iops, last, written_axis};
 
 pub(crate) fn sections(endurance: &Endurance) -> Vec<Section> {
     let loads: Vec<_> = endurance.loads.iter().filter(|load| !load.samples.is_empty()).collect();
-    let all = [rates(endurance, &loads), latencies(&loads), reads(endurance), wear(endurance, &loads)];
-    all.into_iter().filter(|section| !section.blocks.is_empty()).collect()
+    let mut sections = Vec::from_iter(endurance.iops_load().map(iops::section));
+    sections.extend([rates(endurance, &loads), latencies(&loads), reads(endurance), wear(endurance, &loads)]);
+    sections.retain(|section| !section.blocks.is_empty());
+    sections
 }
 
 fn rates(endurance: &Endurance, loads: &[&LoadResult]) -> Section {
     let mut section = Section::new("endurance", "Sustained writes");
-    // The overwrites follow the fill without a rest, so they continue its curve.
-    for group in loads.chunk_by(|_, next| next.load == Load::Random) {
-        let title = match group {
-            [one] => one.title(),
-            _ => "The rate of the fill, and of the overwrites after it".to_owned(),
-        };
-        section = section.with(Figure::new(title, rate_plot(group)));
+    // Small writes have their chart in IOPS. Only the chart of large ones shows the cache.
+    let shown_in_iops = endurance.iops_load().map(|load| load.load).filter(|load| *load != Load::Bytes);
+    for load in loads.iter().filter(|load| Some(load.load) != shown_in_iops) {
+        section = section.with(Figure::new(load.title(), rate_plot(load)));
     }
     let findings = |load: &LoadResult| Fact::new(load.title(), endurance.findings(load).join(" "));
     section.with(endurance.loads.iter().map(findings).collect::<Vec<_>>())
 }
 
-fn rate_plot(loads: &[&LoadResult]) -> Lines {
-    let (x, unit_bytes) = written_axis(loads.iter().map(|load| load.written_bytes()).sum());
-    let mut plot = Lines { x, unit: "MiB/s".to_owned(), ..Lines::default() };
-    let mut before = 0.0;
-    for load in loads {
-        let points = load.curve().into_iter().map(|(written, rate)| ((before + written) / unit_bytes, rate));
-        plot.lines.push(Line { name: load.name(), points: points.collect() });
-        let span =
-            |size| Span { from: 0.0, to: size as f64 / unit_bytes, label: "cache or credit".to_owned() };
-        plot.spans.extend(load.cache().map(span));
-        before += load.written_bytes();
+fn rate_plot(load: &LoadResult) -> Lines {
+    let (x, unit_bytes) = written_axis(load.written_bytes());
+    let points = load.curve().into_iter().map(|(written, rate)| (written / unit_bytes, rate));
+    let span = |size| Span { from: 0.0, to: size as f64 / unit_bytes, label: "cache or credit".to_owned() };
+    Lines {
+        x,
+        unit: "MiB/s".to_owned(),
+        lines: vec![Line { name: load.name(), points: points.collect() }],
+        spans: load.cache().map(span).into_iter().collect(),
+        ..Lines::default()
     }
-    plot
 }
 
 fn latencies(loads: &[&LoadResult]) -> Section {

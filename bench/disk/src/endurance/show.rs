@@ -3,7 +3,10 @@
 use measure::Summary;
 use measure::units::{bytes, micros, number, rounded, seconds};
 
-use super::{EndedBy, Endurance, Load, LoadResult, Reads, Recovery, Sample, TestFiles, Wear, last};
+use super::{
+    AMPLIFICATION_NOTE, EndedBy, Endurance, Load, LoadResult, Reads, Recovery, Sample, TestFiles, Wear, last,
+    years_text,
+};
 
 pub(super) const READS_TITLE: &str = "Random reads of 4 KiB, one at a time";
 
@@ -69,6 +72,7 @@ impl Endurance {
 
     pub(super) fn wear_findings(&self) -> Vec<String> {
         let mut findings: Vec<_> = self.wear.iter().map(Wear::text).collect();
+        findings.extend(self.has_years().then(|| AMPLIFICATION_NOTE.to_owned()));
         findings.extend(
             self.tbw.map(|tbw| format!("The drive is rated for {} TB written (--tbw).", number(tbw))),
         );
@@ -126,7 +130,7 @@ impl LoadResult {
         format!("The rate fell after {} at {}/s.", self.until(at), self.amount(at.writes / at.seconds))
     }
 
-    fn level_text(&self) -> String {
+    pub(super) fn level_text(&self) -> String {
         let mut rate = self.amount(self.level.writes_per_second) + "/s";
         if self.load == Load::Random {
             rate += &format!(" ({} IOPS)", rounded(self.level.writes_per_second));
@@ -181,7 +185,7 @@ impl Recovery {
 impl Wear {
     fn text(&self) -> String {
         let without = if self.counted_by_device { "" } else { ", without the file system's metadata" };
-        let life = self.years.map(|years| format!(": the drive's TBW last {} years", number(years)));
+        let life = self.years.map(|years| format!(": the drive's TBW last {}", years_text(years)));
         let (gigabytes, life) = (number(self.gigabytes_per_day), life.unwrap_or_default());
         format!("{} writes {gigabytes} GB a day at the load of the verdict{without}{life}.", self.program)
     }

@@ -178,7 +178,7 @@ fn describes_a_cloud_container_with_limits() {
 fn reads_cgroup_v1_limits() {
     let tree = Tree::new();
     tree.disk("sys/devices/virtual/block/loop0", "7:0", &[])
-        .put("sys/devices/virtual/block/loop0/loop/backing_file", "/disk.img")
+        .put("sys/devices/virtual/block/loop0/loop/backing_file", "/home/ann/disk.img")
         .link("sys/dev/block/7:0", "../../devices/virtual/block/loop0")
         .put("proc/self/mountinfo", "1 0 7:0 / / rw - ext4 /dev/loop0 rw\n")
         .put("proc/self/cgroup", "4:memory:/a/b\n3:cpu,cpuacct:/a\n2:blkio:/a\n0::/\n")
@@ -188,7 +188,7 @@ fn reads_cgroup_v1_limits() {
         .put("sys/fs/cgroup/cpu,cpuacct/a/cpu.cfs_period_us", "100000")
         .put("sys/fs/cgroup/blkio/a/blkio.throttle.write_iops_device", "7:0 500\n");
     let found = tree.read_facts("/x", (7, 0));
-    expect(&found, "device", "loop0 (the file /disk.img)", Level::Note);
+    expect(&found, "device", "loop0 (the file disk.img)", Level::Note);
     expect(&found, "cgroup_io", "7:0 500 writes/s", Level::Warning);
     expect(&found, "cgroup_cpu", "no limit", Level::Fine);
     expect(&found, "cgroup_memory", "4 GiB", Level::Fine);

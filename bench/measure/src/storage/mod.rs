@@ -1,7 +1,7 @@
 //! Follows a directory down to what stores it, and finds the layers that cannot keep synced data.
 //!
 //! ```text
-//! overlay on ext4 on loop0 (the file /data/image) on xfs on dm-0 (LVM) on sda2 (partition) on sda
+//! overlay on ext4 on loop0 (the file image) on xfs on dm-0 (LVM) on sda2 (partition) on sda
 //! ```
 //!
 //! A [`DeviceStack`] has the block devices of one file system. An overlay and a loop device each lead to another file

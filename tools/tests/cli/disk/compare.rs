@@ -8,6 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::assert_rejected;
+use super::saved::{file, read, written};
 
 /// One report per format version, from an ordinary disk. Later versions must still read them. Each has a `.fields` file
 /// that lists its JSON paths and value types.
@@ -15,27 +16,13 @@ const REPORTS: [&str; 2] = ["qualify-1", "qualify-2"];
 /// Version 1 computed its prediction; version 2 measures it.
 const PREDICTED: [&str; 2] = ["Computed from a model", "Measured on a member in a separate process"];
 
-fn file(name: &str, ending: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reports").join(name).with_extension(ending)
-}
-
 fn disk(args: &[&str], files: &[&Path]) -> Output {
     super::disk(args).args(files).output().unwrap()
-}
-
-fn read(name: &str) -> Value {
-    serde_json::from_str(&fs::read_to_string(file(name, "json")).unwrap()).unwrap()
 }
 
 /// The report in the newest format.
 fn report() -> Value {
     read(REPORTS[1])
-}
-
-fn written(dir: &TempDir, name: &str, report: &Value) -> PathBuf {
-    let path = dir.path().join(name);
-    fs::write(&path, report.to_string()).unwrap();
-    path
 }
 
 /// Collects the path and type of every value. The elements of an array share one path.
@@ -138,7 +125,7 @@ fn compares_steady_states_and_wear() {
 }
 
 /// The output with single spaces, and the page.
-fn compared(one: &Value, other: &Value) -> (String, String) {
+pub(super) fn compared(one: &Value, other: &Value) -> (String, String) {
     let dir = TempDir::new().unwrap();
     let page = dir.path().join("page.html");
     let output = disk(&["compare", "--html"], &[&page, &written(&dir, "a", one), &written(&dir, "b", other)]);
@@ -203,6 +190,30 @@ fn lays_the_curves_of_drives_over_each_other() {
         assert!(!text.contains("/s * |"), "{text}");
         assert!(!text.contains("31.4 *"), "slow syncs earn no star for their wear: {text}");
     }
+}
+
+#[test]
+fn different_nodes_cost_only_the_stars_that_depend_on_them() {
+    let [mut small, large] = ["endure-fill-2"; 2].map(read);
+    small["endurance"]["loads"][1]["level"]["writes_per_second"] = 9_000.into();
+    small["endurance"]["wear"][0]["gigabytes_per_day"] = 1.into();
+    small["endurance"]["wear"][0]["years"] = 62.7.into();
+    let starred = ["| steady IOPS | 9,000 *", "| about 60 years *", "| GB a day, Graven | 1 *"];
+    let (text, _) = compared(&small, &large);
+    assert_eq!(starred.map(|row| text.contains(row)), [true; 3], "{text}");
+
+    small["check"]["nodes"] = 100.into();
+    let (text, page) = compared(&small, &large);
+    assert_eq!(starred.map(|row| text.contains(row)), [true, false, false], "{text}");
+    for part in ["The nodes differ", "(a: 100; b: 1,000)", "own write amplification"] {
+        assert!(text.contains(part) && page.contains(part), "{part} in {text}");
+    }
+
+    let dir = TempDir::new().unwrap();
+    let mut check = read("check-2");
+    check["check"]["nodes"] = 77.into();
+    let output = disk(&["compare"], &[&written(&dir, "a", &check), &file("check-2", "json")]);
+    assert_rejected(&output, "different --nodes");
 }
 
 /// Full sentences in the table would make a row 260 characters wide.

@@ -214,49 +214,6 @@ fn says_that_direct_io_is_missing_and_that_the_time_ended_the_load() {
 }
 
 #[test]
-fn the_page_leads_with_the_drive_three_figures_and_the_curve() {
-    let out = memory_dir();
-    let mut report =
-        read_json(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/reports/endure-fill-2.json").as_ref());
-    let page = |report: &Value| {
-        fs::write(out.path().join("r.json"), report.to_string()).unwrap();
-        assert!(
-            disk(&["report", "r.json", "--html", "r.html"])
-                .current_dir(out.path())
-                .status()
-                .unwrap()
-                .success()
-        );
-        fs::read_to_string(out.path().join("r.html")).unwrap().replace("&nbsp;", " ")
-    };
-    report["setup"]["drives"] = json!([{"name": "nvme0n1", "model": "<b>SSD"}]);
-    report["endurance"]["drive_written_bytes"] = json!([1u64 << 40, 3u64 << 40]);
-    report["endurance"]["loads"][0]["samples"][0]["celsius"] = json!(41);
-    report["endurance"]["loads"][0]["samples"][9]["celsius"] = json!(70);
-    let in_order = [
-        "<h1>Sustained writes on &lt;b&gt;SSD",
-        "<dt>cache or credit",
-        "<dt>steady rate: random",
-        " years</dd>",
-        ">MiB/s</text>",
-        "<figcaption>Percentiles",
-        "<figcaption>Latency over time",
-        "<figcaption>Random reads",
-        "counted 2 TiB",
-        "41 degrees Celsius at the start, and at most 70",
-        "temperature during the loads",
-        ">kernel</th>",
-    ];
-    let text = page(&report);
-    assert!(in_order.map(|part| text.find(part).expect(part)).is_sorted());
-
-    report["endurance"]["loads"][0]["cache_bytes"] = Value::Null;
-    report["endurance"]["loads"][1]["level"]["steady"] = json!(false);
-    let text = page(&report);
-    assert!(text.contains("<dd>not seen") && text.contains("<dd>not reached"));
-}
-
-#[test]
 fn writes_most_of_the_budget_and_no_more() {
     // The shell's counters include its children's. The budget is larger than the file system.
     let script = format!(

@@ -8,6 +8,8 @@ use super::svg::Svg;
 
 /// Above this ratio, an x axis other than time is logarithmic.
 const MAX_LINEAR_RATIO: f64 = 100.0;
+/// The vertical axis extends to a threshold that is at most this many times the highest value.
+const MAX_THRESHOLD_RATIO: f64 = 1.25;
 
 pub(super) fn draw(picture: &Lines, viewport: Viewport) -> Svg {
     let height = if viewport == Viewport::Wide { 320.0 } else { 300.0 };
@@ -22,7 +24,11 @@ pub(super) fn draw(picture: &Lines, viewport: Viewport) -> Svg {
             true => Axis::around(Scale::Log, [min, max], area.left, area.right),
             false => Axis::around(Scale::Linear, [min, max], area.left, area.right),
         };
-    let y = Axis::around(picture.scale, positions().map(|(_, y)| y), area.bottom, area.top).rounded(5);
+    let values = || positions().map(|(_, y)| y);
+    let highest = values().fold(0.0, f64::max);
+    let thresholds = picture.thresholds.iter().map(|threshold| threshold.at);
+    let near = thresholds.filter(|at| (highest..=highest * MAX_THRESHOLD_RATIO).contains(at));
+    let y = Axis::around(picture.scale, values().chain(near), area.bottom, area.top).rounded(5);
 
     let mut plot = Plot::new(viewport, height, area, x, y);
     let title = if picture.unit == "us" { "latency" } else { &picture.unit };
