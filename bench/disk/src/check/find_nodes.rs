@@ -1,7 +1,7 @@
 //! Runs the steps of `--find-nodes`. A step is one turn of one program.
 //!
 //! Each step has new files, and starts after all writes of the previous one have ended. It first uses up the credit
-//! that the disk has regained.
+//! that the disk has regained. The whole search is repeated with other arrivals, and its results give a range.
 
 use std::io;
 use std::time::Duration;
@@ -13,14 +13,17 @@ use super::load::Clock;
 use super::search::{self, MAX_CONFIRMATIONS, MAX_SEARCH_STEPS, RareStalls};
 use super::summary::{Burst, has_credit_ended, summarize};
 use super::turns::{BURST_SLICE, BURST_WRITES, Checkpoint, MIN_NODES, Plan, Run};
-use crate::document::{Measurement, NodeSearch, Program, Step};
+use crate::document::{Measurement, NodeSearch, Program, Search, Step};
 use crate::phase::Cost;
 use crate::stall_monitor::StallMonitor;
 use crate::terminal::counted;
 use crate::verdict::judge;
 use crate::verdict::rules::STALL_US;
 
-/// Lengths in units of a step of the search: of a confirmation, and of the longest run, with its probes and its burst.
+const MAX_SEARCHES: usize = 3;
+/// In a shorter search, the smallest cluster makes too few writes for a verdict.
+const MIN_SEARCH_SECONDS: u64 = 120;
+/// Lengths in units of a step of the search: of a confirmation, and of the longest search, with its probes and its burst.
 const CONFIRMATION_UNITS: usize = 2;
 const ALL_UNITS: usize = 2 + 2 * (MAX_SEARCH_STEPS + MAX_CONFIRMATIONS * CONFIRMATION_UNITS);
 /// The most writes of the first burst, for each second of a unit. That is the burst of a `check` of five units.
@@ -40,13 +43,22 @@ const MAX_CHECKPOINT_STEPS: f64 = 5.0;
 
 pub(super) struct Finder {
     pub(super) top: u32,
-    /// The search ends earlier if it needs fewer steps.
+    /// Of all searches. They end earlier if they need fewer steps.
     pub(super) time: Duration,
+    /// Each further search takes the next number.
+    pub(super) first_seed: u32,
 }
 
+/// A search of one program, and the measurement of its last step.
+type Outcome = (Search, Measurement);
+
 impl Finder {
+    fn searches(&self) -> usize {
+        ((self.time.as_secs() / MIN_SEARCH_SECONDS) as usize).clamp(1, MAX_SEARCHES)
+    }
+
     fn unit(&self) -> f64 {
-        self.time.as_secs_f64() / ALL_UNITS as f64
+        self.time.as_secs_f64() / (self.searches() * ALL_UNITS) as f64
     }
 
     /// A program has half of the time of a plan.
@@ -58,10 +70,11 @@ impl Finder {
         let cost = |units| self.plan(search::ceiling(self.top), units, Method::Auto).cost();
         let written =
             cost(ALL_UNITS / 2).written + cost(0).written * (MAX_SEARCH_STEPS + MAX_CONFIRMATIONS) as u64;
+        let written = written * self.searches() as u64;
         Cost { written, peak_bytes: cost(CONFIRMATION_UNITS).peak_bytes, time: self.time }
     }
 
-    /// Also returns the measurement of each program's last step. Removes `work`.
+    /// Also returns the measurement of the last step of each program's lowest search. Removes `work`.
     pub(super) fn run(
         &self,
         work: WorkDir,
@@ -70,26 +83,33 @@ impl Finder {
     ) -> Result<(NodeSearch, [Measurement; 2])> {
         let clock = Clock { started: stalls.started(), pauses: PauseMonitor::start(), stop };
         let mut session = Session::begin(self, &work, &clock)?;
-        let mut found: [(Vec<Step>, Measurement); 2] = Default::default();
-        // The confirmations come last, so that both programs meet a late slowdown.
-        for (programs, may_confirm) in [(Program::ALL, false), ([Program::Etcd, Program::Graven], true)] {
-            for program in programs {
-                session.run_steps(program, may_confirm, stalls, &mut found[program as usize])?;
+        let mut found: [Vec<Outcome>; 2] = Default::default();
+        for number in 0..self.searches() {
+            let [graven, etcd] = session.search(number, stalls)?;
+            found[Program::Graven as usize].push(graven);
+            found[Program::Etcd as usize].push(etcd);
+            if session.is_never_fit(stalls) {
+                break;
             }
         }
         let mut disk = session.disk;
         stalls.time(|| drop(work));
-        // A stall at any moment counts for both programs.
+        // A stall at any moment counts for both programs, and in every search.
         stalls.add_to(&mut disk);
         let [graven, etcd] = Program::ALL.map(|program| {
-            let (steps, last) = &mut found[program as usize];
-            last.longest_stall_us = last.longest_stall_us.max(disk.longest_stall_us);
-            if let Some(step) = steps.last_mut() {
-                step.judgment = judge(last, program);
+            let (mut searches, mut lasts) = (Vec::new(), Vec::new());
+            for (Search { seed, mut steps, .. }, mut last) in std::mem::take(&mut found[program as usize]) {
+                last.longest_stall_us = last.longest_stall_us.max(disk.longest_stall_us);
+                if let Some(step) = steps.last_mut() {
+                    step.judgment = judge(&last, program);
+                }
+                searches.push(search::conclude(seed, steps, self.top));
+                lasts.push(last);
             }
-            search::capacity(std::mem::take(steps), self.top)
+            let last = lasts.swap_remove(search::lowest(&searches));
+            (search::capacity(searches), last)
         });
-        Ok((NodeSearch { graven, etcd }, found.map(|(_, last)| last)))
+        Ok((NodeSearch { graven: graven.0, etcd: etcd.0 }, [graven.1, etcd.1]))
     }
 }
 
@@ -120,19 +140,37 @@ impl<'a> Session<'a> {
         })
     }
 
+    fn search(&mut self, number: usize, stalls: &StallMonitor) -> Result<[Outcome; 2]> {
+        let seed = self.finder.first_seed.wrapping_add(number as u32);
+        // Searches that shared their stalls would agree better than separate runs do.
+        self.rare_stalls = RareStalls::default();
+        let mut found = Program::ALL.map(|_| (Search { seed, ..Search::default() }, Measurement::default()));
+        // The confirmations come last, so that both programs meet a late slowdown.
+        for (programs, may_confirm) in [(Program::ALL, false), ([Program::Etcd, Program::Graven], true)] {
+            for program in programs {
+                self.run_steps(number, program, may_confirm, stalls, &mut found[program as usize])?;
+            }
+        }
+        Ok(found)
+    }
+
+    fn is_never_fit(&self, stalls: &StallMonitor) -> bool {
+        let mut disk = self.disk.clone();
+        stalls.add_to(&mut disk);
+        disk.lost_writes.is_some() || disk.longest_stall_us > STALL_US
+    }
+
     fn run_steps(
         &mut self,
+        number: usize,
         program: Program,
         may_confirm: bool,
         stalls: &StallMonitor,
-        (steps, last): &mut (Vec<Step>, Measurement),
+        (Search { seed, steps, .. }, last): &mut Outcome,
     ) -> Result<()> {
         while let Some(next) = search::next(steps, program, self.finder.top) {
             self.clock.stop.check()?;
-            let mut disk = self.disk.clone();
-            stalls.add_to(&mut disk);
-            let is_never_fit = disk.lost_writes.is_some() || disk.longest_stall_us > STALL_US;
-            let (nodes, confirms) = if is_never_fit { (MIN_NODES, true) } else { next };
+            let (nodes, confirms) = if self.is_never_fit(stalls) { (MIN_NODES, true) } else { next };
             if confirms && !may_confirm {
                 break;
             }
@@ -140,20 +178,30 @@ impl<'a> Session<'a> {
             let seconds = self.finder.unit() * units as f64;
             let verb = if confirms { "confirming" } else { "trying" };
             let stage = format!(
-                "{}, step {}: {verb} {}",
+                "search {} of {}, {}, step {}: {verb} {}",
+                number + 1,
+                self.finder.searches(),
                 program.name(),
                 steps.len() + 1,
                 counted(nodes as usize, "node")
             );
             let (clock, plan) = (self.clock, self.finder.plan(nodes, units, self.method));
-            *last = clock.with_progress(&stage, seconds, || self.step(&plan, program, seconds))?;
+            *last = clock
+                .with_progress(&stage, seconds, || self.step(&plan, program, *seed, steps.len(), seconds))?;
             self.rare_stalls.apply(last, program, confirms);
             steps.push(Step { nodes, seconds, confirms, judgment: judge(last, program) });
         }
         Ok(())
     }
 
-    fn step(&mut self, plan: &Plan, program: Program, seconds: f64) -> Result<Measurement> {
+    fn step(
+        &mut self,
+        plan: &Plan,
+        program: Program,
+        seed: u32,
+        number: usize,
+        seconds: f64,
+    ) -> Result<Measurement> {
         let end = self.clock.now() + seconds;
         let scratch = self.work.scratch_dir("step")?;
         let dir = scratch.path();
@@ -161,10 +209,11 @@ impl<'a> Session<'a> {
         let clock = Clock { pauses: PauseMonitor::start(), ..*self.clock };
         let mut run = plan.prepare(dir, self.method, &clock)?;
         run.single_client_share = SINGLE_CLIENT_SHARE;
+        run.seed = seed;
         self.use_up_credit(&run, seconds).map_err(Error::io("write in", dir))?;
         let from = self.clock.now();
         let checkpoint = Checkpoint::Seconds(CHECKPOINT_SECONDS.min(MAX_CHECKPOINT_STEPS * seconds));
-        let turn = run.turn(program, 0, Some(checkpoint), (end - from).max(seconds / 2.0));
+        let turn = run.turn(program, number, Some(checkpoint), (end - from).max(seconds / 2.0));
         let mut turn = turn.map_err(Error::io("write in", dir))?;
         turn.writes.retain(|write| write.from >= from + seconds * WARM_UP_SHARE);
         let mut turns = [Vec::new(), Vec::new()];
@@ -188,5 +237,19 @@ impl<'a> Session<'a> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_searches_share_the_time_and_a_short_run_has_one() {
+        let finder = |seconds| Finder { top: 5_000, time: Duration::from_secs(seconds), first_seed: 1 };
+        let plans = [30, 239, 240, 720, 3600]
+            .map(|seconds| (finder(seconds).searches(), finder(seconds).unit() as u32));
+        assert_eq!(plans, [(1, 1), (1, 7), (2, 4), (3, 8), (3, 40)]);
+        assert_eq!(finder(360).cost().written, 3 * finder(120).cost().written);
     }
 }

@@ -4,6 +4,7 @@
 //! writes its own. The times of all writes become a small [`summary`], which [`crate::verdict`] judges.
 //! [`find_nodes`] runs such turns for the node counts that [`search`] chooses.
 
+mod arrivals;
 mod files;
 mod find_nodes;
 mod load;
@@ -36,7 +37,7 @@ use crate::{report, saved, verdict};
 
 const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
 const DEFAULT_TIME: Duration = Duration::from_secs(60);
-const DEFAULT_SEARCH_TIME: Duration = Duration::from_secs(360);
+const DEFAULT_SEARCH_TIME: Duration = Duration::from_secs(720);
 /// The largest cluster that Kubernetes supports.
 const DEFAULT_SEARCH_NODES: u32 = 5_000;
 
@@ -50,10 +51,19 @@ pub(crate) struct Arguments {
     from: Option<PathBuf>,
     #[command(flatten)]
     target: Target,
-    /// Search for the largest cluster that is fit, up to 5000 nodes or up to --nodes.
+    /// Search for the largest cluster that is fit, up to 5000 nodes or up to --nodes. Repeats give a range.
     #[arg(long)]
     find_nodes: bool,
-    /// Total time. A longer run finds rarer stalls [default: 60s, or up to 6m with --find-nodes].
+    /// Seed of the arrivals in the first search. Each repeat takes the next number [default: a random one].
+    #[arg(
+        long,
+        value_name = "N",
+        requires = "find_nodes",
+        conflicts_with = "from",
+        allow_hyphen_values = true
+    )]
+    seed: Option<u32>,
+    /// Total time. A longer run finds rarer stalls [default: 60s, or up to 12m with --find-nodes].
     #[arg(long, value_name = "TIME", value_parser = total_time, allow_hyphen_values = true)]
     duration: Option<Duration>,
     /// Write the measurements and the verdict to FILE as JSON.
@@ -108,6 +118,7 @@ fn measure(
     let finder = Finder {
         top: target.nodes.unwrap_or(DEFAULT_SEARCH_NODES),
         time: duration.unwrap_or(DEFAULT_SEARCH_TIME),
+        first_seed: arguments.seed.unwrap_or_else(|| rand::random_range(1..1_000_000)),
     };
     if find_nodes && finder.top < MIN_NODES {
         return Err(Error::Usage(format!(

@@ -4,7 +4,7 @@
 //! limit, because the p99 of a real member is mostly higher than the predicted one.
 
 use super::turns::MIN_NODES;
-use crate::document::{Capacity, Fitness, Measurement, Program, Step};
+use crate::document::{Capacity, Fitness, Measurement, Program, Search, Step};
 use crate::verdict::rules::{P99_US, USUAL_ERROR, fitness, wait_p99_us};
 
 pub(super) const MAX_SEARCH_STEPS: usize = 6;
@@ -91,19 +91,31 @@ pub(super) fn next(steps: &[Step], program: Program, top: u32) -> Option<(u32, b
     })
 }
 
-pub(super) fn capacity(steps: Vec<Step>, top: u32) -> Capacity {
+pub(super) fn conclude(seed: u32, steps: Vec<Step>, top: u32) -> Search {
     let nodes = steps.last().filter(|step| step.judgment.fitness == Fitness::Fit).map(|step| step.nodes);
     let at_least = nodes == Some(top) && !steps.iter().any(misses_a_bound);
-    Capacity { nodes, at_least, steps }
+    Search { seed, nodes, at_least, steps }
+}
+
+/// The index of the search that decides the verdict. "None" is below "unknown", which is below every count.
+pub(super) fn lowest(searches: &[Search]) -> usize {
+    let rank = |search: &Search| (search.nodes, !search.found_none(), search.at_least);
+    (0..searches.len()).min_by_key(|index| rank(&searches[*index])).expect("a run has at least one search")
+}
+
+pub(super) fn capacity(searches: Vec<Search>) -> Capacity {
+    let Search { nodes, at_least, steps, .. } = searches[lowest(&searches)].clone();
+    let highest_nodes = searches.iter().filter_map(|search| search.nodes).max();
+    Capacity { nodes, at_least, steps, highest_nodes, searches }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::judge;
+    use crate::verdict::{count_text, judge};
 
     /// `limit` gives the most nodes that are fit in the step with that number.
-    fn search(top: u32, limit: impl Fn(usize) -> u32) -> Capacity {
+    fn search(top: u32, limit: impl Fn(usize) -> u32) -> Search {
         let mut steps = Vec::new();
         while let Some((nodes, confirms)) = next(&steps, Program::Graven, top) {
             let mut disk = Measurement { seconds: 60.0, ..Measurement::default() };
@@ -114,13 +126,13 @@ mod tests {
             steps.push(Step { nodes, seconds: 1.0, confirms, judgment: judge(&disk, Program::Graven) });
             assert!(steps.len() <= MAX_SEARCH_STEPS + MAX_CONFIRMATIONS && nodes <= ceiling(top));
         }
-        capacity(steps, top)
+        conclude(0, steps, top)
     }
 
     #[test]
     fn the_result_is_fit_and_twice_as_many_nodes_are_not() {
         for limit in (50..6_600).step_by(7) {
-            let Capacity { nodes, at_least, .. } = search(5_000, |_| limit);
+            let Search { nodes, at_least, .. } = search(5_000, |_| limit);
             assert!((limit / 2 + 1..=limit).contains(&nodes.unwrap()) && !at_least, "{nodes:?} of {limit}");
         }
     }
@@ -140,6 +152,28 @@ mod tests {
             let found = search(5_000, |step| if step < steps { u32::MAX } else { limit });
             assert!(found.nodes.unwrap() <= limit && !found.at_least, "{found:?}");
         }
+    }
+
+    #[test]
+    fn repeats_give_a_range_whose_low_end_decides() {
+        let of = |limits: &[u32]| capacity(limits.iter().map(|limit| search(5_000, |_| *limit)).collect());
+        for (limits, nodes, text) in [
+            (&[300, 60, 6_000][..], Some(50), "50 to 4,100 nodes"),
+            (&[60, 60, 60], Some(50), "50 nodes in each of 3 searches"),
+            (&[60], Some(50), "about 50 nodes"),
+            (&[u32::MAX, 60], Some(50), "50 to at least 5,000 nodes"),
+            (&[u32::MAX; 2], Some(5_000), "at least 5,000 nodes"),
+            (&[60, 49], None, "0 to 50 nodes"),
+            (&[49, 49], None, "none"),
+        ] {
+            let found = of(limits);
+            assert_eq!((found.nodes, count_text(&found).as_str()), (nodes, text));
+            assert_eq!(found.steps.last().unwrap().nodes, nodes.unwrap_or(MIN_NODES));
+        }
+        let mut unknown = search(5_000, |_| 49);
+        unknown.steps.last_mut().unwrap().judgment.fitness = Fitness::CouldNotTell;
+        assert_eq!(count_text(&capacity(vec![search(5_000, |_| 300), unknown.clone()])), "unknown");
+        assert_eq!(lowest(&[unknown, search(5_000, |_| 49)]), 1);
     }
 
     #[test]

@@ -10,9 +10,10 @@ use std::{io, thread};
 
 use honesty::Durability;
 use measure::disks::DeviceStack;
-use measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
+use measure::{BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
+use super::arrivals::requests;
 use super::files::{Files, SEGMENT_BYTES};
 use super::load::{COMMIT_INTERVAL, Clock, join, lock};
 use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
@@ -116,6 +117,7 @@ impl Plan {
             devices: DeviceStack::below(dir),
             model: self.model(),
             single_client_share: SINGLE_CLIENT_SHARE,
+            seed: 0,
             max_puts: (PUTS * self.time.as_secs_f64()) as usize,
         })
     }
@@ -191,6 +193,8 @@ pub(super) struct Run<'a> {
     model: [(f64, usize); 6],
     max_puts: usize,
     pub(super) single_client_share: f64,
+    /// Decides the arrivals. A single verdict always has the same, so that all disks get the same load.
+    pub(super) seed: u32,
 }
 
 impl Run<'_> {
@@ -229,7 +233,7 @@ impl Run<'_> {
         self.clock.closed_loop(self.files.graven_log(1)?, RECORD_BYTES, 1, f64::INFINITY)
     }
 
-    /// `number` decides the arrivals.
+    /// `number` decides the arrivals, with the seed.
     pub(super) fn turn(
         &self,
         program: Program,
@@ -244,7 +248,7 @@ impl Run<'_> {
         let device_bytes = || self.devices.counts()?.iter().map(|counts| counts.written_bytes).max();
         let (device_before, before, from) = (device_bytes(), files.written_bytes.load(Relaxed), clock.now());
         turn.seconds = (start + length - from).max(length / 4.0);
-        let requests = self.requests(number, from, turn.seconds);
+        let requests = requests(&self.model, self.seed, number, from, turn.seconds);
         ((turn.writes, turn.syncs), turn.commits) = match program {
             Program::Etcd => {
                 let slots = WriteSlots::new(WriteDepth::Fixed(1));
@@ -290,21 +294,5 @@ impl Run<'_> {
             self.graven_slots.acquire().finish(put.duration());
         }
         Ok(puts)
-    }
-
-    /// The due time and the size of each request of a turn, in order.
-    fn requests(&self, turn: usize, from: f64, seconds: f64) -> Vec<(f64, usize)> {
-        let mut requests = Vec::new();
-        for (kind, (rate, bytes)) in self.model.into_iter().enumerate() {
-            let arrivals = Arrivals::poisson(rate, (turn * self.model.len() + kind) as u64);
-            requests.extend(
-                arrivals
-                    .map(|at| at.as_secs_f64())
-                    .take_while(|at| *at < seconds)
-                    .map(|at| (from + at, bytes)),
-            );
-        }
-        requests.sort_by(|one, other| one.0.total_cmp(&other.0));
-        requests
     }
 }

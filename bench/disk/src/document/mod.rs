@@ -13,7 +13,7 @@ use measure::{Error, Format, Result, Setup, printable, public_command, public_pa
 use serde::{Deserialize, Serialize};
 
 pub(crate) use measurement::{Figures, LongestWaits, Measurement};
-pub(crate) use node_search::{Capacity, NodeSearch, Step};
+pub(crate) use node_search::{Capacity, NodeSearch, Search, Step};
 pub(crate) use verdict::{Fitness, Judgment, Requirement, Size, Timeouts, Verdict};
 
 use super::commit::Commit;

@@ -45,18 +45,6 @@ fn judges_both_programs_and_saves_a_report() {
 }
 
 #[test]
-fn memory_carries_no_cluster() {
-    let dir = memory_dir();
-    let output = run(dir.path(), "check . --allow-tmpfs --find-nodes --duration 1s --json a.json");
-    assert_eq!((output.status.code(), entries(dir.path()).len()), (Some(1), 1), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stdout).contains("none with Graven, none with etcd"));
-    for part in ["writes up to", "etcd, step 1: confirming 50 nodes"] {
-        assert!(String::from_utf8_lossy(&output.stderr).contains(part), "{part}");
-    }
-    assert_eq!(run(dir.path(), "report a.json").stdout, output.stdout);
-}
-
-#[test]
 fn ctrl_c_leaves_nothing_and_the_next_run_cleans_up_after_a_kill() {
     let dir = memory_dir();
     for (name, code, left) in [("KILL", None, 1), ("INT", Some(130), 0)] {

@@ -9,6 +9,7 @@ mod endure_page;
 mod faults;
 mod honesty;
 mod matrix;
+mod nodes;
 mod prediction;
 mod qualify;
 mod saved;
