@@ -49,7 +49,7 @@ pub use aligned::{AlignedBuffer, BLOCK};
 pub use arrivals::Arrivals;
 pub use baseline::{DiskBaseline, Probe};
 #[doc(hidden)]
-pub use cgroups::Cgroups;
+pub use cgroups::{Cgroups, CpuQuota, IoLimit, IoResource};
 pub use cleanup::{PanicCleanup, install_cleanup_hook};
 pub use deprecated::*;
 #[doc(hidden)]
