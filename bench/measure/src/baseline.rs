@@ -76,16 +76,24 @@ impl DiskBaseline {
         let mut last = begun;
         while last - begun < duration {
             stop.check()?;
-            let written = self.file.write_durable(self.offset, self.block.as_slice());
-            if !matches!(written, Ok(BLOCK)) {
-                return Err(Error::Wrong(format!("the probe's durable write failed: {written:?}")));
-            }
-            self.offset = (self.offset + BLOCK as u64) % self.bytes;
+            self.overwrite_next()?;
             let now = Instant::now();
             latencies.record(now - last);
             last = now;
         }
         Ok((latencies, last - begun))
+    }
+
+    /// Overwrites the next block durably.
+    #[doc(hidden)]
+    pub fn overwrite_next(&mut self) -> Result<()> {
+        let written = self.file.write_durable(self.offset, self.block.as_slice());
+        if !matches!(written, Ok(BLOCK)) {
+            let why = written.map_or_else(|error| error.to_string(), |bytes| format!("only {bytes} bytes"));
+            return Err(Error::Wrong(format!("the probe's durable write failed: {why}")));
+        }
+        self.offset = (self.offset + BLOCK as u64) % self.bytes;
+        Ok(())
     }
 }
 

@@ -33,6 +33,7 @@ mod root;
 mod saved;
 mod sensors;
 mod setup;
+mod size;
 mod space;
 mod stop;
 mod storage;
@@ -76,6 +77,8 @@ pub use saved::{Format, SavedReport, read_text};
 pub use sensors::DriveSensors;
 #[doc(hidden)]
 pub use setup::{Setup, run_facts};
+#[doc(hidden)]
+pub use size::{number_and_unit, parse_bytes};
 #[doc(hidden)]
 pub use space::{Reserve, Space, SpaceGuard, SpaceNeed};
 pub use stop::Stop;

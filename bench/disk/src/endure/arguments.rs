@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use measure::{BLOCK, Error, parse_duration};
+use measure::{BLOCK, Error, number_and_unit, parse_bytes, parse_duration};
 
 use crate::endurance::Load;
 use crate::phase::Target;
@@ -109,13 +109,14 @@ impl Arguments {
 }
 
 fn size(text: &str) -> Result<u64, &'static str> {
-    let found =
-        bytes(text).map(|bytes| bytes as u64).filter(|bytes| (MIN_FILES_BYTES..=1 << 50).contains(bytes));
+    let found = parse_bytes(text)
+        .map(|bytes| bytes as u64)
+        .filter(|bytes| (MIN_FILES_BYTES..=1 << 50).contains(bytes));
     found.ok_or("give a size from 4MiB to 1024TiB, such as 200GiB")
 }
 
 fn block_size(text: &str) -> Result<u64, &'static str> {
-    let blocks = bytes(text).map(|bytes| bytes / BLOCK as f64);
+    let blocks = parse_bytes(text).map(|bytes| bytes / BLOCK as f64);
     let blocks = blocks.filter(|blocks| blocks.fract() == 0.0 && (1.0..=4096.0).contains(blocks));
     blocks
         .map(|blocks| blocks as u64 * BLOCK as u64)
@@ -146,27 +147,6 @@ fn terabytes(text: &str) -> Result<f64, &'static str> {
     found
         .filter(|found| (0.1..=1e7).contains(found))
         .ok_or("give the terabytes of the data sheet, such as 600")
-}
-
-/// `G` is binary as in fio, like `Gi` and `GiB`. `GB` is decimal.
-fn bytes(text: &str) -> Option<f64> {
-    let (number, unit) = number_and_unit(text)?;
-    if unit.is_empty() || unit == "b" {
-        return Some(number);
-    }
-    let (prefix, rest) = unit.split_at(1);
-    let base: f64 = match rest {
-        "" | "i" | "ib" => 1024.0,
-        "b" => 1000.0,
-        _ => return None,
-    };
-    Some(number * base.powi("kmgtp".find(prefix)? as i32 + 1))
-}
-
-/// The unit has only lower-case ASCII letters.
-fn number_and_unit(text: &str) -> Option<(f64, String)> {
-    let number = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-    Some((number.trim().parse().ok()?, text[number.len()..].to_ascii_lowercase()))
 }
 
 #[cfg(test)]
