@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use state::local::{self, AutoCompaction, OpenMode};
 use threads::CoreCount;
@@ -10,6 +11,8 @@ use crate::{Error, Result, Retention, file_modes};
 
 /// Less would mean a checkpoint for every few writes.
 const MIN_MEMORY_BYTES: usize = 4 << 20;
+/// A lower number is probably in another unit.
+const MIN_TOTAL_MEMORY_BYTES: u64 = 1 << 20;
 /// The readers of a shared store hold the writer's changes in their own memory, and the writer does not know their limits.
 const MAX_SHARED_MEMORY_BYTES: usize = 16 << 20;
 
@@ -30,6 +33,7 @@ pub struct Options {
     creates: bool,
     memory_bytes: Option<usize>,
     pub(crate) buffer_bytes: Option<usize>,
+    total_memory_bytes: Option<u64>,
     cores: Option<usize>,
     member: local::Options,
 }
@@ -47,6 +51,7 @@ impl Options {
             creates: true,
             memory_bytes: None,
             buffer_bytes: None,
+            total_memory_bytes: None,
             cores: None,
             member,
         }
@@ -210,6 +215,16 @@ impl Options {
         self
     }
 
+    /// Sets how much memory the store plans for, including the page cache, such as its share among several stores. The
+    /// default, and the most, is the machine's memory or the cgroup's limit. It must be at least 1 MiB.
+    ///
+    /// It limits nothing. It decides from which size the database is compressed and is read page by page, and the default
+    /// of [`Options::memory_bytes`] follows it.
+    pub fn total_memory_bytes(mut self, bytes: u64) -> Options {
+        self.total_memory_bytes = Some(bytes);
+        self
+    }
+
     /// Sets how many cores the store plans for, like the server's `--cores`. It compresses on half of them, with one to
     /// four threads. With 0, opening fails with [`Error::InvalidArgument`].
     ///
@@ -300,6 +315,15 @@ impl Options {
             member.checkpoints.dirty_bytes = bytes / 8;
             member.max_changed_bytes = Some(bytes / 2);
         }
+        if let Some(bytes) = self.total_memory_bytes {
+            if bytes < MIN_TOTAL_MEMORY_BYTES {
+                let reason =
+                    format!("the total memory must be at least {MIN_TOTAL_MEMORY_BYTES} bytes, not {bytes}");
+                return Err(Error::InvalidArgument { reason });
+            }
+            let read_memory = Arc::clone(&member.read_memory);
+            member.read_memory = Arc::new(move || read_memory().min(bytes));
+        }
         if let Some(count) = self.cores {
             member.cores = CoreCount::new(count).ok_or_else(|| Error::InvalidArgument {
                 reason: "the number of cores must be at least 1".into(),
@@ -336,6 +360,7 @@ impl fmt::Debug for Options {
             .field("age_leases_while_closed", &self.member.ages_leases_while_closed)
             .field("file_mode", &self.member.file_mode.map(|mode| format!("{mode:#o}")))
             .field("memory_bytes", &self.memory_bytes)
+            .field("total_memory_bytes", &self.total_memory_bytes)
             .field("cores", &self.cores)
             .field("wal_dir", &self.member.wal_dir)
             .field("compression", &self.member.compression.is_enabled())

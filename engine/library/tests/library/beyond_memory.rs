@@ -63,6 +63,18 @@ fn by_default_a_store_is_compressed_from_half_of_the_memory_on() {
 }
 
 #[test]
+fn a_store_exceeds_the_total_memory_that_it_is_given() {
+    let (dir, store) = new_store(&Options::new().compression(false));
+    put_json(&store, 0..3000);
+    store.close().unwrap();
+    let options = Options::new().read_only(true);
+    assert!(!is_cold(&options.open(&dir).unwrap()));
+    assert!(is_cold(&options.clone().total_memory_bytes(1 << 20).open(&dir).unwrap()));
+    let error = options.total_memory_bytes(1000).open(&dir).unwrap_err();
+    assert!(error.to_string().contains("at least 1048576 bytes"), "{error}");
+}
+
+#[test]
 fn an_explicit_setting_holds_at_any_size() {
     for (is_enabled, memory_bytes) in [(true, u64::MAX), (false, 1 << 20)] {
         let (_dir, store) = new_store(&in_memory_of(Options::new().compression(is_enabled), memory_bytes));
