@@ -33,6 +33,7 @@ mod root;
 mod saved;
 mod sensors;
 mod setup;
+mod size;
 mod space;
 mod stop;
 mod storage;
@@ -49,7 +50,7 @@ pub use aligned::{AlignedBuffer, BLOCK};
 pub use arrivals::Arrivals;
 pub use baseline::{DiskBaseline, Probe};
 #[doc(hidden)]
-pub use cgroups::Cgroups;
+pub use cgroups::{Cgroups, CpuQuota, IoLimit, IoResource};
 pub use cleanup::{PanicCleanup, install_cleanup_hook};
 pub use deprecated::*;
 #[doc(hidden)]
@@ -76,6 +77,8 @@ pub use saved::{Format, SavedReport, read_text};
 pub use sensors::DriveSensors;
 #[doc(hidden)]
 pub use setup::{Setup, run_facts};
+#[doc(hidden)]
+pub use size::{number_and_unit, parse_bytes};
 #[doc(hidden)]
 pub use space::{Reserve, Space, SpaceGuard, SpaceNeed};
 pub use stop::Stop;
