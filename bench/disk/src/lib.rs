@@ -24,6 +24,7 @@ mod endurance;
 mod endure;
 mod environment;
 mod matrix;
+mod member_calls;
 mod neighbors;
 mod outcome;
 mod overtime;

@@ -14,6 +14,7 @@ use measure::{
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use crate::member_calls;
 use crate::outcome::Outcome;
 
 const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
@@ -87,6 +88,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
     note(format_args!("measuring {}: writes {}", public_path(&arguments.dir), units::bytes(file_bytes)));
     let setup = Setup::of(&arguments.dir);
+    let refused_call = member_calls::refusal(dir.path())?;
     let durability = honesty::examine(dir.path(), SYNC_TIME, &stop)?;
     let found = measure_rates(dir.path(), file_bytes, arguments.duration, &stop)?;
     let needed = arguments.needed_rates();
@@ -115,15 +117,26 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     if let DirectIo::Unverified(reason) = direct_io {
         print_line(format_args!("A cache may have served the reads: {reason}."));
     }
+    if let Some(cause) = refused_call {
+        print_line(format_args!("unfit: {cause}"));
+        return Ok(Outcome::Unfit);
+    }
+    let is_enough = rows.iter().all(|(_, needed, found, _)| found >= needed);
     match durability {
         Durability::Plausible => {}
-        Durability::Unknown(reason) => print_line(format_args!("Syncs are not verified. {reason}")),
+        Durability::Doubtful(reason) if is_enough => {
+            print_line(format_args!("could not tell whether syncs reach a disk. {reason}"));
+            return Ok(Outcome::CouldNotTell);
+        }
+        Durability::Unknown(reason) | Durability::Doubtful(reason) => {
+            print_line(format_args!("Syncs are not verified. {reason}"));
+        }
         Durability::InMemory(reason) | Durability::SyncsDropped(reason) => {
             print_line(format_args!("unfit: a power cut can lose acknowledged writes. {reason}"));
             return Ok(Outcome::Unfit);
         }
     }
-    Ok(if rows.iter().all(|(_, needed, found, _)| found >= needed) { Outcome::Fit } else { Outcome::Unfit })
+    Ok(if is_enough { Outcome::Fit } else { Outcome::Unfit })
 }
 
 fn without_direct_io(reason: &str) -> Error {

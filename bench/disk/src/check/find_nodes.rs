@@ -157,7 +157,7 @@ impl<'a> Session<'a> {
     fn is_never_fit(&self, stalls: &StallMonitor) -> bool {
         let mut disk = self.disk.clone();
         stalls.add_to(&mut disk);
-        disk.lost_writes.is_some() || disk.longest_stall_us > STALL_US
+        disk.is_never_fit() || disk.longest_stall_us > STALL_US
     }
 
     fn run_steps(

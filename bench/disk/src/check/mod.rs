@@ -7,6 +7,7 @@
 mod arrivals;
 mod files;
 mod find_nodes;
+mod io_limits;
 mod load;
 mod search;
 mod slowdowns;

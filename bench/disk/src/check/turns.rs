@@ -15,11 +15,13 @@ use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
 use super::arrivals::requests;
 use super::files::{Files, SEGMENT_BYTES};
+use super::io_limits::IoLimits;
 use super::load::{COMMIT_INTERVAL, Clock, join, lock};
 use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
 use super::write_slots::WriteSlots;
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
+use crate::member_calls;
 use crate::neighbors::Neighbors;
 use crate::phase::Cost;
 
@@ -86,16 +88,21 @@ impl Plan {
         })
     }
 
-    /// Chooses the method, and examines whether syncs are durable.
+    /// Chooses the method, and examines whether a member can start, and whether syncs are durable.
     pub(super) fn probe(&self, dir: &Path, stop: &Stop) -> Result<(Method, Measurement)> {
+        let refused_call = member_calls::refusal(dir)?;
         let durability = honesty::examine(dir, Duration::from_millis(400), stop)?;
         let mut disk = Measurement {
             in_memory: matches!(durability, Durability::InMemory(_)),
+            syncs_doubted: matches!(durability, Durability::Doubtful(_)),
+            refused_call,
             ..Measurement::default()
         };
         match durability {
             Durability::Plausible => {}
-            Durability::Unknown(reason) => disk.unknown_durability = Some(reason),
+            Durability::Unknown(reason) | Durability::Doubtful(reason) => {
+                disk.unknown_durability = Some(reason)
+            }
             Durability::InMemory(reason) | Durability::SyncsDropped(reason) => {
                 disk.lost_writes = Some(reason)
             }
@@ -112,6 +119,7 @@ impl Plan {
             clock,
             nodes: self.nodes,
             neighbors: Neighbors::watch(dir),
+            io_limits: IoLimits::of(dir),
             files: Files::create(dir, method, self.file_bytes()).map_err(Error::io("write in", dir))?,
             graven_slots: WriteSlots::new(WriteDepth::Adaptive),
             devices: DeviceStack::below(dir),
@@ -187,6 +195,7 @@ pub(super) struct Run<'a> {
     clock: &'a Clock<'a>,
     nodes: u32,
     neighbors: Neighbors,
+    io_limits: IoLimits,
     files: Files,
     graven_slots: WriteSlots,
     devices: DeviceStack,
@@ -208,6 +217,9 @@ impl Run<'_> {
             lost_writes: disk.lost_writes.clone(),
             in_memory: disk.in_memory,
             unknown_durability: disk.unknown_durability.clone(),
+            syncs_doubted: disk.syncs_doubted,
+            refused_call: disk.refused_call.clone(),
+            reached_io_limit: self.io_limits.reached(),
             burst_bytes_per_second: disk.burst_bytes_per_second,
             neighbors: self.neighbors.finish(),
             pauses: self.clock.pauses.pauses(),
@@ -249,10 +261,10 @@ impl Run<'_> {
         let (device_before, before, from) = (device_bytes(), files.written_bytes.load(Relaxed), clock.now());
         turn.seconds = (start + length - from).max(length / 4.0);
         let requests = requests(&self.model, self.seed, number, from, turn.seconds);
-        ((turn.writes, turn.syncs), turn.commits) = match program {
+        ((turn.writes, turn.syncs), turn.commits) = self.io_limits.observe(|| match program {
             Program::Etcd => {
                 let slots = WriteSlots::new(WriteDepth::Fixed(1));
-                clock.with_backend(files, |writer, _| clock.open_loop(vec![writer], &slots, &requests))?
+                clock.with_backend(files, |writer, _| clock.open_loop(vec![writer], &slots, &requests))
             }
             Program::Graven => thread::scope(|scope| -> io::Result<_> {
                 let slots = &self.graven_slots;
@@ -270,8 +282,8 @@ impl Run<'_> {
                     commits.push(clock.since(began, recent + checkpoint.unwrap_or(0)));
                 }
                 Ok((join(log)?, commits))
-            })?,
-        };
+            }),
+        })?;
         turn.bytes = (files.written_bytes.load(Relaxed) - before) as u64;
         turn.device_bytes =
             device_bytes().zip(device_before).map(|(after, before)| after.saturating_sub(before));

@@ -34,10 +34,12 @@ impl Disk {
 
     fn unreliability(&self) -> Option<&'static str> {
         let loses_writes = self.document.check.as_ref().is_some_and(|check| check.lost_writes.is_some());
+        let is_doubted = self.document.check.as_ref().is_some_and(|check| check.syncs_doubted);
         self.document
             .quick
             .then_some("is a quick run")
             .or(loses_writes.then_some("can lose acknowledged writes"))
+            .or(is_doubted.then_some("may drop its syncs"))
     }
 }
 

@@ -31,6 +31,13 @@ pub(crate) struct Measurement {
     pub(crate) in_memory: bool,
     /// Why it is unknown whether syncs reach the medium.
     pub(crate) unknown_durability: Option<String>,
+    /// Whether `unknown_durability` has a sign that synced data can be lost.
+    #[serde(default)]
+    pub(crate) syncs_doubted: bool,
+    /// Why a member cannot start on this file system.
+    pub(crate) refused_call: Option<String>,
+    /// The limit of a cgroup that the load has reached.
+    pub(crate) reached_io_limit: Option<String>,
     /// Without the files of the test.
     pub(crate) free_bytes: Option<u64>,
     /// At the end of the burst. Larger writes are at least as fast.
@@ -92,6 +99,11 @@ pub(crate) struct Figures {
 impl Measurement {
     pub(crate) fn of(&self, program: Program) -> &Figures {
         [&self.graven, &self.etcd][program as usize]
+    }
+
+    /// Whether the storage cannot be called fit, whatever its speed.
+    pub(crate) fn is_never_fit(&self) -> bool {
+        self.lost_writes.is_some() || self.syncs_doubted || self.refused_call.is_some()
     }
 
     /// Counts slow periods that give both programs this p99.

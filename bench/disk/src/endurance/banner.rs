@@ -43,6 +43,7 @@ fn doubts(document: &Document, endurance: &Endurance) -> Vec<String> {
     if let Some(check) = &document.check {
         let lost = check.lost_writes.iter();
         doubts.extend(lost.map(|reason| format!("A power cut can lose acknowledged writes. {reason}")));
+        doubts.extend(check.refused_call.iter().map(|cause| format!("Unfit: {cause}.")));
         let unknown = check.unknown_durability.iter();
         doubts.extend(unknown.map(|reason| format!("Cannot tell whether syncs reach a disk. {reason}")));
         if !check.neighbors.is_empty() {

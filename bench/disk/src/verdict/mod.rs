@@ -46,7 +46,7 @@ pub(crate) fn conclude(
         own.extend(
             [at_most("longest write", longest_us, STALL_US.max(allowed_us))]
                 .into_iter()
-                .chain(flushes(measurement)),
+                .chain(unmet_basics(measurement)),
         );
         sizes.insert(0, size("your own bounds", own));
     }
@@ -61,11 +61,17 @@ pub(crate) fn conclude(
     Verdict { outcome: sizes[0].fitness, doubts, sizes, timeouts, graven, etcd, summary }
 }
 
-fn flushes(measurement: &Measurement) -> Option<Requirement> {
-    measurement
-        .lost_writes
-        .as_ref()
-        .map(|_| requirement("syncs reach the medium", "no".into(), "yes".into(), false))
+/// The requirements besides speed that the storage does not meet.
+fn unmet_basics(measurement: &Measurement) -> Vec<Requirement> {
+    let missed = |what| requirement(what, "no".into(), "yes".into(), false);
+    let mut unmet = Vec::from_iter(measurement.refused_call.as_ref().map(|_| missed("a member can start")));
+    let syncs = missed("syncs reach the medium");
+    if measurement.lost_writes.is_some() {
+        unmet.push(syncs);
+    } else if measurement.syncs_doubted {
+        unmet.push(Requirement { found: "doubtful".into(), fitness: Fitness::CouldNotTell, ..syncs });
+    }
+    unmet
 }
 
 fn program_size(measurement: &Measurement, program: Program, judgment: &Judgment) -> Size {
@@ -78,7 +84,7 @@ fn program_size(measurement: &Measurement, program: Program, judgment: &Judgment
             one.fitness = Fitness::CouldNotTell;
         }
     }
-    let demands = demands.into_iter().chain(flushes(measurement));
+    let demands = demands.into_iter().chain(unmet_basics(measurement));
     let name = format!("{}, {}", program.name(), counted(measurement.nodes as usize, "node"));
     Size { name, fitness: judgment.fitness, demands: demands.collect() }
 }
@@ -163,6 +169,12 @@ mod tests {
         assert_eq!(Program::ALL.map(|program| outcome(&disk, program, None)), [Fit, Unfit]);
         assert_eq!([1, u64::MAX].map(|puts| outcome(&disk, Program::Etcd, Some(puts))), [Fit, Unfit]);
         let stalling = Measurement { longest_stall_us: 4e6, ..disk.clone() };
+        let doubted = Measurement { syncs_doubted: true, ..disk.clone() };
+        let refusing = Measurement { refused_call: Some(String::new()), ..disk.clone() };
+        for puts in [None, Some(1)] {
+            let outcomes = [&doubted, &refusing].map(|disk| outcome(disk, Program::Graven, puts));
+            assert_eq!(outcomes, [CouldNotTell, Unfit]);
+        }
         let losing = Measurement { lost_writes: Some(String::new()), ..disk };
         assert_eq!([stalling, losing].map(|disk| outcome(&disk, Program::Graven, Some(1))), [Unfit; 2]);
     }

@@ -3,6 +3,7 @@
 use measure::units::{bytes, micros, number};
 
 use crate::document::{Fitness, Judgment, Measurement, Program};
+use crate::member_calls;
 
 /// A twentieth of the second that Kubernetes promises for a mutating call, which needs several writes.
 pub(crate) const P99_US: f64 = 50e3;
@@ -23,6 +24,7 @@ pub(crate) const USUAL_ERROR: f64 = 1.3;
 const WORST_ERROR: f64 = 3.0;
 
 const SAMPLES_REMEDY: &str = "give a longer --duration, or a longer --round for endure";
+const DOUBT_REMEDY: &str = "give a directory directly on a disk, or test this storage with a power cut (graven-disk honesty write --help)";
 pub(crate) const STALL_REMEDY: &str =
     "find what stops the disk (snapshots, backups, a migration, discards), or use a local SSD";
 pub(crate) const LATENCY_REMEDY: &str =
@@ -54,7 +56,9 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
     let p99_us = predict(figures.p99_us);
     let longest_us = figures.longest_us.max(measurement.longest_stall_us).max(p99_us);
     let doubt = |cause: String, remedy: &'static str| (Fitness::CouldNotTell, (cause, remedy));
-    let (fitness, (cause, remedy)) = if let Some(reason) = &measurement.lost_writes {
+    let (fitness, (cause, remedy)) = if let Some(cause) = &measurement.refused_call {
+        (Fitness::Unfit, (cause.clone(), member_calls::REMEDY))
+    } else if let Some(reason) = &measurement.lost_writes {
         let cause = format!("a power cut can lose acknowledged writes. {}", reason.trim_end_matches('.'));
         let remedy = if measurement.in_memory {
             "give a directory on a disk"
@@ -67,6 +71,11 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
         doubt(cause, "raise its CPU limit, or run it on an idle machine")
     } else if fitness(p99_us, longest_us) == Fitness::Unfit {
         (Fitness::Unfit, explain(measurement, program))
+    } else if measurement.syncs_doubted {
+        doubt(
+            "the writes are fast enough, but there is a sign that they are not durable".to_owned(),
+            DOUBT_REMEDY,
+        )
     } else if figures.writes < MIN_SAMPLES {
         doubt(format!("{} writes are too few for a p99", figures.writes), SAMPLES_REMEDY)
     } else {
@@ -86,7 +95,7 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
         p99_range_us: None,
     };
     let judgment = with_error(judgment, figures.p99_range_us.map_or([p99_us; 2], |range| range.map(predict)));
-    Judgment { close: judgment.close && measurement.lost_writes.is_none(), ..judgment }
+    Judgment { close: judgment.close && !measurement.is_never_fit(), ..judgment }
 }
 
 /// The p99 of the wait of a request that arrives at a random moment of `all_us`, if the disk is busy for these periods
@@ -113,7 +122,13 @@ fn explain(measurement: &Measurement, program: Program) -> (String, &'static str
     let is_slow = figures.sync_p50_us * [2.0, 4.0][program as usize] > P99_US * 0.6;
     let credit =
         "use a volume whose base rate suffices, without burst credit; `graven-disk endure` finds that rate";
-    if !measurement.neighbors.is_empty() && !is_slow {
+    if let Some(limit) = &measurement.reached_io_limit {
+        let cause = format!("a cgroup limits this process to {limit}, and the load reaches that limit");
+        (
+            cause,
+            "raise the limit of the container or the service (io.max or blkio.throttle), also for the member",
+        )
+    } else if !measurement.neighbors.is_empty() && !is_slow {
         let cause = format!(
             "writes wait for up to {} while other processes use the disk",
             micros(measurement.graven.longest_us.max(measurement.etcd.longest_us))
@@ -189,6 +204,13 @@ mod tests {
         expect([Unfit; 2], "stalls for up to 4 s", |disk| disk.longest_stall_us = 4e6);
         expect([Unfit; 2], "lose acknowledged writes. No flush", |disk| {
             disk.lost_writes = Some("No flush.".into())
+        });
+        expect([Unfit; 2], "cannot map", |disk| disk.refused_call = Some("cannot map".into()));
+        expect([CouldNotTell; 2], "not durable", |disk| disk.syncs_doubted = true);
+        expect([CouldNotTell, Unfit], "uneven", |disk| (disk.syncs_doubted, disk.etcd.p99_us) = (true, 51e3));
+        expect([Fit; 2], "", |disk| disk.reached_io_limit = Some("wiops=40".into()));
+        expect([Fit, Unfit], "a cgroup limits this process to wiops=40", |disk| {
+            (disk.etcd.p99_us, disk.reached_io_limit) = (80e3, Some("wiops=40".into()))
         });
         expect([Fit, Unfit], "uneven", |disk| disk.etcd.p99_us = 51e3);
         expect([Fit, Unfit], "backend commit", |disk| {

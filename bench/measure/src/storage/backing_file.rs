@@ -63,6 +63,10 @@ impl Backing {
     }
 }
 
+pub(super) fn is_deleted(disk: &Disk) -> bool {
+    disk.backing_file().is_some_and(|path| path.to_string_lossy().ends_with(" (deleted)") && !path.exists())
+}
+
 /// The device number of the file system that holds the file. Usually only root may ask for it.
 fn device_of_file(root: &Path, disk: &Disk) -> Option<(u32, u32)> {
     let node = root.join("dev").join(&disk.name);

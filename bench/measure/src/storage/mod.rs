@@ -43,7 +43,7 @@ pub struct Storage {
     pub dropped_syncs: Option<String>,
     /// A sentence on the layer that cannot be followed.
     pub unknown: Option<String>,
-    /// A sentence on a journal or a cache that may lose synced data, and that this process cannot examine.
+    /// A sentence on a journal, a cache or an image that may lose synced data, and that this process cannot examine.
     pub doubt: Option<String>,
     /// Whether a file system in any layer has its journal on another device.
     pub has_outer_journal: bool,
@@ -212,6 +212,12 @@ impl Storage {
                 None
             }
         };
+        if backing_file::is_deleted(disk) {
+            self.doubt.get_or_insert(format!(
+                "The file of the loop device {} is deleted, so a restart loses it, unless it has another name.",
+                disk.name
+            ));
+        }
         if flushes::is_write_through(&disk.path) {
             let setting = format!("The loop device {} is set to `write through`", disk.name);
             // A file server may make each direct write durable. A local file system does not.

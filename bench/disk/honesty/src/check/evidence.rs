@@ -6,6 +6,7 @@ use measure::{DirLocation, Root, Storage, printable, virtualization};
 
 use super::judge::micros;
 use super::probe::{IoCounts, Probe};
+use super::service_times::ServiceTime;
 
 #[derive(Clone, Debug)]
 pub(super) struct Evidence {
@@ -13,6 +14,10 @@ pub(super) struct Evidence {
     /// The hypervisor, if this is a virtual machine.
     pub(super) virtualized: Option<String>,
     pub(super) devices: Vec<Device>,
+    /// For each FUSE mount that passes its files on, the devices that its syncs must reach.
+    pub(super) below_fuse: Vec<Vec<Device>>,
+    /// Of each disk whose own storage cannot be followed.
+    pub(super) service_times: Vec<ServiceTime>,
     pub(super) probe: Probe,
 }
 
@@ -29,7 +34,7 @@ pub(super) struct Device {
     pub(super) counts: Option<Counts>,
     /// The estimated part of `counts` due to other processes, extrapolated from the idle intervals.
     pub(super) others: Counts,
-    disk: Disk,
+    pub(super) disk: Disk,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,9 +58,12 @@ impl Evidence {
     /// Collects everything except the measurements.
     pub(super) fn gather(root: &Root, place: &DirLocation) -> Evidence {
         let storage = Storage::at(&root.0, place);
+        let devices = |disks: &Vec<Disk>| disks.iter().cloned().map(Device::of).collect();
         Evidence {
             virtualized: virtualization(root),
-            devices: storage.top_devices().disks.into_iter().map(Device::of).collect(),
+            devices: devices(&storage.top_devices().disks),
+            below_fuse: storage.below_fuse.iter().map(devices).collect(),
+            service_times: storage.opaque_disks.iter().cloned().map(ServiceTime::new).collect(),
             probe: Probe::default(),
             storage,
         }
@@ -63,15 +71,20 @@ impl Evidence {
 
     /// The current kernel counters of each device.
     pub(super) fn counts(&self) -> Vec<Option<Counts>> {
-        self.devices.iter().map(|device| device.disk.counts()).collect()
+        self.devices
+            .iter()
+            .chain(self.below_fuse.iter().flatten())
+            .map(|device| device.disk.counts())
+            .collect()
     }
 
     /// Adds the measured latencies and I/O counts.
     pub(super) fn measured(&mut self, counted: &IoCounts, probe: Probe) {
         self.probe = probe;
         let others = counted.idle.scaled_to(&counted.syncs);
-        for (device, (counts, others)) in self.devices.iter_mut().zip(counted.syncs.counts.iter().zip(others))
-        {
+        self.service_times.clone_from(&counted.service_times);
+        let devices = self.devices.iter_mut().chain(self.below_fuse.iter_mut().flatten());
+        for (device, (counts, others)) in devices.zip(counted.syncs.counts.iter().zip(others)) {
             device.counts = *counts;
             device.others = others.unwrap_or_default();
         }
@@ -115,6 +128,11 @@ impl Evidence {
         let direct = direct.map_or_else(|| "not supported".to_owned(), micros);
         figures.push(("write".to_owned(), format!("{direct} (4 KiB to the device, no sync)")));
         figures.push(("sync".to_owned(), format!("{} (4 KiB and fdatasync)", micros(sync))));
+        for service in &self.service_times {
+            let time =
+                service.shortest().map(|time| format!("{} (a flush or a durable write)", micros(time)));
+            figures.extend(time.map(|time| (service.disk.name.clone(), time)));
+        }
         figures
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use measure::{opaque_reason, units};
 
+use super::doubts;
 use super::evidence::{Cache, Device, Evidence, Link};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +13,8 @@ pub(super) enum Plausibility {
     Suspicious,
     InMemory,
     CannotTell,
+    /// As `CannotTell`, but there is a sign that synced data can be lost.
+    Doubtful,
 }
 
 /// Each reason is one sentence.
@@ -31,7 +34,7 @@ const MAX_COPY_LATENCY: Duration = Duration::from_micros(50);
 const HOST_MEMORY_LATENCY: Duration = Duration::from_micros(100);
 
 /// With more foreign flushes per sync than this, the estimate of our own flushes is too noisy.
-const MAX_FOREIGN_FLUSHES: u64 = 2;
+pub(super) const MAX_FOREIGN_FLUSHES: u64 = 2;
 
 /// The first rule that applies decides.
 pub(super) fn judge(evidence: &Evidence) -> Verdict {
@@ -44,6 +47,12 @@ pub(super) fn judge(evidence: &Evidence) -> Verdict {
         (Some(found), _) => found,
         (None, None) => (Plausibility::Plausible, plausible(evidence)),
     };
+    if matches!(result, Plausibility::Plausible | Plausibility::CannotTell)
+        && let Some(doubt) = doubts::find(evidence)
+    {
+        let reasons = evidence.storage.unknown.clone().into_iter().chain([doubt]).collect();
+        return Verdict { result: Plausibility::Doubtful, reasons };
+    }
     let mut reasons = vec![reason];
     if result == Plausibility::Plausible
         && let Some(name) = &evidence.virtualized

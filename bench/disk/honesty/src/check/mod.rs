@@ -1,14 +1,18 @@
 //! `honesty check`: a quick plausibility check that needs no power cut.
 //!
 //! `evidence` collects the kernel's information on the devices under a directory, and their counters while `probe`
-//! syncs. `judge` derives the verdict. A device that also deceives the kernel cannot be detected, so the best verdict
+//! syncs. `judge` derives the verdict, with the `doubts` about storage that cannot be followed.
+//!
+//! A device that also deceives the kernel cannot be detected, so the best verdict
 //! is "plausible". Speed alone is not suspicious: power-loss protection, battery-backed controllers and hypervisors all
 //! make syncs fast for good reasons.
 
+mod doubts;
 mod evidence;
 mod intervals;
 mod judge;
 mod probe;
+mod service_times;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +40,9 @@ pub enum Durability {
     InMemory(String),
     /// Syncs do not reach the medium.
     SyncsDropped(String),
+    /// As `Unknown`, but there is a sign that synced data can be lost.
+    #[doc(hidden)]
+    Doubtful(String),
 }
 
 /// Syncs for at most `time`, and leaves a file in `dir`.
@@ -45,6 +52,7 @@ pub fn examine(dir: &Path, time: Duration, stop: &Stop) -> Result<Durability> {
     Ok(match verdict.result {
         Plausibility::Plausible => Durability::Plausible,
         Plausibility::CannotTell => Durability::Unknown(reason),
+        Plausibility::Doubtful => Durability::Doubtful(reason),
         Plausibility::InMemory => Durability::InMemory(reason),
         Plausibility::Suspicious => Durability::SyncsDropped(reason),
     })
@@ -52,7 +60,7 @@ pub fn examine(dir: &Path, time: Duration, stop: &Stop) -> Result<Durability> {
 
 fn measure(dir: &Path, time: Duration, stop: &Stop) -> Result<Evidence> {
     let mut evidence = Evidence::gather(&Root::real(), &DirLocation::of(dir));
-    let (probe, counted) = probe::run(dir, time, stop, &|| evidence.counts())?;
+    let (probe, counted) = probe::run(dir, time, stop, &evidence)?;
     evidence.measured(&counted, probe);
     Ok(evidence)
 }
@@ -80,13 +88,13 @@ pub(super) fn run(dir: &Path) -> Result<Judgment> {
     print_line(match verdict.result {
         Plausibility::Plausible => "plausible: no problem found; only a power cut can prove durability",
         Plausibility::Suspicious | Plausibility::InMemory => "suspicious: see above",
-        Plausibility::CannotTell => {
+        Plausibility::CannotTell | Plausibility::Doubtful => {
             "cannot tell: see above; test with a power cut (graven-disk honesty write --help)"
         }
     });
     Ok(match verdict.result {
         Plausibility::Plausible => Judgment::Honest,
         Plausibility::Suspicious | Plausibility::InMemory => Judgment::Dishonest,
-        Plausibility::CannotTell => Judgment::CannotTell,
+        Plausibility::CannotTell | Plausibility::Doubtful => Judgment::CannotTell,
     })
 }

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use measure::{AlignedBuffer, DirectIo, Error, Latencies, Result, Stop};
 
-use super::intervals::{DeviceCounts, Intervals};
+use super::evidence::Evidence;
+use super::intervals::Intervals;
+use super::service_times::ServiceTime;
 
 const BLOCK: usize = 4096;
 /// The maximum number of samples for each kind of write.
@@ -25,11 +27,23 @@ pub(super) struct Probe {
     pub(super) copy: Duration,
     /// A direct write without a sync, if the file system supports it.
     pub(super) direct: Option<Duration>,
+    /// A direct read. It is measured only above a disk whose storage cannot be followed.
+    pub(super) read: Option<Duration>,
     /// A write and `fdatasync`, always to the same block.
     pub(super) sync: Duration,
+    pub(super) calls: Option<Calls>,
     pub(super) syncs: u64,
     /// How often the thread left its CPU during the syncs, as it does to wait for a device or a server.
     pub(super) context_switches: Option<u64>,
+}
+
+/// Single calls that were made in turns. Each time is the lower quartile, since a busy CPU only adds time.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Calls {
+    pub(super) write: Duration,
+    pub(super) sync: Duration,
+    /// It reaches the process or the server of a file system, and needs no disk.
+    pub(super) statfs: Duration,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -38,15 +52,11 @@ pub(super) struct IoCounts {
     pub(super) idle: Intervals,
     /// While it was syncing.
     pub(super) syncs: Intervals,
+    pub(super) service_times: Vec<ServiceTime>,
 }
 
-/// Measures in a temporary directory, each kind of write for at most `time`. `counts` reads the kernel's counters.
-pub(super) fn run(
-    dir: &Path,
-    time: Duration,
-    stop: &Stop,
-    counts: &dyn Fn() -> DeviceCounts,
-) -> Result<(Probe, IoCounts)> {
+/// Measures in a temporary directory, each kind of write for at most `time`. `evidence` names the disks to count at.
+pub(super) fn run(dir: &Path, time: Duration, stop: &Stop, evidence: &Evidence) -> Result<(Probe, IoCounts)> {
     let path = dir.join("honesty");
     let fail = || Error::io("write", &path);
     let file = File::options().create_new(true).read(true).write(true).open(&path).map_err(fail())?;
@@ -57,32 +67,70 @@ pub(super) fn run(
     file.sync_all().map_err(fail())?;
     let copy = median(stop, time, |at| file.write_all_at(block.as_slice(), at % BLOCKS * BLOCK as u64))?;
     file.sync_all().map_err(fail())?;
-    let direct = File::options().write(true).open(&path).map_err(fail())?;
-    let direct = if DirectIo::probe(dir)?.is_available() && DirectIo::enable(&direct).is_ok() {
-        Some(median(stop, time, |_| direct.write_all_at(block.as_slice(), 0))?)
-    } else {
-        None
-    };
+    let mut probe = Probe { copy, ..Probe::default() };
+    let direct = File::options().read(true).write(true).open(&path).map_err(fail())?;
+    if DirectIo::probe(dir)?.is_available() && DirectIo::enable(&direct).is_ok() {
+        probe.direct = Some(median(stop, time, |_| direct.write_all_at(block.as_slice(), 0))?);
+        if !evidence.service_times.is_empty() {
+            probe.read = Some(median(stop, time / 4, |_| direct.read_exact_at(block.as_mut_slice(), 0))?);
+        }
+    }
     file.sync_all().map_err(fail())?;
-    let mut counted = IoCounts::default();
-    let mut latencies = Latencies::new();
+    measure_syncs(&file, time, stop, evidence, probe)
+}
+
+/// Completes `probe`.
+fn measure_syncs(
+    file: &File,
+    time: Duration,
+    stop: &Stop,
+    evidence: &Evidence,
+    probe: Probe,
+) -> Result<(Probe, IoCounts)> {
+    let mut block = AlignedBuffer::new(BLOCK);
+    let mut counted = IoCounts { service_times: evidence.service_times.clone(), ..IoCounts::default() };
+    let counts = &|| evidence.counts();
+    let [mut both, mut writes, mut syncs, mut statfs] = [(); 4].map(|()| Latencies::new());
     let switches_before = context_switches();
     for _ in 0..SLICES {
         counted.idle.measure_during(counts, || stop.sleep(time / (4 * SLICES as u32)))?;
         let bounds = (MAX_SAMPLES / SLICES, time / SLICES as u32);
+        counted.service_times.iter_mut().for_each(ServiceTime::begin_interval);
         counted.syncs.measure_during(counts, || {
-            sample(stop, bounds, &mut latencies, |at| {
+            sample(stop, bounds, &mut both, |at| {
+                if evidence.storage.has_outer_journal {
+                    // An overwrite alone does not reach the journal.
+                    file.set_len(BYTES + at + 1)?;
+                }
                 // Change the contents every time, so that no layer can skip the write.
                 block.as_mut_slice()[..8].copy_from_slice(&(at + 1).to_le_bytes());
-                file.write_all_at(block.as_slice(), 0)?;
-                file.sync_data()
+                timed(&mut writes, || file.write_all_at(block.as_slice(), 0))?;
+                timed(&mut syncs, || file.sync_data())
             })
         })?;
+        counted.service_times.iter_mut().for_each(ServiceTime::end_interval);
+        if evidence.storage.unknown.is_some() {
+            // Only the time of the call matters.
+            sample(stop, (bounds.0, bounds.1 / 4), &mut statfs, |_| {
+                let _ = rustix::fs::fstatfs(file);
+                Ok(())
+            })?;
+        }
     }
-    let (sync, syncs) = (latencies.quantile(0.5), latencies.count());
     let context_switches =
         context_switches().zip(switches_before).map(|(after, before)| after.saturating_sub(before));
-    Ok((Probe { copy, direct, sync, syncs, context_switches }, counted))
+    let calls = (statfs.count() > 0).then(|| {
+        let [write, sync, statfs] = [writes, syncs, statfs].map(|latencies| latencies.quantile(0.25));
+        Calls { write, sync, statfs }
+    });
+    Ok((Probe { sync: both.quantile(0.5), calls, syncs: both.count(), context_switches, ..probe }, counted))
+}
+
+fn timed(latencies: &mut Latencies, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let start = Instant::now();
+    call()?;
+    latencies.record(start.elapsed());
+    Ok(())
 }
 
 /// Includes the involuntary ones, because a FUSE process can preempt the thread and respond before it sleeps.
@@ -109,9 +157,8 @@ fn sample(
     let (started, before) = (Instant::now(), latencies.count());
     while latencies.count() - before < times && started.elapsed() < time {
         stop.check()?;
-        let start = Instant::now();
-        call(latencies.count()).map_err(Error::io("write", Path::new("the test file")))?;
-        latencies.record(start.elapsed());
+        let earlier = latencies.count();
+        timed(latencies, || call(earlier)).map_err(Error::io("write", Path::new("the test file")))?;
     }
     Ok(())
 }

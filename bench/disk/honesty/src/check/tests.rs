@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use super::evidence::Evidence;
 use super::judge::{Plausibility, Verdict, judge};
-use super::probe::{IoCounts, Probe};
+use super::probe::{Calls, IoCounts, Probe};
+use super::service_times::ServiceTime;
 use measure::{DirLocation, Root};
 
 const SYNCS: u64 = 400;
@@ -35,7 +36,11 @@ struct Machine {
     old_kernel: bool,
     iostats: &'static str,
     partition: bool,
+    /// A copy, a direct write and a write with a sync.
     micros: (f64, Option<f64>, f64),
+    statfs_micros: f64,
+    /// The time of a write or a flush by the kernel's counters.
+    service_micros: f64,
 }
 
 /// A desktop NVMe disk with a volatile cache and slow flushes.
@@ -58,6 +63,8 @@ const NVME: Machine = Machine {
     iostats: "1",
     partition: true,
     micros: (1.5, Some(20.0), 900.0),
+    statfs_micros: 1.0,
+    service_micros: 850.0,
 };
 /// A rotational SATA disk.
 const SATA: Machine = Machine {
@@ -84,9 +91,11 @@ const VIRTIO: Machine = Machine {
 
 impl Machine {
     fn stat(&self, disk: &Path, syncs: u64, seconds: f64) {
-        let count = |each: f64| 1000 + (each * syncs as f64 + self.others * seconds) as u64;
-        let flushes = if self.old_kernel { String::new() } else { format!(" {} 9", count(self.flushes)) };
-        let text = format!("1 2 3 4 {} 6 7 8 9 10 11 12 13 14 15{flushes}\n", count(self.writes));
+        let count = |each: f64| (each * (1000 + syncs) as f64 + self.others * seconds) as u64;
+        let busy_ms = (self.service_micros * syncs as f64 / 1e3) as u64;
+        let flushes =
+            if self.old_kernel { String::new() } else { format!(" {} {busy_ms}", count(self.flushes)) };
+        let text = format!("1 2 3 4 {} 6 7 {busy_ms} 9 10 11 12 13 14 15{flushes}\n", count(self.writes));
         fs::write(disk.join("stat"), text).unwrap();
     }
 
@@ -126,19 +135,27 @@ impl Machine {
 
         let at = DirLocation { path: "/data".into(), device: (8, 1) };
         let mut evidence = Evidence::gather(&Root(root.to_owned()), &at);
-        let mut counted = IoCounts::default();
+        let mut counted = IoCounts { service_times: evidence.service_times.clone(), ..IoCounts::default() };
         let begin = evidence.counts();
         self.stat(&disk, 0, 1.0);
         let between = evidence.counts();
         counted.idle.add(Duration::from_secs(1), &begin, &between);
+        counted.service_times.iter_mut().for_each(ServiceTime::begin_interval);
         self.stat(&disk, SYNCS, 2.0);
+        counted.service_times.iter_mut().for_each(ServiceTime::end_interval);
         counted.syncs.add(Duration::from_secs(1), &between, &evidence.counts());
         let micros = |micros: f64| Duration::from_secs_f64(micros / 1e6);
         let (copy, direct, sync) = self.micros;
         let probe = Probe {
             copy: micros(copy),
             direct: direct.map(micros),
+            read: direct.map(micros),
             sync: micros(sync),
+            calls: Some(Calls {
+                write: micros(copy),
+                sync: micros(sync - copy),
+                statfs: micros(self.statfs_micros),
+            }),
             syncs: SYNCS,
             context_switches: Some(self.context_switches),
         };
@@ -171,6 +188,8 @@ fn honest_devices_are_never_suspicious() {
     let off =
         Machine { cache: Some("write through"), reported_cache: Some("write through"), flushes: 0.0, ..SATA };
     off.expect(Plausible, "no volatile write cache");
+    // Flushes show that it was on, and `temporary write through` would have left it on.
+    Machine { flushes: 1.0, ..off }.expect(Plausibility::Doubtful, "install sdparm");
     // A battery-backed controller that reports a rotational disk and responds from memory, in either cache mode.
     for cache in ["write back", "write through"] {
         let raid = Machine { cache: Some(cache), reported_cache: None, vendor: Some("AVAGO"), ..SATA };
@@ -206,6 +225,34 @@ fn is_inconclusive_without_kernel_counters() {
         .expect(CannotTell, "does not report whether the device has a volatile cache");
     Machine { bus: "pci0/usb1/1-1/host6", cache: Some("write through"), flushes: 0.0, ..NVME }
         .expect(CannotTell, "USB adapters");
+}
+
+#[test]
+fn doubts_unknown_storage_whose_syncs_cost_nothing() {
+    use Plausibility::{CannotTell, Doubtful};
+    for (file_system, write, sync, result) in [
+        ("fuse.a", 40.0, 34.0, Doubtful),
+        ("fuse.a", 40.0, 250.0, CannotTell),
+        // With a write-back cache, the sync makes several calls.
+        ("fuse.a", 2.0, 100.0, Doubtful),
+        ("fuse.a", 2.0, 250.0, CannotTell),
+        ("nfs4", 2.0, 35.0, Doubtful),
+        ("nfs4", 2.0, 100.0, CannotTell),
+    ] {
+        let micros = (write, None, write + sync);
+        Machine { file_system, disk: "none", source: "none", micros, statfs_micros: 30.0, ..NVME }.expect(
+            result,
+            if result == Doubtful { "a call that needs no disk" } else { "cannot be followed" },
+        );
+    }
+    for cache in ["write back", "write through"] {
+        let served = Machine { disk: "nbd0", cache: Some(cache), micros: (1.5, Some(600.0), 1200.0), ..NVME };
+        served.expect(CannotTell, "below nbd0");
+        Machine { service_micros: 60.0, ..served }
+            .expect(Doubtful, "nbd0 reports data as durable after 62.5 us");
+    }
+    // A disk that the kernel knows may be that fast.
+    Machine { service_micros: 60.0, ..NVME }.expect(Plausibility::Plausible, "flushed");
 }
 
 #[test]
