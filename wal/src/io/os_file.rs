@@ -1,5 +1,6 @@
 //! A real file: its durable writes, and the fallback to another method if the kernel rejects one.
 
+use std::hint::black_box;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -11,7 +12,7 @@ use super::ring::{IdleRing, Ring};
 use super::system::{self, write_dsync};
 use super::write_all::write_all;
 use super::{AlignedBuffer, AsyncWrite, EffectiveMethod, File, Method, Overwriting};
-use crate::segment::sector::SECTOR;
+use crate::segment::sector::{BLOCK, SECTOR};
 use crate::sync::lock;
 
 /// The unit of `st_blocks`.
@@ -157,6 +158,7 @@ impl File for OsFile {
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
+        map_pages(bytes);
         loop {
             match retry_on_intr(|| rustix::io::pwrite(&self.fd, bytes, offset)) {
                 Err(Errno::INVAL) if self.fd.switch_to_page_cache() => {
@@ -223,6 +225,14 @@ impl File for OsFile {
 
     fn chosen(&self) -> EffectiveMethod {
         EffectiveMethod { method: self.chosen.method, refused: self.chosen.refused.clone() }
+    }
+}
+
+/// Reads a byte of each page, since new zeros are not mapped before their first use. btrfs splits a direct write at an
+/// unmapped page. In allocated space it then logs a wrong extent, and cannot be mounted after a crash (seen on Linux 6.18).
+fn map_pages(bytes: &[u8]) {
+    for byte in bytes.iter().step_by(BLOCK) {
+        black_box(*byte);
     }
 }
 

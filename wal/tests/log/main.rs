@@ -17,6 +17,8 @@ mod inspect;
 mod late_writes;
 mod long_segments;
 mod model;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod mounts;
 mod moved_directory;
 mod probe;
 mod reader;
