@@ -9,7 +9,7 @@ from pathlib import Path
 
 from . import devices, disks
 from .devices import Device, Disk
-from .processes import CommandFailed, temp_dir
+from .processes import CommandFailed, temp_dir, wait_until
 from .stacks import FUSE, ZRAM_CONTROL, Mount, Stack
 
 # The smallest log of an XFS.
@@ -103,8 +103,14 @@ class Machine:
                 disks.run(["mke2fs", "-q", "-b", "4096", "-O", "journal_dev", journal, "4096"])
             making = {"ext4": ["-b", "4096", "-J", f"device={journal}"], "xfs": ["-l", f"logdev={journal}"]}[mount.kind]
             options += f",{'journal_path' if mount.kind == 'ext4' else 'logdev'}={journal}"
-        if self.is_new:
+
+        def make() -> bool:
             devices.make_file_system(mount.kind, device, *making)
+            return True
+
+        if self.is_new:
+            # mkfs.btrfs looks at the files of all mounted loop devices, also while another machine has no power.
+            wait_until(f"{device} has a file system", make, lambda error: "cannot check mount status" in str(error))
         devices.mount(self.cleanup, ["-t", mount.kind, "-o", options, device], directory)
 
     def block_device(self, role: str, kind: Disk | str, size: int) -> str:

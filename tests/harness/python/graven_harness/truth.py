@@ -88,7 +88,7 @@ def failure_over_a_cut(program: Path, machine: Machine, arguments: argparse.Name
         with member:
             kept, _ = member.count()
     except CommandFailed as error:
-        return f"{failure} ({str(error).strip().splitlines()[-1][-200:]})"
+        return f"{failure} (...{str(error).strip()[-120:]})"
     return "" if kept == KEYS else f"keeps {kept} of {KEYS} keys"
 
 

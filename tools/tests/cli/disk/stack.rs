@@ -7,8 +7,9 @@ mod timed {
     use layer::{Layer, Options};
     use test_support::TestCommand;
 
-    /// `overlay UPPER POINT [,OPTIONS]` and `image DIR POINT [,OPTIONS]` each mount a layer. The loop devices detach
-    /// themselves when the mount namespace ends.
+    /// `overlay UPPER POINT [,OPTIONS]` and `image DIR POINT [,OPTIONS]` each mount a layer, as do `fuse COMMAND...
+    /// POINT`, `fuse_overlay` and `journaled TYPE JOURNAL_DIR POINT`. The loop devices detach themselves when the mount
+    /// namespace ends.
     const FUNCTIONS: &str = r#"
         memory() { mkdir -p "$1"; mount -t tmpfs -o size=700m none "$1"; }
         overlay() {
@@ -18,6 +19,18 @@ mod timed {
         image() {
             mkdir -p "$1" "$2"; truncate -s 400M "$1/image"; mkfs.ext4 -q -O ^has_journal "$1/image"
             mount -o "loop,noinit_itable${3:-}" "$1/image" "$2"
+        }
+        fuse() { mkdir -p "${@: -1}"; "$@"; points="${@: -1} ${points:-}"; trap 'umount -l $points' EXIT; }
+        fuse_overlay() {
+            mkdir -p lower "$1/upper" "$1/work"
+            fuse fuse-overlayfs -o "lowerdir=lower,upperdir=$1/upper,workdir=$1/work${3:-}" "$2"
+        }
+        journaled() {
+            mkdir -p "$2" "$3"; truncate -s 400M data; truncate -s 64M "$2/journal"
+            j=$(losetup -f --show "$2/journal"); trap 'losetup -d $j' EXIT
+            if [ "$1" = xfs ]; then mkfs.xfs -q -l logdev=$j data; mount -o loop,logdev=$j data "$3"; return; fi
+            mke2fs -q -b 4096 -O journal_dev $j 4096; mkfs.ext4 -q -b 4096 -J device=$j data
+            mount -o loop,noinit_itable,journal_path=$j data "$3"
         }
         device() { findmnt -no SOURCE "$1"; }
         write_through() {
@@ -177,6 +190,102 @@ mod timed {
         }
         let (_, text) = run("image . d; losetup --direct-io=on $(device d)", SIZE);
         assert!(text.contains("free space") && !text.contains("served the reads"), "{text}");
+    }
+
+    /// A busy machine can make the storage unfit instead.
+    fn expect_doubt(script: &str, command: &str, part: &str) {
+        let (code, text) = run(script, command);
+        let is_not_fit = code != 0 && !text.contains("too few") && !text.contains(": fit");
+        assert!(is_not_fit && text.contains(part), "{script}; {command}: {code}, {text}");
+    }
+
+    fn simulated_disk(settings: &[(&str, &str)]) -> (Layer, [tempfile::TempDir; 2]) {
+        let dirs = [test_support::memory_dir(), tempfile::tempdir().unwrap()];
+        let mut options = Options::default();
+        settings.iter().for_each(|(name, value)| options.set(name, value).unwrap());
+        (Layer::mount(dirs[0].path(), dirs[1].path(), &options).unwrap(), dirs)
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_journal_counts_like_the_data() {
+        for command in [SIZE, CHECK, QUALIFY, ENDURE] {
+            expect("memory m; journaled ext4 m d", command, 2, "with its journal on loop");
+        }
+        expect("memory m; journaled ext4 m a; image a d", "honesty check", 1, "which is in memory");
+        expect("memory m; journaled xfs m d", "honesty check", 1, "which is in memory");
+        let (_, text) = run("journaled ext4 . d", "honesty check");
+        assert!(text.contains("with its journal on loop") && !text.contains("suspicious"), "{text}");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn syncs_that_a_fuse_mount_drops_are_not_fit_in_any_command() {
+        for command in [SIZE, CHECK, QUALIFY, ENDURE, "honesty check"] {
+            expect_doubt("image . a; fuse_overlay a d ,fsync=0", command, "below the FUSE mount");
+        }
+        for script in [
+            "image . a; fuse_overlay a b ,fsync=0; fuse bindfs b d",
+            "image . a; fuse bindfs a b; fuse_overlay b c ,fsync=0; image c d",
+        ] {
+            expect_doubt(script, CHECK, "below the FUSE mount");
+        }
+        for script in ["memory m; fuse bindfs m d", "memory m; mkdir a; fuse mergerfs $PWD/a:$PWD/m d"] {
+            expect(script, CHECK, 2, "which is in memory");
+        }
+        expect("image . a ,nobarrier; fuse_overlay a d", CHECK, 1, "Mounted with nobarrier");
+        expect_doubt("memory m; fuse_overlay m d", CHECK, "may wait for no device");
+        expect_doubt("image . d; rm image", CHECK, "is deleted, so a restart loses it");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn unknown_storage_is_doubted_only_if_its_syncs_cost_nothing() {
+        for (share, is_doubted) in [("1", true), ("0", false)] {
+            for stack in ["ln -s $l d", "image $l d", "journaled ext4 $l d", "fuse bindfs $l d"] {
+                let (layer, _dirs) = &simulated_disk(&[("sync-latency", "2ms"), ("drop-syncs", share)]);
+                let (_, text) = run(&format!("l={}; {stack}", layer.path().display()), CHECK);
+                assert!(text.contains("Cannot tell whether syncs"), "{stack}: {text}");
+                assert_eq!(text.contains("may wait for no device"), is_doubted, "{stack}: {text}");
+            }
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_file_system_without_shared_maps_is_unfit() {
+        let (script, cause) = ("mkdir a; fuse bindfs -o direct_io a d", "refuses a shared mmap");
+        for command in [SIZE, CHECK, ENDURE, QUALIFY, "check --find-nodes --duration 2s"] {
+            expect(script, command, 1, cause);
+        }
+        let mergerfs =
+            |cache| format!("mkdir a; fuse mergerfs -o minfreespace=1M,cache.files={cache} $PWD/a d");
+        expect(&mergerfs("off"), CHECK, 1, cause);
+        let (_, text) = run(&mergerfs("partial"), CHECK);
+        assert!(text.contains("Graven: ") && !text.contains("cannot start"), "{text}");
+
+        let urls = "--listen-client-urls http://127.0.0.1:0 --listen-peer-urls http://127.0.0.1:0 \
+            --advertise-client-urls http://127.0.0.1:0";
+        let member = format!("{script}; {:?} --data-dir d/data {urls}", test_support::server_binary());
+        let (_, text) = run(&member, "--version");
+        assert!(text.contains(cause) && !text.contains("ulimit"), "{text}");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn the_limit_of_a_cgroup_is_the_cause_only_if_it_is_reached() {
+        let (layer, _dirs) = &simulated_disk(&[("sync-latency", "80ms")]);
+        let slow = format!("image {} d", layer.path().display());
+        for (stack, writes, is_named) in [("image . d", 20, true), (slow.as_str(), 10_000, false)] {
+            let script = format!(
+                r#"{stack}; n=$(findmnt -no MAJ:MIN d); top=/sys/fs/cgroup; file=io.max; limit=wiops={writes}
+                if [ -d $top/blkio ]; then top=$top/blkio; file=blkio.throttle.write_iops_device; limit={writes}; fi
+                group=$(mktemp -d $top/graven-XXXXXX); trap 'echo $$ >$top/cgroup.procs; rmdir $group' EXIT
+                echo $n $limit >$group/$file; echo $$ >$group/cgroup.procs"#
+            );
+            let (code, text) = run(&script, "check --nodes 500 --duration 6s");
+            assert_eq!((code, text.contains("a cgroup limits this process")), (1, is_named), "{text}");
+        }
     }
 
     #[test]

@@ -52,9 +52,10 @@ fn free_flush(evidence: &Evidence) -> Option<String> {
 
 fn durable_request_time(evidence: &Evidence, service: &ServiceTime) -> Option<Duration> {
     let is_only_disk = matches!(evidence.devices.as_slice(), [device] if device.name == service.disk.name);
+    // A FUSE process may buffer a direct write.
+    let is_durable = evidence.below_fuse.is_empty() && service.disk.write_cache() == WriteCache::Safe;
     // The kernel's time includes the queue, which the parallel writes of a sync can fill.
-    let direct =
-        evidence.probe.direct.filter(|_| is_only_disk && service.disk.write_cache() == WriteCache::Safe);
+    let direct = evidence.probe.direct.filter(|_| is_only_disk && is_durable);
     service.shortest().into_iter().chain(direct).min()
 }
 
