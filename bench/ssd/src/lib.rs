@@ -2,4 +2,6 @@
 //! result.
 
 #[doc(hidden)]
+pub mod page;
+#[doc(hidden)]
 pub mod report;

@@ -3,7 +3,7 @@
 use measure::printable;
 use measure::units::{number, percent};
 
-use super::ranking::{Better, Row, Value};
+use super::ranking::{self, Better, Row, Value};
 use crate::document::Document;
 
 /// A run that had no CPU for more of its time shows only how fast its disk is at least.
@@ -65,9 +65,7 @@ pub(super) fn text_row(disks: &[Disk], name: &str, text: impl Fn(&Document) -> O
 
 /// The value for each disk that has one, unless all are the same.
 pub(super) fn difference(disks: &[Disk], setting: impl Fn(&Document) -> Option<String>) -> Option<String> {
-    let values = Vec::from_iter(disks.iter().filter_map(|disk| Some((&disk.name, setting(&disk.document)?))));
-    let listed = Vec::from_iter(values.iter().map(|(name, value)| format!("{name}: {value}")));
-    values.windows(2).any(|pair| pair[0].1 != pair[1].1).then(|| listed.join("; "))
+    ranking::difference(disks.iter().filter_map(|disk| Some((disk.name.as_str(), setting(&disk.document)?))))
 }
 
 /// The nodes of each verdict, unless all are the same.

@@ -1,31 +1,33 @@
-//! `graven-disk compare`: compares the reports of several disks.
+//! `graven-disk compare`: compares the reports of several `disks`, or those of `graven-bench ssd` on several `drives`.
 //!
 //! A figure is marked as the best in its row only if all were measured alike, and it leads by more than their noise.
 //! Reports that have nothing in common, such as a quick and a full run, are rejected; other differences get a warning.
 
 mod disks;
+mod drives;
 mod endurance;
+mod files;
 mod page;
 mod ranking;
 mod rows;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use measure::{Align, Cell, Error, Result, Table, Tone, check_outputs_beside, print_line, printable};
+use measure::{Error, Result, Table, check_outputs_beside, print_line};
 
-use super::document::Document;
 use super::outcome::Outcome;
 use super::overtime::Finding;
 use super::terminal::wrapped;
 use disks::{Disk, warnings};
-use ranking::{Row, Value};
+use files::Reports;
+use ranking::Row;
 
 /// Options of `graven-disk compare`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// Reports that `check`, `qualify` or `endure` wrote with --json.
+    /// Reports that `check`, `qualify` or `endure` wrote with --json, or reports of `graven-bench ssd`.
     #[arg(value_name = "FILE", required = true, num_args = 2..)]
     pub(crate) files: Vec<PathBuf>,
     /// Also write an HTML page with charts to PAGE.
@@ -40,74 +42,35 @@ const STAR: &str = "* best in its row by more than 10 %, beyond the error of eac
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let read_files = arguments.files.iter().map(PathBuf::as_path);
     check_outputs_beside(read_files, [("--html", arguments.html.as_deref())])?;
-    let disks = read(&arguments.files)?;
-    print_line(table(&disks, rows::all(&disks)));
-    let setups = disks.iter().filter_map(|disk| {
-        Some(format!("{}: {}", disk.name, disk.document.setup_line()?.trim_start_matches("Disk: ")))
-    });
-    let lines = setups.chain(findings(&disks)).chain(endurance::note(&disks)).chain(warnings(&disks));
-    lines.flat_map(|line| wrapped(&line, WIDTH)).for_each(print_line);
+    let reports = files::read(&arguments.files)?;
+    let (tables, lines) = match &reports {
+        Reports::Disks(disks) => (vec![table(disks, rows::all(disks))], lines(disks)),
+        Reports::Drives(drives) => (drives::tables(drives), drives::lines(drives)),
+    };
+    print_line(Vec::from_iter(tables.iter().map(Table::to_string)).join("\n\n"));
+    lines.iter().flat_map(|line| wrapped(line, WIDTH)).for_each(print_line);
     print_line(STAR);
     if let Some(path) = &arguments.html {
-        fs::write(path, page::page(&disks).html()).map_err(Error::io("write", path))?;
+        let page = match &reports {
+            Reports::Disks(disks) => page::page(disks),
+            Reports::Drives(drives) => drives::page(drives),
+        };
+        fs::write(path, page.html()).map_err(Error::io("write", path))?;
     }
     Ok(Outcome::Fit)
 }
 
-fn read(files: &[PathBuf]) -> Result<Vec<Disk>> {
-    let documents: Vec<Document> = files.iter().map(|path| Document::read(path)).collect::<Result<_>>()?;
-    for (one, other) in (0..files.len()).flat_map(|other| (0..other).map(move |one| (one, other))) {
-        check_comparable(&documents[one], &documents[other]).map_err(|difference| {
-            let (first, other) = (files[one].display(), files[other].display());
-            Error::Usage(format!(
-                "{first} and {other} cannot be compared: {difference}; measure both with the same options"
-            ))
-        })?;
-    }
-    Ok(names(files).into_iter().zip(documents).map(|(name, document)| Disk { name, document }).collect())
-}
-
-/// Fails if the two runs used different settings.
-fn check_comparable(one: &Document, other: &Document) -> std::result::Result<(), &'static str> {
-    if one.quick != other.quick {
-        return Err("only one of them was measured with --quick");
-    }
-    // The curves of `endure` and of the log do not depend on the nodes. All figures of `check` do.
-    let have_curves = (one.endurance.is_some() && other.endurance.is_some())
-        || (one.commit.is_some() && other.commit.is_some());
-    let nodes = |document: &Document| document.check.as_ref().map(|check| check.nodes);
-    if !have_curves && nodes(one).zip(nodes(other)).is_some_and(|(one, other)| one != other) {
-        return Err("they were measured with different --nodes");
-    }
-    let bytes = |document: &Document| document.commit.as_ref().map(|commit| commit.record_bytes);
-    match (bytes(one), bytes(other)) {
-        (Some(one), Some(other)) if one != other => Err("their records have different sizes"),
-        _ => Ok(()),
-    }
-}
-
-/// File names without extension, or full paths where those are ambiguous.
-fn names(files: &[PathBuf]) -> Vec<String> {
-    let stem =
-        |path: &Path| path.file_stem().map_or_else(String::new, |stem| stem.to_string_lossy().into_owned());
-    let stems: Vec<String> = files.iter().map(|path| stem(path)).collect();
-    let is_ambiguous = |name: &String| stems.iter().filter(|other| *other == name).count() > 1;
-    let name = |(path, stem): (&PathBuf, &String)| {
-        if is_ambiguous(stem) { measure::public_path(path) } else { printable(stem) }
-    };
-    files.iter().zip(&stems).map(name).collect()
+/// The sentences below the table.
+fn lines(disks: &[Disk]) -> Vec<String> {
+    let setups = disks.iter().filter_map(|disk| {
+        Some(format!("{}: {}", disk.name, disk.document.setup_line()?.trim_start_matches("Disk: ")))
+    });
+    setups.chain(findings(disks)).chain(endurance::note(disks)).chain(warnings(disks)).collect()
 }
 
 /// One column per disk.
 fn table(disks: &[Disk], rows: impl IntoIterator<Item = Row>) -> Table {
-    let heads = disks.iter().map(|disk| (disk.name.clone(), Align::Right));
-    let mut table = Table::new([(String::new(), Align::Left)].into_iter().chain(heads));
-    for row in rows {
-        let best = row.best();
-        let cells = row.values.iter().enumerate().map(|(number, value)| cell(value, best == Some(number)));
-        table.row([Cell::from(row.name.clone())].into_iter().chain(cells));
-    }
-    table
+    ranking::table(disks.iter().map(|disk| disk.name.as_str()), rows)
 }
 
 /// The findings of the `time` phase, which are too long for table cells.
@@ -120,31 +83,12 @@ fn findings(disks: &[Disk]) -> Vec<String> {
     disks.iter().flat_map(of).collect()
 }
 
-fn cell(value: &Value, best: bool) -> Cell {
-    match value {
-        Value::None => Cell::new("not measured", Tone::Faint),
-        Value::Text(text, tone) => Cell::new(printable(text), *tone),
-        Value::Figure(text, _) if best => Cell::new(format!("{text} *"), Tone::Strong),
-        Value::Figure(text, _) => text.clone().into(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
-
-    #[test]
-    fn column_names_are_unique() {
-        let files = ["a/nvme.json", "b/nvme.json", "ebs.json"].map(PathBuf::from);
-        assert_eq!(names(&files), ["a/nvme.json", "b/nvme.json", "ebs"]);
-    }
-
-    #[test]
-    fn rejects_reports_with_different_settings() {
-        let (quick, whole) = (Document::new(Path::new("/a"), true), Document::new(Path::new("/a"), false));
-        assert!(check_comparable(&quick, &quick).is_ok());
-        assert!(check_comparable(&quick, &whole).is_err_and(|why| why.contains("--quick")));
-    }
+    use crate::document::Document;
 
     #[test]
     fn shows_missing_measurements() {

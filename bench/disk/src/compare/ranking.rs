@@ -1,6 +1,6 @@
 //! A row of figures, each with its error, and which of them is the best.
 
-use measure::{Latencies, Tone};
+use measure::{Cell, Latencies, Table, Tone, printable};
 
 /// Repeated runs on one disk differ by less than this factor, beyond the error of their samples.
 const NOISE: f64 = 1.1;
@@ -73,6 +73,33 @@ impl Value {
             measure::units::micros(latencies.micros(share)),
             [latencies.micros((share - error).max(0.0)), high],
         )
+    }
+}
+
+/// Lists the named settings, unless all are the same.
+pub(super) fn difference<'a>(settings: impl Iterator<Item = (&'a str, String)>) -> Option<String> {
+    let settings = Vec::from_iter(settings);
+    let listed = Vec::from_iter(settings.iter().map(|(name, value)| format!("{name}: {value}")));
+    settings.windows(2).any(|pair| pair[0].1 != pair[1].1).then(|| listed.join("; "))
+}
+
+/// One column for each name, with a star at the best figure of a row.
+pub(super) fn table<'a>(names: impl Iterator<Item = &'a str>, rows: impl IntoIterator<Item = Row>) -> Table {
+    let mut table = Table::labeled(1, [""].into_iter().chain(names));
+    for row in rows {
+        let best = row.best();
+        let cells = row.values.iter().enumerate().map(|(number, value)| cell(value, best == Some(number)));
+        table.row([Cell::from(row.name.clone())].into_iter().chain(cells));
+    }
+    table
+}
+
+fn cell(value: &Value, best: bool) -> Cell {
+    match value {
+        Value::None => Cell::new("not measured", Tone::Faint),
+        Value::Text(text, tone) => Cell::new(printable(text), *tone),
+        Value::Figure(text, _) if best => Cell::new(format!("{text} *"), Tone::Strong),
+        Value::Figure(text, _) => text.clone().into(),
     }
 }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use measure::report::Fact;
-use measure::{Error, Format, Result, Setup, printable, public_command, public_path, run_facts};
+use measure::{Error, Format, Result, Setup, printable, public_command, public_path, read_text, run_facts};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use measurement::{Figures, LongestWaits, Measurement};
@@ -146,7 +146,12 @@ impl Document {
 
     /// Reads a file written by [`Document::write`].
     pub(crate) fn read(path: &Path) -> Result<Document> {
-        let saved = FORMAT.read(path)?;
+        Document::parse(path, read_text(path)?)
+    }
+
+    /// `text` is the content of the file at `path`.
+    pub(crate) fn parse(path: &Path, text: String) -> Result<Document> {
+        let saved = FORMAT.head(path, text)?;
         if let Some(kind) = saved.kind().filter(|kind| !["qualify", "check", "endure"].contains(kind)) {
             let name = path.display();
             return Err(Error::Usage(format!("{name} is a report of {kind}: give one of qualify --json")));

@@ -4,6 +4,7 @@ mod bad_input;
 mod check;
 mod cluster;
 mod compare;
+mod compare_ssd;
 mod endure;
 mod endure_page;
 mod faults;

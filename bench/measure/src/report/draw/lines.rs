@@ -41,6 +41,12 @@ pub(super) fn draw(picture: &Lines, viewport: Viewport) -> Svg {
         let points: Vec<(f64, f64)> =
             line.points.iter().map(|(x, y)| (plot.x.position(*x), plot.y.position(*y))).collect();
         let end = points.iter().rev().find(|(_, y)| y.is_finite()).map_or(f64::NAN, |(_, y)| *y);
+        // A line through a single point would be invisible.
+        if let [point] = points[..]
+            && point.1.is_finite()
+        {
+            plot.svg.dot(&format!("dot {class}"), point, 3.5);
+        }
         plot.svg.polyline(&format!("line {class}"), points);
         labels.push(EndLabel { name: &line.name, class, y: end });
     }

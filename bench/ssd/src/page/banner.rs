@@ -1,0 +1,58 @@
+//! The top of the page: what the store gets, the ceiling, the share and the limit.
+
+use measure::Tone;
+use measure::report::{Fact, Verdict};
+use measure::units::{bytes, rounded};
+
+use super::charts::write_ceiling;
+use super::{UNKNOWN, byte_rate, share_text, warnings};
+use crate::report::{Ending, Load, Report, Row};
+
+pub(super) fn banner(report: &Report) -> Verdict {
+    let commits = fastest(report, Load::Commit, |row| row.bytes_per_second);
+    let headline = match commits {
+        _ if report.ending == Ending::Failed => "The run failed".to_owned(),
+        Some(row) => format!(
+            "The store commits {} durably, with values of {}",
+            byte_rate(row.bytes_per_second),
+            bytes(row.value_bytes)
+        ),
+        None => "No rate of commits was measured".to_owned(),
+    };
+    let mut reasons = warnings(report);
+    let tone = match report.ending {
+        Ending::Failed => Tone::Bad,
+        _ if reasons.is_empty() => Tone::Plain,
+        _ => Tone::Warn,
+    };
+    // A device that has returned wrong data has no result to lead with.
+    if report.ending == Ending::Failed {
+        return Verdict { tone, headline, reasons, figures: Vec::new() };
+    }
+    reasons.extend(fastest(report, Load::Read, |row| row.operations_per_second).map(reads_text));
+    Verdict { tone, headline, reasons, figures: commits.map_or_else(Vec::new, |row| figures(report, row)) }
+}
+
+fn fastest(report: &Report, load: Load, rate: fn(&Row) -> f64) -> Option<&Row> {
+    report.best_rows().filter(|row| row.load == load).max_by(|one, other| rate(one).total_cmp(&rate(other)))
+}
+
+fn figures(report: &Report, commits: &Row) -> Vec<Fact> {
+    let rate = |rate: Option<f64>| rate.map_or_else(|| UNKNOWN.to_owned(), byte_rate);
+    vec![
+        Fact::new("the device writes", rate(commits.device.map(|traffic| traffic.written_bytes_per_second))),
+        Fact::new("its ceiling", rate(write_ceiling(report))),
+        Fact::new("share of the nearest ceiling", share_text(commits)),
+        Fact::new("the limit", commits.limit.name()),
+    ]
+}
+
+fn reads_text(row: &Row) -> String {
+    format!(
+        "The store reads {} uncached values of {} a second. Share of the ceiling: {}. Limit: {}.",
+        rounded(row.operations_per_second),
+        bytes(row.value_bytes),
+        share_text(row),
+        row.limit.name()
+    )
+}
