@@ -149,7 +149,7 @@ mod timed {
     #[ignore = "timed: run by .ci/run timed"]
     fn every_command_leaves_room_below_a_sparse_image() {
         let fill = "fallocate -l $(($(df --output=avail -k a | tail -1) - 20000))K a/other";
-        let commands = [SIZE, CHECK, QUALIFY, ENDURE, "honesty check", "watch"];
+        let commands = [SIZE, CHECK, QUALIFY, ENDURE, "honesty check", "watch --textfile metrics.prom"];
         let stacks =
             ["image a d", "image a d; rm a/image", "image a b; image b d", "image a b; overlay $PWD/b d"];
         for (command, stack) in commands.into_iter().zip(stacks.into_iter().cycle()) {
