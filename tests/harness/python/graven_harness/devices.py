@@ -107,8 +107,8 @@ def generate_small(seed: int) -> Disk:
 class Device:
     """A mounted disk. It is as fast as memory, except within `limited`."""
 
-    def __init__(self, disk: Disk, directory: Path, control: Path) -> None:
-        self.disk, self.directory, self.control = disk, directory, control
+    def __init__(self, disk: Disk, directory: Path, control: Path, sysfs: Path) -> None:
+        self.disk, self.directory, self.control, self.sysfs = disk, directory, control, sysfs
         self.unlimited = dict(line.split() for line in self.status() if not line.startswith("#"))
 
     def status(self) -> list[str]:
@@ -154,7 +154,7 @@ def mounted(disk: Disk, arguments: argparse.Namespace, layer: Path, size: int = 
         loop = attach(cleanup, below / "image", size, direct=True, write_through=write_through)
         make_file_system(disk.file_system, loop)
         mount(cleanup, ["-o", disk.mount_options, loop], directory)
-        yield Device(disk, directory, below / ".layer")
+        yield Device(disk, directory, below / ".layer", Path("/sys/block", Path(loop).name))
 
 
 def attach(cleanup: contextlib.ExitStack, image: Path, size: int, *, direct: bool, write_through: bool) -> str:

@@ -78,18 +78,23 @@ def storage(settings: str | list[str], arguments: argparse.Namespace, layer: Pat
 
 
 @contextlib.contextmanager
-def memory_limit(mebibytes: int) -> Iterator[list[str]]:
-    """Yields the words that run a command in a new memory cgroup below that of this process."""
-    lines = Path("/proc/self/cgroup").read_text().splitlines()
-    own = [line.partition(":memory:")[2] for line in lines if ":memory:" in line]
+def cgroup(controller: str, files: dict[str, str]) -> Iterator[list[str]]:
+    """Yields the words that run a command in a new cgroup below that of this process. `files` are its settings."""
+    lines = [line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines()]
+    own = [path for _, controllers, path in lines if controller in controllers.split(",")]
     if not own:
-        raise CommandFailed("the memory limit needs cgroup v1")
-    group = Path(tempfile.mkdtemp(prefix="graven-", dir=f"/sys/fs/cgroup/memory{own[0]}"))
+        raise CommandFailed(f"the {controller} limit needs cgroup v1")
+    group = Path(tempfile.mkdtemp(prefix="graven-", dir=f"/sys/fs/cgroup/{controller}{own[0]}"))
     try:
-        (group / "memory.limit_in_bytes").write_text(str(mebibytes << 20))
+        for name, text in files.items():
+            (group / name).write_text(text)
         yield ["sh", "-ec", 'echo $$ >"$0"; exec "$@"', str(group / "cgroup.procs")]
     finally:
         group.rmdir()
+
+
+def memory_limit(mebibytes: int) -> contextlib.AbstractContextManager[list[str]]:
+    return cgroup("memory", {"memory.limit_in_bytes": str(mebibytes << 20)})
 
 
 def priority(arguments: argparse.Namespace) -> list[str]:

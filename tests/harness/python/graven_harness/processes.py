@@ -97,7 +97,8 @@ class Process:
         self.child = subprocess.Popen(self.args, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                                       stderr=subprocess.STDOUT, **self.options)
         self.expected_running = True
-        threading.Thread(target=self.read_log, args=(self.child, self.log), daemon=True).start()
+        self.reader = threading.Thread(target=self.read_log, args=(self.child, self.log), daemon=True)
+        self.reader.start()
 
     def read_log(self, child: subprocess.Popen[bytes], log: collections.deque[str]) -> None:
         assert child.stdout
