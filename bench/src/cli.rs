@@ -8,7 +8,7 @@ use measure::note;
 use crate::error::{Error, Result};
 use crate::load::{self, Kind, Load, LoadArguments, Plan};
 use crate::recording::record;
-use crate::{cold, compare, etcd_flags, local_cluster, preset, report, server, storage};
+use crate::{cold, compare, etcd_flags, local_cluster, preset, report, server, ssd, storage};
 
 /// Benchmarks for Graven.
 #[derive(Parser)]
@@ -57,6 +57,10 @@ enum Command {
     Cold(Box<cold::Arguments>),
     /// Saves a server's keys and then their changes to a file, for `replay` and `compare --replay`. It only reads.
     Record(Box<record::Arguments>),
+    /// Drives an SSD through the engine: durable commits and uncached reads, their share of the device's ceilings, and
+    /// the limit of each.
+    #[command(after_help = SSD_HELP)]
+    Ssd(Box<::ssd::Arguments>),
     /// Measures the WAL and the engine without a network, and compares the results with their goals.
     #[command(after_help = storage::rows_help())]
     Storage(Box<storage::Arguments>),
@@ -71,7 +75,7 @@ enum Command {
     /// etcd's `check datascale`: the server's memory use for the key count of a cluster size.
     #[command(after_help = CHECK_HELP)]
     Datascale(Box<preset::DatascaleArguments>),
-    /// Shows a result file that a load, `compare`, `perf` or `datascale` wrote with --json, or joins those of
+    /// Shows a result file that a load, `compare`, `ssd`, `perf` or `datascale` wrote with --json, or joins those of
     /// the parts of a load.
     #[command(after_help = REPORT_HELP)]
     Report(report::Arguments),
@@ -90,6 +94,9 @@ and {endpoint} by 127.0.0.1:PORT:\n  --b 'etcd --data-dir {dir}/data --listen-cl
 A command with https://{endpoint} is measured over TLS, with generated certificates: \
 {cert} and {key}, and their CA {cacert}.\n\nExit codes: 0 compared, 1 a server does not sync or requests failed, 2 the request cannot be \
 carried out or a server exited midway, 130 interrupted.";
+
+const SSD_HELP: &str = "Exit codes: 0 measured; 1 the disk failed, was full, or returned stale or wrong data; 2 the request cannot be \
+    carried out; 130 interrupted.";
 
 const REPORT_HELP: &str = "Exit codes: 0 shown, whatever the results; 2 the file is not a report, has a newer version, or is corrupt, \
     or the parts do not belong together.";
@@ -156,6 +163,7 @@ pub fn run() -> ExitCode {
         Command::Replay(load) => Plan::replay(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
         Command::Cold(arguments) => cold::run(&arguments),
         Command::Record(arguments) => record::run(&arguments),
+        Command::Ssd(arguments) => ssd::run(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => local_cluster::run(&arguments),

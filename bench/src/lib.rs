@@ -25,6 +25,7 @@ mod recording;
 mod report;
 mod scrape;
 mod server;
+mod ssd;
 mod stages;
 mod storage;
 

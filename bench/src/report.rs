@@ -12,7 +12,7 @@ use crate::{compare, load, preset, storage};
 /// `graven-bench report`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// A file that a load, `compare`, `perf` or `datascale` wrote with --json, or the files of all parts of a load.
+    /// A file that a load, `compare`, `ssd`, `perf` or `datascale` wrote with --json, or the files of all parts of a load.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Also write the results to FILE as JSON.
@@ -44,9 +44,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     match saved.kind() {
         Some(load::KIND) => show(&saved.parse::<load::Document>()?, arguments),
         Some(compare::KIND) => show(&saved.parse::<compare::Document>()?, arguments),
+        Some(ssd::report::KIND) => show(&saved.parse::<ssd::report::Report>()?, arguments),
         Some(preset::PERF | preset::DATASCALE) => show(&saved.parse::<preset::Document>()?, arguments),
         Some(kind) => Err(rejected(format!(
-            "is a report of {kind:?}, which cannot be shown again: give a report of a load, compare, perf or datascale"
+            "is a report of {kind:?}, which cannot be shown again: give a report of a load, compare, ssd, perf or datascale"
         ))),
         None => Err(rejected("has no field `kind`: give a report that graven-bench wrote".to_owned())),
     }
@@ -56,7 +57,7 @@ fn read(path: &Path) -> Result<SavedReport> {
     let text = read_text(path)?;
     if serde_json::from_str::<storage::Report>(&text).is_ok() {
         return Err(Error::Usage(format!(
-            "{} is a report of `storage`, which cannot be shown again: give a report of a load, compare, perf or \
+            "{} is a report of `storage`, which cannot be shown again: give a report of a load, compare, ssd, perf or \
              datascale",
             path.display()
         )));

@@ -1,7 +1,42 @@
 //! `graven-bench ssd`: measures the ceilings of a device, drives it through the library, and names the limit of each
-//! result.
+//! result. It uses only the library's public calls.
+//!
+//! | module | job |
+//! |---|---|
+//! | `run` | the order of the stages; start here |
+//! | `arguments`, `plan` | the flags, and the bounds on space, memory and writes that follow from them |
+//! | `ceilings`, `test_files` | the device without the engine |
+//! | `commits`, `search`, `reads` | the device through the engine |
+//! | `stores`, `values` | opening and evicting stores, and values that can be verified |
+//! | `session`, `callers`, `usage` | the threads of one measurement, and the kernel's counters meanwhile |
+//! | `limit` | what kept a rate from being higher |
+//! | `report`, `text`, `page` | the results |
+//! | `bus_error` | the cleanup after a mapped page could not be read |
 
+mod arguments;
+mod bus_error;
+mod callers;
+mod ceilings;
+mod commits;
+mod limit;
+mod plan;
+mod reads;
 #[doc(hidden)]
 pub mod page;
 #[doc(hidden)]
 pub mod report;
+mod run;
+mod search;
+mod session;
+mod stores;
+mod test_files;
+mod text;
+mod usage;
+mod values;
+
+#[doc(hidden)]
+pub use arguments::Arguments;
+#[doc(hidden)]
+pub use run::run;
+#[doc(hidden)]
+pub use text::text;

@@ -111,13 +111,17 @@ pub struct Ceiling {
     pub bytes_per_second: f64,
     /// Of one operation.
     pub latency: Latencies,
+    /// What the device did meanwhile. `None` if it has no counters.
+    pub device: Option<Traffic>,
+    /// What kept the rate from being higher. A cgroup or the CPU can keep a load from reaching the device's limit.
+    pub limit: Limit,
 }
 
 /// The operations of a [`Ceiling`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeviceLoad {
-    /// Direct writes in order, each followed by `fdatasync`.
+    /// Direct overwrites in order. Those of one block have `RWF_DSYNC`, and `fdatasync` follows the larger ones.
     #[default]
     DurableWrite,
     /// Direct reads at random offsets.
@@ -141,6 +145,10 @@ pub struct Row {
     pub keys_per_call: usize,
     /// Whether this row is the result among those of its load and size. The others show the way to it.
     pub best: bool,
+    /// The start of the measurement, in seconds since the Unix epoch.
+    pub started: f64,
+    /// Its end. The pauses between its rounds are not part of `seconds`.
+    pub ended: f64,
     /// The length of the measurement, including the work that the stores had deferred.
     pub seconds: f64,
     /// Keys that were written or read.

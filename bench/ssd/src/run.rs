@@ -1,0 +1,198 @@
+//! The stages of a run, and the remarks on their results.
+
+use std::time::Duration;
+
+use measure::units::bytes;
+use measure::{
+    Cgroups, DirOwner, DirectIo, Error, Progress, Reserve, Result, Root, SpaceGuard, SpaceNeed, Stop,
+    Storage, WorkDir, check_outputs, guard, machine, note,
+};
+
+use crate::arguments::Arguments;
+use crate::bus_error::clean_up_after_bus_error;
+use crate::limit::Ceilings;
+use crate::plan::{Plan, Resources};
+use crate::reads::{Readers, Source};
+use crate::report::{DeviceLoad, Ending, Load, Report, Settings};
+use crate::session::Session;
+use crate::usage::Machine;
+use crate::{ceilings, commits, reads};
+
+const OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another DIR" };
+/// The shares of the run's time at which the commits and the reads end.
+const END_OF_COMMITS: f64 = 0.67;
+const END_OF_READS: f64 = 0.96;
+/// A stage gets at least this share of the run for all sizes, even if earlier ones have taken too long.
+const MIN_STAGE_SHARE: f64 = 0.15;
+/// A drive has left its cache if its rate of writes has fallen below this share.
+const FALL_SHARE: f64 = 0.7;
+/// Shorter results are mostly opening, closing and noise.
+const MIN_RELIABLE_SECONDS: f64 = 0.5;
+
+/// Measures, removes its files, and returns the report with the error that has ended the run.
+///
+/// # Errors
+/// Without a report, if the run was rejected before it began.
+pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
+    let dir = &arguments.dir;
+    guard::check_dir(dir, arguments.allow_tmpfs)?;
+    guard::check_no_member(dir)?;
+    check_outputs([("--json", arguments.json.as_deref()), ("--html", arguments.html.as_deref())])?;
+    let stop = Stop::listen()?;
+    // This comes before the plan, because it frees the space that a killed run has left.
+    let work = WorkDir::create(dir, OWNER)?;
+    let (guard, groups) = (SpaceGuard::new(dir, Reserve::Small), Cgroups::of(&Root::real()));
+    let plan = plan(arguments, &guard, &groups)?;
+    clean_up_after_bus_error(work.path())?;
+
+    let machine = Machine::of(dir, &groups);
+    let mut report = Report { settings: settings(&plan, &machine), ..Report::new(dir) };
+    note(plan.announcement());
+    let progress = Progress::new(2 + 2 * plan.value_bytes.len());
+    let mut session = Session::new(&plan, machine, &work, guard, stop, progress);
+    let mut ceilings = Ceilings::default();
+    report.too_short_for_cache = true;
+    let result = DirectIo::probe(work.path()).and_then(|direct_io| {
+        report.remarks.extend(remarks_on_storage(&Storage::of(dir), &direct_io));
+        measure(&mut session, &direct_io, &mut ceilings, &mut report)
+    });
+
+    report.ceilings = ceilings.all;
+    report.seconds = session.elapsed().as_secs_f64();
+    report.written_bytes = session.written_bytes();
+    (report.ending, report.error) = match &result {
+        Ok(()) => (Ending::Complete, None),
+        Err(Error::Interrupted) => (Ending::Interrupted, None),
+        Err(error) => (Ending::Failed, Some(public_text(error, arguments))),
+    };
+    let remarks = remarks_on_results(&report);
+    report.remarks.extend(remarks);
+    Ok((report, result))
+}
+
+fn plan(arguments: &Arguments, guard: &SpaceGuard, groups: &Cgroups) -> Result<Plan> {
+    let of_machine = Some(machine::memory_bytes()).filter(|bytes| *bytes > 0);
+    let resources = Resources {
+        memory_bytes: of_machine.into_iter().chain(groups.memory_limit()).min().unwrap_or(1 << 30),
+        free_bytes: guard.max_peak_bytes()?,
+        writable_bytes: guard.max_written_bytes(),
+    };
+    let plan = Plan::new(arguments, resources)?;
+    let need = SpaceNeed::new_files(plan.space_bytes, plan.write_bytes);
+    guard.check(need, "free some space, or give a smaller --space or --write")?;
+    Ok(plan)
+}
+
+fn settings(plan: &Plan, machine: &Machine) -> Settings {
+    Settings {
+        value_bytes: plan.value_bytes.clone(),
+        stores: plan.stores,
+        threads: plan.threads_per_store,
+        space_bytes: plan.space_bytes,
+        max_written_bytes: plan.write_bytes,
+        max_seconds: plan.time.as_secs_f64(),
+        cpus: machine.cpus(),
+        memory_bytes: plan.memory_bytes,
+        cgroup_limits: machine.cgroup_limit_names(),
+    }
+}
+
+/// `ceilings` and `report` have what was measured, also after an error.
+fn measure(
+    session: &mut Session<'_>,
+    direct_io: &DirectIo,
+    ceilings: &mut Ceilings,
+    report: &mut Report,
+) -> Result<()> {
+    let plan = session.plan;
+    session.stage("the device's ceilings");
+    let depths: Vec<usize> = Readers::all(plan).into_iter().map(Readers::depth).collect();
+    ceilings::measure(session, direct_io, &depths, ceilings)?;
+
+    for (done, &value_bytes) in plan.value_bytes.iter().enumerate() {
+        session.stage(&format!("commits of {}", bytes(value_bytes)));
+        let time = time_of_size(session, END_OF_COMMITS, done);
+        commits::measure(session, ceilings, value_bytes, time, &mut report.rows)?;
+    }
+    for (done, &value_bytes) in plan.value_bytes.iter().enumerate() {
+        session.stage(&format!("reads of {}", bytes(value_bytes)));
+        let time = time_of_size(session, END_OF_READS, done);
+        if reads::measure(session, ceilings, value_bytes, time, &mut report.rows)? == Source::Cache {
+            report.rows.retain(|row| row.load == Load::Commit || row.value_bytes != value_bytes);
+            report.remarks.push(format!(
+                "The reads of {} are left out: the device counted too few of them, so a cache served them.",
+                bytes(value_bytes)
+            ));
+        }
+    }
+
+    session.stage("the ceiling of writes again");
+    let first = ceilings.large(DeviceLoad::DurableWrite).expect("it was measured first");
+    let last_rate = ceilings::repeat_writes(session, direct_io, first.block_bytes)?;
+    if last_rate < FALL_SHARE * first.bytes_per_second {
+        report.too_short_for_cache = false;
+        report.remarks.push(format!(
+            "Large writes fell from {}/s to {}/s during the run: the drive has left its cache or spent its credit, or \
+             another program has used it. The rows are compared with the first rate.",
+            bytes(first.bytes_per_second as u64),
+            bytes(last_rate as u64),
+        ));
+    }
+    Ok(())
+}
+
+/// The time for one size in the stage that ends at the share `end` of the run, after `done` other sizes.
+fn time_of_size(session: &Session<'_>, end: f64, done: usize) -> Duration {
+    let sizes = session.plan.value_bytes.len() as u32;
+    (session.time_until(end) / (sizes - done as u32)).max(session.plan.share(MIN_STAGE_SHARE) / sizes)
+}
+
+/// A report can be published, so it does not have the directory's whole path.
+fn public_text(error: &Error, arguments: &Arguments) -> String {
+    let dir = std::path::absolute(&arguments.dir).unwrap_or_else(|_| arguments.dir.clone());
+    let work = |dir: &std::path::Path| dir.join(OWNER.directory()).display().to_string();
+    let text = error.to_string().replace(&work(&dir), &OWNER.directory());
+    text.replace(&work(&arguments.dir), &OWNER.directory())
+}
+
+fn remarks_on_storage(storage: &Storage, direct_io: &DirectIo) -> Vec<String> {
+    let mut remarks = Vec::new();
+    remarks.extend(
+        storage
+            .memory
+            .iter()
+            .map(|memory| format!("The directory is on {memory}, so no drive was measured.")),
+    );
+    remarks
+        .extend(storage.dropped_syncs.iter().map(|why| format!("{why} So these commits are not durable.")));
+    match direct_io {
+        DirectIo::Verified => {}
+        DirectIo::Unverified(why) => {
+            remarks.push(format!("A cache may have served the reads, because {why}."))
+        }
+        DirectIo::Unavailable(why) => remarks.push(format!("Reads have no ceiling, because {why}.")),
+    }
+    remarks
+}
+
+fn remarks_on_results(report: &Report) -> Vec<String> {
+    let mut remarks = Vec::new();
+    if report.too_short_for_cache {
+        remarks.push(format!(
+            "The run was too short to leave the drive's cache, if it has one: it wrote {}, and no fall of the rate was \
+             seen. graven-disk endure measures the rate after the cache.",
+            bytes(report.written_bytes)
+        ));
+    }
+    if report.best_rows().any(|row| row.seconds < MIN_RELIABLE_SECONDS) {
+        let remark = "Some results are from less than half a second, and are not reliable: give a longer --max-time, or \
+                      a larger --write.";
+        remarks.push(remark.to_owned());
+    }
+    let results = report.best_rows().filter(|row| row.load == Load::Commit).count();
+    if report.ending == Ending::Complete && results < report.settings.value_bytes.len() {
+        remarks
+            .push("Some rows are missing, because the budget was spent: give a larger --write.".to_owned());
+    }
+    remarks
+}
