@@ -139,10 +139,11 @@ class Counters:
                              "busy_cpus": process.cpu_seconds()})
         self.times.append(time.time())
 
-    def rates(self, start: float, seconds: float) -> dict[str, float]:
-        """`start` is a Unix time."""
-        before, after = self.at(start), self.at(start + seconds)
-        return {name: (after[name] - before[name]) / seconds for name in before}
+    def rates(self, start: float, end: float, seconds: float) -> dict[str, float]:
+        """Between two Unix times, if all work was done within `seconds`."""
+        before, after = self.at(start), self.at(end)
+        rates = {name: (after[name] - before[name]) / seconds for name in before}
+        return {**rates, "idle_cpus": (after["idle_cpus"] - before["idle_cpus"]) / (end - start)}
 
     def at(self, moment: float) -> dict[str, float]:
         index = min(max(bisect.bisect(self.times, moment), 1), len(self.times) - 1)
@@ -183,7 +184,8 @@ def uses(planted: Planted, rates: dict[str, float], *, writes: bool, reads: bool
     return found
 
 
-def is_wrong(limit: str, found: dict[str, float]) -> bool:
+def is_wrong(limit: str, least: dict[str, float], most: dict[str, float]) -> bool:
+    """The uses of a measurement with pauses are known only to be between `least` and `most`."""
     if limit == "unknown":
         return False
-    return found[limit] < MIN_USE or (found[limit] < NEARLY_FULL and max(found.values()) >= FULL)
+    return most[limit] < MIN_USE or (most[limit] < NEARLY_FULL and max(least.values()) >= FULL)
