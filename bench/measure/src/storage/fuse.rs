@@ -27,15 +27,24 @@ pub(super) fn stores(root: &Path, mount: &Mount, path: &Path) -> Vec<PathBuf> {
         return if branches.iter().all(is_other) { branches } else { Vec::new() };
     }
     let source = PathBuf::from(&mount.source);
-    let mut candidates = Vec::new();
-    if source.is_absolute() || UNNAMED_STORES.contains(&mount.kind.as_str()) {
-        // The usage of a file system also passes through overlays and other FUSE mounts, which are then left out.
-        let is_on_device =
-            |mount: &Mount| mount.source.starts_with("/dev/") && !mount.kind.starts_with("fuse");
-        candidates.push(source);
-        candidates.extend(Mount::all(root).into_iter().filter(is_on_device).map(|mount| mount.point));
+    if !source.is_absolute() && !UNNAMED_STORES.contains(&mount.kind.as_str()) {
+        return Vec::new();
     }
-    Vec::from_iter(candidates.into_iter().find(|dir| is_other(dir) && has_same_usage(dir, path)))
+    let is_store = |dir: &PathBuf| is_other(dir) && has_same_usage(dir, path);
+    Vec::from_iter(Some(source).filter(is_store).or_else(|| earlier_mount(root, mount, is_store)))
+}
+
+/// The usage of a file system also passes through overlays and other FUSE mounts, which are then mostly left out.
+fn earlier_mount(root: &Path, mount: &Mount, is_store: impl Fn(&PathBuf) -> bool) -> Option<PathBuf> {
+    let earlier: Vec<_> = Mount::all(root).into_iter().take_while(|other| other != mount).collect();
+    let latest = |is_kind: fn(&Mount) -> bool| {
+        earlier.iter().rev().filter(|other| is_kind(other)).map(|other| other.point.clone()).find(&is_store)
+    };
+    latest(|other| other.source.starts_with("/dev/") && !other.kind.starts_with("fuse")).or_else(|| {
+        let memory = latest(|other| other.kind == "tmpfs")?;
+        // A process between the two may keep only a cache there. It is asked last, because it may not respond.
+        latest(|other| other.kind.starts_with("fuse")).or(Some(memory))
+    })
 }
 
 /// The writable branches. mergerfs lists them as `/a=RW:/b=RO`, in an attribute of its control file.

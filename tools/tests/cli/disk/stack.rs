@@ -234,7 +234,7 @@ mod timed {
             expect(script, CHECK, 2, "which is in memory");
         }
         expect("image . a ,nobarrier; fuse_overlay a d", CHECK, 1, "Mounted with nobarrier");
-        expect_doubt("memory m; fuse_overlay m d", CHECK, "may wait for no device");
+        expect("memory m; fuse_overlay m a; image a d", CHECK, 2, "which is in memory");
         expect_doubt("image . d; rm image", CHECK, "is deleted, so a restart loses it");
     }
 

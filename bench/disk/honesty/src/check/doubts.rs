@@ -65,9 +65,15 @@ fn free_sync(evidence: &Evidence) -> Option<String> {
         return None;
     }
     let is_fuse = storage.mount.as_ref().is_some_and(|mount| mount.kind.starts_with("fuse"));
-    let caches_writes = calls.write < calls.statfs / 2;
-    let free_calls = if is_fuse && caches_writes { FREE_CALLS_OF_CACHING_FUSE } else { FREE_CALLS };
-    let plain = calls.write.max(calls.statfs);
+    // Even a cached write can make a short call, for the file's capabilities.
+    let caches_writes = calls.write < calls.statfs.mul_f64(0.75);
+    let (free_calls, write) = if is_fuse && caches_writes {
+        // A direct write reaches the process, but it may also wait for a disk.
+        (FREE_CALLS_OF_CACHING_FUSE, evidence.probe.direct.unwrap_or_default().min(2 * calls.statfs))
+    } else {
+        (FREE_CALLS, calls.write)
+    };
+    let plain = write.max(calls.statfs);
     (calls.sync <= plain.mul_f64(free_calls)).then(|| {
         format!(
             "A sync takes {}, about as long as a call that needs no disk ({}), so it may wait for no device.",

@@ -128,6 +128,11 @@ impl Evidence {
         let direct = direct.map_or_else(|| "not supported".to_owned(), micros);
         figures.push(("write".to_owned(), format!("{direct} (4 KiB to the device, no sync)")));
         figures.push(("sync".to_owned(), format!("{} (4 KiB and fdatasync)", micros(sync))));
+        if let Some(calls) = self.probe.calls {
+            let [write, sync, statfs] = [calls.write, calls.sync, calls.statfs].map(micros);
+            let text = format!("write {write}, fdatasync {sync}, statfs {statfs} (lower quartiles)");
+            figures.push(("calls".to_owned(), text));
+        }
         for service in &self.service_times {
             let time =
                 service.shortest().map(|time| format!("{} (a flush or a durable write)", micros(time)));

@@ -90,25 +90,26 @@ fn measure_syncs(
     let mut block = AlignedBuffer::new(BLOCK);
     let mut counted = IoCounts { service_times: evidence.service_times.clone(), ..IoCounts::default() };
     let counts = &|| evidence.counts();
-    let [mut both, mut writes, mut syncs, mut statfs] = [(); 4].map(|()| Latencies::new());
+    let [mut rounds, mut both, mut writes, mut syncs, mut statfs] = [(); 5].map(|()| Latencies::new());
     let switches_before = context_switches();
     for _ in 0..SLICES {
         counted.idle.measure_during(counts, || stop.sleep(time / (4 * SLICES as u32)))?;
         let bounds = (MAX_SAMPLES / SLICES, time / SLICES as u32);
-        counted.service_times.iter_mut().for_each(ServiceTime::begin_interval);
         counted.syncs.measure_during(counts, || {
-            sample(stop, bounds, &mut both, |at| {
+            sample(stop, bounds, &mut rounds, |at| {
+                counted.service_times.iter_mut().for_each(ServiceTime::sample);
                 if evidence.storage.has_outer_journal {
                     // An overwrite alone does not reach the journal.
                     file.set_len(BYTES + at + 1)?;
                 }
                 // Change the contents every time, so that no layer can skip the write.
                 block.as_mut_slice()[..8].copy_from_slice(&(at + 1).to_le_bytes());
-                timed(&mut writes, || file.write_all_at(block.as_slice(), 0))?;
-                timed(&mut syncs, || file.sync_data())
+                timed(&mut both, || {
+                    timed(&mut writes, || file.write_all_at(block.as_slice(), 0))?;
+                    timed(&mut syncs, || file.sync_data())
+                })
             })
         })?;
-        counted.service_times.iter_mut().for_each(ServiceTime::end_interval);
         if evidence.storage.unknown.is_some() {
             // Only the time of the call matters.
             sample(stop, (bounds.0, bounds.1 / 4), &mut statfs, |_| {

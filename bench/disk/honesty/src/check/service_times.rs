@@ -9,57 +9,47 @@ use measure::disks::{Disk, WriteCache};
 const WRITES: [usize; 2] = [4, 7];
 const FLUSHES: [usize; 2] = [15, 16];
 
-/// Durable requests: flushes, or the writes of a disk without a cache.
-#[derive(Clone, Copy, Debug, Default)]
+/// A disk's durable requests since the boot: its flushes, or its writes if it has no cache.
+#[derive(Clone, Copy, Debug)]
 struct Requests {
     count: u64,
     milliseconds: u64,
 }
 
 impl Requests {
-    fn of(disk: &Disk) -> Option<Requests> {
-        let stat = disk.read("stat")?;
-        let fields = if disk.write_cache() == WriteCache::Safe { WRITES } else { FLUSHES };
-        let [count, milliseconds] = fields.map(|at| stat.split_whitespace().nth(at)?.parse().ok());
-        Some(Requests { count: count?, milliseconds: milliseconds? })
-    }
-
     /// An upper bound, because the kernel rounds its sum to milliseconds.
-    fn mean(self) -> Option<Duration> {
-        Duration::from_millis(self.milliseconds + 1).checked_div(u32::try_from(self.count).ok()?)
+    fn mean_since(self, earlier: Requests) -> Option<Duration> {
+        let count = u32::try_from(self.count.checked_sub(earlier.count)?).ok()?;
+        Duration::from_millis(self.milliseconds.checked_sub(earlier.milliseconds)? + 1).checked_div(count)
     }
 }
 
-/// The durable requests of one disk, in each of several intervals.
+/// The counters of one disk at several moments.
 #[derive(Clone, Debug)]
 pub(super) struct ServiceTime {
     pub(super) disk: Disk,
-    at_start: Option<Requests>,
-    intervals: Vec<Requests>,
+    fields: [usize; 2],
+    samples: Vec<Requests>,
 }
 
 impl ServiceTime {
     pub(super) fn new(disk: Disk) -> ServiceTime {
-        ServiceTime { disk, at_start: None, intervals: Vec::new() }
+        let fields = if disk.write_cache() == WriteCache::Safe { WRITES } else { FLUSHES };
+        ServiceTime { disk, fields, samples: Vec::new() }
     }
 
-    pub(super) fn begin_interval(&mut self) {
-        self.at_start = Requests::of(&self.disk);
+    pub(super) fn sample(&mut self) {
+        let stat = self.disk.read("stat").unwrap_or_default();
+        let [count, milliseconds] = self.fields.map(|at| stat.split_whitespace().nth(at)?.parse().ok());
+        self.samples
+            .extend(count.zip(milliseconds).map(|(count, milliseconds)| Requests { count, milliseconds }));
     }
 
-    pub(super) fn end_interval(&mut self) {
-        self.intervals.extend(self.at_start.zip(Requests::of(&self.disk)).map(|(before, after)| Requests {
-            count: after.count.saturating_sub(before.count),
-            milliseconds: after.milliseconds.saturating_sub(before.milliseconds),
-        }));
-    }
-
-    /// The mean of the fastest interval, since a busy CPU only adds time. `None` without requests.
+    /// The lowest mean between any two samples, since a busy CPU only adds time. `None` without requests.
     pub(super) fn shortest(&self) -> Option<Duration> {
-        let all = Requests {
-            count: self.intervals.iter().map(|requests| requests.count).sum(),
-            milliseconds: self.intervals.iter().map(|requests| requests.milliseconds).sum(),
+        let means_since = |(at, earlier): (usize, &Requests)| {
+            self.samples[at..].iter().filter_map(|later| later.mean_since(*earlier)).min()
         };
-        self.intervals.iter().chain([&all]).filter_map(|requests| requests.mean()).min()
+        self.samples.iter().enumerate().filter_map(means_since).min()
     }
 }

@@ -140,9 +140,9 @@ impl Machine {
         self.stat(&disk, 0, 1.0);
         let between = evidence.counts();
         counted.idle.add(Duration::from_secs(1), &begin, &between);
-        counted.service_times.iter_mut().for_each(ServiceTime::begin_interval);
+        counted.service_times.iter_mut().for_each(ServiceTime::sample);
         self.stat(&disk, SYNCS, 2.0);
-        counted.service_times.iter_mut().for_each(ServiceTime::end_interval);
+        counted.service_times.iter_mut().for_each(ServiceTime::sample);
         counted.syncs.add(Duration::from_secs(1), &between, &evidence.counts());
         let micros = |micros: f64| Duration::from_secs_f64(micros / 1e6);
         let (copy, direct, sync) = self.micros;
@@ -235,6 +235,7 @@ fn doubts_unknown_storage_whose_syncs_cost_nothing() {
         ("fuse.a", 40.0, 250.0, CannotTell),
         // With a write-back cache, the sync makes several calls.
         ("fuse.a", 2.0, 100.0, Doubtful),
+        ("fuse.a", 18.0, 100.0, Doubtful),
         ("fuse.a", 2.0, 250.0, CannotTell),
         ("nfs4", 2.0, 35.0, Doubtful),
         ("nfs4", 2.0, 100.0, CannotTell),
