@@ -16,6 +16,7 @@ use crate::mount::Mount;
 use crate::overlay::upper_file_system;
 use crate::public_text::public_path;
 use crate::root::{DirLocation, read_trimmed as read};
+use crate::sysfs::{entries, named_device};
 
 /// Bounds the descent, in case sysfs has a cycle.
 const MAX_DEPTH: usize = 8;
@@ -221,28 +222,6 @@ impl Disk {
             _ => WriteCache::Unknown,
         }
     }
-}
-
-/// The sorted entries of a directory in `/sys`, with links resolved.
-pub(crate) fn entries(dir: &Path) -> Vec<PathBuf> {
-    let found = fs::read_dir(dir).into_iter().flatten();
-    let mut paths: Vec<_> = found.filter_map(|entry| entry.ok()?.path().canonicalize().ok()).collect();
-    paths.sort();
-    paths
-}
-
-/// The `/sys` path of a device in `/dev`.
-pub(crate) fn named_device(root: &Path, node: &str) -> Option<PathBuf> {
-    let name = node.strip_prefix("/dev/")?;
-    // A device mapper name is a symlink in /dev, and its target is the kernel's name.
-    let link = fs::read_link(root.join(format!("dev/{name}"))).ok();
-    let kernel = link.as_ref().and_then(|link| link.file_name()?.to_str()).unwrap_or(name).replace('/', "!");
-    let devices = root.join("sys/class/block");
-    devices.join(kernel).canonicalize().ok().or_else(|| {
-        // A container has no such symlink.
-        let volume = name.strip_prefix("mapper/")?;
-        entries(&devices).into_iter().find(|device| read(&device.join("dm/name")).as_deref() == Some(volume))
-    })
 }
 
 /// The devices for data besides `first`: the rest of a btrfs, or the realtime device of an XFS.

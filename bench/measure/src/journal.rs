@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::disks::named_device;
 use crate::mount::Mount;
 use crate::root::read_trimmed;
+use crate::sysfs::named_device;
 
 /// Where a file system keeps its journal.
 #[derive(Debug, PartialEq, Eq)]

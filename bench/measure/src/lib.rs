@@ -38,6 +38,7 @@ mod size;
 mod space;
 mod stop;
 mod storage;
+mod sysfs;
 mod system_tool;
 mod table;
 mod terminal;

@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::disks::{Disk, entries};
+use crate::disks::Disk;
 use crate::root::read_trimmed;
 use crate::storage::Storage;
+use crate::sysfs::entries;
 use crate::system_tool;
 
 /// NVMe counts in thousands of 512 bytes, whatever the block size.

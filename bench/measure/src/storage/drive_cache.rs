@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use crate::disks::{Disk, entries};
+use crate::disks::Disk;
 use crate::root::read_trimmed;
+use crate::sysfs::entries;
 use crate::system_tool;
 
 /// Word 85 of ATA's IDENTIFY DEVICE, in the SCSI page that has those words from byte 60, and its bit for the cache.

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use crate::disks::{DeviceStack, entries};
+use crate::disks::DeviceStack;
 use crate::mount::Mount;
 use crate::root::read_trimmed;
+use crate::sysfs::entries;
 
 const NO_BARRIER: [&str; 4] = ["nobarrier", "barrier=0", "barrier=none", "fsync_mode=nobarrier"];
 /// Bounds the descent, in case sysfs has a cycle.
