@@ -9,6 +9,8 @@ mod cgroups;
 mod cleanup;
 pub mod cpu;
 mod deprecated;
+mod device_counter;
+mod direct_io;
 pub mod disks;
 mod duration;
 mod error;
@@ -16,6 +18,7 @@ pub mod fio;
 pub mod guard;
 pub mod hdr_log;
 mod hypervisor;
+mod journal;
 mod latencies;
 pub mod machine;
 mod mailbox;
@@ -31,8 +34,11 @@ mod root;
 mod saved;
 mod sensors;
 mod setup;
+mod size;
+mod space;
 mod stop;
 mod storage;
+mod sysfs;
 mod system_tool;
 mod table;
 mod terminal;
@@ -46,9 +52,13 @@ pub use aligned::{AlignedBuffer, BLOCK};
 pub use arrivals::Arrivals;
 pub use baseline::{DiskBaseline, Probe};
 #[doc(hidden)]
-pub use cgroups::Cgroups;
+pub use cgroups::{Cgroups, CpuQuota, IoLimit, IoResource};
 pub use cleanup::{PanicCleanup, install_cleanup_hook};
 pub use deprecated::*;
+#[doc(hidden)]
+pub use device_counter::{DeviceCounter, Traffic};
+#[doc(hidden)]
+pub use direct_io::DirectIo;
 pub use duration::{parse_duration, parse_duration_or_zero};
 pub use error::{Error, Result};
 pub use hypervisor::virtualization;
@@ -69,6 +79,10 @@ pub use saved::{Format, SavedReport, read_text};
 pub use sensors::DriveSensors;
 #[doc(hidden)]
 pub use setup::{Setup, run_facts};
+#[doc(hidden)]
+pub use size::{number_and_unit, parse_bytes};
+#[doc(hidden)]
+pub use space::{Reserve, Space, SpaceGuard, SpaceNeed};
 pub use stop::Stop;
 #[doc(hidden)]
 pub use storage::{Storage, opaque_reason};

@@ -3,7 +3,7 @@
 use measure::printable;
 use measure::units::{number, percent};
 
-use super::ranking::{Better, Row, Value};
+use super::ranking::{self, Better, Row, Value};
 use crate::document::Document;
 
 /// A run that had no CPU for more of its time shows only how fast its disk is at least.
@@ -34,10 +34,12 @@ impl Disk {
 
     fn unreliability(&self) -> Option<&'static str> {
         let loses_writes = self.document.check.as_ref().is_some_and(|check| check.lost_writes.is_some());
+        let is_doubted = self.document.check.as_ref().is_some_and(|check| check.syncs_doubted);
         self.document
             .quick
             .then_some("is a quick run")
             .or(loses_writes.then_some("can lose acknowledged writes"))
+            .or(is_doubted.then_some("may drop its syncs"))
     }
 }
 
@@ -65,9 +67,12 @@ pub(super) fn text_row(disks: &[Disk], name: &str, text: impl Fn(&Document) -> O
 
 /// The value for each disk that has one, unless all are the same.
 pub(super) fn difference(disks: &[Disk], setting: impl Fn(&Document) -> Option<String>) -> Option<String> {
-    let values = Vec::from_iter(disks.iter().filter_map(|disk| Some((&disk.name, setting(&disk.document)?))));
-    let listed = Vec::from_iter(values.iter().map(|(name, value)| format!("{name}: {value}")));
-    values.windows(2).any(|pair| pair[0].1 != pair[1].1).then(|| listed.join("; "))
+    ranking::difference(disks.iter().filter_map(|disk| Some((disk.name.as_str(), setting(&disk.document)?))))
+}
+
+/// The nodes of each verdict, unless all are the same.
+pub(super) fn node_difference(disks: &[Disk]) -> Option<String> {
+    difference(disks, |document| Some(number(f64::from(document.check.as_ref()?.nodes))))
 }
 
 /// What decides the rates of `endure`, beside the drive.
@@ -92,6 +97,9 @@ pub(super) fn warnings(disks: &[Disk]) -> Vec<String> {
     }));
     let loads = difference(disks, endure_settings);
     lines.extend(loads.map(|loads| format!("The loads differ, so their rates get no star ({loads}).")));
+    lines.extend(node_difference(disks).map(|nodes| {
+        format!("The nodes differ, so the p99 of a write and the wear get no star ({nodes}). The curves do not depend on them.")
+    }));
     let verdicts = difference(disks, |document| Some(document.verdict.as_ref()?.sizes.first()?.name.clone()));
     lines.extend(verdicts.map(|names| format!("The verdicts are for different requirements ({names}).")));
     let systems = difference(disks, |document| fact(document, "file system"));

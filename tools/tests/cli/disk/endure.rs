@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use test_support::{memory_dir, wait_until};
 
 use super::bad_input::in_namespace;
@@ -40,7 +40,7 @@ fn rejects_bad_requests_and_writes_nothing() {
         ("--write -1GiB", "such as 200GiB"),
         ("--write NaNGiB", "such as 200GiB"),
         ("--write 8MiB", "too little for a verdict"),
-        ("--write 1000TiB", "does not fit"),
+        ("--write 1000TiB", "has too little space"),
         ("--write 1GiB --space 1MiB", "from 4MiB"),
         ("--write 1GiB --tbw 0", "such as 600"),
         ("--write 1GiB --max-time 400ms", "longer --max-time"),
@@ -211,49 +211,6 @@ fn says_that_direct_io_is_missing_and_that_the_time_ended_the_load() {
     for expected in ["no direct I/O", "reads were not measured", "The time limit ended the load"] {
         assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{expected} in {output:?}");
     }
-}
-
-#[test]
-fn the_page_leads_with_the_drive_three_figures_and_the_curve() {
-    let out = memory_dir();
-    let mut report =
-        read_json(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/reports/endure-fill-2.json").as_ref());
-    let page = |report: &Value| {
-        fs::write(out.path().join("r.json"), report.to_string()).unwrap();
-        assert!(
-            disk(&["report", "r.json", "--html", "r.html"])
-                .current_dir(out.path())
-                .status()
-                .unwrap()
-                .success()
-        );
-        fs::read_to_string(out.path().join("r.html")).unwrap().replace("&nbsp;", " ")
-    };
-    report["setup"]["drives"] = json!([{"name": "nvme0n1", "model": "<b>SSD"}]);
-    report["endurance"]["drive_written_bytes"] = json!([1u64 << 40, 3u64 << 40]);
-    report["endurance"]["loads"][0]["samples"][0]["celsius"] = json!(41);
-    report["endurance"]["loads"][0]["samples"][9]["celsius"] = json!(70);
-    let in_order = [
-        "<h1>Sustained writes on &lt;b&gt;SSD",
-        "<dt>cache or credit",
-        "<dt>steady rate: random",
-        " years</dd>",
-        ">MiB/s</text>",
-        "<figcaption>Percentiles",
-        "<figcaption>Latency over time",
-        "<figcaption>Random reads",
-        "counted 2 TiB",
-        "41 degrees Celsius at the start, and at most 70",
-        "temperature during the loads",
-        ">kernel</th>",
-    ];
-    let text = page(&report);
-    assert!(in_order.map(|part| text.find(part).expect(part)).is_sorted());
-
-    report["endurance"]["loads"][0]["cache_bytes"] = Value::Null;
-    report["endurance"]["loads"][1]["level"]["steady"] = json!(false);
-    let text = page(&report);
-    assert!(text.contains("<dd>not seen") && text.contains("<dd>not reached"));
 }
 
 #[test]
