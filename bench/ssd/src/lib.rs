@@ -19,10 +19,10 @@ mod callers;
 mod ceilings;
 mod commits;
 mod limit;
-mod plan;
-mod reads;
 #[doc(hidden)]
 pub mod page;
+mod plan;
+mod reads;
 #[doc(hidden)]
 pub mod report;
 mod run;

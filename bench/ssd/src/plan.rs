@@ -23,7 +23,7 @@ const CHANGES_DIVISOR: u64 = 16;
 const STORE_CHANGES_BYTES: (u64, u64) = (4 << 20, 1 << 30);
 /// The memory of the program, of a store and of a thread, beyond changes and values.
 const PROGRAM_MEMORY_BYTES: u64 = 8 << 20;
-const STORE_MEMORY_BYTES: u64 = 8 << 20;
+const STORE_MEMORY_BYTES: u64 = 2 << 20;
 const THREAD_MEMORY_BYTES: u64 = 64 << 10;
 /// A put in progress has this many copies of its value.
 const VALUE_COPIES: u64 = 5;

@@ -127,7 +127,7 @@ fn source(measured: &Measured, value_bytes: u64) -> Source {
 fn read(session: &mut Session<'_>, data: &Data<'_>, readers: Readers, time: Duration) -> Result<Measured> {
     let (end, mut measured) = (Instant::now() + time, Measured::default());
     while measured.keys == 0 || Instant::now() < end {
-        read_round(session, data, readers, Vec::new(), end, &mut measured)?;
+        read_round(session, data, readers, Vec::new(), round_time(end, time), &mut measured)?;
     }
     Ok(measured)
 }
@@ -152,7 +152,14 @@ fn read_beside_writes(
         let mut puts = Puts::open(dir.path(), &options, WRITERS, WRITTEN_VALUE_BYTES)?;
         puts.limit_to(session.plan.space_bytes.saturating_sub(data.file_bytes), allowance);
         loop {
-            read_round(session, data, readers, puts.callers().collect(), end, &mut measured)?;
+            read_round(
+                session,
+                data,
+                readers,
+                puts.callers().collect(),
+                round_time(end, time),
+                &mut measured,
+            )?;
             if puts.is_full() || Instant::now() >= end {
                 break;
             }
@@ -164,12 +171,17 @@ fn read_beside_writes(
     Ok(measured)
 }
 
+/// Opening can take all the time of a measurement that ends at `end`, and its round still gets a part of it.
+fn round_time(end: Instant, time: Duration) -> Duration {
+    end.saturating_duration_since(Instant::now()).max(time / 4)
+}
+
 fn read_round(
     session: &mut Session<'_>,
     data: &Data<'_>,
     readers: Readers,
     background: Vec<Caller<'_>>,
-    end: Instant,
+    time: Duration,
     measured: &mut Measured,
 ) -> Result<()> {
     let store = open_uncached(data.dir)?;
@@ -178,7 +190,7 @@ fn read_round(
     for _ in 0..readers.threads {
         callers.measured.push(round.caller(store.view().map_err(failed)?, readers.keys_per_call));
     }
-    let (calls, usage) = session.measure(callers, end.saturating_duration_since(Instant::now()), u64::MAX)?;
+    let (calls, usage) = session.measure(callers, time, u64::MAX)?;
     measured.calls.add(&calls);
     measured.usage.add(&usage);
     measured.keys += round.next.load(Ordering::Relaxed).min(round.keys);

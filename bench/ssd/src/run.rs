@@ -126,6 +126,9 @@ fn measure(
         }
     }
 
+    if session.time_until(1.0).is_zero() {
+        return Ok(());
+    }
     session.stage("the ceiling of writes again");
     let first = ceilings.large(DeviceLoad::DurableWrite).expect("it was measured first");
     let last_rate = ceilings::repeat_writes(session, direct_io, first.block_bytes)?;

@@ -218,6 +218,11 @@ impl Usage {
         ratio(count, self.seconds)
     }
 
+    /// The share of the time in which the device had a request. Without counters, it may have had one all the time.
+    pub(crate) fn device_share(&self) -> f64 {
+        self.device.map_or(1.0, |_| self.per_second(self.device_seconds))
+    }
+
     pub(crate) fn written_bytes(&self) -> f64 {
         self.device.map_or(self.own_written_bytes, |device| device.written_bytes as f64)
     }

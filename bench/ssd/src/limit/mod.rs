@@ -129,7 +129,8 @@ pub(crate) fn outside_device(resources: &Resources, calls: &Calls, usage: &Usage
     } else if cpu_share >= MIN_SHARE {
         Some(Limit::Cpu)
     } else {
-        (cpu_share >= LOW_SHARE).then_some(Limit::Unknown)
+        // A limit that this process cannot see, such as that of a cgroup outside its container, leaves the device idle.
+        (cpu_share >= LOW_SHARE || usage.device_share() < LOW_SHARE).then_some(Limit::Unknown)
     }
 }
 
@@ -259,7 +260,7 @@ fn processors(
 ) -> Candidate {
     let own_share = row.busy_cpus / resources.cpus as f64;
     let busy_share = ratio(usage.ticks - usage.idle_ticks, usage.ticks);
-    let device_share = usage.device.map_or(1.0, |_| usage.per_second(usage.device_seconds));
+    let device_share = usage.device_share();
     let runnable_threads = ratio(calls.runnable_seconds, calls.seconds);
     let own = format!("this process kept {} of {} processors busy", number(row.busy_cpus), resources.cpus);
 
