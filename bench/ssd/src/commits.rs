@@ -23,7 +23,7 @@ use crate::values::{Values, scramble, wrong_data};
 const STEP_SHARE: f64 = 0.09;
 const MIN_RESULT_SHARE: f64 = 0.25;
 /// The shares of a measurement's time for the puts, and for verifying them. The rest is for opening and closing.
-pub(crate) const PUTS_SHARE: f64 = 0.7;
+pub(crate) const PUTS_SHARE: f64 = 0.8;
 const VERIFY_SHARE: f64 = 0.05;
 const MIN_VERIFIED_KEYS: u64 = 16;
 

@@ -23,7 +23,7 @@ const CHANGES_DIVISOR: u64 = 16;
 const STORE_CHANGES_BYTES: (u64, u64) = (4 << 20, 1 << 30);
 /// The memory of the program, of a store and of a thread, beyond changes and values.
 const PROGRAM_MEMORY_BYTES: u64 = 8 << 20;
-const STORE_MEMORY_BYTES: u64 = 2 << 20;
+const STORE_MEMORY_BYTES: u64 = 6 << 20;
 const THREAD_MEMORY_BYTES: u64 = 64 << 10;
 /// A put in progress has this many copies of its value.
 const VALUE_COPIES: u64 = 5;
@@ -77,7 +77,7 @@ impl Plan {
             value_bytes,
             stores: arguments.stores,
             threads_per_store: arguments.threads,
-            space_bytes: arguments.space.unwrap_or(default_space).min(write_bytes),
+            space_bytes: arguments.space.unwrap_or(default_space.min(write_bytes)),
             write_bytes,
             memory_bytes: resources.memory_bytes,
             time: arguments.max_time,

@@ -6,8 +6,8 @@ const THREADS_PER_STORE: [usize; 4] = [1, 8, 64, 256];
 pub(crate) const MAX_STORES: usize = 16;
 /// Further stores share this many threads.
 const MAX_THREADS: usize = 1024;
-/// A smaller rise may be noise.
-const MIN_RISE: f64 = 1.1;
+/// Noise can exceed this rise, but a needless step only costs time.
+const MIN_RISE: f64 = 1.03;
 
 pub(crate) struct Search<'p> {
     plan: &'p Plan,

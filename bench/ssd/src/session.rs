@@ -73,7 +73,7 @@ impl<'a> Session<'a> {
         Resources {
             cpus: self.machine.cpus(),
             quota_cpus: self.machine.quota_cpus(),
-            io_limit_names: self.machine.io_limit_names(),
+            io_limits: self.machine.io_limits(),
         }
     }
 

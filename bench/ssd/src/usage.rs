@@ -94,13 +94,14 @@ impl Machine {
     }
 
     /// In the order of [`Usage::io_limit_seconds`].
-    pub(crate) fn io_limit_names(&self) -> Vec<String> {
-        self.io_limits.iter().map(|limit| format!("{limit} on device {}", limit.device)).collect()
+    pub(crate) fn io_limits(&self) -> Vec<(IoResource, String)> {
+        let name = |limit: &IoLimit| format!("{limit} on device {}", limit.device);
+        self.io_limits.iter().map(|limit| (limit.resource, name(limit))).collect()
     }
 
     pub(crate) fn cgroup_limit_names(&self) -> Vec<String> {
         let quota = self.quota_cpus().map(|cpus| format!("{} CPUs", number(cpus)));
-        self.io_limit_names().into_iter().chain(quota).collect()
+        self.io_limits().into_iter().map(|(_, name)| name).chain(quota).collect()
     }
 
     pub(crate) fn start_meter(&self) -> Meter {

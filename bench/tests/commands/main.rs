@@ -21,6 +21,7 @@ mod presets;
 mod replay;
 mod report;
 mod snapshot;
+mod ssd;
 mod stm;
 mod storage;
 mod watch;

@@ -3,8 +3,8 @@
 //! Each resource gets the share of its capacity that the measurement has used. A resource is the limit if its share is
 //! high, and clearly above that of any other. A wrong name is worse than none, so all else is unknown.
 
-use measure::BLOCK;
-use measure::units::{bytes, number, percent, rounded};
+use measure::units::{bytes, number, rounded};
+use measure::{BLOCK, IoResource};
 
 use crate::callers::{Calls, ratio};
 use crate::report::{Ceiling, DeviceLoad, Limit, Load, Row};
@@ -22,6 +22,8 @@ const MAX_SHARE: f64 = 1.3;
 const LOW_SHARE: f64 = 0.6;
 /// Processors are saturated from this share of their time on.
 const SATURATED_SHARE: f64 = 0.85;
+/// Up to this [`Ceilings::mixed_load`], reads and writes share the bytes of the device.
+const MAX_SHARED_LOAD: f64 = 1.3;
 /// A CPU quota has no notable effect if fewer of its periods than this share are used up.
 const MAX_HARMLESS_EXHAUSTION: f64 = 0.1;
 
@@ -30,7 +32,8 @@ const MAX_HARMLESS_EXHAUSTION: f64 = 0.1;
 pub(crate) struct Resources {
     pub(crate) cpus: usize,
     pub(crate) quota_cpus: Option<f64>,
-    pub(crate) io_limit_names: Vec<String>,
+    /// What each I/O limit of the cgroups limits, and its description.
+    pub(crate) io_limits: Vec<(IoResource, String)>,
 }
 
 #[derive(Debug, Default)]
@@ -109,7 +112,10 @@ pub(crate) fn complete(mut row: Row, measured: Measured, ceilings: &Ceilings, re
     let mut candidates: Vec<_> =
         [device_bytes_of(&row, usage, ceilings), operations].into_iter().flatten().collect();
     row.share_of_ceiling = candidates.iter().map(|candidate| candidate.share).reduce(f64::max);
-    candidates.extend(io_limit(resources, usage));
+    // The writes beside reads use up their limit, which does not hold for the reads.
+    let counts =
+        |resource| row.load == Load::Commit || matches!(resource, IoResource::ReadBytes | IoResource::Reads);
+    candidates.extend(io_limit(resources, usage, counts));
     candidates.extend(quota(resources, usage));
     let others_share = candidates.iter().map(|candidate| candidate.share).fold(0.0, f64::max);
     candidates.push(processors(&row, calls, usage, resources, others_share));
@@ -119,7 +125,7 @@ pub(crate) fn complete(mut row: Row, measured: Measured, ceilings: &Ceilings, re
 
 /// What has kept a load without the engine from reaching the limit of the device, if anything may have.
 pub(crate) fn outside_device(resources: &Resources, calls: &Calls, usage: &Usage) -> Option<Limit> {
-    let cgroup_share = [io_limit(resources, usage), quota(resources, usage)].into_iter().flatten();
+    let cgroup_share = [io_limit(resources, usage, |_| true), quota(resources, usage)].into_iter().flatten();
     let cgroup_share = cgroup_share.map(|candidate| candidate.share).fold(0.0, f64::max);
     let cpu_share = calls.runnable_share().max(usage.per_second(usage.cpu_seconds) / resources.cpus as f64);
     if cgroup_share >= MIN_SHARE {
@@ -152,8 +158,22 @@ fn choose(mut candidates: Vec<Candidate>) -> (Limit, String) {
         Some(other) => {
             (Limit::Unknown, format!("Two limits are close: {}, and {}.", first.evidence, other.evidence))
         }
-        None => (first.limit, format!("{}{}.", first.evidence[..1].to_uppercase(), &first.evidence[1..])),
+        None => (first.limit, sentence(&first.evidence)),
     }
+}
+
+fn sentence(clause: &str) -> String {
+    format!("{}{}.", clause[..1].to_uppercase(), &clause[1..])
+}
+
+fn percent(share: f64) -> String {
+    format!("{:.0} %", share * 100.0)
+}
+
+/// For example `90 % of the ceiling`.
+fn share_of(ceiling: &Ceiling, share: f64) -> String {
+    let whose = if ceiling.limit == Limit::Cgroup { "a ceiling that a cgroup sets" } else { "the ceiling" };
+    format!("{} of {whose}", percent(share))
 }
 
 /// The limit that a row shares with a ceiling of which it has reached `share`.
@@ -167,22 +187,22 @@ fn device_bytes_of(row: &Row, usage: &Usage, ceilings: &Ceilings) -> Option<Cand
         let ceiling = ceilings.large(load)?;
         let share = ratio(rate, device_bytes_per_second(ceiling));
         let evidence =
-            format!("the device {verb} {}/s, which is {} of the ceiling", bytes(rate as u64), percent(share));
+            format!("the device {verb} {}/s, which is {}", bytes(rate as u64), share_of(ceiling, share));
         Some(Candidate { limit: limit_of(ceiling, share), share, min_share: MIN_SHARE, evidence })
     };
     // A process does not count the bytes that it reads through a map.
     let values_read = if row.load == Load::Commit { 0.0 } else { row.bytes_per_second };
-    let writes = of(DeviceLoad::DurableWrite, "wrote", usage.per_second(usage.written_bytes()))?;
-    let Some(reads) =
-        of(DeviceLoad::RandomRead, "read", usage.per_second(usage.read_bytes()).max(values_read))
-    else {
-        return Some(writes);
-    };
-    let together = (writes.share + reads.share) / ceilings.mixed_load.unwrap_or(2.0);
-    let is_same_limit = writes.limit == reads.limit;
-    let larger = if writes.share >= reads.share { writes } else { reads };
-    if is_same_limit && larger.share < MIN_SHARE && together > larger.share {
-        let evidence = format!("reads and writes together took {} of the device's bytes", percent(together));
+    let writes = of(DeviceLoad::DurableWrite, "wrote", usage.per_second(usage.written_bytes()));
+    let reads = of(DeviceLoad::RandomRead, "read", usage.per_second(usage.read_bytes()).max(values_read));
+    let (own, other) = if row.load == Load::Commit { (writes?, reads) } else { (reads?, writes) };
+    let Some(other) = other else { return Some(own) };
+
+    let mixed_load = ceilings.mixed_load.filter(|load| *load <= MAX_SHARED_LOAD && own.limit == other.limit);
+    let together = mixed_load.map_or(0.0, |load| (own.share + other.share) / load);
+    // Commits wait for the read-back of their pages, but reads wait for no write.
+    let larger = if row.load == Load::Commit && other.share > own.share { other } else { own };
+    if larger.share < MIN_SHARE && together > larger.share {
+        let evidence = format!("reads and writes together took {} of the ceiling's bytes", percent(together));
         return Some(Candidate { share: together, evidence, ..larger });
     }
     Some(larger)
@@ -207,7 +227,7 @@ fn syncs(row: &Row, measured: &Measured, ceilings: &Ceilings) -> Option<Candidat
 
     let (subject, rate, share, ceiling) = if prefers_device { of_device } else { of_logs };
     let evidence =
-        format!("{subject} {} times a second, which is {} of the ceiling", rounded(rate), percent(share));
+        format!("{subject} {} times a second, which is {}", rounded(rate), share_of(ceiling, share));
     Some(of_operations(ceiling, share, evidence, ceilings))
 }
 
@@ -217,8 +237,7 @@ fn small_reads(row: &Row, ceilings: &Ceilings) -> Option<Candidate> {
     let device_reads = row.device.map_or(0.0, |device| device.reads_per_second);
     let rate = device_reads.clamp(row.operations_per_second, 1.2 * row.operations_per_second);
     let share = ratio(rate, ceiling.operations_per_second);
-    let evidence =
-        format!("{} reads a second are {} of the ceiling at this depth", rounded(rate), percent(share));
+    let evidence = format!("{} reads a second are {} at this depth", rounded(rate), share_of(ceiling, share));
     Some(of_operations(ceiling, share, evidence, ceilings))
 }
 
@@ -229,9 +248,10 @@ fn of_operations(ceiling: &Ceiling, share: f64, evidence: String, ceilings: &Cei
     Candidate { limit, share, min_share: MIN_OPERATIONS_SHARE, evidence }
 }
 
-fn io_limit(resources: &Resources, usage: &Usage) -> Option<Candidate> {
-    let limits = resources.io_limit_names.iter().zip(&usage.io_limit_seconds);
-    let (name, seconds) = limits.max_by(|one, other| one.1.total_cmp(other.1))?;
+fn io_limit(resources: &Resources, usage: &Usage, counts: impl Fn(IoResource) -> bool) -> Option<Candidate> {
+    let limits = resources.io_limits.iter().zip(&usage.io_limit_seconds);
+    let limits = limits.filter(|((resource, _), _)| counts(*resource));
+    let ((_, name), seconds) = limits.max_by(|one, other| one.1.total_cmp(other.1))?;
     let share = usage.per_second(*seconds);
     let evidence = format!("the cgroup used {} of its limit, {name}", percent(share));
     Some(Candidate { limit: Limit::Cgroup, share, min_share: MIN_SHARE, evidence })

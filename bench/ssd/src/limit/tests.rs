@@ -39,7 +39,7 @@ impl Case {
     }
 
     fn io_limit(&mut self, share: f64) {
-        self.resources.io_limit_names = vec!["wiops=200".to_owned()];
+        self.resources.io_limits = vec![(IoResource::Writes, "wiops=200".to_owned())];
         self.measured.usage.io_limit_seconds = vec![share];
     }
 }
@@ -91,6 +91,16 @@ fn reads_count_against_the_writes_only_on_a_device_that_shares_its_bytes() {
         });
         assert_eq!(found, expected);
     }
+}
+
+#[test]
+fn a_limit_on_writes_is_not_that_of_the_reads_beside_them() {
+    let found = limit_after(|case| {
+        case.row.load = Load::ReadBesideWrites;
+        case.device(100.0, 5.0);
+        case.io_limit(1.0);
+    });
+    assert_eq!(found, Limit::Unknown);
 }
 
 #[test]

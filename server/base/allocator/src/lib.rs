@@ -1,7 +1,7 @@
 //! Bounds the freed memory that glibc's allocator keeps, and returns it to the system.
 //!
-//! Nothing changes before [`configure`], which only the program `graven` calls. So a program that embeds a member keeps its
-//! own settings. With another C library this crate does nothing.
+//! Nothing changes before [`configure`], which only `graven` and `graven-bench ssd` call. So a program that embeds a
+//! member keeps its own settings. With another C library this crate does nothing.
 
 #![doc(hidden)]
 
