@@ -159,7 +159,7 @@ mod tests {
         let of = |limits: &[u32]| capacity(limits.iter().map(|limit| search(5_000, |_| *limit)).collect());
         for (limits, nodes, text) in [
             (&[300, 60, 6_000][..], Some(50), "50 to 4,100 nodes"),
-            (&[60, 60, 60], Some(50), "50 nodes in each of 3 searches"),
+            (&[60, 60, 60], Some(50), "50 nodes (3 searches agree)"),
             (&[60], Some(50), "about 50 nodes"),
             (&[u32::MAX, 60], Some(50), "50 to at least 5,000 nodes"),
             (&[u32::MAX; 2], Some(5_000), "at least 5,000 nodes"),

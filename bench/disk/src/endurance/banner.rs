@@ -32,7 +32,7 @@ fn headline(load: Option<&LoadResult>) -> String {
     let iops = rounded(load.level.writes_per_second);
     let setting = format!("{}, depth {}", load.name(), load.writers);
     if load.level.steady {
-        format!("{iops} IOPS in the steady state: {setting}")
+        format!("{iops} steady IOPS: {setting}")
     } else {
         format!("No steady state; {iops} IOPS at the end: {setting}")
     }

@@ -1,12 +1,12 @@
 //! The first section of the page of `endure`: the IOPS over time, with the steady window and its band.
 
-use measure::report::{Figure, Line, Lines, Section, Span, Threshold};
+use measure::report::{Figure, Line, Lines, Scale, Section, Span, Threshold};
 use measure::units::{percent, rounded, seconds};
 
 use super::level::{MAX_RANGE, rounds};
 use super::{LoadResult, last, rate};
 
-/// If the highest rate exceeds the steady one by this factor, the band is too narrow to read in the same chart.
+/// If the highest rate exceeds the steady one by this factor, a linear axis would hide the steady part.
 const MAX_PEAK_RATIO: f64 = 3.0;
 /// The band reaches this share above and below the steady rate.
 const BAND: f64 = MAX_RANGE / 2.0;
@@ -21,6 +21,9 @@ pub(super) fn section(load: &LoadResult) -> Section {
     };
     let steady = load.level.writes_per_second;
     let has_high_peak = whole.lines[0].points.iter().any(|(_, iops)| *iops > MAX_PEAK_RATIO * steady);
+    if has_high_peak {
+        whole.scale = Scale::Log;
+    }
     whole.spans.push(Span { from, to: end, label: "steady window".to_owned() });
     let caption = format!(
         "The steady window lasts {}. In it, the means of five rounds differ by at most {}, which is the width of the \

@@ -1,5 +1,7 @@
 //! The verdict of `check --find-nodes`, with its table and its chart.
 
+use std::cmp::Ordering;
+
 use measure::report::{Block, Fact, Figure, Line, Lines, Scale, Section, Threshold};
 use measure::units::{micros, number};
 use measure::{Cell, Table, Tone};
@@ -83,7 +85,7 @@ pub(crate) fn count_text(capacity: &Capacity) -> String {
     } else if highest.nodes != lowest.nodes {
         format!("{} to {}", number(f64::from(lowest.nodes.unwrap_or(0))), result_text(highest))
     } else if searches.len() > 1 {
-        format!("{} in each of {} searches", result_text(&lowest), searches.len())
+        format!("{} ({} searches agree)", result_text(&lowest), searches.len())
     } else {
         format!("about {}", result_text(&lowest))
     }
@@ -98,15 +100,16 @@ fn contradictions(search: &NodeSearch) -> Vec<String> {
             steps.filter(move |step| step.judgment.fitness == fitness).map(|step| step.nodes)
         };
         let (unfit, fit) = (counts(Fitness::Unfit).min()?, counts(Fitness::Fit).max()?);
-        (unfit <= fit).then(|| {
-            format!(
-                "The steps of {} contradict each other: {} were unfit, but {} were fit. Chance decided a step, or \
-                 the disk's speed changed, so a single fit step proves little",
-                program.name(),
-                counted(unfit as usize, "node"),
-                number(f64::from(fit))
-            )
-        })
+        let nodes = counted(unfit as usize, "node");
+        let steps = match unfit.cmp(&fit) {
+            Ordering::Less => format!("{nodes} were unfit, but {} were fit", number(f64::from(fit))),
+            Ordering::Equal => format!("{nodes} were unfit in one step, and fit in another"),
+            Ordering::Greater => return None,
+        };
+        let name = program.name();
+        Some(format!(
+            "The steps of {name} contradict each other: {steps}. Chance or a change of the disk decided them"
+        ))
     };
     Program::ALL.into_iter().filter_map(remark).collect()
 }

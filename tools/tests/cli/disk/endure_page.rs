@@ -39,7 +39,7 @@ fn leads_with_the_drive_and_the_steady_iops() {
     report["endurance"]["loads"][0]["samples"][9]["celsius"] = json!(70);
     let in_order = [
         "<h1>Sustained writes on &lt;b&gt;SSD",
-        "class=\"headline\">5,000 IOPS in the steady state: random 4 KiB, depth 8<",
+        "class=\"headline\">5,000 steady IOPS: random 4 KiB, depth 8<",
         "<dd>19.5 MiB/s",
         "<dt>cache or credit",
         " years</dd>",
