@@ -46,6 +46,8 @@ pub struct Report {
     pub written_bytes: u64,
     /// Whether the run may have ended before the drive's cache did. A remark says so too.
     pub too_short_for_cache: bool,
+    /// Whether the storage is in memory, or drops syncs. A remark says so too.
+    pub loses_writes: bool,
     /// What the device does without the engine.
     pub ceilings: Vec<Ceiling>,
     /// What it does through the engine, in the order of the measurements.

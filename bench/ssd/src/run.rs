@@ -53,7 +53,9 @@ pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
     let mut ceilings = Ceilings::default();
     report.too_short_for_cache = true;
     let result = DirectIo::probe(work.path()).and_then(|direct_io| {
-        report.remarks.extend(remarks_on_storage(&Storage::of(dir), &direct_io));
+        let storage = Storage::of(dir);
+        report.loses_writes = storage.memory.is_some() || storage.dropped_syncs.is_some();
+        report.remarks.extend(remarks_on_storage(&storage, &direct_io));
         measure(&mut session, &direct_io, &mut ceilings, &mut report)
     });
 
@@ -168,6 +170,8 @@ fn remarks_on_storage(storage: &Storage, direct_io: &DirectIo) -> Vec<String> {
     );
     remarks
         .extend(storage.dropped_syncs.iter().map(|why| format!("{why} So these commits are not durable.")));
+    remarks
+        .extend(storage.unknown.iter().map(|why| format!("Cannot tell whether syncs reach a disk. {why}")));
     match direct_io {
         DirectIo::Verified => {}
         DirectIo::Unverified(why) => {
