@@ -1,8 +1,8 @@
 //! The top of the page: what the store gets, the ceiling, the share and the limit.
 
-use measure::Tone;
 use measure::report::{Fact, Verdict};
 use measure::units::{bytes, rounded};
+use measure::{Tone, printable};
 
 use super::charts::write_ceiling;
 use super::{UNKNOWN, byte_rate, share_text, warnings};
@@ -13,23 +13,27 @@ pub(super) fn banner(report: &Report) -> Verdict {
     let headline = match commits {
         _ if report.ending == Ending::Failed => "The run failed".to_owned(),
         Some(row) => format!(
-            "The store commits {} durably, with values of {}",
+            "The store commits {} with values of {}",
             byte_rate(row.bytes_per_second),
             bytes(row.value_bytes)
         ),
         None => "No rate of commits was measured".to_owned(),
     };
     let mut reasons = warnings(report);
-    let tone = match report.ending {
-        Ending::Failed => Tone::Bad,
-        _ if reasons.is_empty() => Tone::Plain,
-        _ => Tone::Warn,
+    let tone = if report.ending == Ending::Failed || report.loses_writes {
+        Tone::Bad
+    } else if reasons.is_empty() {
+        Tone::Plain
+    } else {
+        Tone::Warn
     };
     // A device that has returned wrong data has no result to lead with.
     if report.ending == Ending::Failed {
         return Verdict { tone, headline, reasons, figures: Vec::new() };
     }
-    reasons.extend(fastest(report, Load::Read, |row| row.operations_per_second).map(reads_text));
+    let evidence = commits.map(|row| printable(&row.reason)).filter(|reason| !reason.is_empty());
+    let reads = fastest(report, Load::Read, |row| row.operations_per_second).map(reads_text);
+    reasons.splice(..0, evidence.into_iter().chain(reads));
     Verdict { tone, headline, reasons, figures: commits.map_or_else(Vec::new, |row| figures(report, row)) }
 }
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use measure::Tone;
 use measure::report::{Bar, Bars, Block, Figure, Line, Lines, Section, Threshold};
 use measure::units::bytes;
+use measure::{BLOCK, Tone};
 
 use super::{MIB, byte_rate, callers_text};
-use crate::report::{DeviceLoad, Load, Report, Row};
+use crate::report::{Ceiling, DeviceLoad, Load, Report, Row};
 
 /// The most bytes a second that the device has written durably without the store.
 pub(super) fn write_ceiling(report: &Report) -> Option<f64> {
@@ -55,7 +55,8 @@ fn commits_beside_ceiling(report: &Report) -> Option<Figure> {
 
 fn commits_by_callers(report: &Report, value_bytes: u64) -> Figure {
     let bars = rows(report, Load::Commit, value_bytes).map(|row| {
-        bar(callers_text(row), row.bytes_per_second, if row.best { Tone::Strong } else { Tone::Plain })
+        let (mark, tone) = if row.best { ("result: ", Tone::Strong) } else { ("", Tone::Plain) };
+        bar(format!("{mark}{}", callers_text(row)), row.bytes_per_second, tone)
     });
     let picture = Bars { unit: "MiB/s".to_owned(), bars: bars.collect(), ..Bars::default() };
     Figure::new(format!("Commits of {}, by threads and stores", bytes(value_bytes)), picture)
@@ -79,13 +80,15 @@ fn reads_by_depth(report: &Report, value_bytes: u64) -> Figure {
         line(name.to_owned(), points.collect())
     };
     let mut lines = vec![of_store("alone", Load::Read), of_store("beside writes", Load::ReadBesideWrites)];
-    let reads = || report.ceilings.iter().filter(|ceiling| ceiling.load == DeviceLoad::RandomRead);
-    let nearest = reads().map(|ceiling| ceiling.block_bytes).min_by_key(|size| size.abs_diff(value_bytes));
-    lines.extend(nearest.map(|size| {
-        let ceilings = reads().filter(|ceiling| ceiling.block_bytes == size);
+    // The device's reads of one block say nothing about larger values.
+    let block_bytes = BLOCK as u64;
+    if value_bytes <= block_bytes {
+        let is_small_read =
+            |ceiling: &&Ceiling| (ceiling.load, ceiling.block_bytes) == (DeviceLoad::RandomRead, block_bytes);
+        let ceilings = report.ceilings.iter().filter(is_small_read);
         let points = ceilings.map(|ceiling| (ceiling.depth as f64, ceiling.operations_per_second));
-        line(format!("device, {}", bytes(size)), points.collect())
-    }));
+        lines.push(line(format!("device, {}", bytes(block_bytes)), points.collect()));
+    }
     let picture =
         Lines { x: "reads in flight".to_owned(), unit: "reads/s".to_owned(), lines, ..Lines::default() };
     Figure::new(format!("Reads of {}, by depth", bytes(value_bytes)), picture)

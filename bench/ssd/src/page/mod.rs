@@ -79,8 +79,9 @@ fn percentile_text(latency: &Latencies, share: f64) -> String {
 /// For example `2 stores, 8 threads, 64 keys a call`.
 fn callers_text(row: &Row) -> String {
     let counted = |count: usize, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
-    let [stores, threads] = [counted(row.stores, "store"), counted(row.threads, "thread")];
-    format!("{stores}, {threads}, {} a call", counted(row.keys_per_call, "key"))
+    let mut parts = vec![counted(row.stores, "store"), counted(row.threads, "thread")];
+    parts.extend((row.keys_per_call > 1).then(|| format!("{} keys a call", row.keys_per_call)));
+    parts.join(", ")
 }
 
 fn results(report: &Report) -> Section {
@@ -88,10 +89,8 @@ fn results(report: &Report) -> Section {
     if report.best_rows().next().is_none() {
         return section;
     }
-    let mut table = Table::labeled(
-        1,
-        ["load", "MiB/s", "keys/s", "share of the ceiling", "limit", "p99", "device bytes a byte"],
-    );
+    let mut table =
+        Table::labeled(1, ["load", "MiB/s", "keys/s", "of the ceiling", "limit", "p99", "amplification"]);
     let mut limits = Vec::new();
     for row in report.best_rows() {
         table.row([
@@ -103,17 +102,18 @@ fn results(report: &Report) -> Section {
             percentile_text(&row.latency, 0.99),
             row.device_bytes_per_byte.map_or_else(|| UNKNOWN.to_owned(), number),
         ]);
-        let limit = format!("Limit: {}, with {}", row.limit.name(), callers_text(row));
+        let limit = format!("Limit: {} ({})", row.limit.name(), callers_text(row));
         limits.push(Fact::new(row.name(), limit).why(printable(&row.reason)));
     }
     let explanation = "The MiB count the values. The share compares all that the device did with the nearest of its \
-                       ceilings. A latency is that of one call.";
+                       ceilings. A latency is that of one call. The amplification is the device's bytes for each byte \
+                       of a value.";
     section.with(table).with(explanation).with(limits)
 }
 
 fn ceilings(report: &Report) -> Section {
     let section = Section::new("ceilings", "The device's ceilings");
-    let mut table = Table::labeled(1, ["load", "depth", "MiB/s", "IOPS", "p50", "p99"]);
+    let mut table = Table::labeled(1, ["load", "depth", "MiB/s", "IOPS", "p50", "p99", "limit"]);
     for ceiling in &report.ceilings {
         table.row([
             ceiling.name(),
@@ -122,12 +122,13 @@ fn ceilings(report: &Report) -> Section {
             rounded(ceiling.operations_per_second),
             percentile_text(&ceiling.latency, 0.5),
             percentile_text(&ceiling.latency, 0.99),
+            ceiling.limit.name().to_owned(),
         ]);
     }
     if table.is_empty() {
         return section;
     }
-    section.with("The device without the store, measured with direct I/O in the same directory.").with(table)
+    section.with("The device without the store, measured in the same directory.").with(table)
 }
 
 fn measurements(report: &Report) -> Section {

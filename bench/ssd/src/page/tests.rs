@@ -29,11 +29,12 @@ fn report() -> Report {
 #[test]
 fn leads_with_the_rate_the_ceiling_the_share_and_the_limit() {
     let banner = page(&report()).verdict.unwrap();
-    assert_eq!(banner.headline, "The store commits 105 MiB/s durably, with values of 64 KiB");
+    assert_eq!(banner.headline, "The store commits 105 MiB/s with values of 64 KiB");
     let figures = Vec::from_iter(banner.figures.iter().map(|figure| figure.value.as_str()));
     assert_eq!(figures, ["135 MiB/s", "150 MiB/s", "90 %", "the device's bytes"]);
     assert!(banner.reasons[0].contains("52,000 uncached values of 4 KiB a second"), "{banner:?}");
     assert_eq!(banner.tone, Tone::Plain);
+    assert_eq!(page(&Report { loses_writes: true, ..report() }).verdict.unwrap().tone, Tone::Bad);
 }
 
 #[test]

@@ -60,6 +60,7 @@ fn a_drive_gets_no_star_that_something_else_has_earned() {
             json!(true),
             "b: The run may have been too short to leave the drive's cache",
         ),
+        (true, "loses_writes", json!(true), "b can lose acknowledged writes, so it is not ranked"),
         (true, "ending", json!("failed"), "b failed, so it is not ranked"),
         (true, "settings", json!({"stores": 4}), "(a: no --stores or --threads; b: --stores 4)"),
         (

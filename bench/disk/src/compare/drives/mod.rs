@@ -20,6 +20,12 @@ impl Drive {
     fn title(&self) -> String {
         format!("{}: {}", self.name, self.report.drive_name())
     }
+
+    /// Why the drive is not ranked.
+    fn unreliability(&self) -> Option<&'static str> {
+        let has_failed = self.report.ending == Ending::Failed;
+        has_failed.then_some("failed").or(self.report.loses_writes.then_some("can lose acknowledged writes"))
+    }
 }
 
 pub(super) fn tables(drives: &[Drive]) -> Vec<Table> {
@@ -40,11 +46,10 @@ pub(super) fn lines(drives: &[Drive]) -> Vec<String> {
 
 fn warnings(drives: &[Drive]) -> Vec<String> {
     let mut lines = Vec::new();
-    for Drive { name, report } in drives {
+    for drive in drives {
+        let Drive { name, report } = drive;
         lines.extend(ssd::page::warnings(report).iter().map(|line| format!("{name}: {line}")));
-        if report.ending == Ending::Failed {
-            lines.push(format!("{name} failed, so it is not ranked."));
-        }
+        lines.extend(drive.unreliability().map(|why| format!("{name} {why}, so it is not ranked.")));
     }
     let callers = difference(drives, fixed_callers);
     lines.extend(
@@ -57,7 +62,7 @@ fn warnings(drives: &[Drive]) -> Vec<String> {
         systems
             .map(|names| format!("The file systems differ, and the figures include their work ({names}).")),
     );
-    if drives.iter().any(|drive| drive.report.best_rows().any(rows::is_limited_by_machine)) {
+    if drives.iter().any(|drive| drive.report.best_rows().any(|row| rows::is_of_machine(row.limit))) {
         lines.push(
             "Where the CPU or a cgroup is the limit, a drive may be faster, so no other gets a star."
                 .to_owned(),

@@ -2,7 +2,7 @@
 
 use measure::Tone;
 use measure::units::{bytes, micros, percent, rounded};
-use ssd::report::{Ceiling, DeviceLoad, Ending, Limit, Load, Report, Row as Measured};
+use ssd::report::{Ceiling, DeviceLoad, Limit, Load, Report, Row as Measured};
 
 use super::{Drive, difference, fixed_callers};
 use crate::compare::ranking::{Better, Row, Value};
@@ -24,8 +24,8 @@ pub(super) fn kinds(drives: &[Drive], load: Load) -> Vec<&Measured> {
     kinds
 }
 
-pub(super) fn is_limited_by_machine(result: &Measured) -> bool {
-    matches!(result.limit, Limit::Cpu | Limit::Cgroup)
+pub(super) fn is_of_machine(limit: Limit) -> bool {
+    matches!(limit, Limit::Cpu | Limit::Cgroup)
 }
 
 pub(super) fn commits(drives: &[Drive]) -> Vec<Row> {
@@ -72,7 +72,7 @@ pub(super) fn rate(drives: &[Drive], kind: &Measured) -> Row {
         let may_be_cached = is_write && may_lead_by_its_cache(drives, report);
         let [low, high] = range(result.bytes_per_second);
         let low = if may_be_cached { 0.0 } else { low };
-        let high = if is_limited_by_machine(result) { f64::INFINITY } else { high };
+        let high = if is_of_machine(result.limit) { f64::INFINITY } else { high };
         Some(Value::Figure(text, [low, high]))
     });
     rates.ranked_if(difference(drives, fixed_callers).is_none())
@@ -96,7 +96,7 @@ pub(super) fn ceilings(drives: &[Drive]) -> Vec<Row> {
                 kind.load == DeviceLoad::DurableWrite && may_lead_by_its_cache(drives, report);
             let [low, high] = range(ceiling.bytes_per_second);
             let low = if may_be_cached { 0.0 } else { low };
-            let high = if report.settings.cgroup_limits.is_empty() { high } else { f64::INFINITY };
+            let high = if is_of_machine(ceiling.limit) { f64::INFINITY } else { high };
             Some(Value::Figure(text, [low, high]))
         })
     };
@@ -114,7 +114,7 @@ fn range(rate: f64) -> [f64; 2] {
 
 fn row(drives: &[Drive], name: String, value: impl Fn(&Report) -> Option<Value>) -> Row {
     let values = drives.iter().map(|drive| match value(&drive.report) {
-        Some(Value::Figure(text, _)) if drive.report.ending == Ending::Failed => Value::plain(text),
+        Some(Value::Figure(text, _)) if drive.unreliability().is_some() => Value::plain(text),
         value => value.unwrap_or(Value::None),
     });
     Row { name, values: values.collect(), better: Some(Better::Higher) }
