@@ -8,7 +8,7 @@ use super::svg::Svg;
 
 /// Above this ratio, an x axis other than time is logarithmic.
 const MAX_LINEAR_RATIO: f64 = 100.0;
-/// The vertical axis extends to a threshold that is at most this many times the highest value.
+/// The vertical axis extends to a threshold that is within this factor of the values.
 const MAX_THRESHOLD_RATIO: f64 = 1.25;
 
 pub(super) fn draw(picture: &Lines, viewport: Viewport) -> Svg {
@@ -25,9 +25,11 @@ pub(super) fn draw(picture: &Lines, viewport: Viewport) -> Svg {
             false => Axis::around(Scale::Linear, [min, max], area.left, area.right),
         };
     let values = || positions().map(|(_, y)| y);
+    let lowest = values().fold(f64::INFINITY, f64::min);
     let highest = values().fold(0.0, f64::max);
     let thresholds = picture.thresholds.iter().map(|threshold| threshold.at);
-    let near = thresholds.filter(|at| (highest..=highest * MAX_THRESHOLD_RATIO).contains(at));
+    let near =
+        thresholds.filter(|at| (lowest / MAX_THRESHOLD_RATIO..=highest * MAX_THRESHOLD_RATIO).contains(at));
     let y = Axis::around(picture.scale, values().chain(near), area.bottom, area.top).rounded(5);
 
     let mut plot = Plot::new(viewport, height, area, x, y);
