@@ -22,6 +22,7 @@ mod disturb;
 mod document;
 mod endurance;
 mod endure;
+mod endure_banner;
 mod environment;
 mod matrix;
 mod neighbors;

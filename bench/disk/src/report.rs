@@ -10,7 +10,9 @@ use measure::{Error, Result, check_outputs_beside, hdr_log, print_line};
 
 use super::document::Document;
 use super::outcome::Outcome;
-use super::{commit, disturb, endurance, environment, matrix, overtime, predict, recipes, verdict};
+use super::{
+    commit, disturb, endurance, endure_banner, environment, matrix, overtime, predict, recipes, verdict,
+};
 
 /// Options of `graven-disk report`.
 #[derive(Args, Clone, Debug)]
@@ -133,7 +135,7 @@ fn drive(document: &Document) -> String {
 
 /// Puts the steady IOPS and the curves first. The verdict moves to its section.
 fn lead_with(document: &Document, endurance: &endurance::Endurance, page: &mut Page) {
-    let verdict = page.verdict.replace(endurance::banner(document, endurance));
+    let verdict = page.verdict.replace(endure_banner::banner(document, endurance));
     if let Some((verdict, section)) = verdict.zip(page.sections.first_mut()) {
         let headline = Block::Note(verdict.tone, verdict.headline);
         section

@@ -1,6 +1,5 @@
 //! The results of `endure`. Older reports lack the fields that are optional or have a default.
 
-mod banner;
 mod iops;
 mod level;
 mod page;
@@ -10,7 +9,6 @@ mod years;
 use measure::{Latencies, Summary};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use banner::banner;
 pub(crate) use level::{Level, MIN_SAMPLE_SHARE, Sample, cache_end, is_at_rate, last, rate};
 pub(crate) use page::sections;
 pub(crate) use show::lines;
@@ -152,7 +150,7 @@ impl Endurance {
     }
 
     /// The load that gives the size of the cache.
-    fn sequential_load(&self) -> Option<&LoadResult> {
+    pub(crate) fn sequential_load(&self) -> Option<&LoadResult> {
         self.first_of(&[Load::Fill, Load::Bytes])
     }
 

@@ -102,7 +102,7 @@ impl LoadResult {
     }
 
     /// A short label for a curve.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self.load {
             Load::Bytes | Load::Syncs => format!("durable {}", bytes(self.write_bytes())),
             Load::Fill => "fill".to_owned(),

@@ -4,8 +4,8 @@ use measure::Tone;
 use measure::report::{Fact, Verdict as Banner};
 use measure::units::{bytes, micros, rounded};
 
-use super::{AMPLIFICATION_NOTE, Endurance, LoadResult, years_text};
 use crate::document::{Document, Verdict};
+use crate::endurance::{AMPLIFICATION_NOTE, Endurance, LoadResult, years_text};
 use crate::phase::Program;
 
 pub(crate) fn banner(document: &Document, endurance: &Endurance) -> Banner {
