@@ -4,8 +4,8 @@ use measure::Tone;
 use measure::report::{Fact, Verdict as Banner};
 use measure::units::{bytes, micros, rounded};
 
-use super::{AMPLIFICATION_NOTE, Endurance, LoadResult, years_text};
 use crate::document::{Document, Verdict};
+use crate::endurance::{AMPLIFICATION_NOTE, Endurance, LoadResult, years_text};
 use crate::phase::Program;
 
 pub(crate) fn banner(document: &Document, endurance: &Endurance) -> Banner {
@@ -32,7 +32,7 @@ fn headline(load: Option<&LoadResult>) -> String {
     let iops = rounded(load.level.writes_per_second);
     let setting = format!("{}, depth {}", load.name(), load.writers);
     if load.level.steady {
-        format!("{iops} IOPS in the steady state: {setting}")
+        format!("{iops} steady IOPS: {setting}")
     } else {
         format!("No steady state; {iops} IOPS at the end: {setting}")
     }
