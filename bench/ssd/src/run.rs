@@ -10,7 +10,7 @@ use measure::{
 
 use crate::arguments::Arguments;
 use crate::bus_error::clean_up_after_bus_error;
-use crate::limit::Ceilings;
+use crate::limit::{Ceilings, MAX_SHARE};
 use crate::plan::{Plan, Resources};
 use crate::reads::{Readers, Source};
 use crate::report::{DeviceLoad, Ending, Load, Report, Settings};
@@ -196,6 +196,11 @@ fn remarks_on_results(report: &Report) -> Vec<String> {
     if report.best_rows().any(|row| row.seconds < MIN_RELIABLE_SECONDS) {
         let remark = "Some results are from less than half a second, and are not reliable: give a longer --max-time, or \
                       a larger --write.";
+        remarks.push(remark.to_owned());
+    }
+    if report.best_rows().any(|row| row.share_of_ceiling.is_some_and(|share| share > MAX_SHARE)) {
+        let remark = "Some results are far above their ceiling: the speed of the device or the load of the machine has \
+                      changed during the run.";
         remarks.push(remark.to_owned());
     }
     let results = report.best_rows().filter(|row| row.load == Load::Commit).count();

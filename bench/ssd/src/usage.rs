@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use measure::disks::{DeviceStack, Disk};
-use measure::units::number;
+use measure::units::{bytes, number};
 use measure::{Cgroups, CpuQuota, DeviceCounter, IoLimit, IoResource, Root, Storage, cpu, read_trimmed};
 use rustix::thread::{CpuSet, sched_getaffinity};
 
@@ -95,7 +95,15 @@ impl Machine {
 
     /// In the order of [`Usage::io_limit_seconds`].
     pub(crate) fn io_limits(&self) -> Vec<(IoResource, String)> {
-        let name = |limit: &IoLimit| format!("{limit} on device {}", limit.device);
+        let name = |limit: &IoLimit| {
+            let rate = match limit.resource {
+                IoResource::ReadBytes => format!("{}/s of reads", bytes(limit.per_second)),
+                IoResource::WrittenBytes => format!("{}/s of writes", bytes(limit.per_second)),
+                IoResource::Reads => format!("{} reads a second", limit.per_second),
+                IoResource::Writes => format!("{} writes a second", limit.per_second),
+            };
+            format!("{rate} on device {}", limit.device)
+        };
         self.io_limits.iter().map(|limit| (limit.resource, name(limit))).collect()
     }
 

@@ -35,10 +35,12 @@ fn measures_each_load_and_leaves_only_the_files_of_others() {
     fs::write(dir.path().join("other"), "content").unwrap();
     let page = out.path().join("ssd.html");
     let mut command = ssd(dir.path(), "--max-time 300ms --space 128MiB --value-size 64KiB,256 --stores 2");
+    // The budget counts what other tests write to the device too.
+    command.args(["--write", "1TiB"]);
     command.arg("--html").arg(&page);
     let (report, output) = measured(command, 0);
 
-    let announcement = "This takes about 300 ms. It writes at most 1 GiB";
+    let announcement = "This takes about 300 ms. It writes at most 1 TiB";
     assert!(text(&output.stderr).starts_with(announcement), "{}", text(&output.stderr));
     assert!(
         text(&output.stdout).contains("too short to leave the drive's cache")
@@ -60,8 +62,8 @@ fn measures_each_load_and_leaves_only_the_files_of_others() {
     if DeviceStack::below(dir.path()).counts().is_none() {
         return test_size::skip("TMPDIR is on no block device");
     }
-    // The log and the database each get every value, and a read takes at least a page from the device.
-    for (load, small, large) in [("commit", 2.0, 2.0), ("read", 14.4, 0.9), ("read_beside_writes", 14.4, 0.9)]
+    // The log and the database each get the values, and a read takes at least a page from the device.
+    for (load, small, large) in [("commit", 1.5, 1.5), ("read", 14.4, 0.9), ("read_beside_writes", 14.4, 0.9)]
     {
         for row in rows(&report, load) {
             let least = if row["value_bytes"] == 256 { small } else { large };

@@ -17,13 +17,15 @@ const MIN_OPERATIONS_SHARE: f64 = 0.7;
 /// The limit's share must exceed that of another limit by this much.
 const MIN_LEAD: f64 = 0.1;
 /// A ceiling that is exceeded by more than this was no ceiling, or the device has changed.
-const MAX_SHARE: f64 = 1.3;
+pub(crate) const MAX_SHARE: f64 = 1.3;
 /// A resource with a lower share is not the limit.
 const LOW_SHARE: f64 = 0.6;
 /// Processors are saturated from this share of their time on.
 const SATURATED_SHARE: f64 = 0.85;
 /// Up to this [`Ceilings::mixed_load`], reads and writes share the bytes of the device.
 const MAX_SHARED_LOAD: f64 = 1.3;
+/// Hardly any device has smaller requests.
+const MAX_UNSPLIT_BYTES: u64 = 64 << 10;
 /// A CPU quota has no notable effect if fewer of its periods than this share are used up.
 const MAX_HARMLESS_EXHAUSTION: f64 = 0.1;
 
@@ -233,9 +235,10 @@ fn syncs(row: &Row, measured: &Measured, ceilings: &Ceilings) -> Option<Candidat
 
 fn small_reads(row: &Row, ceilings: &Ceilings) -> Option<Candidate> {
     let ceiling = ceilings.small(DeviceLoad::RandomRead, row.depth())?;
-    // The kernel splits a large read, and a lookup also reads the index.
+    // A lookup may also read pages of the index. The kernel splits the read of a long value.
+    let max_reads_per_key = if row.value_bytes <= MAX_UNSPLIT_BYTES { 3.0 } else { 1.0 };
     let device_reads = row.device.map_or(0.0, |device| device.reads_per_second);
-    let rate = device_reads.clamp(row.operations_per_second, 1.2 * row.operations_per_second);
+    let rate = device_reads.clamp(row.operations_per_second, max_reads_per_key * row.operations_per_second);
     let share = ratio(rate, ceiling.operations_per_second);
     let evidence = format!("{} reads a second are {} at this depth", rounded(rate), share_of(ceiling, share));
     Some(of_operations(ceiling, share, evidence, ceilings))
@@ -253,7 +256,8 @@ fn io_limit(resources: &Resources, usage: &Usage, counts: impl Fn(IoResource) ->
     let limits = limits.filter(|((resource, _), _)| counts(*resource));
     let ((_, name), seconds) = limits.max_by(|one, other| one.1.total_cmp(other.1))?;
     let share = usage.per_second(*seconds);
-    let evidence = format!("the cgroup used {} of its limit, {name}", percent(share));
+    // A throttle allows a short burst, and counts the requests that still wait.
+    let evidence = format!("the cgroup used {} of its limit of {name}", percent(share.min(1.0)));
     Some(Candidate { limit: Limit::Cgroup, share, min_share: MIN_SHARE, evidence })
 }
 

@@ -39,7 +39,7 @@ impl Case {
     }
 
     fn io_limit(&mut self, share: f64) {
-        self.resources.io_limits = vec![(IoResource::Writes, "wiops=200".to_owned())];
+        self.resources.io_limits = vec![(IoResource::Writes, "200 writes a second".to_owned())];
         self.measured.usage.io_limit_seconds = vec![share];
     }
 }
