@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use measure::{Error, Result, note};
+use measure::{Error, Result};
 
+const MESSAGE: &str = "\ngraven-bench: the device could not read a page of a database: I/O error (SIGBUS)\n";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Other threads may still create files.
 const MAX_REMOVALS: usize = 100;
@@ -26,7 +27,8 @@ pub(crate) fn clean_up_after_bus_error(dir: &Path) -> Result<()> {
         while !HAS_ARRIVED.load(Ordering::Relaxed) {
             thread::sleep(POLL_INTERVAL);
         }
-        note("\ngraven-bench: the device could not read a page of a database: I/O error (SIGBUS)");
+        // The stopped thread may hold the lock of stderr.
+        let _ = rustix::io::write(std::io::stderr(), MESSAGE.as_bytes());
         let _ = (0..MAX_REMOVALS).find(|_| fs::remove_dir_all(&owned).is_ok());
         std::process::exit(1);
     };

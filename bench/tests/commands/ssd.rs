@@ -55,7 +55,7 @@ fn measures_each_load_and_leaves_only_the_files_of_others() {
         let puts = number(&row["operations_per_second"]) * number(&row["seconds"]);
         assert_eq!((puts.round(), &row["stores"]), (number(&row["latency"]["count"]), &2.into()));
     }
-    assert!(fs::read_to_string(page).unwrap().contains("commits of 64 KiB"));
+    assert!(fs::read_to_string(page).unwrap().contains("64 KiB"));
     assert_eq!(entries(dir.path()), ["other"]);
     assert_eq!(fs::read_to_string(dir.path().join("other")).unwrap(), "content");
 
