@@ -162,7 +162,8 @@ def uses(planted: Planted, rates: dict[str, float], *, writes: bool, reads: bool
     if writes:
         syncs = rates["writes" if planted.write_through else "flushes"]
         add("device_bytes", rates["written_bytes"] / planted.written_bytes)
-        add("device_syncs", syncs * (planted.sync_seconds + OVERHEAD_SECONDS), is_shared=True)
+        # A sync also waits for the writes before it, of which btrfs has many.
+        add("device_syncs", syncs * planted.sync_seconds + rates["writes"] * OVERHEAD_SECONDS, is_shared=True)
         add("device_syncs", syncs * planted.sync_seconds, is_shared=planted.parallel_syncs)
         add("device_syncs", syncs / planted.syncs if planted.syncs else 0)
         # Without a cache, a limit on syncs is also one on bytes once the requests cannot grow.
@@ -177,10 +178,10 @@ def uses(planted: Planted, rates: dict[str, float], *, writes: bool, reads: bool
     if planted.cpu_quota:
         add("cgroup", rates["busy_cpus"] / planted.cpu_quota)
     cpus = len(planted.cpus())
-    add("cpu", rates["busy_cpus"] / cpus)
+    add("cpu", rates["busy_cpus"] / cpus * (1 + (planted.busy_neighbors or 0)))
     add("cpu", rates["busy_cpus"] / min(cpus, lanes), is_shared=True)
-    # Other processes take CPU time too. On one CPU, they are a part of the planted limit.
-    add("cpu", 1 - rates["idle_cpus"] / cpus, is_shared=planted.busy_neighbors is None)
+    # Other processes take CPU time too, but a process that mostly sleeps still gets what it needs.
+    add("cpu", 1 - rates["idle_cpus"] / cpus, is_shared=True)
     return found
 
 
