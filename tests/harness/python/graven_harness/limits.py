@@ -22,7 +22,7 @@ KINDS = ["device_bytes", "device_syncs", "cgroup", "cpu"]
 MIN_USE, NEARLY_FULL, FULL = 0.5, 0.85, 0.95
 # The most use of a resource that would serve more callers at once, such as the latency of overlapping reads.
 MAX_SHARED_USE = 0.8
-# What the loop device and the layer add to each request.
+# What the loop device and the layer add to each read.
 OVERHEAD_SECONDS = 0.0003
 CPU_PERIOD_US = 100_000
 MIB = 1 << 20
@@ -136,7 +136,7 @@ class Counters:
         idle = sum(int(words[4]) + int(words[5]) for words in lines) / os.sysconf("SC_CLK_TCK")
         self.samples.append({"reads": stat[0], "read_bytes": stat[2] * 512, "writes": stat[4],
                              "written_bytes": stat[6] * 512, "flushes": stat[15], "idle_cpus": idle,
-                             "busy_cpus": process.cpu_seconds()})
+                             "busy_cpus": process.cpu_seconds(), "device_seconds": stat[9] / 1000})
         self.times.append(time.time())
 
     def rates(self, start: float, end: float, seconds: float) -> dict[str, float]:
@@ -162,8 +162,9 @@ def uses(planted: Planted, rates: dict[str, float], *, writes: bool, reads: bool
     if writes:
         syncs = rates["writes" if planted.write_through else "flushes"]
         add("device_bytes", rates["written_bytes"] / planted.written_bytes)
-        # A sync also waits for the writes before it, of which btrfs has many.
-        add("device_syncs", syncs * planted.sync_seconds + rates["writes"] * OVERHEAD_SECONDS, is_shared=True)
+        if not reads:
+            # The device's time that its bytes do not explain. It includes that of the simulation itself.
+            add("device_syncs", rates["device_seconds"] - found["device_bytes"], is_shared=True)
         add("device_syncs", syncs * planted.sync_seconds, is_shared=planted.parallel_syncs)
         add("device_syncs", syncs / planted.syncs if planted.syncs else 0)
         # Without a cache, a limit on syncs is also one on bytes once the requests cannot grow.
