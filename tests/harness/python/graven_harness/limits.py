@@ -22,7 +22,7 @@ KINDS = ["device_bytes", "device_syncs", "cgroup", "cpu"]
 MIN_USE, NEARLY_FULL, FULL = 0.5, 0.85, 0.95
 # The most use of a resource that would serve more callers at once, such as the latency of overlapping reads.
 MAX_SHARED_USE = 0.8
-# What the loop device and the layer add to each request.
+# What the loop device and the layer add to each read.
 OVERHEAD_SECONDS = 0.0003
 CPU_PERIOD_US = 100_000
 MIB = 1 << 20
@@ -136,7 +136,7 @@ class Counters:
         idle = sum(int(words[4]) + int(words[5]) for words in lines) / os.sysconf("SC_CLK_TCK")
         self.samples.append({"reads": stat[0], "read_bytes": stat[2] * 512, "writes": stat[4],
                              "written_bytes": stat[6] * 512, "flushes": stat[15], "idle_cpus": idle,
-                             "busy_cpus": process.cpu_seconds()})
+                             "busy_cpus": process.cpu_seconds(), "device_seconds": stat[9] / 1000})
         self.times.append(time.time())
 
     def rates(self, start: float, end: float, seconds: float) -> dict[str, float]:
@@ -162,7 +162,9 @@ def uses(planted: Planted, rates: dict[str, float], *, writes: bool, reads: bool
     if writes:
         syncs = rates["writes" if planted.write_through else "flushes"]
         add("device_bytes", rates["written_bytes"] / planted.written_bytes)
-        add("device_syncs", syncs * (planted.sync_seconds + OVERHEAD_SECONDS), is_shared=True)
+        if not reads:
+            # The device's time that its bytes do not explain. It includes that of the simulation itself.
+            add("device_syncs", rates["device_seconds"] - found["device_bytes"], is_shared=True)
         add("device_syncs", syncs * planted.sync_seconds, is_shared=planted.parallel_syncs)
         add("device_syncs", syncs / planted.syncs if planted.syncs else 0)
         # Without a cache, a limit on syncs is also one on bytes once the requests cannot grow.
@@ -177,10 +179,10 @@ def uses(planted: Planted, rates: dict[str, float], *, writes: bool, reads: bool
     if planted.cpu_quota:
         add("cgroup", rates["busy_cpus"] / planted.cpu_quota)
     cpus = len(planted.cpus())
-    add("cpu", rates["busy_cpus"] / cpus)
+    add("cpu", rates["busy_cpus"] / cpus * (1 + (planted.busy_neighbors or 0)))
     add("cpu", rates["busy_cpus"] / min(cpus, lanes), is_shared=True)
-    # Other processes take CPU time too. On one CPU, they are a part of the planted limit.
-    add("cpu", 1 - rates["idle_cpus"] / cpus, is_shared=planted.busy_neighbors is None)
+    # Other processes take CPU time too, but a process that mostly sleeps still gets what it needs.
+    add("cpu", 1 - rates["idle_cpus"] / cpus, is_shared=True)
     return found
 
 
