@@ -10,7 +10,7 @@ use measure::{
 
 use crate::arguments::Arguments;
 use crate::bus_error::clean_up_after_bus_error;
-use crate::limit::Ceilings;
+use crate::limit::{Ceilings, MAX_SHARE};
 use crate::plan::{Plan, Resources};
 use crate::reads::{Readers, Source};
 use crate::report::{DeviceLoad, Ending, Load, Report, Settings};
@@ -43,6 +43,8 @@ pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
     let work = WorkDir::create(dir, OWNER)?;
     let (guard, groups) = (SpaceGuard::new(dir, Reserve::Small), Cgroups::of(&Root::real()));
     let plan = plan(arguments, &guard, &groups)?;
+    // No other thread exists yet. An eighth keeps the free memory of all arenas below a 32nd of the memory.
+    allocator::configure(plan.memory_bytes / 8);
     clean_up_after_bus_error(work.path())?;
 
     let machine = Machine::of(dir, &groups);
@@ -53,7 +55,9 @@ pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
     let mut ceilings = Ceilings::default();
     report.too_short_for_cache = true;
     let result = DirectIo::probe(work.path()).and_then(|direct_io| {
-        report.remarks.extend(remarks_on_storage(&Storage::of(dir), &direct_io));
+        let storage = Storage::of(dir);
+        report.loses_writes = storage.memory.is_some() || storage.dropped_syncs.is_some();
+        report.remarks.extend(remarks_on_storage(&storage, &direct_io));
         measure(&mut session, &direct_io, &mut ceilings, &mut report)
     });
 
@@ -126,6 +130,9 @@ fn measure(
         }
     }
 
+    if session.time_until(1.0).is_zero() {
+        return Ok(());
+    }
     session.stage("the ceiling of writes again");
     let first = ceilings.large(DeviceLoad::DurableWrite).expect("it was measured first");
     let last_rate = ceilings::repeat_writes(session, direct_io, first.block_bytes)?;
@@ -165,6 +172,8 @@ fn remarks_on_storage(storage: &Storage, direct_io: &DirectIo) -> Vec<String> {
     );
     remarks
         .extend(storage.dropped_syncs.iter().map(|why| format!("{why} So these commits are not durable.")));
+    remarks
+        .extend(storage.unknown.iter().map(|why| format!("Cannot tell whether syncs reach a disk. {why}")));
     match direct_io {
         DirectIo::Verified => {}
         DirectIo::Unverified(why) => {
@@ -187,6 +196,11 @@ fn remarks_on_results(report: &Report) -> Vec<String> {
     if report.best_rows().any(|row| row.seconds < MIN_RELIABLE_SECONDS) {
         let remark = "Some results are from less than half a second, and are not reliable: give a longer --max-time, or \
                       a larger --write.";
+        remarks.push(remark.to_owned());
+    }
+    if report.best_rows().any(|row| row.share_of_ceiling.is_some_and(|share| share > MAX_SHARE)) {
+        let remark = "Some results are far above their ceiling: the speed of the device or the load of the machine has \
+                      changed during the run.";
         remarks.push(remark.to_owned());
     }
     let results = report.best_rows().filter(|row| row.load == Load::Commit).count();

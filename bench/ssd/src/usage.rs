@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use measure::disks::{DeviceStack, Disk};
-use measure::units::number;
+use measure::units::{bytes, number};
 use measure::{Cgroups, CpuQuota, DeviceCounter, IoLimit, IoResource, Root, Storage, cpu, read_trimmed};
 use rustix::thread::{CpuSet, sched_getaffinity};
 
@@ -94,13 +94,22 @@ impl Machine {
     }
 
     /// In the order of [`Usage::io_limit_seconds`].
-    pub(crate) fn io_limit_names(&self) -> Vec<String> {
-        self.io_limits.iter().map(|limit| format!("{limit} on device {}", limit.device)).collect()
+    pub(crate) fn io_limits(&self) -> Vec<(IoResource, String)> {
+        let name = |limit: &IoLimit| {
+            let rate = match limit.resource {
+                IoResource::ReadBytes => format!("{}/s of reads", bytes(limit.per_second)),
+                IoResource::WrittenBytes => format!("{}/s of writes", bytes(limit.per_second)),
+                IoResource::Reads => format!("{} reads a second", limit.per_second),
+                IoResource::Writes => format!("{} writes a second", limit.per_second),
+            };
+            format!("{rate} on device {}", limit.device)
+        };
+        self.io_limits.iter().map(|limit| (limit.resource, name(limit))).collect()
     }
 
     pub(crate) fn cgroup_limit_names(&self) -> Vec<String> {
         let quota = self.quota_cpus().map(|cpus| format!("{} CPUs", number(cpus)));
-        self.io_limit_names().into_iter().chain(quota).collect()
+        self.io_limits().into_iter().map(|(_, name)| name).chain(quota).collect()
     }
 
     pub(crate) fn start_meter(&self) -> Meter {
@@ -216,6 +225,11 @@ impl Usage {
 
     pub(crate) fn per_second(&self, count: f64) -> f64 {
         ratio(count, self.seconds)
+    }
+
+    /// The share of the time in which the device had a request. Without counters, it may have had one all the time.
+    pub(crate) fn device_share(&self) -> f64 {
+        self.device.map_or(1.0, |_| self.per_second(self.device_seconds))
     }
 
     pub(crate) fn written_bytes(&self) -> f64 {
