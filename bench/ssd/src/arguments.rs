@@ -7,9 +7,10 @@ use std::time::Duration;
 use clap::Args;
 use measure::{parse_bytes, parse_duration};
 
-use crate::plan::{MIN_SPACE_BYTES, MIN_WRITE_BYTES};
 use crate::values::HEADER_BYTES;
 
+pub(crate) const MIN_SPACE_BYTES: u64 = 64 << 20;
+pub(crate) const MIN_WRITE_BYTES: u64 = 1 << 30;
 const MAX_VALUE_BYTES: u64 = 1 << 20;
 const MAX_BYTES: u64 = 1 << 50;
 

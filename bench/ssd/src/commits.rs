@@ -20,8 +20,8 @@ use crate::stores::{failed, in_parallel, open_uncached};
 use crate::values::{Values, scramble, wrong_data};
 
 /// The share of the time of a size that one step of the search gets, and the least that is left for the result.
-const STEP_SHARE: f64 = 0.09;
-const MIN_RESULT_SHARE: f64 = 0.25;
+const STEP_SHARE: f64 = 0.075;
+const MIN_RESULT_SHARE: f64 = 0.4;
 /// The shares of a measurement's time for the puts, and for verifying them. The rest is for opening and closing.
 pub(crate) const PUTS_SHARE: f64 = 0.8;
 const VERIFY_SHARE: f64 = 0.05;

@@ -5,10 +5,8 @@ use std::time::Duration;
 use measure::units::{bytes, seconds};
 use measure::{Error, Result};
 
-use crate::arguments::Arguments;
+use crate::arguments::{Arguments, MIN_SPACE_BYTES, MIN_WRITE_BYTES};
 
-pub(crate) const MIN_SPACE_BYTES: u64 = 64 << 20;
-pub(crate) const MIN_WRITE_BYTES: u64 = 1 << 30;
 const DEFAULT_SPACE_BYTES: u64 = 16 << 30;
 const DEFAULT_WRITE_BYTES_PER_SECOND: f64 = (2_u64 << 30) as f64;
 

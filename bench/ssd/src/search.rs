@@ -110,6 +110,6 @@ mod tests {
     fn stays_within_the_threads_and_the_memory() {
         let rate = |shape: Shape| shape.stores * shape.threads();
         assert_eq!(visited("", 64 << 30, rate), "1x1 1x8 1x64 1x256 2x256 4x256 8x128 16x64 16x64");
-        assert_eq!(visited("", 128 << 20, rate), "1x1 1x8 1x16 1x16");
+        assert_eq!(visited("", 128 << 20, rate), "1x1 1x8 1x16 2x4 1x16");
     }
 }

@@ -232,6 +232,11 @@ impl Usage {
         self.device.map_or(1.0, |_| self.per_second(self.device_seconds))
     }
 
+    /// The share of the time in which the processors ran any program.
+    pub(crate) fn busy_share(&self) -> f64 {
+        ratio(self.ticks - self.idle_ticks, self.ticks)
+    }
+
     pub(crate) fn written_bytes(&self) -> f64 {
         self.device.map_or(self.own_written_bytes, |device| device.written_bytes as f64)
     }

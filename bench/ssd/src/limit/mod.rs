@@ -111,6 +111,7 @@ pub(crate) fn complete(mut row: Row, measured: Measured, ceilings: &Ceilings, re
         Load::Commit => syncs(&row, &measured, ceilings),
         Load::Read | Load::ReadBesideWrites => small_reads(&row, ceilings),
     };
+    let operations = operations.map(|candidate| unless_short_of_cpu(candidate, usage, resources));
     let mut candidates: Vec<_> =
         [device_bytes_of(&row, usage, ceilings), operations].into_iter().flatten().collect();
     row.share_of_ceiling = candidates.iter().map(|candidate| candidate.share).reduce(f64::max);
@@ -244,6 +245,16 @@ fn small_reads(row: &Row, ceilings: &Ceilings) -> Option<Candidate> {
     Some(of_operations(ceiling, share, evidence, ceilings))
 }
 
+/// Without enough CPU time, the kernel's own threads make small operations slow, and those of the ceiling too.
+fn unless_short_of_cpu(candidate: Candidate, usage: &Usage, resources: &Resources) -> Candidate {
+    let is_near_quota = quota(resources, usage).is_some_and(|quota| quota.share >= LOW_SHARE);
+    let is_device_idle = usage.device_share() < LOW_SHARE;
+    let is_saturated = usage.busy_share() >= SATURATED_SHARE;
+    let is_weak = candidate.share < SATURATED_SHARE || is_device_idle;
+    let is_doubtful = candidate.limit != Limit::Cgroup && (is_near_quota || (is_saturated && is_weak));
+    if is_doubtful { Candidate { limit: Limit::Unknown, ..candidate } } else { candidate }
+}
+
 /// On a device with few bytes a second, those limit even small operations.
 fn of_operations(ceiling: &Ceiling, share: f64, evidence: String, ceilings: &Ceilings) -> Candidate {
     let is_fixed_cost = ceiling.limit == Limit::Cgroup || ceilings.fixed_cost_share(ceiling) >= LOW_SHARE;
@@ -283,7 +294,7 @@ fn processors(
     others_share: f64,
 ) -> Candidate {
     let own_share = row.busy_cpus / resources.cpus as f64;
-    let busy_share = ratio(usage.ticks - usage.idle_ticks, usage.ticks);
+    let busy_share = usage.busy_share();
     let device_share = usage.device_share();
     let runnable_threads = ratio(calls.runnable_seconds, calls.seconds);
     let own = format!("this process kept {} of {} processors busy", number(row.busy_cpus), resources.cpus);
