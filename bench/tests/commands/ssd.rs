@@ -9,7 +9,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use measure::disks::DeviceStack;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use test_support::memory_dir;
+use test_support::{memory_dir, poll};
 
 use crate::{assert_error, command, entries, golden, json, measured, text};
 
@@ -108,15 +108,18 @@ fn bad_sizes_and_counts_are_rejected_with_their_flag() {
     assert_error(&command(&["ssd"]).arg(dir.path()).output().unwrap(), "--allow-tmpfs");
 }
 
-/// Sends a signal once the first stage has begun, which would take hours. Returns the status and stderr.
+/// Sends a signal once the first stage has begun, and returns the status and stderr.
 fn signaled(dir: &Path, report: &Path, signal: Signal) -> (ExitStatus, String) {
-    let mut command = ssd(dir, "--max-time 100h --space 64MiB --json");
+    let mut command = ssd(dir, "--max-time 5m --space 64MiB --json");
     let mut child = command.arg(report).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let (mut pipe, mut stderr) = (BufReader::new(child.stderr.take().unwrap()), String::new());
     while !stderr.contains(" written, ") {
         assert_ne!(pipe.read_line(&mut stderr).unwrap(), 0, "{stderr}");
     }
     kill_process(Pid::from_child(&child), signal).unwrap();
+    if poll(|| child.try_wait().unwrap()).is_none() {
+        child.kill().unwrap();
+    }
     pipe.read_to_string(&mut stderr).unwrap();
     (child.wait().unwrap(), stderr)
 }

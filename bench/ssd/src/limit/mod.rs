@@ -219,6 +219,15 @@ fn syncs(row: &Row, measured: &Measured, ceilings: &Ceilings) -> Option<Candidat
     let rate = ratio(measured.log_syncs as f64, seconds);
     let of_logs = ("the logs synced", rate, ratio(rate, ceiling.operations_per_second), ceiling);
 
+    // On btrfs, a sync of the log can take fewer requests than one of the ceiling. Then only requests are comparable.
+    let of_logs = match row.device.zip(ceiling.device) {
+        Some((own, of_ceiling)) if of_logs.2 > MAX_SHARE => {
+            let rate = own.writes_per_second;
+            ("the device wrote", rate, ratio(rate, of_ceiling.writes_per_second), ceiling)
+        }
+        _ => of_logs,
+    };
+
     let flushes =
         |ceiling: &Ceiling| ceiling.device.and_then(|device| device.flushes_per_second).unwrap_or(0.0);
     let most_flushes = ceilings.all.iter().max_by(|one, other| flushes(one).total_cmp(&flushes(other)))?;

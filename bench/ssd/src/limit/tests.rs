@@ -133,6 +133,19 @@ fn busy_processors_are_not_the_limit_of_threads_that_wait_for_the_device() {
 }
 
 #[test]
+fn slow_syncs_are_no_evidence_while_the_cpu_is_short() {
+    let saturated = |case: &mut Case| {
+        case.measured.log_syncs = 150;
+        case.measured.usage.idle_ticks = 0.0;
+    };
+    let near_quota = |case: &mut Case| {
+        case.measured.log_syncs = 190;
+        case.resources.quota_cpus = Some(0.3);
+    };
+    assert_eq!([limit_after(saturated), limit_after(near_quota)], [Limit::Unknown; 2]);
+}
+
+#[test]
 fn conflicting_evidence_is_unknown() {
     let two_limits = |case: &mut Case| {
         case.device(90.0, 0.0);
