@@ -111,6 +111,7 @@ pub(crate) fn complete(mut row: Row, measured: Measured, ceilings: &Ceilings, re
         Load::Commit => syncs(&row, &measured, ceilings),
         Load::Read | Load::ReadBesideWrites => small_reads(&row, ceilings),
     };
+    let operations = operations.map(|candidate| unless_short_of_cpu(candidate, usage, resources));
     let mut candidates: Vec<_> =
         [device_bytes_of(&row, usage, ceilings), operations].into_iter().flatten().collect();
     row.share_of_ceiling = candidates.iter().map(|candidate| candidate.share).reduce(f64::max);
@@ -218,6 +219,15 @@ fn syncs(row: &Row, measured: &Measured, ceilings: &Ceilings) -> Option<Candidat
     let rate = ratio(measured.log_syncs as f64, seconds);
     let of_logs = ("the logs synced", rate, ratio(rate, ceiling.operations_per_second), ceiling);
 
+    // On btrfs, a sync of the log can take fewer requests than one of the ceiling. Then only requests are comparable.
+    let of_logs = match row.device.zip(ceiling.device) {
+        Some((own, of_ceiling)) if of_logs.2 > MAX_SHARE => {
+            let rate = own.writes_per_second;
+            ("the device wrote", rate, ratio(rate, of_ceiling.writes_per_second), ceiling)
+        }
+        _ => of_logs,
+    };
+
     let flushes =
         |ceiling: &Ceiling| ceiling.device.and_then(|device| device.flushes_per_second).unwrap_or(0.0);
     let most_flushes = ceilings.all.iter().max_by(|one, other| flushes(one).total_cmp(&flushes(other)))?;
@@ -242,6 +252,16 @@ fn small_reads(row: &Row, ceilings: &Ceilings) -> Option<Candidate> {
     let share = ratio(rate, ceiling.operations_per_second);
     let evidence = format!("{} reads a second are {} at this depth", rounded(rate), share_of(ceiling, share));
     Some(of_operations(ceiling, share, evidence, ceilings))
+}
+
+/// Without enough CPU time, the kernel's own threads make small operations slow, and those of the ceiling too.
+fn unless_short_of_cpu(candidate: Candidate, usage: &Usage, resources: &Resources) -> Candidate {
+    let is_near_quota = quota(resources, usage).is_some_and(|quota| quota.share >= LOW_SHARE);
+    let is_device_idle = usage.device_share() < LOW_SHARE;
+    let is_saturated = usage.busy_share() >= SATURATED_SHARE;
+    let is_weak = candidate.share < SATURATED_SHARE || is_device_idle;
+    let is_doubtful = candidate.limit != Limit::Cgroup && (is_near_quota || (is_saturated && is_weak));
+    if is_doubtful { Candidate { limit: Limit::Unknown, ..candidate } } else { candidate }
 }
 
 /// On a device with few bytes a second, those limit even small operations.
@@ -283,7 +303,7 @@ fn processors(
     others_share: f64,
 ) -> Candidate {
     let own_share = row.busy_cpus / resources.cpus as f64;
-    let busy_share = ratio(usage.ticks - usage.idle_ticks, usage.ticks);
+    let busy_share = usage.busy_share();
     let device_share = usage.device_share();
     let runnable_threads = ratio(calls.runnable_seconds, calls.seconds);
     let own = format!("this process kept {} of {} processors busy", number(row.busy_cpus), resources.cpus);
