@@ -165,6 +165,26 @@ impl Error {
         matches!(self, Error::NoSpace { .. } | Error::Limit { .. })
     }
 
+    /// A copy of an error of the device or of the file's contents.
+    pub(crate) fn copy_of_failure(&self) -> Option<Self> {
+        match self {
+            Error::Io { file, operation, offset, source } => {
+                let source = match source.raw_os_error() {
+                    Some(errno) => io::Error::from_raw_os_error(errno),
+                    None => io::Error::new(source.kind(), source.to_string()),
+                };
+                Some(Error::Io { file: file.clone(), operation, offset: *offset, source })
+            }
+            Error::Damaged { file, page, reason } => {
+                Some(Error::Damaged { file: file.clone(), page: *page, reason: reason.clone() })
+            }
+            Error::Inconsistent { file, reason } => {
+                Some(Error::Inconsistent { file: file.clone(), reason: reason.clone() })
+            }
+            _ => None,
+        }
+    }
+
     /// Sets the file's name in the error, unless it already has one.
     pub(crate) fn with_file_name(mut self, name: &str) -> Self {
         if let Error::Io { file, .. } | Error::Damaged { file, .. } | Error::Inconsistent { file, .. } =

@@ -48,6 +48,8 @@ pub(crate) struct Pager {
     /// The misses of the writer. Each view has its own.
     misses: Box<Misses>,
     is_poisoned: AtomicBool,
+    /// A copy of the error of the write that has poisoned the tree.
+    write_failure: OnceLock<Arc<Error>>,
     /// The first page that any thread found corrupt in the map, and the reason.
     corruption: OnceLock<(FilePage, String)>,
     name: String,
@@ -79,6 +81,7 @@ impl Pager {
             scan_pages: Box::default(),
             misses: Box::default(),
             is_poisoned: AtomicBool::new(false),
+            write_failure: OnceLock::new(),
             corruption: OnceLock::new(),
             name,
             device: None,
@@ -206,10 +209,18 @@ impl Pager {
     /// Poisons the tree after an error of a write, unless that is a lack of space. Returns it with the file's name.
     pub(super) fn on_write_error(&self, error: Error) -> Error {
         fault!(EngineFault::NotPoisoned, return error.with_file_name(&self.name));
+        let error = error.with_file_name(&self.name);
         if !error.is_lack_of_space() {
+            if let Some(copy) = error.copy_of_failure() {
+                self.write_failure.get_or_init(|| Arc::new(copy));
+            }
             self.poison();
         }
-        error.with_file_name(&self.name)
+        error
+    }
+
+    pub(crate) fn write_failure(&self) -> Option<Arc<Error>> {
+        self.write_failure.get().cloned()
     }
 
     /// Runs `write` unless the tree is poisoned. Any error other than a lack of space poisons the tree.

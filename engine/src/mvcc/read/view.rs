@@ -272,6 +272,12 @@ impl Reader {
         self.newest.get().txn.view.pager.is_cold_for_keys()
     }
 
+    /// The error behind [`Error::Poisoned`]. It is known before the background write that has failed has returned.
+    #[doc(hidden)]
+    pub fn write_failure(&self) -> Option<Arc<Error>> {
+        self.newest.get().txn.view.pager.write_failure()
+    }
+
     /// The count of [`View::device_reads`], without the cost of a view.
     #[doc(hidden)]
     pub fn device_read_count(&self) -> u64 {

@@ -26,6 +26,18 @@ impl Paths {
         self.of_engine_cause(&error).with(Arc::new(error))
     }
 
+    /// Replaces the error that only says that the database has stopped by the failure that has stopped it. A writer can
+    /// meet the former before a checkpoint has reported the latter.
+    pub(super) fn with_first_cause(&self, error: Error, reader: &engine::Reader) -> Error {
+        if let Error::Io { cause, .. } = &error
+            && matches!(cause.downcast_ref(), Some(engine::Error::Poisoned))
+            && let Some(first) = reader.write_failure()
+        {
+            return self.of_engine_cause(&first).with(first);
+        }
+        error
+    }
+
     pub(super) fn of_log(&self, error: entries::Error) -> Error {
         self.of_log_cause(&error).with(Arc::new(error))
     }

@@ -159,7 +159,7 @@ impl MemberState {
 
     /// Keeps the first error, and returns it.
     pub(super) fn poison(&self, error: Error) -> Error {
-        let first = self.failure.get_or_init(|| error);
+        let first = self.failure.get_or_init(|| self.paths.with_first_cause(error, &self.reader));
         self.notify_end();
         self.end_sink();
         first.clone()

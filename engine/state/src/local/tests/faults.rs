@@ -236,6 +236,20 @@ fn scrubbing_poisons_a_member_whose_database_is_unreadable() {
 }
 
 #[test]
+fn a_writer_that_finds_the_database_stopped_reports_the_failure_of_the_checkpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, file) = with_failing_database(dir.path(), options());
+    put(&member, "key", b"value").unwrap();
+    file.readable_bytes.store(0, Ordering::SeqCst);
+    let of_checkpoint = member.checkpoint().unwrap_err().to_string();
+
+    let paths = &member.shared.paths;
+    let stopped = paths.of_engine(engine::Error::Poisoned);
+    assert_ne!(stopped.to_string(), of_checkpoint);
+    assert_eq!(paths.with_first_cause(stopped, &member.shared.reader).to_string(), of_checkpoint);
+}
+
+#[test]
 fn a_panic_on_the_thread_of_a_writer_poisons_the_member() {
     struct PanicsOn(thread::ThreadId);
 
