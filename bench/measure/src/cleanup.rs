@@ -3,10 +3,10 @@
 //! and the panic hook runs it before the abort.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::panic;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fs, io, panic, thread};
 
 type Action = Box<dyn FnOnce() + Send>;
 
@@ -54,18 +54,21 @@ pub fn install_cleanup_hook() {
 }
 
 /// Removes a directory that other threads or processes may still be writing to.
-pub(crate) fn remove_with_retries(dir: &Path) {
-    for _ in 0..MAX_ATTEMPTS {
-        match std::fs::remove_dir_all(dir) {
-            Ok(()) => return,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !dir.exists() => return,
-            Err(_) => {}
+pub(crate) fn remove_with_retries(dir: &Path) -> io::Result<()> {
+    for _ in 1..MAX_ATTEMPTS {
+        match fs::remove_dir_all(dir) {
+            Ok(()) => return Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !dir.exists() => return Ok(()),
+            Err(_) => thread::sleep(RETRY_PAUSE),
         }
     }
+    fs::remove_dir_all(dir)
 }
 
 /// Each attempt removes the files that it finds, and concurrent writers are about to exit.
 const MAX_ATTEMPTS: usize = 100;
+/// NFS and FUSE close a file in the background.
+const RETRY_PAUSE: Duration = Duration::from_millis(3);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -36,8 +36,8 @@ impl DirOwner {
 /// A private work directory, removed when dropped.
 pub struct WorkDir {
     path: PathBuf,
-    /// Holds the lock.
-    _mark: File,
+    /// Holds the lock. It is `None` only during the removal.
+    mark: Option<File>,
     /// Removes the directory after a panic.
     _cleanup: PanicCleanup,
 }
@@ -67,8 +67,8 @@ impl WorkDir {
                 let all = path.clone();
                 Ok(WorkDir {
                     path,
-                    _mark: file,
-                    _cleanup: PanicCleanup::new(move || remove_with_retries(&all)),
+                    mark: Some(file),
+                    _cleanup: PanicCleanup::new(move || drop(remove_with_retries(&all))),
                 })
             }
             Err(error) => {
@@ -92,9 +92,7 @@ impl WorkDir {
 
 impl Drop for WorkDir {
     fn drop(&mut self) {
-        remove_all_but_marker(&self.path);
-        remove_with_retries(&self.path);
-        if self.path.try_exists().unwrap_or(true) {
+        if self.mark.take().is_some_and(|mark| remove(&self.path, mark).is_err()) {
             note(format_args!("{} could not be removed; the next run removes it", public_path(&self.path)));
         }
     }
@@ -140,8 +138,18 @@ fn remove_leftover(path: &Path, owner: DirOwner) -> Result<()> {
     };
     lock(&mark)
         .map_err(|_| usage(path, &format!("is in use by another {program}: wait or give {option}")))?;
-    remove_all_but_marker(path);
-    fs::remove_dir_all(path).map_err(|error| usage(path, &format!("cannot be removed: {error}")))
+    remove(path, mark).map_err(|error| usage(path, &format!("cannot be removed: {error}")))
+}
+
+/// `mark` holds the lock.
+fn remove(dir: &Path, mark: File) -> io::Result<()> {
+    remove_all_but_marker(dir);
+    if fs::remove_dir_all(dir).is_ok() {
+        return Ok(());
+    }
+    // NFS and FUSE keep a removed file under a hidden name until it is closed.
+    drop(mark);
+    remove_with_retries(dir)
 }
 
 /// Removing large files takes long. If the process is killed meanwhile, the next run needs the marker to continue.

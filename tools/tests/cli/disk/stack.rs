@@ -101,6 +101,17 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn a_mount_that_keeps_open_files_is_left_empty() {
+        let killed = "mkdir -p a/graven-disk.work; touch a/graven-disk.work/made-by-graven";
+        for before in ["mkdir a", killed] {
+            let script = format!("{before}; fuse bindfs a d; \"$0\" {SIZE} d || true; echo left: $(ls -A a)");
+            let (_, text) = run(&format!("{script}; exit"), SIZE);
+            assert!(text.contains("free space") && text.ends_with("left:"), "{before}: {text}");
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn memory_and_a_volatile_overlay_are_unfit_in_every_command() {
         let allowed = [SIZE, CHECK, QUALIFY, ENDURE].map(|command| format!("{command} --allow-tmpfs"));
         for command in allowed.iter().map(String::as_str).chain(["honesty check"]) {
