@@ -7,6 +7,7 @@ use std::path::Path;
 
 use engine::{File as _, OsFile};
 use measure::{BLOCK, Error, Result};
+use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 
 pub(crate) const REMEDY: &str =
@@ -39,14 +40,14 @@ fn make_calls(dir: &Path) -> std::result::Result<(), Failure> {
     let file = File::create_new(&draft).map_err(cannot("create a file"))?;
     file.try_lock().map_err(io::Error::from).map_err(cannot("lock a file"))?;
     file.set_len(3 * BLOCK as u64).map_err(cannot("extend a file"))?;
-    for offset in [BLOCK as u64, 0, 0] {
-        file.write_all_at(&[1; BLOCK], offset).map_err(cannot("write at any offset"))?;
+    for (offset, byte) in [(BLOCK as u64, 1), (0, 2), (0, 3)] {
+        file.write_all_at(&[byte; BLOCK], offset).map_err(cannot("write at any offset"))?;
     }
     file.set_len(2 * BLOCK as u64).map_err(cannot("shorten a file"))?;
     fs::rename(&draft, &database).map_err(cannot("replace a file by renaming another"))?;
     file.sync_all().map_err(cannot("sync a file"))?;
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(cannot("sync a directory"))?;
-    file.read_exact_at(&mut [0; BLOCK], 0).map_err(cannot("read a file that it writes"))?;
+    read_back(&file, &[[3; BLOCK], [1; BLOCK]].concat()).map_err(cannot("read a file that it writes"))?;
     drop(file);
     let mappable = OsFile::open(&database).map_err(cannot("open a file again for writing"))?;
     let mappable = mappable.without_signal_handler();
@@ -56,5 +57,17 @@ fn make_calls(dir: &Path) -> std::result::Result<(), Failure> {
     fs::remove_file(&database).map_err(cannot("remove a file"))?;
     // FUSE and NFS can keep a hidden file for a moment. The caller removes the work directory anyway.
     let _ = fs::remove_dir(dir);
+    Ok(())
+}
+
+/// `file` is synced, so its cached pages can be dropped.
+fn read_back(file: &File, expected: &[u8]) -> io::Result<()> {
+    // If this fails, the cache answers the read.
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
+    let mut found = vec![0; expected.len()];
+    file.read_exact_at(&mut found, 0)?;
+    if found != expected {
+        return Err(io::Error::other("the file system returns other data"));
+    }
     Ok(())
 }

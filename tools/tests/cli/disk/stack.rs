@@ -284,6 +284,13 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn a_file_system_that_discards_the_data_is_unfit() {
+        let script = "mkdir a; fuse mergerfs -o minfreespace=1M,cache.files=partial,nullrw=true $PWD/a d";
+        expect(script, CHECK, 1, "cannot read a file that it writes");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn the_limit_of_a_cgroup_is_the_cause_only_if_it_is_reached() {
         let (layer, _dirs) = &simulated_disk(&[("sync-latency", "80ms")]);
         let slow = format!("image {} d", layer.path().display());
