@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use clap::{Args, value_parser};
 use honesty::Durability;
 use measure::{
-    Align, AlignedBuffer, DeviceCounter, DirOwner, DirectIo, Error, Result, Setup, Stop, Table, WorkDir,
-    free_bytes, guard, note, parse_duration, print_line, public_path, units,
+    Align, AlignedBuffer, DeviceCounter, DirOwner, DirectIo, Error, Result, Setup, Stop, Storage, Table,
+    WorkDir, free_bytes, guard, note, parse_duration, print_line, public_path, units,
 };
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -28,6 +28,8 @@ const READERS: u64 = 32;
 const CACHE_SHARE: f64 = 0.75;
 /// The time for the check that syncs reach the medium.
 const SYNC_TIME: Duration = Duration::from_millis(200);
+const BUFFERED: &str = "could not tell whether the disk reads fast enough: give a DIR directly on the disk, or turn on \
+    the direct I/O of a loop device (losetup --direct-io=on)";
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
@@ -135,6 +137,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
             print_line(format_args!("unfit: a power cut can lose acknowledged writes. {reason}"));
             return Ok(Outcome::Unfit);
         }
+    }
+    // A cache can only raise the rates, so "unfit" holds.
+    if is_enough && Storage::of(&arguments.dir).buffering.is_some() {
+        print_line(BUFFERED);
+        return Ok(Outcome::CouldNotTell);
     }
     Ok(if is_enough { Outcome::Fit } else { Outcome::Unfit })
 }

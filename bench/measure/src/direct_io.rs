@@ -14,7 +14,6 @@ use rustix::fs::{AtFlags, OFlags, StatxFlags, fcntl_getfl, fcntl_setfl, fstatfs,
 
 use crate::aligned::{AlignedBuffer, BLOCK};
 use crate::device_counter::DeviceCounter;
-use crate::disks::Disk;
 use crate::error::{Error, Result};
 use crate::storage::Storage;
 
@@ -89,13 +88,11 @@ impl DirectIo {
             file.read_exact_at(buffer.as_mut_slice(), 0)?;
         }
         let were_cached = counter.were_reads_cached((PROBE_READS * PROBE_BYTES) as u64);
-        Ok(match (were_cached, Storage::of(dir).disks().into_iter().find(is_buffered_loop)) {
+        Ok(match (were_cached, Storage::of(dir).buffering) {
             (Some(true), _) => {
                 DirectIo::Unavailable("reads with O_DIRECT do not reach the device".to_owned())
             }
-            (_, Some(Disk { name, .. })) => {
-                DirectIo::Unverified(format!("the loop device {name} reads its file through the page cache"))
-            }
+            (_, Some(reason)) => DirectIo::Unverified(reason),
             (None, None) => DirectIo::Unverified("no block device counts the reads".to_owned()),
             (Some(false), None) => DirectIo::Verified,
         })
@@ -107,8 +104,4 @@ fn reported_alignments(file: &File) -> Option<[u32; 2]> {
     let reported = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
     let is_known = StatxFlags::from_bits_retain(reported.stx_mask).contains(StatxFlags::DIOALIGN);
     is_known.then_some([reported.stx_dio_mem_align, reported.stx_dio_offset_align])
-}
-
-fn is_buffered_loop(disk: &Disk) -> bool {
-    disk.read("loop/dio").as_deref() == Some("0")
 }

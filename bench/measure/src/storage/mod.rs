@@ -51,6 +51,8 @@ pub struct Storage {
     pub opaque_disks: Vec<Disk>,
     /// For each FUSE mount that passes its files on, the disks that its syncs must reach.
     pub below_fuse: Vec<Vec<Disk>>,
+    /// A clause on a layer that passes direct I/O on to the page cache of this machine.
+    pub buffering: Option<String>,
     /// Whether an overwrite can take new blocks in any layer.
     pub copies_on_write: bool,
     /// The block devices of each file system that has some, from the top down.
@@ -138,6 +140,7 @@ impl Storage {
         let depth = depth.checked_sub(1)?;
         let (mut texts, mut first_stacks) = (Vec::new(), Vec::new());
         for store in fuse::stores(root, mount, path) {
+            self.note_buffering("the FUSE process writes and reads its files");
             let higher_stacks = self.stacks.len();
             texts.push(self.follow_file_system(root, &DirLocation::of(&store), depth));
             first_stacks.push(self.stacks.get(higher_stacks).map(|stack| stack.disks.clone()));
@@ -212,6 +215,9 @@ impl Storage {
                 None
             }
         };
+        if disk.read("loop/dio").as_deref() == Some("0") {
+            self.note_buffering(&format!("the loop device {} writes and reads its file", disk.name));
+        }
         if backing_file::is_deleted(disk) {
             self.doubt.get_or_insert(format!(
                 "The file of the loop device {} is deleted, so a restart loses it, unless it has another name.",
@@ -262,6 +268,10 @@ impl Storage {
                 ));
             }
         }
+    }
+
+    fn note_buffering(&mut self, layer: &str) {
+        self.buffering.get_or_insert(format!("{layer} through the page cache"));
     }
 
     fn note_dropped(&mut self, reason: Option<String>) {

@@ -219,6 +219,17 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn a_size_is_not_fit_by_the_page_cache_of_a_lower_layer() {
+        let large =
+            "mkdir a; truncate -s 5G i; mkfs.ext4 -q -O ^has_journal i; mount -o loop,noinit_itable i a";
+        let direct = format!("{large}; losetup --direct-io=on $(device a)");
+        expect(&format!("{large}; ln -s a d"), SIZE, 2, "could not tell whether the disk reads");
+        expect(&format!("{direct}; fuse bindfs a d"), SIZE, 2, "the FUSE process writes and reads");
+        expect(&format!("{direct}; ln -s a d"), SIZE, 0, "free space");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn a_journal_counts_like_the_data() {
         for command in [SIZE, CHECK, QUALIFY, ENDURE] {
             expect("memory m; journaled ext4 m d", command, 2, "with its journal on loop");
