@@ -39,7 +39,7 @@ fn headline(load: Option<&LoadResult>) -> String {
 }
 
 fn doubts(document: &Document, endurance: &Endurance) -> Vec<String> {
-    let mut doubts = Vec::new();
+    let mut doubts = Vec::from_iter(endurance.write_doubt.clone());
     if let Some(check) = &document.check {
         let lost = check.lost_writes.iter();
         doubts.extend(lost.map(|reason| format!("A power cut can lose acknowledged writes. {reason}")));

@@ -35,11 +35,14 @@ impl Disk {
     fn unreliability(&self) -> Option<&'static str> {
         let loses_writes = self.document.check.as_ref().is_some_and(|check| check.lost_writes.is_some());
         let is_doubted = self.document.check.as_ref().is_some_and(|check| check.syncs_doubted);
+        let is_buffered =
+            self.document.endurance.as_ref().is_some_and(|results| results.write_doubt.is_some());
         self.document
             .quick
             .then_some("is a quick run")
             .or(loses_writes.then_some("can lose acknowledged writes"))
             .or(is_doubted.then_some("may drop its syncs"))
+            .or(is_buffered.then_some("may have measured the page cache"))
     }
 }
 

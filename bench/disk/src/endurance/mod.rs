@@ -30,6 +30,9 @@ pub(crate) struct Endurance {
     /// By rising rate of writes.
     #[serde(default)]
     pub(crate) reads: Vec<Reads>,
+    /// A sentence, if the writes without syncs may not be those of the device.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) write_doubt: Option<String>,
     /// A sentence, if the reads may not be those of the device.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) read_doubt: Option<String>,

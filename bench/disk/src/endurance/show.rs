@@ -61,6 +61,7 @@ impl Endurance {
             }
             _ => {}
         }
+        findings.extend(self.write_doubt.clone().filter(|_| result.load == Load::Random));
         findings.extend(self.read_doubt.clone().filter(|_| result.load == Load::Random));
         if result.direct == Some(false) {
             let reads = if result.load == Load::Random { ", and reads were not measured" } else { "" };

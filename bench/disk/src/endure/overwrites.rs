@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use measure::{AlignedBuffer, BLOCK, DeviceCounter, DirectIo, Error, Latencies, Result, Space};
+use measure::{AlignedBuffer, BLOCK, DeviceCounter, DirectIo, Error, Latencies, Result, Space, Storage};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
@@ -32,6 +32,9 @@ pub(super) fn fill(session: &Session<'_>, left: &mut u64, endurance: &mut Endura
     let count = FILL_WRITERS.next_multiple_of(arguments.depth()) as u64;
     let count = count.min(bytes / arguments.block_bytes().next_multiple_of(write_bytes));
     let files = Files::create(dir, Load::Fill, count, bytes, &session.direct_io)?;
+    // Without direct I/O, each write is synced, so no cache can keep it.
+    let buffering = Storage::of(dir).buffering.filter(|_| files.direct);
+    endurance.write_doubt = buffering.map(|reason| format!("The rates may be those of memory: {reason}."));
     for file in &files.all {
         session.ensure_may_take(file.bytes)?;
         file.preallocate();

@@ -123,3 +123,11 @@ fn an_older_report_shows_only_the_name_of_a_loop_devices_file() {
         assert!(!shown.contains("/home"), "{shown}");
     }
 }
+
+#[test]
+fn the_banner_says_that_the_page_cache_may_have_taken_the_writes() {
+    let mut report = overwrites(6_000);
+    report["endurance"]["write_doubt"] = json!("The rates may be those of memory.");
+    let (_, page) = shown(&report);
+    assert!(banner(&page).contains("The rates may be those of memory."), "{}", banner(&page));
+}

@@ -194,6 +194,7 @@ mod timed {
                 "no direct I/O: each write was buffered and synced, and reads were not",
             ),
             ("image . d", &random, "reads its file through the page cache"),
+            ("image . d", &random, "The rates may be those of memory: the loop device"),
             ("image . d", SIZE, "reads its file through the page cache"),
         ] {
             let (_, text) = run(script, command);
