@@ -54,7 +54,6 @@ pub(crate) fn table(matrix: &Matrix) -> String {
         let text = format!("[{}] not possible: {why}", index + 1);
         wrapped(&text, 80).iter().for_each(|line| out += &format!("{line}\n"));
     }
-    out += "\nDurable writes of 4 KiB per second, written space:\n  ";
     let rates: Vec<String> =
         [WriteMethod::DirectDsync, WriteMethod::Ring, WriteMethod::Ring2, WriteMethod::Ring4]
             .into_iter()
@@ -63,8 +62,9 @@ pub(crate) fn table(matrix: &Matrix) -> String {
                 Some(format!("{} {}", way.name(), number(found.per_second.round())))
             })
             .collect();
-    out += &rates.join(", ");
-    out += "\n";
+    if !rates.is_empty() {
+        out += &format!("\nDurable writes of 4 KiB per second, written space:\n  {}\n", rates.join(", "));
+    }
     if let Some(picked) = &matrix.picked {
         wrapped(&capitalize(&picked.text), 80).iter().for_each(|line| out += &format!("{line}\n"));
     }

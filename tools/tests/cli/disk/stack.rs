@@ -187,6 +187,8 @@ mod timed {
         let journaled = "mkdir d; truncate -s 400M i; mkfs.ext4 -q i; mount -o loop,data=journal i d";
         let random = format!("{ENDURE} --only random");
         expect(journaled, SIZE, 2, "ignores O_DIRECT");
+        let (_, text) = run(journaled, "qualify --quick --phases matrix");
+        assert!(text.contains("ignores O_DIRECT") && !text.contains("per second, written space"), "{text}");
         for (script, command, part) in [
             (
                 journaled,
