@@ -55,10 +55,11 @@ pub fn install_cleanup_hook() {
 
 /// Removes a directory that other threads or processes may still be writing to.
 pub(crate) fn remove_with_retries(dir: &Path) -> io::Result<()> {
-    for _ in 1..MAX_ATTEMPTS {
+    for attempt in 1..MAX_ATTEMPTS {
         match fs::remove_dir_all(dir) {
             Ok(()) => return Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound && !dir.exists() => return Ok(()),
+            Err(_) if attempt < QUICK_ATTEMPTS => {}
             Err(_) => thread::sleep(RETRY_PAUSE),
         }
     }
@@ -66,8 +67,9 @@ pub(crate) fn remove_with_retries(dir: &Path) -> io::Result<()> {
 }
 
 /// Each attempt removes the files that it finds, and concurrent writers are about to exit.
-const MAX_ATTEMPTS: usize = 100;
-/// NFS and FUSE close a file in the background.
+const QUICK_ATTEMPTS: usize = 100;
+/// The later attempts pause, because NFS and FUSE close a file in the background.
+const MAX_ATTEMPTS: usize = 200;
 const RETRY_PAUSE: Duration = Duration::from_millis(3);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
