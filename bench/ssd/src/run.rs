@@ -172,8 +172,8 @@ fn remarks_on_storage(storage: &Storage, direct_io: &DirectIo) -> Vec<String> {
     );
     remarks
         .extend(storage.dropped_syncs.iter().map(|why| format!("{why} So these commits are not durable.")));
-    remarks
-        .extend(storage.unknown.iter().map(|why| format!("Cannot tell whether syncs reach a disk. {why}")));
+    let doubts = storage.unknown.iter().chain(&storage.doubt);
+    remarks.extend(doubts.map(|why| format!("Cannot tell whether syncs reach a disk. {why}")));
     match direct_io {
         DirectIo::Verified => {}
         DirectIo::Unverified(why) => {
@@ -209,4 +209,17 @@ fn remarks_on_results(report: &Report) -> Vec<String> {
             .push("Some rows are missing, because the budget was spent: give a larger --write.".to_owned());
     }
     remarks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_doubt_about_the_storage_is_a_remark() {
+        let mut storage = Storage::default();
+        storage.doubt = Some("The image is deleted.".to_owned());
+        let remarks = remarks_on_storage(&storage, &DirectIo::Verified);
+        assert_eq!(remarks, ["Cannot tell whether syncs reach a disk. The image is deleted."]);
+    }
 }
