@@ -122,7 +122,7 @@ pub(crate) fn complete(mut row: Row, measured: Measured, ceilings: &Ceilings, re
     candidates.extend(quota(resources, usage));
     let others_share = candidates.iter().map(|candidate| candidate.share).fold(0.0, f64::max);
     candidates.push(processors(&row, calls, usage, resources, others_share));
-    (row.limit, row.reason) = choose(candidates);
+    (row.limit, row.reason) = choose(candidates, usage.busy_share());
     Row { latency: measured.calls.latencies, ..row }
 }
 
@@ -143,13 +143,18 @@ pub(crate) fn outside_device(resources: &Resources, calls: &Calls, usage: &Usage
     }
 }
 
-fn choose(mut candidates: Vec<Candidate>) -> (Limit, String) {
+/// `busy_share` is the use of the processors by all programs.
+fn choose(mut candidates: Vec<Candidate>, busy_share: f64) -> (Limit, String) {
     let share = |candidate: &Candidate| candidate.share.min(1.0);
     candidates.sort_by(|one, other| share(other).total_cmp(&share(one)));
     let is_high = |candidate: &&Candidate| candidate.share >= candidate.min_share;
     let mut named = candidates.iter().filter(is_high).filter(|candidate| candidate.limit != Limit::Unknown);
     let Some(first) = named.next() else {
         let nearest = &candidates[0];
+        if busy_share >= SATURATED_SHARE {
+            let busy = format!("the processors were busy for {} of the time", percent(busy_share));
+            return (Limit::Unknown, format!("The evidence is unclear: {busy}, and {}.", nearest.evidence));
+        }
         let lead = if is_high(&nearest) { "The evidence is unclear" } else { "Nothing was used up" };
         return (Limit::Unknown, format!("{lead}: {}.", nearest.evidence));
     };

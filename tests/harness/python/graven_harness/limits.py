@@ -174,7 +174,8 @@ def uses(planted: Planted, rates: dict[str, float], *, writes: bool, reads: bool
         add("device_bytes", rates["read_bytes"] / planted.read_bytes)
         add("device_reads", rates["reads"] * (planted.read_seconds + OVERHEAD_SECONDS), is_shared=True)
     for name, limit in planted.io_limits.items():
-        if reads if name.startswith("read") else writes:
+        # The writers beside reads use up a limit on writes, which does not slow the reads.
+        if name.startswith("read") == reads:
             add("cgroup", rates[IO_LIMITS[name]] / limit)
     if planted.cpu_quota:
         add("cgroup", rates["busy_cpus"] / planted.cpu_quota)

@@ -127,9 +127,10 @@ class Machine:
             return devices.attach(self.cleanup, backing / "image", size, direct=False, write_through=False)
         backing.mkdir()
         below = self.cleanup.enter_context(disks.storage(["--volatile", CACHE], self.arguments, self.layer, backing))
-        self.devices[role] = Device(kind, self.root / "bottom", below / ".layer")
         write_through = kind.settings["write-through"] == "yes"
-        return devices.attach(self.cleanup, below / "image", size, direct=True, write_through=write_through)
+        loop = devices.attach(self.cleanup, below / "image", size, direct=True, write_through=write_through)
+        self.devices[role] = Device(kind, self.root / "bottom", below / ".layer", Path("/sys/block", Path(loop).name))
+        return loop
 
     def loop_device(self, features: list[str], image: Path) -> str:
         size = devices.IMAGE_BYTES * 3 // 4
