@@ -9,7 +9,7 @@ use rustix::fs::statvfs;
 use crate::mount::Mount;
 
 /// How often two file systems are compared, since other processes change their free space.
-const COMPARISONS: usize = 8;
+const COMPARISONS: usize = 256;
 
 /// A path on the file system of the upper directory. `path` is in the overlay. `None` for other kinds of mounts.
 pub(crate) fn upper_file_system(root: &Path, overlay: &Mount, path: &Path) -> Option<PathBuf> {

@@ -8,8 +8,10 @@ use crate::mount::Mount;
 use crate::overlay::has_same_usage;
 use crate::root::DirLocation;
 
-/// These keep their files in a directory that the mount table does not name.
-const UNNAMED_STORES: [&str; 4] = ["fuse.fuse-overlayfs", "fuse.encfs", "fuse.unionfs", "fuse.unionfs-fuse"];
+/// These keep their files in a directory that the mount table does not name. bindfs has this type if the directory's
+/// path has a space or a comma.
+const UNNAMED_STORES: [&str; 5] =
+    ["fuse.bindfs", "fuse.fuse-overlayfs", "fuse.encfs", "fuse.unionfs", "fuse.unionfs-fuse"];
 /// The limit of an extended attribute.
 const MAX_ATTRIBUTE_BYTES: usize = 64 << 10;
 

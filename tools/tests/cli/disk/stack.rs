@@ -255,7 +255,11 @@ mod timed {
         ] {
             expect_doubt(script, CHECK, "below the FUSE mount");
         }
-        for script in ["memory m; fuse bindfs m d", "memory m; mkdir a; fuse mergerfs $PWD/a:$PWD/m d"] {
+        for script in [
+            "memory m; fuse bindfs m d",
+            "memory m; mkdir m/a,b; fuse bindfs m/a,b d",
+            "memory m; mkdir a; fuse mergerfs $PWD/a:$PWD/m d",
+        ] {
             expect(script, CHECK, 2, "which is in memory");
         }
         expect("image . a ,nobarrier; fuse_overlay a d", CHECK, 1, "Mounted with nobarrier");
