@@ -12,11 +12,7 @@ pub(super) fn banner(report: &Report) -> Verdict {
     let commits = fastest(report, Load::Commit, |row| row.bytes_per_second);
     let headline = match commits {
         _ if report.ending == Ending::Failed => "The run failed".to_owned(),
-        Some(row) => format!(
-            "The store commits {} with values of {}",
-            byte_rate(row.bytes_per_second),
-            bytes(row.value_bytes)
-        ),
+        Some(row) => commits_text(row),
         None => "No rate of commits was measured".to_owned(),
     };
     let mut reasons = warnings(report);
@@ -49,6 +45,14 @@ fn figures(report: &Report, commits: &Row) -> Vec<Fact> {
         Fact::new("share of the nearest ceiling", share_text(commits)),
         Fact::new("the limit", commits.limit.name()),
     ]
+}
+
+fn commits_text(row: &Row) -> String {
+    let subject = match row.stores {
+        0 | 1 => "The store commits".to_owned(),
+        stores => format!("{stores} stores commit"),
+    };
+    format!("{subject} {} with values of {}", byte_rate(row.bytes_per_second), bytes(row.value_bytes))
 }
 
 fn reads_text(row: &Row) -> String {

@@ -38,6 +38,13 @@ fn leads_with_the_rate_the_ceiling_the_share_and_the_limit() {
 }
 
 #[test]
+fn the_headline_says_if_several_stores_share_the_rate() {
+    let mut report = report();
+    report.rows[1].stores = 8;
+    assert_eq!(page(&report).verdict.unwrap().headline, "8 stores commit 105 MiB/s with values of 64 KiB");
+}
+
+#[test]
 fn a_run_within_the_cache_says_so_once_in_the_banner() {
     for remarks in [Vec::new(), vec!["It stayed in the drive's cache.".to_owned()]] {
         let banner = page(&Report { too_short_for_cache: true, remarks, ..report() }).verdict.unwrap();
