@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 pub const FORMAT: Format = Format { program: "graven-bench", version: 1 };
 /// The field `kind` of this command's reports.
 pub const KIND: &str = "ssd";
+/// Shorter measurements are mostly opening, closing and noise.
+pub const MIN_RELIABLE_SECONDS: f64 = 0.5;
 
 /// The results of one run. A saved report may come from anyone, so its text must be escaped before it is shown.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -48,6 +50,8 @@ pub struct Report {
     pub too_short_for_cache: bool,
     /// Whether the storage is in memory, or drops syncs. A remark says so too.
     pub loses_writes: bool,
+    /// Whether a cache above the device may have served reads. A remark says so too.
+    pub may_read_a_cache: bool,
     /// What the device does without the engine.
     pub ceilings: Vec<Ceiling>,
     /// What it does through the engine, in the order of the measurements.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use measure::units::bytes;
 use measure::{
-    Cgroups, DirOwner, DirectIo, Error, Progress, Reserve, Result, Root, SpaceGuard, SpaceNeed, Stop,
+    BLOCK, Cgroups, DirOwner, DirectIo, Error, Progress, Reserve, Result, Root, SpaceGuard, SpaceNeed, Stop,
     Storage, WorkDir, check_outputs, guard, machine, note,
 };
 
@@ -13,9 +13,9 @@ use crate::bus_error::clean_up_after_bus_error;
 use crate::limit::{Ceilings, MAX_SHARE};
 use crate::plan::{Plan, Resources};
 use crate::reads::{Readers, Source};
-use crate::report::{DeviceLoad, Ending, Load, Report, Settings};
+use crate::report::{DeviceLoad, Ending, Load, MIN_RELIABLE_SECONDS, Report, Settings};
 use crate::session::Session;
-use crate::usage::Machine;
+use crate::usage::{Machine, Usage};
 use crate::{ceilings, commits, reads};
 
 const OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another DIR" };
@@ -26,8 +26,9 @@ const END_OF_READS: f64 = 0.96;
 const MIN_STAGE_SHARE: f64 = 0.15;
 /// A drive has left its cache if its rate of writes has fallen below this share.
 const FALL_SHARE: f64 = 0.7;
-/// Shorter results are mostly opening, closing and noise.
-const MIN_RELIABLE_SECONDS: f64 = 0.5;
+/// The file system's own writes add less than this to those of the process.
+const MAX_DEVICE_FACTOR: f64 = 1.3;
+const MAX_METADATA_BYTES: f64 = (32 << 20) as f64;
 
 /// Measures, removes its files, and returns the report with the error that has ended the run.
 ///
@@ -57,6 +58,7 @@ pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
     let result = DirectIo::probe(work.path()).and_then(|direct_io| {
         let storage = Storage::of(dir);
         report.loses_writes = storage.memory.is_some() || storage.dropped_syncs.is_some();
+        report.may_read_a_cache = direct_io != DirectIo::Verified;
         report.remarks.extend(remarks_on_storage(&storage, &direct_io));
         measure(&mut session, &direct_io, &mut ceilings, &mut report)
     });
@@ -69,6 +71,7 @@ pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
         Err(Error::Interrupted) => (Ending::Interrupted, None),
         Err(error) => (Ending::Failed, Some(public_text(error, arguments))),
     };
+    report.remarks.extend(remark_on_other_writes(&session.usage()));
     let remarks = remarks_on_results(&report);
     report.remarks.extend(remarks);
     Ok((report, result))
@@ -83,7 +86,12 @@ fn plan(arguments: &Arguments, guard: &SpaceGuard, groups: &Cgroups) -> Result<P
     };
     let plan = Plan::new(arguments, resources)?;
     let need = SpaceNeed::new_files(plan.space_bytes, plan.write_bytes);
-    guard.check(need, "free some space, or give a smaller --space or --write")?;
+    let remedy = if plan.space_bytes > resources.free_bytes {
+        "free some space, or give a smaller --space"
+    } else {
+        "free some space, or give a smaller --write"
+    };
+    guard.check(need, remedy)?;
     Ok(plan)
 }
 
@@ -184,6 +192,18 @@ fn remarks_on_storage(storage: &Storage, direct_io: &DirectIo) -> Vec<String> {
     remarks
 }
 
+fn remark_on_other_writes(usage: &Usage) -> Option<String> {
+    let (all, own) = (usage.written_bytes(), usage.own_written_bytes);
+    (all > own * MAX_DEVICE_FACTOR + MAX_METADATA_BYTES).then(|| {
+        format!(
+            "The device wrote {}, and this process only {}. The rest is from other programs, the file system or a \
+             mirror, and counts in the device's bytes and in the shares.",
+            bytes(all as u64),
+            bytes(own as u64)
+        )
+    })
+}
+
 fn remarks_on_results(report: &Report) -> Vec<String> {
     let mut remarks = Vec::new();
     if report.too_short_for_cache {
@@ -203,6 +223,11 @@ fn remarks_on_results(report: &Report) -> Vec<String> {
                       changed during the run.";
         remarks.push(remark.to_owned());
     }
+    if report.ending == Ending::Complete && lacks_deep_reads(report) {
+        let remark = "Some depths of reads are left out, because the store had too few keys for them: give a longer \
+                      --max-time, or a larger --space.";
+        remarks.push(remark.to_owned());
+    }
     let results = report.best_rows().filter(|row| row.load == Load::Commit).count();
     if report.ending == Ending::Complete && results < report.settings.value_bytes.len() {
         remarks
@@ -211,9 +236,47 @@ fn remarks_on_results(report: &Report) -> Vec<String> {
     remarks
 }
 
+/// Whether the reads of some size have not reached the depth of the ceilings.
+fn lacks_deep_reads(report: &Report) -> bool {
+    let ceilings = report.ceilings.iter().filter(|it| it.load == DeviceLoad::RandomRead);
+    let depth = ceilings.filter(|it| it.block_bytes == BLOCK as u64).map(|it| it.depth).max().unwrap_or(0);
+    let reads = || report.rows.iter().filter(|row| row.load == Load::Read);
+    let has_depth = |value_bytes| reads().any(|row| row.value_bytes == value_bytes && row.depth() >= depth);
+    reads().any(|row| !has_depth(row.value_bytes))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::{Ceiling, Row};
+
+    #[test]
+    fn the_writes_of_others_get_a_remark() {
+        let remark = |device_mebibytes: u64| {
+            let mut traffic = measure::Traffic::default();
+            traffic.written_bytes = device_mebibytes << 20;
+            let own_written_bytes = f64::from(1 << 30);
+            remark_on_other_writes(&Usage { device: Some(traffic), own_written_bytes, ..Usage::default() })
+        };
+        assert_eq!(remark(1100), None);
+        assert!(remark(2048).unwrap().starts_with("The device wrote 2 GiB, and this process only 1 GiB."));
+    }
+
+    #[test]
+    fn notices_a_size_whose_reads_lack_the_greatest_depth() {
+        let ceiling =
+            Ceiling { load: DeviceLoad::RandomRead, block_bytes: 4096, depth: 8, ..Ceiling::default() };
+        let read = |value_bytes, threads| Row {
+            load: Load::Read,
+            value_bytes,
+            threads,
+            keys_per_call: 1,
+            ..Row::default()
+        };
+        let report = |rows| Report { ceilings: vec![ceiling.clone()], rows, ..Report::default() };
+        assert!(!lacks_deep_reads(&report(vec![read(256, 1), read(256, 8)])));
+        assert!(lacks_deep_reads(&report(vec![read(256, 8), read(4096, 1)])));
+    }
 
     #[test]
     fn a_doubt_about_the_storage_is_a_remark() {

@@ -53,8 +53,13 @@ impl<'a> Session<'a> {
         self.plan.share(share).saturating_sub(self.elapsed())
     }
 
+    /// Of the whole run so far.
+    pub(crate) fn usage(&self) -> Usage {
+        self.machine.usage_since(&self.whole_run)
+    }
+
     pub(crate) fn written_bytes(&self) -> u64 {
-        self.machine.usage_since(&self.whole_run).written_bytes() as u64
+        self.usage().written_bytes() as u64
     }
 
     /// What is left of the budget.

@@ -38,8 +38,9 @@ pub fn text(report: &Report) -> String {
 }
 
 fn result(row: &Row) -> String {
+    let stores = if row.stores > 1 { format!(" in {} stores", row.stores) } else { String::new() };
     format!(
-        "{}: {} a second, {} MiB/s. Limit: {}.\n  {}",
+        "{}: {} a second, {} MiB/s{stores}. Limit: {}.\n  {}",
         row.name(),
         rounded(row.operations_per_second),
         number(row.bytes_per_second / MIB),
@@ -70,7 +71,7 @@ fn ceilings(report: &Report) -> Table {
 }
 
 fn commit_table(rows: &[&Row]) -> Table {
-    row_table(rows, ["stores", "threads"], |row| [row.stores, row.threads])
+    row_table(rows, ["stores", "all threads"], |row| [row.stores, row.threads])
 }
 
 fn read_table(rows: &[&Row]) -> Table {

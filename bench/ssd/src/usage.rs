@@ -155,7 +155,8 @@ impl Machine {
         let exhausted = self.quota.as_ref().and_then(CpuQuota::exhausted_time);
         Counters {
             busy_milliseconds: self.disks.iter().map(|disk| busy(disk).unwrap_or(0.0)).collect(),
-            own_written_bytes: own("wchar:").unwrap_or(0.0),
+            // The first lacks the writes through io_uring, and the second most of those without a block device.
+            own_written_bytes: f64::max(own("wchar:").unwrap_or(0.0), own("write_bytes:").unwrap_or(0.0)),
             own_read_bytes: own("rchar:").unwrap_or(0.0),
             cpu_seconds: cpu::of_process().as_secs_f64(),
             ticks,

@@ -84,6 +84,13 @@ fn a_saved_report_is_shown_again() {
 }
 
 #[test]
+fn results_that_cannot_be_printed_get_a_message() {
+    let full = fs::File::create("/dev/full").unwrap();
+    let output = command(&["report"]).arg(golden::file("ssd-1.json")).stdout(full).output().unwrap();
+    assert!(text(&output.stderr).contains("cannot write the results to stdout: No space"), "{output:?}");
+}
+
+#[test]
 fn bad_sizes_and_counts_are_rejected_with_their_flag() {
     let dir = memory_dir();
     for (flags, expected) in [

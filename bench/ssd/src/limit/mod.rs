@@ -155,7 +155,7 @@ fn choose(mut candidates: Vec<Candidate>, busy_share: f64) -> (Limit, String) {
             let busy = format!("the processors were busy for {} of the time", percent(busy_share));
             return (Limit::Unknown, format!("The evidence is unclear: {busy}, and {}.", nearest.evidence));
         }
-        let lead = if is_high(&nearest) { "The evidence is unclear" } else { "Nothing was used up" };
+        let lead = if is_high(&nearest) { "The evidence is unclear" } else { "Nothing was clearly used up" };
         return (Limit::Unknown, format!("{lead}: {}.", nearest.evidence));
     };
     // A ceiling that does not show the device's limit is no rival, unless its share is clearly higher.
@@ -210,7 +210,8 @@ fn device_bytes_of(row: &Row, usage: &Usage, ceilings: &Ceilings) -> Option<Cand
     // Commits wait for the read-back of their pages, but reads wait for no write.
     let larger = if row.load == Load::Commit && other.share > own.share { other } else { own };
     if larger.share < MIN_SHARE && together > larger.share {
-        let evidence = format!("reads and writes together took {} of the ceiling's bytes", percent(together));
+        let evidence =
+            format!("reads and writes together moved {} of the bytes that the device can", percent(together));
         return Some(Candidate { share: together, evidence, ..larger });
     }
     Some(larger)

@@ -105,9 +105,9 @@ fn results(report: &Report) -> Section {
         let limit = format!("Limit: {} ({})", row.limit.name(), callers_text(row));
         limits.push(Fact::new(row.name(), limit).why(printable(&row.reason)));
     }
-    let explanation = "The MiB count the values. The share compares all that the device did with the nearest of its \
-                       ceilings. A latency is that of one call. The amplification is the device's bytes for each byte \
-                       of a value.";
+    let explanation = "MiB/s counts only the bytes of the values. The share compares all that the device did with \
+                       the nearest of its ceilings, which vary by a few percent, so it can exceed 100 %. A latency is \
+                       that of one call. The amplification is the device's bytes for each byte of a value.";
     section.with(table).with(explanation).with(limits)
 }
 

@@ -14,12 +14,13 @@ fn drive(model: &str, mib: u64) -> Value {
     json!({
         "format": "graven-bench", "version": 1, "kind": "ssd", "ending": "complete",
         "setup": {"drives": [{"name": "nvme0n1", "model": model}], "stack": "ext4 on nvme0n1"},
-        "ceilings": [{"load": "durable_write", "block_bytes": 1 << 20, "depth": 1, "bytes_per_second": mib << 21}],
+        "ceilings": [{"load": "durable_write", "block_bytes": 1 << 20, "depth": 1, "bytes_per_second": mib << 21,
+                      "seconds": 2}],
         "rows": [
             {"load": "commit", "value_bytes": 65_536, "bytes_per_second": 1},
             {"load": "commit", "value_bytes": 65_536, "best": true, "bytes_per_second": mib << 20,
-             "share_of_ceiling": 0.914, "limit": "device_bytes"},
-            {"load": "read", "value_bytes": 4_096, "best": true, "threads": 1, "keys_per_call": 16,
+             "share_of_ceiling": 0.914, "limit": "device_bytes", "seconds": 9},
+            {"load": "read", "value_bytes": 4_096, "best": true, "threads": 1, "keys_per_call": 16, "seconds": 9,
              "operations_per_second": mib * 100, "bytes_per_second": mib * 409_600, "limit": "device_reads"},
         ],
     })
@@ -66,7 +67,8 @@ fn a_drive_gets_no_star_that_something_else_has_earned() {
         (
             false,
             "rows",
-            json!([{"load": "commit", "value_bytes": 65_536, "best": true, "bytes_per_second": 9, "limit": "cpu"}]),
+            json!([{"load": "commit", "value_bytes": 65_536, "best": true, "bytes_per_second": 9, "limit": "cpu",
+                    "seconds": 9}]),
             "Where the CPU or a cgroup is the limit",
         ),
     ] {
@@ -75,6 +77,17 @@ fn a_drive_gets_no_star_that_something_else_has_earned() {
         let (text, page) = compared(&drives[0], &drives[1]);
         assert!(text.contains("| 300 MiB/s |") && text.contains(reason), "{field}: {text}");
         assert!(page.contains("No drive is clearly the fastest"), "{field}");
+    }
+}
+
+#[test]
+fn reads_from_a_cache_and_very_short_measurements_get_no_star() {
+    let mut fast = drive("Fast", 300);
+    fast["may_read_a_cache"] = json!(true);
+    fast["ceilings"][0]["seconds"] = json!(0.01);
+    let (text, _) = compared(&drive("Slow", 100), &fast);
+    for cell in ["| 300 MiB/s * |", "| 30,000 keys/s |", "| 600 MiB/s |"] {
+        assert!(text.contains(cell), "{cell} in {text}");
     }
 }
 

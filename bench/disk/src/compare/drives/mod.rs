@@ -64,7 +64,7 @@ fn warnings(drives: &[Drive]) -> Vec<String> {
     );
     if drives.iter().any(|drive| drive.report.best_rows().any(|row| rows::is_of_machine(row.limit))) {
         lines.push(
-            "Where the CPU or a cgroup is the limit, a drive may be faster, so no other gets a star."
+            "Where the CPU or a cgroup is the limit, that drive's own speed is unknown, so no other drive gets a star."
                 .to_owned(),
         );
     }

@@ -2,7 +2,7 @@
 
 use measure::Tone;
 use measure::units::{bytes, micros, percent, rounded};
-use ssd::report::{Ceiling, DeviceLoad, Limit, Load, Report, Row as Measured};
+use ssd::report::{Ceiling, DeviceLoad, Limit, Load, MIN_RELIABLE_SECONDS, Report, Row as Measured};
 
 use super::{Drive, difference, fixed_callers};
 use crate::compare::ranking::{Better, Row, Value};
@@ -69,8 +69,9 @@ pub(super) fn rate(drives: &[Drive], kind: &Measured) -> Row {
         } else {
             rounded(result.operations_per_second) + " keys/s"
         };
-        let may_be_cached = is_write && may_lead_by_its_cache(drives, report);
-        let [low, high] = range(result.bytes_per_second);
+        let may_be_cached =
+            if is_write { may_lead_by_its_cache(drives, report) } else { report.may_read_a_cache };
+        let [low, high] = range(result.bytes_per_second, result.seconds);
         let low = if may_be_cached { 0.0 } else { low };
         let high = if is_of_machine(result.limit) { f64::INFINITY } else { high };
         Some(Value::Figure(text, [low, high]))
@@ -92,9 +93,11 @@ pub(super) fn ceilings(drives: &[Drive]) -> Vec<Row> {
             } else {
                 bytes(ceiling.bytes_per_second as u64) + "/s"
             };
-            let may_be_cached =
-                kind.load == DeviceLoad::DurableWrite && may_lead_by_its_cache(drives, report);
-            let [low, high] = range(ceiling.bytes_per_second);
+            let may_be_cached = match kind.load {
+                DeviceLoad::DurableWrite => may_lead_by_its_cache(drives, report),
+                DeviceLoad::RandomRead => report.may_read_a_cache,
+            };
+            let [low, high] = range(ceiling.bytes_per_second, ceiling.seconds);
             let low = if may_be_cached { 0.0 } else { low };
             let high = if is_of_machine(ceiling.limit) { f64::INFINITY } else { high };
             Some(Value::Figure(text, [low, high]))
@@ -108,7 +111,11 @@ fn may_lead_by_its_cache(drives: &[Drive], report: &Report) -> bool {
     report.too_short_for_cache && drives.iter().any(|other| !other.report.too_short_for_cache)
 }
 
-fn range(rate: f64) -> [f64; 2] {
+/// The true rate of a very short measurement is unknown.
+fn range(rate: f64, seconds: f64) -> [f64; 2] {
+    if seconds < MIN_RELIABLE_SECONDS {
+        return [0.0, f64::INFINITY];
+    }
     [rate / (1.0 + RATE_ERROR), rate * (1.0 + RATE_ERROR)]
 }
 
