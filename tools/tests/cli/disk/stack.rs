@@ -184,7 +184,7 @@ mod timed {
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
     fn the_page_cache_is_not_measured_as_the_disk() {
-        let journaled = "mkdir d; truncate -s 400M i; mkfs.ext4 -q i; mount -o loop,data=journal i d";
+        let journaled = "mkdir d; truncate -s 1G i; mkfs.ext4 -q i; mount -o loop,data=journal i d";
         let random = format!("{ENDURE} --only random");
         expect(journaled, SIZE, 2, "ignores O_DIRECT");
         let (_, text) = run(journaled, "qualify --quick --phases matrix");
