@@ -240,7 +240,8 @@ fn a_writer_that_finds_the_database_stopped_reports_the_failure_of_the_checkpoin
     let dir = tempfile::tempdir().unwrap();
     let (member, file) = with_failing_database(dir.path(), options());
     put(&member, "key", b"value").unwrap();
-    file.readable_bytes.store(0, Ordering::SeqCst);
+    // A gate without a sender fails the next sync.
+    *file.sync_gate.lock().unwrap() = Some(channel().1);
     let of_checkpoint = member.checkpoint().unwrap_err().to_string();
 
     let paths = &member.shared.paths;
