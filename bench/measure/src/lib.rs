@@ -53,6 +53,8 @@ pub use arrivals::Arrivals;
 pub use baseline::{DiskBaseline, Probe};
 #[doc(hidden)]
 pub use cgroups::{Cgroups, CpuQuota, IoLimit, IoResource};
+#[doc(hidden)]
+pub use cleanup::remove_with_retries;
 pub use cleanup::{PanicCleanup, install_cleanup_hook};
 pub use deprecated::*;
 #[doc(hidden)]

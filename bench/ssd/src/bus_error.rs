@@ -5,18 +5,15 @@
 
 #![expect(unsafe_code, reason = "no safe call replaces the handler of the standard library")]
 
-use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use measure::{Error, Result};
+use measure::{Error, Result, remove_with_retries};
 
 const MESSAGE: &str = "\ngraven-bench: the device could not read a page of a database: I/O error (SIGBUS)\n";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Other threads may still create files.
-const MAX_REMOVALS: usize = 100;
 
 static HAS_ARRIVED: AtomicBool = AtomicBool::new(false);
 
@@ -29,7 +26,7 @@ pub(crate) fn clean_up_after_bus_error(dir: &Path) -> Result<()> {
         }
         // The stopped thread may hold the lock of stderr.
         let _ = rustix::io::write(std::io::stderr(), MESSAGE.as_bytes());
-        let _ = (0..MAX_REMOVALS).find(|_| fs::remove_dir_all(&owned).is_ok());
+        let _ = remove_with_retries(&owned);
         std::process::exit(1);
     };
     thread::Builder::new().spawn(watch).map_err(Error::io("start a thread for", dir))?;
