@@ -30,6 +30,8 @@ const MAX_EXTENT_BYTES: u64 = 64 << 10;
 const MAX_SMALL_VALUE_BYTES: u64 = 384;
 /// A round must have this many keys for each one in flight, or it would hardly reach its depth.
 const MIN_KEYS_PER_DEPTH: u64 = 4;
+/// Opening a store maps its newest extent and the pages around it, which then cannot be evicted.
+const SKIPPED_LAST_KEYS: u64 = 2;
 const MAX_DEPTH: usize = 256;
 /// The threads and the size of the commits beside the reads.
 const WRITERS: Shape = Shape { stores: 1, threads_per_store: 16 };
@@ -243,7 +245,7 @@ impl<'a> Data<'a> {
     }
 
     fn spaced_keys(&self) -> u64 {
-        (self.keys / self.stride()).max(1)
+        (self.keys / self.stride()).saturating_sub(SKIPPED_LAST_KEYS).max(1)
     }
 }
 
@@ -318,9 +320,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_reads_each_spaced_key_once() {
+    fn a_round_reads_each_spaced_key_once_except_the_last_two() {
         for keys in [1, 2, 3, 64, 1000] {
-            let data = Data { dir: Path::new(""), values: Values::new(256), keys: keys * 16, file_bytes: 0 };
+            let data =
+                Data { dir: Path::new(""), values: Values::new(256), keys: (keys + 2) * 16, file_bytes: 0 };
             let round = Round::new(&data, keys);
             let mut read = Vec::from_iter((0..keys).map(|position| round.key_at(position)));
             assert!(keys < 64 || !read.is_sorted());
