@@ -3,6 +3,7 @@
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::operation::{NO_END, Operation};
 use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result};
@@ -13,7 +14,7 @@ use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Res
 /// have no effect on that key. So a delete and then a put is just a put: it continues the key's version, and watchers
 /// see one event.
 ///
-/// Invalid keys and sizes are reported when the batch is written.
+/// Invalid keys, sizes and TTLs are reported when the batch is written.
 ///
 /// ```
 /// use graven::{Batch, KeyRange};
@@ -42,6 +43,9 @@ pub struct Batch {
     /// A hash of the key of each encoded operation, except for ranges and empty keys.
     key_hashes: Vec<u64>,
     pub(crate) has_put: bool,
+    pub(crate) has_lease: bool,
+    /// The error of the first invalid TTL.
+    pub(crate) invalid_ttl: Option<Box<Error>>,
     pub(crate) has_delete: bool,
     /// Whether a deleted range has no end.
     pub(crate) has_unbounded_delete: bool,
@@ -68,6 +72,23 @@ impl Batch {
         lease: LeaseId,
     ) -> &mut Batch {
         self.push(Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: lease.get() })
+    }
+
+    /// Sets a key that expires, as [`Store::put_with_ttl`](crate::Store::put_with_ttl) does. The TTL begins when the batch
+    /// is written.
+    pub fn put_with_ttl(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> &mut Batch {
+        match LeaseId::provisional(ttl) {
+            Ok(lease) => self.put_with_lease(key, value, lease),
+            Err(error) => {
+                self.invalid_ttl.get_or_insert(Box::new(error));
+                self.put(key, value)
+            }
+        }
     }
 
     /// Deletes a key, if it exists.
@@ -130,7 +151,10 @@ impl Batch {
 
     pub(crate) fn push(&mut self, operation: Operation<'_>) -> &mut Batch {
         match operation {
-            Operation::Put { .. } => self.has_put = true,
+            Operation::Put { lease, .. } => {
+                self.has_put = true;
+                self.has_lease |= lease != 0;
+            }
             Operation::Delete { range_end, .. } => {
                 self.has_delete = true;
                 if range_end == NO_END {

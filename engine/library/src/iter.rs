@@ -4,19 +4,16 @@ use std::fmt;
 use std::iter::FusedIterator;
 
 use engine::KeyValues;
-use state::local::LocalMember;
 
-use crate::{Entry, Error, Result, Revision};
+use crate::{Entry, Error, Result, View};
 
 /// The entries of a range in ascending order, or in descending order after `rev()`. It ends after an error.
 ///
-/// The entries borrow from the [`View`](crate::View), so they outlive the iterator.
+/// The entries borrow from the [`View`], so they outlive the iterator.
 #[must_use = "iterators are lazy"]
 pub struct Iter<'a> {
-    view: &'a engine::View,
-    member: &'a LocalMember,
+    view: &'a View,
     range: engine::KeyRange,
-    revision: Revision,
     front: End<'a>,
     back: End<'a>,
     is_finished: bool,
@@ -35,17 +32,10 @@ struct End<'a> {
 }
 
 impl<'a> Iter<'a> {
-    pub(crate) fn new(
-        view: &'a engine::View,
-        member: &'a LocalMember,
-        range: engine::KeyRange,
-        revision: Revision,
-    ) -> Iter<'a> {
+    pub(crate) fn new(view: &'a View, range: engine::KeyRange) -> Iter<'a> {
         Iter {
             view,
-            member,
             range,
-            revision,
             front: End::default(),
             back: End::default(),
             is_finished: false,
@@ -67,7 +57,7 @@ impl<'a> Iter<'a> {
         if self.is_finished {
             return self.failure.take().map(Err);
         }
-        if let Err(error) = self.member.check_process() {
+        if let Err(error) = self.view.member().check_process() {
             self.is_finished = true;
             return Some(Err(Error::from_member(error)));
         }
@@ -75,11 +65,21 @@ impl<'a> Iter<'a> {
         let other_last_key = if BACKWARD { self.front.last_key } else { self.back.last_key };
         let end = if BACKWARD { &mut self.back } else { &mut self.front };
         let scan = end.scan.get_or_insert_with(|| {
-            let range = self.view.range(&self.range, self.revision);
+            let range = self.view.stored().range(&self.range, self.view.revision());
             let range = if BACKWARD { range.descending() } else { range };
             range.key_values()
         });
-        match scan.next() {
+        let found = loop {
+            match scan.next() {
+                Some(Ok(stored)) if stored.head.lease != 0 => match self.view.hides(stored.head.lease) {
+                    Ok(true) => {}
+                    Ok(false) => break Some(Ok(stored)),
+                    Err(error) => break Some(Err(error)),
+                },
+                found => break found,
+            }
+        };
+        match found {
             // Both ends visit the same keys, so they meet at the key that the other returned last.
             Some(Ok(stored)) if stored.key != other_last_key => {
                 end.last_key = stored.key;
@@ -88,7 +88,7 @@ impl<'a> Iter<'a> {
             }
             Some(Err(error)) => {
                 self.is_finished = true;
-                Some(Err(Error::from_read(self.member, error)))
+                Some(Err(self.view.read_failed(error)))
             }
             _ => {
                 self.is_finished = true;
@@ -124,7 +124,7 @@ impl fmt::Debug for Iter<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Iter")
             .field("range", &self.range)
-            .field("revision", &self.revision)
+            .field("revision", &self.view.revision())
             .finish_non_exhaustive()
     }
 }

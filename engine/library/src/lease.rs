@@ -1,7 +1,14 @@
-//! The ids of leases.
+//! The ids of leases, and their TTLs.
 
 use std::fmt;
 use std::num::NonZeroI64;
+use std::time::Duration;
+
+use state::lease::{MAX_TTL_SECONDS, provisional_lease};
+
+use crate::{Error, Result};
+
+const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 /// The id of a lease, from [`Store::grant_lease`](crate::Store::grant_lease) or an [`Entry`](crate::Entry). It stays
 /// valid when the store is opened again. It is displayed in hexadecimal, as `etcdctl` shows it.
@@ -19,10 +26,26 @@ impl LeaseId {
     pub fn get(self) -> i64 {
         self.0.get()
     }
+
+    /// The id that a put with this TTL has until its commit grants its lease.
+    pub(crate) fn provisional(ttl: Duration) -> Result<LeaseId> {
+        Ok(LeaseId::new(provisional_lease(ttl_seconds(ttl)?)).expect("a provisional id is not 0"))
+    }
 }
 
 impl fmt::Display for LeaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
+}
+
+/// Rounds a TTL up, and checks its limit.
+pub(crate) fn ttl_seconds(ttl: Duration) -> Result<i64> {
+    let seconds = ttl.as_nanos().div_ceil(NANOS_PER_SECOND);
+    let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
+    if seconds > MAX_TTL_SECONDS {
+        let reason = format!("the TTL is {ttl:?}, and the limit is {MAX_TTL_SECONDS}s");
+        return Err(Error::InvalidArgument { reason });
+    }
+    Ok(seconds)
 }

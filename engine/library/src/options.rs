@@ -71,7 +71,7 @@ impl Options {
     }
 
     /// Opens an existing store without changing any file, so its directory may be read-only. The store has no threads,
-    /// its leases do not age, and writes fail with [`Error::ReadOnly`].
+    /// its leases age only with [`Options::age_leases_while_closed`], and writes fail with [`Error::ReadOnly`].
     ///
     /// Several processes may read a store in this way, but none while it is open for writing, unless it is
     /// [shared](Options::shared). After a crash, the writes that only the log has are applied in memory.
@@ -92,8 +92,8 @@ impl Options {
     /// [`Options::memory_bytes`] to 16 MiB, and a reader needs at most about twice that. The frequent checkpoints make
     /// heavy writes slower, above all random ones in a large store.
     ///
-    /// Only the writer lets leases expire. A reader sees their keys until it has refreshed after that, and its
-    /// [`Store::time_to_live`](crate::Store::time_to_live) does not count down.
+    /// A reader hides a key after the deadline that its revision has, so it must refresh to see a renewal. For that, the
+    /// writer stores each [`Store::keep_alive`](crate::Store::keep_alive), which then costs as much as a put.
     ///
     /// It needs Linux. On other systems, opening fails with [`Error::InvalidArgument`]. It fails with [`Error::Unusable`]
     /// unless the file system is one of the usual local ones, such as ext4, XFS, btrfs, ZFS or tmpfs.
@@ -159,27 +159,20 @@ impl Options {
         self
     }
 
-    /// Whether leases also age while the store is closed, by the system's wall clock. It is off by default.
+    /// Whether leases also age while the store is closed or the machine is suspended, and keep their deadlines in a
+    /// [restore](Options::restore). It is off by default.
     ///
-    /// Opening then deletes the keys whose time is up before it returns, so they are never visible. That takes time for
-    /// each such lease. A [read-only](Options::read_only) store deletes them only in memory. A reader of a
-    /// [shared](Options::shared) store cannot do that, so it rejects this option.
+    /// Opening then deletes the keys whose time is up before it returns. That takes time for each such lease. A
+    /// [read-only](Options::read_only) store only hides them. A reader of a [shared](Options::shared) store follows the
+    /// writer's choice, so it rejects this option.
     ///
-    /// - If the disk is too full to end a lease with several keys, the store opens with them, so that the program can
-    ///   free space. They stay visible until there is room.
     /// - Leases also age after a crash, because each grant and each [`Store::keep_alive`](crate::Store::keep_alive)
     ///   stores its deadline. So a keep-alive costs as much as a put.
-    /// - An open store follows the monotonic clock. It records the wall time for the next opening, but never a time
-    ///   before its own opening or before the end of the previous run. So a wall clock that falls behind while the
-    ///   store is open shortens no lease.
-    /// - While the wall clock is behind the recorded time, no lease ages in a closed store, not even a new one. That
-    ///   also happens after a run that began or ended with a clock that was ahead. An opening that finds no lease
-    ///   forgets the recorded time.
-    /// - If the wall clock is ahead at an opening, leases expire that much earlier, and their keys do not return.
-    /// - If it is behind at an opening, the leases that this run grants or renews can expire up to that much earlier,
-    ///   unless the run's last record has the right time. The store records a corrected clock when it closes, with a
-    ///   grant or a renewal, soon after another write, and otherwise every five minutes or more often. On a full disk,
-    ///   only closing and a renewal record it.
+    /// - Until the machine restarts, the time comes from Linux's boot clock, so setting the wall clock changes nothing.
+    /// - Across a restart, and on other systems between two runs, it comes from the wall clock. If the store has seen
+    ///   that clock with several settings, it takes the shortest time that fits one of them, so leases may live longer.
+    /// - It cannot notice a wall clock that is ahead for the first time after a restart, or that was behind for all the
+    ///   time that the store has seen it. Leases then expire that much earlier.
     /// - After a server or Graven 0.4.0 has written to the directory, leases age only from the next opening on.
     ///
     /// ```
@@ -295,7 +288,7 @@ impl Options {
         };
         if self.is_read_only && member.is_shared && member.ages_leases_while_closed {
             let reason =
-                "a reader of a shared store cannot age leases, because only the writer lets them expire";
+                "a reader of a shared store cannot age leases, because it follows the writer's choice";
             return Err(Error::InvalidArgument { reason: reason.into() });
         }
         if let Some(mode) = member.file_mode {

@@ -4,14 +4,12 @@ mod group;
 
 use std::fmt;
 use std::iter::FusedIterator;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::End;
-use state::local::LocalMember;
 
 use crate::key_range::successor;
-use crate::{Entry, Error, LeaseId, Result, Revision};
+use crate::{Entry, Error, LeaseId, Result, Revision, View};
 use group::Group;
 
 /// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to these limits. Only a group of one entry
@@ -47,7 +45,7 @@ impl From<Entry<'_>> for OwnedEntry {
 
 /// Copies of the entries of a range in ascending order, or in descending order after `rev()`. It ends after an error.
 ///
-/// It owns its [`View`](crate::View), so a function can return it, and another thread can use it. It reads any amount
+/// It owns its [`View`], so a function can return it, and another thread can use it. It reads any amount
 /// with bounded memory.
 ///
 /// ```
@@ -57,9 +55,7 @@ impl From<Entry<'_>> for OwnedEntry {
 /// ```
 #[must_use = "iterators are lazy"]
 pub struct OwnedIter {
-    view: engine::View,
-    member: Arc<LocalMember>,
-    revision: Revision,
+    view: View,
     /// The keys that are not copied yet, if there may be any.
     unread: Option<engine::KeyRange>,
     /// The copies for each [`Side`], with its next entry first.
@@ -104,17 +100,10 @@ impl Side {
 }
 
 impl OwnedIter {
-    pub(crate) fn new(
-        view: engine::View,
-        member: Arc<LocalMember>,
-        range: engine::KeyRange,
-        revision: Revision,
-    ) -> OwnedIter {
+    pub(crate) fn new(view: View, range: engine::KeyRange) -> OwnedIter {
         let copies = Default::default();
         OwnedIter {
             view,
-            member,
-            revision,
             unread: Some(range),
             copies,
             group_entries: 1,
@@ -139,7 +128,7 @@ impl OwnedIter {
 
     /// The revision that this iterator shows.
     pub fn revision(&self) -> Revision {
-        self.revision
+        self.view.revision()
     }
 
     /// The key of the entry that [`OwnedIter::pop`] returns next.
@@ -165,13 +154,12 @@ impl OwnedIter {
     fn fill(&mut self, side: Side) -> Result<()> {
         let is_finished = self.unread.is_none() && self.copies.iter().all(Group::is_empty);
         if !is_finished {
-            self.member.check_process().map_err(Error::from_member)?;
+            self.view.member().check_process().map_err(Error::from_member)?;
         }
         if self.copies[side as usize].is_empty()
             && let Some(unread) = self.unread.take()
         {
-            self.unread =
-                self.copy_group(unread, side).map_err(|error| Error::from_read(&self.member, error))?;
+            self.unread = self.copy_group(unread, side).map_err(|error| self.view.read_failed(error))?;
         }
         Ok(())
     }
@@ -182,7 +170,8 @@ impl OwnedIter {
         range: engine::KeyRange,
         side: Side,
     ) -> Result<Option<engine::KeyRange>, engine::Error> {
-        let keys = self.view.range(&range, self.revision).with_record_limit(self.group_entries);
+        let keys =
+            self.view.stored().range(&range, self.view.revision()).with_record_limit(self.group_entries);
         let keys = if self.copied == Copied::OnlyKeys { keys.heads_only() } else { keys };
         let mut keys = if side == Side::Back { keys.descending() } else { keys };
         let copies = &mut self.copies[side as usize];
@@ -190,6 +179,9 @@ impl OwnedIter {
         let mut bytes = 0;
         while copies.len() < self.group_entries {
             let Some(item) = keys.try_next()? else { return Ok(None) };
+            if self.view.hides(item.head.lease)? {
+                continue;
+            }
             bytes += match self.copied {
                 Copied::Entries => item.stored_record()?.plain_len()?,
                 Copied::OnlyKeys => item.key.len(),
@@ -251,6 +243,6 @@ impl FusedIterator for OwnedIter {}
 
 impl fmt::Debug for OwnedIter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OwnedIter").field("revision", &self.revision).finish_non_exhaustive()
+        f.debug_struct("OwnedIter").field("revision", &self.revision()).finish_non_exhaustive()
     }
 }

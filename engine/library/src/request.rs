@@ -8,7 +8,7 @@ use bytes::Bytes;
 use engine::Contents;
 use prost::encoding::message;
 use state::kv::{self, Txn};
-use state::local::{Check, Exclusive, LocalMember, Pending, Request};
+use state::local::{Check, Exclusive, Expired, LocalMember, Pending, Request};
 use state::status::{self, Status};
 
 use crate::last_write::keep_last_writes;
@@ -21,6 +21,7 @@ const VALID_ENCODING: &str = "the request was just encoded";
 pub(crate) struct ValidRequest<'b> {
     encoded: Cow<'b, [u8]>,
     kind: Kind,
+    has_lease: bool,
     /// They are checked before the request is written, so the log does not need them.
     conditions: Vec<Compare>,
     /// Further conditions: the number of keys that each range must have.
@@ -62,7 +63,14 @@ impl<'b> ValidRequest<'b> {
         }
         let mut encoded = Vec::with_capacity(bytes);
         operation.encode_request(&mut encoded);
-        Ok(ValidRequest { encoded: encoded.into(), kind, conditions: Vec::new(), counts: Vec::new() })
+        let has_lease = matches!(operation, Operation::Put { lease, .. } if lease != 0);
+        Ok(ValidRequest {
+            encoded: encoded.into(),
+            kind,
+            has_lease,
+            conditions: Vec::new(),
+            counts: Vec::new(),
+        })
     }
 
     /// A batch with conditions. If it writes a key twice, it is rewritten so that a server accepts it.
@@ -98,23 +106,22 @@ impl<'b> ValidRequest<'b> {
 
     /// Requests are applied in the order of these calls. A false condition makes the response `None`.
     pub(crate) fn submit(self, member: &LocalMember) -> Result<Pending<'_>> {
-        let ValidRequest { encoded, kind, conditions, counts } = self;
+        let ValidRequest { encoded, kind, has_lease, conditions, counts } = self;
         let check: Option<Check> = if conditions.is_empty() && counts.is_empty() {
             None
         } else {
-            Some(Box::new(move |contents| are_true(contents, &conditions, &counts)))
+            Some(Box::new(move |contents, expired| are_true(contents, expired, &conditions, &counts)))
         };
-        member.submit(kind.request(&encoded), check).map_err(Error::from_member)
+        let request = kind.request(&encoded);
+        let pending =
+            if has_lease { member.submit_with_leases(request, check) } else { member.submit(request, check) };
+        pending.map_err(Error::from_member)
     }
 
     /// Ends an exclusive transaction with this request, which must have no conditions.
     pub(crate) fn commit_logged(self, writer: Exclusive) -> Result<Revision> {
         let response = writer.commit_logged(self.kind.request(&self.encoded)).map_err(Error::from_member)?;
         Ok(response.revision())
-    }
-
-    pub(crate) fn encoded(&self) -> &[u8] {
-        &self.encoded
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
@@ -128,9 +135,18 @@ impl<'b> ValidRequest<'b> {
         if conditions.iter().any(|condition| condition.0.key.is_empty()) {
             return Err(Error::EmptyKey);
         }
+        if let Some(error) = &batch.invalid_ttl {
+            return Err(Error::clone(error));
+        }
         let conditions = conditions.iter().map(|condition| condition.0.clone()).collect();
         let kind = if batch.has_put { Kind::Txn } else { Kind::TxnWithoutPuts };
-        Ok(ValidRequest { encoded: Cow::Borrowed(&batch.encoded[..]), kind, conditions, counts: Vec::new() })
+        Ok(ValidRequest {
+            encoded: Cow::Borrowed(&batch.encoded[..]),
+            kind,
+            has_lease: batch.has_lease,
+            conditions,
+            counts: Vec::new(),
+        })
     }
 
     fn check_txn(&self) -> Result<(), Status> {
@@ -143,16 +159,21 @@ impl<'b> ValidRequest<'b> {
 /// The check of a request, which runs on the thread that commits.
 fn are_true(
     contents: Contents<'_>,
+    expired: &Expired,
     conditions: &[Compare],
     counts: &[(engine::KeyRange, u64)],
 ) -> Result<bool, engine::Error> {
     for (range, count) in counts {
-        if contents.count(range, 0)? != *count {
+        if contents.count(range, 0)? - expired.count_keys(contents, range)? != *count {
             return Ok(false);
         }
     }
-    let (all_succeed, _) = kv::all_succeed(contents, conditions)?;
-    Ok(all_succeed)
+    for condition in conditions {
+        if !expired.is_true(contents, condition)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 pub(crate) fn check_size(bytes: usize, operations: usize) -> Result<()> {

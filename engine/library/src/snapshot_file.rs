@@ -47,7 +47,9 @@ fn write(member: &LocalMember, file: File) -> Result<Revision, snapshot::Error> 
         file.set_permissions(fs::Permissions::from_mode(mode))?;
     }
     // Waiting for the compaction is no alternative: it cannot run in a read-only store, and may pause on a full disk.
-    let writer = SnapshotWriter::without_compacted(member.reader().view())?;
+    let view = member.reader().view();
+    let deadlines = member.save_deadlines(&view)?;
+    let writer = SnapshotWriter::without_compacted(view, deadlines)?;
     let (mut out, hash) = writer.write_hashed(BufWriter::with_capacity(WRITE_BYTES, file))?;
     out.write_all(&hash)?;
     out.flush()?;

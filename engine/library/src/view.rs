@@ -4,15 +4,19 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use state::local::LocalMember;
+use engine::KeyValueRef;
+use state::local::{Expired, LocalMember};
 
-use crate::{Entry, Error, Iter, KeyRange, Keys, OwnedIter, Result, Revision};
+use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
 ///
 /// A view never changes and never blocks a write. It stays readable after a compaction, and after the store is closed
 /// or poisoned. It is cheap to make and to clone, but should not be kept for long: the store cannot reuse its memory
 /// and pages, and its directory stays locked.
+///
+/// A view of the current state lacks the keys that had expired when it was made, even if their deletion has no revision
+/// yet. It keeps those that expire later.
 ///
 /// A value that is stored compressed is decompressed once, and the view keeps that copy until it is dropped. A clone
 /// starts without these copies. [`View::scan`] and [`View::keys`] keep none, so they read any amount with bounded
@@ -37,15 +41,44 @@ pub struct View {
     /// Holds the directory's lock, so that no other store overwrites the mapped pages.
     member: Arc<LocalMember>,
     revision: Revision,
+    /// Their keys are hidden. It is empty unless `revision` is the newest of `view`.
+    expired: Expired,
 }
 
 impl View {
-    pub(crate) fn new(view: engine::View, member: Arc<LocalMember>, revision: Revision) -> View {
-        View { view, member, revision }
+    #[inline]
+    pub(crate) fn current(view: engine::View, member: Arc<LocalMember>, expired: Expired) -> View {
+        View { revision: view.revision(), view, member, expired }
     }
 
+    /// It hides no key.
+    pub(crate) fn of_history(view: engine::View, member: Arc<LocalMember>, revision: Revision) -> View {
+        View { view, member, revision, expired: Expired::default() }
+    }
+
+    /// It also has the hidden keys.
     pub(crate) fn stored(&self) -> &engine::View {
         &self.view
+    }
+
+    /// Whether the keys of this lease are hidden. The lease is 0 for a key without one.
+    #[inline]
+    pub(crate) fn hides(&self, lease: i64) -> Result<bool, engine::Error> {
+        Ok(!self.expired.is_empty() && self.expired.contains(self.view.contents(), lease)?)
+    }
+
+    /// True only if both show the same keys.
+    pub(crate) fn is_same(&self, other: &View) -> bool {
+        self.revision == other.revision && self.expired.is_same(&other.expired)
+    }
+
+    /// False also if the lease has expired, or has lost the key that it was granted for.
+    pub(crate) fn has_lease(&self, lease: LeaseId) -> Result<bool> {
+        self.expired.is_live(self.view.contents(), lease.get()).map_err(|error| self.read_failed(error))
+    }
+
+    pub(crate) fn read_failed(&self, error: engine::Error) -> Error {
+        Error::from_read(&self.member, error)
     }
 
     pub(crate) fn member(&self) -> &Arc<LocalMember> {
@@ -69,9 +102,16 @@ impl View {
         self.member.check_process().map_err(Error::from_member)?;
         self.member.expire_verifications();
         match self.view.get_key_value(key.as_ref(), self.revision) {
-            Ok(stored) => Ok(stored.map(Entry::from_stored)),
-            Err(error) => Err(Error::from_read(&self.member, error)),
+            Ok(stored) if self.expired.is_empty() => Ok(stored.map(Entry::from_stored)),
+            Ok(stored) => Ok(self.unless_hidden(stored)?.map(Entry::from_stored)),
+            Err(error) => Err(self.read_failed(error)),
         }
+    }
+
+    fn unless_hidden<'v>(&self, stored: Option<KeyValueRef<'v>>) -> Result<Option<KeyValueRef<'v>>> {
+        let Some(stored) = stored else { return Ok(None) };
+        let is_hidden = self.hides(stored.head.lease).map_err(|error| self.read_failed(error))?;
+        Ok((!is_hidden).then_some(stored))
     }
 
     /// The values of several keys, in the order of `keys`. In a store that is larger than the memory, their reads from
@@ -89,10 +129,9 @@ impl View {
         self.member.check_process().map_err(Error::from_member)?;
         self.member.expire_verifications();
         let keys: Vec<&[u8]> = keys.iter().map(K::as_ref).collect();
-        match self.view.contents().get_many(&keys, self.revision) {
-            Ok(found) => Ok(found.into_iter().map(|stored| Some(stored?.value)).collect()),
-            Err(error) => Err(Error::from_read(&self.member, error)),
-        }
+        let found =
+            self.view.contents().get_many(&keys, self.revision).map_err(|error| self.read_failed(error))?;
+        found.into_iter().map(|stored| Ok(self.unless_hidden(stored)?.map(|stored| stored.value))).collect()
     }
 
     /// Whether a key exists. Like [`View::keys`], this reads no value.
@@ -106,10 +145,9 @@ impl View {
     pub(crate) fn head(&self, key: &[u8]) -> Result<Option<engine::Head>> {
         self.member.check_process().map_err(Error::from_member)?;
         self.member.expire_verifications();
-        match self.view.get(key, self.revision) {
-            Ok(item) => Ok(item.map(|item| item.head)),
-            Err(error) => Err(Error::from_read(&self.member, error)),
-        }
+        let failed = |error| self.read_failed(error);
+        let Some(item) = self.view.get(key, self.revision).map_err(failed)? else { return Ok(None) };
+        Ok((!self.hides(item.head.lease).map_err(failed)?).then_some(item.head))
     }
 
     /// Copies of the keys of a range. This reads no value, and the view keeps nothing.
@@ -120,13 +158,13 @@ impl View {
     /// The entries of a range, such as `..` or `"a".."c"`.
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'_> {
         self.member.expire_verifications();
-        Iter::new(&self.view, &self.member, range.into().0, self.revision)
+        Iter::new(self, range.into().0)
     }
 
     /// Like [`View::range`], but the iterator owns the view and returns copies.
     pub fn into_range(self, range: impl Into<KeyRange>) -> OwnedIter {
         self.member.expire_verifications();
-        OwnedIter::new(self.view, self.member, range.into().0, self.revision)
+        OwnedIter::new(self, range.into().0)
     }
 
     /// Calls `each` with the entries of a range in ascending order, until it breaks. Unlike with [`View::range`], an
@@ -137,12 +175,15 @@ impl View {
         mut each: impl FnMut(Entry<'_>) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B>> {
         self.member.expire_verifications();
-        let failed = |error| Error::from_read(&self.member, error);
+        let failed = |error| self.read_failed(error);
         let mut keys = self.view.range(&range.into().0, self.revision);
         let mut buffer = Vec::new();
         loop {
             self.member.check_process().map_err(Error::from_member)?;
             let Some(item) = keys.try_next().map_err(failed)? else { return Ok(ControlFlow::Continue(())) };
+            if self.hides(item.head.lease).map_err(failed)? {
+                continue;
+            }
             let stored = item.read_key_value(&mut buffer).map_err(failed)?;
             let flow = each(Entry::from_stored(stored));
             if flow.is_break() {
@@ -157,11 +198,15 @@ impl View {
     }
 
     /// The number of keys in a range. It takes logarithmic time in a view of [`Store::view`](crate::Store::view). At an
-    /// older revision it scans the later changes or the keys of the range, whichever are fewer.
+    /// older revision it scans the later changes or the keys of the range, whichever are fewer. It does the same with
+    /// the expired keys that are not deleted yet.
     pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
         self.member.check_process().map_err(Error::from_member)?;
         self.member.expire_verifications();
-        self.view.count(&range.into().0, self.revision).map_err(|error| Error::from_read(&self.member, error))
+        let KeyRange(range) = range.into();
+        let failed = |error| self.read_failed(error);
+        let stored = self.view.count(&range, self.revision).map_err(failed)?;
+        Ok(stored - self.expired.count_keys(self.view.contents(), &range).map_err(failed)?)
     }
 }
 

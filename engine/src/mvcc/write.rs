@@ -9,6 +9,7 @@
 //! A deletion takes the same steps. Its record is a tombstone.
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use mutants::fault;
@@ -86,6 +87,24 @@ pub(super) struct WriteState {
     scratch: Vec<u8>,
     /// A write was dropped unfinished after a change, so the tree holds a partial request.
     abandoned: bool,
+    /// The leases that are recorded in `detached_leases` when they lose a key.
+    recorded_leases: Option<RangeInclusive<i64>>,
+    detached_leases: Vec<i64>,
+}
+
+impl Store {
+    /// From now on, records each of these leases that loses a key. The caller must take them regularly.
+    #[doc(hidden)]
+    pub fn record_detached_leases(&mut self, leases: RangeInclusive<i64>) {
+        self.writes.recorded_leases = Some(leases);
+    }
+
+    /// The recorded leases that have lost a key since the last call, also in a write that was undone.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_detached_leases(&mut self) -> Vec<i64> {
+        std::mem::take(&mut self.writes.detached_leases)
+    }
 }
 
 impl<'s> Write<'s> {
@@ -323,6 +342,11 @@ impl<'s> Write<'s> {
         }
         let (bucket, entry) = lease_entry(&mut self.store.writes.scratch, key, head);
         self.store.tree.delete(bucket, entry)?;
+
+        let WriteState { recorded_leases, detached_leases, .. } = &mut self.store.writes;
+        if recorded_leases.as_ref().is_some_and(|leases| leases.contains(&head.lease)) {
+            detached_leases.push(head.lease);
+        }
         Ok(())
     }
 }

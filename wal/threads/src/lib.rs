@@ -49,6 +49,8 @@ pub use start::{
     Reserve, before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped, when_each_starts,
 };
 pub use starter::Starter;
+#[doc(hidden)]
+pub use system::time_since_boot;
 pub use wakes::{WakeBatch, WakeRelay};
 
 /// A thread that is not required ends after this long without work.

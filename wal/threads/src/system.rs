@@ -1,6 +1,7 @@
-//! The properties that a new thread inherits from the thread that starts it: the signal mask and the scheduling. The
-//! only file of this crate with `unsafe`, because neither the standard library nor rustix has these calls.
+//! The properties that a new thread inherits from the thread that starts it: the signal mask and the scheduling. Also
+//! the boot clock. The only file of this crate with `unsafe`, because the standard library lacks these calls.
 
+use std::time::Duration;
 use std::{mem, ptr};
 
 /// The kernel sends these to the thread that has caused them. If they were blocked, it would end the process without
@@ -128,4 +129,22 @@ impl KernelThread {
     pub(crate) fn is_scheduled_like_caller(self) -> bool {
         false
     }
+}
+
+/// The time since the machine has started, including the time for which it was suspended. Like the standard library's
+/// clocks it comes from the C library, so a tool that replaces those also replaces this one.
+pub fn time_since_boot() -> Duration {
+    #[cfg(target_os = "linux")]
+    const CLOCK: libc::clockid_t = libc::CLOCK_BOOTTIME;
+    #[cfg(not(target_os = "linux"))]
+    const CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
+
+    // SAFETY: a `timespec` consists of integers, so zeros are a valid value. The call writes only that local variable,
+    // and fails only for an invalid constant.
+    let time = unsafe {
+        let mut time: libc::timespec = mem::zeroed();
+        libc::clock_gettime(CLOCK, &mut time);
+        time
+    };
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }

@@ -15,6 +15,7 @@
 
 mod auth;
 mod compacted;
+mod deadlines;
 mod deprecated;
 mod error;
 mod identity;
@@ -33,6 +34,8 @@ mod sole_member;
 mod stored;
 mod stream;
 
+#[doc(hidden)]
+pub use deadlines::saved_deadlines;
 pub use deprecated::*;
 pub use error::Error;
 pub use identity::{cluster_id, member_id};

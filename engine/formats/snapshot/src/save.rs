@@ -11,6 +11,7 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::compacted::{Obsolete, is_obsolete};
+use crate::deadlines::emit_deadlines;
 use crate::leases::{LeaseTimes, renewed};
 use crate::{DOWNGRADE_KEY, Error, SnapshotMeta, VERSION_KEY, encode_member};
 
@@ -25,6 +26,8 @@ pub struct SnapshotWriter {
     history: Range<u64>,
     pub(crate) meta: SnapshotMeta,
     pub(crate) obsolete: Obsolete,
+    /// See `deadlines.rs`.
+    deadlines: Vec<Vec<u8>>,
 }
 
 impl SnapshotWriter {
@@ -38,30 +41,33 @@ impl SnapshotWriter {
     /// once `is_wanted` returns false.
     pub fn for_client(view: View, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
         let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
-        Self::measure(view, meta, Obsolete::Saved, is_wanted)
+        Self::measure(view, meta, Obsolete::Saved, Vec::new(), is_wanted)
     }
 
-    /// Like [`SnapshotWriter::for_client`], but omits the records that a running compaction has yet to drop.
+    /// Like [`SnapshotWriter::for_client`], but omits the records that a running compaction has yet to drop. It also
+    /// saves `deadlines`, for [`saved_deadlines`](crate::saved_deadlines).
     #[doc(hidden)]
-    pub fn without_compacted(view: View) -> Result<Self, Error> {
+    pub fn without_compacted(view: View, deadlines: Vec<Vec<u8>>) -> Result<Self, Error> {
         let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
-        Self::measure(view, meta, Obsolete::Omitted, || true)
+        Self::measure(view, meta, Obsolete::Omitted, deadlines, || true)
     }
 
     /// Like [`SnapshotWriter::begin`], with other metadata than the view's.
     pub fn with_meta(view: View, meta: SnapshotMeta) -> Result<Self, Error> {
-        Self::measure(view, meta, Obsolete::Saved, || true)
+        Self::measure(view, meta, Obsolete::Saved, Vec::new(), || true)
     }
 
     fn measure(
         view: View,
         meta: SnapshotMeta,
         obsolete: Obsolete,
+        deadlines: Vec<Vec<u8>>,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Self, Error> {
         let mut pass = Measuring { sizes: Sizes::new(), history: 0..0, is_wanted };
         Steps::run_all(emit_buckets(&view, &meta, obsolete, &mut pass))?;
-        Ok(Self { layout: pass.sizes.finish()?, history: pass.history, view, meta, obsolete })
+        emit_deadlines(&deadlines, meta.applied, &mut pass)?;
+        Ok(Self { layout: pass.sizes.finish()?, history: pass.history, view, meta, obsolete, deadlines })
     }
 
     /// The snapshot's length, without a trailing checksum.
@@ -88,6 +94,7 @@ impl SnapshotWriter {
     pub fn write<W: Write>(&self, sink: W) -> Result<W, Error> {
         let mut writer = Writer::begin(sink, self.layout)?;
         Steps::run_all(emit_buckets(&self.view, &self.meta, self.obsolete, &mut writer))?;
+        emit_deadlines(&self.deadlines, self.meta.applied, &mut writer)?;
         Ok(writer.finish()?)
     }
 

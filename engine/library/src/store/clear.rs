@@ -1,5 +1,7 @@
 //! Deletes a range of any size as a series of ordinary range deletions.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use engine::End;
 use state::local;
@@ -9,7 +11,7 @@ use state::space::write_cost::{FirstKeys, WriteCost};
 use super::Store;
 use crate::key_range::successor;
 use crate::limits::MAX_QUEUED_CHANGES;
-use crate::{Error, KeyRange, Result};
+use crate::{Error, KeyRange, Result, View};
 
 /// Other writes wait for at most one piece, which takes a few milliseconds. Its events fit into a watcher's queue.
 const MAX_PIECE_KEYS: u64 = 1000;
@@ -65,7 +67,11 @@ impl Store {
 
     /// Ends a range after its last key. Otherwise a writer that appends keys could keep the clearing from ending.
     fn up_to_last_key(&self, range: engine::KeyRange) -> Result<engine::KeyRange> {
-        let last_key = self.keys(KeyRange(range.clone()))?.next_back().transpose()?;
+        // The history also has the expired keys, whose deletion may have to make room.
+        let view = self.newest()?;
+        let revision = view.revision();
+        let view = View::of_history(view, Arc::clone(&self.shared.member), revision);
+        let last_key = view.keys(KeyRange(range.clone())).next_back().transpose()?;
         match last_key {
             Some(key) => Ok(engine::KeyRange { end: End::Before(successor(&key)), ..range }),
             None => Ok(range),

@@ -2,23 +2,21 @@
 
 use std::time::Duration;
 
-use state::lease::MAX_TTL_SECONDS;
-use state::local;
-
-use super::{Phase, Store};
+use super::Store;
+use crate::lease::ttl_seconds;
 use crate::operation::Operation;
-use crate::request::ValidRequest;
-use crate::{Batch, Condition, Error, LeaseId, Result, Revision};
-
-const NANOS_PER_SECOND: u128 = 1_000_000_000;
+use crate::{Batch, Condition, Error, LeaseId, Result, Revision, View};
 
 /// # Leases
 impl Store {
     /// Sets a key that expires after `ttl`, with one sync. Returns the new revision. The TTL is rounded and limited as
     /// by [`Store::grant_lease`], and the other errors are those of [`Store::put`].
     ///
-    /// The key gets a new lease, which is its [`Entry::lease`](crate::Entry::lease) and works like any other. But once
-    /// that lease has no key, a later call of this method revokes it.
+    /// After its deadline no new read of the current state finds the key. It is deleted in the background, and watchers
+    /// then get that event.
+    ///
+    /// The key gets a new lease, which is its [`Entry::lease`](crate::Entry::lease) and works like any other. But that
+    /// lease ends when it has no key.
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
@@ -34,24 +32,7 @@ impl Store {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<Revision> {
-        let key = key.as_ref();
-        let ttl_seconds = to_seconds(ttl)?;
-        let member = &self.shared.member;
-        loop {
-            let lease = member.next_key_lease();
-            let put = ValidRequest::single(Operation::Put { key, value: value.as_ref(), lease })?;
-            let in_flight = self.begin_write(Phase::Direct)?;
-            let result = member.put_with_ttl(key, put.encoded(), lease, ttl_seconds);
-            drop(in_flight);
-
-            // The put has waited for longer than the TTL, such as for memory.
-            if matches!(result, Err(local::Error::LeaseNotFound)) {
-                continue;
-            }
-            let revision = result.map_err(Error::from_member)?.revision();
-            self.after_write(revision, put.size_bytes());
-            return Ok(revision);
-        }
+        self.put_with_lease(key, value, LeaseId::provisional(ttl)?)
     }
 
     /// Like [`Store::put`], but the key stays attached to its lease, and so expires when it would have. A key that does
@@ -59,7 +40,7 @@ impl Store {
     pub fn put_keeping_lease(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision> {
         let key = key.as_ref();
         loop {
-            let lease = self.lease_of(key)?;
+            let lease = self.view()?.head(key)?.and_then(|head| LeaseId::new(head.lease));
             let mut batch = Batch::new();
             batch.push(Operation::Put { key, value: value.as_ref(), lease: lease.map_or(0, LeaseId::get) });
             if let Some(revision) = self.write_if([Condition::lease_or_none(key, lease)], &batch)? {
@@ -87,7 +68,7 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn grant_lease(&self, ttl: Duration) -> Result<LeaseId> {
-        let seconds = to_seconds(ttl)?;
+        let seconds = ttl_seconds(ttl)?;
         self.check_may_wait()?;
         let (id, _) = self.shared.member.grant_lease(seconds).map_err(Error::from_member)?;
         Ok(LeaseId::new(id).expect("the state machine grants no lease with the id 0"))
@@ -107,13 +88,13 @@ impl Store {
     /// Starts the time of a lease again, and returns its TTL. Fails with [`Error::LeaseNotFound`] if it is too late.
     pub fn keep_alive(&self, lease: LeaseId) -> Result<Duration> {
         // A renewal may have to write to the log.
-        self.check_may_wait()?;
+        self.check_may_change(lease)?;
         self.shared.member.keep_alive(lease.get()).map(from_seconds).map_err(Error::from_member)
     }
 
     /// Ends a lease now, and deletes its keys. Returns the revision after that.
     pub fn revoke_lease(&self, lease: LeaseId) -> Result<Revision> {
-        self.check_may_wait()?;
+        self.check_may_change(lease)?;
         let revision = self.shared.member.revoke_lease(lease.get()).map_err(Error::from_member)?;
         self.shared.compactor.after_deletion(&self.shared.member, revision);
         self.after_write(revision, 0);
@@ -122,53 +103,51 @@ impl Store {
 
     /// The time until a lease expires, rounded down to whole seconds.
     pub fn time_to_live(&self, lease: LeaseId) -> Result<Duration> {
+        self.view_with(lease)?;
         let time = self.shared.member.lease_time(lease.get()).map_err(Error::from_member)?;
         Ok(from_seconds(time.remaining_seconds))
     }
 
     /// The keys that are attached to a lease, in order.
     pub fn lease_keys(&self, lease: LeaseId) -> Result<Vec<Vec<u8>>> {
-        let view = self.newest()?;
-        let failed = |error| Error::from_read(&self.shared.member, error);
-        let record =
-            view.system_get(engine::SystemBucket::Lease, &lease.get().to_be_bytes()).map_err(failed)?;
-        if record.is_none() {
-            return Err(Error::LeaseNotFound);
-        }
-        let keys = view.lease_keys(lease.get()).map_err(failed)?;
+        let view = self.view_with(lease)?;
+        let keys = view.stored().lease_keys(lease.get()).map_err(|error| view.read_failed(error))?;
         Ok(keys.into_iter().map(Vec::from).collect())
     }
 
-    /// All leases, in the order of their ids.
+    /// All leases that have not expired, in the order of their ids.
     pub fn leases(&self) -> Result<Vec<LeaseId>> {
-        let mut leases = Vec::new();
-        let listed = self.newest()?.system_entries(engine::SystemBucket::Lease, |key, _| {
+        let view = self.view()?;
+        let mut stored = Vec::new();
+        let listed = view.stored().system_entries(engine::SystemBucket::Lease, |key, _| {
             if let Ok(id) = key.try_into() {
-                leases.extend(LeaseId::new(i64::from_be_bytes(id)));
+                stored.extend(LeaseId::new(i64::from_be_bytes(id)));
             }
             Ok(())
         });
-        listed.map_err(|error| Error::from_read(&self.shared.member, error))?;
+        listed.map_err(|error| view.read_failed(error))?;
+
+        let mut leases = Vec::new();
+        for lease in stored {
+            if view.has_lease(lease)? {
+                leases.push(lease);
+            }
+        }
         leases.sort_unstable();
         Ok(leases)
     }
 
-    fn lease_of(&self, key: &[u8]) -> Result<Option<LeaseId>> {
-        let view = self.newest()?;
-        let item = view.get(key, 0).map_err(|error| Error::from_read(&self.shared.member, error))?;
-        Ok(item.and_then(|item| LeaseId::new(item.head.lease)))
+    /// The current view. Fails unless it has the lease.
+    fn view_with(&self, lease: LeaseId) -> Result<View> {
+        let view = self.view()?;
+        if view.has_lease(lease)? { Ok(view) } else { Err(Error::LeaseNotFound) }
     }
-}
 
-/// Rounds a TTL up, and checks its limit.
-fn to_seconds(ttl: Duration) -> Result<i64> {
-    let seconds = ttl.as_nanos().div_ceil(NANOS_PER_SECOND);
-    let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
-    if seconds > MAX_TTL_SECONDS {
-        let reason = format!("the TTL is {ttl:?}, and the limit is {MAX_TTL_SECONDS}s");
-        return Err(Error::InvalidArgument { reason });
+    fn check_may_change(&self, lease: LeaseId) -> Result<()> {
+        self.check_may_wait()?;
+        self.shared.member.check_writable().map_err(Error::from_member)?;
+        self.view_with(lease).map(drop)
     }
-    Ok(seconds)
 }
 
 /// The time of an overdue lease is negative, and becomes zero.

@@ -155,20 +155,36 @@ impl Store {
     /// A copy of the value of a key. [`View::get`] borrows it instead.
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
-        let view = self.newest()?;
-        let failed = |error| Error::from_read(&self.shared.member, error);
-        let Some(item) = view.get(key.as_ref(), 0).map_err(failed)? else { return Ok(None) };
+        let key = key.as_ref();
+        let member = &self.shared.member;
+        member.check().map_err(Error::from_member)?;
+        let (view, may_have_expired) = member.view_with_deadline_check();
+        let failed = |error| Error::from_read(member, error);
+        let Some(item) = view.get(key, 0).map_err(failed)? else { return Ok(None) };
+        if item.head.lease != 0 && may_have_expired() {
+            return self.get_unless_expired(key);
+        }
         let mut buffer = Vec::new();
         let stored = item.read_key_value(&mut buffer).map_err(failed)?;
         Ok(Some(stored.value.to_vec()))
     }
 
+    #[inline(never)]
+    fn get_unless_expired(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(self.view()?.get(key)?.map(<[u8]>::to_vec))
+    }
+
     /// Whether a key exists. This reads no value. Fails only if the store is closed or poisoned, or after a `fork`.
     #[inline]
     pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        let view = self.newest()?;
-        let item = view.get(key.as_ref(), 0).map_err(|error| Error::from_read(&self.shared.member, error))?;
-        Ok(item.is_some())
+        let key = key.as_ref();
+        let member = &self.shared.member;
+        member.check().map_err(Error::from_member)?;
+        let (view, may_have_expired) = member.view_with_deadline_check();
+        match view.get(key, 0).map_err(|error| Error::from_read(member, error))? {
+            Some(item) if item.head.lease != 0 && may_have_expired() => self.view()?.contains(key),
+            item => Ok(item.is_some()),
+        }
     }
 
     /// Copies of the keys of a range at the current revision. This reads no value. It fails like [`Store::contains`].
@@ -198,17 +214,20 @@ impl Store {
     /// A view of the current revision, for ranges, counts and several reads that must be consistent.
     #[inline]
     pub fn view(&self) -> Result<View> {
-        let view = self.newest()?;
-        let revision = view.revision();
-        Ok(View::new(view, Arc::clone(&self.shared.member), revision))
+        let member = &self.shared.member;
+        member.check().map_err(Error::from_member)?;
+        let (view, expired) = member.current_view().map_err(Error::from_member)?;
+        Ok(View::current(view, Arc::clone(member), expired))
     }
 
     /// A view of an earlier revision. Fails with [`Error::Compacted`] or [`Error::FutureRevision`] unless the revision
     /// is between [`Store::oldest_revision`] and [`Store::revision`].
+    ///
+    /// The history does not depend on the time: it has an expired key up to the revision of its deletion.
     pub fn view_at(&self, revision: Revision) -> Result<View> {
         let view = self.newest()?;
         check_revision(&view, revision)?;
-        Ok(View::new(view, Arc::clone(&self.shared.member), revision))
+        Ok(View::of_history(view, Arc::clone(&self.shared.member), revision))
     }
 
     /// The current revision.
@@ -221,6 +240,7 @@ impl Store {
         Ok(oldest_revision(&self.newest()?))
     }
 
+    /// It also has the expired keys that are not deleted yet.
     #[inline]
     fn newest(&self) -> Result<engine::View> {
         self.shared.member.check().map_err(Error::from_member)?;
@@ -305,9 +325,10 @@ impl Store {
 
     /// Returns the number of deleted keys. `range_end` is as in etcd's requests.
     fn delete_keys(&self, key: &[u8], range_end: &[u8]) -> Result<u64> {
-        let encoded = self.write_one(Operation::Delete { key, range_end })?.into_bytes();
-        let response = DeleteRangeResponse::decode(encoded).expect("the state machine has just encoded it");
-        Ok(response.deleted.cast_unsigned())
+        let response = self.write_one(Operation::Delete { key, range_end })?;
+        let expired_keys = response.expired_keys();
+        let response = DeleteRangeResponse::decode(response.into_bytes());
+        Ok(response.expect("the state machine has just encoded it").deleted.cast_unsigned() - expired_keys)
     }
 
     /// Writes one put or delete, and then compacts if the retention asks for that.

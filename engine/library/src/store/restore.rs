@@ -32,14 +32,19 @@ impl Options {
         if let Some(wal_dir) = wal_dir {
             directories::forget_log_owner(wal_dir);
         }
-        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir);
+        let same_file = file.try_clone().map_err(|error| Error::io(snapshot.to_owned(), &error))?;
+        let restore = || {
+            snapshot::restore_sole_member(file, &dir, wal_dir)?;
+            snapshot::saved_deadlines(same_file)
+        };
         let restored = on_own_stack(restore).map_err(|error| Error::io(dir.clone(), &error))?;
-        restored.map_err(|error| failure(error, snapshot, &dir))?;
+        let deadlines = restored.map_err(|error| failure(error, snapshot, &dir))?;
         ownership.apply();
 
         let store = self.open(dir)?;
         // `open` sets no modes on the outer directories that the restore has created, because they already exist then.
         modes.apply()?;
+        store.shared.member.restore_deadlines(&deadlines).map_err(Error::from_member)?;
         Ok(store)
     }
 }
@@ -48,7 +53,7 @@ impl Options {
 impl Store {
     /// Creates a store in `dir` with the keys, the history and the leases of a snapshot file, and opens it. The file is
     /// from [`Store::snapshot`], or from `snapshot save` of `gravenctl` or `etcdctl`. The leases start with their full
-    /// TTL.
+    /// TTL. With [`Options::age_leases_while_closed`], those from [`Store::snapshot`] keep their deadlines instead.
     ///
     /// Fails with [`Error::Unusable`] if `dir` holds a store, or if the file is not a complete and intact snapshot.
     /// Nothing is overwritten, and a failed restore leaves no store behind.

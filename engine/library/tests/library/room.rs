@@ -10,7 +10,7 @@ use graven::{Batch, Error, LeaseId, Options, Store};
 use tempfile::TempDir;
 use test_support::{incompressible, memory_dir, wait_until};
 
-use crate::setup::Clock;
+use crate::setup::{Clock, stored_keys};
 
 const MIB: usize = 1 << 20;
 const KEYS: u64 = 5000;
@@ -55,8 +55,8 @@ impl NearlyFull {
     fn reopen_after_expiry(self) -> NearlyFull {
         self.store.close().unwrap();
         let options = self.options.clone().member_options(|member| {
-            let wall_clock = Arc::clone(&member.wall_clock);
-            member.wall_clock = Arc::new(move || wall_clock() + 2 * TTL);
+            let boot_clock = Arc::clone(&member.boot_clock);
+            member.boot_clock = Arc::new(move || boot_clock() + 2 * TTL);
         });
         let store = options.open(self.dir.path().join("store")).unwrap();
         NearlyFull { store, ..self }
@@ -66,7 +66,7 @@ impl NearlyFull {
     fn assert_is_unchanged_and_can_free_space(&self) {
         let store = &self.store;
         assert_eq!(store.revision(), Ok(self.revision));
-        assert_eq!(store.view().unwrap().count(..), Ok(KEYS));
+        assert_eq!(stored_keys(store), KEYS);
 
         while let Err(error) = store.clear_range(..) {
             let revision = store.revision().unwrap();
@@ -135,7 +135,8 @@ fn a_store_opens_while_an_expired_lease_waits_for_room() {
         };
         let mut full = NearlyFull::with(options.sync_writes(false), 0, put_tokens).reopen_after_expiry();
         assert_eq!(full.store.get("token"), Ok(None));
-        assert_eq!(full.store.leases(), Ok(vec![full.lease]));
+        assert_eq!(full.store.member().leases(), [full.lease.get()]);
+        assert_eq!((full.store.view().unwrap().count(..), full.store.leases()), (Ok(0), Ok(vec![])));
 
         full.revision += 1;
         full.assert_is_unchanged_and_can_free_space();
@@ -150,18 +151,18 @@ fn an_expired_lease_that_waits_for_room_delays_no_other_and_ends_when_it_has_roo
         let put_token = |store: &Store| _ = store.put_with_ttl("token", "", 2 * TTL).unwrap();
         let full = NearlyFull::with(clock.options().memory_bytes(memory_bytes), 0, put_token);
         clock.advance(3 * TTL.as_secs());
-        wait_until("the token expires", || full.store.get("token") == Ok(None));
-        assert_eq!(full.store.view().unwrap().count(..), Ok(KEYS));
+        wait_until("the token expires", || stored_keys(&full.store) == KEYS);
+        assert_eq!(full.store.view().unwrap().count(..), Ok(0));
 
         full.file.max_bytes.store(u64::MAX, Ordering::SeqCst);
         wait_until_no_lease(&full.store, &clock);
-        wait_until("its keys are gone", || full.store.view().unwrap().count(..) == Ok(0));
+        wait_until("its keys are gone", || stored_keys(&full.store) == 0);
     }
 }
 
 fn wait_until_no_lease(store: &Store, clock: &Clock) {
     wait_until("the revocation is repeated", || {
         clock.advance(1);
-        store.leases() == Ok(vec![])
+        store.member().leases().is_empty()
     });
 }

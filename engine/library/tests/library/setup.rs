@@ -30,6 +30,11 @@ pub(crate) fn contents(store: &Store) -> Vec<(String, String)> {
     view.range(..).map(Result::unwrap).map(|entry| (text(entry.key), text(entry.value))).collect()
 }
 
+/// Includes the expired keys that are not deleted yet.
+pub(crate) fn stored_keys(store: &Store) -> u64 {
+    store.member().reader().view().count(&engine::KeyRange::all(), 0).unwrap()
+}
+
 pub(crate) fn text(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string()
 }
@@ -41,7 +46,11 @@ pub(crate) struct Clock(Arc<AtomicU64>);
 impl Clock {
     pub(crate) fn options(&self) -> Options {
         let seconds = Arc::clone(&self.0);
+        let boot_seconds = Arc::clone(&self.0);
         small().member_options(|options| {
+            options.boot_clock = Arc::new(move || {
+                threads::time_since_boot() + Duration::from_secs(boot_seconds.load(Ordering::SeqCst))
+            });
             options.tick = Duration::from_millis(5);
             options.polls = true;
             options.clock =

@@ -158,7 +158,7 @@ fn a_snapshot_is_the_same_at_every_point_of_a_compaction() {
     let mut store = engine::Store::open(file, engine::Options::default()).unwrap();
     let save = |store: &mut engine::Store| {
         store.publish();
-        let writer = snapshot::SnapshotWriter::without_compacted(store.reader().view()).unwrap();
+        let writer = snapshot::SnapshotWriter::without_compacted(store.reader().view(), Vec::new()).unwrap();
         writer.write(Vec::new()).unwrap()
     };
     for round in 0..3 {

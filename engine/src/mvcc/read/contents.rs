@@ -172,7 +172,8 @@ impl<'v> Contents<'v> {
     }
 
     /// Calls `each` with a verified copy of every entry of a system bucket, in key order.
-    pub(in crate::mvcc) fn system_entries<E: From<Error>>(
+    #[doc(hidden)]
+    pub fn system_entries<E: From<Error>>(
         &self,
         bucket: SystemBucket,
         mut each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,

@@ -12,7 +12,9 @@ use super::put::lease_exists;
 use super::response_writer::{ApplyResult, ResponseWriter};
 use super::spills::Spiller;
 use crate::kv::Failure;
-use crate::lease::{CLOCK_KEY, ClockReading, ExactTimes, Grant, Lessor, MAX_TTL_SECONDS};
+use crate::lease::{
+    CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes, Grant, Lessor, MAX_TTL_SECONDS, seconds_rounded_up,
+};
 use crate::metrics::Operations;
 
 /// Stores a lease and starts its TTL, which is at least this member's minimum.
@@ -82,10 +84,8 @@ pub(super) fn checkpoint(store: &mut Store, lessor: &Lessor, body: Bytes) -> Res
         let key = checkpoint.id.to_be_bytes();
         let Some(stored) = store.system_get(SystemBucket::Lease, &key)? else { continue };
         let Ok(lease) = leasepb::Lease::decode(stored) else { continue };
-        let mut record = leasepb::Lease { remaining_ttl: checkpoint.remaining_ttl, ..lease }.encode_to_vec();
-        if let Some(deadline) = exact.deadline(index) {
-            deadline.encode_raw(&mut record);
-        }
+        let lease = leasepb::Lease { remaining_ttl: checkpoint.remaining_ttl, ..lease };
+        let record = exact.deadline(index).unwrap_or_default().record_of(lease);
         store.system_put(SystemBucket::Lease, &key, &record)?;
         lessor.checkpointed(checkpoint.id, checkpoint.remaining_ttl);
     }
@@ -98,12 +98,21 @@ pub(super) fn checkpoint(store: &mut Store, lessor: &Lessor, body: Bytes) -> Res
 }
 
 /// Removes the library's lease clock once a server runs. A snapshot in etcd's format lacks it, so the members' hashes
-/// could differ.
-pub(super) fn remove_clock(store: &mut Store) -> Result<(), engine::Error> {
-    if store.system_get(SystemBucket::Meta, CLOCK_KEY)?.is_some() {
-        store.system_delete(SystemBucket::Meta, CLOCK_KEY)?;
+/// could differ. The library does not update the remaining TTLs, so they first get the time that is left on that clock.
+pub(super) fn remove_clock(store: &mut Store, lessor: &Lessor) -> Result<(), engine::Error> {
+    let Some(reading) = ClockReading::stored(store.contents())? else { return Ok(()) };
+    for (key, record) in store.contents().system_range(SystemBucket::Lease)? {
+        let Some(deadline_micros) = ExactDeadline::micros_in(&record, reading.clock_id) else { continue };
+        let Ok(lease) = leasepb::Lease::decode(record) else { continue };
+        // The value 0 would mean the full TTL.
+        let remaining_ttl = seconds_rounded_up(reading.time_until(deadline_micros)).max(1);
+        if remaining_ttl < lease.remaining_ttl {
+            let record = leasepb::Lease { remaining_ttl, ..lease }.encode_to_vec();
+            store.system_put(SystemBucket::Lease, &key, &record)?;
+            lessor.continue_from(lease.id, remaining_ttl);
+        }
     }
-    Ok(())
+    store.system_delete(SystemBucket::Meta, CLOCK_KEY).map(drop)
 }
 
 /// The leases for `lessor`. A TTL that was stored with another minimum is raised, as in etcd.

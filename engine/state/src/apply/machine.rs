@@ -202,6 +202,10 @@ impl StateMachine {
         &self.store
     }
 
+    pub(crate) fn lessor(&self) -> &Lessor {
+        &self.lessor
+    }
+
     /// The maintainer.
     #[inline]
     pub fn maintainer(&self) -> &Maintainer {

@@ -9,20 +9,25 @@ use engine::{Contents, Head, Item, KeyRange};
 /// Whether all compares succeed at the view's revision, and how many were evaluated.
 pub fn all_succeed(view: Contents<'_>, compares: &[Compare]) -> Result<(bool, usize), engine::Error> {
     for (index, compare) in compares.iter().enumerate() {
-        if !evaluate(view, compare)? {
+        if !succeeds_among(view, compare, |_| Ok(true))? {
             return Ok((false, index + 1));
         }
     }
     Ok((true, compares.len()))
 }
 
-/// With a range, every key in it must match. A missing key has 0 for all numbers, and fails any value compare.
-fn evaluate(view: Contents<'_>, compare: &Compare) -> Result<bool, engine::Error> {
+/// With a range, every key in it must match. A missing key has 0 for all numbers, and fails any value compare. A key
+/// counts as missing unless `exists` is true for its head.
+pub(crate) fn succeeds_among(
+    view: Contents<'_>,
+    compare: &Compare,
+    exists: impl Fn(&Head) -> Result<bool, engine::Error>,
+) -> Result<bool, engine::Error> {
     let at = view.revision();
     if compare.range_end.is_empty() {
         return match view.get(&compare.key, at)? {
-            Some(item) => satisfies(&item, compare),
-            None => Ok(succeeds_without_key(compare)),
+            Some(item) if exists(&item.head)? => satisfies(&item, compare),
+            _ => Ok(succeeds_without_key(compare)),
         };
     }
 
@@ -33,6 +38,9 @@ fn evaluate(view: Contents<'_>, compare: &Compare) -> Result<bool, engine::Error
     }
     let mut has_keys = false;
     while let Some(item) = keys.try_next()? {
+        if !exists(&item.head)? {
+            continue;
+        }
         has_keys = true;
         if !satisfies(&item, compare)? {
             return Ok(false);

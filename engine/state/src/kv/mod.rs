@@ -51,6 +51,7 @@ pub use allowance::{Allowance, max_message_bytes};
 pub use canonical::Canonical;
 #[doc(hidden)]
 pub use compare::all_succeed;
+pub(crate) use compare::succeeds_among;
 pub use describe::{Describe, describe};
 pub use failure::Failure;
 pub use flat_txn::{Op, Txn};

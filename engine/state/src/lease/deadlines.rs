@@ -3,6 +3,7 @@
 //! Only the primary lessor, on the leader, tracks expiry. A new leader gives every lease the remaining TTL of its
 //! checkpoint, or else its full TTL, plus an election timeout. A leader that steps down forgets all deadlines.
 
+mod expired;
 mod library;
 
 use std::collections::BTreeSet;
@@ -16,6 +17,7 @@ use mutants::fault;
 use super::checkpoint::{Checkpoint, CheckpointMode};
 use super::map::LeaseMap;
 use super::schedule::CheckpointSchedule;
+use expired::Expired;
 pub(crate) use library::ExactCheckpoint;
 
 /// The delay before the revocation of an expired lease is proposed again.
@@ -34,6 +36,8 @@ pub(super) struct Deadlines {
     term: Option<u64>,
     /// Only in the library.
     schedule: Option<CheckpointSchedule>,
+    /// Only in the library.
+    expired: Option<Expired>,
 }
 
 #[derive(Debug)]
@@ -109,6 +113,9 @@ impl Deadlines {
         let Some(lease) = self.leases.remove(id) else { return false };
         if let Some(schedule) = &mut self.schedule {
             schedule.remove(id, lease.ttl);
+        }
+        if let Some(expired) = &mut self.expired {
+            expired.revoked(id);
         }
         if let Some(at) = lease.check_at {
             self.queue.remove(&(at, id));
@@ -191,7 +198,9 @@ impl Deadlines {
     pub(super) fn renew(&mut self, id: i64, now: Instant) -> Renewal {
         let Some(term) = self.term else { return Renewal::NotPrimary };
         let Some(lease) = self.leases.get_mut(id) else { return Renewal::Unknown };
-        let is_expired = lease.expiry().is_some_and(|at| at <= now);
+        // A reader with a later time may have hidden its keys already.
+        let is_listed = self.expired.as_ref().is_some_and(|expired| expired.contains(id));
+        let is_expired = is_listed || lease.expiry().is_some_and(|at| at <= now);
         fault!(Mutant::RevokedLeaseRenewed, let is_expired = false);
         if is_expired {
             return Renewal::Expiring;
@@ -296,6 +305,7 @@ impl Deadlines {
 
     /// Returns at most `limit` expired leases to revoke now, and schedules their retries.
     pub(super) fn expired(&mut self, limit: usize, now: Instant) -> Vec<i64> {
+        self.list_expired(|| now);
         let mut found = Vec::new();
         while found.len() < limit {
             let Some(&(check_at, id)) = self.queue.first() else { break };
@@ -320,6 +330,18 @@ impl Deadlines {
         found
     }
 
+    /// `None` if there is no such lease, or this member is not primary.
+    pub(super) fn deadline(&self, id: i64) -> Option<Instant> {
+        *self.leases.get(id)?.expiry()
+    }
+
+    /// Moves a lease's deadline, unless it is earlier already.
+    pub(super) fn shorten(&mut self, id: i64, at: Instant) {
+        if self.deadline(id).is_some_and(|deadline| at < deadline) {
+            self.set(id, at);
+        }
+    }
+
     /// Sets a lease's deadline, and moves its check to the same time.
     fn set(&mut self, id: i64, at: Instant) {
         let Some(lease) = self.leases.get_mut(id) else { return };
@@ -328,6 +350,9 @@ impl Deadlines {
         }
         *lease.expiry() = Some(at);
         self.queue.insert((at, id));
+        if let Some(expired) = &mut self.expired {
+            expired.add_if_passed(id, at);
+        }
     }
 }
 

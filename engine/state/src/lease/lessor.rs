@@ -3,6 +3,7 @@
 mod library;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,7 @@ use mutants::fault;
 use super::CheckpointMode;
 use super::deadlines::{Deadlines, Remaining, Renewal};
 use crate::events;
+use library::FirstDeadline;
 
 /// A source of the current time.
 pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
@@ -38,6 +40,9 @@ pub struct Lessor {
     state: Mutex<ExpiryState>,
     /// Locked after `state`.
     deadlines: RwLock<Deadlines>,
+    /// A [`FirstDeadline`], which counts from `origin`. It changes only while `deadlines` is locked.
+    first_deadline: AtomicU64,
+    origin: Instant,
     /// Notified on close.
     wakeup: Condvar,
 }
@@ -60,6 +65,8 @@ impl Lessor {
     /// Creates a lessor that has no leases and is not primary. A new leader adds `election_timeout` to every lease.
     pub fn new(clock: Clock, election_timeout: Duration) -> Lessor {
         Lessor {
+            first_deadline: AtomicU64::new(FirstDeadline::NONE.0),
+            origin: clock(),
             clock,
             election_timeout,
             state: Mutex::default(),
@@ -93,7 +100,9 @@ impl Lessor {
     /// Starts the TTL of a new lease.
     pub fn granted(&self, id: i64, ttl: i64) {
         let now = (self.clock)();
-        self.deadlines_mut().granted(id, ttl, now);
+        let mut deadlines = self.deadlines_mut();
+        deadlines.granted(id, ttl, now);
+        self.update_first_deadline(&deadlines);
     }
 
     /// Replaces all leases, at startup or after a snapshot.
@@ -105,13 +114,23 @@ impl Lessor {
     /// Forgets a lease.
     pub fn revoked(&self, id: i64) {
         let mut state = self.state();
-        self.deadlines_mut().revoked(id);
+        let mut deadlines = self.deadlines_mut();
+        // Readers have its keys until the revocation is published.
+        deadlines.list_expired(|| self.now());
+        deadlines.revoked(id);
+        self.update_first_deadline(&deadlines);
         state.revoking.remove(&id);
     }
 
     /// Records the remaining TTL of a lease checkpoint.
     pub fn checkpointed(&self, id: i64, seconds: i64) {
         self.deadlines_mut().checkpointed(id, seconds);
+    }
+
+    /// Like [`Lessor::checkpointed`], but a primary also continues from that time, as after an election.
+    pub(crate) fn continue_from(&self, id: i64, seconds: i64) {
+        self.checkpointed(id, seconds);
+        self.shorten(id, self.now() + Duration::from_secs(seconds.unsigned_abs()) + self.election_timeout);
     }
 
     /// This member is leader in `term`, and has applied all entries of earlier terms.

@@ -15,7 +15,9 @@
 mod checkpoint;
 mod deadlines;
 mod exact;
+mod expired_list;
 mod grant;
+mod key_lease;
 mod lessor;
 mod map;
 mod pacer;
@@ -27,14 +29,18 @@ pub use checkpoint::{CheckpointMode, checkpoint_interval};
 pub(crate) use deadlines::ExactCheckpoint;
 pub use deadlines::Renewal;
 pub(crate) use exact::{CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes};
+pub(crate) use expired_list::ExpiredList;
 pub use grant::{Grant, min_ttl_seconds};
+#[doc(hidden)]
+pub use key_lease::provisional_lease;
+pub(crate) use key_lease::{KEY_LEASE_IDS, provisional_ttl};
 pub use lessor::{Clock, ExpiredLease, Lessor};
 pub use pacer::RevocationPacer;
 
 /// The maximum TTL in seconds: 285 years.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
 
-fn seconds_rounded_up(duration: Duration) -> i64 {
+pub(crate) fn seconds_rounded_up(duration: Duration) -> i64 {
     let whole_seconds = duration.as_secs().cast_signed();
     if duration.subsec_nanos() > 0 { whole_seconds + 1 } else { whole_seconds }
 }

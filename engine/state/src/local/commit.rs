@@ -5,9 +5,12 @@
 //! applies and answers the requests, and `maintenance.rs` has the work between two groups. `log.rs` passes a group to
 //! the write-ahead log as one batch. A *tick* is [`Options::tick`], 100 ms by default.
 //! `route.rs` decides which writes bypass the log, and `without_log.rs` and `key_writer.rs` write those.
+//! `key_leases.rs` and `expired_keys.rs` add the entries that puts with a TTL need.
 
 mod admission;
+mod expired_keys;
 mod group;
+mod key_leases;
 mod key_writer;
 mod maintenance;
 mod route;
@@ -30,7 +33,9 @@ use super::queue::Queued;
 use super::ticket::Outcome;
 use super::{Error, Options};
 use crate::data_dir::DataDir;
+use crate::lease::KEY_LEASE_IDS;
 use group::Group;
+pub(super) use key_leases::KeyLeases;
 pub use key_writer::KeyWriter;
 pub(super) use route::{Route, Routes, Write};
 
@@ -41,6 +46,7 @@ pub(super) struct Committer {
     shared: Arc<MemberState>,
     data_dir: Arc<DataDir>,
     group: Group,
+    key_leases: KeyLeases,
     /// An empty queue, kept for its memory.
     pub(super) spare_queue: VecDeque<Queued>,
     write_mode: WriteMode,
@@ -79,6 +85,8 @@ impl Committer {
             // 3. Give its entry the next index of the log, unless step 2 has decided it. The entry is only in memory.
             self.move_to_group(requests, early_outcome, now);
         }
+        // The revocations of the leases that have lost their keys share that sync too.
+        self.end_unneeded_leases(now)?;
 
         // 4. `sync_writes(false)`: copy the entries to a file without a sync. They now survive the end of the process,
         //    but not a crash of the machine. `buffer_writes(true)` skips this step too.
@@ -106,7 +114,8 @@ impl Committer {
 
         // 9. Run a step of maintenance. It starts a checkpoint when one is due, which writes the tree to its file in
         //    the background, and it releases the part of the log that a finished checkpoint contains.
-        self.maintain(now)
+        let time_to_maintenance = self.maintain(now)?;
+        Ok([time_to_maintenance, self.time_to_unneeded_leases()].into_iter().flatten().min())
     }
 
     /// Calls [`Committer::commit`] unless the member is poisoned. Any error poisons it.
@@ -234,13 +243,24 @@ impl Committer {
         Ok(())
     }
 
+    /// Applies the entries of the group so far, so that the committer can read their effects.
+    fn apply_group(&mut self) -> Result<(), Error> {
+        if self.group.forbids_early_apply() {
+            self.commit_partial_group()
+        } else {
+            self.group.apply(&mut self.machine)
+        }
+    }
+
     pub(super) fn new(
-        machine: Machine,
+        mut machine: Machine,
         log: Log,
+        key_leases: KeyLeases,
         shared: Arc<MemberState>,
         data_dir: Arc<DataDir>,
         options: &Options,
     ) -> Box<Committer> {
+        machine.state_mut().store_for_reserve().record_detached_leases(KEY_LEASE_IDS);
         let now = Instant::now();
         let committer = Box::new(Committer {
             opened_at: machine.checkpointed_index(),
@@ -249,6 +269,7 @@ impl Committer {
             shared,
             data_dir,
             group: Group::default(),
+            key_leases,
             spare_queue: VecDeque::new(),
             write_mode: options.write_mode(),
             tick: options.tick,

@@ -13,7 +13,7 @@ use super::commit::{Committer, KeyWriter, Route, Routes, Write};
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::request::EncodedRequest;
-use super::{AccessError, Error, LocalMember, Request, Response};
+use super::{AccessError, Error, Expired, LocalMember, Request, Response};
 use crate::space::write_cost::KeyChange;
 
 /// The only writer of a member, until it is committed or dropped. Dropping it, also in a panic, discards its writes.
@@ -24,6 +24,8 @@ use crate::space::write_cost::KeyChange;
 pub struct Exclusive {
     proposals: Arc<Proposals>,
     fork: Arc<ForkDetector>,
+    /// The leases that had expired at its beginning. No other expires for it.
+    expired: Expired,
     /// The store may have an exclusive write of this transaction.
     has_written: bool,
     /// The other requests no longer wait for it.
@@ -41,6 +43,7 @@ impl LocalMember {
         Ok(Exclusive {
             proposals: Arc::clone(&self.proposals),
             fork: Arc::clone(&self.fork),
+            expired: Expired::now(&self.leases.lessor),
             has_written: false,
             has_ended: false,
             error: None,
@@ -49,6 +52,11 @@ impl LocalMember {
 }
 
 impl Exclusive {
+    /// The leases whose keys it must not read. They are revoked before its first write to the tree.
+    pub fn expired(&self) -> &Expired {
+        &self.expired
+    }
+
     /// Lets `call` write any number of keys, which is fastest in key order. The first write waits for a checkpoint. An
     /// error of a write replaces the result. `call` runs once, and a panic in it poisons the member.
     pub fn write_keys<T: Send>(
@@ -93,37 +101,42 @@ impl Exclusive {
         self.write(Committer::commit_exclusive)
     }
 
-    /// Ends a transaction that has changed nothing with a request as for [`LocalMember::submit`], before any that
-    /// waits. The response has only the revision.
+    /// Ends a transaction that has changed nothing with a request as for [`LocalMember::submit_with_leases`], before
+    /// any that waits. The response has only the revision.
     pub fn commit_logged(mut self, request: Request<'_>) -> Result<Response, Error> {
         self.check()?;
         if self.has_written {
             self.write(Committer::abort_unchanged_exclusive)?;
             self.has_written = false;
         }
-        let pending = self.proposals.end_exclusive_with(EncodedRequest::of_library(request))?;
+        let request = EncodedRequest::of_library(request).with_leases();
+        let pending = self.proposals.end_exclusive_with(request, self.expired.clone())?;
         self.has_ended = true;
         let response = pending.wait()?;
         Ok(response.expect("a request without a check is never skipped"))
     }
 
     /// Ends a transaction that has written nothing with these puts of different keys, and returns their revision. Unlike
-    /// [`Exclusive::write_keys`], it refuses them at once if the disk is too full.
+    /// [`Exclusive::write_keys`], it refuses them at once if the disk is too full. Each is a key, a value and a lease.
     pub fn commit_puts<'a>(
         mut self,
-        puts: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone + Sync,
+        puts: impl Iterator<Item = (&'a [u8], &'a [u8], i64)> + Clone + Sync,
     ) -> Result<i64, Error> {
         self.check()?;
         assert!(!self.has_written, "the transaction has written nothing");
         self.has_written = true;
         let write = Write {
-            changes: puts.map(|(key, value)| KeyChange::Put { key, value, lease: 0 }),
+            changes: puts.map(|(key, value, lease)| KeyChange::Put { key, value, lease }),
             single_keys: None,
             request_bytes: 0,
             effect: SpaceEffect::Needs,
             routes: Routes::OnlyExclusive,
         };
-        match self.queue().with_committer(|committer| committer.route(&write))? {
+        let route = |committer: &mut Committer| {
+            committer.revoke_expired(&self.expired)?;
+            committer.route(&write)
+        };
+        match self.queue().with_committer(route)? {
             Route::Exclusive(written) => Ok(written.revision),
             Route::Refusal(error) => Err(error),
             Route::Log(_) => unreachable!("the write has no entry"),
@@ -169,6 +182,7 @@ impl Exclusive {
         let is_first = !mem::replace(&mut self.has_written, true);
         let result = self.queue().with_committer(|committer| {
             if is_first {
+                committer.revoke_expired(&self.expired)?;
                 committer.begin_exclusive()?;
             }
             call(committer)

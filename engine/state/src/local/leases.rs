@@ -1,12 +1,16 @@
 //! Grants, renews and expires leases.
 //!
-//! `leases/checkpoints.rs` stores their deadlines, on the clock of `leases/clock.rs`. `leases/key_leases.rs` has the
-//! put with a TTL. Only opening, closing and listing visit all leases.
+//! `leases/checkpoints.rs` stores their deadlines, on the clock of `leases/clock.rs`. `leases/expired.rs` hides the keys
+//! whose deletion is overdue. `commit/key_leases.rs` grants and ends the leases of puts with a TTL. Only opening,
+//! listing and snapshots visit all leases.
 
 mod checkpoints;
 mod clock;
+mod expired;
 mod ids;
-mod key_leases;
+mod snapshots;
+mod stored_deadlines;
+mod wall_times;
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -15,31 +19,31 @@ use api::etcdserverpb::LeaseRevokeRequest;
 use entries::SpaceEffect;
 use prost::Message;
 
-use super::machine::Machine;
-use super::member_state::MemberState;
 use super::propose::Proposals;
 use super::request::{EncodedRequest, Origin};
-use super::{Error, Options, Pending, Response};
+use super::{Error, OpenMode, Options, Response};
 use crate::apply::Caller;
-use crate::kv::{Failure, Operation};
+use crate::kv::Operation;
 use crate::lease::{ExactCheckpoint, Grant, Lessor, Renewal, RevocationPacer};
 use crate::status;
-use clock::LeaseClock;
-pub(super) use clock::{Resumed, resume};
-use ids::LeaseIds;
+pub(super) use checkpoints::encode_checkpoints;
+pub(super) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
+pub use expired::Expired;
+pub(super) use ids::LeaseIds;
+use stored_deadlines::StoredClock;
 
 /// The maximum number of checkpoints in one entry, as in etcd.
-const MAX_CHECKPOINTS: usize = 1000;
+pub(super) const MAX_CHECKPOINTS: usize = 1000;
 /// An upper bound of one checkpoint's encoded size, with its exact deadline.
 const CHECKPOINT_BYTES: usize = 32;
 /// An upper bound of the rest of their entry: its header, and the reading of the clock.
-const CHECKPOINT_HEADER_BYTES: usize = 128;
+const CHECKPOINT_HEADER_BYTES: usize = 224;
 
 /// Opening queues this many revocations before it waits for them.
 const REVOCATIONS_PER_SYNC: usize = 1000;
 
 /// A lease needs neither a revocation nor a checkpoint this soon after its grant or renewal.
-const MAX_WAKE_DELAY: Duration = Duration::from_secs(1);
+pub(super) const MAX_WAKE_DELAY: Duration = Duration::from_secs(1);
 
 /// The TTL of a lease, in whole seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,21 +60,17 @@ pub(super) struct Leases {
     checkpoints_per_entry: usize,
     /// Held while checkpoints are queued, so that the entry of a renewal comes after those with an older deadline.
     checkpointing: Mutex<()>,
-    clock: LeaseClock,
+    clock: Arc<LeaseClock>,
     ages_while_closed: bool,
-    ids: LeaseIds,
-    /// The key lease that a put has examined last.
-    last_examined: Mutex<i64>,
+    /// Each grant and renewal stores its deadline, for the next opening or for readers in other processes.
+    stores_deadlines: bool,
+    /// Only in a read-only member.
+    stored: Option<StoredClock>,
+    ids: Arc<LeaseIds>,
     /// The leases whose time was up at the opening, until they are revoked.
     expired_while_closed: Mutex<Vec<i64>>,
     /// Whether there were any such leases.
     pub(super) has_expired_at_opening: bool,
-}
-
-/// The entries of a grant in the queue.
-struct PendingGrant<'a> {
-    grant: Pending<'a>,
-    checkpoint: Option<Pending<'a>>,
 }
 
 impl Leases {
@@ -78,19 +78,19 @@ impl Leases {
         lessor: Arc<Lessor>,
         proposals: Arc<Proposals>,
         resumed: Resumed,
-        member_id: u64,
         options: &Options,
     ) -> Leases {
         let checkpoints_that_fit = (options.max_request_bytes - CHECKPOINT_HEADER_BYTES) / CHECKPOINT_BYTES;
         Leases {
-            ids: LeaseIds::new(member_id, (options.wall_clock)(), &lessor),
+            ids: resumed.ids,
             lessor,
             proposals,
             checkpoints_per_entry: checkpoints_that_fit.min(MAX_CHECKPOINTS),
             checkpointing: Mutex::default(),
             clock: resumed.clock,
             ages_while_closed: options.ages_leases_while_closed,
-            last_examined: Mutex::default(),
+            stores_deadlines: options.ages_leases_while_closed || options.is_shared,
+            stored: (options.mode == OpenMode::ReadOnly).then(|| StoredClock::new(options)),
             has_expired_at_opening: !resumed.expired.is_empty(),
             expired_while_closed: Mutex::new(resumed.expired),
         }
@@ -99,50 +99,40 @@ impl Leases {
     /// The last step of opening for writing. It may wait for maintenance, so it must not run on `graven-store`.
     pub(super) fn finish_opening(&self) -> Result<(), Error> {
         let expired = std::mem::take(&mut *threads::lock(&self.expired_while_closed));
-        expired.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids))?;
-        self.checkpoint_for_aging()
+        self.revoke_all(&expired)?;
+        if !self.stores_deadlines {
+            return Ok(());
+        }
+        self.store_deadlines(&self.lessor.without_exact_deadline())
     }
 
-    /// A lease that may wait for room stays expired, so the store's thread repeats its revocation.
+    /// A program that runs only briefly would never reach the paced expiry.
+    fn revoke_all(&self, ids: &[i64]) -> Result<(), Error> {
+        ids.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids))
+    }
+
+    /// A lease that finds no room stays expired. Its keys are hidden, and the store's thread repeats its revocation.
     fn revoke_together(&self, ids: &[i64]) -> Result<(), Error> {
         let mut revocations = Vec::new();
         for &id in ids {
             let body = LeaseRevokeRequest { id }.encode_to_vec();
             let request = EncodedRequest::new(Operation::LeaseRevoke, &body);
-            revocations.push((id, self.proposals.submit(request, Caller::None, None)?));
+            revocations.push(self.proposals.submit(request, Caller::None, None)?);
         }
-        for (id, revocation) in revocations {
+        for revocation in revocations {
             match revocation.wait() {
                 // The store's thread may have been first.
                 Ok(_) | Err(Error::LeaseNotFound) => {}
-                Err(error) if is_refusal(&error) && self.may_outlast_opening(id)? => {}
+                Err(Error::NoSpace { .. } | Error::Rejected(_)) => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(())
     }
 
-    /// Only leases that age promise that no expired key is visible. But a lease with many keys may need the program to
-    /// delete some of them, which needs an open store.
-    fn may_outlast_opening(&self, id: i64) -> Result<bool, Error> {
-        if !self.ages_while_closed {
-            return Ok(true);
-        }
-        let shared = &self.proposals.shared;
-        let keys = shared.reader.view().contents().count_lease_keys(id);
-        // The store's thread may have ended the lease since the refusal.
-        Ok(keys.map_err(|error| shared.read_failed(error))? > 1 || !self.is_stored(id)?)
-    }
-
     /// Returns the id and the TTL of the new lease.
     pub(super) fn grant(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
         let id = self.ids.next();
-        let grant = self.submit_grant(id, ttl_seconds)?;
-        self.wait_for_grant(grant)?;
-        Ok((id, ttl_seconds.max(self.lessor.min_ttl())))
-    }
-
-    fn submit_grant(&self, id: i64, ttl_seconds: i64) -> Result<PendingGrant<'_>, Error> {
         let ttl = ttl_seconds.max(self.lessor.min_ttl());
         let body = Grant { ttl, id, is_final: true }.encode_to_vec();
         let request = EncodedRequest::new(Operation::LeaseGrant, &body);
@@ -150,23 +140,20 @@ impl Leases {
 
         let mut checkpoint = None;
         // Apply rejects a TTL that is too large for an `Instant`.
-        if self.ages_while_closed
+        if self.stores_deadlines
             && let Some(deadline) = self.lessor.now().checked_add(Duration::from_secs(ttl.unsigned_abs()))
         {
             let exact = ExactCheckpoint { id, remaining_ttl: ttl, deadline };
             checkpoint = self.submit_exact(&[exact], SpaceEffect::Needs, Origin::Task).ok();
         }
-        Ok(PendingGrant { grant, checkpoint })
-    }
 
-    fn wait_for_grant(&self, PendingGrant { grant, checkpoint }: PendingGrant<'_>) -> Result<(), Error> {
         let granted = grant.wait();
         // A lease whose checkpoint is rejected exists, and gets another when that is due.
         if let Some(checkpoint) = checkpoint {
             let _ = checkpoint.wait();
         }
         self.wake_tasks();
-        granted.map(drop)
+        granted.map(|_| (id, ttl))
     }
 
     /// The thread of the tasks may be asleep for longer than a lease can wait.
@@ -186,7 +173,7 @@ impl Leases {
         loop {
             self.proposals.shared.check()?;
             match self.lessor.renew(id) {
-                Renewal::Renewed(_) | Renewal::Checkpointed { .. } if self.ages_while_closed => {
+                Renewal::Renewed(_) | Renewal::Checkpointed { .. } if self.stores_deadlines => {
                     self.store_renewal(id)?;
                     return Ok(self.time(id)?.granted_seconds);
                 }
@@ -211,7 +198,8 @@ impl Leases {
         self.proposals.shared.check()?;
         match self.lessor.remaining(id) {
             Some(remaining) => {
-                Ok(LeaseTime { granted_seconds: remaining.ttl, remaining_seconds: remaining.seconds })
+                let remaining_seconds = self.stored_seconds_left(id)?.unwrap_or(remaining.seconds);
+                Ok(LeaseTime { granted_seconds: remaining.ttl, remaining_seconds })
             }
             // As in `keep_alive`, the keys must be gone before the caller learns of the end.
             None if self.is_stored(id)? => {
@@ -220,6 +208,14 @@ impl Leases {
             }
             None => Err(Error::LeaseNotFound),
         }
+    }
+
+    /// The lessor of a read-only member does not count down.
+    fn stored_seconds_left(&self, id: i64) -> Result<Option<i64>, Error> {
+        let Some(stored) = &self.stored else { return Ok(None) };
+        let shared = &self.proposals.shared;
+        let left = stored.time_left(&shared.reader.view(), id).map_err(|error| shared.read_failed(error))?;
+        Ok(left.map(|left| left.as_secs().cast_signed()))
     }
 
     /// Whether readers still see the lease.
@@ -268,24 +264,6 @@ impl Leases {
         let request = EncodedRequest::new(Operation::LeaseRevoke, &body).with_origin(Origin::Task);
         self.proposals.propose_then(request, done)
     }
-}
-
-/// For a read-only member: deletes expired leases and their keys, but only in memory.
-pub(super) fn remove_in_memory(
-    ids: &[i64],
-    machine: &mut Machine,
-    shared: &MemberState,
-) -> Result<(), Error> {
-    for &id in ids {
-        if let Err(Failure::Storage(error)) = machine.state_mut().remove_lease(id) {
-            return Err(shared.paths.of_engine(error));
-        }
-    }
-    machine.publish()
-}
-
-fn is_refusal(error: &Error) -> bool {
-    matches!(error, Error::NoSpace { .. } | Error::Rejected(_))
 }
 
 /// A lease that a caller has revoked meanwhile is no failure.

@@ -110,7 +110,7 @@ impl Machine {
                 let framed = response.encode(&mut BytesMut::with_capacity(USUAL_RESPONSE_BYTES));
                 framed.slice(PREFIX_BYTES..)
             };
-            return Ok(Ok(Response { encoded, revision: self.state.store().revision() }));
+            return Ok(Ok(Response { encoded, revision: self.state.store().revision(), expired_keys: 0 }));
         }
 
         let unusable = |unknown: apply::ApplyError| Error::Unusable {
@@ -124,7 +124,7 @@ impl Machine {
             Ok(ApplyResult::TooLarge(status)) | Err(Failure::Rejected(status)) => return Ok(Err(status)),
             Err(Failure::Storage(error)) => return Err(paths.of_engine(error)),
         };
-        Ok(Ok(Response { encoded, revision: self.state.store().revision() }))
+        Ok(Ok(Response { encoded, revision: self.state.store().revision(), expired_keys: 0 }))
     }
 
     /// Makes the applied entries visible to readers, and then passes their changes to the sink.
@@ -136,6 +136,7 @@ impl Machine {
 
         let MemberState { paths, sink, .. } = &*self.shared;
         let (_, changes) = self.state.publish_deferred().map_err(|error| paths.of_engine(error))?;
+        self.state.lessor().published();
         if let Some(changes) = changes
             && !sink.skip(changes.last_revision())
         {

@@ -119,6 +119,18 @@ impl LocalMember {
         self.proposals.submit(EncodedRequest::of_library(request), caller, check)
     }
 
+    /// Like [`LocalMember::submit`], for puts with leases. Each has only a key, a value and a lease, in that order. A
+    /// [provisional lease](crate::lease::provisional_lease) becomes a new one, and an expired one counts as not found.
+    #[doc(hidden)]
+    pub fn submit_with_leases(
+        &self,
+        request: Request<'_>,
+        check: Option<Check>,
+    ) -> Result<Pending<'_>, Error> {
+        self.check_process()?;
+        self.proposals.submit(EncodedRequest::of_library(request).with_leases(), Caller::None, check)
+    }
+
     /// Returns when all requests that have returned are durable.
     #[doc(hidden)]
     pub fn sync(&self) -> Result<(), Error> {

@@ -82,6 +82,8 @@ pub use commit::KeyWriter;
 pub use error::{AccessError, Cause, Error};
 #[doc(hidden)]
 pub use exclusive_handle::Exclusive;
+#[doc(hidden)]
+pub use leases::Expired;
 pub use leases::LeaseTime;
 pub use member::LocalMember;
 pub use member_state::MaintenanceStatus;

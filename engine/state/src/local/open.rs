@@ -11,7 +11,7 @@ use entries::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener,
 use files::OptionalCall;
 use text::since_epoch;
 
-use super::commit::Committer;
+use super::commit::{Committer, KeyLeases};
 use super::failures::{Paths, io_error};
 use super::follower::{self, Follower, Replica, Sharing, Source};
 use super::leases::{self, Leases};
@@ -124,26 +124,21 @@ fn open_here(
 
     // Build the state machine on the last checkpoint.
     let shared = Arc::new(MemberState::new(paths, &store, sink));
-    let now = (options.clock)();
-    // No lease of a read-only member can expire, so none ages.
-    let clock = if is_read_only { Arc::new(move || now) } else { Arc::clone(&options.clock) };
-    let lessor = Arc::new(Lessor::new(clock, ClusterOptions::default().election));
+    let lessor = Arc::new(Lessor::new(leases::lessor_clock(options), ClusterOptions::default().election));
     let (mut machine, worker) =
         Machine::new(store, identity, Arc::clone(&lessor), Arc::clone(&shared), &data_dir, options)?;
 
     let resume_leases = |term| {
-        let resumed = leases::resume(&lessor, &shared.reader.view(), term, options);
+        let resumed = leases::resume(&lessor, &shared.reader.view(), term, identity.member_id, options);
         resumed.map_err(|error| shared.read_failed(error))
     };
-    let resumed;
+    let mut resumed;
+    let ids = RequestIds::new(identity.member_id, since_epoch());
 
     // Apply the entries that the checkpoint lacks.
     let (queue, entries) = if is_read_only {
         let entries = read_only::replay(opener, &mut machine, &shared, &data_dir)?;
         resumed = resume_leases(0)?;
-        if options.ages_leases_while_closed {
-            leases::remove_in_memory(&resumed.expired, &mut machine, &shared)?;
-        }
         (None, entries)
     } else {
         let log = replay(&config, opener, &mut machine, &shared, &data_dir, &options.compression)?;
@@ -153,7 +148,9 @@ fn open_here(
         let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
         machine.state_mut().leadership_changed(leadership);
         resumed = resume_leases(leadership.term)?;
-        let mut committer = Committer::new(machine, log, Arc::clone(&shared), Arc::clone(&data_dir), options);
+        let key_leases = KeyLeases::new(&mut resumed, ids.clone(), own_user(&shared)?);
+        let mut committer =
+            Committer::new(machine, log, key_leases, Arc::clone(&shared), Arc::clone(&data_dir), options);
         // Otherwise a reading of the lease clock takes the place of the empty entry.
         if !resumed.has_exact_deadlines {
             committer.commit_replayed()?;
@@ -164,7 +161,7 @@ fn open_here(
     // The users and the alarms are known only after the replay.
     let proposals = Arc::new(Proposals {
         shared: Arc::clone(&shared),
-        ids: RequestIds::new(identity.member_id, since_epoch()),
+        ids,
         queue,
         user: own_user(&shared)?,
         max_request_bytes: options.max_request_bytes,
@@ -176,7 +173,7 @@ fn open_here(
     }
     data_dir.tolerate_lost_permissions();
     let has_exact_deadlines = resumed.has_exact_deadlines;
-    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, identity.member_id, options));
+    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, options));
     let mut tasks = None;
     if !is_read_only {
         if has_exact_deadlines {
@@ -223,10 +220,7 @@ fn open_follower(
     sink: Arc<dyn ChangeSink>,
     started: Instant,
 ) -> Result<LocalMember, Error> {
-    // Only the writer lets leases expire, so none ages here.
-    let options = &Options { ages_leases_while_closed: false, ..options.clone() };
-    let now = (options.clock)();
-    let lessor = Arc::new(Lessor::new(Arc::new(move || now), ClusterOptions::default().election));
+    let lessor = Arc::new(Lessor::new(leases::lessor_clock(options), ClusterOptions::default().election));
     let source = Source {
         // The replay uses only the limits of this configuration, not its identity.
         config: log_config(&paths, &data_dir, options, default_identity()),
@@ -241,7 +235,7 @@ fn open_follower(
     shared.reader = shared.reader.detached();
     let shared = Arc::new(shared);
     alarms::reject_corrupt(&shared)?;
-    let resumed = leases::resume(&lessor, &shared.reader.view(), 0, options);
+    let resumed = leases::resume(&lessor, &shared.reader.view(), 0, replica.identity.member_id, options);
     let resumed = resumed.map_err(|error| shared.read_failed(error))?;
     let proposals = Arc::new(Proposals {
         shared: Arc::clone(&shared),
@@ -251,8 +245,7 @@ fn open_follower(
         max_request_bytes: options.max_request_bytes,
     });
     data_dir.tolerate_lost_permissions();
-    let leases =
-        Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, replica.identity.member_id, options));
+    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, options));
     Ok(LocalMember {
         shared,
         proposals,

@@ -25,8 +25,8 @@ const MIN_TICK: Duration = Duration::from_millis(1);
 /// Receives each step of maintenance, on the thread that ran it. It must not block.
 pub type Observer = Arc<dyn Fn(&MaintenanceStep<'_>) + Send + Sync>;
 
-/// Returns the time since the Unix epoch.
-pub(super) type WallClock = Arc<dyn Fn() -> Duration + Send + Sync>;
+/// Returns the time since the start of a clock of the system.
+pub(super) type SystemClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// One step of maintenance, which runs between two batches.
 #[derive(Debug)]
@@ -128,12 +128,18 @@ pub struct Options {
     pub observer: Option<Observer>,
     /// The time for leases, auto-compaction and maintenance.
     pub clock: Clock,
-    /// Whether leases age while the member is closed, by [`Options::wall_clock`].
+    /// Whether leases age while the member is closed. They then follow [`Options::boot_clock`] while it is open.
     #[doc(hidden)]
     pub ages_leases_while_closed: bool,
     /// Returns the time since the Unix epoch.
     #[doc(hidden)]
-    pub wall_clock: WallClock,
+    pub wall_clock: SystemClock,
+    /// Returns the time since the machine has started, including the time for which it was suspended.
+    #[doc(hidden)]
+    pub boot_clock: SystemClock,
+    /// It changes whenever [`Options::boot_clock`] starts again. It is 0 if that is unknown.
+    #[doc(hidden)]
+    pub boot_id: u64,
     /// Writes the marker and syncs directories. The directory and its lock are always real.
     pub disk: Arc<dyn files::Disk>,
     /// The log's files.
@@ -175,6 +181,8 @@ impl Default for Options {
             clock: Arc::new(Instant::now),
             ages_leases_while_closed: false,
             wall_clock: Arc::new(text::since_epoch),
+            boot_clock: Arc::new(threads::time_since_boot),
+            boot_id: *super::leases::BOOT_ID,
             disk: Arc::new(files::OsDisk),
             wal_io: Arc::new(wal_method::os_io()),
             database: None,

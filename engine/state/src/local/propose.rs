@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut};
+use bytes::Buf as _;
 use entries::SpaceEffect;
 
-use super::key_changes::count_single_keys;
 use super::member_state::MemberState;
 use super::queue::{NewEntry, Queue, Queued};
 use super::request::{EncodedRequest, Origin, rejection};
 use super::ticket::{Outcome, ResultCell, Ticket};
-use super::{AccessError, Check, Error, Response};
+use super::{AccessError, Check, Error, Expired, Response};
 use crate::apply::Caller;
 use crate::kv::{Header, Proposal, RequestIds};
 
@@ -111,10 +110,15 @@ impl Proposals {
     }
 
     /// Ends the exclusive transaction by queuing this request before all others. After an error it is still open.
-    pub(super) fn end_exclusive_with(&self, request: EncodedRequest<'_>) -> Result<Pending<'_>, Error> {
+    pub(super) fn end_exclusive_with(
+        &self,
+        request: EncodedRequest<'_>,
+        expired: Expired,
+    ) -> Result<Pending<'_>, Error> {
         let queue = self.queue()?;
         // A caller's request would wait for a full queue, which waits for this transaction.
-        let entry = Some(self.new_entry(request.with_origin(Origin::Task), Caller::None, None)?);
+        let entry = self.new_entry(request.with_origin(Origin::Task), Caller::None, None)?;
+        let entry = Some(NewEntry { expired: Some(expired), ..entry });
         let (ticket, result) = Ticket::with_result_cell();
         queue.end_exclusive_with(Queued::new(entry, ticket))?;
         Ok(Pending { queue, shared: &self.shared, result })
@@ -145,7 +149,7 @@ impl Proposals {
         caller: Caller,
         check: Option<Check>,
     ) -> Result<NewEntry, Error> {
-        let EncodedRequest { operation, body, space_effect, origin, routes } = request;
+        let EncodedRequest { operation, body, space_effect, origin, .. } = request;
         let header = Header { id: self.ids.next(), ..self.user };
         let encoded = Proposal::wrap(header, operation, body);
         let bytes = encoded.remaining();
@@ -159,20 +163,7 @@ impl Proposals {
         if origin == Origin::Caller {
             self.wait_for_memory(space_effect)?;
         }
-
-        let mut data = Vec::with_capacity(bytes);
-        data.put(encoded);
-        Ok(NewEntry {
-            data: data.into(),
-            space_effect,
-            operation,
-            request_bytes: body.len(),
-            single_keys: count_single_keys(operation, body),
-            routes,
-            durability: request.durability(),
-            caller,
-            check,
-        })
+        Ok(NewEntry { caller, check, ..NewEntry::new(request, encoded) })
     }
 }
 

@@ -15,15 +15,16 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, BufMut as _, Bytes};
 use entries::SpaceEffect;
 
 use super::commit::{Committer, Routes};
+use super::key_changes::count_single_keys;
 use super::member_state::MemberState;
-use super::request::{Durability, Origin};
+use super::request::{Durability, EncodedRequest, Origin};
 use super::stack::with_enough_stack;
 use super::ticket::{Outcome, ResultCell, Ticket};
-use super::{Check, Error};
+use super::{Check, Error, Expired};
 use crate::apply::Caller;
 use crate::kv::Operation;
 
@@ -74,6 +75,35 @@ pub(super) struct NewEntry {
     pub(super) durability: Durability,
     pub(super) caller: Caller,
     pub(super) check: Option<Check>,
+    pub(super) has_leases: bool,
+    /// The leases that count as expired for the entry of an exclusive transaction. Others use the time of their round.
+    pub(super) expired: Option<Expired>,
+    /// For its response. The committer sets it.
+    pub(super) expired_keys: u64,
+}
+
+impl NewEntry {
+    /// `encoded` is the request with its header. Its caller needs no response, and it has no check.
+    #[inline]
+    pub(super) fn new(request: EncodedRequest<'_>, encoded: impl Buf) -> NewEntry {
+        let EncodedRequest { operation, body, space_effect, routes, has_leases, .. } = request;
+        let mut data = Vec::with_capacity(encoded.remaining());
+        data.put(encoded);
+        NewEntry {
+            data: data.into(),
+            space_effect,
+            operation,
+            request_bytes: body.len(),
+            single_keys: count_single_keys(operation, body),
+            routes,
+            durability: request.durability(),
+            caller: Caller::None,
+            check: None,
+            has_leases,
+            expired: None,
+            expired_keys: 0,
+        }
+    }
 }
 
 impl Queued {

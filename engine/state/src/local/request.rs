@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use entries::SpaceEffect;
 
-use super::Error;
 use super::commit::Routes;
 use super::failures::Paths;
+use super::{Error, Expired};
 use crate::kv::Operation;
 use crate::status::{self, Status};
 
@@ -22,9 +22,10 @@ pub enum Request<'a> {
     TxnWithoutPuts(&'a [u8]),
 }
 
-/// Decides whether a request is written. It sees all earlier requests, also those of the same group.
+/// Decides whether a request is written. It sees all earlier requests, also those of the same group. It must ignore
+/// the keys of the expired leases.
 #[doc(hidden)]
-pub type Check = Box<dyn FnOnce(engine::Contents<'_>) -> Result<bool, engine::Error> + Send>;
+pub type Check = Box<dyn FnOnce(engine::Contents<'_>, &Expired) -> Result<bool, engine::Error> + Send>;
 
 /// Who proposes a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,6 +57,8 @@ pub(super) struct EncodedRequest<'a> {
     pub(super) space_effect: SpaceEffect,
     pub(super) origin: Origin,
     pub(super) routes: Routes,
+    /// It is a request of the library whose puts may have leases, also provisional ones.
+    pub(super) has_leases: bool,
 }
 
 impl<'a> EncodedRequest<'a> {
@@ -67,6 +70,7 @@ impl<'a> EncodedRequest<'a> {
             space_effect: operation.space_effect(),
             origin: Origin::Caller,
             routes,
+            has_leases: false,
         }
     }
 
@@ -84,6 +88,10 @@ impl<'a> EncodedRequest<'a> {
             | (Operation::Put | Operation::DeleteRange | Operation::Txn, _) => Durability::BeforePublishing,
             _ => Durability::Always,
         }
+    }
+
+    pub(super) fn with_leases(self) -> EncodedRequest<'a> {
+        EncodedRequest { has_leases: true, ..self }
     }
 
     pub(super) fn with_origin(self, origin: Origin) -> EncodedRequest<'a> {
@@ -111,6 +119,7 @@ pub struct Response {
     pub(super) encoded: Bytes,
     /// The store's revision after the request.
     pub(super) revision: i64,
+    pub(super) expired_keys: u64,
 }
 
 /// The error for a request that the state machine has rejected.
@@ -137,6 +146,12 @@ impl Response {
         // The field follows the header, and is left out if it is false.
         let after_header = api::fields(&self.encoded).nth(1);
         after_header.is_some_and(|(tag, ..)| tag == SUCCEEDED_FIELD)
+    }
+
+    /// How many of the keys that a [`Request::DeleteRange`] has deleted had expired before.
+    #[doc(hidden)]
+    pub fn expired_keys(&self) -> u64 {
+        self.expired_keys
     }
 
     /// The whole message.

@@ -50,6 +50,11 @@ impl Ticket {
         Ticket(Some(Recipient::Callback(Box::new(done))))
     }
 
+    /// For an entry whose outcome has no recipient.
+    pub(super) fn none() -> Ticket {
+        Ticket(None)
+    }
+
     /// The cell of this ticket, if a thread waits for it.
     pub(super) fn waiter(&self) -> Option<Arc<ResultCell>> {
         match &self.0 {

@@ -14,6 +14,8 @@ use std::ops::Add;
 use bytes::Bytes;
 use engine::{Contents, End, Error, KeyRange};
 
+use crate::lease::provisional_ttl;
+
 /// The most that the change of one key copies in an index: a leaf of its own.
 pub const LEAF_BYTES: u64 = 4096;
 
@@ -25,6 +27,8 @@ const KEY_MEMORY_BYTES: u64 = 256;
 /// A name is in the index and in the record. In memory it is also in the event for watchers.
 const NAME_DISK_COPIES: u64 = 2;
 const NAME_MEMORY_COPIES: u64 = 3;
+/// About what the record of a new lease takes in a leaf that is half full.
+const LEASE_RECORD_BYTES: u64 = 128;
 /// Records are stored in whole pages, which wastes up to this fraction of a value, but less than a page.
 const ROUNDING_DIVISOR: u64 = 4;
 /// The leaves of this many sorted keys are counted together, unless the keys are far apart.
@@ -308,6 +312,9 @@ impl<'v> Counter<'v> {
         self.add_pages(entry_bytes);
         if lease != 0 {
             self.add_pages(2 * entry_bytes);
+        }
+        if provisional_ttl(lease).is_some() {
+            self.add_pages(LEASE_RECORD_BYTES);
         }
     }
 

@@ -1,5 +1,7 @@
 //! A keyspace within a batch.
 
+use std::time::Duration;
+
 use super::Keyspace;
 use crate::{Batch, KeyRange, LeaseId};
 
@@ -46,6 +48,17 @@ impl BatchKeyspace<'_> {
         lease: LeaseId,
     ) -> &mut Self {
         self.batch.put_with_lease(self.keyspace.key(key), value, lease);
+        self
+    }
+
+    /// See [`Batch::put_with_ttl`].
+    pub fn put_with_ttl(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> &mut Self {
+        self.batch.put_with_ttl(self.keyspace.key(key), value, ttl);
         self
     }
 

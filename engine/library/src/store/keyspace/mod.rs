@@ -13,7 +13,7 @@ use engine::End;
 use state::local::LocalMember;
 
 use super::Store;
-use crate::{Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, Watcher};
+use crate::{Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View, Watcher};
 pub use batch::BatchKeyspace;
 pub use transaction::TransactionKeyspace;
 pub use view::ViewKeyspace;
@@ -64,16 +64,20 @@ impl Store {
     /// The names of the keyspaces that have keys, in order. It takes one lookup for each keyspace, and a step for each key
     /// without a `/`.
     pub fn keyspaces(&self) -> Result<Vec<String>> {
-        names(&self.newest()?).map_err(|error| Error::from_read(&self.shared.member, error))
+        names(&self.view()?).map_err(|error| Error::from_read(&self.shared.member, error))
     }
 }
 
-fn names(view: &engine::View) -> Result<Vec<String>, engine::Error> {
+fn names(visible: &View) -> Result<Vec<String>, engine::Error> {
+    let view = visible.stored();
     let mut names = Vec::new();
     let mut keys = view.range(&engine::KeyRange::all(), 0).heads_only();
     while let Some(item) = keys.try_next()? {
         let separator = item.key.iter().position(|byte| char::from(*byte) == SEPARATOR);
         let Some(length) = separator else { continue };
+        if visible.hides(item.head.lease)? {
+            continue;
+        }
         if let Ok(name) = str::from_utf8(&item.key[..length])
             && !name.is_empty()
         {

@@ -1,5 +1,7 @@
 //! A keyspace within a transaction.
 
+use std::time::Duration;
+
 use super::Keyspace;
 use crate::{KeyRange, LeaseId, Result, Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
@@ -81,6 +83,17 @@ impl TransactionKeyspace<'_> {
         lease: LeaseId,
     ) -> Result<()> {
         self.write_key(key.as_ref(), Some(value.as_ref()), Some(lease))
+    }
+
+    /// See [`Transaction::put_with_ttl`].
+    pub fn put_with_ttl(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<()> {
+        let lease = self.txn.fail_on_error(LeaseId::provisional(ttl))?;
+        self.put_with_lease(key, value, lease)
     }
 
     /// See [`Transaction::entry`].

@@ -2,12 +2,20 @@
 
 use std::fmt;
 
+use bytes::Buf as _;
+
 use crate::operation::Operation;
+
+/// A bit of [`Put::value_len`], so that a put without a lease takes no memory for it.
+const HAS_LEASE: u32 = 1 << 31;
+
+/// A key, a value, and a lease or 0.
+pub(super) type Fields<'a> = (&'a [u8], &'a [u8], i64);
 
 /// Keys and values, with little more memory than their bytes. The caller keeps it below 4 GiB.
 #[derive(Default)]
 pub(super) struct Buffer {
-    /// Each key and then its value, in the order of the puts.
+    /// Each key, its value, and its lease if it has one, in the order of the puts.
     bytes: Vec<u8>,
     /// In the order of the last iteration, and then the later puts.
     puts: Vec<Put>,
@@ -20,6 +28,7 @@ pub(super) struct Buffer {
 struct Put {
     start: u32,
     key_len: u32,
+    /// With [`HAS_LEASE`].
     value_len: u32,
 }
 
@@ -37,13 +46,18 @@ impl Buffer {
         self.bytes.len() + key.len() + value.len() + (self.len() + 1) * size_of::<Put>()
     }
 
-    pub(super) fn push(&mut self, key: &[u8], value: &[u8]) {
+    pub(super) fn push(&mut self, put @ (key, value, lease): Fields<'_>) {
         let narrow = |bytes: usize| u32::try_from(bytes).expect("the loader limits its buffer");
         let start = narrow(self.bytes.len());
-        self.puts.push(Put { start, key_len: narrow(key.len()), value_len: narrow(value.len()) });
+        let mut value_len = narrow(value.len());
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(value);
-        self.batch_bytes += operation(key, value).txn_len();
+        if lease != 0 {
+            value_len |= HAS_LEASE;
+            self.bytes.extend_from_slice(&lease.to_le_bytes());
+        }
+        self.puts.push(Put { start, key_len: narrow(key.len()), value_len });
+        self.batch_bytes += operation(put).txn_len();
     }
 
     /// The keys, in no order.
@@ -52,25 +66,24 @@ impl Buffer {
     }
 
     /// All puts, from the oldest on.
-    pub(super) fn in_put_order(&mut self) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pub(super) fn in_put_order(&mut self) -> impl Iterator<Item = Fields<'_>> {
         self.puts.sort_unstable_by_key(|put| put.start);
-        self.puts.iter().map(|put| put.pair(&self.bytes))
+        self.puts.iter().map(|put| put.fields(&self.bytes))
     }
 
     /// The last put of each key. They are sorted when this returns.
-    pub(super) fn in_key_order(&mut self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
+    pub(super) fn in_key_order(&mut self) -> impl Iterator<Item = Fields<'_>> + Clone {
         let bytes = &self.bytes[..];
         self.puts.sort_unstable_by_key(|put| (put.key(bytes), put.start));
         let by_key = self.puts.chunk_by(|one, other| one.key(bytes) == other.key(bytes));
-        by_key.map(|puts| puts[puts.len() - 1].pair(bytes))
+        by_key.map(|puts| puts[puts.len() - 1].fields(bytes))
     }
 
     /// Removes the first puts of [`Buffer::in_put_order`], which must be the last iteration.
     pub(super) fn remove_oldest(&mut self, count: usize) {
         let Some(&Put { start: removed_bytes, .. }) = self.puts.get(count) else { return self.clear() };
         for put in self.puts.drain(..count) {
-            let (key, value) = put.pair(&self.bytes);
-            self.batch_bytes -= operation(key, value).txn_len();
+            self.batch_bytes -= operation(put.fields(&self.bytes)).txn_len();
         }
         self.bytes.drain(..removed_bytes as usize);
         for put in &mut self.puts {
@@ -92,14 +105,16 @@ impl Put {
         &bytes[start..start + self.key_len as usize]
     }
 
-    fn pair(self, bytes: &[u8]) -> (&[u8], &[u8]) {
-        let value_start = self.start as usize + self.key_len as usize;
-        (self.key(bytes), &bytes[value_start..value_start + self.value_len as usize])
+    fn fields(self, bytes: &[u8]) -> Fields<'_> {
+        let (key, rest) = bytes[self.start as usize..].split_at(self.key_len as usize);
+        let (value, mut rest) = rest.split_at((self.value_len & !HAS_LEASE) as usize);
+        let lease = if self.value_len & HAS_LEASE == 0 { 0 } else { rest.get_i64_le() };
+        (key, value, lease)
     }
 }
 
-pub(super) fn operation<'a>(key: &'a [u8], value: &'a [u8]) -> Operation<'a> {
-    Operation::Put { key, value, lease: 0 }
+pub(super) fn operation((key, value, lease): Fields<'_>) -> Operation<'_> {
+    Operation::Put { key, value, lease }
 }
 
 impl fmt::Debug for Buffer {
@@ -112,21 +127,21 @@ impl fmt::Debug for Buffer {
 mod tests {
     use super::*;
 
-    fn text<'a>(puts: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> String {
-        puts.map(|(key, value)| format!("{}={} ", key.escape_ascii(), value.escape_ascii())).collect()
+    fn text<'a>(puts: impl Iterator<Item = Fields<'a>>) -> String {
+        puts.map(|(key, value, _)| format!("{}={} ", key.escape_ascii(), value.escape_ascii())).collect()
     }
 
     #[test]
     fn both_orders_survive_the_removal_of_the_oldest_puts() {
         let mut buffer = Buffer::default();
         for (key, value) in [("c", "1"), ("ab", ""), ("c", "3"), ("a", "b"), ("ab", "5")] {
-            buffer.push(key.as_bytes(), value.as_bytes());
+            buffer.push((key.as_bytes(), value.as_bytes(), 0));
         }
         assert_eq!(text(buffer.in_key_order()), "a=b ab=5 c=3 ");
         assert_eq!(text(buffer.in_put_order()), "c=1 ab= c=3 a=b ab=5 ");
 
         buffer.remove_oldest(3);
-        buffer.push(b"a", b"6");
+        buffer.push((b"a", b"6", 0));
         assert_eq!(text(buffer.in_key_order()), "a=6 ab=5 ");
         assert_eq!(text(buffer.in_put_order()), "a=b ab=5 a=6 ");
         let batch_bytes = crate::Batch::new().put("a", "b").put("ab", "5").put("a", "6").size_bytes();

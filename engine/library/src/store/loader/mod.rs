@@ -8,13 +8,15 @@
 
 mod buffer;
 
+use std::time::Duration;
+
 use state::local;
 use state::space::write_cost::{LEAF_BYTES, WriteCost, index_bytes_between};
 
 use super::{Phase, Store};
 use crate::request::check_size;
-use crate::{Batch, Error, MAX_BATCH_OPERATIONS, Result, Revision};
-use buffer::{Buffer, operation};
+use crate::{Batch, Error, LeaseId, MAX_BATCH_OPERATIONS, Result, Revision};
+use buffer::{Buffer, Fields, operation};
 
 /// Large enough that the sync costs little, and small enough that other writes do not wait long.
 const BATCH_BYTES: usize = 2 << 20;
@@ -75,12 +77,25 @@ impl Loader {
     /// Adds a put, and first writes the earlier ones if they fill a batch. After an error this put is not added and the
     /// earlier ones are kept, so the load can continue, such as after [`Error::NoSpace`].
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
-        let key = key.as_ref();
-        let value = value.as_ref();
+        self.add((key.as_ref(), value.as_ref(), 0))
+    }
+
+    /// Like [`Loader::put`], for a key that expires as with [`Store::put_with_ttl`]. The TTL begins when the put's batch
+    /// is written.
+    pub fn put_with_ttl(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<()> {
+        self.add((key.as_ref(), value.as_ref(), LeaseId::provisional(ttl)?.get()))
+    }
+
+    fn add(&mut self, put @ (key, value, _): Fields<'_>) -> Result<()> {
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }
-        let bytes = operation(key, value).txn_len();
+        let bytes = operation(put).txn_len();
         check_size(bytes, 1)?;
 
         if !fits_into_batch(&self.store, self.buffer.batch_bytes() + bytes, self.buffer.len() + 1) {
@@ -90,7 +105,7 @@ impl Loader {
                 self.flush()?;
             }
         }
-        self.buffer.push(key, value);
+        self.buffer.push(put);
         Ok(())
     }
 
@@ -162,12 +177,11 @@ impl Loader {
 /// Adds the puts of each successful batch to `written`.
 fn write_in_order<'a>(
     store: &Store,
-    puts: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    puts: impl Iterator<Item = Fields<'a>>,
     written: &mut usize,
 ) -> Result<Revision> {
     let mut batch = Batch::new();
-    for (key, value) in puts {
-        let put = operation(key, value);
+    for put in puts.map(operation) {
         if !fits_into_batch(store, batch.size_bytes() + put.txn_len(), batch.len() + 1) {
             store.write(&batch)?;
             *written += batch.len();

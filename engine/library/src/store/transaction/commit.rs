@@ -281,8 +281,7 @@ fn has_read_one_revision(store: &Store, txn: Transaction, turn: Turn<'_, Pending
     }
     // The end of a lease may be queued before a pending write, and be missing from the view.
     fault!(TransactionFault::IgnoresEndOfLease, return Ok(true));
-    let member = &store.shared.member;
-    reads.have_all_leases(&member.reader().view()).map_err(|error| Error::from_read(member, error))
+    reads.have_all_leases(&store.view()?)
 }
 
 /// Runs the closure once. Fails also if the closure has ignored the error of a write.
@@ -368,15 +367,14 @@ fn try_submit<'s>(
 /// Whether all that a transaction has read is unchanged in the newest view and by the pending writes.
 fn is_current(txn: &Transaction, pending: &Pending) -> Result<bool> {
     let reads = &txn.state().reads;
-    let newest = txn.store.newest()?;
+    let newest = txn.store.view()?;
     // A batch is visible shortly before it is finished, so the transaction may have read it from its view.
     for (key, value) in reads.among(&pending.values) {
         if txn.view().get(key)? != value {
             return Ok(false);
         }
     }
-    let unchanged = reads.are_unchanged(txn.view().stored(), &newest);
-    unchanged.map_err(|error| txn.read_failed(error))
+    reads.are_unchanged(txn.view(), &newest)
 }
 
 /// Other transactions wait for the outcome, also if this thread has panicked while it committed the group.

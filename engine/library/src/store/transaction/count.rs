@@ -96,8 +96,7 @@ impl Transaction {
 
     fn is_stored(&self, key: &[u8]) -> Result<bool> {
         count_step();
-        let found = self.view().stored().get(key, 0).map(|item| item.is_some());
-        found.map_err(|error| self.read_failed(error))
+        self.view().contains(key)
     }
 }
 

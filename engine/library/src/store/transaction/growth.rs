@@ -4,6 +4,8 @@
 //! its reads. Its writes stay in the buffer and in sorted files (`sorted_files/`). The store sees them only at the
 //! commit, so there is nothing to undo before that. `ascending.rs` has the one exception.
 
+use std::sync::Arc;
+
 use mutants::fault;
 
 use super::cursor::{Cursors, forget_skipped_if_large};
@@ -13,12 +15,13 @@ use super::reads::Reads;
 use super::writes::MAX_MEMORY_BYTES;
 use super::{Mode, State, Transaction};
 use crate::store::Store;
-use crate::{Error, Result};
+use crate::{Error, Result, View};
 
 /// # Exclusive transactions
 impl Store {
     /// Begins a transaction of any size that never has a conflict. It waits for the writes in progress. All later writes
-    /// and the expiry of leases wait until it is committed or dropped, while reads and watchers continue.
+    /// wait until it is committed or dropped, while reads and watchers continue. Keys that expire meanwhile are hidden
+    /// from other reads at once, and deleted afterward.
     ///
     /// Its memory is bounded: beyond an eighth of [`Options::memory_bytes`](crate::Options::memory_bytes) or 256 MiB, its
     /// writes go to temporary files in the store's directory, so it needs disk space for them twice. If it fits into that
@@ -52,7 +55,14 @@ impl Store {
     pub fn begin_exclusive(&self) -> Result<Transaction> {
         self.check_may_write()?;
         let ownership = Box::new(Ownership::acquire(self)?);
-        self.begin_in(Mode::Exclusive(ownership), Reads::unrecorded())
+        let first_view = self.exclusive_view(&ownership)?;
+        Ok(Transaction { first_view, ..self.begin_in(Mode::Exclusive(ownership), Reads::unrecorded())? })
+    }
+
+    /// It hides exactly the keys that the commit treats as expired.
+    fn exclusive_view(&self, ownership: &Ownership) -> Result<View> {
+        let expired = ownership.writer.expired().clone();
+        Ok(View::current(self.newest()?, Arc::clone(&self.shared.member), expired))
     }
 }
 
@@ -95,9 +105,8 @@ impl Transaction {
         }
 
         let ownership = Box::new(Ownership::acquire(&self.store)?);
-        let newest = self.store.view()?;
-        let is_current = state.reads.are_unchanged(self.first_view.stored(), newest.stored());
-        let is_current = is_current.map_err(|error| self.read_failed(error))?;
+        let newest = self.store.exclusive_view(&ownership)?;
+        let is_current = state.reads.are_unchanged(&self.first_view, &newest)?;
         fault!(ExclusiveFault::BecomesExclusiveUnchecked, let is_current = true);
         if !is_current {
             return Err(Error::Conflict);

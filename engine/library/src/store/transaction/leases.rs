@@ -1,6 +1,8 @@
-//! Reads and keeps the lease of a key within a transaction.
+//! Puts with a TTL within a transaction, and reading and keeping the lease of a key.
 //!
 //! The lease is a part of what was read. If it ends before the commit, the key is gone, and that is a conflict.
+
+use std::time::Duration;
 
 use super::{State, Transaction};
 use crate::{LeaseId, Result};
@@ -12,11 +14,34 @@ use crate::{LeaseId, Result};
 pub struct TransactionEntry {
     /// The value.
     pub value: Vec<u8>,
-    /// The lease whose end deletes the key.
+    /// The lease whose end deletes the key. After [`Transaction::put_with_ttl`] it is provisional until the commit: a put
+    /// with it gets the same TTL, and other calls do not find it.
     pub lease: Option<LeaseId>,
 }
 
 impl Transaction {
+    /// Sets a key that expires, as [`Store::put_with_ttl`](crate::Store::put_with_ttl) does. The TTL begins with the
+    /// commit, and a transaction that does not commit leaves no lease.
+    ///
+    /// ```
+    /// # let store = graven::Store::temporary()?;
+    /// let hour = std::time::Duration::from_secs(3600);
+    /// store.transaction(|txn| {
+    ///     txn.put_with_ttl("sessions/7", "ada", hour)?;
+    ///     txn.put("last-login/ada", "today")
+    /// })?;
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn put_with_ttl(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<()> {
+        let lease = self.fail_on_error(LeaseId::provisional(ttl))?;
+        self.put_with_lease(key, value, lease)
+    }
+
     /// Like [`Transaction::get`], with the key's lease.
     pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<TransactionEntry>> {
         let key = key.as_ref();
@@ -61,9 +86,7 @@ impl Transaction {
         let lease = match self.pending.as_ref().and_then(|pending| pending.get(key)) {
             Some(pending) => pending.lease,
             None => {
-                let found = self.view().stored().get(key, 0);
-                let item = found.map_err(|error| self.read_failed(error))?;
-                let lease = item.and_then(|item| LeaseId::new(item.head.lease));
+                let lease = self.view().head(key)?.and_then(|head| LeaseId::new(head.lease));
                 state.reads.add_lease(key, lease);
                 lease
             }

@@ -10,7 +10,7 @@ use super::pending::PendingValues;
 use super::range_set::{RangeSet, range_memory_bytes};
 use super::{ENTRY_OVERHEAD_BYTES, count_step};
 use crate::key_range::bounds;
-use crate::{Condition, LeaseId, Revision};
+use crate::{Condition, LeaseId, Result, Revision, View};
 
 #[derive(Default)]
 pub(super) struct Reads {
@@ -93,12 +93,8 @@ impl Reads {
     }
 
     /// Whether `new` has the same keys and values as `old` in all that was read.
-    pub(super) fn are_unchanged(
-        &self,
-        old: &engine::View,
-        new: &engine::View,
-    ) -> Result<bool, engine::Error> {
-        if new.revision() == old.revision() {
+    pub(super) fn are_unchanged(&self, old: &View, new: &View) -> Result<bool> {
+        if new.is_same(old) {
             return Ok(true);
         }
         if self.is_incomplete {
@@ -107,7 +103,7 @@ impl Reads {
         Ok(self.are_keys_unchanged(old, new)? && self.are_ranges_unchanged(old, new)?)
     }
 
-    fn are_keys_unchanged(&self, old: &engine::View, new: &engine::View) -> Result<bool, engine::Error> {
+    fn are_keys_unchanged(&self, old: &View, new: &View) -> Result<bool> {
         for key in &self.keys {
             let before = mod_revision(old, key)?;
             fault!(
@@ -123,13 +119,17 @@ impl Reads {
         Ok(true)
     }
 
-    fn are_ranges_unchanged(&self, old: &engine::View, new: &engine::View) -> Result<bool, engine::Error> {
+    fn are_ranges_unchanged(&self, old: &View, new: &View) -> Result<bool> {
+        let failed = |error| new.read_failed(error);
         for range in self.ranges.iter() {
             // Without a newer key, the range has a subset of its old keys. The count then shows a deletion.
-            let mut keys = new.range(&range, 0).heads_only();
+            let mut keys = new.stored().range(&range, 0).heads_only();
             let mut count = 0;
-            while let Some(item) = keys.try_next()? {
+            while let Some(item) = keys.try_next().map_err(failed)? {
                 count_step();
+                if new.hides(item.head.lease).map_err(failed)? {
+                    continue;
+                }
                 let is_newer = item.head.modified > old.revision();
                 fault!(TransactionFault::IgnoresPutInRange, let is_newer = false);
                 if is_newer {
@@ -138,7 +138,7 @@ impl Reads {
                 count += 1;
             }
             fault!(TransactionFault::IgnoresDeletionInRange, continue);
-            if count != old.count(&range, 0)? {
+            if count != old.count(crate::KeyRange(range))? {
                 return Ok(false);
             }
         }
@@ -157,9 +157,9 @@ impl Reads {
     }
 
     /// True only if the leases of all keys that were read still exist in `view`.
-    pub(super) fn have_all_leases(&self, view: &engine::View) -> Result<bool, engine::Error> {
+    pub(super) fn have_all_leases(&self, view: &View) -> Result<bool> {
         for lease in self.leases.keys() {
-            if view.system_get(engine::SystemBucket::Lease, &lease.get().to_be_bytes())?.is_none() {
+            if !view.has_lease(*lease)? {
                 return Ok(false);
             }
         }
@@ -184,7 +184,6 @@ impl Reads {
 }
 
 /// `None` if the key does not exist.
-fn mod_revision(view: &engine::View, key: &[u8]) -> Result<Option<Revision>, engine::Error> {
-    let item = view.get(key, 0)?;
-    Ok(item.map(|item| item.head.modified))
+fn mod_revision(view: &View, key: &[u8]) -> Result<Option<Revision>> {
+    Ok(view.head(key)?.map(|head| head.modified))
 }

@@ -1,54 +1,17 @@
-//! The time of leases across a close or a crash.
+//! The time of leases across a close, a crash, a restart of the machine and a restore.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fake_disk::{Disk, Image};
-use graven::{Options, Retention, Store};
+use graven::{Retention, Store};
 use test_support::{memory_dir, poll};
 
+use super::clocks::{Clocks, YEAR_SECONDS};
 use super::lease_of;
 use crate::setup::{contents, small};
 use crate::workload;
 
 const SECOND: Duration = Duration::from_secs(1);
-const YEAR_SECONDS: i64 = 365 * 24 * 3600;
-
-/// A monotonic clock and a wall clock that stand still, in milliseconds.
-struct Clocks {
-    monotonic: Arc<AtomicU64>,
-    wall: Arc<AtomicU64>,
-}
-
-impl Clocks {
-    fn new() -> Clocks {
-        Clocks { monotonic: Arc::default(), wall: Arc::new(AtomicU64::new(1_800_000_000_000)) }
-    }
-
-    fn add_to(&self, options: Options) -> Options {
-        let start = Instant::now();
-        let monotonic = Arc::clone(&self.monotonic);
-        let wall = Arc::clone(&self.wall);
-        options.member_options(|options| {
-            options.clock = Arc::new(move || start + Duration::from_millis(monotonic.load(Ordering::SeqCst)));
-            options.wall_clock = Arc::new(move || Duration::from_millis(wall.load(Ordering::SeqCst)));
-        })
-    }
-
-    fn aging(&self) -> Options {
-        self.add_to(small()).age_leases_while_closed(true)
-    }
-
-    fn advance(&self, time: Duration) {
-        self.monotonic.fetch_add(time.as_millis() as u64, Ordering::SeqCst);
-        self.wall.fetch_add(time.as_millis() as u64, Ordering::SeqCst);
-    }
-
-    fn jump(&self, seconds: i64) {
-        self.wall.fetch_add((seconds * 1000).cast_unsigned(), Ordering::SeqCst);
-    }
-}
 
 fn seconds_left(store: &Store, key: &str) -> u64 {
     store.time_to_live(lease_of(store, key).unwrap()).unwrap().as_secs()
@@ -110,21 +73,55 @@ fn a_store_without_history_discards_the_keys_that_its_opening_has_deleted() {
 }
 
 #[test]
-fn only_a_closed_store_follows_the_wall_clock_and_never_backward() {
+fn until_a_restart_the_wall_clock_changes_nothing() {
     let clocks = Clocks::new();
     let dir = memory_dir();
-    let store = clocks.aging().open(&dir).unwrap();
-    store.put_with_ttl("key", "", 600 * SECOND).unwrap();
-    clocks.advance(100 * SECOND);
-    clocks.jump(10_000);
-    store.close().unwrap();
+    clocks.aging().open(&dir).unwrap().put_with_ttl("key", "", 600 * SECOND).unwrap();
 
-    for (jump, left) in [(0, 500), (-50_000, 500), (200, 500), (50_000, 300)] {
+    for (jump, left) in [(0, 500), (-YEAR_SECONDS, 400), (200, 300), (2 * YEAR_SECONDS, 200)] {
         clocks.jump(jump);
+        clocks.advance(100 * SECOND);
         let store = clocks.aging().open(&dir).unwrap();
         assert_eq!(seconds_left(&store, "key"), left);
         // The wall clock gives this lease its id.
         store.put_with_ttl(jump.to_string(), "", 9000 * SECOND).unwrap();
+    }
+}
+
+#[test]
+fn only_leases_that_age_while_closed_age_while_the_machine_is_suspended() {
+    for (ages, left) in [(false, 600), (true, 100)] {
+        let clocks = Clocks::new();
+        let dir = memory_dir();
+        let store = clocks.aging().age_leases_while_closed(ages).open(&dir).unwrap();
+        store.put_with_ttl("key", "", 600 * SECOND).unwrap();
+        clocks.suspend(500 * SECOND);
+        assert_eq!(seconds_left(&store, "key"), left);
+        clocks.suspend(100 * SECOND);
+        assert_eq!(store.contains("key"), Ok(!ages));
+    }
+}
+
+#[test]
+fn a_run_writes_only_the_leases_that_it_has_changed() {
+    let records =
+        |store: &Store| store.member().reader().view().system_range(engine::SystemBucket::Lease).unwrap();
+    for ages in [false, true] {
+        let clocks = Clocks::new();
+        let dir = memory_dir();
+        let options = clocks.aging().age_leases_while_closed(ages);
+        let store = options.open(&dir).unwrap();
+        store.put_with_ttl("key", "", 600 * SECOND).unwrap();
+        store.grant_lease(600 * SECOND).unwrap();
+        drop(store);
+
+        let store = options.open(&dir).unwrap();
+        let before = records(&store);
+        clocks.advance(100 * SECOND);
+        drop(store);
+
+        let store = options.open(&dir).unwrap();
+        assert_eq!((records(&store), seconds_left(&store, "key")), (before, 500));
     }
 }
 
@@ -159,8 +156,9 @@ fn leases_age_across_power_cuts_and_keep_their_renewals() {
     drop(store);
 }
 
-/// Opens a copy of the disk and calls `run`. Returns what a power cut then leaves, and what closing leaves.
+/// Restarts the machine, opens a copy of the disk and calls `run`. Returns what a power cut then leaves, and what closing leaves.
 fn run_on(disk: &Disk, clocks: &Clocks, run: impl FnOnce(&Store, &Disk)) -> [Disk; 2] {
+    clocks.restart();
     let disk = disk.fork();
     let dir = memory_dir();
     let store = clocks.add_to(workload::options_on(&disk)).age_leases_while_closed(true).open(&dir).unwrap();
@@ -194,8 +192,49 @@ fn openings_with_a_clock_that_is_behind_shorten_no_lease() {
     clocks.jump(YEAR_SECONDS);
     clocks.advance(100 * SECOND);
     for disk in after_one_run.iter().chain(after_two_runs.as_flattened()) {
-        assert_eq!(token_seconds(disk, &clocks), Some(890));
+        // The time for which the store was closed is unknown.
+        assert!(matches!(token_seconds(disk, &clocks), Some(990..=1000)));
     }
+}
+
+#[test]
+fn a_lease_of_a_run_whose_clock_was_behind_survives_the_correction() {
+    // The second clock shows 1970, which needs no earlier run to be noticed.
+    for (has_earlier_run, behind_seconds) in [(true, YEAR_SECONDS), (false, 2_000_000_000)] {
+        let clocks = Clocks::new();
+        let mut disk = Disk::default();
+        if has_earlier_run {
+            [_, disk] = run_on(&disk, &clocks, |store, _| _ = store.grant_lease(100_000 * SECOND).unwrap());
+        }
+        clocks.advance(5000 * SECOND);
+        clocks.jump(-behind_seconds);
+        let disks = run_on(&disk, &clocks, |store, _| put_token(store));
+        clocks.jump(behind_seconds);
+        assert_eq!(disks.map(|disk| token_seconds(&disk, &clocks)), [Some(1000); 2]);
+    }
+}
+
+#[test]
+fn leases_age_while_closed_after_a_run_whose_clock_was_ahead() {
+    let clocks = Clocks::new();
+    clocks.jump(YEAR_SECONDS);
+    let [_, disk] = run_on(&Disk::default(), &clocks, |store, _| put_token(store));
+    clocks.jump(-YEAR_SECONDS);
+    let disks = run_on(&disk, &clocks, |_, _| ());
+    clocks.advance(100 * SECOND);
+    assert_eq!(disks.map(|disk| token_seconds(&disk, &clocks)), [Some(900); 2]);
+}
+
+#[test]
+fn a_clock_that_is_a_little_behind_does_not_count_from_one_that_was_far_behind() {
+    let clocks = Clocks::new();
+    clocks.jump(-YEAR_SECONDS);
+    let [_, disk] = run_on(&Disk::default(), &clocks, |store, _| {
+        put_token(store);
+        clocks.jump(YEAR_SECONDS);
+    });
+    clocks.jump(-3600);
+    assert_eq!(token_seconds(&disk, &clocks), Some(1000));
 }
 
 #[test]
@@ -238,7 +277,7 @@ fn a_clock_that_is_ahead_for_a_part_of_a_run_changes_nothing() {
 }
 
 #[test]
-fn an_opening_without_leases_forgets_a_clock_that_was_ahead() {
+fn new_leases_age_after_a_clock_that_was_ahead() {
     let clocks = Clocks::new();
     clocks.jump(YEAR_SECONDS);
     let [_, disk] = run_on(&Disk::default(), &clocks, |store, _| {
@@ -252,19 +291,35 @@ fn an_opening_without_leases_forgets_a_clock_that_was_ahead() {
 }
 
 #[test]
-fn a_restored_lease_has_its_full_ttl() {
-    let clocks = Clocks::new();
-    let dir = memory_dir();
-    let snapshot = dir.path().join("snapshot");
-    let store = clocks.aging().open(dir.path().join("original")).unwrap();
-    store.put_with_ttl("key", "", 600 * SECOND).unwrap();
-    store.snapshot(&snapshot).unwrap();
-    clocks.advance(1000 * SECOND);
-    let restored = clocks.aging().restore(&snapshot, dir.path().join("restored")).unwrap();
-    assert_eq!(seconds_left(&restored, "key"), 600);
+fn only_a_restore_that_ages_leases_keeps_their_deadlines() {
+    for original_ages in [false, true] {
+        let clocks = Clocks::new();
+        let dir = memory_dir();
+        let snapshot = dir.path().join("snapshot");
+        let options = clocks.aging().age_leases_while_closed(original_ages);
+        let store = options.open(dir.path().join("original")).unwrap();
+        store.put_with_ttl("expired", "", 10 * SECOND).unwrap();
+        store.put_with_ttl("short", "", 600 * SECOND).unwrap();
+        store.put_with_lease("long", "", store.grant_lease(3000 * SECOND).unwrap()).unwrap();
+        let holds_deletions = store.begin_exclusive().unwrap();
+        clocks.advance(100 * SECOND);
+        store.snapshot(&snapshot).unwrap();
+        drop((holds_deletions, store));
+
+        clocks.advance(900 * SECOND);
+        clocks.restart();
+        let restored = clocks.add_to(small()).restore(&snapshot, dir.path().join("full")).unwrap();
+        assert_eq!([seconds_left(&restored, "short"), seconds_left(&restored, "long")], [600, 3000]);
+        assert_eq!(restored.get("expired"), Ok(None));
+
+        let restored = clocks.aging().restore(&snapshot, dir.path().join("aged")).unwrap();
+        assert_eq!((contents(&restored).len(), seconds_left(&restored, "long")), (1, 2000));
+        drop(restored);
+        assert_eq!(seconds_left(&clocks.aging().open(dir.path().join("aged")).unwrap(), "long"), 2000);
+    }
 }
 
-/// It would show keys whose time is up.
+/// It follows the writer's choice.
 #[test]
 fn a_reader_of_a_shared_store_rejects_the_aging_of_leases() {
     let dir = memory_dir();

@@ -1,6 +1,10 @@
-//! Keys that expire: puts with a TTL, and puts that keep a lease. `closed.rs` has the time across openings.
+//! Keys that expire: puts with a TTL, and puts that keep a lease. `closed.rs` has the time across openings,
+//! `hidden.rs` the keys whose deletion is overdue, and `writes.rs` the other ways to put a key with a TTL.
 
+pub(crate) mod clocks;
 mod closed;
+mod hidden;
+mod writes;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -52,7 +56,7 @@ fn a_rejected_put_with_a_ttl_grants_no_lease() {
 }
 
 #[test]
-fn overwritten_keys_leave_few_empty_leases() {
+fn the_lease_of_a_key_ends_with_it() {
     let options = small().sync_writes(false);
     let (dir, store) = new_store(&options);
     let own = store.grant_lease(HOUR).unwrap();
@@ -77,14 +81,15 @@ fn overwritten_keys_leave_few_empty_leases() {
     for detach in detachments.iter().cycle().take(600) {
         store.put_with_ttl("key", "", HOUR).unwrap();
         detach(&store).unwrap();
-        assert!(store.leases().unwrap().len() <= 45);
+        assert_eq!(store.leases().unwrap().len(), 21);
+        assert!(store.member().leases().len() <= 23);
     }
     assert_eq!(store.view().unwrap().count(..), Ok(20));
     assert_eq!(store.keep_alive(own), Ok(HOUR), "a lease of the program stays without keys");
 }
 
 #[test]
-fn threads_that_overwrite_one_key_leave_few_leases() {
+fn threads_that_overwrite_one_key_leave_one_lease() {
     let (_dir, store) = new_store(&small());
     thread::scope(|scope| {
         for _ in 0..4 {
@@ -97,7 +102,7 @@ fn threads_that_overwrite_one_key_leave_few_leases() {
         }
     });
     assert_eq!(store.revision(), Ok(401));
-    assert!(store.leases().unwrap().len() < 40);
+    wait_until("one lease is left", || store.member().leases().len() == 1);
 }
 
 #[test]
@@ -231,6 +236,11 @@ mod long {
         field.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
     }
 
+    fn written_bytes() -> u64 {
+        let counters = std::fs::read_to_string("/proc/self/io").unwrap();
+        counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap().parse().unwrap()
+    }
+
     /// It runs in a process of its own, because it measures the memory of the process.
     #[test]
     #[ignore = "long: run by .ci/run long"]
@@ -271,7 +281,23 @@ mod long {
         let closing = began.elapsed();
         let store = options.open(&dir).unwrap();
         println!("closing: {closing:?}; opening: {:?}", began.elapsed() - closing);
+        store.close().unwrap();
+
+        let written_before = written_bytes();
+        let store = options.open(&dir).unwrap();
+        assert!(store.contains(0_u64.to_be_bytes()).unwrap());
+        store.close().unwrap();
+        let written = written_bytes() - written_before;
+        println!("a run that only reads has written {} KiB", written >> 10);
+        assert!(written < 64 << 10);
+
+        let store = options.open(&dir).unwrap();
         assert_eq!(store.view().unwrap().count(..), Ok(keys));
         assert_eq!(store.leases().unwrap().len() as u64, keys);
+
+        assert_eq!(store.clear_range(..), Ok(keys));
+        let began = Instant::now();
+        wait_until("no lease is left", || store.member().leases().is_empty());
+        println!("the leases have ended {:?} after their keys", began.elapsed());
     }
 }

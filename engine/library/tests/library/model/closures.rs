@@ -69,7 +69,7 @@ impl Read {
 fn block_commits<'s>(scope: &'s Scope<'s, '_>, store: &'s Store) -> Sender<()> {
     let (release, released) = mpsc::channel();
     let (block, blocked) = mpsc::channel();
-    let check: Check = Box::new(move |_| {
+    let check: Check = Box::new(move |_, _| {
         block.send(()).unwrap();
         Ok(released.recv().is_ok())
     });

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use graven::{LeaseId, Store};
+use graven::{Batch, Store};
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
@@ -19,7 +19,6 @@ fn expiring_keys_agree_with_the_model() {
         let mut path = dir.path().to_owned();
         let mut outcomes = BTreeSet::new();
         let mut test = Test::new(seed, &mut outcomes);
-        let mut key_leases = BTreeSet::new();
         for run in 0..3 {
             let features = Features::random(&mut test.inputs.0, run);
             println!("{features:?}");
@@ -27,7 +26,7 @@ fn expiring_keys_agree_with_the_model() {
             test.environment = environment;
             for _ in 0..200 {
                 test.step(&store);
-                test.use_expiring_key(&store, &mut key_leases);
+                test.use_expiring_key(&store);
             }
             test.check_state(&store);
 
@@ -41,8 +40,7 @@ fn expiring_keys_agree_with_the_model() {
 }
 
 impl Test<'_> {
-    /// `key_leases` has the leases that puts with a TTL have granted.
-    fn use_expiring_key(&mut self, store: &Store, key_leases: &mut BTreeSet<LeaseId>) {
+    fn use_expiring_key(&mut self, store: &Store) {
         let leased = self.model.now().iter().filter(|(_, record)| record.lease.is_some());
         let leased = leased.map(|(key, _)| key.clone()).choose(&mut self.inputs.0);
         let key = leased.filter(|_| self.inputs.0.random_ratio(2, 3)).unwrap_or_else(|| self.inputs.key());
@@ -53,29 +51,23 @@ impl Test<'_> {
                 assert_eq!(store.put_keeping_lease(key, "kept"), expected);
             }
             1 => self.keep_lease_in_transaction(store, key),
-            _ => self.put_with_ttl(store, key, key_leases),
+            _ => self.put_with_ttl(store, key),
         }
     }
 
-    /// The model takes the new lease's id from the store, and which empty leases it has revoked.
-    fn put_with_ttl(&mut self, store: &Store, key: Key, key_leases: &mut BTreeSet<LeaseId>) {
-        let replaced = self.model.now().get(&key).and_then(|record| record.lease);
-        let revision = store.put_with_ttl(&key, "expiring", TTL);
+    /// The model takes the new lease's id from the store.
+    fn put_with_ttl(&mut self, store: &Store, key: Key) {
+        let commit = |mut txn: graven::Transaction| txn.put_with_ttl(&key, "expiring", TTL).and(txn.commit());
+        let revision = match self.inputs.0.random_range(0..4) {
+            0 => store.put_with_ttl(&key, "expiring", TTL),
+            1 => store.write(Batch::new().put_with_ttl(&key, "expiring", TTL)),
+            2 => store.begin().and_then(commit),
+            _ => store.begin_exclusive().and_then(commit),
+        };
         let lease = store.view().unwrap().entry(&key).unwrap().unwrap().lease.unwrap();
         assert!(self.model.leases.insert(lease));
-        key_leases.insert(lease);
+        self.model.key_leases.insert(lease);
         assert_eq!(revision, self.apply(&[Write::Put(key, b"expiring"[..].into(), Some(lease))]));
-
-        let existing = store.leases().unwrap();
-        for lease in self.model.leases.clone() {
-            let is_unneeded = key_leases.contains(&lease) && self.model.lease_keys(lease).is_empty();
-            if existing.contains(&lease) {
-                assert!(!is_unneeded || replaced != Some(lease), "the key's old lease is left");
-            } else {
-                assert!(is_unneeded, "{lease} is revoked");
-                self.model.leases.remove(&lease);
-            }
-        }
     }
 
     /// The transaction may first write or delete the key itself.

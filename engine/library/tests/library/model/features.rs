@@ -131,7 +131,8 @@ impl Test<'_> {
             self.environment.clock.advance(TTL.as_secs() * 3 / 5);
             self.model.leases.iter().for_each(|other| assert_eq!(store.keep_alive(*other), Ok(TTL)));
         }
-        wait_until("the lease expires", || store.lease_keys(lease) == Err(Error::LeaseNotFound));
+        assert_eq!(store.lease_keys(lease), Err(Error::LeaseNotFound));
+        wait_until("its keys are deleted", || store.revision() == Ok(self.model.revision()));
         self.outcomes.insert("expiry");
     }
 

@@ -1,6 +1,7 @@
 //! Random calls of the whole API, compared with a naive model. `features.rs` varies the state of the store.
-//! `large_writes/` has the writes that are too large for that model.
+//! `large_writes/` has the writes that are too large for that model, and `clocks.rs` has deadlines.
 
+mod clocks;
 mod closures;
 mod expiry;
 mod features;

@@ -63,11 +63,18 @@ pub(super) struct Model {
     states: Vec<BTreeMap<Key, Record>>,
     pub(super) oldest: i64,
     pub(super) leases: BTreeSet<LeaseId>,
+    /// The leases of puts with a TTL, which end when they have no key.
+    pub(super) key_leases: BTreeSet<LeaseId>,
 }
 
 impl Model {
     pub(super) fn new() -> Model {
-        Model { states: vec![BTreeMap::new()], oldest: 1, leases: BTreeSet::new() }
+        Model {
+            states: vec![BTreeMap::new()],
+            oldest: 1,
+            leases: BTreeSet::new(),
+            key_leases: BTreeSet::new(),
+        }
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -108,6 +115,8 @@ impl Model {
         if next.values().filter_map(|record| record.lease).any(|lease| !self.leases.contains(&lease)) {
             return None;
         }
+        let attached: BTreeSet<_> = next.values().filter_map(|record| record.lease).collect();
+        self.leases.retain(|lease| attached.contains(lease) || !self.key_leases.contains(lease));
         if next != *self.now() {
             self.states.push(next);
         }

@@ -65,7 +65,7 @@ impl StateMachine {
             _ => {
                 self.membership.execute(&mut self.store, operation, body)?;
                 if operation == Operation::ClusterMemberAttrSet {
-                    lease::remove_clock(&mut self.store)?;
+                    lease::remove_clock(&mut self.store, &self.lessor)?;
                 }
                 Ok(ApplyResult::Done(None))
             }

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use super::{Deadlines, Lease, REVOKE_RETRY_INTERVAL, seconds};
+use super::{Deadlines, Expired, Lease, REVOKE_RETRY_INTERVAL, seconds};
 use crate::lease::checkpoint::max_drift_seconds;
 use crate::lease::schedule::CheckpointSchedule;
 use crate::lease::seconds_rounded_up;
@@ -58,6 +58,7 @@ impl Deadlines {
     /// an exact deadline, in the order of their ids.
     pub(in crate::lease) fn resume(&mut self, term: u64, exact: &[(i64, Duration)], now: Instant) {
         self.term = Some(term);
+        self.expired = Some(Expired::new(now));
         let mut schedule = CheckpointSchedule::new(now);
 
         let ids: Vec<i64> = self.leases.ids(i64::MIN..=i64::MAX).collect();
@@ -103,18 +104,6 @@ impl Deadlines {
         self.schedule.as_ref().map_or_else(Vec::new, CheckpointSchedule::waiting)
     }
 
-    /// The leases without an exact deadline, and those whose stored remaining TTL is off by a second or more.
-    pub(in crate::lease) fn outdated_at_close(&self, now: Instant) -> Vec<i64> {
-        let Some(schedule) = &self.schedule else { return Vec::new() };
-        let mut ids = Vec::new();
-        for (&id, lease) in self.leases.iter() {
-            if lease.checkpoint.seconds != lease.remaining_ttl(now) || schedule.is_waiting(id) {
-                ids.push(id);
-            }
-        }
-        ids
-    }
-
     /// Returns the checkpoint to propose for a lease. Until `end_checkpoint`, renewals assume that it exists.
     pub(in crate::lease) fn begin_exact_checkpoint(
         &mut self,
@@ -127,9 +116,9 @@ impl Deadlines {
         Some(ExactCheckpoint { id, remaining_ttl: lease.remaining_ttl(now), deadline })
     }
 
-    /// The first lease in a range of ids, which must not be empty.
-    pub(in crate::lease) fn first_id(&self, range: RangeInclusive<i64>) -> Option<i64> {
-        self.leases.ids(range).next()
+    /// The leases in a range of ids, which must not be empty.
+    pub(in crate::lease) fn ids(&self, range: RangeInclusive<i64>) -> Vec<i64> {
+        self.leases.ids(range).collect()
     }
 
     /// The last lease in a range of ids, which must not be empty.

@@ -1,15 +1,104 @@
 //! The lessor's calls for the library. `deadlines/library.rs` describes them.
 
 use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::Lessor;
-use crate::lease::ExactCheckpoint;
+use crate::lease::deadlines::Deadlines;
+use crate::lease::{ExactCheckpoint, ExpiredList};
+
+/// Readers need to hide no key before this time. It is in nanoseconds, and may be too early.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FirstDeadline(pub(super) u64);
+
+impl FirstDeadline {
+    pub(super) const NONE: FirstDeadline = FirstDeadline(u64::MAX);
+    const PASSED: FirstDeadline = FirstDeadline(0);
+}
+
+/// The calls for readers.
+impl Lessor {
+    /// Takes no lock.
+    #[inline]
+    pub(crate) fn first_deadline(&self) -> FirstDeadline {
+        FirstDeadline(self.first_deadline.load(Ordering::Acquire))
+    }
+
+    /// Without leases it does not read the clock.
+    #[inline]
+    pub(crate) fn has_passed(&self, deadline: FirstDeadline) -> bool {
+        deadline != FirstDeadline::NONE && self.nanos_at(self.now()) >= deadline.0
+    }
+
+    /// Returns the leases that have expired by now, if any. The list does not change while `read` runs.
+    pub(crate) fn with_expired<T>(&self, read: impl FnOnce() -> T) -> (T, Option<ExpiredList>) {
+        let finish = |deadlines: &Deadlines| {
+            self.update_first_deadline(deadlines);
+            (read(), deadlines.expired_list().cloned())
+        };
+        let deadlines = self.deadlines();
+        if deadlines.next_to_list().is_none_or(|at| self.now() < at) {
+            return finish(&deadlines);
+        }
+        drop(deadlines);
+
+        let mut deadlines = self.deadlines_mut();
+        deadlines.list_expired(|| self.now());
+        finish(&deadlines)
+    }
+
+    /// Call it when all applied entries are published.
+    #[inline]
+    pub(crate) fn published(&self) {
+        if self.first_deadline() == FirstDeadline::PASSED {
+            let mut deadlines = self.deadlines_mut();
+            deadlines.forget_revoked();
+            self.update_first_deadline(&deadlines);
+        }
+    }
+
+    pub(super) fn update_first_deadline(&self, deadlines: &Deadlines) {
+        let first = match deadlines.expired_list() {
+            Some(_) => FirstDeadline::PASSED,
+            None => {
+                deadlines.next_to_list().map_or(FirstDeadline::NONE, |at| FirstDeadline(self.nanos_at(at)))
+            }
+        };
+        // Every reader loads it, so avoid needless writes.
+        if first != self.first_deadline() {
+            self.first_deadline.store(first.0, Ordering::Release);
+        }
+    }
+
+    #[inline]
+    fn nanos_at(&self, at: Instant) -> u64 {
+        u64::try_from(at.saturating_duration_since(self.origin).as_nanos()).unwrap_or(u64::MAX)
+    }
+}
 
 impl Lessor {
     /// Like [`Lessor::promote`], but adds no time: without peers, no renewal has waited for an election.
     pub(crate) fn resume(&self, term: u64, exact: &[(i64, Duration)], now: Instant) {
-        self.deadlines_mut().resume(term, exact, now);
+        let mut deadlines = self.deadlines_mut();
+        deadlines.resume(term, exact, now);
+        self.update_first_deadline(&deadlines);
+    }
+
+    pub(crate) fn deadline(&self, id: i64) -> Option<Instant> {
+        self.deadlines().deadline(id)
+    }
+
+    pub(crate) fn shorten(&self, id: i64, deadline: Instant) {
+        let mut deadlines = self.deadlines_mut();
+        deadlines.shorten(id, deadline);
+        self.update_first_deadline(&deadlines);
+    }
+
+    /// Returns at most `limit` expired leases, which the caller revokes at once.
+    pub(crate) fn take_expired(&self, limit: usize) -> Vec<i64> {
+        let now = self.now();
+        self.deadlines_mut().expired(limit, now)
     }
 
     pub(crate) fn due_checkpoints(&self, limit: usize) -> Vec<i64> {
@@ -23,11 +112,6 @@ impl Lessor {
 
     pub(crate) fn without_exact_deadline(&self) -> Vec<i64> {
         self.deadlines().without_exact_deadline()
-    }
-
-    pub(crate) fn outdated_at_close(&self) -> Vec<i64> {
-        let now = self.now();
-        self.deadlines().outdated_at_close(now)
     }
 
     /// Propose the checkpoints before any later renewal does, and then call [`Lessor::end_checkpoints`].
@@ -49,8 +133,8 @@ impl Lessor {
         self.deadlines_mut().delay_retry(id, now.saturating_duration_since(proposed_at), now);
     }
 
-    pub(crate) fn first_id(&self, range: RangeInclusive<i64>) -> Option<i64> {
-        self.deadlines().first_id(range)
+    pub(crate) fn ids(&self, range: RangeInclusive<i64>) -> Vec<i64> {
+        self.deadlines().ids(range)
     }
 
     pub(crate) fn last_id(&self, range: RangeInclusive<i64>) -> Option<i64> {

@@ -1,6 +1,8 @@
 //! Decides whether a request gets an entry in the log: its condition must be true, the database and the log must have
 //! room for it, and it must fit into the memory (`route.rs`). `space/mod.rs` explains the room and the reserves.
 
+use std::time::Instant;
+
 use api::etcdserverpb::DeleteRangeResponse;
 use bytes::Bytes;
 use entries::SpaceEffect;
@@ -8,11 +10,12 @@ use prost::Message as _;
 
 use super::without_log::Written;
 use super::{Committer, Route, Write};
-use crate::kv::Operation;
+use crate::kv::{Operation, Proposal};
 use crate::local::key_changes::KeyChanges;
 use crate::local::queue::{NewEntry, Queued};
-use crate::local::ticket::Outcome;
-use crate::local::{Check, Error, Response};
+use crate::local::request::EncodedRequest;
+use crate::local::ticket::{Outcome, Ticket};
+use crate::local::{Check, Error, Expired, Response};
 use crate::space::write_cost::WriteCost;
 
 impl Committer {
@@ -24,16 +27,60 @@ impl Committer {
             self.group.must_sync = true;
             return Ok(Some(Outcome::Applied(Ok(Response::default()))));
         };
+        let expired = entry.expired.take().unwrap_or_else(|| Expired::now(self.machine.state().lessor()));
         if let Some(check) = entry.check.take()
-            && !self.passes(check)?
+            && !self.passes(check, &expired)?
         {
             return Ok(Some(Outcome::Skipped));
         }
+        if entry.has_leases && !self.has_live_leases(entry, &expired)? {
+            return Ok(Some(Outcome::Rejected(Error::LeaseNotFound)));
+        }
+        if !expired.is_empty() && !self.prepare_expired_keys(entry, &expired)? {
+            return Ok(Some(Outcome::Rejected(self.no_space_in_database())));
+        }
+        self.find_place(entry)
+    }
+
+    /// Adds an entry of the committer itself to the group, ahead of the request that is being admitted. Returns its
+    /// refusal, if any.
+    pub(super) fn add_own_entry(
+        &mut self,
+        request: EncodedRequest<'_>,
+        ticket: Ticket,
+    ) -> Result<Option<Error>, Error> {
+        let encoded = Proposal::wrap(self.key_leases.next_header(), request.operation, request.body);
+        let mut entry = NewEntry::new(request, encoded);
+        self.make_room_in_group(&entry)?;
+        match self.find_place(&mut entry)? {
+            Some(Outcome::Rejected(refusal)) => return Ok(Some(refusal)),
+            Some(outcome) => self.group.add_finished(ticket, outcome),
+            None => {
+                let at = self.log.push(entry.data.clone(), Instant::now());
+                self.group.add_entry(at, entry, ticket);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The committer's own entries may have filled the group.
+    pub(super) fn make_room_in_group(&mut self, entry: &NewEntry) -> Result<(), Error> {
+        if self.log.is_group_full(entry.data.len()) { self.commit_partial_group() } else { Ok(()) }
+    }
+
+    /// The result is as that of [`Committer::admit`].
+    #[inline]
+    fn find_place(&mut self, entry: &mut NewEntry) -> Result<Option<Outcome>, Error> {
         let cost = match self.route_entry(entry)? {
             Route::Log(cost) => cost,
             Route::Exclusive(written) => return Ok(Some(Outcome::Applied(Ok(response_to(entry, written))))),
             Route::Refusal(error) => return Ok(Some(Outcome::Rejected(error))),
         };
+        if entry.has_leases
+            && let Some(refusal) = self.grant_key_leases(entry)?
+        {
+            return Ok(Some(Outcome::Rejected(refusal)));
+        }
         if !self.find_room_in_log(entry)? {
             return Ok(Some(Outcome::Rejected(self.log.rejection(&self.shared.paths.log))));
         }
@@ -41,11 +88,11 @@ impl Committer {
         Ok(None)
     }
 
-    fn passes(&mut self, check: Check) -> Result<bool, Error> {
+    fn passes(&mut self, check: Check, expired: &Expired) -> Result<bool, Error> {
         // A condition must see all earlier requests, also those of its own group.
         self.group.apply(&mut self.machine)?;
         let contents = self.machine.state().store().contents();
-        check(contents).map_err(|error| self.shared.paths.of_engine(error))
+        check(contents, expired).map_err(|error| self.shared.paths.of_engine(error))
     }
 
     fn route_entry(&mut self, entry: &NewEntry) -> Result<Route, Error> {
@@ -67,7 +114,7 @@ impl Committer {
     }
 
     /// Returns whether the log has room for the entry.
-    fn find_room_in_log(&mut self, entry: &NewEntry) -> Result<bool, Error> {
+    pub(super) fn find_room_in_log(&mut self, entry: &NewEntry) -> Result<bool, Error> {
         // The next opening would reject a corrupt log, so no new entry is safe in it.
         if self.is_log_corrupt {
             return Ok(false);
@@ -108,5 +155,5 @@ fn response_to(entry: &NewEntry, written: Written) -> Response {
     } else {
         Bytes::new()
     };
-    Response { encoded, revision: written.revision }
+    Response { encoded, revision: written.revision, expired_keys: entry.expired_keys }
 }

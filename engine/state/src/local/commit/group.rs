@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use entries::Position;
 
-use crate::local::Error;
 use crate::local::machine::Machine;
 use crate::local::queue::NewEntry;
 use crate::local::request::Durability;
 use crate::local::ticket::{Outcome, Ticket};
+use crate::local::{Error, Response};
 use crate::space::write_cost::WriteCost;
 
 /// The keys of this many entries are looked up together. Their leaves stay in the CPU's cache until they are applied.
@@ -81,6 +81,8 @@ impl Group {
 
             // The ticket stays in the group meanwhile, so after an error it fails only once the member is poisoned.
             let result = machine.apply(next.at, &next.entry.data, next.entry.caller)?;
+            let result =
+                result.map(|response| Response { expired_keys: next.entry.expired_keys, ..response });
             let ticket = self.unapplied.pop_front().expect("the entry has just been applied").ticket;
             self.add_finished(ticket, Outcome::Applied(result));
         }

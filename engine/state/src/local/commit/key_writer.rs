@@ -11,7 +11,8 @@ use engine::{End, ExtentWrite, ExtentWriteDone, KeyRange, MAX_PUT_BYTES, SystemB
 use super::Committer;
 use super::without_log::KeysToDelete;
 use crate::kv::Operation;
-use crate::local::Error;
+use crate::lease::provisional_ttl;
+use crate::local::{Error, Expired};
 use crate::space::write_cost::{KeyChange, LEAF_BYTES, key_range};
 
 /// Extents are written early once they take this fraction of the memory for changes, or this many bytes. The commit
@@ -55,10 +56,11 @@ impl Committer {
 }
 
 impl KeyWriter<'_, '_> {
-    /// Sets a key, and attaches it to `lease`, or to none if that is 0.
+    /// Sets a key, and attaches it to `lease`, or to none if that is 0. A provisional lease becomes a new one.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<(), Error> {
         self.unless_failed(|writer| {
-            writer.check_put(key, value, lease)?;
+            writer.check_put(key, value)?;
+            let lease = writer.find_or_grant(lease)?;
             // The keys of a lease are stored only in the tree, so an abort has nothing to undo in the lessor.
             writer.committer.write_exclusive(|write| write.put(key, value, lease).map(drop))?;
             writer.after_write(key.len() + value.len())
@@ -125,7 +127,7 @@ impl KeyWriter<'_, '_> {
         call(self).inspect_err(|error| self.error = Some(error.clone()))
     }
 
-    fn check_put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<(), Error> {
+    fn check_put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let bytes = key.len() + value.len();
         if bytes > MAX_PUT_BYTES {
             return Err(Error::TooLarge { bytes, limit: MAX_PUT_BYTES });
@@ -133,16 +135,24 @@ impl KeyWriter<'_, '_> {
         if key.is_empty() {
             return Err(Error::Rejected(grpc::EMPTY_KEY.message.to_string()));
         }
-        self.committer.machine.check_alarms(Operation::Put)?;
-        if lease != 0 && !self.has_lease(lease)? {
-            return Err(Error::LeaseNotFound);
-        }
-        Ok(())
+        self.committer.machine.check_alarms(Operation::Put)
     }
 
-    fn has_lease(&mut self, id: i64) -> Result<bool, Error> {
-        self.committer
-            .with_store(|store| Ok(store.system_get(SystemBucket::Lease, &id.to_be_bytes())?.is_some()))
+    fn find_or_grant(&mut self, lease: i64) -> Result<i64, Error> {
+        if lease == 0 {
+            return Ok(0);
+        }
+        if let Some(ttl_seconds) = provisional_ttl(lease) {
+            return self.committer.grant_exclusive_lease(ttl_seconds);
+        }
+        // The state before this write counts, because the write may have taken a key lease's only key.
+        let shared = &self.committer.shared;
+        let is_live = Expired::default().is_live(shared.reader.view().contents(), lease);
+        if is_live.map_err(|error| shared.paths.of_engine(error))? {
+            Ok(lease)
+        } else {
+            Err(Error::LeaseNotFound)
+        }
     }
 
     fn after_write(&mut self, bytes: usize) -> Result<(), Error> {

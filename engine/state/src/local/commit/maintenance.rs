@@ -135,6 +135,7 @@ impl Committer {
             return Ok(());
         }
         self.abort_exclusive()?;
+        self.end_all_empty_leases()?;
         self.checkpoint_now()?;
 
         let checkpointed = self.machine.checkpointed_index();

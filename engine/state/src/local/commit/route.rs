@@ -150,7 +150,7 @@ impl Committer {
         Ok(())
     }
 
-    fn changed_bytes(&self) -> u64 {
+    pub(super) fn changed_bytes(&self) -> u64 {
         self.machine.state().store().checkpoint_backlog().dirty_bytes as u64
     }
 
@@ -251,7 +251,10 @@ impl Committer {
         self.commit_changes(write.changes.clone())
     }
 
-    fn read<T>(&self, call: impl FnOnce(Contents<'_>) -> Result<T, engine::Error>) -> Result<T, Error> {
+    pub(super) fn read<T>(
+        &self,
+        call: impl FnOnce(Contents<'_>) -> Result<T, engine::Error>,
+    ) -> Result<T, Error> {
         call(self.machine.state().store().contents()).map_err(|error| self.shared.paths.of_engine(error))
     }
 

@@ -143,6 +143,7 @@ impl Committer {
     /// | 4 | the whole write |
     fn store_exclusive(&mut self) -> Result<i64, Error> {
         // 1. Spill the rest. Unlike a checkpoint, that leaves the reserve of the database.
+        self.store_exclusive_reading()?;
         self.write_database(Store::spill)?;
         self.check_directory(Instant::now())?;
 
@@ -169,6 +170,7 @@ impl Committer {
         // 5. Release the empty entry. If the new meta page became corrupt, opening would otherwise apply that entry to
         //    the previous checkpoint, and silently lose the write.
         self.release_empty_entry()?;
+        self.start_exclusive_leases();
         Ok(revision)
     }
 
@@ -220,6 +222,7 @@ impl Committer {
         if !self.has_exclusive_write() {
             return Ok(());
         }
+        self.discard_exclusive_leases();
         self.with_store(Store::abort_exclusive)
     }
 

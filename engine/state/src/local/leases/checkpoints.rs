@@ -1,8 +1,8 @@
 //! Stores the deadlines of leases and the readings of their clock, so that the next opening continues from them.
 //!
 //! A lease gets its exact deadline when its checkpoint is due (`lease/schedule.rs`), or when the member closes. A crash
-//! before that gives it its full TTL again. Leases that age while the member is closed get it with each grant and each
-//! renewal instead.
+//! before that gives it its full TTL again. A key lease gets it with its grant instead. So does every lease, and
+//! again with each renewal, if leases age while the member is closed, or if other processes read it.
 
 use std::sync::MutexGuard;
 use std::time::Instant;
@@ -11,10 +11,10 @@ use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
 use entries::SpaceEffect;
 use prost::Message as _;
 
-use super::Leases;
+use super::{LeaseClock, Leases};
 use crate::apply::Caller;
 use crate::kv::Operation;
-use crate::lease::{ExactCheckpoint, ExactTimes};
+use crate::lease::{ClockReading, ExactCheckpoint, ExactTimes};
 use crate::local::request::{EncodedRequest, Origin};
 use crate::local::{Error, Pending};
 
@@ -25,26 +25,22 @@ impl Leases {
         self.proposals.sync()
     }
 
-    /// Stores the deadlines that leases need in order to age after a crash, if they are to.
-    pub(super) fn checkpoint_for_aging(&self) -> Result<(), Error> {
-        if !self.ages_while_closed {
-            return Ok(());
-        }
+    /// Stores the deadlines of any number of leases. It must not run on `graven-store`.
+    pub(super) fn store_deadlines(&self, ids: &[i64]) -> Result<(), Error> {
         let shared = &self.proposals.shared;
         let store = |ids| {
             // The store's thread runs maintenance and takes the lock of the checkpoints, so this wait comes first.
             shared.wait_until(|_| shared.has_memory(SpaceEffect::Needs))?;
             self.store_in_one_entry(ids, Origin::Task)
         };
-        let ids = self.lessor.without_exact_deadline();
         unless_full(ids.chunks(self.checkpoints_per_entry).try_for_each(store))
     }
 
     /// When [`Leases::checkpoint`] is due after its call at `last`. A jump of the wall clock makes it due at once,
-    /// because the opening after a crash would count the jump as time that has passed.
+    /// because an opening after a power cut would count the jump as time that has passed.
     pub(in crate::local) fn next_checkpoint(&self, last: Instant) -> Option<Instant> {
         let scheduled = self.lessor.next_checkpoint(last)?;
-        let has_jumped = self.ages_while_closed && self.clock.has_jumped(self.lessor.now());
+        let has_jumped = self.ages_while_closed && self.clock.has_jumped(&self.lessor);
         Some(if has_jumped { last } else { scheduled })
     }
 
@@ -54,12 +50,12 @@ impl Leases {
         self.store_in_one_entry(&ids, Origin::Task)
     }
 
-    /// Stores the exact time of all leases. It also updates their remaining TTLs, for a server or an earlier release.
+    /// Stores a last reading of the clock, and the deadlines that are not stored yet.
     pub(in crate::local) fn checkpoint_before_close(&self) -> Result<(), Error> {
         if self.lessor.count() == 0 {
             return Ok(());
         }
-        let ids = self.lessor.outdated_at_close();
+        let ids = self.lessor.without_exact_deadline();
         let mut entries = ids.chunks(self.checkpoints_per_entry);
         let stored = entries.try_for_each(|ids| self.store_in_one_entry(ids, Origin::Close));
         if ids.is_empty() || stored.is_err() {
@@ -97,16 +93,9 @@ impl Leases {
         space_effect: SpaceEffect,
         origin: Origin,
     ) -> Result<Pending<'_>, Error> {
-        let mut request = LeaseCheckpointRequest::default();
-        let reading = Some(self.clock.reading(self.lessor.now()));
-        let mut times = ExactTimes { reading, deadlines_micros: Vec::new() };
-        for &ExactCheckpoint { id, remaining_ttl, deadline } in exact {
-            request.checkpoints.push(LeaseCheckpoint { id, remaining_ttl });
-            times.deadlines_micros.push(self.clock.micros_at(deadline));
-        }
-
-        // Two encoded messages in a row are one message with the fields of both.
-        let body = &[request.encode_to_vec(), times.encode_to_vec()].concat();
+        let is_running = origin != Origin::Close || self.ages_while_closed;
+        let reading = ClockReading { is_running, ..self.clock.record(&self.lessor) };
+        let body = &encode_checkpoints(exact, reading, &self.clock);
         let request =
             EncodedRequest { space_effect, origin, ..EncodedRequest::new(Operation::LeaseCheckpoint, body) };
         self.proposals.submit(request, Caller::None, None)
@@ -127,6 +116,22 @@ impl Leases {
     fn checkpointing(&self) -> MutexGuard<'_, ()> {
         threads::lock(&self.checkpointing)
     }
+}
+
+/// The body of an entry with these checkpoints.
+pub(in crate::local) fn encode_checkpoints(
+    exact: &[ExactCheckpoint],
+    reading: ClockReading,
+    clock: &LeaseClock,
+) -> Vec<u8> {
+    let mut request = LeaseCheckpointRequest::default();
+    let mut times = ExactTimes { reading: Some(reading), deadlines_micros: Vec::new() };
+    for &ExactCheckpoint { id, remaining_ttl, deadline } in exact {
+        request.checkpoints.push(LeaseCheckpoint { id, remaining_ttl });
+        times.deadlines_micros.push(clock.deadline_at(deadline).micros);
+    }
+    // Two encoded messages in a row are one message with the fields of both.
+    [request.encode_to_vec(), times.encode_to_vec()].concat()
 }
 
 /// A store must open on a full disk. Its leases then keep their older times, which are never too short.

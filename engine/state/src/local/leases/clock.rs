@@ -1,46 +1,84 @@
 //! The lease clock, which continues from one opening of a store to the next. `lease/exact.rs` has its format.
 //!
+//! In an open store it follows the lessor's clock. An opening that ages leases adds the time since the last reading,
+//! which `wall_times.rs` determines.
+//!
 //! Each opening, by any release or by a server, writes its entries in a new term. While leases have exact deadlines,
 //! the library's first entry is a reading of the clock. So if the last reading is not of the last entry's term, another
-//! program has written to the store, for an unknown time. A new clock then starts, and each lease continues from its
-//! remaining TTL in whole seconds.
-//!
-//! An opening that ages leases adds the wall time since the last reading. A reading of a wall clock that is behind
-//! would make that too long. So a reading's wall time is at least that of the opening plus the time since, and the
-//! opening's is at least that of the last reading. If the later time was the wrong one, leases only live longer.
+//! program has written to the store. The clock then continues from that reading, without the time since.
 
-use std::sync::Mutex;
+use std::hash::{DefaultHasher, Hasher as _};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
-use engine::SystemBucket;
-use prost::Message as _;
+use engine::{Contents, SystemBucket};
 
-use crate::lease::{CLOCK_KEY, ClockReading, ExactDeadline, Lessor};
-use crate::local::Options;
-use crate::local::options::WallClock;
+use super::ids::LeaseIds;
+use super::wall_times::{SystemClocks, TOLERANCE_MICROS, WallTimes, signed};
+use crate::lease::{Clock, ClockReading, ExactDeadline, KEY_LEASE_IDS, Lessor};
+use crate::local::{OpenMode, Options};
 
-/// A smaller change of the wall clock waits for the next regular reading.
-const MIN_JUMP: Duration = Duration::from_secs(1);
+/// The clocks are read again if that has taken longer.
+const MAX_SAMPLE_TIME: Duration = Duration::from_millis(100);
+
+/// Identifies the boot clock of this process, or is 0. A time namespace has a clock of its own.
+pub(in crate::local) static BOOT_ID: LazyLock<u64> = LazyLock::new(|| {
+    let Ok(id) = std::fs::read("/proc/sys/kernel/random/boot_id") else { return 0 };
+    // If another build hashes differently, the wall clock is used.
+    let mut hasher = DefaultHasher::new();
+    hasher.write(&id);
+    hasher.write(&std::fs::read("/proc/self/timens_offsets").unwrap_or_default());
+    hasher.finish()
+});
 
 pub(in crate::local) struct LeaseClock {
     id: u64,
     /// The time of the opening, on the lessor's clock and on this one.
     opened_at: Instant,
     elapsed_at_opening: Duration,
-    wall_clock: WallClock,
-    /// The wall time of the opening, or of the reading before it if that is later.
-    wall_at_opening: Duration,
-    /// The result of [`LeaseClock::wall_lead`] at the last reading.
-    last_wall_lead: Mutex<Duration>,
+    pub(super) system: SystemClocks,
+    wall: Mutex<Wall>,
+}
+
+/// Its times are those of the opening.
+struct Wall {
+    times: WallTimes,
+    /// The setting of the wall clock at the last reading for the log.
+    recorded_micros: i64,
+}
+
+/// All clocks at one moment.
+struct Sample {
+    now: Instant,
+    boot_time: Duration,
+    /// What the wall clock, as it is set now, would have shown at the opening.
+    wall_setting_micros: i64,
 }
 
 /// The result of [`resume`].
 pub(in crate::local) struct Resumed {
-    pub(in crate::local) clock: LeaseClock,
-    /// Some lease has a trusted deadline, so the first entry of this opening must be a reading of the clock.
+    pub(in crate::local) clock: Arc<LeaseClock>,
+    pub(in crate::local) ids: Arc<LeaseIds>,
+    /// Some lease has a deadline, so the first entry of this opening must be a reading of the clock.
     pub(in crate::local) has_exact_deadlines: bool,
     /// The leases whose time is up.
     pub(in crate::local) expired: Vec<i64>,
+    /// The key leases that may have no key.
+    pub(in crate::local) maybe_empty: Vec<i64>,
+}
+
+/// The lessor's clock. That of a read-only member stands still, because it revokes no lease.
+pub(in crate::local) fn lessor_clock(options: &Options) -> Clock {
+    let start = (options.clock)();
+    if options.mode == OpenMode::ReadOnly {
+        return Arc::new(move || start);
+    }
+    if !options.ages_leases_while_closed {
+        return Arc::clone(&options.clock);
+    }
+    let boot_clock = Arc::clone(&options.boot_clock);
+    let boot_time = boot_clock();
+    Arc::new(move || start + boot_clock().saturating_sub(boot_time))
 }
 
 /// Starts the lease clock and the lessor. `view` must have the whole log, and no entry of `term`.
@@ -48,100 +86,137 @@ pub(in crate::local) fn resume(
     lessor: &Lessor,
     view: &engine::View,
     term: u64,
+    member_id: u64,
     options: &Options,
 ) -> Result<Resumed, engine::Error> {
+    let reading = ClockReading::stored(view.contents())?;
+    let system = SystemClocks::of(options);
+    let (time_closed, times) = WallTimes::after(reading.as_ref(), &system);
     let wall_time = (options.wall_clock)();
     let mut clock = LeaseClock {
         id: term,
         opened_at: lessor.now(),
         elapsed_at_opening: Duration::ZERO,
-        wall_clock: options.wall_clock.clone(),
-        wall_at_opening: wall_time,
-        last_wall_lead: Mutex::default(),
+        system,
+        wall: Mutex::new(Wall { times, recorded_micros: signed(micros(wall_time)) }),
     };
 
     let mut remaining = Vec::new();
-    if let Some(reading) = trusted_reading(view)? {
-        clock.id = reading.clock_id;
-        clock.elapsed_at_opening = Duration::from_micros(reading.elapsed_micros);
-        let read_at = Duration::from_micros(reading.wall_micros);
-        clock.wall_at_opening = wall_time.max(read_at);
-        if options.ages_leases_while_closed {
-            clock.elapsed_at_opening += wall_time.saturating_sub(read_at);
+    if let Some(reading) = reading {
+        let ages = options.ages_leases_while_closed && reading.term == view.applied().term;
+        let aged = if ages { time_closed } else { Duration::ZERO };
+        for_each_deadline(view.contents(), reading.clock_id, |id, deadline_micros| {
+            remaining.push((id, reading.time_until(deadline_micros).saturating_sub(aged)));
+        })?;
+        // A clock that no deadline needs starts again, because a wall clock may have taken it close to its end.
+        if !remaining.is_empty() {
+            clock.id = reading.clock_id;
+            clock.elapsed_at_opening = Duration::from_micros(reading.elapsed_micros) + aged;
         }
-        remaining = clock.remaining_times(view)?;
     }
-    if remaining.is_empty() {
-        // No deadline needs the old clock, and a wall clock that has jumped may have taken it close to its end.
-        clock.id = term;
-        clock.elapsed_at_opening = Duration::ZERO;
-        clock.wall_at_opening = wall_time;
-    }
+    // The bucket has the negative ids last.
+    remaining.sort_unstable();
 
     lessor.resume(term, &remaining, clock.opened_at);
-    let expired = remaining.iter().filter(|(_, left)| left.is_zero()).map(|(id, _)| *id).collect();
-    Ok(Resumed { clock, has_exact_deadlines: !remaining.is_empty(), expired })
+    Ok(Resumed {
+        clock: Arc::new(clock),
+        ids: Arc::new(LeaseIds::new(member_id, wall_time, lessor)),
+        has_exact_deadlines: !remaining.is_empty(),
+        expired: remaining.iter().filter(|(_, left)| left.is_zero()).map(|(id, _)| *id).collect(),
+        maybe_empty: maybe_empty(lessor, view.contents())?,
+    })
 }
 
-fn trusted_reading(view: &engine::View) -> Result<Option<ClockReading>, engine::Error> {
-    let Some(stored) = view.system_get(SystemBucket::Meta, CLOCK_KEY)? else { return Ok(None) };
-    let Ok(reading) = ClockReading::decode(stored) else { return Ok(None) };
-    let is_trusted = reading.clock_id != 0 && reading.term == view.applied().term;
-    Ok(is_trusted.then_some(reading))
+/// A crash, a server or an earlier release may have left key leases without a key. Usually each has exactly one.
+fn maybe_empty(lessor: &Lessor, contents: Contents<'_>) -> Result<Vec<i64>, engine::Error> {
+    let ids = lessor.ids(KEY_LEASE_IDS);
+    let keys = contents.count_keys_of_leases(*KEY_LEASE_IDS.start(), *KEY_LEASE_IDS.end())?;
+    Ok(if keys == ids.len() as u64 { Vec::new() } else { ids })
+}
+
+/// Visits the leases whose records have a deadline on this clock.
+pub(super) fn for_each_deadline(
+    contents: Contents<'_>,
+    clock_id: u64,
+    mut visit: impl FnMut(i64, u64),
+) -> Result<(), engine::Error> {
+    contents.system_entries(SystemBucket::Lease, |key, record| {
+        if let Ok(key) = key.try_into()
+            && let Some(deadline_micros) = ExactDeadline::micros_in(record, clock_id)
+        {
+            visit(i64::from_be_bytes(key), deadline_micros);
+        }
+        Ok(())
+    })
 }
 
 impl LeaseClock {
-    /// Apply sets the term.
-    pub(super) fn reading(&self, now: Instant) -> ClockReading {
-        let wall_lead = self.wall_lead(now);
-        *threads::lock(&self.last_wall_lead) = wall_lead;
-        ClockReading {
+    /// A reading for the log. Apply sets its term.
+    pub(in crate::local) fn record(&self, lessor: &Lessor) -> ClockReading {
+        let sample = self.sample(lessor);
+        threads::lock(&self.wall).recorded_micros = sample.wall_setting_micros;
+        self.reading_of(&sample)
+    }
+
+    /// A reading for a snapshot.
+    pub(super) fn read(&self, lessor: &Lessor) -> ClockReading {
+        self.reading_of(&self.sample(lessor))
+    }
+
+    fn reading_of(&self, sample: &Sample) -> ClockReading {
+        let mut reading = ClockReading {
             clock_id: self.id,
-            elapsed_micros: self.micros_at(now),
-            wall_micros: micros(self.min_wall_time(now) + wall_lead),
-            term: 0,
+            elapsed_micros: self.micros_at(sample.now),
+            boot_id: self.system.boot_id,
+            boot_micros: micros(sample.boot_time),
+            is_running: true,
+            ..ClockReading::default()
+        };
+        let mut wall = threads::lock(&self.wall);
+        wall.times.add(sample.wall_setting_micros);
+        wall.times.write(self.since_opening(sample.now), &mut reading);
+        reading
+    }
+
+    /// A pause between the clocks, such as a suspend, would look as if the wall clock had been set.
+    fn sample(&self, lessor: &Lessor) -> Sample {
+        loop {
+            let now = lessor.now();
+            let boot_time = (self.system.boot)();
+            let wall_time = (self.system.wall)();
+            if lessor.now().saturating_duration_since(now) < MAX_SAMPLE_TIME {
+                let wall_setting_micros = signed(micros(wall_time)) - signed(micros(self.since_opening(now)));
+                return Sample { now, boot_time, wall_setting_micros };
+            }
         }
     }
 
-    /// Whether the wall clock was set since the last reading, so that a new one would correct it.
-    pub(super) fn has_jumped(&self, now: Instant) -> bool {
-        let last_wall_lead = *threads::lock(&self.last_wall_lead);
-        self.wall_lead(now).abs_diff(last_wall_lead) >= MIN_JUMP
+    /// Continues with the wall times of `now` that the reading of a snapshot has given.
+    pub(super) fn adopt(&self, mut times: WallTimes, now: Instant) {
+        times.rewind(self.since_opening(now));
+        threads::lock(&self.wall).times = times;
     }
 
-    /// How far the wall clock is ahead of the least time that a reading may have.
-    fn wall_lead(&self, now: Instant) -> Duration {
-        (self.wall_clock)().saturating_sub(self.min_wall_time(now))
-    }
-
-    fn min_wall_time(&self, now: Instant) -> Duration {
-        self.wall_at_opening + now.saturating_duration_since(self.opened_at)
+    /// Whether the wall clock was set since the last reading for the log.
+    pub(super) fn has_jumped(&self, lessor: &Lessor) -> bool {
+        let setting_micros = self.sample(lessor).wall_setting_micros;
+        setting_micros.abs_diff(threads::lock(&self.wall).recorded_micros) >= TOLERANCE_MICROS
     }
 
     /// Converts a time of the lessor's clock.
-    pub(super) fn micros_at(&self, at: Instant) -> u64 {
-        micros(self.elapsed_at_opening + at.saturating_duration_since(self.opened_at))
+    pub(in crate::local) fn deadline_at(&self, at: Instant) -> ExactDeadline {
+        ExactDeadline { clock_id: self.id, micros: self.micros_at(at) }
     }
 
-    /// The times that were left at the opening, of the leases with a deadline on this clock, in the order of their ids.
-    fn remaining_times(&self, view: &engine::View) -> Result<Vec<(i64, Duration)>, engine::Error> {
-        let mut remaining = Vec::new();
-        view.system_entries::<engine::Error>(SystemBucket::Lease, |key, record| {
-            if let Ok(key) = key.try_into()
-                && let Ok(deadline) = ExactDeadline::decode(record)
-                && deadline.clock_id == self.id
-            {
-                let left = Duration::from_micros(deadline.micros).saturating_sub(self.elapsed_at_opening);
-                remaining.push((i64::from_be_bytes(key), left));
-            }
-            Ok(())
-        })?;
-        // The bucket has the negative ids last.
-        remaining.sort_unstable();
-        Ok(remaining)
+    fn micros_at(&self, at: Instant) -> u64 {
+        micros(self.elapsed_at_opening + self.since_opening(at))
+    }
+
+    fn since_opening(&self, at: Instant) -> Duration {
+        at.saturating_duration_since(self.opened_at)
     }
 }
 
-fn micros(time: Duration) -> u64 {
+pub(super) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }

@@ -1,21 +1,18 @@
 //! The ids of new leases: a prefix of 16 bits, and a counter that starts at the time of the opening.
 
-use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use crate::lease::Lessor;
+use crate::lease::{KEY_LEASE_IDS, Lessor};
 
 const COUNTER_BITS: u32 = 48;
 const MAX_COUNTER: i64 = (1 << COUNTER_BITS) - 1;
 /// As in a server's ids, each millisecond has 256 of them.
 const BITS_PER_MILLISECOND: u32 = 8;
 
-/// The prefix shows, also after the next opening, that a lease was granted for one key. It is "tt" in ASCII.
-const KEY_LEASE_PREFIX: i64 = 0x7474 << COUNTER_BITS;
-pub(super) const KEY_LEASE_IDS: RangeInclusive<i64> = KEY_LEASE_PREFIX..=KEY_LEASE_PREFIX | MAX_COUNTER;
+const KEY_LEASE_PREFIX: i64 = *KEY_LEASE_IDS.start();
 
-pub(super) struct LeaseIds {
+pub(in crate::local) struct LeaseIds {
     /// Of the other leases.
     prefix: i64,
     last_counter: AtomicI64,
@@ -42,7 +39,7 @@ impl LeaseIds {
         (self.prefix | self.next_counter()).max(1)
     }
 
-    pub(super) fn next_for_key(&self) -> i64 {
+    pub(in crate::local) fn next_for_key(&self) -> i64 {
         KEY_LEASE_PREFIX | self.next_counter()
     }
 

@@ -4,7 +4,7 @@ use api::membershippb::ClusterMemberAttrSetRequest;
 
 use super::*;
 use crate::kv::Operation;
-use crate::lease::CLOCK_KEY;
+use crate::lease::{CLOCK_KEY, provisional_lease};
 use crate::local::request::EncodedRequest;
 
 fn open_with_clock(dir: &Path) -> (LocalMember, impl Fn(u64) + use<>) {
@@ -83,11 +83,9 @@ fn seconds_left(member: &LocalMember, id: i64) -> i64 {
     member.lease_time(id).unwrap().remaining_seconds
 }
 
-fn put_with_ttl(member: &LocalMember, key: &str, ttl_seconds: i64) -> i64 {
-    let lease = member.next_key_lease();
-    let put = put_request(key, b"", lease).encode_to_vec();
-    member.put_with_ttl(key.as_bytes(), &put, lease, ttl_seconds).unwrap();
-    lease
+fn put_with_ttl(member: &LocalMember, key: &str, ttl_seconds: i64) {
+    let put = put_request(key, b"", provisional_lease(ttl_seconds)).encode_to_vec();
+    member.submit_with_leases(Request::Put(&put), None).unwrap().wait().unwrap();
 }
 
 /// Returns when the store's thread has run all its tasks at least once.
@@ -112,7 +110,7 @@ fn a_reading_of_the_clock_ages_the_stored_leases_across_a_crash() {
 }
 
 #[test]
-fn exact_deadlines_are_not_trusted_after_another_program_has_written() {
+fn leases_do_not_age_while_closed_after_another_program_has_written() {
     let dir = tempfile::tempdir().unwrap();
     let open_at = |wall_seconds| {
         let mut options = Options { ages_leases_while_closed: true, ..options() };
@@ -145,22 +143,26 @@ fn exact_deadlines_are_not_trusted_after_another_program_has_written() {
 }
 
 #[test]
-fn the_attributes_that_a_server_publishes_remove_the_lease_clock() {
+fn the_attributes_that_a_server_publishes_replace_the_lease_clock_with_remaining_ttls() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = Options { ages_leases_while_closed: true, ..options() };
-    let _advance = manual_clock(&mut options);
+    let advance = manual_clock(&mut options);
     let member = try_open(dir.path(), options).unwrap();
     let has_clock = || {
         let view = member.reader().view();
         view.system_get(engine::SystemBucket::Meta, CLOCK_KEY).unwrap().is_some()
     };
+    let lease = member.grant_lease(100).unwrap().0;
+    advance(30);
     member.grant_lease(100).unwrap();
     assert!(has_clock());
+    assert_eq!(stored_remaining_ttl(&member, lease), 100);
 
     let member_id = member.identity().member_id;
     let body = ClusterMemberAttrSetRequest { member_id, member_attributes: None }.encode_to_vec();
     member.proposals.propose(EncodedRequest::new(Operation::ClusterMemberAttrSet, &body)).unwrap();
     assert!(!has_clock());
+    assert_eq!(stored_remaining_ttl(&member, lease), 70);
 }
 
 #[test]

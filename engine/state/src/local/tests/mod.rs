@@ -69,6 +69,9 @@ fn manual_clock(options: &mut Options) -> impl Fn(u64) + use<> {
     let seconds = Arc::new(AtomicU64::new(0));
     let read = Arc::clone(&seconds);
     options.clock = Arc::new(move || start + Duration::from_secs(read.load(Ordering::SeqCst)));
+    let read = Arc::clone(&seconds);
+    options.boot_clock = Arc::new(move || Duration::from_secs(read.load(Ordering::SeqCst)));
+    options.boot_id = 0;
     move |step| _ = seconds.fetch_add(step, Ordering::SeqCst)
 }
 

@@ -236,7 +236,7 @@ fn a_check_sees_its_group_and_a_failed_one_has_no_entry() {
     let before = member.reader().view().applied().index;
     let put_if_absent = |key: &'static str| {
         let check: crate::local::Check =
-            Box::new(move |contents| Ok(contents.get(key.as_bytes(), 0)?.is_none()));
+            Box::new(move |contents, _| Ok(contents.get(key.as_bytes(), 0)?.is_none()));
         member.submit(Request::Put(&put_request(key, b"", 0).encode_to_vec()), Some(check)).unwrap()
     };
     let first = put_if_absent("a");

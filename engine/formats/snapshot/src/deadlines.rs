@@ -1,0 +1,47 @@
+//! The deadlines that the library saves with its leases: opaque records at the end of the bucket `meta`.
+//!
+//! ```text
+//!   key:   "ttl/", the snapshot's consistent index (8 bytes), its term (8 bytes), the record's number (8 bytes)
+//! ```
+//!
+//! Servers and earlier releases ignore them. But etcd copies them to its own snapshots, whose leases may have been
+//! renewed since. The index and the term show that.
+
+use std::fs::File;
+
+use engine::Applied;
+
+use crate::Error;
+use crate::restore::each_record;
+use crate::save::Pass;
+
+/// It follows all other keys of the bucket.
+const PREFIX: &[u8] = b"ttl/";
+
+/// Call it after all other records.
+pub(crate) fn emit_deadlines(
+    records: &[Vec<u8>],
+    applied: Applied,
+    pass: &mut impl Pass,
+) -> Result<(), Error> {
+    for (number, record) in (0_u64..).zip(records) {
+        let numbers = [applied.index, applied.term, number].map(u64::to_be_bytes);
+        pass.record(&[PREFIX, numbers.as_flattened()].concat(), record)?;
+    }
+    Ok(())
+}
+
+/// The records that the library has saved in this snapshot file, if it has written it.
+pub fn saved_deadlines(file: File) -> Result<Vec<Vec<u8>>, Error> {
+    let mut prefix = PREFIX.to_vec();
+    let mut records = Vec::new();
+    each_record(&bolt::Reader::open(file)?, "meta", |key, value| {
+        if matches!(key, b"consistent_index" | b"term") {
+            prefix.extend_from_slice(value);
+        } else if key.split_last_chunk::<8>().is_some_and(|(start, _number)| start == prefix) {
+            records.push(value.to_vec());
+        }
+        Ok(())
+    })?;
+    Ok(records)
+}
