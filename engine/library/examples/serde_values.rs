@@ -1,32 +1,21 @@
 //! A table whose values are structs, stored as JSON by serde.
 //!
 //! ```sh
-//! cargo run -p graven --example serde_values
+//! cargo run -p graven --features serde --example serde_values
 //! ```
 
-use std::borrow::Cow;
 use std::error::Error;
 use std::io::Write;
 
-use graven::{Store, TableDefinition, Value, ValueError};
+use graven::{Json, Store, TableDefinition};
 use serde::{Deserialize, Serialize};
 
-const USERS: TableDefinition<u64, User> = TableDefinition::new("users");
+const USERS: TableDefinition<u64, Json<User>> = TableDefinition::new("users").checked();
 
 #[derive(Serialize, Deserialize)]
 struct User {
     name: String,
     languages: Vec<String>,
-}
-
-impl Value for User {
-    fn encode(&self) -> Result<Cow<'_, [u8]>, ValueError> {
-        Ok(serde_json::to_vec(self)?.into())
-    }
-
-    fn decode(bytes: &[u8]) -> Result<User, ValueError> {
-        Ok(serde_json::from_slice(bytes)?)
-    }
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -36,13 +25,16 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn run(out: &mut impl Write) -> Result<(), Box<dyn Error>> {
     let store = Store::temporary()?;
     let users = store.table(USERS)?;
-    users.put(1, User { name: "Ada".into(), languages: vec!["English".into(), "French".into()] })?;
+    let ada = User { name: "Ada".into(), languages: vec!["English".into(), "French".into()] };
+    users.put(1, &ada)?;
     // Another program may have stored something else.
     store.put(users.key(2), r#"{"name": "Grace"}"#)?;
 
     for user in users.range(..)? {
         match user {
-            Ok((id, user)) => writeln!(out, "{id}: {} speaks {}", user.name, user.languages.join(" and "))?,
+            Ok((id, Json(user))) => {
+                writeln!(out, "{id}: {} speaks {}", user.name, user.languages.join(" and "))?
+            }
             Err(graven::Error::Decode { key, .. }) => {
                 writeln!(out, "{}: unreadable", users.decode_key(key)?)?
             }

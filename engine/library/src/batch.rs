@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::path::{Path, PathBuf};
 
 use crate::operation::{NO_END, Operation};
+use crate::type_record::TypeRecords;
 use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result};
 
 /// Puts and deletes that [`Store::write`](crate::Store::write) applies atomically, at one revision.
@@ -47,6 +48,8 @@ pub struct Batch {
     pub(crate) has_unbounded_delete: bool,
     /// The directory of each store whose keyspaces it uses, and the name of one of those.
     stores: Vec<(PathBuf, String)>,
+    /// Of the checked tables that it writes.
+    pub(crate) records: TypeRecords,
 }
 
 impl Batch {

@@ -3,8 +3,10 @@
 use api::etcdserverpb::Compare;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use bytes::Bytes;
+use engine::End;
 
-use crate::{KeyRange, LeaseId, Revision};
+use crate::operation::NO_END;
+use crate::{KeyRange, LeaseId, Revision, reserved};
 
 /// A condition for [`Store::write_if`](crate::Store::write_if).
 ///
@@ -64,6 +66,23 @@ impl Condition {
     pub fn none_newer_than(range: impl Into<KeyRange>, revision: Revision) -> Condition {
         let next_revision = TargetUnion::ModRevision(revision.saturating_add(1));
         Condition::new(range.into(), CompareResult::Less, next_revision)
+    }
+
+    /// The comparisons to check. A range is split around the reserved keys: both conditions on ranges are true for a range
+    /// exactly if they are true for its parts.
+    pub(crate) fn compares(&self) -> impl Iterator<Item = Compare> {
+        let Compare { key, range_end, .. } = &self.0;
+        let end = match &range_end[..] {
+            [] => End::Single,
+            NO_END => End::Unbounded,
+            _ => End::Before(range_end.clone()),
+        };
+        let parts = reserved::around(&engine::KeyRange { start: key.clone(), end });
+        let whole = parts.is_none().then(|| self.0.clone());
+        whole.into_iter().chain(parts.into_iter().flatten().map(|part| {
+            let (key, range_end) = part.into_etcd();
+            Compare { key, range_end, ..self.0.clone() }
+        }))
     }
 
     fn equal(key: impl AsRef<[u8]>, operand: TargetUnion) -> Condition {

@@ -133,6 +133,16 @@ pub enum Error {
         /// Whether the key or its value does not decode, and why.
         reason: String,
     },
+    /// A [checked](crate::TableDefinition::checked) table has recorded other types. Nothing was changed.
+    #[non_exhaustive]
+    WrongType {
+        /// The table's name.
+        table: Box<str>,
+        /// The recorded types of its keys and values, such as `<u64, String>`.
+        recorded: Box<str>,
+        /// The types of the call, in the same form.
+        given: Box<str>,
+    },
     /// Another write has changed what a [`Transaction`](crate::Transaction) has read. Run it again from its beginning.
     Conflict,
     /// The call would wait for an [exclusive transaction](crate::Store::begin_exclusive) that this thread owns. Commit
@@ -219,6 +229,11 @@ impl fmt::Display for Error {
             Self::Decode { key, reason } => {
                 write!(f, "cannot decode the entry \"{}\": {reason}", key.escape_ascii())
             }
+            Self::WrongType { table, recorded, given } => write!(
+                f,
+                "the table {table:?} has the types {recorded}, not {given}; use those, or migrate it with \
+                 TransactionTable::record_types"
+            ),
             Self::Conflict => f.write_str("the transaction conflicts with another write"),
             Self::WouldDeadlock => f.write_str(
                 "the call would wait for an exclusive transaction of this thread; commit or drop that transaction first",
@@ -267,6 +282,7 @@ impl From<Error> for io::Error {
             | Error::TooManyOperations { .. }
             | Error::InvalidArgument { .. }
             | Error::FutureRevision { .. }
+            | Error::WrongType { .. }
             | Error::WrongStore { .. } => Kind::InvalidInput,
             Error::Rejected { .. } | Error::Closed | Error::Forked { .. } => Kind::Other,
         };

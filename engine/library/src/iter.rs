@@ -6,7 +6,7 @@ use std::iter::FusedIterator;
 use engine::KeyValues;
 use state::local::LocalMember;
 
-use crate::{Entry, Error, Result, Revision};
+use crate::{Entry, Error, Result, Revision, reserved};
 
 /// The entries of a range in ascending order, or in descending order after `rev()`. It ends after an error.
 ///
@@ -79,7 +79,11 @@ impl<'a> Iter<'a> {
             let range = if BACKWARD { range.descending() } else { range };
             range.key_values()
         });
-        match scan.next() {
+        let mut next = scan.next();
+        while matches!(&next, Some(Ok(stored)) if reserved::contains(stored.key)) {
+            next = scan.next();
+        }
+        match next {
             // Both ends visit the same keys, so they meet at the key that the other returned last.
             Some(Ok(stored)) if stored.key != other_last_key => {
                 end.last_key = stored.key;

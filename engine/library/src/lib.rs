@@ -36,11 +36,13 @@ mod operation;
 mod options;
 mod owned_iter;
 mod request;
+mod reserved;
 mod retention;
 #[cfg(feature = "server")]
 mod server;
 mod snapshot_file;
 mod store;
+mod type_record;
 mod view;
 mod watch;
 
@@ -60,10 +62,15 @@ pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
 pub use store::ReaderProcess;
 pub use store::TransactionKeys;
+#[cfg(feature = "serde")]
+pub use store::table::Json;
 pub use store::table::{
-    AsKey, AsValue, Key, KeyPrefix, Table, TableDefinition, TableEvent, TableIter, TableRange, TableWatcher,
-    TransactionTable, Value, ValueError, ViewTable,
+    AsKey, AsValue, BatchTable, BorrowedValue, FromTuple, Key, KeyPrefix, LoaderTable, Table,
+    TableDefinition, TableEvent, TableIter, TableRange, TableWatcher, TransactionTable, Uuid, Value,
+    ValueError, ViewTable,
 };
+#[doc(hidden)]
+pub use store::table::{InspectedEntry, InspectedKeyspace};
 pub use store::{
     BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionEntry, TransactionIter,
     TransactionKeyspace, ViewKeyspace,

@@ -11,7 +11,7 @@ use engine::End;
 use state::local::LocalMember;
 
 use crate::key_range::successor;
-use crate::{Entry, Error, LeaseId, Result, Revision};
+use crate::{Entry, Error, LeaseId, Result, Revision, reserved};
 use group::Group;
 
 /// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to these limits. Only a group of one entry
@@ -208,12 +208,16 @@ impl OwnedIter {
     }
 
     fn step(&mut self, side: Side) -> Option<Result<OwnedEntry>> {
-        if let Err(error) = self.peek(side) {
-            return Some(Err(error));
+        loop {
+            if let Err(error) = self.peek(side) {
+                return Some(Err(error));
+            }
+            let mut entry = self.pop(side)?;
+            if !reserved::contains(&entry.key) {
+                entry.key.drain(..self.hidden_bytes);
+                return Some(Ok(entry));
+            }
         }
-        let mut entry = self.pop(side)?;
-        entry.key.drain(..self.hidden_bytes);
-        Some(Ok(entry))
     }
 }
 

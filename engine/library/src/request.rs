@@ -128,7 +128,7 @@ impl<'b> ValidRequest<'b> {
         if conditions.iter().any(|condition| condition.0.key.is_empty()) {
             return Err(Error::EmptyKey);
         }
-        let conditions = conditions.iter().map(|condition| condition.0.clone()).collect();
+        let conditions = conditions.iter().flat_map(Condition::compares).collect();
         let kind = if batch.has_put { Kind::Txn } else { Kind::TxnWithoutPuts };
         Ok(ValidRequest { encoded: Cow::Borrowed(&batch.encoded[..]), kind, conditions, counts: Vec::new() })
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use state::local::LocalMember;
 
-use crate::{Entry, Error, Iter, KeyRange, Keys, OwnedIter, Result, Revision};
+use crate::{Entry, Error, Iter, KeyRange, Keys, OwnedIter, Result, Revision, reserved};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
 ///
@@ -143,6 +143,9 @@ impl View {
         loop {
             self.member.check_process().map_err(Error::from_member)?;
             let Some(item) = keys.try_next().map_err(failed)? else { return Ok(ControlFlow::Continue(())) };
+            if reserved::contains(item.key) {
+                continue;
+            }
             let stored = item.read_key_value(&mut buffer).map_err(failed)?;
             let flow = each(Entry::from_stored(stored));
             if flow.is_break() {
@@ -159,9 +162,15 @@ impl View {
     /// The number of keys in a range. It takes logarithmic time in a view of [`Store::view`](crate::Store::view). At an
     /// older revision it scans the later changes or the keys of the range, whichever are fewer.
     pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
+        let KeyRange(range) = range.into();
+        let records = reserved::within(&range).map_or(Ok(0), |records| self.count_with_reserved(&records))?;
+        Ok(self.count_with_reserved(&range)? - records)
+    }
+
+    pub(crate) fn count_with_reserved(&self, range: &engine::KeyRange) -> Result<u64> {
         self.member.check_process().map_err(Error::from_member)?;
         self.member.expire_verifications();
-        self.view.count(&range.into().0, self.revision).map_err(|error| Error::from_read(&self.member, error))
+        self.view.count(range, self.revision).map_err(|error| Error::from_read(&self.member, error))
     }
 }
 

@@ -27,7 +27,8 @@ use crate::retention::Compactor;
 use crate::view::{check_revision, oldest_revision};
 use crate::watch::Hub;
 use crate::{
-    Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher, directories,
+    Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
+    directories, reserved,
 };
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
@@ -249,8 +250,14 @@ impl Store {
     /// database, which always syncs. The same holds for a range in a batch or a transaction. On a full disk, a range
     /// that has no room fails with [`Error::Rejected`] or [`Error::NoSpace`], and nothing is deleted.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        let (key, range_end) = range.into().into_etcd();
-        self.delete_keys(&key, &range_end)
+        let range = range.into();
+        let records = match reserved::within(&range.0) {
+            Some(records) => self.view()?.count_with_reserved(&records)?,
+            None => 0,
+        };
+        let (key, range_end) = range.into_etcd();
+        // Another write may have deleted a record since it was counted.
+        Ok(self.delete_keys(&key, &range_end)?.saturating_sub(records))
     }
 
     /// Applies a batch atomically, and returns the revision after it. That is a new revision if any key has changed.
@@ -290,7 +297,15 @@ impl Store {
     /// ```
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
         batch.check_store(&self.shared.dir)?;
-        let request = ValidRequest::txn(conditions.as_ref(), batch)?;
+        if batch.records.is_empty() {
+            self.write_batch(conditions.as_ref(), batch)
+        } else {
+            self.write_with_records(conditions.as_ref(), batch)
+        }
+    }
+
+    fn write_batch(&self, conditions: &[Condition], batch: &Batch) -> Result<Option<Revision>> {
+        let request = ValidRequest::txn(conditions, batch)?;
         let Some(response) = self.commit(request)? else { return Ok(None) };
         let revision = response.revision();
         self.after_batch(revision, batch);

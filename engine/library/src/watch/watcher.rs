@@ -14,7 +14,7 @@ use super::Event;
 use super::hub::{Hub, Next, QueuedChange, Unread, WatchId};
 use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
 use crate::view::oldest_revision;
-use crate::{Error, Result, Revision};
+use crate::{Error, Result, Revision, reserved};
 
 /// Receives the changes of a range: each exactly once, in order, and as soon as readers see it. A change is then durable,
 /// unless [`Options::sync_writes`](crate::Options::sync_writes) is off.
@@ -196,7 +196,8 @@ impl Watcher {
         let Some(revision) = self.buffer.front().map(|change| change.revision) else {
             return Ok(Step::Again);
         };
-        self.take_events(revision).map(Step::Events)
+        let events = self.take_events(revision)?;
+        Ok(if events.is_empty() { Step::Again } else { Step::Events(events) })
     }
 
     /// Removes the changes of the buffer's first revision, and returns their events.
@@ -204,6 +205,8 @@ impl Watcher {
         let changes = self.buffer.iter().take_while(|change| change.revision == revision);
         let events = changes.map(|change| Event::decode(change.kind, change.record.clone()));
         let mut events = events.collect::<Result<Vec<_>, _>>().map_err(|error| self.read_failed(error))?;
+        let taken = events.len();
+        events.retain(|event| !reserved::contains(event.key()));
         if self.wants_previous {
             self.read_previous(&mut events)?;
         }
@@ -214,7 +217,7 @@ impl Watcher {
         }
 
         // The changes stay in the buffer until here, so that after an error `Watcher::revision` does not count them.
-        self.buffer.drain(..events.len());
+        self.buffer.drain(..taken);
         if self.buffer.is_empty() {
             // One large revision must not leave a large buffer behind.
             self.buffer = VecDeque::new();

@@ -193,6 +193,15 @@ impl Keyspace {
         Ok(self.store.watch_after(self.key_range(range), revision)?.without_prefix(self.prefix.len()))
     }
 
+    pub(super) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Fails unless the keyspace belongs to this store.
+    pub(super) fn check_store(&self, store: &Store) -> Result<()> {
+        self.prefix_bytes_in(&store.shared.member).map(drop)
+    }
+
     /// The length of the prefix. Fails unless the keyspace belongs to the store of this member.
     fn prefix_bytes_in(&self, member: &Arc<LocalMember>) -> Result<usize> {
         if !Arc::ptr_eq(member, &self.store.shared.member) {

@@ -34,7 +34,7 @@ impl Transaction {
     }
 }
 
-impl TransactionKeyspace<'_> {
+impl<'t> TransactionKeyspace<'t> {
     /// See [`Transaction::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         self.prefix_bytes()?;
@@ -42,7 +42,7 @@ impl TransactionKeyspace<'_> {
     }
 
     /// See [`Transaction::range`].
-    pub fn range(&self, range: impl Into<KeyRange>) -> TransactionIter<'_> {
+    pub fn range(&self, range: impl Into<KeyRange>) -> TransactionIter<'t> {
         self.txn.range(self.keyspace.key_range(range)).without_prefix(self.prefix_bytes())
     }
 
@@ -53,12 +53,12 @@ impl TransactionKeyspace<'_> {
     }
 
     /// See [`Transaction::keys`].
-    pub fn keys(&self, range: impl Into<KeyRange>) -> TransactionKeys<'_> {
+    pub fn keys(&self, range: impl Into<KeyRange>) -> TransactionKeys<'t> {
         TransactionKeys::new(self.range(range))
     }
 
     /// See [`Transaction::prefix`].
-    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> TransactionIter<'_> {
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> TransactionIter<'t> {
         self.range(KeyRange::prefix(prefix))
     }
 

@@ -13,6 +13,7 @@ use state::space::write_cost::{LEAF_BYTES, WriteCost, index_bytes_between};
 
 use super::{Phase, Store};
 use crate::request::check_size;
+use crate::type_record::TypeRecords;
 use crate::{Batch, Error, MAX_BATCH_OPERATIONS, Result, Revision};
 use buffer::{Buffer, operation};
 
@@ -51,8 +52,10 @@ const _: () = assert!(BATCH_BYTES / 4 <= MAX_BATCH_OPERATIONS);
 #[derive(Debug)]
 #[must_use = "the last puts are written only by `finish`"]
 pub struct Loader {
-    store: Store,
+    pub(super) store: Store,
     buffer: Buffer,
+    /// Of the checked tables that have puts in the buffer.
+    pub(super) records: TypeRecords,
     /// The buffer has outgrown a batch, and will be written in key order.
     is_sorting: bool,
 }
@@ -67,7 +70,12 @@ pub(super) fn batch_memory_bytes(options: &local::Options) -> usize {
 impl Store {
     /// Begins a load that may exceed [`MAX_WRITE_BYTES`](crate::MAX_WRITE_BYTES).
     pub fn loader(&self) -> Loader {
-        Loader { store: self.clone(), buffer: Buffer::default(), is_sorting: false }
+        Loader {
+            store: self.clone(),
+            buffer: Buffer::default(),
+            records: TypeRecords::default(),
+            is_sorting: false,
+        }
     }
 }
 
@@ -106,6 +114,7 @@ impl Loader {
             self.write_batches()?
         };
         self.is_sorting = false;
+        self.records = TypeRecords::default();
         Ok(revision)
     }
 
@@ -142,6 +151,11 @@ impl Loader {
 
         let in_flight = self.store.begin_write(Phase::Direct)?;
         let writer = self.store.shared.member.begin_exclusive().map_err(Error::from_member)?;
+        if !self.records.is_empty() && !self.store.has_records(&self.records)? {
+            // Only a batch adds the record of a table's types.
+            drop((puts, writer, in_flight));
+            return self.write_batches();
+        }
         let revision = writer.commit_puts(puts).map_err(Error::from_member)?;
         drop(in_flight);
 
@@ -153,7 +167,7 @@ impl Loader {
     /// Writes the buffer from its oldest put on. After an error it has the puts that are not written.
     fn write_batches(&mut self) -> Result<Revision> {
         let mut written = 0;
-        let result = write_in_order(&self.store, self.buffer.in_put_order(), &mut written);
+        let result = write_in_order(&self.store, &self.records, self.buffer.in_put_order(), &mut written);
         self.buffer.remove_oldest(written);
         result
     }
@@ -162,16 +176,19 @@ impl Loader {
 /// Adds the puts of each successful batch to `written`.
 fn write_in_order<'a>(
     store: &Store,
+    records: &TypeRecords,
     puts: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     written: &mut usize,
 ) -> Result<Revision> {
     let mut batch = Batch::new();
+    batch.records = records.clone();
     for (key, value) in puts {
         let put = operation(key, value);
         if !fits_into_batch(store, batch.size_bytes() + put.txn_len(), batch.len() + 1) {
             store.write(&batch)?;
             *written += batch.len();
             batch.clear();
+            batch.records = records.clone();
         }
         batch.push(put);
     }

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use super::key::{self, AsKey, Key};
-use super::value::{AsValue, Value};
+use super::value::{AsValue, BorrowedValue, Value, ValueError};
 use crate::{Error, Keyspace, Result};
 
 /// It does not hold the keyspace, because iterators and watchers must not keep the store open.
@@ -30,7 +30,7 @@ impl<K, V> Codec<K, V> {
 
 impl<K: Key, V: Value> Codec<K, V> {
     pub(super) fn encode_key(&self, key: impl AsKey<K>) -> Vec<u8> {
-        key::encode::<K>(&key)
+        key::encode::<K>(&key).finish()
     }
 
     /// `key` is encoded, and only for the error.
@@ -51,10 +51,19 @@ impl<K: Key, V: Value> Codec<K, V> {
 
     /// `key` is encoded, and only for the error.
     pub(super) fn decode_value(&self, key: &[u8], value: &[u8]) -> Result<V> {
-        V::decode(value).map_err(|cause| Error::Decode {
-            key: self.store_key(key),
-            reason: format!("the value is not a valid {}: {cause}", type_name::<V>()),
-        })
+        V::decode(value).map_err(|cause| self.invalid_value(key, &cause))
+    }
+
+    pub(super) fn borrow_value<'v>(&self, key: &[u8], value: &'v [u8]) -> Result<V::Borrowed<'v>>
+    where
+        V: BorrowedValue,
+    {
+        V::decode_borrowed(value).map_err(|cause| self.invalid_value(key, &cause))
+    }
+
+    fn invalid_value(&self, key: &[u8], cause: &ValueError) -> Error {
+        let reason = format!("the value is not a valid {}: {cause}", type_name::<V>());
+        Error::Decode { key: self.store_key(key), reason }
     }
 
     pub(super) fn decode_pair(&self, key: &[u8], value: &[u8]) -> Result<(K, V)> {

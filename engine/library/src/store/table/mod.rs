@@ -1,7 +1,7 @@
 //! Tables: keyspaces with types for their keys and values.
 //!
 //! A table only encodes its arguments, calls its keyspace, and decodes the result. So it promises what the keyspace
-//! promises, also after a crash. The types are not stored. The key `("mail", 7)` of the table `jobs` is this ordinary key:
+//! promises, also after a crash. The key `("mail", 7)` of the table `jobs` is this ordinary key:
 //!
 //! ```text
 //!   j o b s /   02 m a i l 00   15 07
@@ -9,44 +9,82 @@
 //! ```
 //!
 //! `tuple.rs` has that encoding, and `key.rs` maps Rust's types to it. Any writer can put other bytes into the keyspace.
-//! They are no corruption of the store, so they fail only the call that reads them.
+//! They are no corruption of the store, so they fail only the call that reads them. A checked table also records its
+//! types (`crate::type_record`), and its writes depend on that record (`checked.rs`).
 
+mod batch;
+mod checked;
 mod codec;
+mod inspect;
 mod iter;
+#[cfg(feature = "serde")]
+mod json;
 mod key;
+mod loader;
 mod range;
+mod text;
 mod transaction;
 mod tuple;
+mod uuid;
 mod value;
 mod view;
 mod watch;
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Keyspace, Store};
-use crate::{Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision};
+use crate::type_record::TypeRecord;
+use crate::{Batch, Condition, Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
+pub use batch::BatchTable;
 use codec::Codec;
+pub use inspect::{InspectedEntry, InspectedKeyspace};
 pub use iter::TableIter;
-pub use key::{AsKey, Key, KeyPrefix};
+#[cfg(feature = "serde")]
+pub use json::Json;
+pub use key::{AsKey, FromTuple, Key, KeyPrefix};
+pub use loader::LoaderTable;
 pub use range::TableRange;
-use range::encode_range;
+use range::{encode_range, encode_range_or_empty};
 pub use transaction::TransactionTable;
-pub use value::{AsValue, Value, ValueError};
+pub use uuid::Uuid;
+pub use value::{AsValue, BorrowedValue, Value, ValueError};
 pub use view::ViewTable;
 pub use watch::{TableEvent, TableWatcher};
 
 /// The name and the types of a [`Table`], for a `const`.
 pub struct TableDefinition<K, V> {
     name: &'static str,
+    is_checked: bool,
     types: PhantomData<fn() -> (K, V)>,
 }
 
 impl<K: Key, V: Value> TableDefinition<K, V> {
     /// The name is that of the table's [`Keyspace`]. For a name that is known only at run time, use [`Table::new`].
     pub const fn new(name: &'static str) -> TableDefinition<K, V> {
-        TableDefinition { name, types: PhantomData }
+        TableDefinition { name, is_checked: false, types: PhantomData }
+    }
+
+    /// Makes the table record the names of its types, atomically with its next put. From then on, [`Store::table`] fails
+    /// with [`Error::WrongType`] for any definition with other types. So do the writes of a checked table that is open
+    /// already. Reads do not look at the record.
+    ///
+    /// The record stays when the table is emptied. [`TransactionTable::record_types`] replaces it, for a migration.
+    ///
+    /// ```
+    /// use graven::{Error, TableDefinition};
+    ///
+    /// const BALANCES: TableDefinition<String, u64> = TableDefinition::new("balances").checked();
+    /// # let store = graven::Store::temporary()?;
+    /// store.table(BALANCES)?.put("ada", 100)?;
+    /// let signed = store.table(TableDefinition::<String, i64>::new("balances"));
+    /// assert!(matches!(signed, Err(Error::WrongType { .. })));
+    /// # Ok::<(), Error>(())
+    /// ```
+    pub const fn checked(self) -> TableDefinition<K, V> {
+        TableDefinition { is_checked: true, ..self }
     }
 }
 
@@ -64,11 +102,11 @@ impl<K, V> fmt::Debug for TableDefinition<K, V> {
     }
 }
 
-/// A [`Keyspace`] whose keys have the type [`K`](Key), and whose values have the type [`V`](Value). Views and transactions
-/// have `table` too.
+/// A [`Keyspace`] whose keys have the type [`K`](Key), and whose values have the type [`V`](Value). Views, transactions,
+/// batches and loaders have `table` too.
 ///
-/// The types are not stored. A read that finds bytes of other types fails with [`Error::Decode`], and the store stays
-/// usable. The other errors are those of the store's methods.
+/// Only a [checked](TableDefinition::checked) table stores its types. A read of bytes that do not decode fails with
+/// [`Error::Decode`], and the store stays usable. The other errors are those of the store's methods.
 ///
 /// ```
 /// use graven::TableDefinition;
@@ -91,14 +129,21 @@ impl<K, V> fmt::Debug for TableDefinition<K, V> {
 pub struct Table<K, V> {
     keyspace: Keyspace,
     codec: Codec<K, V>,
+    /// Only in a checked table.
+    record: Option<Arc<TypeRecord>>,
 }
 
 /// # Tables
 impl Store {
     /// The table with this definition. It needs no creation, and like a clone it keeps the store open. Fails with
-    /// [`Error::InvalidArgument`] if the name is empty or contains `/`.
+    /// [`Error::InvalidArgument`] if the name is empty or contains `/`, and with [`Error::WrongType`] if the table has
+    /// recorded other types. A table that has a record is [checked](TableDefinition::checked) with any definition.
     pub fn table<K: Key, V: Value>(&self, definition: TableDefinition<K, V>) -> Result<Table<K, V>> {
-        self.keyspace(definition.name).map(Table::new)
+        let table = Table::new(self.keyspace(definition.name)?);
+        if definition.is_checked || self.contains(reserved::record_key(definition.name))? {
+            return table.checked();
+        }
+        Ok(table)
     }
 }
 
@@ -124,7 +169,7 @@ impl<K: Key, V: Value> Table<K, V> {
 
     /// The keys and values of a range. See [`Store::range`].
     pub fn range(&self, range: impl Into<TableRange<K>>) -> Result<TableIter<OwnedIter, K, V>> {
-        let entries = self.keyspace.range(encode_range(range))?;
+        let entries = self.keyspace.range(encode_range(range)?)?;
         Ok(TableIter::new(entries, &self.codec, |codec, entry| {
             let entry = entry?;
             codec.decode_pair(&entry.key, &entry.value)
@@ -138,13 +183,13 @@ impl<K: Key, V: Value> Table<K, V> {
 
     /// See [`Store::keys`].
     pub fn keys(&self, range: impl Into<TableRange<K>>) -> Result<TableIter<Keys, K, V, K>> {
-        let keys = self.keyspace.keys(encode_range(range))?;
+        let keys = self.keyspace.keys(encode_range(range)?)?;
         Ok(TableIter::new(keys, &self.codec, |codec, key| codec.decode_key(&key?)))
     }
 
     /// See [`Keyspace::count`]. It decodes nothing.
     pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.count(encode_range(range))
+        self.keyspace.count(encode_range(range)?)
     }
 }
 
@@ -154,6 +199,9 @@ impl<K: Key, V: Value> Table<K, V> {
     pub fn put(&self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<Revision> {
         let key = self.codec.encode_key(key);
         let value = self.codec.encode_value(&key, &value)?;
+        if self.record.is_some() {
+            return self.write(|batch| batch.put(self.keyspace.key(&key), value));
+        }
         self.keyspace.put(key, value)
     }
 
@@ -166,6 +214,9 @@ impl<K: Key, V: Value> Table<K, V> {
     ) -> Result<Revision> {
         let key = self.codec.encode_key(key);
         let value = self.codec.encode_value(&key, &value)?;
+        if self.record.is_some() {
+            return self.write(|batch| batch.put_with_lease(self.keyspace.key(&key), value, lease));
+        }
         self.keyspace.put_with_lease(key, value, lease)
     }
 
@@ -178,6 +229,7 @@ impl<K: Key, V: Value> Table<K, V> {
     ) -> Result<Revision> {
         let key = self.codec.encode_key(key);
         let value = self.codec.encode_value(&key, &value)?;
+        self.check_types()?;
         self.keyspace.put_with_ttl(key, value, ttl)
     }
 
@@ -185,33 +237,74 @@ impl<K: Key, V: Value> Table<K, V> {
     pub fn put_keeping_lease(&self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<Revision> {
         let key = self.codec.encode_key(key);
         let value = self.codec.encode_value(&key, &value)?;
-        self.keyspace.put_keeping_lease(key, value)
+        if self.record.is_none() {
+            return self.keyspace.put_keeping_lease(key, value);
+        }
+        let key = self.keyspace.key(&key);
+        let store = self.keyspace.store();
+        loop {
+            let lease = store.view()?.head(&key)?.and_then(|head| LeaseId::new(head.lease));
+            let mut batch = self.new_batch();
+            match lease {
+                Some(lease) => batch.put_with_lease(&key, &value, lease),
+                None => batch.put(&key, &value),
+            };
+            if let Some(revision) = store.write_if([Condition::lease_or_none(&key, lease)], &batch)? {
+                return Ok(revision);
+            }
+        }
     }
 
     /// See [`Store::delete`].
     pub fn delete(&self, key: impl AsKey<K>) -> Result<bool> {
+        self.check_types()?;
         self.keyspace.delete(self.codec.encode_key(key))
     }
 
     /// See [`Store::delete_range`].
     pub fn delete_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.delete_range(encode_range(range))
+        self.check_types()?;
+        self.keyspace.delete_range(encode_range(range)?)
     }
 
     /// See [`Store::clear_range`]. It is not atomic.
     pub fn clear_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.clear_range(encode_range(range))
+        self.check_types()?;
+        self.keyspace.clear_range(encode_range(range)?)
     }
 
-    /// See [`Keyspace::clear`]. It is not atomic, and also deletes keys that do not decode.
+    /// See [`Keyspace::clear`]. It is not atomic, and also deletes keys that do not decode. The record of a checked
+    /// table's types stays.
     pub fn clear(&self) -> Result<u64> {
+        self.check_types()?;
         self.keyspace.clear()
+    }
+
+    /// Fails if this is a checked table, and the store has recorded other types.
+    fn check_types(&self) -> Result<()> {
+        let Some(record) = &self.record else { return Ok(()) };
+        record.is_stored(self.keyspace.store().get(&record.key)?.as_deref()).map(drop)
+    }
+
+    fn new_record(&self) -> TypeRecord {
+        TypeRecord::new(self.keyspace.name(), &K::recorded_key_name(), &V::recorded_name())
+    }
+
+    /// Writes a batch that depends on the table's record. `add` must use the store's keys.
+    fn write(&self, add: impl FnOnce(&mut Batch) -> &mut Batch) -> Result<Revision> {
+        self.keyspace.store().write(add(&mut self.new_batch()))
+    }
+
+    fn new_batch(&self) -> Batch {
+        let mut batch = Batch::new();
+        batch.records.add(self.record.as_ref());
+        batch
     }
 }
 
 /// # Calls without types
 impl<K: Key, V: Value> Table<K, V> {
-    /// Gives a keyspace types.
+    /// Gives a keyspace types, and ignores any that it has recorded.
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
@@ -220,7 +313,16 @@ impl<K: Key, V: Value> Table<K, V> {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn new(keyspace: Keyspace) -> Table<K, V> {
-        Table { codec: Codec::new(&keyspace), keyspace }
+        Table { codec: Codec::new(&keyspace), keyspace, record: None }
+    }
+
+    /// Like [`TableDefinition::checked`], for a name that is known only at run time. Fails with [`Error::WrongType`] if the
+    /// table has recorded other types.
+    pub fn checked(self) -> Result<Table<K, V>> {
+        let record = self.new_record();
+        let table = Table { record: Some(Arc::new(record)), ..self };
+        table.check_types()?;
+        Ok(table)
     }
 
     /// The keyspace, which has the encoded keys and values.
@@ -228,15 +330,14 @@ impl<K: Key, V: Value> Table<K, V> {
         &self.keyspace
     }
 
-    /// The store's key for a key of this table, for a [`Batch`](crate::Batch), a [`Condition`](crate::Condition) or a
-    /// [`Loader`](crate::Loader). [`Value::encode`] gives the value for it.
+    /// The store's key for a key of this table, for a [`Condition`]. [`Value::encode`] gives the value for it.
     pub fn key(&self, key: impl AsKey<K>) -> Vec<u8> {
         self.keyspace.key(self.codec.encode_key(key))
     }
 
-    /// Like [`Table::key`], for a range.
+    /// Like [`Table::key`], for a range. It is empty if a bound has a NaN.
     pub fn key_range(&self, range: impl Into<TableRange<K>>) -> KeyRange {
-        self.keyspace.key_range(encode_range(range))
+        self.keyspace.key_range(encode_range_or_empty(range).0)
     }
 
     /// The reverse of [`Table::key`], for example for [`Store::lease_keys`]. Fails with [`Error::Decode`] if the store's key
@@ -253,7 +354,7 @@ impl<K: Key, V: Value> Table<K, V> {
 
 impl<K, V> Clone for Table<K, V> {
     fn clone(&self) -> Table<K, V> {
-        Table { keyspace: self.keyspace.clone(), codec: self.codec.clone() }
+        Table { keyspace: self.keyspace.clone(), codec: self.codec.clone(), record: self.record.clone() }
     }
 }
 

@@ -4,15 +4,15 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{self, Bound, RangeBounds};
 
-use super::key::{KeyPrefix, encode};
-use super::tuple::{above_elements, without_terminator};
-use crate::KeyRange;
+use super::key::{FromTuple, KeyPrefix, encode};
+use super::tuple::above_elements;
+use crate::{Error, KeyRange, Result};
 
 /// A range of a [`Table`](crate::Table)'s keys.
 ///
 /// Methods take `impl Into<TableRange<K>>`, so they accept Rust's ranges of keys in any [form](crate::AsKey). The bounds
 /// may also be the first elements of a tuple, and then only those elements are compared. A range whose end is below its
-/// start is empty.
+/// start is empty. If a bound or a prefix has a NaN, the call fails with [`Error::InvalidArgument`].
 ///
 /// ```
 /// use graven::{TableDefinition, TableRange};
@@ -30,7 +30,8 @@ use crate::KeyRange;
 /// # Ok::<(), graven::Error>(())
 /// ```
 pub struct TableRange<K> {
-    encoded: KeyRange,
+    /// `None` if a bound has a NaN.
+    encoded: Option<KeyRange>,
     key: PhantomData<fn() -> K>,
 }
 
@@ -40,17 +41,29 @@ impl<K> TableRange<K> {
     /// A tuple matches whole elements: `("a",)` matches `("a", 1)`, but not `("ab", 1)`. If the table's keys are strings
     /// or bytes and no tuples, `"a"` matches `"a"` and `"ab"`.
     pub fn prefix<P: KeyPrefix<K>>(prefix: P) -> TableRange<K> {
-        let start = encode(&prefix);
-        if !P::IS_TUPLE
-            && let Some(beginning) = without_terminator(&start)
-        {
-            return TableRange::from_encoded(KeyRange::prefix(beginning));
+        let encoder = encode(&prefix);
+        if let Some(beginning) = encoder.without_terminator() {
+            return TableRange::from_encoded(Some(KeyRange::prefix(beginning)));
         }
-        let end = above_elements(start.clone());
-        TableRange::from_encoded(KeyRange::from(start..end))
+        TableRange::from_bounds::<P>((Bound::Included(&prefix), Bound::Included(&prefix)))
+    }
+
+    /// The keys of a type of your own whose tuples are in `range`. Its bounds may be the first elements of those tuples.
+    /// [`FromTuple`] has an example.
+    pub fn of_tuples(range: impl Into<TableRange<K::Tuple>>) -> TableRange<K>
+    where
+        K: FromTuple,
+    {
+        TableRange::from_encoded(range.into().encoded)
     }
 
     fn from_bounds<P: KeyPrefix<K>>(bounds: impl RangeBounds<P>) -> TableRange<K> {
+        let mut has_nan = false;
+        let mut encode = |prefix: &P| {
+            let encoder = encode::<K>(prefix);
+            has_nan |= encoder.has_nan();
+            encoder.finish()
+        };
         let start = match bounds.start_bound() {
             Bound::Included(prefix) => Bound::Included(encode(prefix)),
             Bound::Excluded(prefix) => Bound::Included(above_elements(encode(prefix))),
@@ -61,22 +74,33 @@ impl<K> TableRange<K> {
             Bound::Excluded(prefix) => Bound::Excluded(encode(prefix)),
             Bound::Unbounded => Bound::Unbounded,
         };
-        TableRange::from_encoded(KeyRange::from((start, end)))
+        TableRange::from_encoded((!has_nan).then(|| KeyRange::from((start, end))))
     }
 
-    fn from_encoded(encoded: KeyRange) -> TableRange<K> {
+    fn from_encoded(encoded: Option<KeyRange>) -> TableRange<K> {
         TableRange { encoded, key: PhantomData }
     }
 }
 
 /// The range within the table's keyspace.
-pub(super) fn encode_range<K>(range: impl Into<TableRange<K>>) -> KeyRange {
-    range.into().encoded
+pub(super) fn encode_range<K>(range: impl Into<TableRange<K>>) -> Result<KeyRange> {
+    range.into().encoded.ok_or_else(|| {
+        let reason = "a bound of the range has a NaN; use an infinity, or leave that side of the range open";
+        Error::InvalidArgument { reason: reason.into() }
+    })
+}
+
+/// For a call that returns no `Result`: an invalid range becomes an empty one, and its error.
+pub(super) fn encode_range_or_empty<K>(range: impl Into<TableRange<K>>) -> (KeyRange, Option<Error>) {
+    match encode_range(range) {
+        Ok(range) => (range, None),
+        Err(error) => (KeyRange::from(""..""), Some(error)),
+    }
 }
 
 impl<K> From<ops::RangeFull> for TableRange<K> {
     fn from(all: ops::RangeFull) -> TableRange<K> {
-        TableRange::from_encoded(all.into())
+        TableRange::from_encoded(Some(all.into()))
     }
 }
 

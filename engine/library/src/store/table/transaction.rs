@@ -1,20 +1,23 @@
 //! A table within a transaction.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
-use super::codec::Codec;
-use super::{AsKey, AsValue, Key, KeyPrefix, Table, TableIter, TableRange, Value, encode_range};
+use super::range::{encode_range, encode_range_or_empty};
+use super::{AsKey, AsValue, Key, KeyPrefix, Table, TableIter, TableRange, Value};
+use crate::type_record::TypeRecord;
 use crate::{LeaseId, Result, Transaction, TransactionIter, TransactionKeys, TransactionKeyspace};
 
 /// A [`Table`] within a [`Transaction`]. Its methods are those of the transaction, with the table's types.
 ///
 /// A value that cannot be encoded fails the whole transaction, as any failed write does. Bytes that cannot be decoded
-/// fail only the read, so the transaction can replace them.
+/// fail only the read, so the transaction can replace them. Its iterators borrow only the transaction and the [`Table`], so
+/// a function can return one.
 #[derive(Debug)]
 pub struct TransactionTable<'t, K, V> {
     txn: &'t Transaction,
-    keyspace: TransactionKeyspace<'t>,
-    codec: &'t Codec<K, V>,
+    pub(super) keyspace: TransactionKeyspace<'t>,
+    pub(super) table: &'t Table<K, V>,
 }
 
 impl Transaction {
@@ -42,58 +45,60 @@ impl Transaction {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn table<'t, K: Key, V: Value>(&'t self, table: &'t Table<K, V>) -> TransactionTable<'t, K, V> {
-        TransactionTable { txn: self, keyspace: self.keyspace(&table.keyspace), codec: &table.codec }
+        TransactionTable { txn: self, keyspace: self.keyspace(&table.keyspace), table }
     }
 }
 
-impl<K: Key, V: Value> TransactionTable<'_, K, V> {
+impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
     /// See [`Transaction::get`].
     pub fn get(&self, key: impl AsKey<K>) -> Result<Option<V>> {
-        let key = self.codec.encode_key(key);
+        let key = self.table.codec.encode_key(key);
         let Some(value) = self.keyspace.get(&key)? else { return Ok(None) };
-        self.codec.decode_value(&key, &value).map(Some)
+        self.table.codec.decode_value(&key, &value).map(Some)
     }
 
     /// See [`Transaction::contains`].
     pub fn contains(&self, key: impl AsKey<K>) -> Result<bool> {
-        self.keyspace.contains(self.codec.encode_key(key))
+        self.keyspace.contains(self.table.codec.encode_key(key))
     }
 
     /// See [`Table::lease`].
     pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
-        let entry = self.keyspace.entry(self.codec.encode_key(key))?;
+        let entry = self.keyspace.entry(self.table.codec.encode_key(key))?;
         Ok(entry.and_then(|entry| entry.lease))
     }
 
     /// See [`Transaction::range`].
-    pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<TransactionIter<'_>, K, V> {
-        let pairs = self.keyspace.range(encode_range(range));
-        TableIter::new(pairs, self.codec, |codec, pair| {
+    pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<TransactionIter<'t>, K, V> {
+        let (range, failure) = encode_range_or_empty(range);
+        let pairs = TableIter::new(self.keyspace.range(range), &self.table.codec, |codec, pair| {
             let (key, value) = pair?;
             codec.decode_pair(&key, &value)
-        })
+        });
+        pairs.or_failure(failure)
     }
 
     /// The keys and values of [`TableRange::prefix`].
-    pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> TableIter<TransactionIter<'_>, K, V> {
+    pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> TableIter<TransactionIter<'t>, K, V> {
         self.range(TableRange::prefix(prefix))
     }
 
     /// See [`Transaction::keys`].
-    pub fn keys(&self, range: impl Into<TableRange<K>>) -> TableIter<TransactionKeys<'_>, K, V, K> {
-        let keys = self.keyspace.keys(encode_range(range));
-        TableIter::new(keys, self.codec, |codec, key| codec.decode_key(&key?))
+    pub fn keys(&self, range: impl Into<TableRange<K>>) -> TableIter<TransactionKeys<'t>, K, V, K> {
+        let (range, failure) = encode_range_or_empty(range);
+        let keys = self.keyspace.keys(range);
+        TableIter::new(keys, &self.table.codec, |codec, key| codec.decode_key(&key?)).or_failure(failure)
     }
 
     /// See [`Transaction::count`]. It decodes nothing.
     pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.count(encode_range(range))
+        self.keyspace.count(encode_range(range)?)
     }
 
     /// See [`Transaction::put`].
     pub fn put(&mut self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<()> {
-        let key = self.codec.encode_key(key);
-        let value = self.encode_value(&key, &value)?;
+        let key = self.table.codec.encode_key(key);
+        let value = self.prepare_put(&key, &value)?;
         self.keyspace.put(key, value)
     }
 
@@ -104,29 +109,105 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
         value: impl AsValue<V>,
         lease: LeaseId,
     ) -> Result<()> {
-        let key = self.codec.encode_key(key);
-        let value = self.encode_value(&key, &value)?;
+        let key = self.table.codec.encode_key(key);
+        let value = self.prepare_put(&key, &value)?;
         self.keyspace.put_with_lease(key, value, lease)
     }
 
     /// See [`Transaction::put_keeping_lease`].
     pub fn put_keeping_lease(&mut self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<()> {
-        let key = self.codec.encode_key(key);
-        let value = self.encode_value(&key, &value)?;
+        let key = self.table.codec.encode_key(key);
+        let value = self.prepare_put(&key, &value)?;
         self.keyspace.put_keeping_lease(key, value)
     }
 
     /// See [`Transaction::delete`].
     pub fn delete(&mut self, key: impl AsKey<K>) -> Result<()> {
-        self.keyspace.delete(self.codec.encode_key(key))
+        self.prepare_deletion()?;
+        self.keyspace.delete(self.table.codec.encode_key(key))
     }
 
     /// See [`Transaction::delete_range`].
     pub fn delete_range(&mut self, range: impl Into<TableRange<K>>) -> Result<()> {
-        self.keyspace.delete_range(encode_range(range))
+        let range = self.txn.fail_on_error(encode_range(range))?;
+        self.prepare_deletion()?;
+        self.keyspace.delete_range(range)
     }
 
-    fn encode_value<'v>(&self, key: &[u8], value: &'v impl AsValue<V>) -> Result<Cow<'v, [u8]>> {
-        self.txn.fail_on_error(self.codec.encode_value(key, value))
+    /// Records this table's types in place of any others, also if the table is not [checked](Table::checked). The entries
+    /// do not change. Checked tables with the earlier types can no longer write after the commit.
+    ///
+    /// This migrates a table of any size in one transaction:
+    ///
+    /// ```
+    /// use graven::{Table, TableDefinition};
+    ///
+    /// const OLD: TableDefinition<u32, u32> = TableDefinition::new("prices").checked();
+    /// const NEW: TableDefinition<String, f64> = TableDefinition::new("prices").checked();
+    /// # let store = graven::Store::temporary()?;
+    /// # store.table(OLD)?.put(7, 250)?;
+    /// let old = store.table(OLD)?;
+    /// let new = Table::<String, f64>::new(old.keyspace().clone());
+    ///
+    /// let txn = store.begin_exclusive()?;
+    /// txn.table(&new).record_types()?;
+    /// txn.table(&new).delete_range(..)?;
+    /// // This reads outside the transaction, where nothing changes until the commit.
+    /// for entry in old.range(..)? {
+    ///     let (id, cents) = entry?;
+    ///     txn.table(&new).put(format!("item-{id}"), f64::from(cents) / 100.0)?;
+    /// }
+    /// txn.commit()?;
+    /// assert_eq!(store.table(NEW)?.get("item-7")?, Some(2.5));
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn record_types(&mut self) -> Result<()> {
+        let record = self.table.new_record();
+        self.replace_record(&record, Some(&record.value))
+    }
+
+    /// Removes the record of the table's types, whichever they are. With `delete_range(..)` nothing remains of the table.
+    pub fn forget_types(&mut self) -> Result<()> {
+        self.replace_record(&self.table.new_record(), None)
+    }
+
+    fn replace_record(&self, record: &TypeRecord, value: Option<&[u8]>) -> Result<()> {
+        self.txn.fail_on_error(self.table.keyspace.check_store(self.txn.store()))?;
+        self.txn.with_recorded_tables(Vec::clear);
+        self.txn.write_key(&record.key, value, None)
+    }
+
+    /// Every put calls this. It encodes the value, and records the types of a checked table. `key` is encoded.
+    pub(super) fn prepare_put<'v>(&self, key: &[u8], value: &'v impl AsValue<V>) -> Result<Cow<'v, [u8]>> {
+        let value = self.txn.fail_on_error(self.table.codec.encode_value(key, value))?;
+        if let Some(record) = self.missing_record()? {
+            self.txn.write_key(&record.key, Some(&record.value), None)?;
+            self.txn.with_recorded_tables(|tables| tables.push(Arc::clone(record)));
+        }
+        Ok(value)
+    }
+
+    /// A deletion records nothing, because a full disk rejects puts.
+    fn prepare_deletion(&self) -> Result<()> {
+        self.missing_record().map(drop)
+    }
+
+    /// The record of a checked table, unless the transaction sees it. Other types fail the transaction.
+    ///
+    /// The record counts as read, so a migration before the commit is a conflict.
+    fn missing_record(&self) -> Result<Option<&'t Arc<TypeRecord>>> {
+        let Some(record) = &self.table.record else { return Ok(None) };
+        // A read before each put would be slow, and would end a series of ascending puts.
+        if self.txn.with_recorded_tables(|tables| tables.contains(record)) {
+            return Ok(None);
+        }
+        let stored =
+            self.table.keyspace.check_store(self.txn.store()).and_then(|()| self.txn.get(&record.key));
+        let is_stored =
+            self.txn.fail_on_error(stored.and_then(|stored| record.is_stored(stored.as_deref())))?;
+        if is_stored {
+            self.txn.with_recorded_tables(|tables| tables.push(Arc::clone(record)));
+        }
+        Ok((!is_stored).then_some(record))
     }
 }

@@ -1,9 +1,10 @@
-//! FoundationDB's tuple encoding, for integers, strings, bytes and nested tuples.
+//! FoundationDB's tuple encoding, without its versionstamps.
 //!
 //! A tuple is its elements, one after the other. The order of the encodings is the order of the tuples.
 //!
 //! | element | bytes, in hexadecimal |
 //! |---|---|
+//! | null | `00`, or `00 ff` in a nested tuple |
 //! | bytes | `01`, the bytes with `00 ff` for each `00`, and `00` |
 //! | string | `02`, its UTF-8 with `00 ff` for each `00`, and `00` |
 //! | nested tuple | `05`, its elements, and `00` |
@@ -12,20 +13,34 @@
 //! | negative integer of `n` bytes | `14 - n`, and the inverted bytes of its magnitude |
 //! | positive integer from 2^64 - 1 | `1d`, `n`, and the bytes |
 //! | negative integer from -(2^64 - 1) | `0b`, the inverted `n`, and the inverted bytes |
+//! | float of 32 or 64 bits | `20` or `21`, and the bits in big-endian order, with the sign inverted; all if it was set |
+//! | false, true | `26`, `27` |
+//! | UUID | `30`, and its 16 bytes |
 //!
 //! The decoder accepts only what the encoder writes. Otherwise a scan could return a key that a lookup does not find.
 
 use std::fmt;
 
+use super::value::ValueError;
+
 const TERMINATOR: u8 = 0x00;
+const NULL: u8 = 0x00;
 const BYTES: u8 = 0x01;
 const STRING: u8 = 0x02;
 const NESTED: u8 = 0x05;
 const LONG_NEGATIVE: u8 = 0x0b;
 const ZERO: u8 = 0x14;
 const LONG_POSITIVE: u8 = 0x1d;
+const FLOAT: u8 = 0x20;
+const DOUBLE: u8 = 0x21;
+const FALSE: u8 = 0x26;
+const TRUE: u8 = 0x27;
+const UUID: u8 = 0x30;
 
-/// Follows a zero that is a part of a string. No element begins with this byte.
+/// In the first byte of a float.
+const SIGN: u8 = 0x80;
+
+/// Follows a zero that ends no string and no nested tuple. No element begins with this byte.
 const ESCAPE: u8 = 0xff;
 
 /// The lowest magnitude that has a byte for its length. It would fit the short form, but the Python package of
@@ -42,10 +57,36 @@ pub(super) struct Integer {
     pub(super) magnitude: u128,
 }
 
-/// Writes the elements of a tuple. Other crates cannot name this type, so they cannot implement the traits of keys.
+/// What the next element is a part of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Place {
+    /// It is the whole key. A tuple in this place is not nested.
+    #[default]
+    Key,
+    OuterTuple,
+    NestedTuple,
+}
+
+/// The type of an element, for a reader that does not know the key's type.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Null,
+    Bytes,
+    String,
+    Tuple,
+    Integer,
+    Float,
+    Double,
+    Bool,
+    Uuid,
+}
+
+/// Writes the elements of a tuple. Other crates cannot name this type, so they cannot write other bytes.
 #[derive(Debug, Default)]
 pub struct Encoder {
     bytes: Vec<u8>,
+    place: Place,
+    has_nan: bool,
 }
 
 impl Encoder {
@@ -71,10 +112,64 @@ impl Encoder {
         self.escaped(STRING, string.as_bytes());
     }
 
-    pub(super) fn nested(&mut self, write_elements: impl FnOnce(&mut Encoder)) {
+    pub(super) fn bool(&mut self, value: bool) {
+        self.bytes.push(if value { TRUE } else { FALSE });
+    }
+
+    pub(super) fn float(&mut self, number: f32) {
+        self.has_nan |= number.is_nan();
+        self.bytes.push(FLOAT);
+        self.bytes.extend(to_ordered(number.to_be_bytes()));
+    }
+
+    pub(super) fn double(&mut self, number: f64) {
+        self.has_nan |= number.is_nan();
+        self.bytes.push(DOUBLE);
+        self.bytes.extend(to_ordered(number.to_be_bytes()));
+    }
+
+    pub(super) fn uuid(&mut self, bytes: [u8; 16]) {
+        self.bytes.push(UUID);
+        self.bytes.extend(bytes);
+    }
+
+    pub(super) fn null(&mut self) {
+        self.bytes.push(NULL);
+        if self.place == Place::NestedTuple {
+            self.bytes.push(ESCAPE);
+        }
+    }
+
+    /// Call it before an element that could have been null. If that is a tuple, it is then nested in any place.
+    pub(super) fn not_null(&mut self) {
+        if self.place == Place::Key {
+            self.place = Place::OuterTuple;
+        }
+    }
+
+    pub(super) fn tuple<T>(&mut self, write_elements: impl FnOnce(&mut Encoder) -> T) -> T {
+        if self.place == Place::Key {
+            self.place = Place::OuterTuple;
+            return write_elements(self);
+        }
+        let outer = std::mem::replace(&mut self.place, Place::NestedTuple);
         self.bytes.push(NESTED);
-        write_elements(self);
+        let result = write_elements(self);
         self.bytes.push(TERMINATOR);
+        self.place = outer;
+        result
+    }
+
+    pub(super) fn has_nan(&self) -> bool {
+        self.has_nan
+    }
+
+    /// If the whole key is a string or bytes: the prefix that the encodings of all its continuations have.
+    pub(super) fn without_terminator(&self) -> Option<&[u8]> {
+        match self.bytes[..] {
+            [BYTES | STRING, ..] if self.place == Place::Key => self.bytes.strip_suffix(&[TERMINATOR]),
+            _ => None,
+        }
     }
 
     pub(super) fn finish(self) -> Vec<u8> {
@@ -103,12 +198,21 @@ pub(super) fn above_elements(mut elements: Vec<u8>) -> Vec<u8> {
     elements
 }
 
-/// If `element` is a string or bytes: the prefix that the encodings of all its continuations have.
-pub(super) fn without_terminator(element: &[u8]) -> Option<&[u8]> {
-    match element {
-        [BYTES | STRING, ..] => element.strip_suffix(&[TERMINATOR]),
-        _ => None,
+/// Changes the big-endian bytes of a float so that their order is that of `total_cmp`.
+fn to_ordered<const N: usize>(mut bytes: [u8; N]) -> [u8; N] {
+    if bytes[0] & SIGN != 0 {
+        return bytes.map(|byte| !byte);
     }
+    bytes[0] ^= SIGN;
+    bytes
+}
+
+fn from_ordered<const N: usize>(mut bytes: [u8; N]) -> [u8; N] {
+    if bytes[0] & SIGN == 0 {
+        return bytes.map(|byte| !byte);
+    }
+    bytes[0] ^= SIGN;
+    bytes
 }
 
 fn significant_bytes(magnitude: u128) -> u8 {
@@ -120,11 +224,12 @@ fn significant_bytes(magnitude: u128) -> u8 {
 #[derive(Debug)]
 pub struct Decoder<'a> {
     rest: &'a [u8],
+    place: Place,
 }
 
 impl<'a> Decoder<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Decoder<'a> {
-        Decoder { rest: bytes }
+        Decoder { rest: bytes, place: Place::Key }
     }
 
     pub(super) fn integer(&mut self) -> Result<Integer, Malformed> {
@@ -165,14 +270,71 @@ impl<'a> Decoder<'a> {
         String::from_utf8(self.unescaped()?).map_err(|_| Malformed::NotUtf8)
     }
 
-    pub(super) fn nested<T>(
+    pub(super) fn bool(&mut self) -> Result<bool, Malformed> {
+        match self.byte()? {
+            FALSE => Ok(false),
+            TRUE => Ok(true),
+            code => Err(Malformed::WrongType { expected: "a bool", code }),
+        }
+    }
+
+    pub(super) fn float(&mut self) -> Result<f32, Malformed> {
+        self.expect_code(FLOAT, "a float of 32 bits")?;
+        Ok(f32::from_be_bytes(from_ordered(self.array()?)))
+    }
+
+    pub(super) fn double(&mut self) -> Result<f64, Malformed> {
+        self.expect_code(DOUBLE, "a float of 64 bits")?;
+        Ok(f64::from_be_bytes(from_ordered(self.array()?)))
+    }
+
+    pub(super) fn uuid(&mut self) -> Result<[u8; 16], Malformed> {
+        self.expect_code(UUID, "a UUID")?;
+        self.array()
+    }
+
+    /// Reads the next element only if it is null. See [`Encoder::not_null`].
+    pub(super) fn null(&mut self) -> bool {
+        if self.place == Place::Key {
+            self.place = Place::OuterTuple;
+        }
+        let null: &[u8] = if self.place == Place::NestedTuple { &[NULL, ESCAPE] } else { &[NULL] };
+        let Some(rest) = self.rest.strip_prefix(null) else { return false };
+        self.rest = rest;
+        true
+    }
+
+    pub(super) fn tuple<T>(
         &mut self,
         read_elements: impl FnOnce(&mut Self) -> Result<T, Malformed>,
     ) -> Result<T, Malformed> {
+        if self.place == Place::Key {
+            self.place = Place::OuterTuple;
+            return read_elements(self);
+        }
         self.expect_code(NESTED, "a nested tuple")?;
+        let outer = std::mem::replace(&mut self.place, Place::NestedTuple);
         let elements = read_elements(self)?;
+        self.place = outer;
         self.expect_code(TERMINATOR, "the end of a nested tuple")?;
         Ok(elements)
+    }
+
+    /// The type of the next element. `None` at the end of a tuple, and for an unknown type.
+    pub(super) fn next_kind(&self) -> Option<Kind> {
+        Some(match *self.rest {
+            [NULL, ESCAPE, ..] => Kind::Null,
+            [NULL, ..] if self.place != Place::NestedTuple => Kind::Null,
+            [BYTES, ..] => Kind::Bytes,
+            [STRING, ..] => Kind::String,
+            [NESTED, ..] => Kind::Tuple,
+            [LONG_NEGATIVE..=LONG_POSITIVE, ..] => Kind::Integer,
+            [FLOAT, ..] => Kind::Float,
+            [DOUBLE, ..] => Kind::Double,
+            [FALSE | TRUE, ..] => Kind::Bool,
+            [UUID, ..] => Kind::Uuid,
+            _ => return None,
+        })
     }
 
     pub(super) fn finish(self) -> Result<(), Malformed> {
@@ -197,21 +359,35 @@ impl<'a> Decoder<'a> {
         if code == wanted { Ok(()) } else { Err(Malformed::WrongType { expected, code }) }
     }
 
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+        let (array, rest) = self.rest.split_first_chunk().ok_or(Malformed::TooShort)?;
+        self.rest = rest;
+        Ok(*array)
+    }
+
     fn byte(&mut self) -> Result<u8, Malformed> {
         self.rest.split_off_first().copied().ok_or(Malformed::TooShort)
     }
 }
 
 /// Why bytes are not the encoding of a key.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub enum Malformed {
     TooShort,
     TooLong,
-    WrongType { expected: &'static str, code: u8 },
+    WrongType {
+        expected: &'static str,
+        code: u8,
+    },
     OutOfRange,
     NotCanonical,
     NotUtf8,
-    WrongLength { expected: usize, found: usize },
+    WrongLength {
+        expected: usize,
+        found: usize,
+    },
+    /// By the conversion to a program's own type.
+    Rejected(ValueError),
 }
 
 impl fmt::Display for Malformed {
@@ -228,6 +404,9 @@ impl fmt::Display for Malformed {
             Self::WrongLength { expected, found } => {
                 write!(f, "expected {expected} bytes, but found {found}")
             }
+            Self::Rejected(cause) => cause.fmt(f),
         }
     }
 }
+
+impl std::error::Error for Malformed {}

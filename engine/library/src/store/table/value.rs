@@ -2,13 +2,18 @@
 
 use std::borrow::Cow;
 
-/// Why a [`Value`] could not be encoded or decoded. `?` converts any error to it, and `into` converts a string.
+use super::key::{self, FromTuple, Key};
+use super::uuid::Uuid;
+
+/// Why a [`Value`] or a [`FromTuple`] could not be converted. `?` converts any error to it, and `into` converts a string.
 pub type ValueError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The type of a [`Table`](crate::Table)'s values.
 ///
-/// `Vec<u8>`, `[u8; N]` and `String` are stored as they are, integers in big-endian order with the width of their type,
-/// and `()` as no bytes. For a type of your own, call any serializer:
+/// Every [`Key`] type is one. `Vec<u8>`, `[u8; N]`, `String` and [`Uuid`] are stored as they are, numbers in big-endian
+/// order with the width of their type, `bool` as one byte, and `()` as no bytes. The others are stored like keys.
+///
+/// The feature `serde` adds `Json<T>`. For another format, call any serializer:
 ///
 /// ```
 /// use std::borrow::Cow;
@@ -36,6 +41,49 @@ pub trait Value: Sized {
 
     /// The reverse of [`Value::encode`]. After an error, the read fails with [`Error::Decode`](crate::Error::Decode).
     fn decode(bytes: &[u8]) -> Result<Self, ValueError>;
+
+    /// The name that a [checked](crate::TableDefinition::checked) table records. The default is the type's name without
+    /// modules, such as `Json<User>`. Return the old name if you rename the type, and a new one if you change its format.
+    fn recorded_name() -> String {
+        short_type_name::<Self>()
+    }
+}
+
+/// A [`Value`] that a view can lend without a copy: `&str` for a `String`, and `&[u8]` for a `Vec<u8>`. See
+/// [`ViewTable::get_borrowed`](crate::ViewTable::get_borrowed).
+pub trait BorrowedValue: Value {
+    /// What a read returns. It may refer to the stored bytes.
+    type Borrowed<'a>;
+
+    /// Like [`Value::decode`].
+    fn decode_borrowed(bytes: &[u8]) -> Result<Self::Borrowed<'_>, ValueError>;
+}
+
+impl BorrowedValue for String {
+    type Borrowed<'a> = &'a str;
+
+    fn decode_borrowed(bytes: &[u8]) -> Result<&str, ValueError> {
+        Ok(str::from_utf8(bytes)?)
+    }
+}
+
+impl BorrowedValue for Vec<u8> {
+    type Borrowed<'a> = &'a [u8];
+
+    fn decode_borrowed(bytes: &[u8]) -> Result<&[u8], ValueError> {
+        Ok(bytes)
+    }
+}
+
+/// The name of a type without modules and lifetimes, which differ between versions of a program and of Rust.
+pub(super) fn short_type_name<T>() -> String {
+    let is_in_name = |letter: char| letter.is_alphanumeric() || "_{}".contains(letter);
+    let mut short = String::new();
+    for part in std::any::type_name::<T>().split("::") {
+        short.truncate(short.trim_end_matches(is_in_name).len());
+        short.push_str(part);
+    }
+    short.replace("'_, ", "").replace("<'_>", "")
 }
 
 /// A form in which puts take a value of the type `V`: the value, a reference to it, `&str` for a `String`, or a reference
@@ -84,6 +132,10 @@ impl Value for Vec<u8> {
     fn decode(bytes: &[u8]) -> Result<Self, ValueError> {
         Ok(bytes.to_vec())
     }
+
+    fn recorded_name() -> String {
+        Self::recorded_key_name()
+    }
 }
 
 impl<const N: usize> Value for [u8; N] {
@@ -94,6 +146,10 @@ impl<const N: usize> Value for [u8; N] {
     fn decode(bytes: &[u8]) -> Result<Self, ValueError> {
         bytes.try_into().map_err(|_| format!("expected {N} bytes, but found {}", bytes.len()).into())
     }
+
+    fn recorded_name() -> String {
+        Self::recorded_key_name()
+    }
 }
 
 impl Value for String {
@@ -103,6 +159,10 @@ impl Value for String {
 
     fn decode(bytes: &[u8]) -> Result<Self, ValueError> {
         Ok(str::from_utf8(bytes)?.to_owned())
+    }
+
+    fn recorded_name() -> String {
+        Self::recorded_key_name()
     }
 }
 
@@ -115,9 +175,45 @@ impl Value for () {
         <[u8; 0]>::decode(bytes)?;
         Ok(())
     }
+
+    fn recorded_name() -> String {
+        Self::recorded_key_name()
+    }
 }
 
-macro_rules! integer_values {
+impl Value for bool {
+    fn encode(&self) -> Result<Cow<'_, [u8]>, ValueError> {
+        Ok(Cow::Borrowed(if *self { &[1] } else { &[0] }))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, ValueError> {
+        match u8::decode(bytes)? {
+            0 => Ok(false),
+            1 => Ok(true),
+            byte => Err(format!("expected 0 or 1, but found {byte}").into()),
+        }
+    }
+
+    fn recorded_name() -> String {
+        Self::recorded_key_name()
+    }
+}
+
+impl Value for Uuid {
+    fn encode(&self) -> Result<Cow<'_, [u8]>, ValueError> {
+        Ok(Cow::Borrowed(&self.0))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, ValueError> {
+        Value::decode(bytes).map(Uuid)
+    }
+
+    fn recorded_name() -> String {
+        Self::recorded_key_name()
+    }
+}
+
+macro_rules! number_values {
     ($($type:ty),*) => {$(
         impl Value for $type {
             fn encode(&self) -> Result<Cow<'_, [u8]>, ValueError> {
@@ -127,8 +223,42 @@ macro_rules! integer_values {
             fn decode(bytes: &[u8]) -> Result<Self, ValueError> {
                 Value::decode(bytes).map(Self::from_be_bytes)
             }
+
+            fn recorded_name() -> String {
+                Self::recorded_key_name()
+            }
         }
     )*};
 }
 
-integer_values!(u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
+number_values!(u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize, f32, f64);
+
+/// Implements [`Value`] for a key type with the encoding of keys.
+macro_rules! value_like_key {
+    ($type:ty, $($parameter:ident: $bound:ident),+) => {
+        impl<$($parameter: $bound),+> Value for $type {
+            fn encode(&self) -> Result<Cow<'_, [u8]>, ValueError> {
+                Ok(Cow::Owned(key::encode::<Self>(self).finish()))
+            }
+
+            fn decode(bytes: &[u8]) -> Result<Self, ValueError> {
+                Ok(key::decode(bytes)?)
+            }
+
+            fn recorded_name() -> String {
+                Self::recorded_key_name()
+            }
+        }
+    };
+}
+
+value_like_key!(K, K: FromTuple);
+value_like_key!(Option<K>, K: Key);
+value_like_key!((A,), A: Key);
+value_like_key!((A, B), A: Key, B: Key);
+value_like_key!((A, B, C), A: Key, B: Key, C: Key);
+value_like_key!((A, B, C, D), A: Key, B: Key, C: Key, D: Key);
+value_like_key!((A, B, C, D, E), A: Key, B: Key, C: Key, D: Key, E: Key);
+value_like_key!((A, B, C, D, E, F), A: Key, B: Key, C: Key, D: Key, E: Key, F: Key);
+value_like_key!((A, B, C, D, E, F, G), A: Key, B: Key, C: Key, D: Key, E: Key, F: Key, G: Key);
+value_like_key!((A, B, C, D, E, F, G, H), A: Key, B: Key, C: Key, D: Key, E: Key, F: Key, G: Key, H: Key);

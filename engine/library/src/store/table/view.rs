@@ -1,7 +1,8 @@
 //! A table within a view.
 
 use super::codec::Codec;
-use super::{AsKey, Key, KeyPrefix, Table, TableIter, TableRange, Value, encode_range};
+use super::range::{encode_range, encode_range_or_empty};
+use super::{AsKey, BorrowedValue, Key, KeyPrefix, Table, TableIter, TableRange, Value};
 use crate::{Iter, Keys, LeaseId, Result, View, ViewKeyspace};
 
 /// A [`Table`] within a [`View`]. Its methods are those of the table, at the view's revision.
@@ -40,11 +41,12 @@ impl<'v, K: Key, V: Value> ViewTable<'v, K, V> {
 
     /// The keys and values of a range. See [`View::range`].
     pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<Iter<'v>, K, V> {
-        let entries = self.keyspace.range(encode_range(range));
-        TableIter::new(entries, self.codec, |codec, entry| {
+        let (range, failure) = encode_range_or_empty(range);
+        let pairs = TableIter::new(self.keyspace.range(range), self.codec, |codec, entry| {
             let entry = entry?;
             codec.decode_pair(entry.key, entry.value)
-        })
+        });
+        pairs.or_failure(failure)
     }
 
     /// The keys and values of [`TableRange::prefix`].
@@ -54,13 +56,46 @@ impl<'v, K: Key, V: Value> ViewTable<'v, K, V> {
 
     /// See [`View::keys`].
     pub fn keys(&self, range: impl Into<TableRange<K>>) -> TableIter<Keys, K, V, K> {
-        let keys = self.keyspace.keys(encode_range(range));
-        TableIter::new(keys, self.codec, |codec, key| codec.decode_key(&key?))
+        let (range, failure) = encode_range_or_empty(range);
+        let keys = self.keyspace.keys(range);
+        TableIter::new(keys, self.codec, |codec, key| codec.decode_key(&key?)).or_failure(failure)
     }
 
     /// See [`View::count`]. It decodes nothing.
     pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.count(encode_range(range))
+        self.keyspace.count(encode_range(range)?)
+    }
+}
+
+/// # Reads without a copy
+impl<'v, K: Key, V: BorrowedValue> ViewTable<'v, K, V> {
+    /// Like [`ViewTable::get`], but the value is borrowed from the view.
+    ///
+    /// ```
+    /// # let store = graven::Store::temporary()?;
+    /// let names = store.table(graven::TableDefinition::<u64, String>::new("names"))?;
+    /// names.put(1, "Ada")?;
+    /// let view = store.view()?;
+    /// assert_eq!(view.table(&names).get_borrowed(1)?, Some("Ada"));
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn get_borrowed(&self, key: impl AsKey<K>) -> Result<Option<V::Borrowed<'v>>> {
+        let key = self.codec.encode_key(key);
+        let Some(value) = self.keyspace.get(&key)? else { return Ok(None) };
+        self.codec.borrow_value(&key, value).map(Some)
+    }
+
+    /// Like [`ViewTable::range`], but the values are borrowed from the view.
+    pub fn range_borrowed(
+        &self,
+        range: impl Into<TableRange<K>>,
+    ) -> TableIter<Iter<'v>, K, V, (K, V::Borrowed<'v>)> {
+        let (range, failure) = encode_range_or_empty(range);
+        let pairs = TableIter::new(self.keyspace.range(range), self.codec, |codec, entry| {
+            let entry = entry?;
+            Ok((codec.decode_key(entry.key)?, codec.borrow_value(entry.key, entry.value)?))
+        });
+        pairs.or_failure(failure)
     }
 }
 

@@ -6,9 +6,9 @@ use super::range_set::{half_open, intersection};
 use super::sorted_files::{Change, Kind, SortedFiles};
 use super::writes::Writes;
 use super::{State, Transaction, count_step};
-use crate::Result;
 use crate::key_range::bounds;
 use crate::owned_iter::Side;
+use crate::{Result, reserved};
 
 /// Writes keep this many counts up to date, so that repeating a count does not visit all earlier writes again.
 const MAX_CACHED_COUNTS: usize = 8;
@@ -19,7 +19,15 @@ impl Transaction {
     ///
     /// The whole range counts as read. So after any other write, the commit checks each of its keys while writes wait.
     pub fn count(&self, range: impl Into<crate::KeyRange>) -> Result<u64> {
-        let range = half_open(range.into().0);
+        let crate::KeyRange(range) = range.into();
+        match reserved::around(&range) {
+            Some([below, above]) => Ok(self.count_part(below.0)? + self.count_part(above.0)?),
+            None => self.count_part(range),
+        }
+    }
+
+    fn count_part(&self, range: KeyRange) -> Result<u64> {
+        let range = half_open(range);
         let mut state = self.state_for_read()?;
         let Some(range) = range else { return Ok(0) };
         if let Some((_, count)) = state.counts.iter().find(|(counted, _)| *counted == range) {

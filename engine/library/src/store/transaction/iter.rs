@@ -9,7 +9,7 @@ use super::cursor::{Context, precedes, up_to};
 use super::range_set::half_open;
 use super::{State, Transaction};
 use crate::owned_iter::{Copied, Side, beyond};
-use crate::{Error, KeyRange, Result};
+use crate::{Error, KeyRange, Result, reserved};
 
 /// Copies of the keys and values of a range in a [`Transaction`], in ascending order, or in descending order after
 /// `rev()`. It ends after an error.
@@ -52,6 +52,16 @@ impl<'t> TransactionIter<'t> {
     }
 
     fn step(&mut self, side: Side) -> Result<Option<Pair>> {
+        while let Some((mut key, value)) = self.step_with_reserved(side)? {
+            if !reserved::contains(&key) {
+                key.drain(..self.hidden_bytes);
+                return Ok(Some((key, value)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn step_with_reserved(&mut self, side: Side) -> Result<Option<Pair>> {
         // The rest is put back only after a success, so the iterator ends after an error.
         let Some(rest) = self.rest.take() else {
             return match self.failure.take() {
@@ -60,7 +70,7 @@ impl<'t> TransactionIter<'t> {
             };
         };
         let mut state = self.txn.state_for_read()?;
-        let Some((mut key, value)) = self.next_pair(&mut state, &rest, side)? else {
+        let Some((key, value)) = self.next_pair(&mut state, &rest, side)? else {
             // The transaction has learned that the range has no further key, so all of it counts as read.
             fault!(TransactionFault::ForgetsEndOfRange, return Ok(None));
             record(&mut state, side, self.whole.clone());
@@ -70,7 +80,6 @@ impl<'t> TransactionIter<'t> {
         if !state.reads.is_incomplete() {
             record(&mut state, side, up_to(self.whole.clone(), &key, side));
         }
-        key.drain(..self.hidden_bytes);
         Ok(Some((key, value)))
     }
 

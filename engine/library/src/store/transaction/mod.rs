@@ -56,6 +56,7 @@ use bytes::Bytes;
 use engine::End;
 
 use super::Store;
+use crate::type_record::TypeRecord;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View};
 use ascending::AscendingPuts;
 pub(super) use commit::Sequencer;
@@ -111,6 +112,8 @@ struct State {
     /// The last counted ranges, with their counts after the own writes.
     counts: Vec<(engine::KeyRange, u64)>,
     has_put: bool,
+    /// The checked tables whose records the transaction has read or written.
+    recorded_tables: Vec<Arc<TypeRecord>>,
     failure: Option<Error>,
 }
 
@@ -261,6 +264,10 @@ impl Transaction {
 
     pub(super) fn store(&self) -> &Store {
         &self.store
+    }
+
+    pub(super) fn with_recorded_tables<T>(&self, call: impl FnOnce(&mut Vec<Arc<TypeRecord>>) -> T) -> T {
+        call(&mut self.state().recorded_tables)
     }
 
     /// Puts a key, or deletes it if there is no value.

@@ -1,0 +1,57 @@
+//! The keys in which checked tables record their types.
+//!
+//! They are ordinary keys for the log, for backups and for a server. But the library's ranges, counts, conditions and
+//! watches leave them out, so a program finds only the keys that it has put. They have no `/`, so they are in no keyspace.
+//! The deletion of a range that includes them, such as `..`, deletes them too.
+
+use bytes::Bytes;
+use engine::{End, KeyRange};
+
+/// It sorts before the names of tables, so a transaction's first puts of a table can still be ascending.
+const PREFIX: &[u8] = b"\0graven.table-types:";
+/// The lowest key above all that have the prefix.
+const END: &[u8] = b"\0graven.table-types;";
+
+pub(crate) fn record_key(table: &str) -> Vec<u8> {
+    [PREFIX, table.as_bytes()].concat()
+}
+
+/// The reverse of [`record_key`].
+pub(crate) fn table_of(key: &[u8]) -> Option<&[u8]> {
+    key.strip_prefix(PREFIX)
+}
+
+#[inline]
+pub(crate) fn contains(key: &[u8]) -> bool {
+    // The first byte decides for nearly all keys.
+    key.first() == PREFIX.first() && key.starts_with(PREFIX)
+}
+
+pub(crate) fn all() -> KeyRange {
+    KeyRange { start: Bytes::from_static(PREFIX), end: End::Before(Bytes::from_static(END)) }
+}
+
+/// The reserved keys of a range of more than one key, unless there can be none.
+#[inline]
+pub(crate) fn within(range: &KeyRange) -> Option<KeyRange> {
+    if range.start.first() > END.first() {
+        return None;
+    }
+    let start = PREFIX.max(&range.start);
+    let end = match &range.end {
+        End::Single => return None,
+        End::Before(end) => END.min(end),
+        End::Unbounded => END,
+    };
+    let copy = Bytes::copy_from_slice;
+    (start < end).then(|| KeyRange { start: copy(start), end: End::Before(copy(end)) })
+}
+
+/// The parts of a range below and above its reserved keys, unless it can have none. A part may be empty.
+#[inline]
+pub(crate) fn around(range: &KeyRange) -> Option<[crate::KeyRange; 2]> {
+    let KeyRange { start, end: End::Before(end) } = within(range)? else { return None };
+    let below = KeyRange { start: range.start.clone(), end: End::Before(start) };
+    let above = KeyRange { start: end, end: range.end.clone() };
+    Some([below, above].map(crate::KeyRange))
+}

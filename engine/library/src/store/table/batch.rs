@@ -1,0 +1,82 @@
+//! A table within a batch.
+
+use std::borrow::Cow;
+
+use super::range::encode_range;
+use super::{AsKey, AsValue, Key, Table, TableRange, Value};
+use crate::{Batch, BatchKeyspace, LeaseId, Result};
+
+/// A [`Table`] within a [`Batch`]. Its methods are those of the batch, with the table's types. One that fails adds nothing.
+#[derive(Debug)]
+pub struct BatchTable<'b, K, V> {
+    batch: &'b mut Batch,
+    pub(super) table: &'b Table<K, V>,
+}
+
+impl Batch {
+    /// Adds writes of a table to this batch. A store in another directory than the table's then rejects the batch with
+    /// [`Error::WrongStore`](crate::Error::WrongStore).
+    ///
+    /// ```
+    /// # let store = graven::Store::temporary()?;
+    /// let ages = store.table(graven::TableDefinition::<String, u8>::new("ages"))?;
+    /// let mut batch = graven::Batch::new();
+    /// batch.table(&ages).put("ada", 36)?.delete("bob");
+    /// store.write(&batch)?;
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn table<'b, K: Key, V: Value>(&'b mut self, table: &'b Table<K, V>) -> BatchTable<'b, K, V> {
+        BatchTable { batch: self, table }
+    }
+}
+
+impl<K: Key, V: Value> BatchTable<'_, K, V> {
+    /// See [`Batch::put`]. Fails if the value cannot be encoded.
+    pub fn put(&mut self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<&mut Self> {
+        let (key, value) = self.encode(key, &value)?;
+        self.keyspace().put(key, value);
+        Ok(self)
+    }
+
+    /// See [`Batch::put_with_lease`]. Fails if the value cannot be encoded.
+    pub fn put_with_lease(
+        &mut self,
+        key: impl AsKey<K>,
+        value: impl AsValue<V>,
+        lease: LeaseId,
+    ) -> Result<&mut Self> {
+        let (key, value) = self.encode(key, &value)?;
+        self.keyspace().put_with_lease(key, value, lease);
+        Ok(self)
+    }
+
+    /// See [`Batch::delete`].
+    pub fn delete(&mut self, key: impl AsKey<K>) -> &mut Self {
+        let key = self.table.codec.encode_key(key);
+        self.keyspace().delete(key);
+        self
+    }
+
+    /// See [`Batch::delete_range`]. Fails if a bound has a NaN.
+    pub fn delete_range(&mut self, range: impl Into<TableRange<K>>) -> Result<&mut Self> {
+        let range = encode_range(range)?;
+        self.keyspace().delete_range(range);
+        Ok(self)
+    }
+
+    pub(super) fn encode<'v>(
+        &self,
+        key: impl AsKey<K>,
+        value: &'v impl AsValue<V>,
+    ) -> Result<(Vec<u8>, Cow<'v, [u8]>)> {
+        let key = self.table.codec.encode_key(key);
+        let value = self.table.codec.encode_value(&key, value)?;
+        Ok((key, value))
+    }
+
+    /// For a write. The batch then depends on the record of a checked table.
+    pub(super) fn keyspace(&mut self) -> BatchKeyspace<'_> {
+        self.batch.records.add(self.table.record.as_ref());
+        self.batch.keyspace(&self.table.keyspace)
+    }
+}
