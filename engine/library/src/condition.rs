@@ -68,8 +68,8 @@ impl Condition {
         Condition::new(range.into(), CompareResult::Less, next_revision)
     }
 
-    /// The comparisons to check. A range is split around the reserved keys: both conditions on ranges are true for a range
-    /// exactly if they are true for its parts.
+    /// The comparisons to check. A range is split around the reserved keys: both conditions on ranges are true for a
+    /// range exactly if they are true for its parts.
     pub(crate) fn compares(&self) -> impl Iterator<Item = Compare> {
         let Compare { key, range_end, .. } = &self.0;
         let end = match &range_end[..] {

@@ -1,8 +1,8 @@
 //! The keys in which checked tables record their types.
 //!
 //! They are ordinary keys for the log, for backups and for a server. But the library's ranges, counts, conditions and
-//! watches leave them out, so a program finds only the keys that it has put. They have no `/`, so they are in no keyspace.
-//! The deletion of a range that includes them, such as `..`, deletes them too.
+//! watches leave them out, so a program finds only the keys that it has put. They have no `/`, so they are in no
+//! keyspace. The deletion of a range that includes them, such as `..`, deletes them too.
 
 use bytes::Bytes;
 use engine::{End, KeyRange};

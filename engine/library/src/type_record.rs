@@ -1,7 +1,8 @@
 //! The record of a checked table's types.
 //!
 //! A record is an ordinary key (`reserved.rs`), so a batch makes it atomic with the table's first put, and backups and
-//! servers keep it without a new format. Its value is the name of the key type, a line feed, and that of the value type.
+//! servers keep it without a new format. Its value is the name of the key type, a line feed, and that of the value
+//! type.
 
 use std::sync::Arc;
 
@@ -37,7 +38,8 @@ impl TypeRecord {
     }
 }
 
-/// The names of the key type and the value type in a record's value. A server's client may have written any bytes there.
+/// The names of the key type and the value type in a record's value. A server's client may have written any bytes
+/// there.
 pub(crate) fn type_names(value: &[u8]) -> (String, String) {
     let text = String::from_utf8_lossy(value);
     let (key_type, value_type) = text.split_once(SEPARATOR).unwrap_or((&text, ""));

@@ -6,7 +6,8 @@ use super::range::encode_range;
 use super::{AsKey, AsValue, Key, Table, TableRange, Value};
 use crate::{Batch, BatchKeyspace, LeaseId, Result};
 
-/// A [`Table`] within a [`Batch`]. Its methods are those of the batch, with the table's types. One that fails adds nothing.
+/// A [`Table`] within a [`Batch`]. Its methods are those of the batch, with the table's types. One that fails adds
+/// nothing.
 #[derive(Debug)]
 pub struct BatchTable<'b, K, V> {
     batch: &'b mut Batch,

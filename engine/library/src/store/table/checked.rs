@@ -19,7 +19,8 @@ impl Store {
             let mut with_records = None;
             for (record, revision) in batch.records.0.iter().zip(&revisions) {
                 all_conditions.push(Condition::mod_revision(&record.key, *revision));
-                if *revision == 0 && batch.has_put {
+                // A batch that empties the store deletes the record too.
+                if batch.has_put && (*revision == 0 || batch.has_unbounded_delete) {
                     with_records.get_or_insert_with(|| batch.clone()).put(&record.key, &record.value);
                 }
             }

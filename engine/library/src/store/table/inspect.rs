@@ -73,8 +73,8 @@ impl Store {
 
     /// Calls `each` with the entries of a keyspace in order, until it breaks.
     ///
-    /// Both bounds are inclusive, and have the form of [`InspectedEntry::key`], or are plain text. A tuple may have only
-    /// the first elements of the keys.
+    /// Both bounds are inclusive, and have the form of [`InspectedEntry::key`], or are plain text. A tuple may have
+    /// only the first elements of the keys.
     pub fn inspect_entries(
         &self,
         keyspace: &str,

@@ -8,8 +8,8 @@ use super::value::{ValueError, short_type_name};
 /// an `Option` of a key type, a tuple of up to eight key types, or a type that implements [`FromTuple`]. Each is also a
 /// [`Value`](crate::Value).
 ///
-/// A table's keys are in the order of their type's [`Ord`]. Floats are in that of [`f64::total_cmp`], so `-0.0` and `0.0`
-/// are different keys, and a NaN is beyond an infinity.
+/// A table's keys are in the order of their type's [`Ord`]. Floats are in that of [`f64::total_cmp`], so `-0.0` and
+/// `0.0` are different keys, and a NaN is beyond an infinity.
 ///
 /// Keys are stored in FoundationDB's tuple encoding, after the table's name and a `/`. A key that is no tuple is stored
 /// as a tuple of one element. So this Python code makes the store's key for `("mail", 7)` in the table `jobs`:
@@ -19,9 +19,9 @@ use super::value::{ValueError, short_type_name};
 /// ```
 ///
 /// `Some(x)` is stored as `x`, or as `(x,)` if `x` is an `Option` too. All integer types have the same encoding, so a
-/// table can change from `u32` to `i64` and keep its entries. Each key has one encoding, which is that of FoundationDB's
-/// Python package. Any other is an [`Error::Decode`](crate::Error::Decode). That package writes `u64::MAX` with a byte for
-/// its length. Go's package does not, so a table rejects that key from Go.
+/// table can change from `u32` to `i64` and keep its entries. Each key has one encoding, which is that of
+/// FoundationDB's Python package. Any other is an [`Error::Decode`](crate::Error::Decode). That package writes
+/// `u64::MAX` with a byte for its length. Go's package does not, so a table rejects that key from Go.
 pub trait Key: AsKey<Self> + Sized {
     #[doc(hidden)]
     fn read_element(decoder: &mut Decoder<'_>) -> Result<Self, Malformed>;
@@ -68,15 +68,15 @@ pub trait Key: AsKey<Self> + Sized {
 /// # Ok::<(), graven::Error>(())
 /// ```
 ///
-/// A newtype can convert to its field instead of a tuple. An enum can convert to the number of its variant, followed by an
-/// `Option` for the fields of each variant.
+/// A newtype can convert to its field instead of a tuple. An enum can convert to the number of its variant, followed by
+/// an `Option` for the fields of each variant.
 pub trait FromTuple: AsKey<Self, Tuple: Key> + Sized {
-    /// The reverse of [`AsKey::to_tuple`]. It should reject each tuple that `to_tuple` never returns. The read then fails
-    /// with [`Error::Decode`](crate::Error::Decode).
+    /// The reverse of [`AsKey::to_tuple`]. It should reject each tuple that `to_tuple` never returns. The read then
+    /// fails with [`Error::Decode`](crate::Error::Decode).
     fn from_tuple(tuple: Self::Tuple) -> Result<Self, ValueError>;
 
-    /// The name that a [checked](crate::TableDefinition::checked) table records, together with the type of the tuple. The
-    /// default is the type's name without its module. Return the old name if you rename the type.
+    /// The name that a [checked](crate::TableDefinition::checked) table records, together with the type of the tuple.
+    /// The default is the type's name without its module. Return the old name if you rename the type.
     fn key_name() -> String {
         short_type_name::<Self>()
     }

@@ -67,9 +67,9 @@ impl<K: Key, V: Value> TableDefinition<K, V> {
         TableDefinition { name, is_checked: false, types: PhantomData }
     }
 
-    /// Makes the table record the names of its types, atomically with its next put. From then on, [`Store::table`] fails
-    /// with [`Error::WrongType`] for any definition with other types. So do the writes of a checked table that is open
-    /// already. Reads do not look at the record.
+    /// Makes the table record the names of its types, atomically with its next put. From then on, [`Store::table`]
+    /// fails with [`Error::WrongType`] for any definition with other types. So do the writes of a checked table that is
+    /// open already. Reads do not look at the record.
     ///
     /// The record stays when the table is emptied. [`TransactionTable::record_types`] replaces it, for a migration.
     ///
@@ -102,8 +102,8 @@ impl<K, V> fmt::Debug for TableDefinition<K, V> {
     }
 }
 
-/// A [`Keyspace`] whose keys have the type [`K`](Key), and whose values have the type [`V`](Value). Views, transactions,
-/// batches and loaders have `table` too.
+/// A [`Keyspace`] whose keys have the type [`K`](Key), and whose values have the type [`V`](Value). Views,
+/// transactions, batches and loaders have `table` too.
 ///
 /// Only a [checked](TableDefinition::checked) table stores its types. A read of bytes that do not decode fails with
 /// [`Error::Decode`], and the store stays usable. The other errors are those of the store's methods.
@@ -316,8 +316,8 @@ impl<K: Key, V: Value> Table<K, V> {
         Table { codec: Codec::new(&keyspace), keyspace, record: None }
     }
 
-    /// Like [`TableDefinition::checked`], for a name that is known only at run time. Fails with [`Error::WrongType`] if the
-    /// table has recorded other types.
+    /// Like [`TableDefinition::checked`], for a name that is known only at run time. Fails with [`Error::WrongType`] if
+    /// the table has recorded other types.
     pub fn checked(self) -> Result<Table<K, V>> {
         let record = self.new_record();
         let table = Table { record: Some(Arc::new(record)), ..self };

@@ -45,11 +45,14 @@ impl<K> TableRange<K> {
         if let Some(beginning) = encoder.without_terminator() {
             return TableRange::from_encoded(Some(KeyRange::prefix(beginning)));
         }
-        TableRange::from_bounds::<P>((Bound::Included(&prefix), Bound::Included(&prefix)))
+        let has_nan = encoder.has_nan();
+        let start = encoder.finish();
+        let end = above_elements(start.clone());
+        TableRange::from_encoded((!has_nan).then(|| KeyRange::from(start..end)))
     }
 
-    /// The keys of a type of your own whose tuples are in `range`. Its bounds may be the first elements of those tuples.
-    /// [`FromTuple`] has an example.
+    /// The keys of a type of your own whose tuples are in `range`. Its bounds may be the first elements of those
+    /// tuples. [`FromTuple`] has an example.
     pub fn of_tuples(range: impl Into<TableRange<K::Tuple>>) -> TableRange<K>
     where
         K: FromTuple,

@@ -1,7 +1,7 @@
 //! Keys as text, for a reader that does not know their type.
 //!
-//! A key is always a tuple here, such as `(7,)` or `("mail", b"\x00", -1.5, 2.0f32, true, None, (1, 2))`. A UUID has its
-//! usual form, without quotes. Strings and bytes have Rust's escapes, so the text is safe for a terminal.
+//! A key is always a tuple here, such as `(7,)` or `("mail", b"\x00", -1.5, 2.0f32, true, None, (1, 2))`. A UUID has
+//! its usual form, without quotes. Strings and bytes have Rust's escapes, so the text is safe for a terminal.
 
 use super::key::tuple_text;
 use super::tuple::{Decoder, Encoder, Integer, Kind, Malformed};

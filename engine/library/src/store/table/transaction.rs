@@ -11,8 +11,8 @@ use crate::{LeaseId, Result, Transaction, TransactionIter, TransactionKeys, Tran
 /// A [`Table`] within a [`Transaction`]. Its methods are those of the transaction, with the table's types.
 ///
 /// A value that cannot be encoded fails the whole transaction, as any failed write does. Bytes that cannot be decoded
-/// fail only the read, so the transaction can replace them. Its iterators borrow only the transaction and the [`Table`], so
-/// a function can return one.
+/// fail only the read, so the transaction can replace them. Its iterators borrow only the transaction and the
+/// [`Table`], so a function can return one.
 #[derive(Debug)]
 pub struct TransactionTable<'t, K, V> {
     txn: &'t Transaction,
@@ -134,8 +134,8 @@ impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
         self.keyspace.delete_range(range)
     }
 
-    /// Records this table's types in place of any others, also if the table is not [checked](Table::checked). The entries
-    /// do not change. Checked tables with the earlier types can no longer write after the commit.
+    /// Records this table's types in place of any others, also if the table is not [checked](Table::checked). The
+    /// entries do not change. Checked tables with the earlier types can no longer write after the commit.
     ///
     /// This migrates a table of any size in one transaction:
     ///
@@ -166,7 +166,8 @@ impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
         self.replace_record(&record, Some(&record.value))
     }
 
-    /// Removes the record of the table's types, whichever they are. With `delete_range(..)` nothing remains of the table.
+    /// Removes the record of the table's types, whichever they are. With `delete_range(..)` nothing remains of the
+    /// table.
     pub fn forget_types(&mut self) -> Result<()> {
         self.replace_record(&self.table.new_record(), None)
     }

@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use super::key::{self, FromTuple, Key};
 use super::uuid::Uuid;
 
-/// Why a [`Value`] or a [`FromTuple`] could not be converted. `?` converts any error to it, and `into` converts a string.
+/// Why a [`Value`] or a [`FromTuple`] could not be converted. `?` converts any error to it, and `into` converts a
+/// string.
 pub type ValueError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The type of a [`Table`](crate::Table)'s values.
@@ -43,7 +44,8 @@ pub trait Value: Sized {
     fn decode(bytes: &[u8]) -> Result<Self, ValueError>;
 
     /// The name that a [checked](crate::TableDefinition::checked) table records. The default is the type's name without
-    /// modules, such as `Json<User>`. Return the old name if you rename the type, and a new one if you change its format.
+    /// modules, such as `Json<User>`. Return the old name if you rename the type, and a new one if you change its
+    /// format.
     fn recorded_name() -> String {
         short_type_name::<Self>()
     }

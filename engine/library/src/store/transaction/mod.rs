@@ -298,6 +298,9 @@ impl Transaction {
             let Some(range) = half_open(range) else { return Ok(()) };
             self.end_ascending_puts(state)?;
             self.update_counts(state, &range, 0)?;
+            if crate::reserved::within(&range).is_some() {
+                state.recorded_tables.clear();
+            }
             state.writes.delete_range(range)?;
             self.make_room(state)
         })

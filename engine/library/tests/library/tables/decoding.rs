@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt::Debug;
 use std::io;
 
-use graven::{Batch, Error, Key, Store, Table, TableDefinition, Value, ValueError};
+use graven::{Batch, Error, Key, Store, Table, TableDefinition, Uuid, Value, ValueError};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -78,6 +78,14 @@ fn keys_that_the_encoder_does_not_write_are_rejected() {
     assert_rejected::<u8>(&store, "00", "expected an integer");
     assert_rejected::<String>(&store, "02c08000", "UTF-8");
     assert_rejected::<[u8; 2]>(&store, "016100", "expected 2 bytes, but found 1");
+    assert_rejected::<bool>(&store, "25", "expected a bool");
+    assert_rejected::<f32>(&store, "218000000000000000", "32 bits");
+    assert_rejected::<f64>(&store, "2180000000", "ends too early");
+    assert_rejected::<Uuid>(&store, "3000", "ends too early");
+    assert_rejected::<Option<u8>>(&store, "00ff", "continues");
+    assert_rejected::<((Option<u8>,),)>(&store, "050000", "expected an integer");
+    assert_rejected::<Option<Option<u8>>>(&store, "14", "expected a nested tuple");
+    assert_rejected::<()>(&store, "0500", "continues");
     assert_undecodable(table::<u8, ()>(&store).decode_key(b"u/\x14"), b"u/\x14", "not in the table");
 }
 
@@ -131,6 +139,8 @@ fn a_mutated_key_is_rejected_or_canonical() {
         fuzz(&store, rng, &["", "a\0", "\0\u{ff}\u{10ffff}"].map(String::from));
         fuzz(&store, rng, &[(vec![0, 0xff], [0, 0_u8], -1_i32), (vec![], [0xff, 1], 70_000)]);
         fuzz(&store, rng, &[((String::from("a\0"), (0_u8,)), (vec![0_u8],), 1_u32)]);
+        fuzz(&store, rng, &[(true, -0.0_f32, f64::NAN, Uuid([0; 16]))]);
+        fuzz(&store, rng, &[(None, (None, ())), (Some(None::<u8>), (Some(String::new()), ()))]);
     }
 }
 
@@ -203,6 +213,13 @@ fn values_have_their_documented_bytes_and_reject_others() {
     check(&store, String::from("a\0\u{e9}"), b"a\0\xc3\xa9", &[b"\xc3"]);
     check(&store, vec![0_u8, 0xff], b"\0\xff", &[]);
     check(&store, [1_u8, 2], b"\x01\x02", &[b"\x01"]);
+    check(&store, true, b"\x01", &[b"", b"\x02"]);
+    check(&store, -1.5_f32, b"\xbf\xc0\0\0", &[&[0; 8]]);
+    check(&store, 2.0_f64, b"\x40\0\0\0\0\0\0\0", &[&[0; 4]]);
+    check(&store, Uuid([7; 16]), &[7; 16], &[&[7; 17]]);
+    check(&store, None::<u8>, b"\0", &[b""]);
+    check(&store, Some(String::new()), b"\x02\0", &[b"\x02"]);
+    check(&store, (1_u8, String::from("a"), (false,)), b"\x15\x01\x02a\0\x05\x26\0", &[b"\x15\x01"]);
 }
 
 /// Only even numbers can be encoded.

@@ -1,6 +1,9 @@
 //! Tables in stores, views, transactions and watches.
 
+mod checked;
 mod decoding;
+mod inspecting;
+mod own_types;
 mod ranges;
 mod vectors;
 

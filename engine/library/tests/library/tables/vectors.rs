@@ -3,10 +3,11 @@
 //! `tests/release/library/tuples` writes `vectors.txt`. It also runs this test with many more keys, in the file that
 //! `GRAVEN_TUPLE_VECTORS` names.
 
-use std::fmt::Debug;
+use std::cmp::Ordering;
+use std::fmt::{self, Debug};
 use std::path::PathBuf;
 
-use graven::{Key, Store, Table};
+use graven::{AsKey, FromTuple, Key, Store, Table, Uuid, ValueError};
 
 use super::from_hex;
 use crate::setup::{new_store, small};
@@ -28,14 +29,62 @@ fn keys_are_encoded_as_by_the_python_package() {
     compare!(u8, u16, u32, u64, u128, i8, i16, i32, i64, i128, String, Vec<u8>, [u8; 2]);
     compare!((String,), (String, i32), (Vec<u8>, String, u64), ((String, i64), (Vec<u8>, (u8,)), i8));
     compare!((u8, i16, String, u32, Vec<u8>, i128, [u8; 2], String));
+    compare!(bool, Uuid, (), Option<String>, Option<Option<u8>>, Option<(u8, Option<bool>)>);
+    compare!((Option<Vec<u8>>, (Option<String>, Option<i16>, ()), Option<Uuid>));
+    compared += compare::<F32>(&store, "f32", &vectors);
+    compared += compare::<F64>(&store, "f64", &vectors);
+    compared += compare::<(bool, F64, (F32, Uuid))>(&store, "(bool, f64, (f32, Uuid))", &vectors);
     assert_eq!(compared, vectors.lines().filter(|line| !line.starts_with('#')).count());
     println!("compared {compared} keys");
 }
 
+/// A float that has the order of `total_cmp`, and shows its bits.
+macro_rules! ordered_float {
+    ($name:ident, $float:ty) => {
+        struct $name($float);
+
+        impl AsKey<$name> for $name {
+            type Tuple = $float;
+
+            fn to_tuple(&self) -> impl AsKey<$float> {
+                self.0
+            }
+        }
+
+        impl FromTuple for $name {
+            fn from_tuple(number: $float) -> Result<$name, ValueError> {
+                Ok($name(number))
+            }
+        }
+
+        impl PartialEq for $name {
+            fn eq(&self, other: &$name) -> bool {
+                self.0.total_cmp(&other.0).is_eq()
+            }
+        }
+
+        impl PartialOrd for $name {
+            fn partial_cmp(&self, other: &$name) -> Option<Ordering> {
+                Some(self.0.total_cmp(&other.0))
+            }
+        }
+
+        impl Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "{:#x}", self.0.to_bits())
+            }
+        }
+    };
+}
+
+ordered_float!(F32, f32);
+ordered_float!(F64, f64);
+
 /// Checks the vectors of one type in both directions, and their order. Returns their number.
-fn compare<K: Key + Debug + Ord>(store: &Store, type_name: &str, vectors: &str) -> usize {
+fn compare<K: Key + Debug + PartialOrd>(store: &Store, type_name: &str, vectors: &str) -> usize {
     let table = Table::<K, ()>::new(store.keyspace("t").unwrap());
-    let first_column = format!("{type_name}\t");
+    // `stringify!` breaks a long type into lines.
+    let first_column = format!("{}\t", Vec::from_iter(type_name.split_whitespace()).join(" "));
     let mut keys = Vec::new();
     for line in vectors.lines().filter_map(|line| line.strip_prefix(&first_column)) {
         let (shown, hex) = line.split_once('\t').unwrap();

@@ -1,0 +1,306 @@
+//! Tables that record their types.
+
+use std::borrow::Cow;
+use std::fmt::Debug;
+use std::ops::ControlFlow;
+use std::sync::Barrier;
+use std::time::Duration;
+
+use graven::{Batch, Condition, Error, Key, Store, Table, TableDefinition, Uuid, Value, ValueError};
+
+use super::own_types::UserId;
+use crate::setup::{contents, new_store, small};
+
+type Counts = Table<u32, u64>;
+
+const COUNTS: TableDefinition<u32, u64> = TableDefinition::new("counts").checked();
+const SIGNED: TableDefinition<u32, i64> = TableDefinition::new("counts").checked();
+const NAMED: TableDefinition<String, String> = TableDefinition::new("counts");
+
+#[track_caller]
+fn assert_wrong_type<T: Debug>(result: graven::Result<T>) {
+    assert!(matches!(result, Err(Error::WrongType { .. })), "{result:?}");
+}
+
+/// Every way to put a key.
+const PUTS: [fn(&Store, &Counts) -> graven::Result<()>; 7] = [
+    |_, counts| counts.put(1, 5).map(drop),
+    |store, counts| counts.put_with_lease(1, 5, store.grant_lease(Duration::from_secs(1000))?).map(drop),
+    |_, counts| counts.put_keeping_lease(1, 5).map(drop),
+    |store, counts| store.transaction(|txn| txn.table(counts).put(1, 5)),
+    |store, counts| {
+        let txn = store.begin_exclusive()?;
+        txn.table(counts).put_keeping_lease(1, 5)?;
+        txn.commit().map(drop)
+    },
+    |store, counts| {
+        let mut batch = Batch::new();
+        batch.table(counts).put(1, 5)?;
+        store.write(&batch).map(drop)
+    },
+    |store, counts| {
+        let mut loader = store.loader();
+        loader.table(counts).put(1, 5)?;
+        loader.finish().map(drop)
+    },
+];
+
+#[test]
+fn each_kind_of_put_records_the_types_at_its_own_revision_and_respects_a_record() {
+    let (_dir, store) = new_store(&small());
+    for put in PUTS {
+        let counts = store.table(COUNTS).unwrap();
+        let signed = store.table(SIGNED).unwrap();
+        let before = store.revision().unwrap();
+        put(&store, &counts).unwrap();
+        assert_eq!(store.revision(), Ok(before + 1));
+        assert_eq!(counts.get(1), Ok(Some(5)));
+        assert_wrong_type(store.table(SIGNED));
+        assert_wrong_type(signed.put(2, -1));
+        put(&store, &counts).unwrap();
+
+        let revision =
+            store.transaction(|txn| txn.table(&signed).record_types()).and_then(|()| store.revision());
+        assert_wrong_type(put(&store, &counts));
+        assert_eq!(store.revision(), revision);
+        store.transaction(|txn| txn.table(&counts).forget_types()).unwrap();
+    }
+}
+
+#[test]
+fn the_record_survives_clearing_reopening_and_a_backup_and_the_error_names_both_types() {
+    let (dir, store) = new_store(&small());
+    store.table(COUNTS).unwrap().put(1, u64::MAX - 4).unwrap();
+    assert_eq!(store.table(COUNTS).unwrap().clear(), Ok(1));
+    let backups = test_support::memory_dir();
+    store.snapshot(backups.path().join("backup")).unwrap();
+    drop(store);
+
+    let restored = small().restore(backups.path().join("backup"), backups.path().join("restored")).unwrap();
+    for store in [small().read_only(true).open(&dir).unwrap(), restored] {
+        let message = store.table(NAMED).unwrap_err().to_string();
+        assert!(
+            message.starts_with("the table \"counts\" has the types <u32, u64>, not <String, String>"),
+            "{message}"
+        );
+        assert_wrong_type(Table::<u32, i64>::new(store.keyspace("counts").unwrap()).checked());
+        store.table(COUNTS).unwrap();
+    }
+}
+
+#[test]
+fn a_table_without_a_record_takes_any_types_until_a_checked_put() {
+    let (_dir, store) = new_store(&small());
+    store.table(TableDefinition::<u8, u64>::new("counts")).unwrap().put(1, 5).unwrap();
+    let counts = store.table(COUNTS).unwrap();
+    assert_eq!(counts.get(1), Ok(Some(5)));
+
+    // Deletions, false conditions and dropped transactions record nothing.
+    let mut batch = Batch::new();
+    batch.table(&counts).delete(2);
+    store.write(&batch).unwrap();
+    store.transaction(|txn| txn.table(&counts).delete(2)).unwrap();
+    batch.table(&counts).put(2, 0).unwrap();
+    assert_eq!(store.write_if([Condition::exists("absent")], &batch), Ok(None));
+    store.begin().unwrap().table(&counts).put(2, 0).unwrap();
+    // Nor does a write with two types for one table.
+    let signed = store.table(SIGNED).unwrap();
+    batch.table(&signed).put(3, 0).unwrap();
+    assert_wrong_type(store.write(&batch));
+    assert_wrong_type(
+        store.transaction(|txn| txn.table(&counts).put(2, 0).and_then(|()| txn.table(&signed).put(3, 0))),
+    );
+    store.table(NAMED).unwrap();
+
+    counts.put(2, 0).unwrap();
+    assert_wrong_type(store.table(NAMED));
+    assert_wrong_type(signed.delete(1));
+    assert_wrong_type(signed.delete_range(..));
+    assert_wrong_type(signed.clear());
+    assert_wrong_type(store.transaction(|txn| txn.table(&signed).delete_range(..)));
+    assert_eq!(counts.count(..), Ok(2));
+}
+
+#[test]
+fn no_range_count_condition_or_watch_has_the_record() {
+    let (_dir, store) = new_store(&small());
+    let mut live = store.watch(..).unwrap().with_previous();
+    let counts = store.table(COUNTS).unwrap();
+    let recorded = store.transaction(|txn| {
+        txn.table(&counts).record_types()?;
+        assert_eq!(txn.count(..), Ok(0));
+        assert_eq!(txn.range(..).count(), 0);
+        Ok::<_, Error>(())
+    });
+    recorded.unwrap();
+    assert!(store.keyspaces().unwrap().is_empty());
+    let only_record = [Condition::empty(..), Condition::none_newer_than(.., 1)];
+    assert!(store.write_if(&only_record, Batch::new().put("\0", "")).unwrap().is_some());
+    assert_eq!(store.write_if([Condition::empty(..)], &Batch::new()), Ok(None));
+    store.table(TableDefinition::<u8, ()>::new("other").checked()).unwrap().put(0, ()).unwrap();
+
+    // These keys are below and above the records.
+    let keys = [b"\0".to_vec(), b"other/\x14".to_vec()];
+    let view = store.view().unwrap();
+    let mut txn = store.begin().unwrap();
+    assert_eq!(contents(&store).len(), 2);
+    assert_eq!(Vec::from_iter(store.keys(..).unwrap().flatten()), keys);
+    assert_eq!(Vec::from_iter(txn.keys(..).flatten()), keys);
+    assert_eq!([store.range(..).unwrap().rev().count(), view.range(..).rev().count()], [2, 2]);
+    let mut scanned = 0;
+    let _: ControlFlow<()> = view
+        .scan(.., |_| {
+            scanned += 1;
+            ControlFlow::Continue(())
+        })
+        .unwrap();
+    assert_eq!([scanned, view.count(..).unwrap(), txn.count(..).unwrap()], [2, 2, 2]);
+    assert_eq!([view.count(.."\0h"), view.count("\0graven.table-types:d"..)], [Ok(1), Ok(1)]);
+    assert_eq!(store.view_at(2).unwrap().count(..), Ok(0));
+    assert_eq!(store.keyspaces().unwrap(), ["other"]);
+    txn.delete("absent").unwrap();
+    txn.commit().unwrap();
+
+    for watcher in [&mut live, &mut store.watch_after(.., 1).unwrap()] {
+        for key in &keys {
+            let events = watcher.try_recv().unwrap().unwrap();
+            assert_eq!(Vec::from_iter(events.iter().map(|event| event.key())), [key]);
+        }
+        assert!(watcher.try_recv().unwrap().is_none());
+    }
+
+    // Only a deletion beyond the table removes its record.
+    assert_eq!(store.delete_range(..), Ok(2));
+    store.table(SIGNED).unwrap();
+}
+
+#[test]
+fn a_write_that_empties_the_store_and_then_puts_keeps_the_record() {
+    let (_dir, store) = new_store(&small());
+    let counts = store.table(COUNTS).unwrap();
+    let refill = |txn: &mut graven::Transaction| {
+        txn.table(&counts).put(1, 0)?;
+        txn.delete_range(..)?;
+        txn.table(&counts).put(2, 0)
+    };
+    store.transaction(refill).unwrap();
+    assert_wrong_type(store.table(SIGNED));
+
+    let mut batch = Batch::new();
+    batch.delete_range(..).table(&counts).put(3, 0).unwrap();
+    store.write(&batch).unwrap();
+    assert_wrong_type(store.table(SIGNED));
+}
+
+#[test]
+fn a_load_that_is_sorted_records_the_types_and_respects_a_record() {
+    const ROWS: u32 = 30_000;
+    let (_dir, store) = new_store(&small().memory_bytes(4 << 20).sync_writes(false));
+    let load = |table: &Counts, step: u32| {
+        let mut loader = store.loader();
+        (0..ROWS).try_for_each(|id| loader.table(table).put(id * step % ROWS, 0))?;
+        Ok(loader)
+    };
+    let counts = store.table(COUNTS).unwrap();
+    load(&Table::new(counts.keyspace().clone()), 1).and_then(graven::Loader::finish).unwrap();
+
+    // These puts are scattered over the existing keys.
+    let unfinished = load(&counts, 7919).unwrap();
+    let signed = Table::<u32, i64>::new(counts.keyspace().clone());
+    store.transaction(|txn| txn.table(&signed).record_types()).unwrap();
+    assert_wrong_type(unfinished.finish());
+
+    store.transaction(|txn| txn.table(&signed).forget_types()).unwrap();
+    load(&counts, 7919).and_then(graven::Loader::finish).unwrap();
+    assert_wrong_type(store.table(SIGNED));
+}
+
+#[test]
+fn of_two_first_puts_with_different_types_one_fails() {
+    let (_dir, store) = new_store(&small());
+    for round in 0..test_size::sized(20, 500) {
+        let keyspace = store.keyspace(&format!("t{round}")).unwrap();
+        let unsigned = Table::<u8, u8>::new(keyspace.clone()).checked().unwrap();
+        let signed = Table::<u8, i8>::new(keyspace.clone()).checked().unwrap();
+        let start = Barrier::new(2);
+        let results = std::thread::scope(|scope| {
+            let other = scope.spawn(|| {
+                start.wait();
+                unsigned.put(0, 1)
+            });
+            start.wait();
+            [signed.put(1, -1), other.join().unwrap()]
+        });
+        assert_wrong_type(results.into_iter().collect::<Result<Vec<_>, _>>());
+        assert_eq!(keyspace.count(..), Ok(1));
+    }
+}
+
+#[test]
+fn one_transaction_migrates_a_table_that_exceeds_its_buffer() {
+    const ROWS: u32 = 2000;
+    let (_dir, store) = new_store(&small().buffer_bytes(16 << 10));
+    let old = store.table(COUNTS).unwrap();
+    let mut loader = store.loader();
+    for id in 0..ROWS {
+        loader.table(&old).put(id, u64::from(id) * 2).unwrap();
+    }
+    let before = loader.finish().unwrap();
+    let earlier = store.begin().unwrap();
+    earlier.table(&old).put(0, 1).unwrap();
+
+    let new = Table::<String, String>::new(old.keyspace().clone());
+    let migrate = || {
+        let txn = store.begin_exclusive().unwrap();
+        txn.table(&new).record_types().unwrap();
+        txn.table(&new).delete_range(..).unwrap();
+        for entry in old.range(..).unwrap() {
+            let (id, count) = entry.unwrap();
+            txn.table(&new).put(format!("id {id}"), count.to_string()).unwrap();
+        }
+        txn
+    };
+    drop(migrate());
+    assert_eq!(store.table(COUNTS).unwrap().get(7), Ok(Some(14)));
+    assert_eq!(migrate().commit(), Ok(before + 1));
+
+    let named = store.table(NAMED).unwrap();
+    assert_eq!(named.count(..), Ok(ROWS.into()));
+    assert_eq!(named.get("id 7").unwrap().unwrap(), "14");
+    assert_wrong_type(store.table(COUNTS));
+    assert_wrong_type(old.put(0, 0));
+    assert_eq!(earlier.commit(), Err(Error::Conflict));
+}
+
+struct Wrapper<'a, T>(&'a [T]);
+
+impl<T> Value for Wrapper<'_, T> {
+    fn encode(&self) -> Result<Cow<'_, [u8]>, ValueError> {
+        Ok(vec![0; self.0.len()].into())
+    }
+
+    fn decode(_: &[u8]) -> Result<Self, ValueError> {
+        Ok(Wrapper(&[]))
+    }
+}
+
+#[test]
+fn the_recorded_names_do_not_change() {
+    fn names<K: Key, V: Value>(store: &Store) -> String {
+        match store.table(TableDefinition::<K, V>::new("counts")) {
+            Err(Error::WrongType { given, .. }) => given.into(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    let (_dir, store) = new_store(&small());
+    store.table(COUNTS).unwrap().put(0, 0).unwrap();
+    assert_eq!(store.get("\0graven.table-types:counts").unwrap().unwrap(), b"u32\nu64");
+    assert_eq!(names::<(bool, (f32,), Option<Uuid>), ()>(&store), "<(bool, (f32,), Option<Uuid>), ()>");
+    assert_eq!(names::<[u8; 3], Vec<u8>>(&store), "<[u8; 3], Vec<u8>>");
+    assert_eq!(names::<UserId, (UserId, f64)>(&store), "<UserId as u64, (UserId as u64, f64)>");
+    assert_eq!(
+        names::<i8, Wrapper<'_, (String, Vec<UserId>)>>(&store),
+        "<i8, Wrapper<(String, Vec<UserId>)>>"
+    );
+}
