@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest};
 use cluster_tests::{Member, Plan, Role, eventually};
-use graven::{Batch, Condition, Error, KeyRange, Store};
+use graven::{Batch, Condition, Error, KeyRange, Store, TableDefinition};
 use test_support::{
     Process, Server, TestCommand, binary, child_argument, child_command, memory_dir, server_binary,
 };
@@ -83,6 +83,43 @@ async fn is_shared_with_a_server_that_has_users_across_kills() -> Result<()> {
     assert_eq!((after.auth, after.users, after.roles), (true, before.users, before.roles));
     let anonymous = cluster_tests::Client::at(server.endpoint().parse()?);
     assert_eq!(anonymous.get("library/a").await.unwrap_err().message(), "etcdserver: user name is empty");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_checked_table_keeps_its_types_in_a_server_and_gravenutl_shows_it() -> Result<()> {
+    const JOBS: TableDefinition<(String, i32), u64> = TableDefinition::new("jobs").checked();
+    let mut server = Server::start(&[])?;
+    server.kill()?;
+    let store = Store::open(server.data_dir())?;
+    for (priority, size) in [(-1, 10), (2, 20), (3, 30)] {
+        store.table(JOBS)?.put(("mail", priority), size)?;
+    }
+    drop(store);
+    server.restart()?;
+    cluster_tests::Client::at(server.endpoint().parse()?).put("notes/\x1b", "by a client").await?;
+    server.kill()?;
+
+    let before = dir_contents(&server.data_dir());
+    let inspect = |flags: &[&str]| -> Result<String> {
+        let output = Command::for_test(binary("gravenutl"))
+            .arg("inspect")
+            .args(flags)
+            .arg(server.data_dir())
+            .output()?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    };
+    let listed: serde_json::Value = serde_json::from_str(&inspect(&["--keyspaces", "-w=json"])?)?;
+    let jobs = serde_json::json!({"name": "jobs", "types": "<(String, i32), u64>", "keys": 3, "key_bytes": 39, "value_bytes": 24});
+    assert_eq!(listed["keyspaces"][0], jobs);
+    assert!(inspect(&["--keyspaces"])?.contains("notes"));
+    assert_eq!(inspect(&["--keyspace=jobs", r#"--from=("mail", 0)"#, "--limit=1"])?, "(\"mail\", 2) = 20\n");
+    assert_eq!(inspect(&["--keyspace=notes"])?, "\"\\u{1b}\" = \"by a client\"\n");
+    assert!(dir_contents(&server.data_dir()) == before, "the directory has changed");
+
+    let wrong = Store::open(server.data_dir())?.table(TableDefinition::<u8, u64>::new("jobs"));
+    assert!(matches!(wrong, Err(Error::WrongType { .. })), "{wrong:?}");
     Ok(())
 }
 

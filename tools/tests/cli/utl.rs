@@ -25,6 +25,9 @@ fn usage_errors_do_not_exit_like_corruption() {
         ("check", "needs 1 argument"),
         ("check a b", "needs 1 argument"),
         ("inspect --nope x", "unknown flag: --nope"),
+        ("inspect --limit 1 x", "need --keyspace"),
+        ("inspect --keyspaces --keyspace a x", "either"),
+        ("inspect --keyspaces /does/not/exist", "there is no store"),
         ("check -w fields x", "unsupported output format"),
         ("check /does/not/exist", "No such file"),
     ] {

@@ -15,6 +15,7 @@ mod export;
 mod file_type;
 mod finding;
 mod import;
+mod keyspaces;
 mod lock;
 mod log;
 mod member_file;

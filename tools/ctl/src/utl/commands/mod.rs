@@ -100,8 +100,9 @@ static GLOBAL: [Flag; 2] = [
 static COMPLETION: Command = Command { group: None, ..completion::COMPLETION };
 static HELP: Command = Command { group: None, ..help::HELP };
 
-static FLAGS: [Flag; 1] =
-    [Flag::new("wal-dir", Kind::Text(""), "directory of the log, if the member was started with --wal-dir")];
+const WAL_DIR: Flag =
+    Flag::new("wal-dir", Kind::Text(""), "directory of the log, if the member was started with --wal-dir");
+static FLAGS: [Flag; 1] = [WAL_DIR];
 
 /// Fails with cobra's error text if a required flag is missing.
 fn required(invocation: &Invocation<'_>, names: &[&str]) -> Result<(), Exit> {
@@ -116,9 +117,8 @@ fn required(invocation: &Invocation<'_>, names: &[&str]) -> Result<(), Exit> {
     Err(usage_error(invocation.path, &format!("required flag(s) {} not set", missing.join(", "))))
 }
 
-/// Examines the path that is the only argument, and prints the report.
-fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> String) -> Result<(), Exit> {
-    let undecided = |text: String| Exit::new(Code::Undecided, text);
+/// The output format, the path that is the only argument, and the directory of the log.
+fn examined_files(invocation: &Invocation<'_>) -> Result<(Format, PathBuf, Option<PathBuf>), Exit> {
     let format = Format::parse(invocation.flags.text("write-out"))
         .ok_or_else(|| undecided("unsupported output format".to_owned()))?;
     let name = invocation.path.command().name();
@@ -126,7 +126,16 @@ fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> 
         return Err(undecided(format!("{name} command needs 1 argument: a data directory or a file of one")));
     };
     let wal_dir = Some(invocation.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let path = super::data_dir::path_of(path);
+    Ok((format, super::data_dir::path_of(path), wal_dir))
+}
+
+fn undecided(text: String) -> Exit {
+    Exit::new(Code::Undecided, text)
+}
+
+/// Examines the path that is the only argument, and prints the report.
+fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> String) -> Result<(), Exit> {
+    let (format, path, wal_dir) = examined_files(invocation)?;
     let report = examine(&path, wal_dir.as_deref()).map_err(undecided)?;
     write_out(render(&report, format).as_bytes());
     match report.verdict {
