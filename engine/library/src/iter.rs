@@ -5,7 +5,7 @@ use std::iter::FusedIterator;
 
 use engine::KeyValues;
 
-use crate::{Entry, Error, Result, View};
+use crate::{Entry, Error, Result, View, reserved};
 
 /// The entries of a range in ascending order, or in descending order after `rev()`. It ends after an error.
 ///
@@ -71,6 +71,7 @@ impl<'a> Iter<'a> {
         });
         let found = loop {
             match scan.next() {
+                Some(Ok(stored)) if reserved::contains(stored.key) => {}
                 Some(Ok(stored)) if stored.head.lease != 0 => match self.view.hides(stored.head.lease) {
                     Ok(true) => {}
                     Ok(false) => break Some(Ok(stored)),

@@ -138,7 +138,7 @@ impl<'b> ValidRequest<'b> {
         if let Some(error) = &batch.invalid_ttl {
             return Err(Error::clone(error));
         }
-        let conditions = conditions.iter().map(|condition| condition.0.clone()).collect();
+        let conditions = conditions.iter().flat_map(Condition::compares).collect();
         let kind = if batch.has_put { Kind::Txn } else { Kind::TxnWithoutPuts };
         Ok(ValidRequest {
             encoded: Cow::Borrowed(&batch.encoded[..]),

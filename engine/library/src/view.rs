@@ -7,7 +7,7 @@ use std::sync::Arc;
 use engine::KeyValueRef;
 use state::local::{Expired, LocalMember};
 
-use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision};
+use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
 ///
@@ -181,7 +181,7 @@ impl View {
         loop {
             self.member.check_process().map_err(Error::from_member)?;
             let Some(item) = keys.try_next().map_err(failed)? else { return Ok(ControlFlow::Continue(())) };
-            if self.hides(item.head.lease).map_err(failed)? {
+            if reserved::contains(item.key) || self.hides(item.head.lease).map_err(failed)? {
                 continue;
             }
             let stored = item.read_key_value(&mut buffer).map_err(failed)?;
@@ -201,12 +201,17 @@ impl View {
     /// older revision it scans the later changes or the keys of the range, whichever are fewer. It does the same with
     /// the expired keys that are not deleted yet.
     pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
+        let KeyRange(range) = range.into();
+        let records = reserved::within(&range).map_or(Ok(0), |records| self.count_with_reserved(&records))?;
+        Ok(self.count_with_reserved(&range)? - records)
+    }
+
+    pub(crate) fn count_with_reserved(&self, range: &engine::KeyRange) -> Result<u64> {
         self.member.check_process().map_err(Error::from_member)?;
         self.member.expire_verifications();
-        let KeyRange(range) = range.into();
         let failed = |error| self.read_failed(error);
-        let stored = self.view.count(&range, self.revision).map_err(failed)?;
-        Ok(stored - self.expired.count_keys(self.view.contents(), &range).map_err(failed)?)
+        let stored = self.view.count(range, self.revision).map_err(failed)?;
+        Ok(stored - self.expired.count_keys(self.view.contents(), range).map_err(failed)?)
     }
 }
 
