@@ -1,6 +1,7 @@
 //! A table within a batch.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use super::range::encode_range;
 use super::{AsKey, AsValue, Key, Table, TableRange, Value};
@@ -11,7 +12,7 @@ use crate::{Batch, BatchKeyspace, LeaseId, Result};
 #[derive(Debug)]
 pub struct BatchTable<'b, K, V> {
     batch: &'b mut Batch,
-    pub(super) table: &'b Table<K, V>,
+    table: &'b Table<K, V>,
 }
 
 impl Batch {
@@ -51,6 +52,16 @@ impl<K: Key, V: Value> BatchTable<'_, K, V> {
         Ok(self)
     }
 
+    /// See [`Batch::put_with_ttl`]. Fails if the value cannot be encoded, or the TTL is too long.
+    pub fn put_with_ttl(
+        &mut self,
+        key: impl AsKey<K>,
+        value: impl AsValue<V>,
+        ttl: Duration,
+    ) -> Result<&mut Self> {
+        self.put_with_lease(key, value, LeaseId::provisional(ttl)?)
+    }
+
     /// See [`Batch::delete`].
     pub fn delete(&mut self, key: impl AsKey<K>) -> &mut Self {
         let key = self.table.codec.encode_key(key);
@@ -65,18 +76,14 @@ impl<K: Key, V: Value> BatchTable<'_, K, V> {
         Ok(self)
     }
 
-    pub(super) fn encode<'v>(
-        &self,
-        key: impl AsKey<K>,
-        value: &'v impl AsValue<V>,
-    ) -> Result<(Vec<u8>, Cow<'v, [u8]>)> {
+    fn encode<'v>(&self, key: impl AsKey<K>, value: &'v impl AsValue<V>) -> Result<(Vec<u8>, Cow<'v, [u8]>)> {
         let key = self.table.codec.encode_key(key);
         let value = self.table.codec.encode_value(&key, value)?;
         Ok((key, value))
     }
 
     /// For a write. The batch then depends on the record of a checked table.
-    pub(super) fn keyspace(&mut self) -> BatchKeyspace<'_> {
+    fn keyspace(&mut self) -> BatchKeyspace<'_> {
         self.batch.records.add(self.table.record.as_ref());
         self.batch.keyspace(&self.table.keyspace)
     }

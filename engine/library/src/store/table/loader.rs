@@ -1,5 +1,7 @@
 //! A table within a load.
 
+use std::time::Duration;
+
 use super::{AsKey, AsValue, Key, Table, Value};
 use crate::{Loader, Result};
 
@@ -35,8 +37,13 @@ impl<K: Key, V: Value> LoaderTable<'_, K, V> {
         self.add(key, value, |loader, key, value| loader.put(key, value))
     }
 
+    /// See [`Loader::put_with_ttl`].
+    pub fn put_with_ttl(&mut self, key: impl AsKey<K>, value: impl AsValue<V>, ttl: Duration) -> Result<()> {
+        self.add(key, value, |loader, key, value| loader.put_with_ttl(key, value, ttl))
+    }
+
     /// Calls `put` with the store's key and the encoded value.
-    pub(super) fn add(
+    fn add(
         &mut self,
         key: impl AsKey<K>,
         value: impl AsValue<V>,

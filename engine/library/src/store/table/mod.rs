@@ -227,10 +227,7 @@ impl<K: Key, V: Value> Table<K, V> {
         value: impl AsValue<V>,
         ttl: Duration,
     ) -> Result<Revision> {
-        let key = self.codec.encode_key(key);
-        let value = self.codec.encode_value(&key, &value)?;
-        self.check_types()?;
-        self.keyspace.put_with_ttl(key, value, ttl)
+        self.put_with_lease(key, value, LeaseId::provisional(ttl)?)
     }
 
     /// See [`Store::put_keeping_lease`].

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::range::{encode_range, encode_range_or_empty};
 use super::{AsKey, AsValue, Key, KeyPrefix, Table, TableIter, TableRange, Value};
@@ -112,6 +113,12 @@ impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
         let key = self.table.codec.encode_key(key);
         let value = self.prepare_put(&key, &value)?;
         self.keyspace.put_with_lease(key, value, lease)
+    }
+
+    /// See [`Transaction::put_with_ttl`].
+    pub fn put_with_ttl(&mut self, key: impl AsKey<K>, value: impl AsValue<V>, ttl: Duration) -> Result<()> {
+        let lease = self.txn.fail_on_error(LeaseId::provisional(ttl))?;
+        self.put_with_lease(key, value, lease)
     }
 
     /// See [`Transaction::put_keeping_lease`].

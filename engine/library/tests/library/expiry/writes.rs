@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use fake_disk::{Disk, Image};
-use graven::{Batch, Condition, Error, Store};
+use graven::{Batch, Condition, Error, Store, Table, TableDefinition};
 use test_support::wait_until;
 
 use super::clocks::Clocks;
@@ -82,6 +82,34 @@ fn every_write_gives_each_key_its_own_lease_which_survives_a_power_cut() {
             [&store, &recovered].map(|store| store.view().unwrap().count(..)),
             [Ok(keys - 2), Ok(keys - 2)]
         );
+    }
+}
+
+#[test]
+fn every_put_of_a_checked_table_has_a_ttl_and_records_the_types() {
+    let puts: [fn(&Store, &Table<u8, u8>) -> graven::Result<()>; 4] = [
+        |_, table| table.put_with_ttl(1, 2, HOUR).map(drop),
+        |store, table| store.transaction(|txn| txn.table(table).put_with_ttl(1, 2, HOUR)),
+        |store, table| {
+            let mut batch = Batch::new();
+            batch.table(table).put_with_ttl(1, 2, HOUR)?;
+            store.write(&batch).map(drop)
+        },
+        |store, table| {
+            let mut loader = store.loader();
+            loader.table(table).put_with_ttl(1, 2, HOUR)?;
+            loader.finish().map(drop)
+        },
+    ];
+    for put in puts {
+        let clocks = Clocks::new();
+        let (_dir, store) = new_store(&clocks.add_to(small()));
+        let table = store.table(TableDefinition::new("table").CHECKED).unwrap();
+        put(&store, &table).unwrap();
+        assert_eq!(table.get(1), Ok(Some(2)));
+        clocks.advance(HOUR);
+        assert_eq!((table.get(1), table.count(..)), (Ok(None), Ok(0)));
+        assert!(store.table(TableDefinition::<u8, String>::new("table").CHECKED).is_err());
     }
 }
 
