@@ -13,11 +13,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::file::OsFile;
 use crate::limits::{MAX_PAGES, PAGE_BYTES};
-use crate::mmap::{HAS_RANGE_LOCKS, find_range_lock, lock_range};
+use crate::mmap::{
+    ForkDetector, HAS_RANGE_LOCKS, find_range_lock, find_range_locks, lock_range, unlock_ranges,
+};
 
 const GENERATIONS: u64 = 1 << 31;
 /// Linux gives no process a higher id.
@@ -40,14 +42,34 @@ impl PinId {
         let start = self.0 * MAX_PAGES;
         start..start + pages.clamp(1, MAX_PAGES)
     }
+}
 
-    /// Pins this checkpoint, which has `pages` pages, until `file` is closed.
-    pub(crate) fn lock(self, file: &OsFile, pages: u64) -> io::Result<()> {
-        let file = file.descriptor();
-        lock_range(file, self.range(pages))?;
+/// A reader's locks on one checkpoint, until this value is dropped.
+pub(crate) struct Pin {
+    file: Arc<OsFile>,
+    fork: ForkDetector,
+}
+
+impl Pin {
+    /// Pins a checkpoint that has `pages` pages. `file` must have no other locks.
+    pub(crate) fn lock(file: Arc<OsFile>, id: PinId, pages: u64) -> io::Result<Pin> {
+        let pin = Pin { file, fork: ForkDetector::default() };
+        let file = pin.file.descriptor();
+        lock_range(file, id.range(pages))?;
         let process = u64::from(std::process::id()) % PROCESS_IDS;
-        let start = PROCESSES.start + self.0 * PROCESS_IDS + process;
-        lock_range(file, start..start + 1)
+        let start = PROCESSES.start + id.0 * PROCESS_IDS + process;
+        lock_range(file, start..start + 1)?;
+        Ok(pin)
+    }
+}
+
+impl Drop for Pin {
+    fn drop(&mut self) {
+        // The child of a `fork` shares the locks with its parent, which may still read the pages.
+        if !self.fork.is_child() {
+            // If this fails, closing the last copy of the descriptor unlocks the file.
+            let _ = unlock_ranges(self.file.descriptor());
+        }
     }
 }
 
@@ -72,7 +94,7 @@ impl ReaderLocks {
     /// The id of each process that reads the file, with the bytes that wait for its checkpoints. A page that several
     /// pinned checkpoints contain counts for the oldest.
     pub fn held_bytes_by_process(&self) -> io::Result<BTreeMap<u32, u64>> {
-        let locks = self.find_all(PROCESSES)?;
+        let locks = find_range_locks(self.file.descriptor(), PROCESSES)?;
         let held_pages = self.held_pages();
         let mut by_process = BTreeMap::new();
         for lock in locks {
@@ -91,7 +113,7 @@ impl ReaderLocks {
     /// All pins, with the number of pages of their checkpoints.
     pub(crate) fn pins(&self) -> io::Result<BTreeMap<PinId, u64>> {
         let mut pins = BTreeMap::new();
-        for lock in self.find_all(PINS)? {
+        for lock in find_range_locks(self.file.descriptor(), PINS)? {
             let pin = PinId(lock.start / MAX_PAGES);
             let pages = lock.end - pin.0 * MAX_PAGES;
             // Such a lock, usually of the whole file, hides the pins that it overlaps.
@@ -106,22 +128,5 @@ impl ReaderLocks {
 
     pub(crate) fn held_pages(&self) -> MutexGuard<'_, BTreeMap<PinId, u64>> {
         self.held_pages.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The locked parts of `range`. The system names any one lock, so the search continues on both sides of it.
-    fn find_all(&self, range: Range<u64>) -> io::Result<Vec<Range<u64>>> {
-        let mut found = Vec::new();
-        let mut unsearched = vec![range];
-        while let Some(range) = unsearched.pop() {
-            if range.is_empty() {
-                continue;
-            }
-            let Some(lock) = find_range_lock(self.file.descriptor(), range.clone())? else { continue };
-            let lock = lock.start.max(range.start)..lock.end.min(range.end);
-            unsearched.push(range.start..lock.start);
-            unsearched.push(lock.end..range.end);
-            found.push(lock);
-        }
-        Ok(found)
     }
 }

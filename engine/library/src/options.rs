@@ -86,7 +86,9 @@ impl Options {
     ///
     /// A reader sees only whole, durable revisions, and stays at one until [`Store::refresh`](crate::Store::refresh).
     /// It never blocks a write, even if it is stopped or killed. But until it refreshes, the writer can neither reuse
-    /// nor erase the pages that it may read: see [`Store::readers`](crate::Store::readers).
+    /// nor erase the pages that it may read: see [`Store::readers`](crate::Store::readers). On btrfs, the kernel makes a
+    /// write wait for a read of the same range, so give no reader an I/O limit there. All processes must reach the store
+    /// through the same file system, and never through a layer of an overlay.
     ///
     /// A reader holds the writes since the last checkpoint in its own memory. So the writer lowers its
     /// [`Options::memory_bytes`] to 16 MiB, and a reader needs at most about twice that. The frequent checkpoints make

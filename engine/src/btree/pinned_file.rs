@@ -5,6 +5,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::checkpoint::meta::{self, FileState, Meta};
 use super::pager::new_buffer;
@@ -12,7 +13,7 @@ use crate::error::Error;
 use crate::file::{File, OsFile};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{Map, PageBytes};
-use crate::reader_locks::PinId;
+use crate::reader_locks::{Pin, PinId};
 
 type MetaPages = [PageBytes; 2];
 
@@ -20,7 +21,8 @@ type MetaPages = [PageBytes; 2];
 /// checkpoint, whose pages the writer keeps until the store and all its views are dropped.
 #[doc(hidden)]
 pub struct PinnedFile {
-    file: OsFile,
+    file: Arc<OsFile>,
+    _pin: Pin,
     meta_pages: Box<MetaPages>,
     len: u64,
     meta: Meta,
@@ -31,10 +33,10 @@ impl PinnedFile {
     /// a meta page meanwhile, or has not yet created them.
     pub fn pin_newest(file: OsFile) -> Result<Option<PinnedFile>, Error> {
         let name = file.describe();
-        PinnedFile::pin(file).map_err(|error| error.with_file_name(&name))
+        PinnedFile::pin(Arc::new(file)).map_err(|error| error.with_file_name(&name))
     }
 
-    fn pin(file: OsFile) -> Result<Option<PinnedFile>, Error> {
+    fn pin(file: Arc<OsFile>) -> Result<Option<PinnedFile>, Error> {
         let read_len = || file.len().map_err(|e| Error::io("length", 0, e));
         if read_len()? < size_of::<MetaPages>() as u64 {
             return Ok(None);
@@ -42,22 +44,20 @@ impl PinnedFile {
         let meta_pages = read_meta_pages(&file)?;
         // The length is read between the two reads of the meta pages, so that it belongs to them.
         let len = read_len()?;
-        let state = meta::select(len, &meta_pages);
-        if let Ok(FileState::Existing { newest, .. }) = &state {
-            let pin = PinId::of(newest.generation);
-            pin.lock(&file, newest.pages).map_err(|e| Error::io("lock", 0, e))?;
-        }
+        let pinned = match meta::select(len, &meta_pages) {
+            Ok(FileState::Existing { newest, .. }) => {
+                let pin = Pin::lock(Arc::clone(&file), PinId::of(newest.generation), newest.pages);
+                Ok(Some((pin.map_err(|e| Error::io("lock", 0, e))?, *newest)))
+            }
+            Ok(FileState::New) => Ok(None),
+            Err(error) => Err(error),
+        };
 
         // Only pages that have stayed the same can be called corrupt.
         if read_meta_pages(&file)? != meta_pages {
             return Ok(None);
         }
-        match state? {
-            FileState::New => Ok(None),
-            FileState::Existing { newest, .. } => {
-                Ok(Some(PinnedFile { file, meta_pages, len, meta: *newest }))
-            }
-        }
+        Ok(pinned?.map(|(pin, meta)| PinnedFile { file, _pin: pin, meta_pages, len, meta }))
     }
 
     /// Whether the writer has stored no later checkpoint.

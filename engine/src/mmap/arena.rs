@@ -7,8 +7,9 @@ use std::ptr::NonNull;
 use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use memmap2::{MmapOptions, MmapRaw};
+use rustix::mm::ProtFlags;
 
+use super::anonymous::AnonymousMap;
 use super::{ArenaSlot, ArenaWriter, SharedPage, SlotRange, prefetch_line};
 use crate::limits::{MAX_PAGES, PAGE_BYTES};
 
@@ -29,15 +30,10 @@ impl Accounting {
         if is_strict { Accounting::Writable } else { Accounting::Written }
     }
 
-    pub(super) fn map(self, bytes: usize) -> io::Result<MmapRaw> {
-        let mut options = MmapOptions::new();
+    pub(super) fn map(self, bytes: usize) -> io::Result<AnonymousMap> {
         match self {
-            Accounting::Written => Ok(options.len(bytes).no_reserve_swap().map_anon()?.into()),
-            Accounting::Writable => {
-                let zeros = std::fs::File::open("/dev/zero")?;
-                // SAFETY: the contents of /dev/zero cannot be changed or truncated.
-                Ok(unsafe { options.len(bytes).map_copy_read_only(&zeros)? }.into())
-            }
+            Accounting::Written => AnonymousMap::new(bytes, ProtFlags::READ | ProtFlags::WRITE),
+            Accounting::Writable => AnonymousMap::new(bytes, ProtFlags::READ),
         }
     }
 }
@@ -53,7 +49,7 @@ const MIN_RESERVED_BYTES: usize = 64 << 20;
 pub(crate) struct Arena {
     /// By group of slots: its segment.
     pub(super) table: Box<[Segment]>,
-    pub(super) mappings: Mutex<Vec<MmapRaw>>,
+    pub(super) mappings: Mutex<Vec<AnonymousMap>>,
     pub(super) max_slots: u32,
     pub(super) accounting: Accounting,
     /// The page size of the OS: usually 4 KiB, up to 64 KiB on some machines.

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-use memmap2::MmapRaw;
 use mutants::fault;
 use rustix::mm::MprotectFlags;
 
+use super::anonymous::AnonymousMap;
 use super::arena::{Accounting, GROUP_SLOTS};
 use super::{Arena, ArenaSlot, PageBytes, PageNumber, SlotRange, WriterPage, aligned_range, prefetch_line};
 use crate::limits::PAGE_BYTES;
@@ -56,9 +56,9 @@ impl ArenaWriter {
         Ok(())
     }
 
-    pub(super) fn add_segment(&mut self, map: MmapRaw) {
+    pub(super) fn add_segment(&mut self, map: AnonymousMap) {
         assert!(self.mapped.is_multiple_of(GROUP_SLOTS), "only the last segment ends within a group");
-        let end = (self.mapped as usize + map.len() / PAGE_BYTES).min(self.arena.max_slots as usize) as u32;
+        let end = (self.mapped as usize + map.bytes() / PAGE_BYTES).min(self.arena.max_slots as usize) as u32;
         let origin = map.as_mut_ptr().wrapping_sub(self.mapped as usize * PAGE_BYTES);
         for group in self.mapped / GROUP_SLOTS..end.div_ceil(GROUP_SLOTS) {
             let segment = &self.arena.table[group as usize];

@@ -30,6 +30,7 @@
 //!   (`btree::space::other_processes`).
 #![allow(unsafe_code, reason = "memory maps; every block has a safety comment")]
 
+mod anonymous;
 mod arena;
 mod arena_writer;
 mod bus_error;
@@ -59,7 +60,7 @@ pub(crate) use open_run::OpenRun;
 pub(crate) use page::{
     LINE_BYTES, PageBuffer, PageBytes, SharedPage, WriterPage, prefetch, prefetch_line, prefetch_together,
 };
-pub(crate) use range_locks::{HAS_RANGE_LOCKS, find_range_lock, lock_range};
+pub(crate) use range_locks::{HAS_RANGE_LOCKS, find_range_lock, find_range_locks, lock_range, unlock_ranges};
 pub use stack::remaining_stack_bytes;
 
 /// Caps `requested` bytes of address space at `1 / share` of the process's limit (`ulimit -v`).

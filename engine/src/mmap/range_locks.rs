@@ -13,12 +13,36 @@ pub(crate) const HAS_RANGE_LOCKS: bool = cfg!(all(target_os = "linux", not(featu
 #[derive(Clone, Copy)]
 enum Request {
     LockShared,
+    Unlock,
     Find,
 }
 
 /// Takes a shared lock, without waiting. The range is not empty, and may lie beyond the end of the file.
 pub(crate) fn lock_range(file: &File, range: Range<u64>) -> io::Result<()> {
     call(file, Request::LockShared, range).map(drop)
+}
+
+/// Removes all locks of this open file. Closing it is not enough, because a child process may have a copy.
+pub(crate) fn unlock_ranges(file: &File) -> io::Result<()> {
+    call(file, Request::Unlock, 0..i64::MAX as u64).map(drop)
+}
+
+/// The parts of `range` that other open files have locked. The system names any one lock, so the search continues on
+/// both sides of it.
+pub(crate) fn find_range_locks(file: &File, range: Range<u64>) -> io::Result<Vec<Range<u64>>> {
+    let mut found = Vec::new();
+    let mut unsearched = vec![range];
+    while let Some(range) = unsearched.pop() {
+        if range.is_empty() {
+            continue;
+        }
+        let Some(lock) = find_range_lock(file, range.clone())? else { continue };
+        let lock = lock.start.max(range.start)..lock.end.min(range.end);
+        unsearched.push(range.start..lock.start);
+        unsearched.push(lock.end..range.end);
+        found.push(lock);
+    }
+    Ok(found)
 }
 
 /// The whole range of any lock of another open file that overlaps `range`, which is not empty.
@@ -32,6 +56,7 @@ fn call(file: &File, request: Request, range: Range<u64>) -> io::Result<Option<R
 
     let (command, kind) = match request {
         Request::LockShared => (libc::F_OFD_SETLK, libc::F_RDLCK),
+        Request::Unlock => (libc::F_OFD_SETLK, libc::F_UNLCK),
         // Every lock conflicts with an exclusive one.
         Request::Find => (libc::F_OFD_GETLK, libc::F_WRLCK),
     };

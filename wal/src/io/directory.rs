@@ -109,9 +109,12 @@ impl Directory {
     }
 
     /// For a process with many logs: no descriptor is kept for syncs. If `parent` is the directory above, this one closes
-    /// its own too. It then fails as soon as it is moved out of `parent`.
+    /// its own too, unless its inode number could then change. It then fails as soon as it is moved out of `parent`.
     pub fn save_descriptors(&mut self, parent: &Directory) -> io::Result<()> {
         self.saves_descriptors = true;
+        if !system::has_persistent_inode_numbers(&self.file) {
+            return Ok(());
+        }
         let Some(name) = self.path.file_name() else { return Ok(()) };
         let child = Child { name: name.into(), identity: self.own_identity()? };
         // This is false for a symbolic link, which may lead elsewhere after `chroot`.

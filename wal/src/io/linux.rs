@@ -44,6 +44,12 @@ pub(super) fn has_durable_writes(file: &File) -> bool {
     magic_of(file).is_ok_and(|magic| DURABLE_WRITES.contains(&magic))
 }
 
+/// Whether a directory is known to keep its inode number while nothing has it open. On an overlay of several file systems,
+/// on FAT and on FUSE, it may get a new one when the kernel has dropped it from its cache.
+pub(super) fn has_persistent_inode_numbers(dir: &File) -> bool {
+    matches!(magic_of(dir), Ok(EXT4 | XFS | F2FS | BTRFS | ZFS | BCACHEFS | TMPFS | RAMFS))
+}
+
 /// False if direct I/O needs a larger alignment than the log's blocks have. A trial write can't tell, because it may be
 /// aligned by chance.
 pub(super) fn accepts_direct_blocks(file: &File) -> bool {

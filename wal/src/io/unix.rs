@@ -24,6 +24,11 @@ pub(super) fn has_durable_writes(_: &File) -> bool {
     false
 }
 
+/// These systems have no reader that follows a log, and a writer's open segment keeps its directory in the cache.
+pub(super) fn has_persistent_inode_numbers(_: &File) -> bool {
+    true
+}
+
 pub(super) fn accepts_direct_blocks(_: &File) -> bool {
     false
 }

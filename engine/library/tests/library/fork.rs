@@ -100,3 +100,41 @@ fn the_child_cannot_commit_a_large_transaction() {
     assert_eq!(load.txn.commit(), Ok(2));
     assert_eq!(load.store.view().unwrap().count(..), Ok(3));
 }
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+#[test]
+fn a_child_neither_keeps_nor_releases_the_pages_of_a_reader() {
+    use std::io::Read as _;
+
+    if child_argument().is_none() {
+        return run_alone("a_child_neither_keeps_nor_releases_the_pages_of_a_reader");
+    }
+    let dir = memory_dir();
+    let writer = small().shared(true).open(&dir).unwrap();
+    writer.put("key", "old").unwrap();
+    writer.member().checkpoint().unwrap();
+    let reader = small().shared(true).read_only(true).open(&dir).unwrap();
+
+    let child = fork_child();
+    if child == 0 {
+        drop(reader);
+        _exit(0);
+    }
+    assert_success(child);
+    assert_eq!(writer.readers().unwrap().len(), 1);
+
+    let (mut until_closed, pipe) = std::io::pipe().unwrap();
+    let worker = fork_child();
+    if worker == 0 {
+        drop(pipe);
+        _exit(until_closed.read(&mut [0]).unwrap() as i32);
+    }
+    writer.compact(writer.put("key", "new").unwrap()).unwrap();
+    writer.member().checkpoint().unwrap();
+    reader.refresh().unwrap();
+    drop(reader);
+    let listed = writer.readers().unwrap();
+    drop(pipe);
+    assert_success(worker);
+    assert!(listed.is_empty(), "{listed:?}");
+}

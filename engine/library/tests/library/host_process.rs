@@ -5,6 +5,8 @@ mod daemon;
 mod every_call;
 mod exits;
 mod guest;
+#[cfg(target_os = "linux")]
+mod mounts;
 mod resources;
 mod system;
 

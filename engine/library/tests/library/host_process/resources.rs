@@ -79,7 +79,10 @@ fn an_idle_store_has_four_descriptors() {
     in_own_process("resources::an_idle_store_has_four_descriptors", |_| {
         // On a disk, where I/O is direct and large groups use io_uring.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let before = descriptors();
+        // On an overlay, as in a container, the log's directory stays open too.
+        let is_overlay = |dir: &std::path::Path| rustix::fs::statfs(dir).unwrap().f_type == 0x794c_7630;
+        let limit =
+            descriptors() + 4 + u64::from(is_overlay(dir.path()) || is_overlay(&std::env::temp_dir()));
         let value = incompressible(20_000);
         let opens: [&dyn Fn() -> graven::Result<Store>; 4] = [
             &|| Store::open(&dir),
@@ -89,12 +92,12 @@ fn an_idle_store_has_four_descriptors() {
         ];
         for (number, open) in opens.iter().enumerate() {
             let store = open().unwrap();
-            wait_until("the opened store is idle", || descriptors() <= before + 4);
+            wait_until("the opened store is idle", || descriptors() <= limit);
             for key in 0..8 {
                 let written = store.write(Batch::new().put([key], &value));
                 assert!(matches!(written, Ok(_) | Err(Error::ReadOnly { .. })), "{number}: {written:?}");
             }
-            wait_until("the written store is idle", || descriptors() <= before + 4);
+            wait_until("the written store is idle", || descriptors() <= limit);
         }
     });
 }

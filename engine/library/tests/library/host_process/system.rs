@@ -42,6 +42,23 @@ pub(super) fn is_root_or_skip() -> bool {
     is_root
 }
 
+/// Gives this thread, and those that it starts, a mount namespace of their own. Returns whether it may.
+#[cfg(target_os = "linux")]
+pub(super) fn unshare_mounts() -> bool {
+    // SAFETY: the call takes no pointer.
+    unsafe { libc::unshare(libc::CLONE_NEWNS) == 0 }
+}
+
+/// Reports a skip if it is false.
+#[cfg(target_os = "linux")]
+pub(super) fn may_mount_or_skip() -> bool {
+    let may_mount = thread::spawn(unshare_mounts).join().unwrap();
+    if !may_mount {
+        test_size::skip("a mount namespace needs root");
+    }
+    may_mount
+}
+
 pub(super) fn give_to_service(path: &Path) {
     chown(path, Some(SERVICE), Some(SERVICE)).unwrap();
 }
