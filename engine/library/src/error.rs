@@ -136,7 +136,7 @@ pub enum Error {
     /// Another write has changed what a [`Transaction`](crate::Transaction) has read. Run it again from its beginning.
     Conflict,
     /// The call would wait for an [exclusive transaction](crate::Store::begin_exclusive) that this thread owns. Commit
-    /// or drop that first.
+    /// or drop that first, or [detach](crate::Transaction::detach) it if another thread will continue it.
     WouldDeadlock,
     /// The lease has expired, was revoked, or never existed.
     LeaseNotFound,
@@ -221,7 +221,7 @@ impl fmt::Display for Error {
             }
             Self::Conflict => f.write_str("the transaction conflicts with another write"),
             Self::WouldDeadlock => f.write_str(
-                "the call would wait for an exclusive transaction of this thread; commit or drop that transaction first",
+                "the call would wait for an exclusive transaction of this thread; commit, drop or detach that transaction first",
             ),
             Self::LeaseNotFound => f.write_str("the lease does not exist"),
             Self::Compacted { oldest } => {

@@ -6,6 +6,9 @@ mod config_store;
 #[path = "../../examples/queue.rs"]
 #[expect(dead_code, reason = "`main` only reads the arguments")]
 mod queue;
+#[path = "../../examples/tokio_import.rs"]
+#[expect(dead_code, reason = "`main` only reads the arguments")]
+mod tokio_import;
 
 #[test]
 fn the_configuration_store_follows_changes_and_keeps_them() {
@@ -34,4 +37,12 @@ fn the_queue_finishes_each_job_once_including_an_abandoned_one() {
     let mut lines: Vec<_> = out.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["abandoned: resize", "done: encode", "done: notify", "done: resize", "done: upload"]);
+}
+
+#[test]
+fn the_import_commits_before_the_put_that_has_waited_for_it() {
+    let dir = test_support::memory_dir();
+    let mut out = Vec::new();
+    tokio_import::run(dir.path(), &mut out).unwrap();
+    assert_eq!(String::from_utf8(out).unwrap(), "revision 2: 1000 rows\nrevision 3: the order\n");
 }

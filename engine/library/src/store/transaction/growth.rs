@@ -33,7 +33,8 @@ impl Store {
     ///
     /// The thread that has used the transaction last *owns* it. That thread's calls that could wait for the transaction
     /// fail with [`Error::WouldDeadlock`]: writes, other commits, granting, renewing or revoking a lease, `compact`,
-    /// `defragment`, `sync` and `close`. The owner must not wait for such a call of another thread either.
+    /// `defragment`, `sync` and `close`. The owner must not wait for such a call of another thread either. On a
+    /// pool of threads, end each job with [`Transaction::detach`].
     ///
     /// Fails with [`Error::ReadOnly`] in a read-only store. A write or the commit fails with [`Error::NoSpace`] on a
     /// full disk, and the transaction has then changed nothing.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use state::local;
 
-use super::Phase;
+use super::{Mode, Phase, Transaction};
 use crate::store::Store;
 use crate::{Error, Result};
 
@@ -17,7 +17,8 @@ thread_local! {
     static THREAD_NUMBER: Cell<u64> = const { Cell::new(NONE) };
 }
 
-/// The thread that has used a store's exclusive transaction last, if there is such a transaction.
+/// The thread that has used a store's exclusive transaction last, if there is such a transaction and it is not
+/// detached.
 #[derive(Default)]
 pub(super) struct OwningThread(AtomicU64);
 
@@ -46,6 +47,35 @@ impl Store {
     }
 }
 
+impl Transaction {
+    /// Tells the store that another thread will continue this transaction. Call it at the end of each job that uses an
+    /// [exclusive transaction](Store::begin_exclusive) on a pool of threads, such as tokio's `spawn_blocking`.
+    ///
+    /// The transaction then has no owner until its next call. So the writes of this thread's later jobs wait for it, instead
+    /// of failing with [`Error::WouldDeadlock`]. Those jobs keep their threads meanwhile, so the pool must have a further one
+    /// for the transaction. This does nothing to a transaction that is not exclusive.
+    ///
+    /// ```
+    /// # let store = graven::Store::temporary()?;
+    /// let mut txn = store.begin_exclusive()?;
+    /// txn.put("rows/1", "")?;
+    /// let txn = txn.detach();
+    /// let committer = std::thread::spawn(move || txn.commit());
+    /// assert_eq!(store.put("other", "")?, 3);
+    /// assert_eq!(committer.join().unwrap()?, 2);
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn detach(self) -> Transaction {
+        // In the child of a `fork`, the lock of the state may be held forever.
+        if self.store.shared.member.check_process().is_ok()
+            && let Mode::Exclusive(ownership) = &mut self.state().mode
+        {
+            ownership.guard.move_to(NONE);
+        }
+        self
+    }
+}
+
 impl Ownership {
     /// Waits for the writes in flight, and for an earlier exclusive transaction.
     pub(super) fn acquire(store: &Store) -> Result<Ownership> {
@@ -70,7 +100,10 @@ impl Ownership {
 
 impl OwnerGuard {
     pub(super) fn move_to_this_thread(&mut self) {
-        let thread = thread_number();
+        self.move_to(thread_number());
+    }
+
+    fn move_to(&mut self, thread: u64) {
         if thread != self.thread {
             self.thread = thread;
             self.store.shared.sequencer.owner.0.store(thread, Ordering::Relaxed);

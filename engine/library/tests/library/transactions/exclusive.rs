@@ -274,6 +274,34 @@ fn the_owner_gets_an_error_from_each_call_that_would_wait() {
 }
 
 #[test]
+fn a_thread_that_has_detached_a_transaction_waits_for_it() {
+    let (_dir, store) = new_store(&small_buffer());
+    let (sender, receiver) = std::sync::mpsc::channel();
+    thread::scope(|scope| {
+        let jobs_of_one_thread = scope.spawn(|| {
+            let mut txn = store.begin_exclusive().unwrap().detach();
+            // Each call makes its thread the owner again.
+            fill(&mut txn, "").unwrap();
+            assert_eq!(store.put("order", ""), Err(Error::WouldDeadlock));
+            sender.send(txn.detach()).unwrap();
+            store.put("order", "")
+        });
+        let mut txn = receiver.recv_timeout(test_support::TIMEOUT).unwrap();
+        wait_until("the put waits", || store.member().queued_requests() > 0);
+        txn.put("last", "").unwrap();
+        assert_eq!(store.sync(), Err(Error::WouldDeadlock));
+        assert_eq!((txn.commit(), jobs_of_one_thread.join().unwrap()), (Ok(2), Ok(3)));
+    });
+
+    // Another transaction does not release the owner of the exclusive one.
+    let txn = store.begin_exclusive().unwrap();
+    drop(store.begin().unwrap().detach());
+    assert_eq!(store.sync(), Err(Error::WouldDeadlock));
+    drop(txn.detach());
+    assert_eq!(store.put("order", ""), Ok(4));
+}
+
+#[test]
 fn other_writes_and_the_expiry_of_leases_wait() {
     let clock = Clock::default();
     let (_dir, store) = new_store(&clock.options().buffer_bytes(4000));
