@@ -110,6 +110,7 @@ mod error;
 mod file;
 mod inline_vec;
 mod limits;
+mod lock_queue;
 mod maintenance;
 mod memory;
 mod mmap;
@@ -131,6 +132,8 @@ pub use btree::{ExpiryCause, NotCached, PinnedFile, ViewPriority, WarmUp, WriteS
 pub use deprecated::*;
 pub use error::Error;
 pub use file::{File, OsFile};
+#[doc(hidden)]
+pub use lock_queue::LockQueue;
 pub use maintenance::{
     AutoDefragment, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy, DefragmentFinished,
     DefragmentStarted, Maintainer, MaintenanceInput, MaintenanceOutput, MemoryPressure, Pacer,

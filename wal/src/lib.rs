@@ -203,8 +203,8 @@ pub use inspect::{
 #[doc(hidden)]
 pub use io::UnsyncedFile;
 pub use io::{
-    Access, AlignedBuffer, AsyncWrite, Directory, EffectiveMethod, File, Io, Method, OsIo, Overwriting,
-    Unavailable, await_earlier_writes,
+    Access, AlignedBuffer, AsyncWrite, Directory, EarlierWriters, EffectiveMethod, File, Io, Method, OsIo,
+    Overwriting, Unavailable, await_earlier_writes,
 };
 #[cfg(target_os = "linux")]
 pub use io::{RingSync, RingWriter};

@@ -26,9 +26,9 @@ pub(crate) fn check_new(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
     if dir.exists() && !dir.is_dir() {
         return unusable("it is not a directory".into());
     }
-    let member = files::member(dir).symlink_metadata();
-    let is_new = member.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-    if !is_new {
+    let member = files::member(dir);
+    let is_new = || member.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    if !is_new() {
         return Ok(());
     }
 
@@ -38,10 +38,12 @@ pub(crate) fn check_new(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
     {
         return unusable(format!("it is a part of the store in {}; open that directory", parent.display()));
     }
-    // A store creates its directory before its log, so this log is another store's.
+    // A store creates its directory before its log, so this log is another store's. Another process may
+    // have created both meanwhile.
     if let Some(wal_dir) = wal_dir
         && state::data_dir::has_wal(dir, Some(wal_dir))
         && wal_dir.is_dir()
+        && is_new()
     {
         // `has_wal` is also true if the directory cannot be listed.
         fs::read_dir(wal_dir).map_err(|error| Error::io(wal_dir.to_owned(), &error))?;

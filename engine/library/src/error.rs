@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use state::local::{self, AccessError};
 
@@ -34,6 +35,8 @@ pub enum Error {
     Locked {
         /// The directory.
         path: PathBuf,
+        /// The [time limit](crate::Options::lock_timeout) of the wait.
+        timeout: Duration,
     },
     /// The directory holds no store, and the options forbid creating one.
     #[non_exhaustive]
@@ -179,10 +182,10 @@ pub enum Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Locked { path } => write!(
+            Self::Locked { path, timeout } => write!(
                 f,
                 "data directory {path} is in use by another process, or by a store, keyspace, loader, transaction, \
-                 view, iterator or watcher of this one",
+                 view, iterator or watcher of this one; opening has waited for {timeout:?}, which Options::lock_timeout sets",
                 path = path.display()
             ),
             Self::NotFound { path } => write!(f, "there is no store in {path}", path = path.display()),
@@ -280,7 +283,7 @@ impl Error {
     pub(crate) fn from_member(error: local::Error) -> Error {
         match error {
             local::Error::InvalidOption(reason) => Error::InvalidArgument { reason },
-            local::Error::Locked { path, .. } => Error::Locked { path },
+            local::Error::Locked { path, .. } => Error::Locked { path, timeout: Duration::ZERO },
             local::Error::InCluster { path, members } => Error::InCluster { path, members },
             local::Error::Unusable { path, reason } => Error::Unusable { path, reason },
             local::Error::Corrupt { path, cause } => Error::Corrupt { path, reason: cause.to_string() },

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use state::local::{self, AutoCompaction, OpenMode};
 use threads::CoreCount;
@@ -67,6 +68,25 @@ impl Options {
     /// [`Error::NotFound`], and creates nothing.
     pub fn create_if_missing(mut self, creates: bool) -> Options {
         self.creates = creates;
+        self
+    }
+
+    /// Sets how long opening waits while the store is in use, before it fails with [`Error::Locked`]. By default it does not
+    /// wait, and with [`Duration::MAX`] it waits without a limit. A wait that fails has changed nothing.
+    ///
+    /// The wait ends when the holder has dropped the store, or has ended in any way. On Linux, waiters get the store in the
+    /// order of their arrival, so none starves. They pass a waiter that has been stopped for a second. An opening without
+    /// this option ignores that order, as do other systems and the feature `portable`.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// let store = graven::Options::new().lock_timeout(std::time::Duration::from_secs(10)).open(&dir)?;
+    /// store.put("last run", "today")?;
+    /// store.close()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn lock_timeout(mut self, timeout: Duration) -> Options {
+        self.member.lock_timeout = timeout;
         self
     }
 
@@ -354,6 +374,7 @@ impl fmt::Debug for Options {
         f.debug_struct("Options")
             .field("retention", &self.retention)
             .field("create_if_missing", &self.creates)
+            .field("lock_timeout", &self.member.lock_timeout)
             .field("read_only", &self.is_read_only)
             .field("shared", &self.member.is_shared)
             .field("sync_writes", &self.member.syncs_writes)

@@ -1,5 +1,6 @@
 //! The memory available to this process. A cgroup's limit may change at any time, as when Kubernetes resizes a pod.
 
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// The least time between two readings of the limit.
@@ -8,6 +9,20 @@ const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// The memory of the machine in bytes, or the cgroup limit if that is lower.
 pub fn bytes() -> u64 {
     engine::process_memory()
+}
+
+/// Like [`bytes`], for a caller that has just read `bytes_now`. A reading takes about 40 system calls, and the start of a
+/// store asks several times. So the function repeats its result for a part of [`READ_INTERVAL`].
+pub(crate) fn recent_bytes(bytes_now: u64) -> impl Fn() -> u64 + Send + Sync {
+    let last = Mutex::new((Instant::now(), bytes_now));
+    move || {
+        // In the child of a `fork`, the lock may be held forever.
+        let Ok(mut last) = last.try_lock() else { return bytes() };
+        if last.0.elapsed() > READ_INTERVAL / 4 {
+            *last = (Instant::now(), bytes());
+        }
+        last.1
+    }
 }
 
 /// Reads the memory again during steps of maintenance. So it needs no timer, and an idle store stays asleep.

@@ -173,6 +173,8 @@ pub struct Stored<'d> {
     restored: Option<i64>,
     compression: Compression,
     options: engine::Options,
+    /// Whether opening the database syncs `member/` and the log's directory.
+    syncs_directories: bool,
 }
 
 impl<'d> Stored<'d> {
@@ -204,7 +206,17 @@ impl<'d> Stored<'d> {
         let applied = Position { index: applied.index, term: applied.term };
         let compression = Compression::default().enabled(false);
         let options = engine::Options::default();
-        Ok(Stored { data_dir, io, file, has_log, applied, restored, compression, options })
+        Ok(Stored {
+            data_dir,
+            io,
+            file,
+            has_log,
+            applied,
+            restored,
+            compression,
+            options,
+            syncs_directories: true,
+        })
     }
 
     /// Sets what the log and the database compress; by default nothing. The caller must call
@@ -222,6 +234,13 @@ impl<'d> Stored<'d> {
         Stored { options, ..self }
     }
 
+    /// For a caller that opens the log before it writes anything, which syncs the log's directory. Locking has synced
+    /// `member/` if that holds the log. So only a database that may be new needs further syncs.
+    pub(crate) fn without_repeated_syncs(self) -> Stored<'d> {
+        let syncs_directories = self.applied.index == 0 || self.data_dir.has_separate_log();
+        Stored { syncs_directories, ..self }
+    }
+
     /// Moves the unsynced writes that a program with the library has left to the log. Call it before the log is opened.
     #[doc(hidden)]
     pub fn recover_unsynced(&self, options: &wal::Options) -> Result<(), StorageError> {
@@ -230,7 +249,9 @@ impl<'d> Stored<'d> {
             unsynced::append_to_log(self.data_dir, &self.io, options, contents)?;
         }
         // The file goes last, so after an error or a crash the next opening finds it again.
-        unsynced::remove(self.data_dir)
+        unsynced::remove(self.data_dir)?;
+        // No later sync of `member/` may follow, and a power cut must not bring back values that were erased since.
+        Ok(self.data_dir.sync_entries()?)
     }
 
     /// Reads the headers of the log, or creates it.
@@ -257,7 +278,9 @@ impl<'d> Stored<'d> {
             DatabaseFile::InDirectory(configure) => {
                 let file = configure(open_file(data_dir, OsFile::open)?);
                 // The file may be new, and a crash must not lose its name.
-                data_dir.sync_entries()?;
+                if self.syncs_directories {
+                    data_dir.sync_entries()?;
+                }
                 info!(path = %path.display(), direct_io = file.is_direct(), compression = self.compression.is_enabled(), "opened the database's file");
                 Arc::new(file)
             }

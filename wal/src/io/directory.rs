@@ -13,6 +13,7 @@ use std::time::Instant;
 use rustix::fs::Stat;
 use rustix::io::Errno;
 
+use super::earlier_writes::{EarlierWriters, await_writes_of};
 use super::{Unavailable, system};
 
 /// An open directory, with the path at which it was opened.
@@ -170,10 +171,14 @@ impl Directory {
 
     /// Like [`await_earlier_writes`](super::await_earlier_writes). The caller has locked the directory and keeps it
     /// locked, so the next opening of a log through this value need not wait again.
-    pub fn await_earlier_writes(&self, on_wait: &dyn Fn(&Path, u64) -> io::Result<()>) -> io::Result<()> {
+    pub fn await_earlier_writes(
+        &self,
+        writers: EarlierWriters,
+        on_wait: &dyn Fn(&Path, u64) -> io::Result<()>,
+    ) -> io::Result<()> {
         let with_given_path =
             |file: &Path, seconds| on_wait(&self.path.join(file.file_name().unwrap_or_default()), seconds);
-        super::await_earlier_writes(&self.resolve(&self.path)?, &with_given_path)?;
+        await_writes_of(writers, &self.resolve(&self.path)?, &with_given_path)?;
         // Without a descriptor's path, the wait may have been for another directory.
         let was_this_directory = self.link.is_some() || self.check().is_ok();
         self.has_awaited_writes.store(was_this_directory, Ordering::Relaxed);

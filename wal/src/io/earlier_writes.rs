@@ -25,6 +25,16 @@ use crate::segment::name::Name;
 
 const POLLS_PER_SECOND: u64 = 200;
 
+/// The releases that may have written to a log last.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EarlierWriters {
+    /// The wait changes the files' metadata, so the next sync must commit the file system's journal.
+    Any,
+    /// Only those that lock their files.
+    Locking,
+}
+
 /// Returns when no write of an earlier process can change the log in `dir` any more. Call it after locking the
 /// directory, and before reading or changing anything there. It needs no permission to write, except for the writes of
 /// earlier releases.
@@ -32,9 +42,17 @@ const POLLS_PER_SECOND: u64 = 200;
 /// After each second of waiting for a lock, `on_wait` gets the file and the number of seconds. Its error ends the wait.
 #[doc(hidden)]
 pub fn await_earlier_writes(dir: &Path, on_wait: &dyn Fn(&Path, u64) -> io::Result<()>) -> io::Result<()> {
+    await_writes_of(EarlierWriters::Any, dir, on_wait)
+}
+
+pub(super) fn await_writes_of(
+    writers: EarlierWriters,
+    dir: &Path,
+    on_wait: &dyn Fn(&Path, u64) -> io::Result<()>,
+) -> io::Result<()> {
     let names = OsIo::new().list(dir).or_else(ignore_inaccessible)?;
     for name in names.iter().filter(|name| Name::parse(name) != Name::Other) {
-        await_file(&dir.join(name), on_wait).or_else(ignore_inaccessible)?;
+        await_file(&dir.join(name), writers, on_wait).or_else(ignore_inaccessible)?;
     }
     Ok(())
 }
@@ -47,7 +65,11 @@ fn ignore_inaccessible<T: Default>(error: io::Error) -> io::Result<T> {
     }
 }
 
-fn await_file(path: &Path, on_wait: &dyn Fn(&Path, u64) -> io::Result<()>) -> io::Result<()> {
+fn await_file(
+    path: &Path,
+    writers: EarlierWriters,
+    on_wait: &dyn Fn(&Path, u64) -> io::Result<()>,
+) -> io::Result<()> {
     let found = fs::symlink_metadata(path)?;
     if !found.is_file() || found.len() == 0 {
         return Ok(());
@@ -63,7 +85,10 @@ fn await_file(path: &Path, on_wait: &dyn Fn(&Path, u64) -> io::Result<()>) -> io
     // NFS grants an exclusive lock only to a writer.
     let file = options.write(true).open(path).unwrap_or(readable);
     await_lock(&file, |seconds| on_wait(path, seconds))?;
-    system::await_direct_writes(&file)
+    match writers {
+        EarlierWriters::Any => system::await_direct_writes(&file),
+        EarlierWriters::Locking => Ok(()),
+    }
 }
 
 fn await_lock(file: &File, on_wait: impl Fn(u64) -> io::Result<()>) -> io::Result<()> {

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 pub use buffer::AlignedBuffer;
 pub use directory::Directory;
-pub use earlier_writes::await_earlier_writes;
+pub use earlier_writes::{EarlierWriters, await_earlier_writes};
 pub use os::OsIo;
 pub use unavailable::Unavailable;
 #[cfg(target_os = "linux")]

@@ -93,6 +93,8 @@ impl Contents {
         let wal = wal_dir.map_or_else(|| crate::wal(data_dir), Path::to_owned);
         let found = match first_file(&member, MAX_DEPTH) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !exists(&member) => None,
+            // Another process may have created it meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => first_file(&member, MAX_DEPTH)?,
             found => found?,
         };
 

@@ -3,6 +3,7 @@
 //! A seccomp filter, such as systemd's `SystemCallFilter`, may kill the process for a call instead of failing it, and a
 //! process cannot read its filter. So under a filter, such a call is made only after a child process has survived it.
 
+use std::cell::LazyCell;
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -36,7 +37,14 @@ impl OptionalCall {
 
     /// Whether the call is known not to kill the process, if this thread makes it. It may still fail.
     pub fn is_safe(self) -> bool {
-        SURVIVED[self as usize].load(Ordering::Relaxed) || is_unfiltered()
+        let [is_safe] = OptionalCall::are_safe([self]);
+        is_safe
+    }
+
+    /// Like [`OptionalCall::is_safe`] for each call, but asks the kernel at most once.
+    pub fn are_safe<const N: usize>(calls: [OptionalCall; N]) -> [bool; N] {
+        let is_unfiltered = LazyCell::new(is_unfiltered);
+        calls.map(|call| SURVIVED[call as usize].load(Ordering::Relaxed) || *is_unfiltered)
     }
 
     /// Records that there is no filter, or that a child process with the same filter has survived the call.

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use api::etcdserverpb::DeleteRangeResponse;
 use prost::Message as _;
 use state::data_dir::Ownership;
-use state::local::{LocalMember, OpenMode, Response};
+use state::local::{self, LocalMember, OpenMode, Response};
 
 use crate::file_modes::FileModes;
 use crate::operation::Operation;
@@ -97,7 +97,11 @@ impl Options {
         // The plan must see which directories do not exist yet.
         let modes = FileModes::plan(&dir, &options);
         let hub = Arc::new(Hub::default());
-        let member = LocalMember::open(&dir, options, hub.clone()).map_err(Error::from_member)?;
+        let timeout = options.lock_timeout;
+        let member = LocalMember::open(&dir, options, hub.clone()).map_err(|error| match error {
+            local::Error::Locked { path, .. } => Error::Locked { path, timeout },
+            error => Error::from_member(error),
+        })?;
         if may_write && let Some(wal_dir) = &wal_dir {
             directories::record_log_owner(&dir, wal_dir);
         }
@@ -128,7 +132,7 @@ impl Store {
     /// the log first.
     ///
     /// Fails with [`Error::Locked`] if the directory is in use, and with [`Error::InCluster`] if it belongs to a member
-    /// that has peers.
+    /// that has peers. [`Options::lock_timeout`] makes it wait for a directory that is in use.
     pub fn open(dir: impl AsRef<Path>) -> Result<Store> {
         Options::new().open(dir)
     }

@@ -29,6 +29,7 @@ mod power_cuts;
 mod retention;
 mod room;
 mod setup;
+mod short_runs;
 mod snapshots;
 mod sorted_loads;
 mod syncs;

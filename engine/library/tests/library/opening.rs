@@ -11,7 +11,7 @@ use test_support::{assert_process_unchanged, memory_dir};
 
 use crate::workload;
 
-fn files_in(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(crate) fn files_in(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {

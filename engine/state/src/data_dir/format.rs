@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, Seek as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use files::{COMPRESSED_FORMAT, FORMAT, MarkerError, raise_marker};
 use tracing::{info, warn};
+use wal::EarlierWriters;
 
 use super::{DataDir, DataDirError, failed};
 use crate::compression::Compression;
@@ -89,6 +90,17 @@ pub(super) fn check_format(path: &Path, file: &Path, marker: &File) -> Result<()
         }
         MarkerError::Io(error) => failed("read", file)(error),
     })
+}
+
+/// The releases that write to their log without a lock reject format 3, and each later one has waited for their writes before
+/// it has raised the format.
+pub(super) fn earlier_writers(markers: &[(PathBuf, File)]) -> EarlierWriters {
+    let is_raised = |marker| stated_format(marker).is_ok_and(|format| format >= COMPRESSED_FORMAT);
+    if !markers.is_empty() && markers.iter().all(|(_, marker)| is_raised(marker)) {
+        EarlierWriters::Locking
+    } else {
+        EarlierWriters::Any
+    }
 }
 
 /// 0 if the file is not a valid marker.

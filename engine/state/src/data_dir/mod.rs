@@ -66,7 +66,7 @@ use wal::{Directory, Unavailable};
 
 pub use error::DataDirError;
 use error::{failed, not_locked};
-use format::check_format;
+use format::{check_format, earlier_writers};
 #[doc(hidden)]
 pub use owner::{ID_FILE, Ownership};
 pub(crate) use read_only::Writers;
@@ -119,12 +119,12 @@ impl DataDir {
         wal_dir: Option<&Path>,
         lock_markers: impl FnOnce(&Path) -> Result<Vec<(PathBuf, File)>, DataDirError>,
     ) -> Result<Self, DataDirError> {
-        match fs::metadata(path) {
+        let mode = match fs::metadata(path) {
             Ok(meta) if !meta.is_dir() => return Err(DataDirError::NotADirectory { path: path.to_owned() }),
-            Ok(meta) => warn_if_open_to_others(path, meta.mode()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Ok(meta) => Some(meta.mode()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(failed("open data directory", path)(error)),
-        }
+        };
 
         // Nothing is created before the contents are accepted, so a rejected directory stays unchanged.
         let markers = lock_markers(path)?;
@@ -132,8 +132,19 @@ impl DataDir {
 
         let create_dirs = |dir| files::create_dirs_on(&*disk, dir).map_err(failed("create directory", dir));
         let member = files::member(path);
-        create_dirs(&member)?;
+        let is_new = !member.is_dir();
+        if is_new {
+            create_dirs(&member)?;
+        }
         let member_dir = lock_member_dir(path)?;
+        // These steps come after the locks, because a process that waits for them repeats the earlier ones.
+        if !is_new {
+            // This syncs its name.
+            create_dirs(&member)?;
+        }
+        if let Some(mode) = mode {
+            warn_if_open_to_others(path, mode);
+        }
         let created_marker = if is_marked {
             OnceLock::new()
         } else {
@@ -142,12 +153,20 @@ impl DataDir {
         };
 
         let wal = log_path(path, wal_dir);
-        create_dirs(&wal)?;
+        if wal_dir.is_none() && wal.is_dir() {
+            // A killed process may have left a name in `member/` without a sync.
+            disk.sync_dir(&member).map_err(failed("sync directory", &member))?;
+        } else {
+            create_dirs(&wal)?;
+        }
         let log_dir = Directory::open(&wal).map_err(failed("open", &wal))?;
         // Two members must not append to the same segments.
         let wal_lock = wal_dir.map(|dir| files::lock_or_create(&dir.join(files::WAL_LOCK)));
         let wal_lock = wal_lock.transpose().map_err(|error| not_locked(&wal, error))?;
-        log_dir.await_earlier_writes(&warn_of_wait).map_err(failed("wait for earlier writes to", &wal))?;
+        let writers = earlier_writers(&markers);
+        log_dir
+            .await_earlier_writes(writers, &warn_of_wait)
+            .map_err(failed("wait for earlier writes to", &wal))?;
         warn_of_other_entries(path, &wal);
 
         let data_dir = Self {
@@ -238,6 +257,11 @@ impl DataDir {
         let sync = |dir: &Path| self.disk.sync_dir(dir).map_err(failed("sync directory", dir));
         sync(&files::member(&self.path))?;
         sync(self.wal_dir())
+    }
+
+    /// Whether a directory was named for the log.
+    pub(crate) fn has_separate_log(&self) -> bool {
+        self.wal_lock.is_some()
     }
 
     /// The database file.

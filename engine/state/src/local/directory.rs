@@ -6,7 +6,7 @@ use std::sync::Arc;
 use entries::MarkerFile;
 
 use super::failures::{Paths, io_error};
-use super::{AccessError, Error, OpenMode, Options, check_platform, membership};
+use super::{AccessError, Error, OpenMode, Options, check_platform, lock_wait, membership};
 use crate::data_dir::{DataDir, DataDirError, Ownership, Writers};
 
 /// The entries of `member/` that exist while the server moves files.
@@ -29,10 +29,28 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
         check_platform(wal_dir, options.mode)?;
     }
 
-    let member = files::member(&paths.dir);
     if options.is_shared {
-        check_local(&member)?;
+        check_local(&files::member(&paths.dir))?;
     }
+    // The plan must see which directories do not exist yet. An attempt that fails may have created some.
+    let ownership = (options.mode != OpenMode::ReadOnly).then(|| Ownership::plan(&paths.dir, wal_dir));
+    let data_dir = lock_wait::retry(&paths.dir, options, || try_lock(paths, options))?;
+    // The directories get their owner before the log creates a file in them.
+    if let Some(ownership) = ownership {
+        ownership.apply();
+    }
+    let data_dir = data_dir.for_library(options.file_mode).map_err(|cause| error(paths, cause))?;
+
+    let recovering = MarkerFile::Recovering.name();
+    let log_files = options.wal_io.list(&paths.log).map_err(io_error(&paths.log))?;
+    if log_files.contains(&recovering) {
+        return Err(unusable(paths.log.join(recovering), SELF_REPAIR));
+    }
+    Ok(data_dir)
+}
+
+fn try_lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
+    let member = files::member(&paths.dir);
     for (name, reason) in UNFINISHED {
         if exists(&member.join(name)) {
             return Err(unusable(member.join(name), reason));
@@ -46,27 +64,18 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
         return Err(AccessError::NotFound.into_error(&paths.dir));
     }
 
+    let wal_dir = options.wal_dir.as_deref();
     let locked = match options.mode {
         OpenMode::ReadOnly if options.is_shared => {
             DataDir::open_read_only(&paths.dir, wal_dir, Writers::NotSharing)
         }
         OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir, Writers::All),
         OpenMode::Create | OpenMode::Existing => {
-            // The directories get their owner before the log creates a file in them.
-            let ownership = Ownership::plan(&paths.dir, wal_dir);
             let open = if options.is_shared { DataDir::open_shared } else { DataDir::open_on };
-            open(Arc::clone(&options.disk), &paths.dir, wal_dir).inspect(|_| ownership.apply())
+            open(Arc::clone(&options.disk), &paths.dir, wal_dir)
         }
     };
-    let failed = |cause| error(paths, cause);
-    let data_dir = locked.map_err(failed)?.for_library(options.file_mode).map_err(failed)?;
-
-    let recovering = MarkerFile::Recovering.name();
-    let log_files = options.wal_io.list(&paths.log).map_err(io_error(&paths.log))?;
-    if log_files.contains(&recovering) {
-        return Err(unusable(paths.log.join(recovering), SELF_REPAIR));
-    }
-    Ok(data_dir)
+    locked.map_err(|cause| error(paths, cause))
 }
 
 /// Only the lock on `member/` keeps out a second sharing writer. NFS and others grant the lock on a directory without

@@ -53,6 +53,7 @@ mod failures;
 mod follower;
 mod key_changes;
 mod leases;
+mod lock_wait;
 mod log;
 mod machine;
 mod member;

@@ -338,7 +338,7 @@ fn find_files<'d>(paths: &Paths, data_dir: &'d DataDir, options: &Options) -> Re
     };
     let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file);
     let stored = stored.map_err(|error| paths.of_storage(error))?;
-    Ok(stored.with_compression(&options.compression).with_small_growth())
+    Ok(stored.with_compression(&options.compression).with_small_growth().without_repeated_syncs())
 }
 
 /// Appends the unsynced writes of an earlier process to the log, and reads its headers or creates it.
@@ -365,10 +365,11 @@ fn begin_log(
 
 /// For a database file that is written or only read.
 pub(super) fn configure_file(mut file: OsFile) -> OsFile {
-    if OptionalCall::Mincore.is_safe() {
+    let [has_mincore, has_io_uring] = OptionalCall::are_safe([OptionalCall::Mincore, OptionalCall::IoUring]);
+    if has_mincore {
         file = file.with_cache_checks_beyond_memory();
     }
-    if OptionalCall::IoUring.is_safe() {
+    if has_io_uring {
         file = file.with_io_uring();
     }
     file.with_buffered_writes().without_signal_handler().with_one_descriptor()

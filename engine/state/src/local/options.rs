@@ -119,6 +119,9 @@ pub struct Options {
     /// Whether one writer and any read-only members may have the directory at the same time, if they all set this.
     #[doc(hidden)]
     pub is_shared: bool,
+    /// How long opening waits while the directory is locked.
+    #[doc(hidden)]
+    pub lock_timeout: Duration,
     /// The limit for changes that wait for a checkpoint, if it is below that of [`Options::checkpoints`].
     #[doc(hidden)]
     pub max_changed_bytes: Option<usize>,
@@ -166,9 +169,10 @@ impl Default for Options {
             buffers_writes: false,
             reads_back: true,
             file_mode: None,
-            read_memory: Arc::new(memory::bytes),
+            read_memory: Arc::new(memory::recent_bytes(process_memory)),
             mode: OpenMode::Create,
             is_shared: false,
+            lock_timeout: Duration::ZERO,
             max_changed_bytes: None,
             log_monitor: None,
             observer: None,

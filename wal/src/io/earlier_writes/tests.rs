@@ -60,10 +60,10 @@ fn a_directory_that_has_waited_spares_only_the_next_wait() {
     let other = Path::new("other");
     let directory = Arc::new(crate::Directory::open(dir.path()).unwrap());
     assert!(!directory.take_awaited_writes(dir.path()));
-    directory.await_earlier_writes(&give_up).unwrap();
+    directory.await_earlier_writes(EarlierWriters::Any, &give_up).unwrap();
     assert!(!directory.take_awaited_writes(other));
     assert!(directory.take_awaited_writes(dir.path()));
-    directory.await_earlier_writes(&give_up).unwrap();
+    directory.await_earlier_writes(EarlierWriters::Any, &give_up).unwrap();
     OsIo::new().with_directory(Arc::clone(&directory)).await_earlier_writes(dir.path()).unwrap();
     assert!(!directory.take_awaited_writes(dir.path()));
 }
