@@ -7,6 +7,7 @@ use clap::{Parser, Subcommand, ValueEnum, value_parser};
 
 use crate::data::{Data, Dataset, MIN_KEY_BYTES};
 use crate::rows::Row;
+use crate::short_runs::ShortRuns;
 use crate::stores::{self, Kind, Settings, Tuning};
 use crate::turn::Turn;
 use crate::{footprint, goals};
@@ -123,6 +124,9 @@ pub enum Child {
     /// Run one turn in this process
     #[command(hide = true)]
     Turn(Turn),
+    /// Be one of the processes of `--footprint processes`
+    #[command(hide = true)]
+    ShortRuns(ShortRuns),
 }
 
 impl Args {

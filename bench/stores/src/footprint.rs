@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use crate::data;
 use crate::files::disk_bytes;
 use crate::stores::{Kind, LOAD_BATCH, Settings, Store, print_versions};
 use crate::table::median;
+use crate::{data, short_runs};
 
 const KEYS: u64 = 1_000_000;
 const OPENINGS: usize = 21;
+const ROUNDS_OF_PROCESSES: usize = 3;
 /// The time that a store gets for its background work before it counts as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(15);
 const IDLE_DURATION: Duration = Duration::from_secs(5);
@@ -24,6 +25,8 @@ pub enum Case {
     Idle,
     /// The time to open and close that store
     Open,
+    /// The time of eight processes that each open a store, put a key and close it 50 times
+    Processes,
     /// The files of a million small keys
     Size,
 }
@@ -44,6 +47,7 @@ pub fn print(parent: &Path, kinds: &[Kind], cases: &[Case], duration: Option<Dur
             let figures = match case {
                 Case::Idle => idle(kind, dir.path(), duration),
                 Case::Open => open(kind, dir.path()),
+                Case::Processes => processes(kind, dir.path()),
                 Case::Size => size(kind, dir.path()),
             };
             figures.context(kind.name())
@@ -87,6 +91,24 @@ fn open(kind: Kind, dir: &Path) -> Result<Vec<Figure>> {
     Ok(vec![
         ("one key: ms to open and close", milliseconds(|kind, dir| kind.open(dir, Settings::default()))?),
         ("one key: ms to open, put and close", milliseconds(open_and_put)?),
+    ])
+}
+
+fn processes(kind: Kind, parent: &Path) -> Result<Vec<Figure>> {
+    let mut seconds = Vec::new();
+    let mut longest_run = Duration::ZERO;
+    let mut bytes = 0;
+    for _ in 0..ROUNDS_OF_PROCESSES {
+        let dir = tempfile::tempdir_in(parent)?;
+        let times = short_runs::measure(kind, dir.path())?;
+        seconds.push(times.total.as_secs_f64());
+        longest_run = longest_run.max(times.longest_run);
+        bytes = disk_bytes(&dir.path().join("store"))?;
+    }
+    Ok(vec![
+        ("eight processes open, put and close 50 times each: seconds", median(&seconds)),
+        ("the same: ms of the longest run, with its wait", longest_run.as_secs_f64() * 1000.0),
+        ("the same: KiB on disk afterward", bytes as f64 / 1024.0),
     ])
 }
 

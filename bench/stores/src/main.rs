@@ -23,6 +23,7 @@ mod measurement;
 mod plot;
 mod report;
 mod rows;
+mod short_runs;
 mod stores;
 mod table;
 mod turn;
@@ -41,6 +42,9 @@ fn main() -> Result<()> {
     if let Some(Child::Turn(turn)) = &args.child {
         print!("{}", turn.run(&args)?);
         return Ok(());
+    }
+    if let Some(Child::ShortRuns(runs)) = &args.child {
+        return runs.run(&args.dir);
     }
     if let Some(cases) = &args.footprint {
         let duration = args.milliseconds.map(Duration::from_millis);

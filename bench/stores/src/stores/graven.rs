@@ -1,7 +1,8 @@
-//! Graven, through its library and with its default options, except for `--write-memory-mib`. It finds a cgroup's
-//! memory limit by itself.
+//! Graven, through its library and with its default options, except for `--write-memory-mib` and a wait for the lock.
+//! It finds a cgroup's memory limit by itself.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use graven::{Batch, Options, Transaction};
@@ -11,13 +12,15 @@ use crate::data::{Checksum, Pairs};
 
 /// A larger commit may exceed the limit of a batch, so it is a transaction.
 const MAX_BATCH_BYTES: usize = 60 << 20;
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Graven(graven::Store);
 
 pub fn options(settings: Settings) -> Options {
+    let options = Options::new().lock_timeout(LOCK_TIMEOUT);
     match settings.write_memory_bytes {
-        Some(bytes) => Options::new().memory_bytes(bytes as usize),
-        None => Options::new(),
+        Some(bytes) => options.memory_bytes(bytes as usize),
+        None => options,
     }
 }
 
