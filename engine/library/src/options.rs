@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use state::local::{self, AutoCompaction, OpenMode};
 use threads::CoreCount;
@@ -70,6 +71,25 @@ impl Options {
         self
     }
 
+    /// Sets how long opening waits while the store is in use, before it fails with [`Error::Locked`]. By default it does not
+    /// wait, and with [`Duration::MAX`] it waits without a limit. A wait that fails has changed nothing.
+    ///
+    /// The wait ends when the holder has dropped the store, or has ended in any way. On Linux, waiters get the store in the
+    /// order of their arrival, so none starves. They pass a waiter that has been stopped for a second. An opening without
+    /// this option ignores that order, as do other systems and the feature `portable`.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// let store = graven::Options::new().lock_timeout(std::time::Duration::from_secs(10)).open(&dir)?;
+    /// store.put("last run", "today")?;
+    /// store.close()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn lock_timeout(mut self, timeout: Duration) -> Options {
+        self.member.lock_timeout = timeout;
+        self
+    }
+
     /// Opens an existing store without changing any file, so its directory may be read-only. The store has no threads,
     /// its leases age only with [`Options::age_leases_while_closed`], and writes fail with [`Error::ReadOnly`].
     ///
@@ -86,7 +106,9 @@ impl Options {
     ///
     /// A reader sees only whole, durable revisions, and stays at one until [`Store::refresh`](crate::Store::refresh).
     /// It never blocks a write, even if it is stopped or killed. But until it refreshes, the writer can neither reuse
-    /// nor erase the pages that it may read: see [`Store::readers`](crate::Store::readers).
+    /// nor erase the pages that it may read: see [`Store::readers`](crate::Store::readers). On btrfs, the kernel makes a
+    /// write wait for a read of the same range, so give no reader an I/O limit there. All processes must reach the store
+    /// through the same file system, and never through a layer of an overlay.
     ///
     /// A reader holds the writes since the last checkpoint in its own memory. So the writer lowers its
     /// [`Options::memory_bytes`] to 16 MiB, and a reader needs at most about twice that. The frequent checkpoints make
@@ -345,6 +367,7 @@ impl fmt::Debug for Options {
         f.debug_struct("Options")
             .field("retention", &self.retention)
             .field("create_if_missing", &self.creates)
+            .field("lock_timeout", &self.member.lock_timeout)
             .field("read_only", &self.is_read_only)
             .field("shared", &self.member.is_shared)
             .field("sync_writes", &self.member.syncs_writes)
