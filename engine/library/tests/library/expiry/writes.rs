@@ -104,12 +104,12 @@ fn every_put_of_a_checked_table_has_a_ttl_and_records_the_types() {
     for put in puts {
         let clocks = Clocks::new();
         let (_dir, store) = new_store(&clocks.add_to(small()));
-        let table = store.table(TableDefinition::new("table").CHECKED).unwrap();
+        let table = store.table(TableDefinition::new("table").checked()).unwrap();
         put(&store, &table).unwrap();
         assert_eq!(table.get(1), Ok(Some(2)));
         clocks.advance(HOUR);
         assert_eq!((table.get(1), table.count(..)), (Ok(None), Ok(0)));
-        assert!(store.table(TableDefinition::<u8, String>::new("table").CHECKED).is_err());
+        assert!(store.table(TableDefinition::<u8, String>::new("table").checked()).is_err());
     }
 }
 
