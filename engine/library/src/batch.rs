@@ -45,8 +45,8 @@ pub struct Batch {
     key_hashes: Vec<u64>,
     pub(crate) has_put: bool,
     pub(crate) has_lease: bool,
-    /// The error of the first invalid TTL.
-    pub(crate) invalid_ttl: Option<Box<Error>>,
+    /// The longest TTL that it was given, which may exceed the limit.
+    pub(crate) longest_ttl: Duration,
     pub(crate) has_delete: bool,
     /// Whether a deleted range has no end.
     pub(crate) has_unbounded_delete: bool,
@@ -77,20 +77,19 @@ impl Batch {
         self.push(Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: lease.get() })
     }
 
-    /// Sets a key that expires, as [`Store::put_with_ttl`](crate::Store::put_with_ttl) does. The TTL begins when the batch
-    /// is written.
+    /// Sets a key that expires, as [`Store::put_with_ttl`](crate::Store::put_with_ttl) does. The TTL begins when the
+    /// batch is written.
     pub fn put_with_ttl(
         &mut self,
         key: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> &mut Batch {
+        self.longest_ttl = self.longest_ttl.max(ttl);
         match LeaseId::provisional(ttl) {
             Ok(lease) => self.put_with_lease(key, value, lease),
-            Err(error) => {
-                self.invalid_ttl.get_or_insert(Box::new(error));
-                self.put(key, value)
-            }
+            // The write will be rejected.
+            Err(_) => self.put(key, value),
         }
     }
 

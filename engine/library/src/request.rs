@@ -12,6 +12,7 @@ use state::local::{Check, Exclusive, Expired, LocalMember, Pending, Request};
 use state::status::{self, Status};
 
 use crate::last_write::keep_last_writes;
+use crate::lease::ttl_seconds;
 use crate::operation::{COMPARE, Operation};
 use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Revision};
 
@@ -135,8 +136,8 @@ impl<'b> ValidRequest<'b> {
         if conditions.iter().any(|condition| condition.0.key.is_empty()) {
             return Err(Error::EmptyKey);
         }
-        if let Some(error) = &batch.invalid_ttl {
-            return Err(Error::clone(error));
+        if !batch.longest_ttl.is_zero() {
+            ttl_seconds(batch.longest_ttl)?;
         }
         let conditions = conditions.iter().flat_map(Condition::compares).collect();
         let kind = if batch.has_put { Kind::Txn } else { Kind::TxnWithoutPuts };

@@ -1,7 +1,7 @@
 //! The ids of *key leases*. The library grants one for each put with a TTL, and it ends when it has no key.
 //!
-//! Until such a put is committed, it has a *provisional* id that holds only its TTL. So batches, transactions and loaders
-//! keep it like any put with a lease. `local/commit/key_leases.rs` replaces that id, so it is never stored.
+//! Until such a put is committed, it has a *provisional* id that holds only its TTL. So batches, transactions and
+//! loaders keep it like any put with a lease. `local/commit/key_leases.rs` replaces that id, so it is never stored.
 
 use std::ops::RangeInclusive;
 

@@ -1,7 +1,7 @@
 //! Grants, renews and expires leases.
 //!
-//! `leases/checkpoints.rs` stores their deadlines, on the clock of `leases/clock.rs`. `leases/expired.rs` hides the keys
-//! whose deletion is overdue. `commit/key_leases.rs` grants and ends the leases of puts with a TTL. Only opening,
+//! `leases/checkpoints.rs` stores their deadlines, on the clock of `leases/clock.rs`. `leases/expired.rs` hides the
+//! keys whose deletion is overdue. `commit/key_leases.rs` grants and ends the leases of puts with a TTL. Only opening,
 //! listing and snapshots visit all leases.
 
 mod checkpoints;

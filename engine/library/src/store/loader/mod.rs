@@ -88,8 +88,8 @@ impl Loader {
         self.add((key.as_ref(), value.as_ref(), 0))
     }
 
-    /// Like [`Loader::put`], for a key that expires as with [`Store::put_with_ttl`]. The TTL begins when the put's batch
-    /// is written.
+    /// Like [`Loader::put`], for a key that expires as with [`Store::put_with_ttl`]. The TTL begins when the put's
+    /// batch is written.
     pub fn put_with_ttl(
         &mut self,
         key: impl AsRef<[u8]>,

@@ -14,8 +14,8 @@ use crate::{LeaseId, Result};
 pub struct TransactionEntry {
     /// The value.
     pub value: Vec<u8>,
-    /// The lease whose end deletes the key. After [`Transaction::put_with_ttl`] it is provisional until the commit: a put
-    /// with it gets the same TTL, and other calls do not find it.
+    /// The lease whose end deletes the key. After [`Transaction::put_with_ttl`] it is provisional until the commit: a
+    /// put with it gets the same TTL, and other calls do not find it.
     pub lease: Option<LeaseId>,
 }
 

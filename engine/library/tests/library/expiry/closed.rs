@@ -156,7 +156,8 @@ fn leases_age_across_power_cuts_and_keep_their_renewals() {
     drop(store);
 }
 
-/// Restarts the machine, opens a copy of the disk and calls `run`. Returns what a power cut then leaves, and what closing leaves.
+/// Restarts the machine, opens a copy of the disk and calls `run`. Returns what a power cut then leaves, and what
+/// closing leaves.
 fn run_on(disk: &Disk, clocks: &Clocks, run: impl FnOnce(&Store, &Disk)) -> [Disk; 2] {
     clocks.restart();
     let disk = disk.fork();

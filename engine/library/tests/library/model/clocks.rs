@@ -1,7 +1,8 @@
-//! Keys with deadlines on a machine whose wall clock steps both ways and stops, which is suspended, crashes and restarts.
+//! Keys with deadlines on a machine whose wall clock steps both ways and stops, which is suspended, crashes and
+//! restarts.
 //!
-//! The model has the true time. No key may vanish before its deadline, and no read may find it afterward. Only a restart
-//! after a wrong wall clock may move a deadline, and only to a later time.
+//! The model has the true time. No key may vanish before its deadline, and no read may find it afterward. Only a
+//! restart after a wrong wall clock may move a deadline, and only to a later time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Which keys a read must hide, because their leases have expired and their deletions are not published yet.
 //!
-//! A view gets an [`Expired`] together with its state, so neither changes afterward. A writer takes it from its lessor. A
-//! read-only member has only the deadlines in the records (`stored_deadlines.rs`).
+//! A view gets an [`Expired`] together with its state, so neither changes afterward. A writer takes it from its lessor.
+//! A read-only member has only the deadlines in the records (`stored_deadlines.rs`).
 
 use std::sync::Arc;
 
@@ -34,8 +34,8 @@ impl LocalMember {
         if may_have_expired() { self.view_with_expired() } else { Ok((view, Expired::default())) }
     }
 
-    /// The newest view. Unless the function returns true, none of its leases has expired. So the read of a key without a
-    /// lease needs no clock.
+    /// The newest view. Unless the function returns true, none of its leases has expired. So the read of a key without
+    /// a lease needs no clock.
     #[doc(hidden)]
     #[inline]
     pub fn view_with_deadline_check(&self) -> (engine::View, impl Fn() -> bool) {
@@ -112,7 +112,8 @@ impl Expired {
         succeeds_among(contents, compare, |head| Ok(!self.contains(contents, head.lease)?))
     }
 
-    /// The number of hidden keys in a range. It visits the expired leases or the keys of the range, whichever are fewer.
+    /// The number of hidden keys in a range. It visits the expired leases or the keys of the range, whichever are
+    /// fewer.
     pub fn count_keys(&self, contents: Contents<'_>, range: &KeyRange) -> Result<u64, Error> {
         let max_leases = match &self.0 {
             None => return Ok(0),
