@@ -1,7 +1,7 @@
 //! Keeps the library's [`ExpiredList`]. A lease is listed by the first call that comes after its deadline, and stays
 //! listed until its revocation is published.
 
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 use std::time::Instant;
 
 use super::Deadlines;
@@ -38,7 +38,7 @@ impl Expired {
     }
 
     /// The part of [`Deadlines::queue`] that has the leases that are not listed.
-    fn later_checks(&self) -> (Bound<(Instant, i64)>, Bound<(Instant, i64)>) {
+    fn later_checks(&self) -> impl RangeBounds<(Instant, i64)> + use<> {
         (Bound::Excluded((self.until, i64::MAX)), Bound::Unbounded)
     }
 }
