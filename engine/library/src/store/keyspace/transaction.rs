@@ -35,31 +35,33 @@ impl Transaction {
 }
 
 impl<'t> TransactionKeyspace<'t> {
-    /// See [`Transaction::get`].
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
-        self.prefix_bytes()?;
-        self.txn.get(self.keyspace.key(key))
-    }
-
     /// See [`Transaction::range`].
     pub fn range(&self, range: impl Into<KeyRange>) -> TransactionIter<'t> {
         self.txn.range(self.keyspace.key_range(range)).without_prefix(self.prefix_bytes())
     }
 
-    /// See [`Transaction::contains`].
-    pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        self.prefix_bytes()?;
-        self.txn.contains(self.keyspace.key(key))
+    /// See [`Transaction::prefix`].
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> TransactionIter<'t> {
+        self.range(KeyRange::prefix(prefix))
     }
 
     /// See [`Transaction::keys`].
     pub fn keys(&self, range: impl Into<KeyRange>) -> TransactionKeys<'t> {
         TransactionKeys::new(self.range(range))
     }
+}
 
-    /// See [`Transaction::prefix`].
-    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> TransactionIter<'t> {
-        self.range(KeyRange::prefix(prefix))
+impl TransactionKeyspace<'_> {
+    /// See [`Transaction::get`].
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
+        self.prefix_bytes()?;
+        self.txn.get(self.keyspace.key(key))
+    }
+
+    /// See [`Transaction::contains`].
+    pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.prefix_bytes()?;
+        self.txn.contains(self.keyspace.key(key))
     }
 
     /// See [`Transaction::count`].

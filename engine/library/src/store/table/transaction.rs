@@ -50,24 +50,6 @@ impl Transaction {
 }
 
 impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
-    /// See [`Transaction::get`].
-    pub fn get(&self, key: impl AsKey<K>) -> Result<Option<V>> {
-        let key = self.table.codec.encode_key(key);
-        let Some(value) = self.keyspace.get(&key)? else { return Ok(None) };
-        self.table.codec.decode_value(&key, &value).map(Some)
-    }
-
-    /// See [`Transaction::contains`].
-    pub fn contains(&self, key: impl AsKey<K>) -> Result<bool> {
-        self.keyspace.contains(self.table.codec.encode_key(key))
-    }
-
-    /// See [`Table::lease`].
-    pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
-        let entry = self.keyspace.entry(self.table.codec.encode_key(key))?;
-        Ok(entry.and_then(|entry| entry.lease))
-    }
-
     /// See [`Transaction::range`].
     pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<TransactionIter<'t>, K, V> {
         let (range, failure) = encode_range_or_empty(range);
@@ -88,6 +70,26 @@ impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
         let (range, failure) = encode_range_or_empty(range);
         let keys = self.keyspace.keys(range);
         TableIter::new(keys, &self.table.codec, |codec, key| codec.decode_key(&key?)).or_failure(failure)
+    }
+}
+
+impl<K: Key, V: Value> TransactionTable<'_, K, V> {
+    /// See [`Transaction::get`].
+    pub fn get(&self, key: impl AsKey<K>) -> Result<Option<V>> {
+        let key = self.table.codec.encode_key(key);
+        let Some(value) = self.keyspace.get(&key)? else { return Ok(None) };
+        self.table.codec.decode_value(&key, &value).map(Some)
+    }
+
+    /// See [`Transaction::contains`].
+    pub fn contains(&self, key: impl AsKey<K>) -> Result<bool> {
+        self.keyspace.contains(self.table.codec.encode_key(key))
+    }
+
+    /// See [`Table::lease`].
+    pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
+        let entry = self.keyspace.entry(self.table.codec.encode_key(key))?;
+        Ok(entry.and_then(|entry| entry.lease))
     }
 
     /// See [`Transaction::count`]. It decodes nothing.
@@ -196,7 +198,7 @@ impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
     /// The record of a checked table, unless the transaction sees it. Other types fail the transaction.
     ///
     /// The record counts as read, so a migration before the commit is a conflict.
-    fn missing_record(&self) -> Result<Option<&'t Arc<TypeRecord>>> {
+    fn missing_record(&self) -> Result<Option<&Arc<TypeRecord>>> {
         let Some(record) = &self.table.record else { return Ok(None) };
         // A read before each put would be slow, and would end a series of ascending puts.
         if self.txn.with_recorded_tables(|tables| tables.contains(record)) {
