@@ -44,14 +44,15 @@ fn runs(store: &Store) -> u64 {
 
 #[test]
 fn eight_processes_all_get_their_turns() {
-    let runs_of_each = test_size::sized(10, 50);
-    if let Some(dir) = child_argument() {
-        return (0..runs_of_each).for_each(|_| increment(&waiting(), Path::new(&dir)));
+    if let Some((runs, dir)) = child_argument().as_deref().and_then(|argument| argument.split_once(' ')) {
+        return (0..runs.parse::<u64>().unwrap()).for_each(|_| increment(&waiting(), Path::new(dir)));
     }
+    let runs_of_each = test_size::sized(10, 50);
     let parent = memory_dir();
     let dir = parent.path().join("store");
+    let argument = format!("{runs_of_each} {}", dir.display());
     let start =
-        |_| Process::spawn(&mut child_command("short_runs::eight_processes_all_get_their_turns", &dir));
+        |_| Process::spawn(&mut child_command("short_runs::eight_processes_all_get_their_turns", &argument));
     for process in Vec::from_iter((0..8).map(start)) {
         let process = process.unwrap();
         assert!(process.wait().unwrap().success(), "{}", process.log());
