@@ -101,6 +101,17 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn a_mount_that_keeps_open_files_is_left_empty() {
+        let killed = "mkdir -p a/graven-disk.work; touch a/graven-disk.work/made-by-graven";
+        for before in ["mkdir a", killed] {
+            let script = format!("{before}; fuse bindfs a d; \"$0\" {SIZE} d || true; echo left: $(ls -A a)");
+            let (_, text) = run(&format!("{script}; exit"), SIZE);
+            assert!(text.contains("free space") && text.ends_with("left:"), "{before}: {text}");
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn memory_and_a_volatile_overlay_are_unfit_in_every_command() {
         let allowed = [SIZE, CHECK, QUALIFY, ENDURE].map(|command| format!("{command} --allow-tmpfs"));
         for command in allowed.iter().map(String::as_str).chain(["honesty check"]) {
@@ -173,9 +184,11 @@ mod timed {
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
     fn the_page_cache_is_not_measured_as_the_disk() {
-        let journaled = "mkdir d; truncate -s 400M i; mkfs.ext4 -q i; mount -o loop,data=journal i d";
+        let journaled = "mkdir d; truncate -s 1G i; mkfs.ext4 -q i; mount -o loop,data=journal i d";
         let random = format!("{ENDURE} --only random");
         expect(journaled, SIZE, 2, "ignores O_DIRECT");
+        let (_, text) = run(journaled, "qualify --quick --phases matrix");
+        assert!(text.contains("ignores O_DIRECT") && !text.contains("per second, written space"), "{text}");
         for (script, command, part) in [
             (
                 journaled,
@@ -183,6 +196,7 @@ mod timed {
                 "no direct I/O: each write was buffered and synced, and reads were not",
             ),
             ("image . d", &random, "reads its file through the page cache"),
+            ("image . d", &random, "The rates may be those of memory: the loop device"),
             ("image . d", SIZE, "reads its file through the page cache"),
         ] {
             let (_, text) = run(script, command);
@@ -204,6 +218,17 @@ mod timed {
         let mut options = Options::default();
         settings.iter().for_each(|(name, value)| options.set(name, value).unwrap());
         (Layer::mount(dirs[0].path(), dirs[1].path(), &options).unwrap(), dirs)
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_size_is_not_fit_by_the_page_cache_of_a_lower_layer() {
+        let large =
+            "mkdir a; truncate -s 5G i; mkfs.ext4 -q -O ^has_journal i; mount -o loop,noinit_itable i a";
+        let direct = format!("{large}; losetup --direct-io=on $(device a)");
+        expect(&format!("{large}; ln -s a d"), SIZE, 2, "could not tell whether the disk reads");
+        expect(&format!("{direct}; fuse bindfs a d"), SIZE, 2, "the FUSE process writes and reads");
+        expect(&format!("{direct}; ln -s a d"), SIZE, 0, "free space");
     }
 
     #[test]
@@ -230,7 +255,11 @@ mod timed {
         ] {
             expect_doubt(script, CHECK, "below the FUSE mount");
         }
-        for script in ["memory m; fuse bindfs m d", "memory m; mkdir a; fuse mergerfs $PWD/a:$PWD/m d"] {
+        for script in [
+            "memory m; fuse bindfs m d",
+            "memory m; mkdir m/a,b; fuse bindfs m/a,b d",
+            "memory m; mkdir a; fuse mergerfs $PWD/a:$PWD/m d",
+        ] {
             expect(script, CHECK, 2, "which is in memory");
         }
         expect("image . a ,nobarrier; fuse_overlay a d", CHECK, 1, "Mounted with nobarrier");
@@ -269,6 +298,13 @@ mod timed {
         let member = format!("{script}; {:?} --data-dir d/data {urls}", test_support::server_binary());
         let (_, text) = run(&member, "--version");
         assert!(text.contains(cause) && !text.contains("ulimit"), "{text}");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_file_system_that_discards_the_data_is_unfit() {
+        let script = "mkdir a; fuse mergerfs -o minfreespace=1M,cache.files=partial,nullrw=true $PWD/a d";
+        expect(script, CHECK, 1, "cannot read a file that it writes");
     }
 
     #[test]
