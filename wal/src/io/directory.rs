@@ -13,6 +13,7 @@ use std::time::Instant;
 use rustix::fs::Stat;
 use rustix::io::Errno;
 
+use super::earlier_writes::{EarlierWriters, await_writes_of};
 use super::{Unavailable, system};
 
 /// An open directory, with the path at which it was opened.
@@ -109,9 +110,12 @@ impl Directory {
     }
 
     /// For a process with many logs: no descriptor is kept for syncs. If `parent` is the directory above, this one closes
-    /// its own too. It then fails as soon as it is moved out of `parent`.
+    /// its own too, unless its inode number could then change. It then fails as soon as it is moved out of `parent`.
     pub fn save_descriptors(&mut self, parent: &Directory) -> io::Result<()> {
         self.saves_descriptors = true;
+        if !system::has_persistent_inode_numbers(&self.file) {
+            return Ok(());
+        }
         let Some(name) = self.path.file_name() else { return Ok(()) };
         let child = Child { name: name.into(), identity: self.own_identity()? };
         // This is false for a symbolic link, which may lead elsewhere after `chroot`.
@@ -167,10 +171,14 @@ impl Directory {
 
     /// Like [`await_earlier_writes`](super::await_earlier_writes). The caller has locked the directory and keeps it
     /// locked, so the next opening of a log through this value need not wait again.
-    pub fn await_earlier_writes(&self, on_wait: &dyn Fn(&Path, u64) -> io::Result<()>) -> io::Result<()> {
+    pub fn await_earlier_writes(
+        &self,
+        writers: EarlierWriters,
+        on_wait: &dyn Fn(&Path, u64) -> io::Result<()>,
+    ) -> io::Result<()> {
         let with_given_path =
             |file: &Path, seconds| on_wait(&self.path.join(file.file_name().unwrap_or_default()), seconds);
-        super::await_earlier_writes(&self.resolve(&self.path)?, &with_given_path)?;
+        await_writes_of(writers, &self.resolve(&self.path)?, &with_given_path)?;
         // Without a descriptor's path, the wait may have been for another directory.
         let was_this_directory = self.link.is_some() || self.check().is_ok();
         self.has_awaited_writes.store(was_this_directory, Ordering::Relaxed);

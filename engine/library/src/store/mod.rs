@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use api::etcdserverpb::DeleteRangeResponse;
 use prost::Message as _;
 use state::data_dir::Ownership;
-use state::local::{LocalMember, OpenMode, Response};
+use state::local::{self, LocalMember, OpenMode, Response};
 
 use crate::file_modes::FileModes;
 use crate::operation::Operation;
@@ -27,7 +27,8 @@ use crate::retention::Compactor;
 use crate::view::{check_revision, oldest_revision};
 use crate::watch::Hub;
 use crate::{
-    Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher, directories,
+    Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
+    directories, reserved,
 };
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
@@ -97,7 +98,11 @@ impl Options {
         // The plan must see which directories do not exist yet.
         let modes = FileModes::plan(&dir, &options);
         let hub = Arc::new(Hub::default());
-        let member = LocalMember::open(&dir, options, hub.clone()).map_err(Error::from_member)?;
+        let timeout = options.lock_timeout;
+        let member = LocalMember::open(&dir, options, hub.clone()).map_err(|error| match error {
+            local::Error::Locked { path, .. } => Error::Locked { path, timeout },
+            error => Error::from_member(error),
+        })?;
         if may_write && let Some(wal_dir) = &wal_dir {
             directories::record_log_owner(&dir, wal_dir);
         }
@@ -128,7 +133,7 @@ impl Store {
     /// the log first.
     ///
     /// Fails with [`Error::Locked`] if the directory is in use, and with [`Error::InCluster`] if it belongs to a member
-    /// that has peers.
+    /// that has peers. [`Options::lock_timeout`] makes it wait for a directory that is in use.
     pub fn open(dir: impl AsRef<Path>) -> Result<Store> {
         Options::new().open(dir)
     }
@@ -155,20 +160,36 @@ impl Store {
     /// A copy of the value of a key. [`View::get`] borrows it instead.
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
-        let view = self.newest()?;
-        let failed = |error| Error::from_read(&self.shared.member, error);
-        let Some(item) = view.get(key.as_ref(), 0).map_err(failed)? else { return Ok(None) };
+        let key = key.as_ref();
+        let member = &self.shared.member;
+        member.check().map_err(Error::from_member)?;
+        let (view, may_have_expired) = member.view_with_deadline_check();
+        let failed = |error| Error::from_read(member, error);
+        let Some(item) = view.get(key, 0).map_err(failed)? else { return Ok(None) };
+        if item.head.lease != 0 && may_have_expired() {
+            return self.get_unless_expired(key);
+        }
         let mut buffer = Vec::new();
         let stored = item.read_key_value(&mut buffer).map_err(failed)?;
         Ok(Some(stored.value.to_vec()))
     }
 
+    #[inline(never)]
+    fn get_unless_expired(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(self.view()?.get(key)?.map(<[u8]>::to_vec))
+    }
+
     /// Whether a key exists. This reads no value. Fails only if the store is closed or poisoned, or after a `fork`.
     #[inline]
     pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        let view = self.newest()?;
-        let item = view.get(key.as_ref(), 0).map_err(|error| Error::from_read(&self.shared.member, error))?;
-        Ok(item.is_some())
+        let key = key.as_ref();
+        let member = &self.shared.member;
+        member.check().map_err(Error::from_member)?;
+        let (view, may_have_expired) = member.view_with_deadline_check();
+        match view.get(key, 0).map_err(|error| Error::from_read(member, error))? {
+            Some(item) if item.head.lease != 0 && may_have_expired() => self.view()?.contains(key),
+            item => Ok(item.is_some()),
+        }
     }
 
     /// Copies of the keys of a range at the current revision. This reads no value. It fails like [`Store::contains`].
@@ -198,17 +219,20 @@ impl Store {
     /// A view of the current revision, for ranges, counts and several reads that must be consistent.
     #[inline]
     pub fn view(&self) -> Result<View> {
-        let view = self.newest()?;
-        let revision = view.revision();
-        Ok(View::new(view, Arc::clone(&self.shared.member), revision))
+        let member = &self.shared.member;
+        member.check().map_err(Error::from_member)?;
+        let (view, expired) = member.current_view().map_err(Error::from_member)?;
+        Ok(View::current(view, Arc::clone(member), expired))
     }
 
     /// A view of an earlier revision. Fails with [`Error::Compacted`] or [`Error::FutureRevision`] unless the revision
     /// is between [`Store::oldest_revision`] and [`Store::revision`].
+    ///
+    /// The history does not depend on the time: it has an expired key up to the revision of its deletion.
     pub fn view_at(&self, revision: Revision) -> Result<View> {
         let view = self.newest()?;
         check_revision(&view, revision)?;
-        Ok(View::new(view, Arc::clone(&self.shared.member), revision))
+        Ok(View::of_history(view, Arc::clone(&self.shared.member), revision))
     }
 
     /// The current revision.
@@ -221,6 +245,7 @@ impl Store {
         Ok(oldest_revision(&self.newest()?))
     }
 
+    /// It also has the expired keys that are not deleted yet.
     #[inline]
     fn newest(&self) -> Result<engine::View> {
         self.shared.member.check().map_err(Error::from_member)?;
@@ -249,8 +274,14 @@ impl Store {
     /// database, which always syncs. The same holds for a range in a batch or a transaction. On a full disk, a range
     /// that has no room fails with [`Error::Rejected`] or [`Error::NoSpace`], and nothing is deleted.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        let (key, range_end) = range.into().into_etcd();
-        self.delete_keys(&key, &range_end)
+        let range = range.into();
+        let records = match reserved::within(&range.0) {
+            Some(records) => self.view()?.count_with_reserved(&records)?,
+            None => 0,
+        };
+        let (key, range_end) = range.into_etcd();
+        // Another write may have deleted a record since it was counted.
+        Ok(self.delete_keys(&key, &range_end)?.saturating_sub(records))
     }
 
     /// Applies a batch atomically, and returns the revision after it. That is a new revision if any key has changed.
@@ -290,7 +321,15 @@ impl Store {
     /// ```
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
         batch.check_store(&self.shared.dir)?;
-        let request = ValidRequest::txn(conditions.as_ref(), batch)?;
+        if batch.records.is_empty() {
+            self.write_batch(conditions.as_ref(), batch)
+        } else {
+            self.write_with_records(conditions.as_ref(), batch)
+        }
+    }
+
+    fn write_batch(&self, conditions: &[Condition], batch: &Batch) -> Result<Option<Revision>> {
+        let request = ValidRequest::txn(conditions, batch)?;
         let Some(response) = self.commit(request)? else { return Ok(None) };
         let revision = response.revision();
         self.after_batch(revision, batch);
@@ -305,9 +344,10 @@ impl Store {
 
     /// Returns the number of deleted keys. `range_end` is as in etcd's requests.
     fn delete_keys(&self, key: &[u8], range_end: &[u8]) -> Result<u64> {
-        let encoded = self.write_one(Operation::Delete { key, range_end })?.into_bytes();
-        let response = DeleteRangeResponse::decode(encoded).expect("the state machine has just encoded it");
-        Ok(response.deleted.cast_unsigned())
+        let response = self.write_one(Operation::Delete { key, range_end })?;
+        let expired_keys = response.expired_keys();
+        let response = DeleteRangeResponse::decode(response.into_bytes());
+        Ok(response.expect("the state machine has just encoded it").deleted.cast_unsigned() - expired_keys)
     }
 
     /// Writes one put or delete, and then compacts if the retention asks for that.

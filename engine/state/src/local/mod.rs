@@ -53,6 +53,7 @@ mod failures;
 mod follower;
 mod key_changes;
 mod leases;
+mod lock_wait;
 mod log;
 mod machine;
 mod member;
@@ -82,6 +83,8 @@ pub use commit::KeyWriter;
 pub use error::{AccessError, Cause, Error};
 #[doc(hidden)]
 pub use exclusive_handle::Exclusive;
+#[doc(hidden)]
+pub use leases::Expired;
 pub use leases::LeaseTime;
 pub use member::LocalMember;
 pub use member_state::MaintenanceStatus;

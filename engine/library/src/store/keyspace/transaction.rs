@@ -1,5 +1,7 @@
 //! A keyspace within a transaction.
 
+use std::time::Duration;
+
 use super::Keyspace;
 use crate::{KeyRange, LeaseId, Result, Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
@@ -34,6 +36,23 @@ impl Transaction {
     }
 }
 
+impl<'t> TransactionKeyspace<'t> {
+    /// See [`Transaction::range`].
+    pub fn range(&self, range: impl Into<KeyRange>) -> TransactionIter<'t> {
+        self.txn.range(self.keyspace.key_range(range)).without_prefix(self.prefix_bytes())
+    }
+
+    /// See [`Transaction::prefix`].
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> TransactionIter<'t> {
+        self.range(KeyRange::prefix(prefix))
+    }
+
+    /// See [`Transaction::keys`].
+    pub fn keys(&self, range: impl Into<KeyRange>) -> TransactionKeys<'t> {
+        TransactionKeys::new(self.range(range))
+    }
+}
+
 impl TransactionKeyspace<'_> {
     /// See [`Transaction::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
@@ -41,25 +60,10 @@ impl TransactionKeyspace<'_> {
         self.txn.get(self.keyspace.key(key))
     }
 
-    /// See [`Transaction::range`].
-    pub fn range(&self, range: impl Into<KeyRange>) -> TransactionIter<'_> {
-        self.txn.range(self.keyspace.key_range(range)).without_prefix(self.prefix_bytes())
-    }
-
     /// See [`Transaction::contains`].
     pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         self.prefix_bytes()?;
         self.txn.contains(self.keyspace.key(key))
-    }
-
-    /// See [`Transaction::keys`].
-    pub fn keys(&self, range: impl Into<KeyRange>) -> TransactionKeys<'_> {
-        TransactionKeys::new(self.range(range))
-    }
-
-    /// See [`Transaction::prefix`].
-    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> TransactionIter<'_> {
-        self.range(KeyRange::prefix(prefix))
     }
 
     /// See [`Transaction::count`].
@@ -81,6 +85,17 @@ impl TransactionKeyspace<'_> {
         lease: LeaseId,
     ) -> Result<()> {
         self.write_key(key.as_ref(), Some(value.as_ref()), Some(lease))
+    }
+
+    /// See [`Transaction::put_with_ttl`].
+    pub fn put_with_ttl(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<()> {
+        let lease = self.txn.fail_on_error(LeaseId::provisional(ttl))?;
+        self.put_with_lease(key, value, lease)
     }
 
     /// See [`Transaction::entry`].

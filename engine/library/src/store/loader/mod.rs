@@ -8,13 +8,16 @@
 
 mod buffer;
 
+use std::time::Duration;
+
 use state::local;
 use state::space::write_cost::{LEAF_BYTES, WriteCost, index_bytes_between};
 
 use super::{Phase, Store};
 use crate::request::check_size;
-use crate::{Batch, Error, MAX_BATCH_OPERATIONS, Result, Revision};
-use buffer::{Buffer, operation};
+use crate::type_record::TypeRecords;
+use crate::{Batch, Error, LeaseId, MAX_BATCH_OPERATIONS, Result, Revision};
+use buffer::{Buffer, Fields, operation};
 
 /// Large enough that the sync costs little, and small enough that other writes do not wait long.
 const BATCH_BYTES: usize = 2 << 20;
@@ -51,8 +54,10 @@ const _: () = assert!(BATCH_BYTES / 4 <= MAX_BATCH_OPERATIONS);
 #[derive(Debug)]
 #[must_use = "the last puts are written only by `finish`"]
 pub struct Loader {
-    store: Store,
+    pub(super) store: Store,
     buffer: Buffer,
+    /// Of the checked tables that have puts in the buffer.
+    pub(super) records: TypeRecords,
     /// The buffer has outgrown a batch, and will be written in key order.
     is_sorting: bool,
 }
@@ -67,7 +72,12 @@ pub(super) fn batch_memory_bytes(options: &local::Options) -> usize {
 impl Store {
     /// Begins a load that may exceed [`MAX_WRITE_BYTES`](crate::MAX_WRITE_BYTES).
     pub fn loader(&self) -> Loader {
-        Loader { store: self.clone(), buffer: Buffer::default(), is_sorting: false }
+        Loader {
+            store: self.clone(),
+            buffer: Buffer::default(),
+            records: TypeRecords::default(),
+            is_sorting: false,
+        }
     }
 }
 
@@ -75,12 +85,25 @@ impl Loader {
     /// Adds a put, and first writes the earlier ones if they fill a batch. After an error this put is not added and the
     /// earlier ones are kept, so the load can continue, such as after [`Error::NoSpace`].
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
-        let key = key.as_ref();
-        let value = value.as_ref();
+        self.add((key.as_ref(), value.as_ref(), 0))
+    }
+
+    /// Like [`Loader::put`], for a key that expires as with [`Store::put_with_ttl`]. The TTL begins when the put's
+    /// batch is written.
+    pub fn put_with_ttl(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<()> {
+        self.add((key.as_ref(), value.as_ref(), LeaseId::provisional(ttl)?.get()))
+    }
+
+    fn add(&mut self, put @ (key, value, _): Fields<'_>) -> Result<()> {
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }
-        let bytes = operation(key, value).txn_len();
+        let bytes = operation(put).txn_len();
         check_size(bytes, 1)?;
 
         if !fits_into_batch(&self.store, self.buffer.batch_bytes() + bytes, self.buffer.len() + 1) {
@@ -90,7 +113,7 @@ impl Loader {
                 self.flush()?;
             }
         }
-        self.buffer.push(key, value);
+        self.buffer.push(put);
         Ok(())
     }
 
@@ -106,6 +129,7 @@ impl Loader {
             self.write_batches()?
         };
         self.is_sorting = false;
+        self.records = TypeRecords::default();
         Ok(revision)
     }
 
@@ -142,6 +166,11 @@ impl Loader {
 
         let in_flight = self.store.begin_write(Phase::Direct)?;
         let writer = self.store.shared.member.begin_exclusive().map_err(Error::from_member)?;
+        if !self.records.is_empty() && !self.store.has_records(&self.records)? {
+            // Only a batch adds the record of a table's types.
+            drop((puts, writer, in_flight));
+            return self.write_batches();
+        }
         let revision = writer.commit_puts(puts).map_err(Error::from_member)?;
         drop(in_flight);
 
@@ -153,7 +182,7 @@ impl Loader {
     /// Writes the buffer from its oldest put on. After an error it has the puts that are not written.
     fn write_batches(&mut self) -> Result<Revision> {
         let mut written = 0;
-        let result = write_in_order(&self.store, self.buffer.in_put_order(), &mut written);
+        let result = write_in_order(&self.store, &self.records, self.buffer.in_put_order(), &mut written);
         self.buffer.remove_oldest(written);
         result
     }
@@ -162,16 +191,18 @@ impl Loader {
 /// Adds the puts of each successful batch to `written`.
 fn write_in_order<'a>(
     store: &Store,
-    puts: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    records: &TypeRecords,
+    puts: impl Iterator<Item = Fields<'a>>,
     written: &mut usize,
 ) -> Result<Revision> {
     let mut batch = Batch::new();
-    for (key, value) in puts {
-        let put = operation(key, value);
+    batch.records = records.clone();
+    for put in puts.map(operation) {
         if !fits_into_batch(store, batch.size_bytes() + put.txn_len(), batch.len() + 1) {
             store.write(&batch)?;
             *written += batch.len();
             batch.clear();
+            batch.records = records.clone();
         }
         batch.push(put);
     }
