@@ -149,7 +149,7 @@ fn the_leases_of_cleared_keys_end_in_the_background_or_with_the_run() {
     fill(&store);
     store.delete_range(..).unwrap();
     drop(store);
-    assert_eq!(small().read_only(true).open(&dir).unwrap().member().leases(), []);
+    assert!(small().read_only(true).open(&dir).unwrap().member().leases().is_empty());
 }
 
 #[test]
