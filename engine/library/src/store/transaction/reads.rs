@@ -10,7 +10,7 @@ use super::pending::PendingValues;
 use super::range_set::{RangeSet, range_memory_bytes};
 use super::{ENTRY_OVERHEAD_BYTES, count_step};
 use crate::key_range::bounds;
-use crate::{Condition, LeaseId, Result, Revision, View};
+use crate::{Condition, LeaseId, Result, Revision, View, reserved};
 
 #[derive(Default)]
 pub(super) struct Reads {
@@ -127,7 +127,7 @@ impl Reads {
             let mut count = 0;
             while let Some(item) = keys.try_next().map_err(failed)? {
                 count_step();
-                if new.hides(item.head.lease).map_err(failed)? {
+                if reserved::contains(item.key) || new.hides(item.head.lease).map_err(failed)? {
                     continue;
                 }
                 let is_newer = item.head.modified > old.revision();

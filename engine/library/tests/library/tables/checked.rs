@@ -304,3 +304,25 @@ fn the_recorded_names_do_not_change() {
         "<i8, Wrapper<(String, Vec<UserId>)>>"
     );
 }
+
+#[test]
+fn a_record_in_a_read_range_neither_hides_nor_causes_a_conflict() {
+    let (_dir, store) = new_store(&small());
+    store.table(COUNTS).unwrap().put(1, 5).unwrap();
+    store.put("a", "").unwrap();
+    let read_and_write = || {
+        let mut txn = store.begin().unwrap();
+        assert_eq!(txn.keys(.."b").count(), 1);
+        txn.put("seen", "a").unwrap();
+        txn
+    };
+
+    let txn = read_and_write();
+    store.delete("a").unwrap();
+    assert_eq!(txn.commit(), Err(Error::Conflict));
+
+    store.put("a", "").unwrap();
+    let txn = read_and_write();
+    store.table(TableDefinition::<u8, ()>::new("other").checked()).unwrap().put(0, ()).unwrap();
+    txn.commit().unwrap();
+}
