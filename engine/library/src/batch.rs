@@ -15,7 +15,7 @@ use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Res
 /// have no effect on that key. So a delete and then a put is just a put: it continues the key's version, and watchers
 /// see one event.
 ///
-/// Invalid keys, sizes and TTLs are reported when the batch is written.
+/// Invalid keys, ranges, sizes and TTLs are reported when the batch is written.
 ///
 /// ```
 /// use graven::{Batch, KeyRange};
@@ -50,6 +50,8 @@ pub struct Batch {
     pub(crate) has_delete: bool,
     /// Whether a deleted range has no end.
     pub(crate) has_unbounded_delete: bool,
+    /// Whether a bound of a deleted range has a NaN.
+    pub(crate) has_nan: bool,
     /// The directory of each store whose keyspaces it uses, and the name of one of those.
     stores: Vec<(PathBuf, String)>,
     /// Of the checked tables that it writes.
@@ -100,7 +102,9 @@ impl Batch {
 
     /// Deletes the keys of a range.
     pub fn delete_range(&mut self, range: impl Into<KeyRange>) -> &mut Batch {
-        let (key, range_end) = range.into().into_etcd();
+        let range = range.into();
+        self.has_nan |= range.has_nan();
+        let (key, range_end) = range.into_etcd();
         self.push(Operation::Delete { key: &key, range_end: &range_end })
     }
 

@@ -85,11 +85,19 @@ impl Condition {
         }))
     }
 
+    /// Whether a bound of its range has a NaN. Such a condition compares nothing, and fails the write.
+    pub(crate) fn has_nan(&self) -> bool {
+        self.0.target_union.is_none()
+    }
+
     fn equal(key: impl AsRef<[u8]>, operand: TargetUnion) -> Condition {
         Condition::new(KeyRange::key(key), CompareResult::Equal, operand)
     }
 
     fn new(range: KeyRange, result: CompareResult, operand: TargetUnion) -> Condition {
+        if range.has_nan() {
+            return Condition(Compare::default());
+        }
         let target = match operand {
             TargetUnion::Version(_) => CompareTarget::Version,
             TargetUnion::CreateRevision(_) => CompareTarget::Create,

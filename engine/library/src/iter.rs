@@ -5,7 +5,8 @@ use std::iter::FusedIterator;
 
 use engine::KeyValues;
 
-use crate::{Entry, Error, Result, View, reserved};
+use crate::key_range::nan_error;
+use crate::{Entry, Error, KeyRange, Result, View, reserved};
 
 /// The entries of a range in ascending order, or in descending order after `rev()`. It ends after an error.
 ///
@@ -32,14 +33,15 @@ struct End<'a> {
 }
 
 impl<'a> Iter<'a> {
-    pub(crate) fn new(view: &'a View, range: engine::KeyRange) -> Iter<'a> {
+    pub(crate) fn new(view: &'a View, range: KeyRange) -> Iter<'a> {
+        let failure = range.has_nan().then(nan_error);
         Iter {
             view,
-            range,
+            range: range.0,
             front: End::default(),
             back: End::default(),
-            is_finished: false,
-            failure: None,
+            is_finished: failure.is_some(),
+            failure,
             hidden_bytes: 0,
         }
     }

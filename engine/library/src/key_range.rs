@@ -5,6 +5,8 @@ use std::ops::{self, Bound, RangeBounds};
 use bytes::{BufMut as _, Bytes};
 use engine::End;
 
+use crate::{Error, Result};
+
 /// The lowest key of a store, whose keys are not empty. As the end of a range in etcd's requests, it means "no end".
 const LOWEST_KEY: Bytes = Bytes::from_static(b"\0");
 
@@ -78,6 +80,23 @@ impl KeyRange {
         self.0.contains(key.as_ref())
     }
 
+    /// The range of a table if a bound has a NaN. It has no keys, and each call that takes it must fail.
+    pub(crate) fn with_nan() -> KeyRange {
+        // No other range has an empty end: see `normalized`.
+        KeyRange(engine::KeyRange { start: Bytes::new(), end: End::Before(Bytes::new()) })
+    }
+
+    #[inline]
+    pub(crate) fn has_nan(&self) -> bool {
+        matches!(&self.0.end, End::Before(end) if end.is_empty())
+    }
+
+    /// Fails if a bound has a NaN.
+    #[inline]
+    pub(crate) fn validated(self) -> Result<KeyRange> {
+        if self.has_nan() { Err(nan_error()) } else { Ok(self) }
+    }
+
     /// Gives all empty ranges the same bounds. Their ends could be "" and "\0", which have another meaning in etcd's
     /// requests.
     fn normalized(mut range: engine::KeyRange) -> KeyRange {
@@ -98,6 +117,12 @@ impl KeyRange {
         };
         (range.start, end)
     }
+}
+
+#[cold]
+pub(crate) fn nan_error() -> Error {
+    let reason = "a bound of the range has a NaN; use an infinity, or leave that side of the range open";
+    Error::InvalidArgument { reason: reason.into() }
 }
 
 /// The same keys of a store, with a start that etcd's requests accept. The empty key alone stays, so a write rejects it.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::iter::FusedIterator;
 
 use crate::owned_iter::Copied;
-use crate::{Error, OwnedIter, Result, Revision};
+use crate::{OwnedIter, Result, Revision};
 
 /// Copies of the keys of a range in ascending order, or in descending order after `rev()`. It ends after an error.
 ///
@@ -16,20 +16,18 @@ use crate::{Error, OwnedIter, Result, Revision};
 #[must_use = "iterators are lazy"]
 pub struct Keys {
     entries: OwnedIter,
-    /// An error to return although there are no entries.
-    failure: Option<Error>,
 }
 
 impl Keys {
     pub(crate) fn new(entries: OwnedIter) -> Keys {
-        Keys { entries: entries.copying(Copied::OnlyKeys), failure: None }
+        Keys { entries: entries.copying(Copied::OnlyKeys) }
     }
 
     /// For a keyspace: removes its prefix from the keys, or returns only its error.
     pub(crate) fn without_prefix(self, hidden_bytes: Result<usize>) -> Keys {
         match hidden_bytes {
-            Ok(hidden_bytes) => Keys { entries: self.entries.without_prefix(hidden_bytes), ..self },
-            Err(error) => Keys { entries: self.entries.finished(), failure: Some(error) },
+            Ok(hidden_bytes) => Keys { entries: self.entries.without_prefix(hidden_bytes) },
+            Err(error) => Keys { entries: self.entries.failing(error) },
         }
     }
 
@@ -43,10 +41,7 @@ impl Iterator for Keys {
     type Item = Result<Vec<u8>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        match self.entries.next() {
-            Some(entry) => Some(entry.map(|entry| entry.key)),
-            None => self.failure.take().map(Err),
-        }
+        Some(self.entries.next()?.map(|entry| entry.key))
     }
 
     fn last(mut self) -> Option<Self::Item> {
@@ -56,10 +51,7 @@ impl Iterator for Keys {
 
 impl DoubleEndedIterator for Keys {
     fn next_back(&mut self) -> Option<Self::Item> {
-        match self.entries.next_back() {
-            Some(entry) => Some(entry.map(|entry| entry.key)),
-            None => self.failure.take().map(Err),
-        }
+        Some(self.entries.next_back()?.map(|entry| entry.key))
     }
 }
 

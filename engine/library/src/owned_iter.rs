@@ -8,8 +8,8 @@ use std::iter::FusedIterator;
 use bytes::Bytes;
 use engine::End;
 
-use crate::key_range::successor;
-use crate::{Entry, Error, LeaseId, Result, Revision, View, reserved};
+use crate::key_range::{nan_error, successor};
+use crate::{Entry, Error, KeyRange, LeaseId, Result, Revision, View, reserved};
 use group::Group;
 
 /// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to these limits. Only a group of one entry
@@ -64,6 +64,8 @@ pub struct OwnedIter {
     /// The length of a keyspace's prefix, which the returned keys do not have.
     hidden_bytes: usize,
     copied: Copied,
+    /// An error to return although there are no entries.
+    failure: Option<Box<Error>>,
 }
 
 /// What an iterator copies.
@@ -100,15 +102,17 @@ impl Side {
 }
 
 impl OwnedIter {
-    pub(crate) fn new(view: View, range: engine::KeyRange) -> OwnedIter {
+    pub(crate) fn new(view: View, range: KeyRange) -> OwnedIter {
+        let failure = range.has_nan().then(|| Box::new(nan_error()));
         let copies = Default::default();
         OwnedIter {
             view,
-            unread: Some(range),
+            unread: failure.is_none().then_some(range.0),
             copies,
             group_entries: 1,
             hidden_bytes: 0,
             copied: Copied::Entries,
+            failure,
         }
     }
 
@@ -120,6 +124,11 @@ impl OwnedIter {
     /// An iterator without entries. Call it before the first step.
     pub(crate) fn finished(self) -> OwnedIter {
         OwnedIter { unread: None, ..self }
+    }
+
+    /// An iterator that returns only this error. Call it before the first step.
+    pub(crate) fn failing(self, error: Error) -> OwnedIter {
+        OwnedIter { failure: Some(Box::new(error)), ..self.finished() }
     }
 
     pub(crate) fn without_prefix(self, hidden_bytes: usize) -> OwnedIter {
@@ -204,7 +213,7 @@ impl OwnedIter {
             if let Err(error) = self.peek(side) {
                 return Some(Err(error));
             }
-            let mut entry = self.pop(side)?;
+            let Some(mut entry) = self.pop(side) else { return self.failure.take().map(|error| Err(*error)) };
             if !reserved::contains(&entry.key) {
                 entry.key.drain(..self.hidden_bytes);
                 return Some(Ok(entry));

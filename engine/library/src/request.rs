@@ -11,6 +11,7 @@ use state::kv::{self, Txn};
 use state::local::{Check, Exclusive, Expired, LocalMember, Pending, Request};
 use state::status::{self, Status};
 
+use crate::key_range::nan_error;
 use crate::last_write::keep_last_writes;
 use crate::lease::ttl_seconds;
 use crate::operation::{COMPARE, Operation};
@@ -133,6 +134,9 @@ impl<'b> ValidRequest<'b> {
         let condition_bytes = conditions.iter().map(|condition| message::encoded_len(COMPARE, &condition.0));
         let bytes = condition_bytes.fold(batch.size_bytes(), usize::saturating_add);
         check_size(bytes, batch.len().max(conditions.len()))?;
+        if batch.has_nan || conditions.iter().any(Condition::has_nan) {
+            return Err(nan_error());
+        }
         if conditions.iter().any(|condition| condition.0.key.is_empty()) {
             return Err(Error::EmptyKey);
         }

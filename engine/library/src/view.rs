@@ -158,13 +158,13 @@ impl View {
     /// The entries of a range, such as `..` or `"a".."c"`.
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'_> {
         self.member.expire_verifications();
-        Iter::new(self, range.into().0)
+        Iter::new(self, range.into())
     }
 
     /// Like [`View::range`], but the iterator owns the view and returns copies.
     pub fn into_range(self, range: impl Into<KeyRange>) -> OwnedIter {
         self.member.expire_verifications();
-        OwnedIter::new(self, range.into().0)
+        OwnedIter::new(self, range.into())
     }
 
     /// Calls `each` with the entries of a range in ascending order, until it breaks. Unlike with [`View::range`], an
@@ -176,7 +176,7 @@ impl View {
     ) -> Result<ControlFlow<B>> {
         self.member.expire_verifications();
         let failed = |error| self.read_failed(error);
-        let mut keys = self.view.range(&range.into().0, self.revision);
+        let mut keys = self.view.range(&range.into().validated()?.0, self.revision);
         let mut buffer = Vec::new();
         loop {
             self.member.check_process().map_err(Error::from_member)?;
@@ -201,7 +201,7 @@ impl View {
     /// older revision it scans the later changes or the keys of the range, whichever are fewer. It does the same with
     /// the expired keys that are not deleted yet.
     pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        let KeyRange(range) = range.into();
+        let KeyRange(range) = range.into().validated()?;
         let records = reserved::within(&range).map_or(Ok(0), |records| self.count_with_reserved(&records))?;
         Ok(self.count_with_reserved(&range)? - records)
     }

@@ -41,7 +41,7 @@ impl Store {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn clear_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        let mut rest = self.up_to_last_key(range.into().0)?;
+        let mut rest = self.up_to_last_key(range.into().validated()?.0)?;
         let mut deleted = 0;
         let mut max_keys = MAX_PIECE_KEYS;
         loop {

@@ -208,7 +208,7 @@ impl Store {
 
     /// Copies of the entries of a range at the current revision. [`View::range`] borrows them instead.
     pub fn range(&self, range: impl Into<KeyRange>) -> Result<OwnedIter> {
-        Ok(self.view()?.into_range(range))
+        Ok(self.view()?.into_range(range.into().validated()?))
     }
 
     /// Copies of the entries whose keys begin with `prefix`.
@@ -274,7 +274,7 @@ impl Store {
     /// database, which always syncs. The same holds for a range in a batch or a transaction. On a full disk, a range
     /// that has no room fails with [`Error::Rejected`] or [`Error::NoSpace`], and nothing is deleted.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        let range = range.into();
+        let range = range.into().validated()?;
         let records = match reserved::within(&range.0) {
             Some(records) => self.view()?.count_with_reserved(&records)?,
             None => 0,
@@ -391,7 +391,7 @@ impl Store {
     /// Watches the changes of a range from now on.
     pub fn watch(&self, range: impl Into<KeyRange>) -> Result<Watcher> {
         self.shared.member.check().map_err(Error::from_member)?;
-        Watcher::new(&self.shared.member, &self.shared.hub, range.into().0, None)
+        Watcher::new(&self.shared.member, &self.shared.hub, range.into().validated()?.0, None)
     }
 
     /// Watches the changes of a range after `revision`, beginning with those in the history. The revision must be valid
@@ -400,7 +400,7 @@ impl Store {
     /// To keep a copy of a range, read it from a view and then watch after [`View::revision`].
     pub fn watch_after(&self, range: impl Into<KeyRange>, revision: Revision) -> Result<Watcher> {
         check_revision(&self.newest()?, revision)?;
-        Watcher::new(&self.shared.member, &self.shared.hub, range.into().0, Some(revision))
+        Watcher::new(&self.shared.member, &self.shared.hub, range.into().validated()?.0, Some(revision))
     }
 }
 

@@ -107,7 +107,11 @@ impl Keyspace {
 
     /// Like [`Keyspace::key`], for a range.
     pub fn key_range(&self, range: impl Into<KeyRange>) -> KeyRange {
-        let engine::KeyRange { start, end } = range.into().0;
+        let range = range.into();
+        if range.has_nan() {
+            return range;
+        }
+        let engine::KeyRange { start, end } = range.0;
         let end = match end {
             End::Single => End::Single,
             End::Before(end) => End::Before(self.key(end).into()),

@@ -71,7 +71,7 @@ impl<K: Key, V: Value> BatchTable<'_, K, V> {
 
     /// See [`Batch::delete_range`]. Fails if a bound has a NaN.
     pub fn delete_range(&mut self, range: impl Into<TableRange<K>>) -> Result<&mut Self> {
-        let range = encode_range(range)?;
+        let range = encode_range(range).validated()?;
         self.keyspace().delete_range(range);
         Ok(self)
     }

@@ -4,31 +4,25 @@ use std::fmt;
 use std::iter::FusedIterator;
 
 use super::codec::Codec;
-use crate::{Error, Result};
+use crate::Result;
 
 /// The decoded keys and values of a range of a [`Table`](crate::Table), in ascending order, or in descending order after
 /// `rev()`. `I` is the keyspace's iterator, and `T` is what this one returns: a key and its value, or only a key.
 ///
-/// It continues after [`Error::Decode`], so the caller can skip such an entry. It ends after any
+/// It continues after [`Error::Decode`](crate::Error::Decode), so the caller can skip such an entry. It ends after any
 /// other error.
 #[must_use = "iterators are lazy"]
 pub struct TableIter<I: Iterator, K, V, T = (K, V)> {
     encoded: I,
     codec: Codec<K, V>,
     decode: Decode<I, K, V, T>,
-    /// An error to return although `encoded` is empty.
-    failure: Option<Error>,
 }
 
 type Decode<I, K, V, T> = fn(&Codec<K, V>, <I as Iterator>::Item) -> Result<T>;
 
 impl<I: Iterator, K, V, T> TableIter<I, K, V, T> {
     pub(super) fn new(encoded: I, codec: &Codec<K, V>, decode: Decode<I, K, V, T>) -> Self {
-        TableIter { encoded, codec: codec.clone(), decode, failure: None }
-    }
-
-    pub(super) fn or_failure(self, failure: Option<Error>) -> Self {
-        TableIter { failure, ..self }
+        TableIter { encoded, codec: codec.clone(), decode }
     }
 }
 
@@ -36,7 +30,7 @@ impl<I: DoubleEndedIterator, K, V, T> Iterator for TableIter<I, K, V, T> {
     type Item = Result<T>;
 
     fn next(&mut self) -> Option<Result<T>> {
-        let Some(item) = self.encoded.next() else { return self.failure.take().map(Err) };
+        let item = self.encoded.next()?;
         Some((self.decode)(&self.codec, item))
     }
 
@@ -47,7 +41,7 @@ impl<I: DoubleEndedIterator, K, V, T> Iterator for TableIter<I, K, V, T> {
 
 impl<I: DoubleEndedIterator, K, V, T> DoubleEndedIterator for TableIter<I, K, V, T> {
     fn next_back(&mut self) -> Option<Result<T>> {
-        let Some(item) = self.encoded.next_back() else { return self.failure.take().map(Err) };
+        let item = self.encoded.next_back()?;
         Some((self.decode)(&self.codec, item))
     }
 }

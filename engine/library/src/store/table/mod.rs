@@ -47,7 +47,7 @@ pub use json::Json;
 pub use key::{AsKey, FromTuple, Key, KeyPrefix};
 pub use loader::LoaderTable;
 pub use range::TableRange;
-use range::{encode_range, encode_range_or_empty};
+use range::encode_range;
 pub use transaction::TransactionTable;
 pub use uuid::Uuid;
 pub use value::{AsValue, BorrowedValue, Value, ValueError};
@@ -169,7 +169,7 @@ impl<K: Key, V: Value> Table<K, V> {
 
     /// The keys and values of a range. See [`Store::range`].
     pub fn range(&self, range: impl Into<TableRange<K>>) -> Result<TableIter<OwnedIter, K, V>> {
-        let entries = self.keyspace.range(encode_range(range)?)?;
+        let entries = self.keyspace.range(encode_range(range))?;
         Ok(TableIter::new(entries, &self.codec, |codec, entry| {
             let entry = entry?;
             codec.decode_pair(&entry.key, &entry.value)
@@ -183,13 +183,13 @@ impl<K: Key, V: Value> Table<K, V> {
 
     /// See [`Store::keys`].
     pub fn keys(&self, range: impl Into<TableRange<K>>) -> Result<TableIter<Keys, K, V, K>> {
-        let keys = self.keyspace.keys(encode_range(range)?)?;
+        let keys = self.keyspace.keys(encode_range(range))?;
         Ok(TableIter::new(keys, &self.codec, |codec, key| codec.decode_key(&key?)))
     }
 
     /// See [`Keyspace::count`]. It decodes nothing.
     pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.count(encode_range(range)?)
+        self.keyspace.count(encode_range(range))
     }
 }
 
@@ -261,13 +261,13 @@ impl<K: Key, V: Value> Table<K, V> {
     /// See [`Store::delete_range`].
     pub fn delete_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
         self.check_types()?;
-        self.keyspace.delete_range(encode_range(range)?)
+        self.keyspace.delete_range(encode_range(range))
     }
 
     /// See [`Store::clear_range`]. It is not atomic.
     pub fn clear_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
         self.check_types()?;
-        self.keyspace.clear_range(encode_range(range)?)
+        self.keyspace.clear_range(encode_range(range))
     }
 
     /// See [`Keyspace::clear`]. It is not atomic, and also deletes keys that do not decode. The record of a checked
@@ -332,9 +332,10 @@ impl<K: Key, V: Value> Table<K, V> {
         self.keyspace.key(self.codec.encode_key(key))
     }
 
-    /// Like [`Table::key`], for a range. It is empty if a bound has a NaN.
+    /// Like [`Table::key`], for a range. If a bound has a NaN, each call that takes the range fails with
+    /// [`Error::InvalidArgument`].
     pub fn key_range(&self, range: impl Into<TableRange<K>>) -> KeyRange {
-        self.keyspace.key_range(encode_range_or_empty(range).0)
+        self.keyspace.key_range(encode_range(range))
     }
 
     /// The reverse of [`Table::key`], for example for [`Store::lease_keys`]. Fails with [`Error::Decode`] if the store's key

@@ -6,7 +6,7 @@ use std::ops::{self, Bound, RangeBounds};
 
 use super::key::{FromTuple, KeyPrefix, encode};
 use super::tuple::above_elements;
-use crate::{Error, KeyRange, Result};
+use crate::KeyRange;
 
 /// A range of a [`Table`](crate::Table)'s keys.
 ///
@@ -30,8 +30,7 @@ use crate::{Error, KeyRange, Result};
 /// # Ok::<(), graven::Error>(())
 /// ```
 pub struct TableRange<K> {
-    /// `None` if a bound has a NaN.
-    encoded: Option<KeyRange>,
+    encoded: KeyRange,
     key: PhantomData<fn() -> K>,
 }
 
@@ -43,12 +42,14 @@ impl<K> TableRange<K> {
     pub fn prefix<P: KeyPrefix<K>>(prefix: P) -> TableRange<K> {
         let encoder = encode(&prefix);
         if let Some(beginning) = encoder.without_terminator() {
-            return TableRange::from_encoded(Some(KeyRange::prefix(beginning)));
+            return TableRange::from_encoded(KeyRange::prefix(beginning));
         }
-        let has_nan = encoder.has_nan();
+        if encoder.has_nan() {
+            return TableRange::from_encoded(KeyRange::with_nan());
+        }
         let start = encoder.finish();
         let end = above_elements(start.clone());
-        TableRange::from_encoded((!has_nan).then(|| KeyRange::from(start..end)))
+        TableRange::from_encoded(KeyRange::from(start..end))
     }
 
     /// The keys of a type of your own whose tuples are in `range`. Its bounds may be the first elements of those
@@ -77,33 +78,22 @@ impl<K> TableRange<K> {
             Bound::Excluded(prefix) => Bound::Excluded(encode(prefix)),
             Bound::Unbounded => Bound::Unbounded,
         };
-        TableRange::from_encoded((!has_nan).then(|| KeyRange::from((start, end))))
+        TableRange::from_encoded(if has_nan { KeyRange::with_nan() } else { KeyRange::from((start, end)) })
     }
 
-    fn from_encoded(encoded: Option<KeyRange>) -> TableRange<K> {
+    fn from_encoded(encoded: KeyRange) -> TableRange<K> {
         TableRange { encoded, key: PhantomData }
     }
 }
 
 /// The range within the table's keyspace.
-pub(super) fn encode_range<K>(range: impl Into<TableRange<K>>) -> Result<KeyRange> {
-    range.into().encoded.ok_or_else(|| {
-        let reason = "a bound of the range has a NaN; use an infinity, or leave that side of the range open";
-        Error::InvalidArgument { reason: reason.into() }
-    })
-}
-
-/// For a call that returns no `Result`: an invalid range becomes an empty one, and its error.
-pub(super) fn encode_range_or_empty<K>(range: impl Into<TableRange<K>>) -> (KeyRange, Option<Error>) {
-    match encode_range(range) {
-        Ok(range) => (range, None),
-        Err(error) => (KeyRange::from(""..""), Some(error)),
-    }
+pub(super) fn encode_range<K>(range: impl Into<TableRange<K>>) -> KeyRange {
+    range.into().encoded
 }
 
 impl<K> From<ops::RangeFull> for TableRange<K> {
     fn from(all: ops::RangeFull) -> TableRange<K> {
-        TableRange::from_encoded(Some(all.into()))
+        TableRange::from_encoded(all.into())
     }
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::range::{encode_range, encode_range_or_empty};
+use super::range::encode_range;
 use super::{AsKey, AsValue, Key, KeyPrefix, Table, TableIter, TableRange, Value};
 use crate::type_record::TypeRecord;
 use crate::{LeaseId, Result, Transaction, TransactionIter, TransactionKeys, TransactionKeyspace};
@@ -53,12 +53,11 @@ impl Transaction {
 impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
     /// See [`Transaction::range`].
     pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<TransactionIter<'t>, K, V> {
-        let (range, failure) = encode_range_or_empty(range);
-        let pairs = TableIter::new(self.keyspace.range(range), &self.table.codec, |codec, pair| {
+        let entries = self.keyspace.range(encode_range(range));
+        TableIter::new(entries, &self.table.codec, |codec, pair| {
             let (key, value) = pair?;
             codec.decode_pair(&key, &value)
-        });
-        pairs.or_failure(failure)
+        })
     }
 
     /// The keys and values of [`TableRange::prefix`].
@@ -68,9 +67,8 @@ impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
 
     /// See [`Transaction::keys`].
     pub fn keys(&self, range: impl Into<TableRange<K>>) -> TableIter<TransactionKeys<'t>, K, V, K> {
-        let (range, failure) = encode_range_or_empty(range);
-        let keys = self.keyspace.keys(range);
-        TableIter::new(keys, &self.table.codec, |codec, key| codec.decode_key(&key?)).or_failure(failure)
+        let keys = self.keyspace.keys(encode_range(range));
+        TableIter::new(keys, &self.table.codec, |codec, key| codec.decode_key(&key?))
     }
 }
 
@@ -95,7 +93,7 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
 
     /// See [`Transaction::count`]. It decodes nothing.
     pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.count(encode_range(range)?)
+        self.keyspace.count(encode_range(range))
     }
 
     /// See [`Transaction::put`].
@@ -138,9 +136,8 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
 
     /// See [`Transaction::delete_range`].
     pub fn delete_range(&mut self, range: impl Into<TableRange<K>>) -> Result<()> {
-        let range = self.txn.fail_on_error(encode_range(range))?;
         self.prepare_deletion()?;
-        self.keyspace.delete_range(range)
+        self.keyspace.delete_range(encode_range(range))
     }
 
     /// Records this table's types in place of any others, also if the table is not [checked](Table::checked). The

@@ -1,7 +1,7 @@
 //! A table within a view.
 
 use super::codec::Codec;
-use super::range::{encode_range, encode_range_or_empty};
+use super::range::encode_range;
 use super::{AsKey, BorrowedValue, Key, KeyPrefix, Table, TableIter, TableRange, Value};
 use crate::{Iter, Keys, LeaseId, Result, View, ViewKeyspace};
 
@@ -41,12 +41,11 @@ impl<'v, K: Key, V: Value> ViewTable<'v, K, V> {
 
     /// The keys and values of a range. See [`View::range`].
     pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<Iter<'v>, K, V> {
-        let (range, failure) = encode_range_or_empty(range);
-        let pairs = TableIter::new(self.keyspace.range(range), self.codec, |codec, entry| {
+        let entries = self.keyspace.range(encode_range(range));
+        TableIter::new(entries, self.codec, |codec, entry| {
             let entry = entry?;
             codec.decode_pair(entry.key, entry.value)
-        });
-        pairs.or_failure(failure)
+        })
     }
 
     /// The keys and values of [`TableRange::prefix`].
@@ -56,14 +55,13 @@ impl<'v, K: Key, V: Value> ViewTable<'v, K, V> {
 
     /// See [`View::keys`].
     pub fn keys(&self, range: impl Into<TableRange<K>>) -> TableIter<Keys, K, V, K> {
-        let (range, failure) = encode_range_or_empty(range);
-        let keys = self.keyspace.keys(range);
-        TableIter::new(keys, self.codec, |codec, key| codec.decode_key(&key?)).or_failure(failure)
+        let keys = self.keyspace.keys(encode_range(range));
+        TableIter::new(keys, self.codec, |codec, key| codec.decode_key(&key?))
     }
 
     /// See [`View::count`]. It decodes nothing.
     pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.count(encode_range(range)?)
+        self.keyspace.count(encode_range(range))
     }
 }
 
@@ -90,12 +88,11 @@ impl<'v, K: Key, V: BorrowedValue> ViewTable<'v, K, V> {
         &self,
         range: impl Into<TableRange<K>>,
     ) -> TableIter<Iter<'v>, K, V, (K, V::Borrowed<'v>)> {
-        let (range, failure) = encode_range_or_empty(range);
-        let pairs = TableIter::new(self.keyspace.range(range), self.codec, |codec, entry| {
+        let entries = self.keyspace.range(encode_range(range));
+        TableIter::new(entries, self.codec, |codec, entry| {
             let entry = entry?;
             Ok((codec.decode_key(entry.key)?, codec.borrow_value(entry.key, entry.value)?))
-        });
-        pairs.or_failure(failure)
+        })
     }
 }
 

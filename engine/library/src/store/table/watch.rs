@@ -29,7 +29,7 @@ impl<K: Key, V: Value> Table<K, V> {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn watch(&self, range: impl Into<TableRange<K>>) -> Result<TableWatcher<K, V>> {
-        let watcher = self.keyspace.watch(encode_range(range)?)?;
+        let watcher = self.keyspace.watch(encode_range(range))?;
         Ok(TableWatcher { watcher, codec: self.codec.clone() })
     }
 
@@ -39,7 +39,7 @@ impl<K: Key, V: Value> Table<K, V> {
         range: impl Into<TableRange<K>>,
         revision: Revision,
     ) -> Result<TableWatcher<K, V>> {
-        let watcher = self.keyspace.watch_after(encode_range(range)?, revision)?;
+        let watcher = self.keyspace.watch_after(encode_range(range), revision)?;
         Ok(TableWatcher { watcher, codec: self.codec.clone() })
     }
 }

@@ -19,7 +19,7 @@ impl Transaction {
     ///
     /// The whole range counts as read. So after any other write, the commit checks each of its keys while writes wait.
     pub fn count(&self, range: impl Into<crate::KeyRange>) -> Result<u64> {
-        let crate::KeyRange(range) = range.into();
+        let crate::KeyRange(range) = range.into().validated()?;
         match reserved::around(&range) {
             Some([below, above]) => Ok(self.count_part(below.0)? + self.count_part(above.0)?),
             None => self.count_part(range),

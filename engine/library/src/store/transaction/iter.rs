@@ -8,6 +8,7 @@ use mutants::fault;
 use super::cursor::{Context, precedes, up_to};
 use super::range_set::half_open;
 use super::{State, Transaction};
+use crate::key_range::nan_error;
 use crate::owned_iter::{Copied, Side, beyond};
 use crate::{Error, KeyRange, Result, reserved};
 
@@ -33,9 +34,10 @@ type Pair = (Vec<u8>, Vec<u8>);
 
 impl<'t> TransactionIter<'t> {
     pub(super) fn new(txn: &'t Transaction, range: KeyRange) -> TransactionIter<'t> {
+        let failure = range.has_nan().then(nan_error);
         let rest = half_open(range.0.clone());
         let whole = rest.clone().unwrap_or(range.0);
-        TransactionIter { txn, whole, rest, copied: Copied::Entries, failure: None, hidden_bytes: 0 }
+        TransactionIter { txn, whole, rest, copied: Copied::Entries, failure, hidden_bytes: 0 }
     }
 
     /// For a keyspace: removes its prefix from the keys, or returns only its error.

@@ -290,7 +290,8 @@ impl Transaction {
         })
     }
 
-    pub(super) fn write_deleted_range(&self, KeyRange(range): KeyRange) -> Result<()> {
+    pub(super) fn write_deleted_range(&self, range: KeyRange) -> Result<()> {
+        let KeyRange(range) = self.fail_on_error(range.validated())?;
         if range.end == End::Single {
             return self.write_key(&range.start, None, None);
         }

@@ -1,8 +1,12 @@
 //! A program's own key types, floats, borrowed values, and tables in batches and loads.
 
 use std::fmt::Debug;
+use std::ops::ControlFlow;
 
-use graven::{AsKey, Batch, Error, FromTuple, Key, Store, Table, TableRange, Transaction, Value, ValueError};
+use graven::{
+    AsKey, Batch, Condition, Error, FromTuple, Key, KeyRange, Store, Table, TableRange, Transaction, Value,
+    ValueError,
+};
 
 use super::{FILES, JOBS, keys_of};
 use crate::setup::{new_store, small};
@@ -101,6 +105,35 @@ fn assert_nan<T: Debug>(result: graven::Result<T>) {
     );
 }
 
+fn assert_untyped_calls_reject(store: &Store, range: &KeyRange) {
+    for condition in [Condition::empty(range), Condition::none_newer_than(range, 1)] {
+        assert_nan(store.write_if([condition], Batch::new().put("a", "")));
+    }
+    assert_nan(store.write(Batch::new().put("a", "").delete_range(range)));
+    assert_nan(store.range(range));
+    assert_nan(store.keys(range));
+    assert_nan(store.watch(range));
+    assert_nan(store.watch_after(range, 1));
+    assert_nan(store.delete_range(range));
+    assert_nan(store.clear_range(range));
+    assert_nan(store.keyspace("t").unwrap().count(range));
+
+    let view = store.view().unwrap();
+    assert_nan(view.range(range).next().unwrap());
+    assert_nan(view.keys(range).next().unwrap());
+    assert_nan(view.count(range));
+    assert_nan(view.scan(range, |_| ControlFlow::Break(())));
+    let mut entries = view.into_range(range);
+    assert_nan(entries.next_back().unwrap());
+    assert!(entries.next().is_none());
+
+    let mut txn = store.begin().unwrap();
+    assert_nan(txn.range(range).next().unwrap());
+    assert_nan(txn.count(range));
+    assert_nan(txn.delete_range(range));
+    assert_nan(txn.commit());
+}
+
 #[test]
 fn a_nan_in_a_bound_is_an_error_and_changes_nothing() {
     let (_dir, store) = new_store(&small());
@@ -127,7 +160,7 @@ fn a_nan_in_a_bound_is_an_error_and_changes_nothing() {
         assert_nan(scores.delete_range(range()));
         assert_nan(scores.clear_range(range()));
         assert_nan(Batch::new().table(&scores).delete_range(range()));
-        assert_eq!(store.delete_range(scores.key_range(range())), Ok(0));
+        assert_untyped_calls_reject(&store, &scores.key_range(range()));
 
         let view = store.view().unwrap();
         let mut pairs = view.table(&scores).range(range());
