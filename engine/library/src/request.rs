@@ -101,6 +101,12 @@ impl<'b> ValidRequest<'b> {
         Ok(request)
     }
 
+    /// Adds a condition on a key that is not empty.
+    pub(crate) fn if_true(mut self, condition: Condition) -> ValidRequest<'b> {
+        self.conditions.push(condition.0);
+        self
+    }
+
     /// Adds the condition that each range has this number of keys.
     pub(crate) fn if_counts(self, counts: HashMap<engine::KeyRange, u64>) -> ValidRequest<'b> {
         ValidRequest { counts: Vec::from_iter(counts), ..self }

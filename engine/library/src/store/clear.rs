@@ -11,6 +11,7 @@ use state::space::write_cost::{FirstKeys, WriteCost};
 use super::Store;
 use crate::key_range::successor;
 use crate::limits::MAX_QUEUED_CHANGES;
+use crate::type_record::TypeRecord;
 use crate::{Error, KeyRange, Result, View};
 
 /// Other writes wait for at most one piece, which takes a few milliseconds. Its events fit into a watcher's queue.
@@ -41,7 +42,12 @@ impl Store {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn clear_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        let mut rest = self.up_to_last_key(range.into().validated()?.0)?;
+        self.clear_range_in(range.into(), None)
+    }
+
+    /// `table` is as in [`Store::delete_keys`].
+    pub(super) fn clear_range_in(&self, range: KeyRange, table: Option<&TypeRecord>) -> Result<u64> {
+        let mut rest = self.up_to_last_key(range.validated()?.0)?;
         let mut deleted = 0;
         let mut max_keys = MAX_PIECE_KEYS;
         loop {
@@ -50,7 +56,7 @@ impl Store {
                 start: rest.start.clone(),
                 end: end.clone().map_or(rest.end.clone(), End::Before),
             };
-            match self.delete_range(KeyRange(piece)) {
+            match self.delete_range_in(KeyRange(piece), table) {
                 Err(Error::Rejected { reason }) if keys > 1 && reason.starts_with(DISK_TOO_FULL) => {
                     max_keys = keys / 2;
                     continue;

@@ -24,6 +24,7 @@ use crate::file_modes::FileModes;
 use crate::operation::Operation;
 use crate::request::ValidRequest;
 use crate::retention::Compactor;
+use crate::type_record::TypeRecord;
 use crate::view::{check_revision, oldest_revision};
 use crate::watch::Hub;
 use crate::{
@@ -263,7 +264,7 @@ impl Store {
 
     /// Deletes a key, and returns whether it existed.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        let deleted = self.delete_keys(key.as_ref(), b"")?;
+        let deleted = self.delete_keys(key.as_ref(), b"", None)?;
         Ok(deleted > 0)
     }
 
@@ -274,14 +275,19 @@ impl Store {
     /// database, which always syncs. The same holds for a range in a batch or a transaction. On a full disk, a range
     /// that has no room fails with [`Error::Rejected`] or [`Error::NoSpace`], and nothing is deleted.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        let range = range.into().validated()?;
+        self.delete_range_in(range.into(), None)
+    }
+
+    /// `table` is as in [`Store::delete_keys`].
+    fn delete_range_in(&self, range: KeyRange, table: Option<&TypeRecord>) -> Result<u64> {
+        let range = range.validated()?;
         let records = match reserved::within(&range.0) {
             Some(records) => self.view()?.count_with_reserved(&records)?,
             None => 0,
         };
         let (key, range_end) = range.into_etcd();
         // Another write may have deleted a record since it was counted.
-        Ok(self.delete_keys(&key, &range_end)?.saturating_sub(records))
+        Ok(self.delete_keys(&key, &range_end, table)?.saturating_sub(records))
     }
 
     /// Applies a batch atomically, and returns the revision after it. That is a new revision if any key has changed.
@@ -342,9 +348,14 @@ impl Store {
         self.shared.member.sync().map_err(Error::from_member)
     }
 
-    /// Returns the number of deleted keys. `range_end` is as in etcd's requests.
-    fn delete_keys(&self, key: &[u8], range_end: &[u8]) -> Result<u64> {
-        let response = self.write_one(Operation::Delete { key, range_end })?;
+    /// Returns the number of deleted keys. `range_end` is as in etcd's requests. For the keys of a checked table,
+    /// `table` is its record.
+    fn delete_keys(&self, key: &[u8], range_end: &[u8], table: Option<&TypeRecord>) -> Result<u64> {
+        let deletion = Operation::Delete { key, range_end };
+        let response = match table {
+            Some(record) => self.write_one_with_record(deletion, record)?,
+            None => self.write_one(deletion)?,
+        };
         let expired_keys = response.expired_keys();
         let response = DeleteRangeResponse::decode(response.into_bytes());
         Ok(response.expect("the state machine has just encoded it").deleted.cast_unsigned() - expired_keys)
@@ -355,11 +366,7 @@ impl Store {
         let request = ValidRequest::single(operation)?;
         let bytes = request.size_bytes();
         let response = self.commit(request)?.expect("a request without conditions is always applied");
-
-        if matches!(operation, Operation::Delete { .. }) {
-            self.shared.compactor.after_deletion(&self.shared.member, response.revision());
-        }
-        self.after_write(response.revision(), bytes);
+        self.after_operation(response.revision(), operation, bytes);
         Ok(response)
     }
 
@@ -372,6 +379,13 @@ impl Store {
         // `Committer::commit` (`engine/state/src/local/commit.rs`), and `Committer::route` decides whether the
         // request needs too much memory or disk space.
         pending.wait().map_err(Error::from_member)
+    }
+
+    fn after_operation(&self, revision: Revision, operation: Operation<'_>, bytes: usize) {
+        if matches!(operation, Operation::Delete { .. }) {
+            self.shared.compactor.after_deletion(&self.shared.member, revision);
+        }
+        self.after_write(revision, bytes);
     }
 
     fn after_batch(&self, revision: Revision, batch: &Batch) {

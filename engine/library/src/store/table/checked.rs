@@ -1,9 +1,13 @@
-//! The batches of checked tables.
+//! The batches and the deletions of checked tables.
 //!
-//! Each has the condition that the records of its tables are as they were just read. So a put that has waited for a
+//! Each has the condition that the records of its tables are as they were just read. So a write that has waited for a
 //! migration fails, and of two first puts with different types only one succeeds.
 
-use crate::type_record::TypeRecords;
+use state::local::Response;
+
+use crate::operation::Operation;
+use crate::request::ValidRequest;
+use crate::type_record::{TypeRecord, TypeRecords};
 use crate::{Batch, Condition, Result, Revision, Store};
 
 impl Store {
@@ -37,6 +41,23 @@ impl Store {
         }
     }
 
+    /// [`Store::write_one`] for a deletion in a checked table. It adds no record.
+    pub(in crate::store) fn write_one_with_record(
+        &self,
+        deletion: Operation<'_>,
+        record: &TypeRecord,
+    ) -> Result<Response> {
+        loop {
+            let unchanged = Condition::mod_revision(&record.key, self.record_revision(record)?);
+            let request = ValidRequest::single(deletion)?.if_true(unchanged);
+            let bytes = request.size_bytes();
+            if let Some(response) = self.commit(request)? {
+                self.after_operation(response.revision(), deletion, bytes);
+                return Ok(response);
+            }
+        }
+    }
+
     /// Whether the store has all these records. Fails if it has other types for one.
     pub(in crate::store) fn has_records(&self, records: &TypeRecords) -> Result<bool> {
         Ok(self.record_revisions(records)?.iter().all(|revision| *revision > 0))
@@ -44,14 +65,20 @@ impl Store {
 
     /// The mod revision of each record, or 0. Fails if a table has other types in the store, or earlier in the list.
     fn record_revisions(&self, TypeRecords(records): &TypeRecords) -> Result<Vec<Revision>> {
-        let view = self.view()?;
         let mut revisions = Vec::with_capacity(records.len());
         for (index, record) in records.iter().enumerate() {
-            let entry = view.entry(&record.key)?;
-            let earlier = || Some(&records[..index].iter().find(|other| other.key == record.key)?.value[..]);
-            record.is_stored(entry.map(|entry| entry.value).or_else(earlier))?;
-            revisions.push(entry.map_or(0, |entry| entry.mod_revision));
+            revisions.push(self.record_revision(record)?);
+            let earlier = records[..index].iter().find(|other| other.key == record.key);
+            record.is_stored(earlier.map(|other| &other.value[..]))?;
         }
         Ok(revisions)
+    }
+
+    /// The mod revision of a record, or 0. Fails if the table has other types in the store.
+    pub(super) fn record_revision(&self, record: &TypeRecord) -> Result<Revision> {
+        let view = self.view()?;
+        let entry = view.entry(&record.key)?;
+        record.is_stored(entry.map(|entry| entry.value))?;
+        Ok(entry.map_or(0, |entry| entry.mod_revision))
     }
 }

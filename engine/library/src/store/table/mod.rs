@@ -254,33 +254,24 @@ impl<K: Key, V: Value> Table<K, V> {
 
     /// See [`Store::delete`].
     pub fn delete(&self, key: impl AsKey<K>) -> Result<bool> {
-        self.check_types()?;
-        self.keyspace.delete(self.codec.encode_key(key))
+        let deleted = self.keyspace.store().delete_keys(&self.key(key), b"", self.record.as_deref())?;
+        Ok(deleted > 0)
     }
 
     /// See [`Store::delete_range`].
     pub fn delete_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.check_types()?;
-        self.keyspace.delete_range(encode_range(range))
+        self.keyspace.store().delete_range_in(self.key_range(range), self.record.as_deref())
     }
 
     /// See [`Store::clear_range`]. It is not atomic.
     pub fn clear_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.check_types()?;
-        self.keyspace.clear_range(encode_range(range))
+        self.keyspace.store().clear_range_in(self.key_range(range), self.record.as_deref())
     }
 
     /// See [`Keyspace::clear`]. It is not atomic, and also deletes keys that do not decode. The record of a checked
     /// table's types stays.
     pub fn clear(&self) -> Result<u64> {
-        self.check_types()?;
-        self.keyspace.clear()
-    }
-
-    /// Fails if this is a checked table, and the store has recorded other types.
-    fn check_types(&self) -> Result<()> {
-        let Some(record) = &self.record else { return Ok(()) };
-        record.is_stored(self.keyspace.store().get(&record.key)?.as_deref()).map(drop)
+        self.clear_range(..)
     }
 
     fn new_record(&self) -> TypeRecord {
@@ -317,9 +308,8 @@ impl<K: Key, V: Value> Table<K, V> {
     /// the table has recorded other types.
     pub fn checked(self) -> Result<Table<K, V>> {
         let record = self.new_record();
-        let table = Table { record: Some(Arc::new(record)), ..self };
-        table.check_types()?;
-        Ok(table)
+        self.keyspace.store().record_revision(&record)?;
+        Ok(Table { record: Some(Arc::new(record)), ..self })
     }
 
     /// The keyspace, which has the encoded keys and values.

@@ -326,3 +326,29 @@ fn a_record_in_a_read_range_neither_hides_nor_causes_a_conflict() {
     store.table(TableDefinition::<u8, ()>::new("other").checked()).unwrap().put(0, ()).unwrap();
     txn.commit().unwrap();
 }
+
+#[test]
+fn a_deletion_that_has_waited_for_a_migration_fails() {
+    const DELETIONS: [fn(&Counts) -> graven::Result<u64>; 4] = [
+        |counts| counts.delete(1).map(u64::from),
+        |counts| counts.delete_range(..),
+        |counts| counts.clear_range(..),
+        |counts| counts.clear(),
+    ];
+    for delete in DELETIONS {
+        let (_dir, store) = new_store(&small());
+        let counts = store.table(COUNTS).unwrap();
+        let signed = store.table(SIGNED).unwrap();
+        counts.put(1, 5).unwrap();
+
+        let txn = store.begin_exclusive().unwrap();
+        txn.table(&signed).record_types().unwrap();
+        std::thread::scope(|scope| {
+            let deletion = scope.spawn(|| delete(&counts));
+            test_support::wait_until("the deletion waits", || store.member().queued_requests() > 0);
+            txn.commit().unwrap();
+            assert_wrong_type(deletion.join().unwrap());
+        });
+        assert_eq!(signed.get(1), Ok(Some(5)));
+    }
+}
