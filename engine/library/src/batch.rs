@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::operation::{NO_END, Operation};
 use crate::type_record::TypeRecords;
-use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result};
+use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, reserved};
 
 /// Puts and deletes that [`Store::write`](crate::Store::write) applies atomically, at one revision.
 ///
@@ -104,6 +104,14 @@ impl Batch {
     pub fn delete_range(&mut self, range: impl Into<KeyRange>) -> &mut Batch {
         let range = range.into();
         self.has_nan |= range.has_nan();
+        let Some([below, above]) = reserved::split_deletion(&range.0) else { return self.push_range(range) };
+        self.push_range(below);
+        // Both parts count as one operation.
+        self.operations -= 1;
+        self.push_range(above)
+    }
+
+    fn push_range(&mut self, range: KeyRange) -> &mut Batch {
         let (key, range_end) = range.into_etcd();
         self.push(Operation::Delete { key: &key, range_end: &range_end })
     }

@@ -2,7 +2,7 @@
 //!
 //! They are ordinary keys for the log, for backups and for a server. But the library's ranges, counts, conditions and
 //! watches leave them out, so a program finds only the keys that it has put. They have no `/`, so they are in no
-//! keyspace. The deletion of a range that includes them, such as `..`, deletes them too.
+//! keyspace. The deletion of the whole store deletes them too, and that of any other range keeps them.
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
@@ -54,4 +54,15 @@ pub(crate) fn around(range: &KeyRange) -> Option<[crate::KeyRange; 2]> {
     let below = KeyRange { start: range.start.clone(), end: End::Before(start) };
     let above = KeyRange { start: end, end: range.end.clone() };
     Some([below, above].map(crate::KeyRange))
+}
+
+/// Whether the range has every key of a store.
+pub(crate) fn is_whole_store(range: &KeyRange) -> bool {
+    range.end == End::Unbounded && matches!(range.start[..], [] | [0])
+}
+
+/// The parts to delete instead of a range that includes reserved keys, unless it is the whole store.
+#[inline]
+pub(crate) fn split_deletion(range: &KeyRange) -> Option<[crate::KeyRange; 2]> {
+    around(range).filter(|_| !is_whole_store(range))
 }

@@ -12,7 +12,7 @@ use super::Store;
 use crate::key_range::successor;
 use crate::limits::MAX_QUEUED_CHANGES;
 use crate::type_record::TypeRecord;
-use crate::{Error, KeyRange, Result, View};
+use crate::{Error, KeyRange, Result, View, reserved};
 
 /// Other writes wait for at most one piece, which takes a few milliseconds. Its events fit into a watcher's queue.
 const MAX_PIECE_KEYS: u64 = 1000;
@@ -42,7 +42,14 @@ impl Store {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn clear_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        self.clear_range_in(range.into(), None)
+        let range = range.into();
+        let deleted = self.clear_range_in(range.clone(), None)?;
+        // The records of checked tables go last, so that no table has entries without its record after a crash.
+        if reserved::is_whole_store(&range.0) && self.count_records(&range.0)? > 0 {
+            let (key, range_end) = KeyRange(reserved::all()).into_etcd();
+            self.delete_keys(&key, &range_end, None)?;
+        }
+        Ok(deleted)
     }
 
     /// `table` is as in [`Store::delete_keys`].

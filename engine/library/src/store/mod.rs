@@ -281,13 +281,23 @@ impl Store {
     /// `table` is as in [`Store::delete_keys`].
     fn delete_range_in(&self, range: KeyRange, table: Option<&TypeRecord>) -> Result<u64> {
         let range = range.validated()?;
-        let records = match reserved::within(&range.0) {
-            Some(records) => self.view()?.count_with_reserved(&records)?,
-            None => 0,
-        };
+        let records = self.count_records(&range.0)?;
+        if records > 0 && !reserved::is_whole_store(&range.0) {
+            // This takes a deletion on each side of the records, and a batch does not return their counts.
+            return self.transaction(|txn| {
+                let deleted = txn.count(&range)?;
+                txn.delete_range(&range)?;
+                Ok(deleted)
+            });
+        }
         let (key, range_end) = range.into_etcd();
         // Another write may have deleted a record since it was counted.
         Ok(self.delete_keys(&key, &range_end, table)?.saturating_sub(records))
+    }
+
+    /// The number of checked tables whose records are in the range.
+    fn count_records(&self, range: &engine::KeyRange) -> Result<u64> {
+        reserved::within(range).map_or(Ok(0), |records| self.view()?.count_with_reserved(&records))
     }
 
     /// Applies a batch atomically, and returns the revision after it. That is a new revision if any key has changed.

@@ -57,7 +57,7 @@ use engine::End;
 
 use super::Store;
 use crate::type_record::TypeRecord;
-use crate::{Error, KeyRange, LeaseId, Result, Revision, View};
+use crate::{Error, KeyRange, LeaseId, Result, Revision, View, reserved};
 use ascending::AscendingPuts;
 pub(super) use commit::Sequencer;
 use cursor::Cursors;
@@ -295,11 +295,14 @@ impl Transaction {
         if range.end == End::Single {
             return self.write_key(&range.start, None, None);
         }
+        if let Some(parts) = reserved::split_deletion(&range) {
+            return parts.into_iter().try_for_each(|part| self.write_deleted_range(part));
+        }
         self.write(|state| {
             let Some(range) = half_open(range) else { return Ok(()) };
             self.end_ascending_puts(state)?;
             self.update_counts(state, &range, 0)?;
-            if crate::reserved::within(&range).is_some() {
+            if reserved::within(&range).is_some() {
                 state.recorded_tables.clear();
             }
             state.writes.delete_range(range)?;

@@ -6,7 +6,9 @@ use std::ops::ControlFlow;
 use std::sync::Barrier;
 use std::time::Duration;
 
-use graven::{Batch, Condition, Error, Key, Store, Table, TableDefinition, Uuid, Value, ValueError};
+use graven::{
+    Batch, Condition, Error, Key, KeyRange, Store, Table, TableDefinition, Uuid, Value, ValueError,
+};
 
 use super::own_types::UserId;
 use crate::setup::{contents, new_store, small};
@@ -351,4 +353,34 @@ fn a_deletion_that_has_waited_for_a_migration_fails() {
         });
         assert_eq!(signed.get(1), Ok(Some(5)));
     }
+}
+
+#[test]
+fn only_the_deletion_of_the_whole_store_removes_the_records() {
+    const DELETIONS: [fn(&Store, KeyRange) -> graven::Result<Option<u64>>; 4] = [
+        |store, range| store.delete_range(range).map(Some),
+        |store, range| store.clear_range(range).map(Some),
+        |store, range| store.write(Batch::new().delete_range(range)).map(|_| None),
+        |store, range| store.transaction(|txn| txn.delete_range(&range)).map(|()| None),
+    ];
+    let (_dir, store) = new_store(&small());
+    for delete in DELETIONS {
+        let counts = store.table(COUNTS).unwrap();
+        counts.put(1, 5).unwrap();
+        // The first key is below the records, and the others are above them.
+        let before = store.write(Batch::new().put("\0\0", "").put("\0z", "").put("a", "")).unwrap();
+        assert!(matches!(delete(&store, KeyRange::from(.."b")), Ok(None | Some(3))));
+        assert_eq!(store.revision(), Ok(before + 1));
+        assert_eq!(contents(&store).len(), 1);
+        assert_wrong_type(store.table(SIGNED));
+
+        assert!(matches!(delete(&store, KeyRange::prefix([0])), Ok(None | Some(0))));
+        assert!(matches!(delete(&store, KeyRange::from("\0\0"..)), Ok(None | Some(1))));
+        assert_wrong_type(store.table(SIGNED));
+
+        store.put("\0", "").unwrap();
+        assert!(matches!(delete(&store, KeyRange::from(..)), Ok(None | Some(1))));
+        store.table(SIGNED).unwrap();
+    }
+    assert_eq!(Batch::new().delete_range(.."b").len(), 1);
 }
