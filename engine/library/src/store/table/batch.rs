@@ -1,6 +1,5 @@
 //! A table within a batch.
 
-use std::borrow::Cow;
 use std::time::Duration;
 
 use super::range::encode_range;
@@ -35,7 +34,7 @@ impl Batch {
 impl<K: Key, V: Value> BatchTable<'_, K, V> {
     /// See [`Batch::put`]. Fails if the value cannot be encoded.
     pub fn put(&mut self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<&mut Self> {
-        let (key, value) = self.encode(key, &value)?;
+        let (key, value) = self.table.codec.encode_pair(key, &value)?;
         self.keyspace().put(key, value);
         Ok(self)
     }
@@ -47,7 +46,7 @@ impl<K: Key, V: Value> BatchTable<'_, K, V> {
         value: impl AsValue<V>,
         lease: LeaseId,
     ) -> Result<&mut Self> {
-        let (key, value) = self.encode(key, &value)?;
+        let (key, value) = self.table.codec.encode_pair(key, &value)?;
         self.keyspace().put_with_lease(key, value, lease);
         Ok(self)
     }
@@ -74,12 +73,6 @@ impl<K: Key, V: Value> BatchTable<'_, K, V> {
         let range = encode_range(range).validated()?;
         self.keyspace().delete_range(range);
         Ok(self)
-    }
-
-    fn encode<'v>(&self, key: impl AsKey<K>, value: &'v impl AsValue<V>) -> Result<(Vec<u8>, Cow<'v, [u8]>)> {
-        let key = self.table.codec.encode_key(key);
-        let value = self.table.codec.encode_value(&key, value)?;
-        Ok((key, value))
     }
 
     /// For a write. The batch then depends on the record of a checked table.

@@ -33,13 +33,21 @@ impl<K: Key, V: Value> Codec<K, V> {
         key::encode::<K>(&key).finish()
     }
 
-    /// `key` is encoded, and only for the error.
-    pub(super) fn encode_value<'v>(&self, key: &[u8], value: &'v impl AsValue<V>) -> Result<Cow<'v, [u8]>> {
-        value.encode_value().map_err(|cause| {
-            let key = self.store_key(key);
+    /// The key and the value of a put.
+    pub(super) fn encode_pair<'v>(
+        &self,
+        key: impl AsKey<K>,
+        value: &'v impl AsValue<V>,
+    ) -> Result<(Vec<u8>, Cow<'v, [u8]>)> {
+        let key = key::encode::<K>(&key).finish_for_put();
+        let key = key
+            .map_err(|cause| Error::InvalidArgument { reason: format!("cannot encode the key: {cause}") })?;
+        let value = value.encode_value().map_err(|cause| {
+            let key = self.store_key(&key);
             let reason = format!("cannot encode the value for the key \"{}\": {cause}", key.escape_ascii());
             Error::InvalidArgument { reason }
-        })
+        })?;
+        Ok((key, value))
     }
 
     pub(super) fn decode_key(&self, key: &[u8]) -> Result<K> {

@@ -26,9 +26,10 @@ pub trait Key: AsKey<Self> + Sized {
     #[doc(hidden)]
     fn read_element(decoder: &mut Decoder<'_>) -> Result<Self, Malformed>;
 
-    /// The name in the record of a table's types. It must never change.
+    /// The name in the record of a table's types. It must never change. `outer` has the Rust names of the program's
+    /// types that contain this one.
     #[doc(hidden)]
-    fn recorded_key_name() -> String;
+    fn recorded_key_name(outer: &[&str]) -> String;
 
     #[doc(hidden)]
     const IS_NULLABLE: bool = false;
@@ -69,7 +70,8 @@ pub trait Key: AsKey<Self> + Sized {
 /// ```
 ///
 /// A newtype can convert to its field instead of a tuple. An enum can convert to the number of its variant, followed by
-/// an `Option` for the fields of each variant.
+/// an `Option` for the fields of each variant. A type may contain itself, but a put fails with
+/// [`Error::InvalidArgument`](crate::Error::InvalidArgument) beyond 64 levels of nested tuples.
 pub trait FromTuple: AsKey<Self, Tuple: Key> + Sized {
     /// The reverse of [`AsKey::to_tuple`]. It should reject each tuple that `to_tuple` never returns. The read then
     /// fails with [`Error::Decode`](crate::Error::Decode).
@@ -162,8 +164,12 @@ impl<K: FromTuple> Key for K {
         K::from_tuple(K::Tuple::read_element(decoder)?).map_err(Malformed::Rejected)
     }
 
-    fn recorded_key_name() -> String {
-        format!("{} as {}", K::key_name(), K::Tuple::recorded_key_name())
+    fn recorded_key_name(outer: &[&str]) -> String {
+        let this = std::any::type_name::<K>();
+        if outer.contains(&this) {
+            return K::key_name();
+        }
+        format!("{} as {}", K::key_name(), K::Tuple::recorded_key_name(&[outer, &[this]].concat()))
     }
 }
 
@@ -189,7 +195,7 @@ macro_rules! element_key {
                 $read
             }
 
-            fn recorded_key_name() -> String {
+            fn recorded_key_name(_: &[&str]) -> String {
                 $name.to_owned()
             }
         }
@@ -258,7 +264,7 @@ impl<const N: usize> Key for [u8; N] {
         bytes.try_into().map_err(|_| Malformed::WrongLength { expected: N, found })
     }
 
-    fn recorded_key_name() -> String {
+    fn recorded_key_name(_: &[&str]) -> String {
         format!("[u8; {N}]")
     }
 }
@@ -274,8 +280,8 @@ impl<K: Key> Key for Option<K> {
         key.map(Some)
     }
 
-    fn recorded_key_name() -> String {
-        format!("Option<{}>", K::recorded_key_name())
+    fn recorded_key_name(outer: &[&str]) -> String {
+        format!("Option<{}>", K::recorded_key_name(outer))
     }
 }
 
@@ -311,8 +317,8 @@ macro_rules! tuple_key {
                 decoder.tuple(|decoder| Ok(($($key::read_element(decoder)?,)+)))
             }
 
-            fn recorded_key_name() -> String {
-                tuple_text(&[$($key::recorded_key_name()),+])
+            fn recorded_key_name(outer: &[&str]) -> String {
+                tuple_text(&[$($key::recorded_key_name(outer)),+])
             }
         }
 

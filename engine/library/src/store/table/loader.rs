@@ -51,8 +51,7 @@ impl<K: Key, V: Value> LoaderTable<'_, K, V> {
     ) -> Result<()> {
         let Table { keyspace, codec, record } = self.table;
         keyspace.check_store(&self.loader.store)?;
-        let key = codec.encode_key(key);
-        let value = codec.encode_value(&key, &value)?;
+        let (key, value) = codec.encode_pair(key, &value)?;
         put(self.loader, &keyspace.key(&key), &value)?;
         // Only now, because the put may have written the earlier ones and removed their records from the loader.
         self.loader.records.add(record.as_ref());

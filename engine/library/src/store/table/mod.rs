@@ -197,8 +197,7 @@ impl<K: Key, V: Value> Table<K, V> {
 impl<K: Key, V: Value> Table<K, V> {
     /// See [`Store::put`].
     pub fn put(&self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<Revision> {
-        let key = self.codec.encode_key(key);
-        let value = self.codec.encode_value(&key, &value)?;
+        let (key, value) = self.codec.encode_pair(key, &value)?;
         if self.record.is_some() {
             return self.write(|batch| batch.put(self.keyspace.key(&key), value));
         }
@@ -212,8 +211,7 @@ impl<K: Key, V: Value> Table<K, V> {
         value: impl AsValue<V>,
         lease: LeaseId,
     ) -> Result<Revision> {
-        let key = self.codec.encode_key(key);
-        let value = self.codec.encode_value(&key, &value)?;
+        let (key, value) = self.codec.encode_pair(key, &value)?;
         if self.record.is_some() {
             return self.write(|batch| batch.put_with_lease(self.keyspace.key(&key), value, lease));
         }
@@ -232,8 +230,7 @@ impl<K: Key, V: Value> Table<K, V> {
 
     /// See [`Store::put_keeping_lease`].
     pub fn put_keeping_lease(&self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<Revision> {
-        let key = self.codec.encode_key(key);
-        let value = self.codec.encode_value(&key, &value)?;
+        let (key, value) = self.codec.encode_pair(key, &value)?;
         if self.record.is_none() {
             return self.keyspace.put_keeping_lease(key, value);
         }
@@ -275,7 +272,7 @@ impl<K: Key, V: Value> Table<K, V> {
     }
 
     fn new_record(&self) -> TypeRecord {
-        TypeRecord::new(self.keyspace.name(), &K::recorded_key_name(), &V::recorded_name())
+        TypeRecord::new(self.keyspace.name(), &K::recorded_key_name(&[]), &V::recorded_name())
     }
 
     /// Writes a batch that depends on the table's record. `add` must use the store's keys.

@@ -4,17 +4,15 @@
 //! its usual form, without quotes. Strings and bytes have Rust's escapes, so the text is safe for a terminal.
 
 use super::key::tuple_text;
-use super::tuple::{Decoder, Encoder, Integer, Kind, Malformed};
+use super::tuple::{Decoder, Encoder, Integer, Kind, MAX_DEPTH, Malformed};
 use super::uuid::Uuid;
 
-/// Limits the recursion.
-const MAX_DEPTH: usize = 32;
 const UUID_TEXT_BYTES: usize = 36;
 
 /// `None` if the bytes are not the encoding of a tuple.
 pub(super) fn show_tuple(bytes: &[u8]) -> Option<String> {
     let mut decoder = Decoder::new(bytes);
-    let text = show_element(&mut decoder, Kind::Tuple, 0).ok()?;
+    let text = show_element(&mut decoder, Kind::Tuple).ok()?;
     decoder.finish().ok()?;
     Some(text)
 }
@@ -27,7 +25,7 @@ pub(super) fn show_bytes(bytes: &[u8]) -> String {
     }
 }
 
-fn show_element(decoder: &mut Decoder<'_>, kind: Kind, depth: usize) -> Result<String, Malformed> {
+fn show_element(decoder: &mut Decoder<'_>, kind: Kind) -> Result<String, Malformed> {
     Ok(match kind {
         Kind::Null => {
             decoder.null();
@@ -43,11 +41,10 @@ fn show_element(decoder: &mut Decoder<'_>, kind: Kind, depth: usize) -> Result<S
         Kind::Double => format!("{:?}", decoder.double()?),
         Kind::Bool => decoder.bool()?.to_string(),
         Kind::Uuid => Uuid(decoder.uuid()?).to_string(),
-        Kind::Tuple if depth == MAX_DEPTH => return Err(Malformed::TooLong),
         Kind::Tuple => decoder.tuple(|decoder| {
             let mut elements = Vec::new();
             while let Some(kind) = decoder.next_kind() {
-                elements.push(show_element(decoder, kind, depth + 1)?);
+                elements.push(show_element(decoder, kind)?);
             }
             Ok(tuple_text(&elements))
         })?,
@@ -69,7 +66,7 @@ pub(super) fn parse_bytes(text: &str) -> Option<Vec<u8>> {
 
 /// `text` follows an opening parenthesis. Returns the text after the closing one.
 fn parse_elements<'t>(mut text: &'t str, encoder: &mut Encoder, depth: usize) -> Option<&'t str> {
-    if depth == MAX_DEPTH {
+    if depth > MAX_DEPTH {
         return None;
     }
     encoder.tuple(|encoder| {

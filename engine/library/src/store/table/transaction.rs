@@ -17,8 +17,8 @@ use crate::{LeaseId, Result, Transaction, TransactionIter, TransactionKeys, Tran
 #[derive(Debug)]
 pub struct TransactionTable<'t, K, V> {
     txn: &'t Transaction,
-    pub(super) keyspace: TransactionKeyspace<'t>,
-    pub(super) table: &'t Table<K, V>,
+    keyspace: TransactionKeyspace<'t>,
+    table: &'t Table<K, V>,
 }
 
 impl Transaction {
@@ -98,8 +98,7 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
 
     /// See [`Transaction::put`].
     pub fn put(&mut self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<()> {
-        let key = self.table.codec.encode_key(key);
-        let value = self.prepare_put(&key, &value)?;
+        let (key, value) = self.prepare_put(key, &value)?;
         self.keyspace.put(key, value)
     }
 
@@ -110,8 +109,7 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
         value: impl AsValue<V>,
         lease: LeaseId,
     ) -> Result<()> {
-        let key = self.table.codec.encode_key(key);
-        let value = self.prepare_put(&key, &value)?;
+        let (key, value) = self.prepare_put(key, &value)?;
         self.keyspace.put_with_lease(key, value, lease)
     }
 
@@ -123,8 +121,7 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
 
     /// See [`Transaction::put_keeping_lease`].
     pub fn put_keeping_lease(&mut self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<()> {
-        let key = self.table.codec.encode_key(key);
-        let value = self.prepare_put(&key, &value)?;
+        let (key, value) = self.prepare_put(key, &value)?;
         self.keyspace.put_keeping_lease(key, value)
     }
 
@@ -184,14 +181,18 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
         self.txn.write_key(&record.key, value, None)
     }
 
-    /// Every put calls this. It encodes the value, and records the types of a checked table. `key` is encoded.
-    pub(super) fn prepare_put<'v>(&self, key: &[u8], value: &'v impl AsValue<V>) -> Result<Cow<'v, [u8]>> {
-        let value = self.txn.fail_on_error(self.table.codec.encode_value(key, value))?;
+    /// Every put calls this. It encodes the key and the value, and records the types of a checked table.
+    fn prepare_put<'v>(
+        &self,
+        key: impl AsKey<K>,
+        value: &'v impl AsValue<V>,
+    ) -> Result<(Vec<u8>, Cow<'v, [u8]>)> {
+        let pair = self.txn.fail_on_error(self.table.codec.encode_pair(key, value))?;
         if let Some(record) = self.missing_record()? {
             self.txn.write_key(&record.key, Some(&record.value), None)?;
             self.txn.with_recorded_tables(|tables| tables.push(Arc::clone(record)));
         }
-        Ok(value)
+        Ok(pair)
     }
 
     /// A deletion records nothing, because a full disk rejects puts.

@@ -47,6 +47,9 @@ const ESCAPE: u8 = 0xff;
 /// FoundationDB writes the long one.
 const MIN_LONG_MAGNITUDE: u128 = u64::MAX as u128;
 
+/// The most levels of nested tuples. It limits the recursion for a type that contains itself.
+pub(super) const MAX_DEPTH: usize = 64;
+
 const MAX_SHORT_BYTES: u8 = 8;
 const MAX_MAGNITUDE_BYTES: usize = size_of::<u128>();
 
@@ -86,7 +89,9 @@ pub(super) enum Kind {
 pub struct Encoder {
     bytes: Vec<u8>,
     place: Place,
+    depth: usize,
     has_nan: bool,
+    is_too_deep: bool,
 }
 
 impl Encoder {
@@ -154,7 +159,10 @@ impl Encoder {
         }
         let outer = std::mem::replace(&mut self.place, Place::NestedTuple);
         self.bytes.push(NESTED);
+        self.depth += 1;
+        self.is_too_deep |= self.depth > MAX_DEPTH;
         let result = write_elements(self);
+        self.depth -= 1;
         self.bytes.push(TERMINATOR);
         self.place = outer;
         result
@@ -174,6 +182,11 @@ impl Encoder {
 
     pub(super) fn finish(self) -> Vec<u8> {
         self.bytes
+    }
+
+    /// Like [`Encoder::finish`], for bytes that will be stored. Fails if the decoder would reject them.
+    pub(super) fn finish_for_put(self) -> Result<Vec<u8>, Malformed> {
+        if self.is_too_deep { Err(Malformed::TooDeep) } else { Ok(self.bytes) }
     }
 
     fn escaped(&mut self, code: u8, bytes: &[u8]) {
@@ -225,11 +238,12 @@ fn significant_bytes(magnitude: u128) -> u8 {
 pub struct Decoder<'a> {
     rest: &'a [u8],
     place: Place,
+    depth: usize,
 }
 
 impl<'a> Decoder<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Decoder<'a> {
-        Decoder { rest: bytes, place: Place::Key }
+        Decoder { rest: bytes, place: Place::Key, depth: 0 }
     }
 
     pub(super) fn integer(&mut self) -> Result<Integer, Malformed> {
@@ -313,8 +327,13 @@ impl<'a> Decoder<'a> {
             return read_elements(self);
         }
         self.expect_code(NESTED, "a nested tuple")?;
+        if self.depth == MAX_DEPTH {
+            return Err(Malformed::TooDeep);
+        }
         let outer = std::mem::replace(&mut self.place, Place::NestedTuple);
+        self.depth += 1;
         let elements = read_elements(self)?;
+        self.depth -= 1;
         self.place = outer;
         self.expect_code(TERMINATOR, "the end of a nested tuple")?;
         Ok(elements)
@@ -375,6 +394,7 @@ impl<'a> Decoder<'a> {
 pub enum Malformed {
     TooShort,
     TooLong,
+    TooDeep,
     WrongType {
         expected: &'static str,
         code: u8,
@@ -395,6 +415,7 @@ impl fmt::Display for Malformed {
         match self {
             Self::TooShort => f.write_str("it ends too early"),
             Self::TooLong => f.write_str("it continues after its last element"),
+            Self::TooDeep => write!(f, "it has more than {MAX_DEPTH} levels of nested tuples"),
             Self::WrongType { expected, code } => {
                 write!(f, "expected {expected}, but found the type code {code:#04x}")
             }

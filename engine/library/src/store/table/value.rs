@@ -136,7 +136,7 @@ impl Value for Vec<u8> {
     }
 
     fn recorded_name() -> String {
-        Self::recorded_key_name()
+        Self::recorded_key_name(&[])
     }
 }
 
@@ -150,7 +150,7 @@ impl<const N: usize> Value for [u8; N] {
     }
 
     fn recorded_name() -> String {
-        Self::recorded_key_name()
+        Self::recorded_key_name(&[])
     }
 }
 
@@ -164,7 +164,7 @@ impl Value for String {
     }
 
     fn recorded_name() -> String {
-        Self::recorded_key_name()
+        Self::recorded_key_name(&[])
     }
 }
 
@@ -179,7 +179,7 @@ impl Value for () {
     }
 
     fn recorded_name() -> String {
-        Self::recorded_key_name()
+        Self::recorded_key_name(&[])
     }
 }
 
@@ -197,7 +197,7 @@ impl Value for bool {
     }
 
     fn recorded_name() -> String {
-        Self::recorded_key_name()
+        Self::recorded_key_name(&[])
     }
 }
 
@@ -211,7 +211,7 @@ impl Value for Uuid {
     }
 
     fn recorded_name() -> String {
-        Self::recorded_key_name()
+        Self::recorded_key_name(&[])
     }
 }
 
@@ -227,7 +227,7 @@ macro_rules! number_values {
             }
 
             fn recorded_name() -> String {
-                Self::recorded_key_name()
+                Self::recorded_key_name(&[])
             }
         }
     )*};
@@ -240,7 +240,7 @@ macro_rules! value_like_key {
     ($type:ty, $($parameter:ident: $bound:ident),+) => {
         impl<$($parameter: $bound),+> Value for $type {
             fn encode(&self) -> Result<Cow<'_, [u8]>, ValueError> {
-                Ok(Cow::Owned(key::encode::<Self>(self).finish()))
+                Ok(Cow::Owned(key::encode::<Self>(self).finish_for_put()?))
             }
 
             fn decode(bytes: &[u8]) -> Result<Self, ValueError> {
@@ -248,7 +248,7 @@ macro_rules! value_like_key {
             }
 
             fn recorded_name() -> String {
-                Self::recorded_key_name()
+                Self::recorded_key_name(&[])
             }
         }
     };

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt::Debug;
 use std::io;
 
-use graven::{Batch, Error, Key, Store, Table, TableDefinition, Uuid, Value, ValueError};
+use graven::{AsKey, Batch, Error, FromTuple, Key, Store, Table, TableDefinition, Uuid, Value, ValueError};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -248,4 +248,51 @@ fn a_value_that_cannot_be_encoded_fails_its_whole_transaction() {
     assert_eq!(txn.table(&numbers).put(1, Even(1)), Err(error.clone()));
     assert_eq!(txn.commit(), Err(error));
     assert_eq!(store.revision(), Ok(1));
+}
+
+/// A type that contains itself.
+#[derive(Clone, Debug, PartialEq)]
+struct List(Option<Box<List>>);
+
+impl AsKey<List> for List {
+    type Tuple = (Option<List>,);
+
+    fn to_tuple(&self) -> impl AsKey<Self::Tuple> {
+        (self.0.as_deref().cloned(),)
+    }
+}
+
+impl FromTuple for List {
+    fn from_tuple((rest,): Self::Tuple) -> Result<List, ValueError> {
+        Ok(List(rest.map(Box::new)))
+    }
+}
+
+#[test]
+fn a_recursive_type_has_a_limit_for_its_depth_and_a_name() {
+    let nested = |depth: usize| (0..depth).fold(List(None), |rest, _| List(Some(Box::new(rest))));
+    let (_dir, store) = new_store(&small());
+    let lists = table::<List, List>(&store);
+    let deep = vec![5; 100_000];
+    let stored = lists.keyspace().key(&deep);
+    assert_undecodable(lists.decode_key(&stored), &stored, "more than 64");
+    store.put(lists.key(nested(0)), &deep).unwrap();
+    assert_undecodable(lists.get(nested(0)), b"t/\0", "more than 64");
+
+    for (key, value) in [(nested(65), nested(0)), (nested(0), nested(65))] {
+        for result in [
+            lists.put(&key, &value).map(drop),
+            store.transaction(|txn| txn.table(&lists).put(&key, &value)),
+            store.loader().table(&lists).put(&key, &value),
+            Batch::new().table(&lists).put(&key, &value).map(drop),
+        ] {
+            assert!(matches!(result, Err(Error::InvalidArgument { .. })), "{result:?}");
+        }
+    }
+
+    let lists = lists.checked().unwrap();
+    lists.put(nested(64), nested(64)).unwrap();
+    assert_eq!(lists.range(..).unwrap().next_back(), Some(Ok((nested(64), nested(64)))));
+    let error = table::<u8, u8>(&store).checked().unwrap_err();
+    assert!(error.to_string().contains("<List as (Option<List>,), List as"), "{error}");
 }
