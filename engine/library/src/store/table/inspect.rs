@@ -5,7 +5,7 @@ use std::ops::{Bound, ControlFlow};
 
 use super::text::{parse_bytes, parse_tuple, show_bytes, show_tuple};
 use super::tuple::above_elements;
-use super::{Uuid, Value};
+use super::{Uuid, Value, key};
 use crate::type_record::{show_types, type_names};
 use crate::{Error, KeyRange, Result, Store, ViewKeyspace, reserved};
 
@@ -74,7 +74,7 @@ impl Store {
     /// Calls `each` with the entries of a keyspace in order, until it breaks.
     ///
     /// Both bounds are inclusive, and have the form of [`InspectedEntry::key`], or are plain text. A tuple may have
-    /// only the first elements of the keys.
+    /// only the first elements of the keys. In a table every bound is a tuple, also without its parentheses.
     pub fn inspect_entries(
         &self,
         keyspace: &str,
@@ -83,14 +83,13 @@ impl Store {
         mut each: impl FnMut(InspectedEntry) -> ControlFlow<()>,
     ) -> Result<()> {
         let keyspace = self.keyspace(keyspace)?;
-        let start =
-            from.map(parse_bound).transpose()?.map_or(Bound::Unbounded, |(low, _)| Bound::Included(low));
-        let end =
-            to.map(parse_bound).transpose()?.map_or(Bound::Unbounded, |(_, high)| Bound::Included(high));
-
         let view = self.view()?;
         let value_type = view.get(reserved::record_key(keyspace.name()))?.map(|record| type_names(record).1);
         let is_table = value_type.is_some() || has_mostly_tuples(view.keyspace(&keyspace))?;
+
+        let parse = |text: Option<&str>| text.map(|text| parse_bound(text, is_table)).transpose();
+        let start = parse(from)?.map_or(Bound::Unbounded, |(low, _)| Bound::Included(low));
+        let end = parse(to)?.map_or(Bound::Unbounded, |(_, high)| Bound::Included(high));
         let _ = view.scan(keyspace.key_range(KeyRange::from((start, end))), |entry| {
             let key = keyspace.strip(entry.key).expect("the range is within the keyspace");
             let typed_key = if is_table { show_tuple(key) } else { None };
@@ -119,22 +118,26 @@ fn has_mostly_tuples(keyspace: ViewKeyspace<'_>) -> Result<bool> {
 }
 
 /// The lowest and the highest key that a bound stands for.
-fn parse_bound(text: &str) -> Result<(Vec<u8>, Vec<u8>)> {
+fn parse_bound(text: &str, is_table: bool) -> Result<(Vec<u8>, Vec<u8>)> {
     let invalid = |problem: &str| Error::InvalidArgument { reason: format!("the bound {text:?} {problem}") };
-    if text.starts_with('(') {
-        let encoder = parse_tuple(text).ok_or_else(|| invalid("is not a tuple such as (\"mail\", 7)"))?;
-        if encoder.has_nan() {
-            return Err(invalid("has a NaN"));
-        }
-        let elements = encoder.finish();
-        return Ok((elements.clone(), above_elements(elements)));
-    }
-    let key = if text.starts_with('"') || text.starts_with("b\"") {
-        parse_bytes(text).ok_or_else(|| invalid("has an invalid escape, or does not end with its quote"))?
+    let is_quoted = text.starts_with('"') || text.starts_with("b\"");
+    let tuple = if text.starts_with('(') {
+        parse_tuple(text)
+    } else if is_table {
+        let as_string = || (!is_quoted).then(|| key::encode::<(String,)>(&(text,)));
+        parse_tuple(&format!("({text})")).or_else(as_string)
     } else {
-        text.as_bytes().to_vec()
+        let key = if is_quoted { parse_bytes(text) } else { Some(text.into()) };
+        let key = key.ok_or_else(|| invalid("has an invalid escape, or does not end with its quote"))?;
+        return Ok((key.clone(), key));
     };
-    Ok((key.clone(), key))
+
+    let encoder = tuple.ok_or_else(|| invalid("is not a tuple such as (\"mail\", 7)"))?;
+    if encoder.has_nan() {
+        return Err(invalid("has a NaN"));
+    }
+    let elements = encoder.finish();
+    Ok((elements.clone(), above_elements(elements)))
 }
 
 /// `None` if the type is unknown, or the bytes do not decode.

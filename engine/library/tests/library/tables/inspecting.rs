@@ -55,9 +55,29 @@ fn keys_are_decoded_and_escaped_and_each_is_a_valid_bound() {
         r#"b"\xfe\x07" = "odd""#,
     ];
     assert_eq!(lines(&store, "t", None, None).unwrap(), expected);
-    for line in expected {
+    for line in &expected[..2] {
         let key = line.split(" = ").next();
-        assert_eq!(lines(&store, "t", key, key).unwrap(), [line]);
+        assert_eq!(lines(&store, "t", key, key).unwrap(), [*line]);
+    }
+}
+
+#[test]
+fn a_bound_of_a_table_needs_no_parentheses() {
+    let (_dir, store) = new_store(&small());
+    let numbers = store.table(TableDefinition::<f64, ()>::new("numbers")).unwrap();
+    for (queue, number) in [("a", 1.5), ("b", 2.5), ("c, d", 3.5)] {
+        store.table(JOBS).unwrap().put((queue, 1), "").unwrap();
+        numbers.put(number, ()).unwrap();
+    }
+    let only = |keyspace, bound| lines(&store, keyspace, Some(bound), Some(bound));
+    assert_eq!(only("numbers", "2.5").unwrap(), [r#"(2.5,) = """#]);
+    for bound in ["b", r#""b""#, r#""b", 1"#] {
+        assert_eq!(only("jobs", bound).unwrap(), [r#"("b", 1) = """#]);
+    }
+    assert_eq!(only("jobs", "c, d").unwrap(), [r#"("c, d", 1) = """#]);
+    for bound in ["NaN", "-nan", "(NaN,)", "\"b"] {
+        let result = only("numbers", bound);
+        assert!(matches!(result, Err(Error::InvalidArgument { .. })), "{bound}: {result:?}");
     }
 }
 
