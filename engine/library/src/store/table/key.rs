@@ -4,9 +4,9 @@ use super::tuple::{Decoder, Encoder, Integer, Malformed};
 use super::uuid::Uuid;
 use super::value::{ValueError, short_type_name};
 
-/// The type of a [`Table`](crate::Table)'s keys: an integer, a float, `bool`, `String`, `Vec<u8>`, `[u8; N]`, [`Uuid`],
-/// an `Option` of a key type, a tuple of up to eight key types, or a type that implements [`FromTuple`]. Each is also a
-/// [`Value`](crate::Value).
+/// The type of a [`Table`](crate::Table)'s keys: an integer, a float, `bool`, `char`, `String`, `Vec<u8>`, `[u8; N]`,
+/// [`Uuid`], an `Option` of a key type, a tuple of up to eight key types, or a type that implements [`FromTuple`]. Each
+/// is also a [`Value`](crate::Value).
 ///
 /// A table's keys are in the order of their type's [`Ord`]. Floats are in that of [`f64::total_cmp`], so `-0.0` and
 /// `0.0` are different keys, and a NaN is beyond an infinity.
@@ -266,6 +266,25 @@ impl<const N: usize> Key for [u8; N] {
 
     fn recorded_key_name(_: &[&str]) -> String {
         format!("[u8; {N}]")
+    }
+}
+
+// The encoding has no type for it. The order of UTF-8 is that of `char`.
+impl AsKey<char> for char {
+    type Tuple = String;
+
+    fn to_tuple(&self) -> impl AsKey<Self::Tuple> {
+        self.to_string()
+    }
+}
+
+impl FromTuple for char {
+    fn from_tuple(string: String) -> Result<char, ValueError> {
+        Ok(string.parse()?)
+    }
+
+    fn key_name() -> String {
+        "char".to_owned()
     }
 }
 

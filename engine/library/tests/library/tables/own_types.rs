@@ -84,6 +84,24 @@ fn own_types_are_keys_and_values_with_the_bytes_of_their_tuples() {
 }
 
 #[test]
+fn a_char_is_stored_as_a_string() {
+    let (_dir, store) = new_store(&small());
+    let letters = table::<char, char>(&store);
+    let ordered = ['\0', 'a', '\u{e9}', '\u{ffff}', char::MAX];
+    for letter in ordered {
+        letters.put(letter, letter).unwrap();
+    }
+    assert_eq!(keys_of(letters.range(..).unwrap()), ordered);
+    assert_eq!(letters.get('a'), Ok(Some('a')));
+
+    let strings = table::<String, ()>(&store);
+    assert_eq!(letters.key('a'), strings.key("a"));
+    for string in ["", "ab"] {
+        assert!(matches!(letters.decode_key(strings.key(string)), Err(Error::Decode { .. })));
+    }
+}
+
+#[test]
 fn a_prefix_that_ends_with_an_option_selects_whole_elements() {
     let (_dir, store) = new_store(&small());
     let rows = table::<(Option<String>, Option<u8>), ()>(&store);
