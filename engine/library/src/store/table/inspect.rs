@@ -71,7 +71,7 @@ impl Store {
         Ok(named.collect())
     }
 
-    /// Calls `each` with the entries of a keyspace in order, until it breaks.
+    /// Calls `each` with the entries of a keyspace in order, until it breaks. An empty name selects the whole store.
     ///
     /// Both bounds are inclusive, and have the form of [`InspectedEntry::key`], or are plain text. A tuple may have
     /// only the first elements of the keys. In a table every bound is a tuple, also without its parentheses.
@@ -82,16 +82,24 @@ impl Store {
         to: Option<&str>,
         mut each: impl FnMut(InspectedEntry) -> ControlFlow<()>,
     ) -> Result<()> {
-        let keyspace = self.keyspace(keyspace)?;
+        let keyspace = (!keyspace.is_empty()).then(|| self.keyspace(keyspace)).transpose()?;
         let view = self.view()?;
-        let value_type = view.get(reserved::record_key(keyspace.name()))?.map(|record| type_names(record).1);
-        let is_table = value_type.is_some() || has_mostly_tuples(view.keyspace(&keyspace))?;
+        let mut value_type = None;
+        let mut is_table = false;
+        if let Some(keyspace) = &keyspace {
+            value_type = view.get(reserved::record_key(keyspace.name()))?.map(|record| type_names(record).1);
+            is_table = value_type.is_some() || has_mostly_tuples(view.keyspace(keyspace))?;
+        }
 
         let parse = |text: Option<&str>| text.map(|text| parse_bound(text, is_table)).transpose();
         let start = parse(from)?.map_or(Bound::Unbounded, |(low, _)| Bound::Included(low));
         let end = parse(to)?.map_or(Bound::Unbounded, |(_, high)| Bound::Included(high));
-        let _ = view.scan(keyspace.key_range(KeyRange::from((start, end))), |entry| {
-            let key = keyspace.strip(entry.key).expect("the range is within the keyspace");
+        let mut range = KeyRange::from((start, end));
+        if let Some(keyspace) = &keyspace {
+            range = keyspace.key_range(range);
+        }
+        let _ = view.scan(range, |entry| {
+            let key = keyspace.as_ref().and_then(|keyspace| keyspace.strip(entry.key)).unwrap_or(entry.key);
             let typed_key = if is_table { show_tuple(key) } else { None };
             let typed_value = value_type.as_ref().and_then(|name| show_value(name, entry.value));
             each(InspectedEntry {

@@ -39,6 +39,8 @@ fn keyspaces_are_listed_with_their_types_counts_and_bytes() {
         (Some("emptied"), Some("<u8, f64>"), 0, 0, 0),
     ];
     assert_eq!(Vec::from_iter(rows), expected);
+    assert_eq!(lines(&store, "", Some("a/2"), None).unwrap(), [r#""a/22" = "z""#, r#""plain" = "v""#]);
+    assert_eq!(lines(&store, "", None, Some("/x")).unwrap(), [r#""/x" = """#]);
 }
 
 #[test]
