@@ -8,8 +8,9 @@
 use std::error::Error;
 use std::io::Write;
 use std::path::Path;
+use std::time::Duration;
 
-use graven::{Revision, Store, Transaction};
+use graven::{Options, Revision, Transaction};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
@@ -22,12 +23,12 @@ fn main() -> Result<()> {
 }
 
 pub(crate) fn run(dir: &Path, out: &mut impl Write) -> Result<()> {
-    let store = Store::open(dir)?;
+    // The limit must exceed the longest wait for a chunk. Otherwise a put on the import's last thread would fail.
+    let store = Options::new().deadlock_timeout(Duration::from_secs(60)).open(dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     runtime.block_on(async {
-        // Without `detach`, the pool's thread would own the transaction, and the writes of its next jobs would fail.
         let importer = store.clone();
-        let txn = spawn_blocking(move || importer.begin_exclusive().map(Transaction::detach)).await??;
+        let txn = spawn_blocking(move || importer.begin_exclusive()).await??;
 
         // This put waits until the import has ended.
         let shop = store.clone();
@@ -64,5 +65,5 @@ fn put_chunk(mut txn: Transaction, chunk: Chunk) -> graven::Result<Transaction> 
     for (key, value) in chunk {
         txn.put(key, value)?;
     }
-    Ok(txn.detach())
+    Ok(txn)
 }

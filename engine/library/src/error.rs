@@ -149,7 +149,7 @@ pub enum Error {
     /// Another write has changed what a [`Transaction`](crate::Transaction) has read. Run it again from its beginning.
     Conflict,
     /// The call would wait for an [exclusive transaction](crate::Store::begin_exclusive) that this thread owns. Commit
-    /// or drop that first, or [detach](crate::Transaction::detach) it if another thread will continue it.
+    /// or drop that first, or raise the [time limit](crate::Options::deadlock_timeout) if another thread continues it.
     WouldDeadlock,
     /// The lease has expired, was revoked, or never existed.
     LeaseNotFound,
@@ -239,7 +239,8 @@ impl fmt::Display for Error {
             ),
             Self::Conflict => f.write_str("the transaction conflicts with another write"),
             Self::WouldDeadlock => f.write_str(
-                "the call would wait for an exclusive transaction of this thread; commit, drop or detach that transaction first",
+                "the call would wait for an exclusive transaction of this thread; commit or drop that transaction first, \
+                 or raise Options::deadlock_timeout if another thread continues it",
             ),
             Self::LeaseNotFound => f.write_str("the lease does not exist"),
             Self::Compacted { oldest } => {

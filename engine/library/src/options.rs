@@ -16,6 +16,8 @@ const MIN_MEMORY_BYTES: usize = 4 << 20;
 const MIN_TOTAL_MEMORY_BYTES: u64 = 1 << 20;
 /// The readers of a shared store hold the writer's changes in their own memory, and the writer does not know their limits.
 const MAX_SHARED_MEMORY_BYTES: usize = 16 << 20;
+/// Longer than the usual pause between two jobs of a pool, and short enough that a deadlock does not look like a hang.
+const DEFAULT_DEADLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The settings of a [`Store`](crate::Store). They are not stored, and may differ each time it is opened.
 ///
@@ -32,6 +34,7 @@ pub struct Options {
     pub(crate) retention: Retention,
     is_read_only: bool,
     creates: bool,
+    pub(crate) deadlock_timeout: Duration,
     memory_bytes: Option<usize>,
     pub(crate) buffer_bytes: Option<usize>,
     total_memory_bytes: Option<u64>,
@@ -50,6 +53,7 @@ impl Options {
             retention: Retention::default(),
             is_read_only: false,
             creates: true,
+            deadlock_timeout: DEFAULT_DEADLOCK_TIMEOUT,
             memory_bytes: None,
             buffer_bytes: None,
             total_memory_bytes: None,
@@ -87,6 +91,26 @@ impl Options {
     /// ```
     pub fn lock_timeout(mut self, timeout: Duration) -> Options {
         self.member.lock_timeout = timeout;
+        self
+    }
+
+    /// Sets how long the thread that has used an [exclusive transaction](crate::Store::begin_exclusive) last waits for
+    /// another thread to use or end it. The waiting call then fails with [`Error::WouldDeadlock`] and has changed nothing,
+    /// and that thread's further calls fail at once until the transaction is used again. The default is five seconds.
+    ///
+    /// If a transaction moves through a pool of threads, choose more than its longest pause between two jobs. If it stays
+    /// on one thread, zero reports a deadlock at once. The closure of [`Store::transaction`](crate::Store::transaction)
+    /// never waits for its own transaction.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// let store = graven::Options::new().deadlock_timeout(std::time::Duration::ZERO).open(&dir)?;
+    /// let txn = store.begin_exclusive()?;
+    /// assert_eq!(store.put("other", ""), Err(graven::Error::WouldDeadlock));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn deadlock_timeout(mut self, timeout: Duration) -> Options {
+        self.deadlock_timeout = timeout;
         self
     }
 
@@ -368,6 +392,7 @@ impl fmt::Debug for Options {
             .field("retention", &self.retention)
             .field("create_if_missing", &self.creates)
             .field("lock_timeout", &self.member.lock_timeout)
+            .field("deadlock_timeout", &self.deadlock_timeout)
             .field("read_only", &self.is_read_only)
             .field("shared", &self.member.is_shared)
             .field("sync_writes", &self.member.syncs_writes)

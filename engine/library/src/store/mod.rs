@@ -120,7 +120,7 @@ impl Options {
             hub,
             compactor,
             dir,
-            sequencer: Sequencer::new(buffer_bytes),
+            sequencer: Sequencer::new(buffer_bytes, self.deadlock_timeout),
             load_bytes,
             temporary: OnceLock::new(),
         };

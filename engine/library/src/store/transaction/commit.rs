@@ -4,11 +4,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mutants::fault;
 use state::local;
 
-use super::owner::OwningThread;
+use super::owner::{EndsWith, OwningThread};
 use super::pending::{Outcome, Pending};
 use super::phases::{InFlight, Phase, Phases};
 use super::reads::Reads;
@@ -48,17 +49,17 @@ struct Submitted<'s> {
 }
 
 impl Sequencer {
-    pub(in crate::store) fn new(buffer_bytes: usize) -> Sequencer {
+    pub(in crate::store) fn new(buffer_bytes: usize, deadlock_timeout: Duration) -> Sequencer {
         Sequencer {
             phases: Phases::default(),
             turns: Turns::default(),
-            owner: OwningThread::default(),
+            owner: OwningThread::new(deadlock_timeout),
             buffer_bytes,
         }
     }
 
     /// Whether this thread is running a closure of [`Store::transaction`].
-    fn is_in_closure(&self) -> bool {
+    pub(super) fn is_in_closure(&self) -> bool {
         IN_CLOSURE.with(|running| running.borrow().contains(&std::ptr::from_ref(self)))
     }
 }
@@ -127,7 +128,7 @@ pub(super) fn run<T, E: From<Error>>(
     if let Some(value) = run_optimistically(store, body)? {
         return Ok(value);
     }
-    let mut txn = store.begin_exclusive()?;
+    let mut txn = store.begin_exclusive_until(EndsWith::Closure)?;
     let result = call(&mut txn, body);
     commit_large(store, txn, result, body)?.ok_or_else(|| Error::Conflict.into())
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use mutants::fault;
 
 use super::cursor::{Cursors, forget_skipped_if_large};
-use super::owner::Ownership;
+use super::owner::{EndsWith, Ownership};
 use super::range_set::RangeSet;
 use super::reads::Reads;
 use super::writes::MAX_MEMORY_BYTES;
@@ -34,10 +34,11 @@ impl Store {
     /// in memory at once. Leases age meanwhile, and their renewals may wait. So a lease whose TTL is shorter than the
     /// transaction can expire at its end.
     ///
-    /// The thread that has used the transaction last *owns* it. That thread's calls that could wait for the transaction
-    /// fail with [`Error::WouldDeadlock`]: writes, other commits, granting, renewing or revoking a lease, `compact`,
-    /// `defragment`, `sync` and `close`. The owner must not wait for such a call of another thread either. On a
-    /// pool of threads, end each job with [`Transaction::detach`].
+    /// The transaction may move between threads, such as those of tokio's `spawn_blocking`. The thread that has used it
+    /// last *owns* it. If that thread waits for it, and no other thread uses or ends it within
+    /// [`Options::deadlock_timeout`](crate::Options::deadlock_timeout), the call fails with [`Error::WouldDeadlock`]. These
+    /// calls wait: writes, other commits, granting, renewing or revoking a lease, `compact`, `defragment`, `sync` and
+    /// `close`. A thread that holds the transaction must not wait for such a call of another thread either.
     ///
     /// Fails with [`Error::ReadOnly`] in a read-only store. A write or the commit fails with [`Error::NoSpace`] on a
     /// full disk, and the transaction has then changed nothing.
@@ -49,13 +50,16 @@ impl Store {
     /// for number in 0..10_000 {
     ///     txn.put(format!("prices/{number}"), "0")?;
     /// }
-    /// assert_eq!(store.put("other", ""), Err(graven::Error::WouldDeadlock));
     /// txn.commit()?;
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn begin_exclusive(&self) -> Result<Transaction> {
+        self.begin_exclusive_until(EndsWith::Call)
+    }
+
+    pub(super) fn begin_exclusive_until(&self, ends_with: EndsWith) -> Result<Transaction> {
         self.check_may_write()?;
-        let ownership = Box::new(Ownership::acquire(self)?);
+        let ownership = Box::new(Ownership::acquire(self, ends_with)?);
         let first_view = self.exclusive_view(&ownership)?;
         Ok(Transaction { first_view, ..self.begin_in(Mode::Exclusive(ownership), Reads::unrecorded())? })
     }
@@ -105,7 +109,7 @@ impl Transaction {
             return Err(Error::Conflict);
         }
 
-        let ownership = Box::new(Ownership::acquire(&self.store)?);
+        let ownership = Box::new(Ownership::acquire(&self.store, EndsWith::Closure)?);
         let newest = self.store.exclusive_view(&ownership)?;
         let is_current = state.reads.are_unchanged(&self.first_view, &newest)?;
         fault!(ExclusiveFault::BecomesExclusiveUnchecked, let is_current = true);

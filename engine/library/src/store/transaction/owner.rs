@@ -1,26 +1,48 @@
-//! Keeps all other writes waiting for an exclusive transaction, and knows the thread that must not wait for it.
+//! Keeps all other writes waiting for an exclusive transaction, and reports a thread that waits for its own.
+//!
+//! Moving a value runs no code. So the thread that has used the transaction last may still hold it, or may have passed it
+//! on, as a thread of a pool does. That thread's writes wait until another thread uses or ends the transaction, and fail
+//! if none does that in time.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use state::local;
 
-use super::{Mode, Phase, Transaction};
+use super::Phase;
 use crate::store::Store;
 use crate::{Error, Result};
 
 /// The number of no thread.
 const NONE: u64 = 0;
+/// How often a waiting owner looks for a new owner, and for a store that is closed or poisoned.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 thread_local! {
     /// It is assigned at its first use. The variable has no destructor, so that it also serves those of others.
     static THREAD_NUMBER: Cell<u64> = const { Cell::new(NONE) };
 }
 
-/// The thread that has used a store's exclusive transaction last, if there is such a transaction and it is not
-/// detached.
-#[derive(Default)]
-pub(super) struct OwningThread(AtomicU64);
+/// The thread that has used a store's exclusive transaction last.
+pub(super) struct OwningThread {
+    /// [`NONE`] if there is no such transaction.
+    number: AtomicU64,
+    /// The thread that has waited for all of `timeout` since the transaction's last use. It does not wait again.
+    timed_out: AtomicU64,
+    is_of_closure: AtomicBool,
+    /// See [`Options::deadlock_timeout`](crate::Options::deadlock_timeout).
+    timeout: Duration,
+}
+
+/// What ends an exclusive transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EndsWith {
+    /// The return from the closure of [`Store::transaction`].
+    Closure,
+    /// A commit or a drop, on any thread.
+    Call,
+}
 
 /// The sole right to write to a store.
 pub(super) struct Ownership {
@@ -35,56 +57,62 @@ pub(super) struct OwnerGuard {
     thread: u64,
 }
 
+impl OwningThread {
+    pub(super) fn new(timeout: Duration) -> OwningThread {
+        OwningThread {
+            number: AtomicU64::new(NONE),
+            timed_out: AtomicU64::new(NONE),
+            is_of_closure: AtomicBool::new(false),
+            timeout,
+        }
+    }
+
+    fn is_this_thread(&self) -> bool {
+        let number = self.number.load(Ordering::Relaxed);
+        number != NONE && number == THREAD_NUMBER.get()
+    }
+}
+
 impl Store {
-    /// Call it before anything that waits for an exclusive transaction.
+    /// Call it before anything that waits for an exclusive transaction, and without a lock of the store.
     pub(in crate::store) fn check_may_wait(&self) -> Result<()> {
-        let owner = self.shared.sequencer.owner.0.load(Ordering::Relaxed);
-        if owner != NONE && owner == THREAD_NUMBER.get() {
+        if self.shared.sequencer.owner.is_this_thread() { self.wait_for_new_owner() } else { Ok(()) }
+    }
+
+    #[cold]
+    fn wait_for_new_owner(&self) -> Result<()> {
+        let sequencer = &self.shared.sequencer;
+        let owner = &sequencer.owner;
+        let is_in_own_closure = owner.is_of_closure.load(Ordering::Relaxed) && sequencer.is_in_closure();
+        let has_timed_out = owner.timed_out.load(Ordering::Relaxed) == thread_number();
+        let mut time_left = if is_in_own_closure || has_timed_out { Duration::ZERO } else { owner.timeout };
+
+        while owner.is_this_thread() {
             self.shared.member.check().map_err(Error::from_member)?;
-            return Err(Error::WouldDeadlock);
+            if time_left.is_zero() {
+                owner.timed_out.store(thread_number(), Ordering::Relaxed);
+                return Err(Error::WouldDeadlock);
+            }
+            // The pauses are added up instead of reading a clock, so the time of a stopped process does not count.
+            let pause = time_left.min(POLL_INTERVAL);
+            std::thread::sleep(pause);
+            time_left -= pause;
         }
         Ok(())
     }
 }
 
-impl Transaction {
-    /// Tells the store that another thread will continue this transaction. Call it at the end of each job that uses an
-    /// [exclusive transaction](Store::begin_exclusive) on a pool of threads, such as tokio's `spawn_blocking`.
-    ///
-    /// The transaction then has no owner until its next call. So the writes of this thread's later jobs wait for it, instead
-    /// of failing with [`Error::WouldDeadlock`]. Those jobs keep their threads meanwhile, so the pool must have a further one
-    /// for the transaction. This does nothing to a transaction that is not exclusive.
-    ///
-    /// ```
-    /// # let store = graven::Store::temporary()?;
-    /// let mut txn = store.begin_exclusive()?;
-    /// txn.put("rows/1", "")?;
-    /// let txn = txn.detach();
-    /// let committer = std::thread::spawn(move || txn.commit());
-    /// assert_eq!(store.put("other", "")?, 3);
-    /// assert_eq!(committer.join().unwrap()?, 2);
-    /// # Ok::<(), graven::Error>(())
-    /// ```
-    pub fn detach(self) -> Transaction {
-        // In the child of a `fork`, the lock of the state may be held forever.
-        if self.store.shared.member.check_process().is_ok()
-            && let Mode::Exclusive(ownership) = &mut self.state().mode
-        {
-            ownership.guard.move_to(NONE);
-        }
-        self
-    }
-}
-
 impl Ownership {
     /// Waits for the writes in flight, and for an earlier exclusive transaction.
-    pub(super) fn acquire(store: &Store) -> Result<Ownership> {
+    pub(super) fn acquire(store: &Store, ends_with: EndsWith) -> Result<Ownership> {
         store.check_may_wait()?;
         // The member makes the other writes of this phase wait, and checks their conditions only afterward.
         let in_flight = store.shared.sequencer.phases.enter(Phase::Direct);
         let writer = store.shared.member.begin_exclusive().map_err(Error::from_member)?;
         // The guard leaves the phase.
         std::mem::forget(in_flight);
+        let owner = &store.shared.sequencer.owner;
+        owner.is_of_closure.store(ends_with == EndsWith::Closure, Ordering::Relaxed);
         let mut guard = OwnerGuard { store: store.clone(), thread: NONE };
         guard.move_to_this_thread();
         Ok(Ownership { writer, guard })
@@ -99,14 +127,14 @@ impl Ownership {
 }
 
 impl OwnerGuard {
+    /// Call it at each use of the transaction.
     pub(super) fn move_to_this_thread(&mut self) {
-        self.move_to(thread_number());
-    }
-
-    fn move_to(&mut self, thread: u64) {
+        let owner = &self.store.shared.sequencer.owner;
+        owner.timed_out.store(NONE, Ordering::Relaxed);
+        let thread = thread_number();
         if thread != self.thread {
             self.thread = thread;
-            self.store.shared.sequencer.owner.0.store(thread, Ordering::Relaxed);
+            owner.number.store(thread, Ordering::Relaxed);
         }
     }
 }
@@ -119,7 +147,8 @@ impl Drop for OwnerGuard {
         }
         let sequencer = &self.store.shared.sequencer;
         // The writer has ended, so another thread may be the owner already.
-        let _ = sequencer.owner.0.compare_exchange(self.thread, NONE, Ordering::Relaxed, Ordering::Relaxed);
+        let _ =
+            sequencer.owner.number.compare_exchange(self.thread, NONE, Ordering::Relaxed, Ordering::Relaxed);
         sequencer.phases.leave();
     }
 }

@@ -228,7 +228,7 @@ fn an_error_a_panic_a_drop_and_a_full_disk_leave_nothing() {
 
 #[test]
 fn the_owner_gets_an_error_from_each_call_that_would_wait() {
-    let (dir, store) = new_store(&small_buffer());
+    let (dir, store) = new_store(&small_buffer().deadlock_timeout(Duration::ZERO));
     let lease = store.grant_lease(TTL).unwrap();
     store.put("old", "").unwrap();
     let check_calls = |txn: &mut Transaction| {
@@ -271,34 +271,6 @@ fn the_owner_gets_an_error_from_each_call_that_would_wait() {
 
     let nested = store.transaction(|_| Ok::<_, Error>(store.begin_exclusive().err()));
     assert!(matches!(nested, Ok(Some(Error::InvalidArgument { .. }))), "{nested:?}");
-}
-
-#[test]
-fn a_thread_that_has_detached_a_transaction_waits_for_it() {
-    let (_dir, store) = new_store(&small_buffer());
-    let (sender, receiver) = std::sync::mpsc::channel();
-    thread::scope(|scope| {
-        let jobs_of_one_thread = scope.spawn(|| {
-            let mut txn = store.begin_exclusive().unwrap().detach();
-            // Each call makes its thread the owner again.
-            fill(&mut txn, "").unwrap();
-            assert_eq!(store.put("order", ""), Err(Error::WouldDeadlock));
-            sender.send(txn.detach()).unwrap();
-            store.put("order", "")
-        });
-        let mut txn = receiver.recv_timeout(test_support::TIMEOUT).unwrap();
-        wait_until("the put waits", || store.member().queued_requests() > 0);
-        txn.put("last", "").unwrap();
-        assert_eq!(store.sync(), Err(Error::WouldDeadlock));
-        assert_eq!((txn.commit(), jobs_of_one_thread.join().unwrap()), (Ok(2), Ok(3)));
-    });
-
-    // Another transaction does not release the owner of the exclusive one.
-    let txn = store.begin_exclusive().unwrap();
-    drop(store.begin().unwrap().detach());
-    assert_eq!(store.sync(), Err(Error::WouldDeadlock));
-    drop(txn.detach());
-    assert_eq!(store.put("order", ""), Ok(4));
 }
 
 #[test]

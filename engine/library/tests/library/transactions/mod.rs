@@ -4,6 +4,7 @@ pub(crate) mod ascending;
 mod contention;
 mod exclusive;
 mod pending;
+mod pool;
 
 use std::thread;
 
