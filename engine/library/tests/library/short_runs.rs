@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Barrier};
+use std::sync::{Arc, Barrier, Once};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -99,6 +99,23 @@ fn a_wait_that_ends_without_the_lock_changes_nothing() {
         assert!(error.to_string().contains("30ms, which Options::lock_timeout"), "{error}");
         assert!(files_in(dir.path()) == before);
     });
+}
+
+#[test]
+fn a_waiter_rejects_the_log_that_another_store_has_created_meanwhile() {
+    let parent = memory_dir();
+    let [first, second, log] = ["first", "second", "log"].map(|name| parent.path().join(name));
+    let options = waiting().wal_dir(log);
+    let (other_options, other_dir, once) = (options.clone(), first.clone(), Once::new());
+    // The waiter reads the clock before each attempt.
+    let clock = move || {
+        once.call_once(|| increment(&other_options, &other_dir));
+        Duration::ZERO
+    };
+    let opened = options.clone().member_options(|member| member.wall_clock = Arc::new(clock)).open(&second);
+    assert!(matches!(&opened, Err(Error::Unusable { path, .. }) if *path == second), "{opened:?}");
+    assert!(matches!(options.open(&second), Err(Error::Unusable { .. })));
+    assert_eq!(runs(&options.open(&first).unwrap()), 1);
 }
 
 #[test]

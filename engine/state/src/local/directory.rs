@@ -7,7 +7,7 @@ use entries::MarkerFile;
 
 use super::failures::{Paths, io_error};
 use super::{AccessError, Error, OpenMode, Options, check_platform, lock_wait, membership};
-use crate::data_dir::{DataDir, DataDirError, Ownership, Writers};
+use crate::data_dir::{DataDir, DataDirError, ID_FILE, Ownership, Writers};
 
 /// The entries of `member/` that exist while the server moves files.
 const UNFINISHED: [(&str, &str); 2] = [
@@ -35,6 +35,9 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     // The plan must see which directories do not exist yet. An attempt that fails may have created some.
     let ownership = (options.mode != OpenMode::ReadOnly).then(|| Ownership::plan(&paths.dir, wal_dir));
     let data_dir = lock_wait::retry(&paths.dir, options, || try_lock(paths, options))?;
+    if wal_dir.is_some() {
+        reject_log_of_other_store(paths)?;
+    }
     // The directories get their owner before the log creates a file in them.
     if let Some(ownership) = ownership {
         ownership.apply();
@@ -76,6 +79,21 @@ fn try_lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
         }
     };
     locked.map_err(|cause| error(paths, cause))
+}
+
+/// The library compares the ids before it waits for the lock. Another store may have created its log meanwhile.
+fn reject_log_of_other_store(paths: &Paths) -> Result<(), Error> {
+    let Ok(log_id) = std::fs::read(paths.log.join(ID_FILE)) else { return Ok(()) };
+    let is_own = match std::fs::read(files::member(&paths.dir).join(ID_FILE)) {
+        Ok(own_id) => own_id == log_id,
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+    };
+    if is_own {
+        return Ok(());
+    }
+    let log = paths.log.display();
+    let reason = format!("{log} holds the log of another store; give each store its own log directory");
+    Err(unusable(paths.dir.clone(), &reason))
 }
 
 /// Only the lock on `member/` keeps out a second sharing writer. NFS and others grant the lock on a directory without
