@@ -192,12 +192,19 @@ pub enum Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Locked { path, timeout } => write!(
-                f,
-                "data directory {path} is in use by another process, or by a store, keyspace, loader, transaction, \
-                 view, iterator or watcher of this one; opening has waited for {timeout:?}, which Options::lock_timeout sets",
-                path = path.display()
-            ),
+            Self::Locked { path, timeout } => {
+                write!(
+                    f,
+                    "data directory {path} is in use by another process, or by a store, keyspace, loader, transaction, \
+                     view, iterator or watcher of this one",
+                    path = path.display()
+                )?;
+                if timeout.is_zero() {
+                    f.write_str("; set Options::lock_timeout to wait for it")
+                } else {
+                    write!(f, "; opening has waited for {timeout:?}, which Options::lock_timeout sets")
+                }
+            }
             Self::NotFound { path } => write!(f, "there is no store in {path}", path = path.display()),
             Self::ReadOnly { path } => {
                 write!(f, "the store in {path} was opened read-only", path = path.display())

@@ -59,6 +59,7 @@ fn a_second_open_is_rejected_until_the_store_its_views_and_its_watchers_are_drop
     for holder in holders {
         let error = small().open(&dir).unwrap_err();
         assert!(matches!(&error, Error::Locked { path, .. } if path == dir.path()), "{error:?}");
+        assert!(error.to_string().ends_with("; set Options::lock_timeout to wait for it"), "{error}");
         assert!(error.to_string().contains(&format!("{} is in use", dir.path().display())), "{error}");
         drop(holder);
     }
