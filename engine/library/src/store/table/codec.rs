@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use super::key::{self, AsKey, Key};
-use super::value::{AsValue, BorrowedValue, Value, ValueError};
+use super::value::{AsValue, BorrowedValue, Value, ValueError, short_type_name};
 use crate::{Error, Keyspace, Result};
 
 /// It does not hold the keyspace, because iterators and watchers must not keep the store open.
@@ -53,7 +53,7 @@ impl<K: Key, V: Value> Codec<K, V> {
     pub(super) fn decode_key(&self, key: &[u8]) -> Result<K> {
         key::decode(key).map_err(|cause| Error::Decode {
             key: self.store_key(key),
-            reason: format!("the key is not a valid {}: {cause}", type_name::<K>()),
+            reason: format!("the key is not a valid {}: {cause}", short_type_name::<K>()),
         })
     }
 
@@ -70,7 +70,7 @@ impl<K: Key, V: Value> Codec<K, V> {
     }
 
     fn invalid_value(&self, key: &[u8], cause: &ValueError) -> Error {
-        let reason = format!("the value is not a valid {}: {cause}", type_name::<V>());
+        let reason = format!("the value is not a valid {}: {cause}", short_type_name::<V>());
         Error::Decode { key: self.store_key(key), reason }
     }
 

@@ -22,6 +22,10 @@ use super::value::{ValueError, short_type_name};
 /// table can change from `u32` to `i64` and keep its entries. Each key has one encoding, which is that of
 /// FoundationDB's Python package. Any other is an [`Error::Decode`](crate::Error::Decode). That package writes
 /// `u64::MAX` with a byte for its length. Go's package does not, so a table rejects that key from Go.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a type of a table's keys",
+    note = "implement `AsKey` and `FromTuple` for a type of your own"
+)]
 pub trait Key: AsKey<Self> + Sized {
     #[doc(hidden)]
     fn read_element(decoder: &mut Decoder<'_>) -> Result<Self, Malformed>;
@@ -70,8 +74,40 @@ pub trait Key: AsKey<Self> + Sized {
 /// ```
 ///
 /// A newtype can convert to its field instead of a tuple. An enum can convert to the number of its variant, followed by
-/// an `Option` for the fields of each variant. A type may contain itself, but a put fails with
-/// [`Error::InvalidArgument`](crate::Error::InvalidArgument) beyond 64 levels of nested tuples.
+/// an `Option` for the fields of each variant:
+///
+/// ```
+/// use graven::{AsKey, FromTuple, ValueError};
+///
+/// enum Visitor {
+///     Guest,
+///     User(u64),
+/// }
+///
+/// impl AsKey<Visitor> for Visitor {
+///     type Tuple = (u8, Option<u64>);
+///
+///     fn to_tuple(&self) -> impl AsKey<Self::Tuple> {
+///         match self {
+///             Visitor::Guest => (0, None),
+///             Visitor::User(id) => (1, Some(*id)),
+///         }
+///     }
+/// }
+///
+/// impl FromTuple for Visitor {
+///     fn from_tuple(tuple: Self::Tuple) -> Result<Visitor, ValueError> {
+///         match tuple {
+///             (0, None) => Ok(Visitor::Guest),
+///             (1, Some(id)) => Ok(Visitor::User(id)),
+///             _ => Err("no such visitor".into()),
+///         }
+///     }
+/// }
+/// ```
+///
+/// A type may contain itself, but a put fails with [`Error::InvalidArgument`](crate::Error::InvalidArgument) beyond 64
+/// levels of nested tuples.
 pub trait FromTuple: AsKey<Self, Tuple: Key> + Sized {
     /// The reverse of [`AsKey::to_tuple`]. It should reject each tuple that `to_tuple` never returns. The read then
     /// fails with [`Error::Decode`](crate::Error::Decode).
@@ -106,7 +142,8 @@ pub trait AsKey<K> {
 /// `("mail", 7)` are prefixes of `(String, u64)`. See [`TableRange`](crate::TableRange) for the keys that they select.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is neither a form of the key type `{K}` nor a tuple of its first elements",
-    note = "a tuple of one element has a comma: `(element,)`"
+    note = "a tuple of one element has a comma: `(element,)`",
+    note = "for the first elements of a key type of your own, use `TableRange::of_tuples`"
 )]
 pub trait KeyPrefix<K> {
     #[doc(hidden)]
@@ -157,6 +194,7 @@ impl<K, Q: AsKey<K>> KeyPrefix<K> for Q {
 }
 
 // A blanket implementation of `AsKey` would overlap with that for references, so a program writes that one too.
+#[diagnostic::do_not_recommend]
 impl<K: FromTuple> Key for K {
     const IS_NULLABLE: bool = K::Tuple::IS_NULLABLE;
 

@@ -302,11 +302,23 @@ impl<K: Key, V: Value> Table<K, V> {
     }
 
     /// Like [`TableDefinition::checked`], for a name that is known only at run time. Fails with [`Error::WrongType`] if
-    /// the table has recorded other types.
+    /// the table has recorded other types. If it has no record, and neither its first nor its last entry has these
+    /// types, the call fails with [`Error::Decode`].
     pub fn checked(self) -> Result<Table<K, V>> {
         let record = self.new_record();
-        self.keyspace.store().record_revision(&record)?;
+        if self.keyspace.store().record_revision(&record)? == 0 {
+            self.decode_first_or_last()?;
+        }
         Ok(Table { record: Some(Arc::new(record)), ..self })
+    }
+
+    /// A record of wrong types would lock out the right ones.
+    fn decode_first_or_last(&self) -> Result<()> {
+        let mut entries = self.range(..)?;
+        match entries.next() {
+            Some(Err(error)) if !matches!(entries.next_back(), Some(Ok(_))) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// The keyspace, which has the encoded keys and values.

@@ -36,6 +36,10 @@ pub type ValueError = Box<dyn std::error::Error + Send + Sync>;
 ///     }
 /// }
 /// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a type of a table's values",
+    note = "use `Json<{Self}>` with the feature `serde`, or implement `Value` for a type of your own"
+)]
 pub trait Value: Sized {
     /// The bytes to store. After an error, the put fails with [`Error::InvalidArgument`](crate::Error::InvalidArgument).
     fn encode(&self) -> Result<Cow<'_, [u8]>, ValueError>;
@@ -238,6 +242,7 @@ number_values!(u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize, f
 /// Implements [`Value`] for a key type with the encoding of keys.
 macro_rules! value_like_key {
     ($type:ty, $($parameter:ident: $bound:ident),+) => {
+        #[diagnostic::do_not_recommend]
         impl<$($parameter: $bound),+> Value for $type {
             fn encode(&self) -> Result<Cow<'_, [u8]>, ValueError> {
                 Ok(Cow::Owned(key::encode::<Self>(self).finish_for_put()?))

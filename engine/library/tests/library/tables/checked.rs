@@ -384,3 +384,38 @@ fn only_the_deletion_of_the_whole_store_removes_the_records() {
     }
     assert_eq!(Batch::new().delete_range(.."b").len(), 1);
 }
+
+#[test]
+fn types_that_the_entries_do_not_have_are_not_recorded() {
+    let (_dir, store) = new_store(&small());
+    let named = store.table(NAMED).unwrap();
+    named.put("ada", "1").unwrap();
+    named.put("bob", "2").unwrap();
+    assert!(matches!(store.table(COUNTS), Err(Error::Decode { .. })));
+
+    // One stray key does not keep the right types out.
+    named.keyspace().put([0], "").unwrap();
+    store.table(NAMED.checked()).unwrap().put("eve", "3").unwrap();
+    assert_wrong_type(store.table(COUNTS));
+}
+
+#[test]
+fn a_migration_keeps_a_deadline_by_passing_on_the_lease() {
+    let (_dir, store) = new_store(&small());
+    let counts = store.table(COUNTS).unwrap();
+    counts.put_with_ttl(1, 5, Duration::from_secs(1000)).unwrap();
+    let lease = counts.lease(1).unwrap().unwrap();
+
+    let named = Table::<String, String>::new(counts.keyspace().clone());
+    let txn = store.begin_exclusive().unwrap();
+    txn.table(&named).record_types().unwrap();
+    txn.table(&named).delete_range(..).unwrap();
+    txn.table(&named).put_with_lease("1", "5", lease).unwrap();
+    txn.commit().unwrap();
+
+    // This write also ends the leases that have no key.
+    named.put("2", "").unwrap();
+    assert_eq!(named.lease("1"), Ok(Some(lease)));
+    store.revoke_lease(lease).unwrap();
+    assert_eq!(named.get("1"), Ok(None));
+}

@@ -290,6 +290,7 @@ fn a_recursive_type_has_a_limit_for_its_depth_and_a_name() {
         }
     }
 
+    lists.clear().unwrap();
     let lists = lists.checked().unwrap();
     lists.put(nested(64), nested(64)).unwrap();
     assert_eq!(lists.range(..).unwrap().next_back(), Some(Ok((nested(64), nested(64)))));
