@@ -98,18 +98,18 @@ async fn a_checked_table_keeps_its_types_in_a_server_and_gravenutl_shows_it() ->
     drop(store);
     server.restart()?;
     cluster_tests::Client::at(server.endpoint().parse()?).put("notes/\x1b", "by a client").await?;
-    server.kill()?;
 
-    let before = dir_contents(&server.data_dir());
+    let dir = server.data_dir();
     let inspect = |flags: &[&str]| -> Result<String> {
-        let output = Command::for_test(binary("gravenutl"))
-            .arg("inspect")
-            .args(flags)
-            .arg(server.data_dir())
-            .output()?;
+        let output = Command::for_test(binary("gravenutl")).arg("inspect").args(flags).arg(&dir).output()?;
         ensure!(output.status.success(), "{output:?}");
         Ok(String::from_utf8(output.stdout)?)
     };
+    let in_use = inspect(&["--keyspaces"]).unwrap_err().to_string();
+    assert!(in_use.contains("is in use by another process; stop that first"), "{in_use}");
+    server.kill()?;
+
+    let before = dir_contents(&dir);
     let listed: serde_json::Value = serde_json::from_str(&inspect(&["--keyspaces", "-w=json"])?)?;
     let jobs = serde_json::json!({"name": "jobs", "types": "<(String, i32), u64>", "keys": 3, "key_bytes": 39, "value_bytes": 24});
     assert_eq!(listed["keyspaces"][0], jobs);

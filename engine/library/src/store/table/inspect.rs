@@ -89,6 +89,10 @@ impl Store {
         if let Some(keyspace) = &keyspace {
             value_type = view.get(reserved::record_key(keyspace.name()))?.map(|record| type_names(record).1);
             is_table = value_type.is_some() || has_mostly_tuples(view.keyspace(keyspace))?;
+            if !is_table && view.keyspace(keyspace).count(..)? == 0 {
+                let reason = format!("the store has no keyspace {:?}", keyspace.name());
+                return Err(Error::InvalidArgument { reason });
+            }
         }
 
         let parse = |text: Option<&str>| text.map(|text| parse_bound(text, is_table)).transpose();

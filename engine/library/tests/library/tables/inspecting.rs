@@ -102,6 +102,10 @@ fn a_table_without_a_record_is_decoded_and_a_plain_keyspace_is_not() {
 #[test]
 fn bad_bounds_and_deep_keys_are_harmless() {
     let (_dir, store) = new_store(&small());
+    let missing = lines(&store, "t", None, None).unwrap_err().to_string();
+    assert!(missing.contains(r#"the store has no keyspace "t""#), "{missing}");
+
+    store.put("t/", "").unwrap();
     let deep = "(".repeat(100_000);
     for bound in [
         "(",
@@ -122,6 +126,7 @@ fn bad_bounds_and_deep_keys_are_harmless() {
         assert!(matches!(result, Err(Error::InvalidArgument { .. })), "{bound:.20}: {result:?}");
     }
 
+    store.delete("t/").unwrap();
     let table = store.table(TableDefinition::<u8, ()>::new("t").checked()).unwrap();
     table.put(0, ()).unwrap();
     table.keyspace().put([5; 100_000], "").unwrap();

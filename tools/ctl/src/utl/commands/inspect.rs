@@ -56,6 +56,9 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     });
     printed.map_err(|error| match error {
         graven::Error::Corrupt { .. } => Exit::new(Code::Error, error.to_string()),
+        graven::Error::Locked { .. } => {
+            undecided(format!("{} is in use by another process; stop that first", dir.display()))
+        }
         _ => undecided(error.to_string()),
     })
 }
