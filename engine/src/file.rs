@@ -22,6 +22,11 @@ use crate::mmap::Map;
 pub trait File: Send + Sync {
     /// Writes all of `bytes` at `offset`. A short write is an error. Not durable before [`File::sync`].
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Like [`File::write_at`], but bypasses the page cache if possible.
+    #[doc(hidden)]
+    fn write_directly_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write_at(offset, bytes)
+    }
     /// Makes every completed write and the length durable.
     fn sync(&self) -> io::Result<()>;
     /// Current length in bytes.

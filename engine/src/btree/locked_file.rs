@@ -37,9 +37,14 @@ impl<'a> LockedFile<'a> {
     }
 
     /// A copy-on-write file system, or one without preallocation, may report a full disk only now.
-    pub(super) fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), Error> {
+    pub(super) fn write_at(&self, offset: u64, bytes: &[u8], bypasses_cache: bool) -> Result<(), Error> {
+        let written = if bypasses_cache {
+            self.file.write_directly_at(offset, bytes)
+        } else {
+            self.file.write_at(offset, bytes)
+        };
         let to_error = |e| Error::writing(self.pager.name(), offset, bytes.len() as u64, e);
-        self.file.write_at(offset, bytes).map_err(|e| self.pager.on_write_error(to_error(e)))
+        written.map_err(|e| self.pager.on_write_error(to_error(e)))
     }
 
     /// Syncs the whole file. An error names `offset`.

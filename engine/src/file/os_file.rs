@@ -4,7 +4,8 @@
 //!
 //! The library writes through the page cache ([`OsFile::with_buffered_writes`]). The written pages then stay cached, and
 //! their neighbors are not evicted. Each chunk is passed to the device at once, because a sync of the WAL would wait
-//! for all that a checkpoint's sync still has to write. A direct read first waits until its range is written.
+//! for all that a checkpoint's sync still has to write. A direct read first waits until its range is written. The only
+//! direct writes are the few pages of a process that has changed no key (`mvcc::checkpoint`).
 //!
 //! # Direct writes and the memory map
 //!
@@ -298,6 +299,11 @@ fn explain_refused_map(error: io::Error) -> io::Error {
 impl File for OsFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let direct = if self.is_direct() { self.direct_for(bytes, offset) } else { None };
+        self.transfer(direct, |file| file.write_all_at(bytes, offset))
+    }
+
+    fn write_directly_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let direct = if self.is_coherent { self.direct_for(bytes, offset) } else { None };
         self.transfer(direct, |file| file.write_all_at(bytes, offset))
     }
 

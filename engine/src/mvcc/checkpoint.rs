@@ -13,6 +13,10 @@ use super::{Applied, Store};
 use crate::btree;
 use crate::error::Error;
 
+/// A process that has changed no key may still store a few pages, such as for the time of its leases. Up to this size
+/// they bypass the page cache, where each would make a folio of up to 2 MiB dirty. Linux counts all of that as written.
+const MAX_DIRECT_BYTES: usize = 64 << 10;
+
 /// The changes that have accumulated since the last checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointBacklog {
@@ -123,7 +127,10 @@ impl Store {
         fault!(EngineFault::DictionaryNotDurable, dictionary = self.truncate_newest_dictionary());
         let tree = self.tree.begin_checkpoint();
         fault!(EngineFault::DictionaryNotDurable, self.restore_dictionary(dictionary));
-        let tree = tree?;
+        let mut tree = tree?;
+        if self.state.revision == self.opened_revision && self.tree.dirty_bytes() <= MAX_DIRECT_BYTES {
+            tree.bypass_cache();
+        }
         let position = WritePosition::new(self.publisher.state().applied, self.appender.appended());
         Some(Checkpoint { tree, position })
     }

@@ -93,6 +93,7 @@ pub struct Store {
 
     /// The position of the last completed checkpoint.
     pub(super) durable: WritePosition,
+    pub(super) opened_revision: i64,
     pub(super) compactor: Compactor,
     pub(super) compressor: Compressor,
 
@@ -140,6 +141,7 @@ impl Store {
             reporter: Reporter::default(),
             publisher,
             durable: WritePosition::new(state.applied, Appended::default()),
+            opened_revision: state.revision,
             compactor: Compactor::default(),
             compressor: Compressor::new(CoreCount::detected()),
             retained: Retained::default(),

@@ -109,6 +109,11 @@ struct WrittenState {
 }
 
 impl Checkpoint {
+    /// Writes directly, even if the file's other writes are buffered.
+    pub(crate) fn bypass_cache(&mut self) {
+        self.context.bypasses_cache = true;
+    }
+
     /// Makes the state durable. Any error other than a lack of space poisons the tree.
     pub(crate) fn run(self, pace: PaceFn<'_>) -> Result<CheckpointDone, Error> {
         let pager = Arc::clone(&self.txn.view.pager);

@@ -67,6 +67,8 @@ pub(super) struct WriteContext {
     preference: Preference,
     settings: WriteSettings,
     is_exclusive: bool,
+    /// Even if the file's other writes are buffered.
+    pub(super) bypasses_cache: bool,
 }
 
 impl WriteContext {
@@ -79,6 +81,7 @@ impl WriteContext {
             preference: tree.preference(),
             settings: tree.write_settings,
             is_exclusive: tree.pages.is_exclusive(),
+            bypasses_cache: false,
         }
     }
 
@@ -119,6 +122,7 @@ impl WriteContext {
             delays_commits: !self.is_exclusive,
             syncs_light_chunks: self.settings.syncs_light_chunks,
             syncs_each_chunk: false,
+            bypasses_cache: self.bypasses_cache,
         })
     }
 
@@ -174,6 +178,7 @@ pub(in crate::btree) struct PageWriter<'a> {
     syncs_light_chunks: bool,
     /// Whether that setting applies to this write.
     syncs_each_chunk: bool,
+    bypasses_cache: bool,
 }
 
 /// Writing pages from the arena.
@@ -456,7 +461,7 @@ impl PageWriter<'_> {
             return Ok(());
         }
         let range = PageRange::new(self.buffer_start, pages_in(bytes));
-        self.locked_file().write_at(range.offset(), bytes)?;
+        self.locked_file().write_at(range.offset(), bytes, self.bypasses_cache)?;
         if self.syncs_each_chunk {
             self.locked_file().sync(range.offset())?;
         }

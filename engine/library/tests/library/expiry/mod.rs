@@ -227,6 +227,42 @@ fn commit_behind(
     result.recv().unwrap()
 }
 
+fn written_bytes() -> u64 {
+    let counters = std::fs::read_to_string("/proc/self/io").unwrap();
+    counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap().parse().unwrap()
+}
+
+/// It runs in a process of its own, because it measures the writes of the process.
+#[test]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+fn a_run_that_only_reads_writes_a_few_pages() {
+    let Some(dir) = test_support::child_argument() else {
+        let dir = tempfile::tempdir().unwrap();
+        let name = "expiry::a_run_that_only_reads_writes_a_few_pages";
+        let output = test_support::child_command(name, dir.path()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        return;
+    };
+
+    // The page cache may keep the long writes of this run in units of up to 2 MiB.
+    let store = Store::open(&dir).unwrap();
+    let mut loader = store.loader();
+    for number in 0..3000_u32 {
+        loader.put_with_ttl(number.to_be_bytes(), [0; 100], HOUR).unwrap();
+    }
+    loader.finish().unwrap();
+    store.close().unwrap();
+
+    for run in 0..6 {
+        let before = written_bytes();
+        let store = Options::new().age_leases_while_closed(run >= 3).open(&dir).unwrap();
+        assert_eq!(store.contains([0; 4]), Ok(true));
+        store.close().unwrap();
+        let written = written_bytes() - before;
+        assert!(written < 64 << 10, "run {run} has written {written} bytes");
+    }
+}
+
 mod long {
     use super::*;
 
@@ -234,11 +270,6 @@ mod long {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
         let field = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
         field.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
-    }
-
-    fn written_bytes() -> u64 {
-        let counters = std::fs::read_to_string("/proc/self/io").unwrap();
-        counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap().parse().unwrap()
     }
 
     /// It runs in a process of its own, because it measures the memory of the process.
