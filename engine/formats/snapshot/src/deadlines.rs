@@ -7,8 +7,7 @@
 //! Servers and earlier releases ignore them. But etcd copies them to its own snapshots, whose leases may have been
 //! renewed since. The index and the term show that.
 
-use std::fs::File;
-
+use bolt::{Reader, Source};
 use engine::Applied;
 
 use crate::Error;
@@ -32,10 +31,10 @@ pub(crate) fn emit_deadlines(
 }
 
 /// The records that the library has saved in this snapshot file, if it has written it.
-pub fn saved_deadlines(file: File) -> Result<Vec<Vec<u8>>, Error> {
+pub(crate) fn saved_deadlines<S: Source>(snapshot: &Reader<S>) -> Result<Vec<Vec<u8>>, Error> {
     let mut prefix = PREFIX.to_vec();
     let mut records = Vec::new();
-    each_record(&bolt::Reader::open(file)?, "meta", |key, value| {
+    each_record(snapshot, "meta", |key, value| {
         if matches!(key, b"consistent_index" | b"term") {
             prefix.extend_from_slice(value);
         } else if key.split_last_chunk::<8>().is_some_and(|(start, _number)| start == prefix) {

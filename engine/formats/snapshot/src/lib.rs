@@ -34,8 +34,6 @@ mod sole_member;
 mod stored;
 mod stream;
 
-#[doc(hidden)]
-pub use deadlines::saved_deadlines;
 pub use deprecated::*;
 pub use error::Error;
 pub use identity::{cluster_id, member_id};

@@ -60,8 +60,18 @@ impl NewMember {
 
     /// Writes the log, after which a member can start. Returns the newest revision.
     pub fn complete(self, initial: InitialLog) -> Result<i64, Error> {
+        self.complete_with(initial, |_| Ok(()))
+    }
+
+    /// `change_leases` runs when all leases have their full TTL. It must make its changes durable.
+    pub(crate) fn complete_with(
+        self,
+        initial: InitialLog,
+        change_leases: impl FnOnce(&mut Store) -> Result<(), Error>,
+    ) -> Result<i64, Error> {
         let Self { mut store, directory } = self;
         leases::renew_all(&mut store)?;
+        change_leases(&mut store)?;
         let revision = store.revision();
         drop(store);
         begin_log(directory.wal_dir(), initial)?;

@@ -5,9 +5,11 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use api::graven::MemberRecord;
+use engine::Store;
 use entries::{Identity, InitialMember};
 use sha2::{Digest as _, Sha256};
 
+use crate::deadlines::saved_deadlines;
 use crate::{Compacted, Error, InitialLog, NewMember, cluster_id, encode_member, member_id, restore};
 
 const NAME: &str = "default";
@@ -21,7 +23,15 @@ const MIN_PAGE_BYTES: u64 = 512;
 
 /// Verifies the SHA-256 at the end of `file`, and creates a data directory from it. Returns the newest revision. After
 /// an error no member's files remain.
-pub fn restore_sole_member(file: File, data_dir: &Path, wal_dir: Option<&Path>) -> Result<i64, Error> {
+///
+/// `store_deadlines` gets the records that the library has saved, if any, before the directory is complete. It must make
+/// its changes durable.
+pub fn restore_sole_member(
+    file: File,
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    store_deadlines: impl FnOnce(&mut Store, &[Vec<u8>]) -> Result<(), Error>,
+) -> Result<i64, Error> {
     check_hash(&file)?;
     let reader = bolt::Reader::open(file)?;
     let mut new = NewMember::begin(data_dir, wal_dir)?;
@@ -29,11 +39,12 @@ pub fn restore_sole_member(file: File, data_dir: &Path, wal_dir: Option<&Path>) 
     let peer_urls = vec![PEER_URL.to_owned()];
     let id = member_id(&peer_urls, CLUSTER_TOKEN, None);
     let member = MemberRecord { id, name: NAME.to_owned(), peer_urls, ..MemberRecord::default() };
-    new.complete(InitialLog {
+    let log = InitialLog {
         identity: Identity { cluster_id: cluster_id(&[id]), member_id: id },
         members: vec![InitialMember { id, context: encode_member(&member) }],
         requests: Vec::new(),
-    })
+    };
+    new.complete_with(log, |store| store_deadlines(store, &saved_deadlines(&reader)?))
 }
 
 fn check_hash(mut file: &File) -> Result<(), Error> {

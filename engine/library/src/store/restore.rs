@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use state::data_dir::Ownership;
-use state::local::{check_platform, on_own_stack};
+use state::local::{check_platform, on_own_stack, restore_deadlines};
 
 use super::Store;
 use crate::file_modes::FileModes;
@@ -32,19 +32,17 @@ impl Options {
         if let Some(wal_dir) = wal_dir {
             directories::forget_log_owner(wal_dir);
         }
-        let same_file = file.try_clone().map_err(|error| Error::io(snapshot.to_owned(), &error))?;
-        let restore = || {
-            snapshot::restore_sole_member(file, &dir, wal_dir)?;
-            snapshot::saved_deadlines(same_file)
+        let store_deadlines = |store: &mut engine::Store, records: &[Vec<u8>]| {
+            restore_deadlines(store, records, member.ages_leases_while_closed)
         };
+        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir, store_deadlines);
         let restored = on_own_stack(restore).map_err(|error| Error::io(dir.clone(), &error))?;
-        let deadlines = restored.map_err(|error| failure(error, snapshot, &dir))?;
+        restored.map_err(|error| failure(error, snapshot, &dir))?;
         ownership.apply();
 
         let store = self.open(dir)?;
         // `open` sets no modes on the outer directories that the restore has created, because they already exist then.
         modes.apply()?;
-        store.shared.member.restore_deadlines(&deadlines).map_err(Error::from_member)?;
         Ok(store)
     }
 }

@@ -30,6 +30,7 @@ pub(super) use checkpoints::encode_checkpoints;
 pub(super) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
 pub use expired::Expired;
 pub(super) use ids::LeaseIds;
+pub use snapshots::restore_deadlines;
 use stored_deadlines::StoredClock;
 
 /// The maximum number of checkpoints in one entry, as in etcd.
@@ -99,16 +100,12 @@ impl Leases {
     /// The last step of opening for writing. It may wait for maintenance, so it must not run on `graven-store`.
     pub(super) fn finish_opening(&self) -> Result<(), Error> {
         let expired = std::mem::take(&mut *threads::lock(&self.expired_while_closed));
-        self.revoke_all(&expired)?;
+        // A program that runs only briefly would never reach the paced expiry.
+        expired.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids))?;
         if !self.stores_deadlines {
             return Ok(());
         }
         self.store_deadlines(&self.lessor.without_exact_deadline())
-    }
-
-    /// A program that runs only briefly would never reach the paced expiry.
-    fn revoke_all(&self, ids: &[i64]) -> Result<(), Error> {
-        ids.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids))
     }
 
     /// A lease that finds no room stays expired. Its keys are hidden, and the store's thread repeats its revocation.

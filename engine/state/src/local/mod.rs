@@ -83,9 +83,9 @@ pub use commit::KeyWriter;
 pub use error::{AccessError, Cause, Error};
 #[doc(hidden)]
 pub use exclusive_handle::Exclusive;
-#[doc(hidden)]
-pub use leases::Expired;
 pub use leases::LeaseTime;
+#[doc(hidden)]
+pub use leases::{Expired, restore_deadlines};
 pub use member::LocalMember;
 pub use member_state::MaintenanceStatus;
 #[doc(hidden)]

@@ -1,8 +1,9 @@
 //! The time of leases across a close, a crash, a restart of the machine and a restore.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use fake_disk::{Disk, Image};
+use fake_disk::{Disk, Hooked, Image};
 use graven::{Retention, Store};
 use test_support::{memory_dir, poll};
 
@@ -317,6 +318,33 @@ fn only_a_restore_that_ages_leases_keeps_their_deadlines() {
         assert_eq!((contents(&restored).len(), seconds_left(&restored, "long")), (1, 2000));
         drop(restored);
         assert_eq!(seconds_left(&clocks.aging().open(dir.path().join("aged")).unwrap(), "long"), 2000);
+    }
+}
+
+/// A crash leaves the same files as the failure here.
+#[test]
+fn a_restore_has_stored_the_deadlines_before_it_opens_the_store() {
+    for (ages, seconds) in [(false, 600), (true, 500)] {
+        let clocks = Clocks::new();
+        let dir = memory_dir();
+        let [original, snapshot, restored] =
+            ["original", "snapshot", "restored"].map(|name| dir.path().join(name));
+        let options = clocks.aging().age_leases_while_closed(ages);
+        let store = options.open(original).unwrap();
+        store.put_with_ttl("expired", "", 10 * SECOND).unwrap();
+        store.put_with_ttl("key", "", 600 * SECOND).unwrap();
+        let holds_deletions = store.begin_exclusive().unwrap();
+        clocks.advance(40 * SECOND);
+        store.snapshot(&snapshot).unwrap();
+        drop((holds_deletions, store));
+
+        let log = Hooked::new(|_| Err(std::io::Error::other("the log fails")));
+        let failing = options.clone().member_options(|options| options.wal_io = Arc::new(log));
+        failing.restore(&snapshot, &restored).unwrap_err();
+
+        clocks.advance(60 * SECOND);
+        let store = options.open(&restored).unwrap();
+        assert_eq!((store.get("expired"), seconds_left(&store, "key")), (Ok(None), seconds));
     }
 }
 

@@ -36,7 +36,7 @@ pub(in crate::local) struct LeaseClock {
     /// The time of the opening, on the lessor's clock and on this one.
     opened_at: Instant,
     elapsed_at_opening: Duration,
-    pub(super) system: SystemClocks,
+    system: SystemClocks,
     wall: Mutex<Wall>,
 }
 
@@ -189,12 +189,6 @@ impl LeaseClock {
                 return Sample { now, boot_time, wall_setting_micros };
             }
         }
-    }
-
-    /// Continues with the wall times of `now` that the reading of a snapshot has given.
-    pub(super) fn adopt(&self, mut times: WallTimes, now: Instant) {
-        times.rewind(self.since_opening(now));
-        threads::lock(&self.wall).times = times;
     }
 
     /// Whether the wall clock was set since the last reading for the log.

@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
-use engine::{SystemBucket, View};
+use api::leasepb;
+use engine::{Store, SystemBucket, View};
 use prost::Message as _;
 
 use super::Leases;
-use super::wall_times::WallTimes;
-use crate::lease::{ClockReading, ExactDeadline, MAX_TTL_SECONDS};
-use crate::local::{Error, LocalMember};
+use super::clock::micros;
+use crate::lease::{CLOCK_KEY, ClockReading, ExactDeadline, seconds_rounded_up};
+use crate::local::LocalMember;
+
+/// The term of the entries with which the log of a restored member begins. Each opening has a later one.
+const RESTORED_TERM: u64 = 1;
 
 /// A record then has about 1 MiB.
 const LEASES_PER_RECORD: usize = 1 << 16;
@@ -32,16 +36,6 @@ impl LocalMember {
     #[doc(hidden)]
     pub fn save_deadlines(&self, view: &View) -> Result<Vec<Vec<u8>>, engine::Error> {
         self.leases.save_deadlines(view)
-    }
-
-    /// For a member that was just restored from the snapshot with these records. If its leases age while it is closed,
-    /// they get their saved deadlines. Otherwise only those end that had expired before the snapshot.
-    #[doc(hidden)]
-    pub fn restore_deadlines(&self, records: &[Vec<u8>]) -> Result<(), Error> {
-        self.check_writable()?;
-        // A lease without a valid record keeps its full TTL.
-        let mut records = records.iter().filter_map(|record| SavedDeadlines::decode(&record[..]).ok());
-        records.try_for_each(|saved| self.leases.restore_deadlines(saved))
     }
 }
 
@@ -71,27 +65,40 @@ impl Leases {
         };
         Ok(deadlines.chunks(LEASES_PER_RECORD).map(encode).collect())
     }
+}
 
-    fn restore_deadlines(&self, saved: SavedDeadlines) -> Result<(), Error> {
-        let Some(reading) = &saved.reading else { return Ok(()) };
-        let (passed, wall_times) = WallTimes::after(Some(reading), &self.clock.system);
-        let now = self.lessor.now();
-        self.clock.adopt(wall_times, now);
-
-        let aged = if self.ages_while_closed { passed } else { Duration::ZERO };
-        let mut expired = Vec::new();
-        let mut shortened = Vec::new();
+/// Durably adds the records of a snapshot to the store that is being restored from it, as if that had been closed at the
+/// time of the snapshot. Unless leases age while it is closed, only those get a deadline that had expired by then.
+#[doc(hidden)]
+pub fn restore_deadlines(
+    store: &mut Store,
+    records: &[Vec<u8>],
+    ages_while_closed: bool,
+) -> Result<(), snapshot::Error> {
+    // A lease without a valid record keeps its full TTL.
+    for saved in records.iter().filter_map(|record| SavedDeadlines::decode(&record[..]).ok()) {
+        let Some(reading) = saved.reading else { continue };
         for (&id, &deadline_micros) in saved.ids.iter().zip(&saved.deadlines_micros) {
-            let left = reading.time_until(deadline_micros).saturating_sub(aged);
-            if left.is_zero() {
-                self.lessor.shorten(id, now);
-                expired.push(id);
-            } else if self.ages_while_closed && left.as_secs() <= MAX_TTL_SECONDS.unsigned_abs() {
-                self.lessor.shorten(id, now + left);
-                shortened.push(id);
+            let left = reading.time_until(deadline_micros);
+            if ages_while_closed || left.is_zero() {
+                store_time_left(store, id, left)?;
             }
         }
-        self.revoke_all(&expired)?;
-        self.store_deadlines(&shortened)
+        let reading =
+            ClockReading { clock_id: RESTORED_TERM, elapsed_micros: 0, term: RESTORED_TERM, ..reading };
+        store.system_put(SystemBucket::Meta, CLOCK_KEY, &reading.encode_to_vec())?;
+        snapshot::checkpoint_if_needed(store)?;
     }
+    Ok(store.checkpoint_now()?)
+}
+
+fn store_time_left(store: &mut Store, id: i64, left: Duration) -> Result<(), engine::Error> {
+    let key = id.to_be_bytes();
+    let Some(stored) = store.system_get(SystemBucket::Lease, &key)? else { return Ok(()) };
+    let Ok(lease) = leasepb::Lease::decode(stored) else { return Ok(()) };
+    // The value 0 would mean the full TTL.
+    let remaining_ttl = seconds_rounded_up(left).min(lease.ttl).max(1);
+    let deadline = ExactDeadline { clock_id: RESTORED_TERM, micros: micros(left) };
+    let record = deadline.record_of(leasepb::Lease { remaining_ttl, ..lease });
+    store.system_put(SystemBucket::Lease, &key, &record)
 }

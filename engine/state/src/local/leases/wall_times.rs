@@ -116,13 +116,6 @@ impl WallTimes {
         self.0.truncate(MAX_WALL_TIMES);
     }
 
-    /// Moves their moment to the past.
-    pub(super) fn rewind(&mut self, by: Duration) {
-        for time in &mut self.0 {
-            time.micros -= signed(micros(by));
-        }
-    }
-
     /// Writes them into a reading that is `since` after their moment.
     pub(super) fn write(&self, since: Duration, reading: &mut ClockReading) {
         for time in &self.0 {
