@@ -167,7 +167,7 @@ impl Store {
         let (view, may_have_expired) = member.view_with_deadline_check();
         let failed = |error| Error::from_read(member, error);
         let Some(item) = view.get(key, 0).map_err(failed)? else { return Ok(None) };
-        if item.head.lease != 0 && may_have_expired() {
+        if item.head.lease != 0 && may_have_expired(&view) {
             return self.get_unless_expired(key);
         }
         let mut buffer = Vec::new();
@@ -188,7 +188,7 @@ impl Store {
         member.check().map_err(Error::from_member)?;
         let (view, may_have_expired) = member.view_with_deadline_check();
         match view.get(key, 0).map_err(|error| Error::from_read(member, error))? {
-            Some(item) if item.head.lease != 0 && may_have_expired() => self.view()?.contains(key),
+            Some(item) if item.head.lease != 0 && may_have_expired(&view) => self.view()?.contains(key),
             item => Ok(item.is_some()),
         }
     }

@@ -84,6 +84,7 @@ impl Leases {
         let checkpoints_that_fit = (options.max_request_bytes - CHECKPOINT_HEADER_BYTES) / CHECKPOINT_BYTES;
         Leases {
             ids: resumed.ids,
+            stored: (options.mode == OpenMode::ReadOnly).then(|| StoredClock::new(&lessor, options)),
             lessor,
             proposals,
             checkpoints_per_entry: checkpoints_that_fit.min(MAX_CHECKPOINTS),
@@ -91,7 +92,6 @@ impl Leases {
             clock: resumed.clock,
             ages_while_closed: options.ages_leases_while_closed,
             stores_deadlines: options.ages_leases_while_closed || options.is_shared,
-            stored: (options.mode == OpenMode::ReadOnly).then(|| StoredClock::new(options)),
             has_expired_at_opening: !resumed.expired.is_empty(),
             expired_while_closed: Mutex::new(resumed.expired),
         }

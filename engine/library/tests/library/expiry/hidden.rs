@@ -110,6 +110,28 @@ fn a_read_only_store_that_ages_leases_hides_keys_as_the_time_passes() {
 }
 
 #[test]
+fn a_read_only_store_stops_looking_up_leases_until_a_deadline_is_due() {
+    let clocks = Clocks::new();
+    let (dir, store) = with_token(&clocks);
+    for number in 0..100_u8 {
+        store.put_with_ttl([number], "", 2 * HOUR).unwrap();
+    }
+    drop(store);
+
+    let store = clocks.aging().read_only(true).open(&dir).unwrap();
+    let looks_up_leases = || !store.member().current_view().unwrap().1.is_empty();
+    assert_eq!(store.view().unwrap().count("a".."b"), Ok(2));
+    assert!(looks_up_leases(), "a small count does not visit all leases");
+    assert_eq!(store.range(..).unwrap().count(), 102);
+    assert!(!looks_up_leases());
+
+    clocks.advance(HOUR - Duration::from_micros(1));
+    assert_eq!(store.contains("a/token"), Ok(true));
+    clocks.advance(Duration::from_micros(1));
+    assert_eq!((store.get("a/token"), store.view().unwrap().count(..)), (Ok(None), Ok(101)));
+}
+
+#[test]
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 fn a_reader_beside_a_writer_hides_keys_by_the_writers_clock() {
     for ages in [false, true] {

@@ -31,18 +31,20 @@ impl LocalMember {
     #[inline]
     pub fn current_view(&self) -> Result<(engine::View, Expired), local::Error> {
         let (view, may_have_expired) = self.view_with_deadline_check();
-        if may_have_expired() { self.view_with_expired() } else { Ok((view, Expired::default())) }
+        if may_have_expired(&view) { self.view_with_expired() } else { Ok((view, Expired::default())) }
     }
 
-    /// The newest view. Unless the function returns true, none of its leases has expired. So the read of a key without
-    /// a lease needs no clock.
+    /// The newest view. Unless the function returns true for it, none of its leases has expired. So the read of a key
+    /// without a lease needs no clock.
     #[doc(hidden)]
     #[inline]
-    pub fn view_with_deadline_check(&self) -> (engine::View, impl Fn() -> bool) {
+    pub fn view_with_deadline_check(&self) -> (engine::View, impl Fn(&engine::View) -> bool) {
         // This comes first, because the lessor forgets a lease that an earlier view still has.
         let first_deadline = self.leases.lessor.first_deadline();
-        let may_have_expired =
-            move || self.leases.stored.is_some() || self.leases.lessor.has_passed(first_deadline);
+        let may_have_expired = move |view: &engine::View| match &self.leases.stored {
+            None => self.leases.lessor.has_passed(first_deadline),
+            Some(stored) => stored.may_have_expired(view),
+        };
         (self.reader().view(), may_have_expired)
     }
 
@@ -95,7 +97,8 @@ impl Expired {
             Some(_) if lease == 0 => Ok(false),
             Some(Source::Listed(list)) => Ok(list.contains(lease)),
             Some(Source::Stored(deadlines, now_micros)) => {
-                Ok(deadlines.micros_of(contents, lease)?.is_some_and(|micros| micros <= *now_micros))
+                Ok(deadlines.needs_lookups(contents, 1, *now_micros)?
+                    && deadlines.micros_of(contents, lease)?.is_some_and(|micros| micros <= *now_micros))
             }
         }
     }
@@ -115,19 +118,20 @@ impl Expired {
     /// The number of hidden keys in a range. It visits the expired leases or the keys of the range, whichever are
     /// fewer.
     pub fn count_keys(&self, contents: Contents<'_>, range: &KeyRange) -> Result<u64, Error> {
-        let max_leases = match &self.0 {
-            None => return Ok(0),
-            Some(Source::Listed(list)) => list.len() as u64,
-            Some(Source::Stored(deadlines, now_micros))
-                if *now_micros < deadlines.first_micros(contents)? =>
-            {
-                return Ok(0);
+        let Some(source) = &self.0 else { return Ok(0) };
+        let stored_keys = contents.count(range, 0)?;
+        let max_leases = match source {
+            Source::Listed(list) => list.len() as u64,
+            Source::Stored(deadlines, now_micros) => {
+                if !deadlines.needs_lookups(contents, stored_keys, *now_micros)? {
+                    return Ok(0);
+                }
+                contents.count_leased_keys()?
             }
-            Some(Source::Stored(..)) => contents.count_leased_keys()?,
         };
 
         let mut hidden = 0;
-        if contents.count(range, 0)? <= max_leases {
+        if stored_keys <= max_leases {
             let mut keys = contents.range(range, 0).heads_only();
             while let Some(item) = keys.try_next()? {
                 hidden += u64::from(self.contains(contents, item.head.lease)?);
