@@ -14,6 +14,9 @@ const MIB_PAGES: u64 = (1 << 20) / PAGE_BYTES as u64;
 /// The published deletion room is a multiple of this, so that it changes rarely.
 const ROOM_STEP_PAGES: u64 = 16;
 
+/// The reserve of a closed file is enough for this many dirty pages, such as those with the time of the leases.
+const MAX_DEFERRED_DIRTY_PAGES: u64 = 8;
+
 /// The most that deletions leave for the compaction after them.
 const MAX_COMPACTION_PAGES: u64 = MIB_PAGES / 2;
 
@@ -76,15 +79,16 @@ impl Pager {
 
 /// The size of the reserve.
 impl Tree {
-    /// From now on, the file has a reserve. A deferred one stays deferred until there are dirty pages.
+    /// From now on, the file has a reserve. A deferred one stays deferred while only a few pages are dirty.
     pub(crate) fn keep_reserve(&mut self) {
-        let stays_deferred = self.reserve.size == Size::OfClosedFile && self.pages.dirty() == 0;
+        let stays_deferred =
+            self.reserve.size == Size::OfClosedFile && self.pages.dirty() <= MAX_DEFERRED_DIRTY_PAGES;
         if !stays_deferred {
             self.reserve.size = Size::Full;
         }
     }
 
-    /// Keeps only the reserve of a closed file, until [`Tree::restore_reserve`] or the first change.
+    /// Keeps only the reserve of a closed file, until [`Tree::restore_reserve`] or until more pages are dirty.
     pub(crate) fn defer_reserve(&mut self) {
         self.reserve.size = Size::OfClosedFile;
         // Half of the reserve must be usable for extents.

@@ -38,7 +38,7 @@ pub(super) const MAX_CHECKPOINTS: usize = 1000;
 /// An upper bound of one checkpoint's encoded size, with its exact deadline.
 const CHECKPOINT_BYTES: usize = 32;
 /// An upper bound of the rest of their entry: its header, and the reading of the clock.
-const CHECKPOINT_HEADER_BYTES: usize = 224;
+pub(super) const CHECKPOINT_HEADER_BYTES: usize = 224;
 
 /// Opening queues this many revocations before it waits for them.
 const REVOCATIONS_PER_SYNC: usize = 1000;

@@ -126,6 +126,26 @@ fn a_run_writes_only_the_leases_that_it_has_changed() {
     }
 }
 
+/// Otherwise its closing would write two further checkpoints to make the file short again.
+#[test]
+fn a_run_that_only_reads_does_not_grow_the_database() {
+    let dir = memory_dir();
+    let options = small().compression(false);
+    let store = options.open(&dir).unwrap();
+    for number in 0..48_u8 {
+        store.put_with_ttl([number], vec![number; 1 << 20], 600 * SECOND).unwrap();
+    }
+    store.close().unwrap();
+    let file_bytes = || files::database(dir.path()).metadata().unwrap().len();
+    let closed_bytes = file_bytes();
+
+    let store = options.open(&dir).unwrap();
+    store.member().checkpoint().unwrap();
+    assert_eq!(file_bytes(), closed_bytes);
+    store.put("the first write", "restores the reserve").unwrap();
+    assert!(file_bytes() > closed_bytes);
+}
+
 #[test]
 fn leases_age_across_power_cuts_and_keep_their_renewals() {
     let clocks = Clocks::new();

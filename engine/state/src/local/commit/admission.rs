@@ -12,6 +12,7 @@ use super::without_log::Written;
 use super::{Committer, Route, Write};
 use crate::kv::{Operation, Proposal};
 use crate::local::key_changes::KeyChanges;
+use crate::local::leases::CHECKPOINT_HEADER_BYTES;
 use crate::local::queue::{NewEntry, Queued};
 use crate::local::request::EncodedRequest;
 use crate::local::ticket::{Outcome, Ticket};
@@ -96,8 +97,13 @@ impl Committer {
     }
 
     fn route_entry(&mut self, entry: &NewEntry) -> Result<Route, Error> {
-        // Closing may have cut the reserve off the file. The first write after an opening restores it.
-        self.with_reserve(engine::Store::restore_reserve)?;
+        // Closing may have cut the reserve off the file. The first write after an opening restores it. A run that only
+        // reads still stores the lease clock, which changes too few pages to need that.
+        let is_clock_reading =
+            entry.operation == Operation::LeaseCheckpoint && entry.request_bytes <= CHECKPOINT_HEADER_BYTES;
+        if !is_clock_reading {
+            self.with_reserve(engine::Store::restore_reserve)?;
+        }
 
         let request_bytes = entry.request_bytes as u64;
         if entry.space_effect == SpaceEffect::Needs {
