@@ -2,12 +2,16 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use api::etcdserverpb::{LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest};
+use api::etcdserverpb::{
+    LeaseGrantRequest, LeaseTimeToLiveRequest, MemberUpdateRequest, PutRequest, RangeRequest,
+};
 use cluster_tests::{Member, Plan, Role, eventually};
-use graven::{Batch, Condition, Error, KeyRange, Store, TableDefinition};
+use graven::{Batch, Condition, Error, KeyRange, Options, Store, TableDefinition};
 use test_support::{
     Process, Server, TestCommand, binary, child_argument, child_command, memory_dir, server_binary,
 };
@@ -83,6 +87,31 @@ async fn is_shared_with_a_server_that_has_users_across_kills() -> Result<()> {
     assert_eq!((after.auth, after.users, after.roles), (true, before.users, before.roles));
     let anonymous = cluster_tests::Client::at(server.endpoint().parse()?);
     assert_eq!(anonymous.get("library/a").await.unwrap_err().message(), "etcdserver: user name is empty");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_server_shows_the_deadline_of_a_key_as_a_lease_with_the_time_that_is_left() -> Result<()> {
+    let mut server = Server::start(&[])?;
+    server.kill()?;
+    let days = Arc::new(AtomicU32::new(0));
+    let passed = Arc::clone(&days);
+    let clock = move || Instant::now() + DAY * passed.load(Ordering::SeqCst);
+    let store =
+        Options::new().member_options(|options| options.clock = Arc::new(clock)).open(server.data_dir())?;
+    store.write(Batch::new().put_with_ttl("token", "", 3 * DAY))?;
+    let id = store.leases()?[0].get();
+    days.store(2, Ordering::SeqCst);
+    store.close()?;
+
+    server.restart()?;
+    let client = cluster_tests::Client::at(server.endpoint().parse()?);
+    let lease =
+        client.lease().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await?.into_inner();
+    let day_seconds = DAY.as_secs().cast_signed();
+    assert_eq!(lease.keys, ["token"]);
+    assert_eq!(lease.granted_ttl, 3 * day_seconds);
+    ensure!(lease.ttl.abs_diff(day_seconds) < 3600, "{lease:?}");
     Ok(())
 }
 
