@@ -128,6 +128,9 @@ impl DataDir {
 
         // Nothing is created before the contents are accepted, so a rejected directory stays unchanged.
         let markers = lock_markers(path)?;
+        if let Some(mode) = mode {
+            warn_if_open_to_others(path, mode);
+        }
         let is_marked = check_contents(path, wal_dir, &markers)?;
 
         let create_dirs = |dir| files::create_dirs_on(&*disk, dir).map_err(failed("create directory", dir));
@@ -137,13 +140,9 @@ impl DataDir {
             create_dirs(&member)?;
         }
         let member_dir = lock_member_dir(path)?;
-        // These steps come after the locks, because a process that waits for them repeats the earlier ones.
+        // This syncs its name. It comes after the locks, because a process that waits for them repeats the earlier steps.
         if !is_new {
-            // This syncs its name.
             create_dirs(&member)?;
-        }
-        if let Some(mode) = mode {
-            warn_if_open_to_others(path, mode);
         }
         let created_marker = if is_marked {
             OnceLock::new()
