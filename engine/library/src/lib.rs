@@ -26,15 +26,12 @@ mod directories;
 mod entry;
 mod error;
 mod file_modes;
-mod iter;
 mod key_range;
-mod keys;
 mod last_write;
 mod lease;
 mod limits;
 mod operation;
 mod options;
-mod owned_iter;
 mod request;
 mod reserved;
 mod retention;
@@ -52,13 +49,10 @@ pub use batch::Batch;
 pub use condition::Condition;
 pub use entry::Entry;
 pub use error::{Error, Result};
-pub use iter::Iter;
 pub use key_range::KeyRange;
-pub use keys::Keys;
 pub use lease::LeaseId;
 pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
 pub use options::Options;
-pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
 pub use store::ReaderProcess;
 pub use store::TransactionKeys;
@@ -76,6 +70,9 @@ pub use store::{
     TransactionKeyspace, ViewKeyspace,
 };
 pub use view::View;
+pub use view::iter::Iter;
+pub use view::keys::Keys;
+pub use view::owned_iter::{OwnedEntry, OwnedIter};
 pub use watch::{Event, Watcher};
 
 /// A point in the store's history. A new store is at revision 1, and each write that changes a key adds 1. These are

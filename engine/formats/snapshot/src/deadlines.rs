@@ -12,22 +12,14 @@ use engine::Applied;
 
 use crate::Error;
 use crate::restore::each_record;
-use crate::save::Pass;
 
 /// It follows all other keys of the bucket.
 const PREFIX: &[u8] = b"ttl/";
 
-/// Call it after all other records.
-pub(crate) fn emit_deadlines(
-    records: &[Vec<u8>],
-    applied: Applied,
-    pass: &mut impl Pass,
-) -> Result<(), Error> {
-    for (number, record) in (0_u64..).zip(records) {
-        let numbers = [applied.index, applied.term, number].map(u64::to_be_bytes);
-        pass.record(&[PREFIX, numbers.as_flattened()].concat(), record)?;
-    }
-    Ok(())
+/// The key of a record. It must be written after all other keys.
+pub(crate) fn deadlines_key(applied: Applied, number: u64) -> Vec<u8> {
+    let numbers = [applied.index, applied.term, number].map(u64::to_be_bytes);
+    [PREFIX, numbers.as_flattened()].concat()
 }
 
 /// The records that the library has saved in this snapshot file, if it has written it.

@@ -11,7 +11,7 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::compacted::{Obsolete, is_obsolete};
-use crate::deadlines::emit_deadlines;
+use crate::deadlines::deadlines_key;
 use crate::leases::{LeaseTimes, renewed};
 use crate::{DOWNGRADE_KEY, Error, SnapshotMeta, VERSION_KEY, encode_member};
 
@@ -294,4 +294,12 @@ fn emit_meta(
         pass.record(b"storageVersion", version.as_bytes())?;
     }
     Ok(pass.record(b"term", &term.to_be_bytes())?)
+}
+
+/// Call it after all other records.
+fn emit_deadlines(records: &[Vec<u8>], applied: Applied, pass: &mut impl Pass) -> Result<(), Error> {
+    for (number, record) in (0..).zip(records) {
+        pass.record(&deadlines_key(applied, number), record)?;
+    }
+    Ok(())
 }

@@ -7,7 +7,7 @@ use super::sorted_files::{Change, Kind, SortedFiles};
 use super::writes::Writes;
 use super::{State, Transaction, count_step};
 use crate::key_range::bounds;
-use crate::owned_iter::Side;
+use crate::view::owned_iter::Side;
 use crate::{Result, reserved};
 
 /// Writes keep this many counts up to date, so that repeating a count does not visit all earlier writes again.

@@ -18,7 +18,7 @@ use super::sorted_files::{Kind, Merge, SortedFiles};
 use super::writes::Writes;
 use super::{Transaction, count_step};
 use crate::key_range::{bounds, successor};
-use crate::owned_iter::{Copied, Side, beyond};
+use crate::view::owned_iter::{Copied, Side, beyond};
 use crate::{LeaseId, OwnedIter, Result};
 
 /// A transaction can follow this many ranges in turns from each side, without a new search for each step.

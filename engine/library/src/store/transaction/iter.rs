@@ -9,7 +9,7 @@ use super::cursor::{Context, precedes, up_to};
 use super::range_set::half_open;
 use super::{State, Transaction};
 use crate::key_range::nan_error;
-use crate::owned_iter::{Copied, Side, beyond};
+use crate::view::owned_iter::{Copied, Side, beyond};
 use crate::{Error, KeyRange, Result, reserved};
 
 /// Copies of the keys and values of a range in a [`Transaction`], in ascending order, or in descending order after

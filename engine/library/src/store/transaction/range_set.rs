@@ -9,7 +9,7 @@ use engine::{End, KeyRange};
 use super::ENTRY_OVERHEAD_BYTES;
 use super::writes::Writes;
 use crate::key_range::{bounds, successor};
-use crate::owned_iter::Side;
+use crate::view::owned_iter::Side;
 
 /// Its arguments must come from [`half_open`].
 #[derive(Default)]

@@ -22,8 +22,8 @@ use bytes::{Buf as _, BufMut as _};
 use engine::{End, KeyRange};
 
 use super::temporary_file::{Location, TemporaryFile};
-use crate::owned_iter::Side;
 use crate::store::transaction::writes::Write;
+use crate::view::owned_iter::Side;
 use crate::{LeaseId, Result};
 
 /// A search reads and verifies one block for each level.

@@ -14,9 +14,9 @@ use mutants::fault;
 use super::file::{FileCursor, Kind, SortedFile};
 use crate::Result;
 use crate::key_range::successor;
-use crate::owned_iter::Side;
 use crate::store::transaction::range_set::half_open;
 use crate::store::transaction::writes::Write;
+use crate::view::owned_iter::Side;
 
 /// After an error it must not be used.
 pub(in crate::store::transaction) struct Merge {

@@ -33,8 +33,8 @@ use engine::{End, KeyRange};
 
 use super::writes::{Write, Writes};
 use crate::Result;
-use crate::owned_iter::Side;
 use crate::store::Store;
+use crate::view::owned_iter::Side;
 pub(super) use file::Kind;
 use file::{FileCursor, FileWriter, SortedFile};
 use filter::KeyFilter;

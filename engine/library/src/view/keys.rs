@@ -3,7 +3,7 @@
 use std::fmt;
 use std::iter::FusedIterator;
 
-use crate::owned_iter::Copied;
+use crate::view::owned_iter::Copied;
 use crate::{OwnedIter, Result, Revision};
 
 /// Copies of the keys of a range in ascending order, or in descending order after `rev()`. It ends after an error.

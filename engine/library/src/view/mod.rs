@@ -1,5 +1,9 @@
 //! Consistent reads at one revision.
 
+pub(crate) mod iter;
+pub(crate) mod keys;
+pub(crate) mod owned_iter;
+
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
