@@ -172,7 +172,7 @@ fn pages_leaked_on_a_full_disk_are_found() {
 #[test]
 fn a_failure_poisons_the_tree_while_the_file_is_locked() {
     let operations: [fn(&LockedFile<'_>, u64) -> bool; 4] = [
-        |file, _| file.write_at(0, PageBuffer::new(PAGE_BYTES).unwrap().fill(PAGE_BYTES)).is_ok(),
+        |file, _| file.write_at(0, PageBuffer::new(PAGE_BYTES).unwrap().fill(PAGE_BYTES), false).is_ok(),
         |file, _| file.sync(0).is_ok(),
         |file, pages| file.lengthen(pages, 1, 1).is_ok(),
         |file, pages| file.truncate(pages).is_ok(),

@@ -87,7 +87,8 @@ fn every_write_gives_each_key_its_own_lease_which_survives_a_power_cut() {
 
 #[test]
 fn every_put_of_a_checked_table_has_a_ttl_and_records_the_types() {
-    let puts: [fn(&Store, &Table<u8, u8>) -> graven::Result<()>; 4] = [
+    type Put = fn(&Store, &Table<u8, u8>) -> graven::Result<()>;
+    let puts: [Put; 4] = [
         |_, table| table.put_with_ttl(1, 2, HOUR).map(drop),
         |store, table| store.transaction(|txn| txn.table(table).put_with_ttl(1, 2, HOUR)),
         |store, table| {

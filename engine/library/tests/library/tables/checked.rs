@@ -357,7 +357,8 @@ fn a_deletion_that_has_waited_for_a_migration_fails() {
 
 #[test]
 fn only_the_deletion_of_the_whole_store_removes_the_records() {
-    const DELETIONS: [fn(&Store, KeyRange) -> graven::Result<Option<u64>>; 4] = [
+    type Deletion = fn(&Store, KeyRange) -> graven::Result<Option<u64>>;
+    const DELETIONS: [Deletion; 4] = [
         |store, range| store.delete_range(range).map(Some),
         |store, range| store.clear_range(range).map(Some),
         |store, range| store.write(Batch::new().delete_range(range)).map(|_| None),
