@@ -44,6 +44,7 @@ impl GrowthSchedule {
         let state = tree.disk_state();
         let has_new_checkpoint = std::mem::take(&mut self.has_new_checkpoint);
         let is_due = match state {
+            DiskState::Available if tree.is_reserve_deferred() => false,
             DiskState::Available => {
                 tree.lacks_reserve()
                     || (has_new_checkpoint && !is_defragmenting && tree.may_lack_consecutive_pages())

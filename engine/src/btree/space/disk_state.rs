@@ -279,7 +279,8 @@ impl Tree {
         let reserve = self.reserve_pages();
         let needed = self.allocated_and_dirty_pages() + reserve;
         let is_freelist_borrowed = self.pages.file.freelist().is_none();
-        let should_grow = reserve > 0 && is_freelist_borrowed && needed > self.pager.file_pages();
+        let has_reserve = reserve > 0 && !self.is_reserve_deferred();
+        let should_grow = has_reserve && is_freelist_borrowed && needed > self.pager.file_pages();
         store_if_changed(&self.pager.growth.wanted_pages, if should_grow { needed } else { 0 });
     }
 }

@@ -81,8 +81,7 @@ impl Pager {
 impl Tree {
     /// From now on, the file has a reserve. A deferred one stays deferred while only a few pages are dirty.
     pub(crate) fn keep_reserve(&mut self) {
-        let stays_deferred =
-            self.reserve.size == Size::OfClosedFile && self.pages.dirty() <= MAX_DEFERRED_DIRTY_PAGES;
+        let stays_deferred = self.is_reserve_deferred() && self.pages.dirty() <= MAX_DEFERRED_DIRTY_PAGES;
         if !stays_deferred {
             self.reserve.size = Size::Full;
         }
@@ -100,9 +99,14 @@ impl Tree {
         self.reserve.fragmented_generation = is_fragmented.then_some(self.generation());
     }
 
+    /// If so, the file does not grow in the background.
+    pub(crate) fn is_reserve_deferred(&self) -> bool {
+        self.reserve.size == Size::OfClosedFile
+    }
+
     /// Grows the file to its full reserve if that was deferred, or records that the disk is full.
     pub(crate) fn restore_reserve(&mut self) -> Result<(), Error> {
-        if self.reserve.size == Size::OfClosedFile {
+        if self.is_reserve_deferred() {
             self.reserve.size = Size::Full;
             self.secure_reserve(0)?;
         }
