@@ -12,7 +12,8 @@ use crate::KeyRange;
 ///
 /// Methods take `impl Into<TableRange<K>>`, so they accept Rust's ranges of keys in any [form](crate::AsKey). The bounds
 /// may also be the first elements of a tuple, and then only those elements are compared. A range whose end is below its
-/// start is empty. If a bound or a prefix has a NaN, the call fails with [`Error::InvalidArgument`].
+/// start is empty. If a bound or a prefix has a NaN, the call fails with
+/// [`Error::InvalidArgument`](crate::Error::InvalidArgument).
 ///
 /// ```
 /// use graven::{TableDefinition, TableRange};
