@@ -72,12 +72,16 @@ enum Outcome {
 impl Scrub {
     /// `monitor` is a clone of the log's [`crate::Options::watch`].
     pub fn new(dir: &Path, io: Arc<dyn Io>, monitor: SyncMonitor) -> Self {
-        Self { dir: dir.to_path_buf(), io, monitor, buffer: AlignedBuffer::new(CHUNK_BYTES), cursor: None }
+        Self { dir: dir.to_path_buf(), io, monitor, buffer: AlignedBuffer::default(), cursor: None }
     }
 
     /// Verifies up to `max_bytes` more, in whole blocks and at least one. Corruption is an error that names the file,
     /// offset and reason; the next slice then starts a new round.
     pub fn slice(&mut self, max_bytes: u64) -> Result<ScrubProgress, Error> {
+        // A short-lived process never gets here.
+        if self.buffer.len() == 0 {
+            self.buffer = AlignedBuffer::new(CHUNK_BYTES);
+        }
         let mut progress = ScrubProgress::default();
         let max_bytes = (max_bytes / BLOCK as u64).max(1) * BLOCK as u64;
         while progress.bytes < max_bytes && !progress.round_done {

@@ -29,24 +29,19 @@ const TABLE_BITS: u32 = 14;
 const DECODED_RECORDS: usize = 4 * EXTENT_MAX_RECORDS;
 
 /// By the hash of an extent's key: the last epoch in which it has changed. After a collision, a result is checked against
-/// the index.
-#[derive(Debug)]
+/// the index. The table is empty until the first change.
+#[derive(Debug, Default)]
 pub(in crate::mvcc) struct ExtentChanges(Vec<u64>);
-
-impl Default for ExtentChanges {
-    fn default() -> ExtentChanges {
-        ExtentChanges(vec![0; 1 << TABLE_BITS])
-    }
-}
 
 impl ExtentChanges {
     pub(super) fn record(&mut self, first: Revision, epoch: u64) {
+        self.0.resize(1 << TABLE_BITS, 0);
         self.0[table_index(first)] = epoch;
     }
 
     /// Whether the view of `epoch` has the extent in its current state.
     fn is_current(&self, first: Revision, epoch: u64) -> bool {
-        self.0[table_index(first)] <= epoch
+        self.0.get(table_index(first)).is_none_or(|changed| *changed <= epoch)
     }
 }
 
