@@ -82,6 +82,8 @@ impl Options {
     /// order of their arrival, so none starves. They pass a waiter that has been stopped for a second. An opening without
     /// this option ignores that order, as do other systems and the feature `portable`.
     ///
+    /// To release the lock sooner, closing then writes no checkpoint for a few small writes. They are durable in the log.
+    ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
     /// let store = graven::Options::new().lock_timeout(std::time::Duration::from_secs(10)).open(&dir)?;

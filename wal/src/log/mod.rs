@@ -155,7 +155,9 @@ impl Wal {
         self.tail_headroom() + self.maintainer.ready_bytes().map_or(0, Tail::max_frame_bytes)
     }
 
-    fn tail_headroom(&self) -> u64 {
+    /// The part of [`Wal::headroom`] that is in the current segment.
+    #[doc(hidden)]
+    pub fn tail_headroom(&self) -> u64 {
         let is_usable = !self.tail_closed && self.tail_has_space && self.out_of_space.is_none();
         if is_usable { self.tail.remaining() } else { 0 }
     }

@@ -20,6 +20,9 @@ pub struct SoleLog {
     pub term: u64,
     /// The proposals and membership changes that were applied from the log.
     pub replayed: u64,
+    /// Whether the log records that all its entries are committed.
+    #[doc(hidden)]
+    pub is_committed: bool,
 }
 
 impl Log {
@@ -37,8 +40,9 @@ impl Log {
         let last = self.last_index();
         let last_term = self.term_at(last).unwrap_or(0);
         let term = self.hard_state.term.max(last_term) + 1;
+        let is_committed = self.hard_state.commit >= last;
         let replayed = Window::new(state, config, last, self.before).apply_all(self.entries)?;
-        Ok(SoleLog { wal: self.wal, term, replayed: self.replayed + replayed })
+        Ok(SoleLog { wal: self.wal, term, replayed: self.replayed + replayed, is_committed })
     }
 }
 

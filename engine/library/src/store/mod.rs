@@ -140,7 +140,7 @@ impl Store {
     }
 
     /// Closes the store for all clones, which return [`Error::Closed`] afterward. It waits for writes in progress,
-    /// writes a checkpoint and ends the background threads.
+    /// writes a checkpoint ([unless the run was short](Options::lock_timeout)) and ends the background threads.
     ///
     /// Dropping the last clone does the same, but cannot return the error of a poisoned store. Neither is needed for
     /// durability, unless [`Options::sync_writes`] is off.

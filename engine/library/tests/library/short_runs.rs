@@ -1,5 +1,6 @@
 //! Processes that open a store for a moment, and wait for each other.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,13 +8,14 @@ use std::sync::{Arc, Barrier, Once};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use fake_disk::{Hooked, Operation};
+use fake_disk::{Disk, Hooked, Image, Operation};
 use graven::{Error, Options, Store};
 use test_support::{
     Process, TIMEOUT, assert_process_unchanged, child_argument, child_command, memory_dir, wait_until,
 };
 
 use crate::opening::files_in;
+use crate::setup::new_store;
 
 fn waiting() -> Options {
     Options::new().lock_timeout(Duration::MAX)
@@ -181,8 +183,70 @@ fn many_runs_neither_grow_a_store_nor_add_work() {
         assert!(bytes <= 320 << 10, "{bytes} bytes after run {run}");
     }
     // The first run creates the store, and a few others start a segment.
-    let usual_runs = work.iter().filter(|[reads, syncs]| *reads <= 6 && *syncs <= 5).count();
+    let usual_runs = work.iter().filter(|[reads, syncs]| *reads <= 6 && *syncs <= 4).count();
     assert!(usual_runs >= 380, "the reads and the syncs of the log in each run: {work:?}");
+}
+
+#[test]
+fn only_waiting_processes_leave_a_few_entries_in_the_log() {
+    let dir = memory_dir();
+    let replayed = || Options::new().read_only(true).open(&dir).unwrap().member().recovery().entries;
+    increment(&waiting(), dir.path());
+    assert_eq!(replayed(), 0, "a new store gets its checkpoint");
+
+    let mut left = Vec::new();
+    for _ in 0..100 {
+        increment(&waiting(), dir.path());
+        left.push(replayed());
+    }
+    assert_eq!(left[..3], [1, 2, 3]);
+    assert!(left.iter().all(|entries| *entries <= 32), "{left:?}");
+
+    increment(&waiting(), dir.path());
+    Store::open(&dir).unwrap().close().unwrap();
+    assert_eq!(replayed(), 0, "an opening that does not wait");
+
+    waiting().open(&dir).unwrap().put("large", vec![0; 1 << 20]).unwrap();
+    assert_eq!(replayed(), 0, "a large write");
+}
+
+#[test]
+fn a_power_cut_after_a_short_run_loses_nothing() {
+    let mut disk = Disk::new(Image::default());
+    let mut expected = BTreeMap::new();
+    let mut runs_with_replay = 0;
+    for run in 0..300_u64 {
+        let options =
+            waiting().sync_writes(run % 3 == 0).buffer_writes(run % 3 == 2).member_options(|member| {
+                member.wal_io = Arc::new(disk.clone());
+                member.database = Some(Arc::new(disk.database()));
+            });
+        let (_dir, store) = new_store(&options);
+        runs_with_replay += usize::from(store.member().recovery().entries > 0);
+        let found = store.range(..).unwrap().map(Result::unwrap);
+        let found = BTreeMap::from_iter(found.map(|entry| (entry.key, entry.lease.is_some())));
+        assert_eq!(found, expected, "run {run}");
+
+        let key = (run % 17).to_string().into_bytes();
+        match run % 5 {
+            0 => {
+                store.delete(&key).unwrap();
+                expected.remove(&key);
+            }
+            1 => {
+                store.put_with_ttl(&key, "", Duration::from_secs(3600)).unwrap();
+                expected.insert(key, true);
+            }
+            2 => {}
+            _ => {
+                store.put(&key, "").unwrap();
+                expected.insert(key, false);
+            }
+        }
+        store.close().unwrap();
+        disk = disk.power_cut(run);
+    }
+    assert!(runs_with_replay > 200, "{runs_with_replay}");
 }
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]

@@ -2,12 +2,14 @@
 //!
 //! One call of that function is a *round*, and the requests that it takes are a *group*. `queue.rs` decides which
 //! thread runs the round. The details of the steps are in `commit/`: `admission.rs` checks a request, `group.rs`
-//! applies and answers the requests, and `maintenance.rs` has the work between two groups. `log.rs` passes a group to
+//! applies and answers the requests, and `maintenance.rs` has the work between two groups, and
+//! `closing.rs` that after the last. `log.rs` passes a group to
 //! the write-ahead log as one batch. A *tick* is [`Options::tick`], 100 ms by default.
 //! `route.rs` decides which writes bypass the log, and `without_log.rs` and `key_writer.rs` write those.
 //! `key_leases.rs` and `expired_keys.rs` add the entries that puts with a TTL need.
 
 mod admission;
+mod closing;
 mod expired_keys;
 mod group;
 mod key_leases;
@@ -57,6 +59,8 @@ pub(super) struct Committer {
     last_stats: Instant,
     /// The database's applied index at the opening. A state that this process has only read may not be durable.
     opened_at: u64,
+    /// Whether the opening could wait for the lock, so that other processes probably wait now.
+    takes_turns: bool,
     /// Scrubbing has found corruption in the log, and there was no space to replace it.
     is_log_corrupt: bool,
 }
@@ -276,6 +280,7 @@ impl Committer {
             last_request: now,
             last_directory_check: now,
             last_stats: now,
+            takes_turns: options.takes_turns(),
             is_log_corrupt: false,
         });
         committer.shared.set_log_stats(committer.log.stats());

@@ -8,13 +8,13 @@ use engine::LockQueue;
 use super::{Error, OpenMode, Options};
 
 /// The pause of the first waiter. The lock is unused for half of it, on average.
-const FIRST_PAUSE: Duration = Duration::from_micros(200);
+const FIRST_PAUSE: Duration = Duration::from_micros(50);
 /// The further pause for each earlier waiter. Opening and closing a store takes longer than this.
 const PAUSE_PER_WAITER: Duration = Duration::from_micros(500);
 /// It must be far below the time after which [`LockQueue`] takes a waiter for stopped.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 /// While the queue does not move, the pause grows to this fraction of that time, up to [`MAX_BACKOFF`].
-const BACKOFF_DIVISOR: u32 = 16;
+const BACKOFF_DIVISOR: u32 = 64;
 const MAX_BACKOFF: Duration = Duration::from_millis(10);
 
 /// Repeats `try_lock` while it fails with [`Error::Locked`], in turn with the other waiters for `dir`.

@@ -16,6 +16,8 @@ use crate::storage::unsynced::UnsyncedFile;
 const MAX_GROUP_BYTES: u64 = 4 << 20;
 /// The space that even a request that frees space leaves, for the frames that release segments.
 const SEAL_RESERVE_BYTES: u64 = 4096;
+/// The space for the writes of a short run.
+const SHORT_RUN_BYTES: u64 = 8 << 10;
 /// An upper bound of what the log adds to an entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
 /// The wait before an append that found the disk full is repeated.
@@ -93,6 +95,11 @@ impl Log {
         let needed = wal::append_cost(append_bytes) + reserve;
         let reserved = self.wal.reserve(needed);
         self.has_found_segment(reserved)
+    }
+
+    /// Whether a few more entries would leave less than the reserve in the current segment.
+    pub(super) fn needs_next_segment_soon(&self) -> bool {
+        self.wal.tail_headroom() < self.wal.reserve_bytes() + SHORT_RUN_BYTES
     }
 
     /// The error for a request that the log in `dir` has no room for.

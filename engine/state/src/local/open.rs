@@ -143,6 +143,8 @@ fn open_here(
     } else {
         let log = replay(&config, opener, &mut machine, &shared, &data_dir, &options.compression)?;
         let entries = log.replayed;
+        // Processes that take turns usually replay a few entries: see `commit/closing.rs`.
+        let saves_empty_entry = options.takes_turns() && log.is_committed;
         let log = log_for_writing(log, identity, &data_dir, options);
         // Only for the term in responses. A leader's first entry would add an election timeout to every lease.
         let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
@@ -152,7 +154,7 @@ fn open_here(
         let mut committer =
             Committer::new(machine, log, key_leases, Arc::clone(&shared), Arc::clone(&data_dir), options);
         // Otherwise a reading of the lease clock takes the place of the empty entry.
-        if !resumed.has_exact_deadlines {
+        if !resumed.has_exact_deadlines && !saves_empty_entry {
             committer.commit_replayed()?;
         }
         (Some(Queue::new(Arc::clone(&shared), committer)), entries)

@@ -196,6 +196,11 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Whether processes take turns at the store, so that opening and closing should be short.
+    pub(super) fn takes_turns(&self) -> bool {
+        !self.lock_timeout.is_zero()
+    }
+
     pub(super) fn write_mode(&self) -> WriteMode {
         if self.syncs_writes {
             WriteMode::Synced

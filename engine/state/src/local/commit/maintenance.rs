@@ -1,4 +1,4 @@
-//! The committer's work between two groups and after the last one: checkpoints, and the upkeep of the log.
+//! The committer's work between two groups: checkpoints, and the upkeep of the log.
 //!
 //! The database and the log wait for each other. A checkpoint is written only when all entries that it contains are
 //! durable in the log, and the log releases entries only when a checkpoint has them. So after any crash the log
@@ -86,7 +86,7 @@ impl Committer {
     }
 
     /// Whether a checkpoint of this process has every entry.
-    fn is_log_obsolete(&self) -> bool {
+    pub(super) fn is_log_obsolete(&self) -> bool {
         self.machine.checkpointed_index() > self.opened_at
             && self.is_log_checkpointed()
             && self.log.unwritten_since().is_none()
@@ -127,26 +127,5 @@ impl Committer {
         self.machine.maintainer_mut().log_durable(self.log.durable_index());
         let written = self.machine.state_mut().checkpoint_before_stop();
         written.map_err(|error| self.shared.paths.of_maintenance(error))
-    }
-
-    /// Writes a last checkpoint, so that the next opening has no log to read. A poisoned member writes nothing more.
-    pub(in crate::local) fn close(mut self: Box<Self>) -> Result<(), Error> {
-        if self.shared.failure().is_some() {
-            return Ok(());
-        }
-        self.abort_exclusive()?;
-        self.end_all_empty_leases()?;
-        self.checkpoint_now()?;
-
-        let checkpointed = self.machine.checkpointed_index();
-        if self.is_log_obsolete() {
-            self.with_log(Log::shrink)?;
-            self.machine.state_mut().shrink_database().map_err(|error| self.shared.paths.of_engine(error))?;
-        } else if checkpointed > self.opened_at {
-            self.with_log(|log| log.release_before(checkpointed + 1))?;
-        }
-
-        self.shared.set_log_stats(self.log.stats());
-        self.log.close().map_err(|error| self.shared.paths.of_wal(error))
     }
 }

@@ -24,6 +24,11 @@ impl Maintainer {
         self.held_checkpoint.is_some()
     }
 
+    /// Whether a checkpoint or a write of extents has begun, and is not finished.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.holds_checkpoint() || self.writer.is_busy()
+    }
+
     /// Takes a new checkpoint out of `output`, and puts the held one there once the log has its entries.
     ///
     /// Entries may be applied before they are in this member's log: those that only a quorum of others has written, and
