@@ -183,12 +183,6 @@ impl BackgroundWriter {
         self.thread.keep_at_most(kept_threads);
     }
 
-    /// Whether a write has begun whose result has not been taken.
-    #[doc(hidden)]
-    pub fn is_busy(&self) -> bool {
-        self.done.is_some()
-    }
-
     /// The result of the write if it has finished, returned once.
     pub fn finished(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
         let received = self.done.as_ref()?.try_recv();

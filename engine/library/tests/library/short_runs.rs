@@ -210,6 +210,29 @@ fn only_waiting_processes_leave_a_few_entries_in_the_log() {
     assert_eq!(replayed(), 0, "a large write");
 }
 
+/// Its first write starts a background write, which grows the file.
+#[test]
+fn a_store_with_a_reserve_leaves_entries_in_the_log_too() {
+    let (dir, store) = new_store(&waiting());
+    let mut loader = store.loader();
+    for number in 0..10_000_u32 {
+        loader.put(number.to_be_bytes(), [1; 100]).unwrap();
+    }
+    loader.finish().unwrap();
+    store.close().unwrap();
+
+    let mut runs_with_replay = 0;
+    for run in 1..=100 {
+        increment(&waiting(), dir.path());
+        let store = Options::new().read_only(true).open(&dir).unwrap();
+        assert_eq!(runs(&store), run);
+        runs_with_replay += usize::from(store.member().recovery().entries > 0);
+        let bytes = files::database(dir.path()).metadata().unwrap().len();
+        assert!(bytes < 4 << 20, "{bytes} bytes after run {run}");
+    }
+    assert!(runs_with_replay > 80, "{runs_with_replay}");
+}
+
 #[test]
 fn a_power_cut_after_a_short_run_loses_nothing() {
     let mut disk = Disk::new(Image::default());

@@ -438,6 +438,11 @@ impl StateMachine {
         self.maintainer.checkpoint_before_stop(&mut self.store)
     }
 
+    /// Waits for the background write in progress, if there is one.
+    pub(crate) fn finish_background_write(&mut self) -> Result<(), maintenance::Error> {
+        self.maintainer.finish_write(&mut self.store)
+    }
+
     /// For the reserve of the file and for compaction. The caller must not write keys.
     pub(crate) fn store_for_reserve(&mut self) -> &mut Store {
         &mut self.store

@@ -21,6 +21,11 @@ impl Committer {
         self.abort_exclusive()?;
         self.end_all_empty_leases()?;
         self.log.append_and_sync(&self.shared, None)?;
+        if self.may_leave_entries_in_log() {
+            // That write usually only grows the file. But it may be a checkpoint, or find the disk full.
+            let finished = self.machine.state_mut().finish_background_write();
+            finished.map_err(|error| self.shared.paths.of_maintenance(error))?;
+        }
         if !self.may_leave_entries_in_log() {
             self.checkpoint_now()?;
             self.shrink_files()?;
@@ -42,7 +47,7 @@ impl Committer {
             && !self.log.needs_next_segment_soon()
             && !self.is_log_corrupt
             && !state.store().compaction_pending()
-            && !state.maintainer().is_writing()
+            && !state.maintainer().holds_checkpoint()
             && !state.maintainer().is_out_of_space()
     }
 

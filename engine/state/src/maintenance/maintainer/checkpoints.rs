@@ -24,9 +24,13 @@ impl Maintainer {
         self.held_checkpoint.is_some()
     }
 
-    /// Whether a checkpoint or a write of extents has begun, and is not finished.
-    pub(crate) fn is_writing(&self) -> bool {
-        self.holds_checkpoint() || self.writer.is_busy()
+    /// Waits for the background write in progress, if there is one.
+    pub(crate) fn finish_write(&mut self, store: &mut Store) -> Result<(), Error> {
+        let written = self.writer.wait();
+        if let Some(outcome) = self.engine.finish(store, written, (self.clock)())? {
+            self.report_write(&outcome, store);
+        }
+        Ok(())
     }
 
     /// Takes a new checkpoint out of `output`, and puts the held one there once the log has its entries.
