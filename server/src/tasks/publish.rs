@@ -2,7 +2,9 @@
 
 use api::graven::MemberRecord;
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
+use engine::SystemBucket;
 use state::kv::Operation;
+use state::lease::CLOCK_KEY;
 
 use crate::Member;
 
@@ -22,7 +24,7 @@ pub(super) async fn publish(member: &Member, attributes: Attributes) {
         let attempt = async {
             // Unapplied entries may contain other attributes, from an earlier run.
             member.catch_up().await?;
-            if is_known() {
+            if is_known() && !has_clock_of_library(member) {
                 Ok(())
             } else {
                 member.propose_and_wait(Operation::ClusterMemberAttrSet, &request, None).await
@@ -40,6 +42,12 @@ pub(super) async fn publish(member: &Member, attributes: Attributes) {
         }
         member.sleep(member.members().options().election / 2).await;
     }
+}
+
+/// The library has written last. Only the entry that publishes a member gives its leases the time that they have left.
+fn has_clock_of_library(member: &Member) -> bool {
+    let view = member.reader().view();
+    matches!(view.contents().system_get(SystemBucket::Meta, CLOCK_KEY), Ok(Some(_)))
 }
 
 /// `--learner-auto-promote`. A learner that completes a linearizable read within an election timeout has caught up,

@@ -28,7 +28,9 @@ use std::time::Duration;
 pub use checkpoint::{CheckpointMode, checkpoint_interval};
 pub(crate) use deadlines::ExactCheckpoint;
 pub use deadlines::Renewal;
-pub(crate) use exact::{CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes};
+#[doc(hidden)]
+pub use exact::CLOCK_KEY;
+pub(crate) use exact::{ClockReading, ExactDeadline, ExactTimes};
 pub(crate) use expired_list::ExpiredList;
 pub use grant::{Grant, min_ttl_seconds};
 #[doc(hidden)]
