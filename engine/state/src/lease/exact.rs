@@ -13,7 +13,7 @@ use api::leasepb;
 use engine::{Contents, SystemBucket};
 use prost::Message as _;
 
-/// The key of the last [`ClockReading`] in the bucket `meta`.
+/// The key of the last `ClockReading` in the bucket `meta`.
 #[doc(hidden)]
 pub const CLOCK_KEY: &[u8] = b"lease_clock";
 
