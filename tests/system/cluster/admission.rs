@@ -151,6 +151,8 @@ async fn a_replica_that_restarts_alone_denies_what_its_leader_denied() -> Result
     let replica = cluster.join(server_binary(), Role::Replica).await?;
     let (root, ann) = lock_out(&cluster[0]).await?;
     let ann = cluster[replica].client().as_user_of(&ann);
+    // A local read may lag behind the leader.
+    until("the replica has the revocation", async || Ok(ann.get_local("a").await.is_err())).await?;
     expect_error("permission denied", async || ann.get_local("a").await).await?;
     cluster[replica].kill()?;
     let denials = Denials::ask(root, &ann).await;
