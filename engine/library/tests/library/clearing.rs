@@ -1,7 +1,7 @@
 //! Deletions and batches of more keys than fit into the memory limit.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Retention, Sto
 use tempfile::TempDir;
 use test_support::wait_until;
 
+use crate::held_log::Log;
 use crate::setup::{new_store, small};
 use crate::workload;
 
@@ -110,34 +111,22 @@ fn clearing_reuses_the_space_that_the_retention_frees() {
     );
 }
 
-/// The first piece's step of maintenance waits until the other put is queued, so the order does not depend on time.
+/// The first piece's sync waits until the other put is queued, so the order does not depend on time.
 #[test]
 fn another_write_waits_for_one_piece_and_a_key_beyond_the_last_remains() {
-    let opened = Arc::new(OnceLock::<Store>::new());
-    let seen = Arc::downgrade(&opened);
-    let hold_first_piece = move |_: &state::local::MaintenanceStep<'_>| {
-        if let Some(store) = seen.upgrade().and_then(|opened| opened.get().cloned())
-            && store.revision() == Ok(3)
-        {
-            test_support::wait_until("the put is queued", || store.member().queued_requests() > 0);
-        }
-    };
-    let options = small().member_options(|member| member.observer = Some(Arc::new(hold_first_piece)));
-    let (_dir, store) = new_store(&options);
+    let (_dir, store, log) = Log::with_store();
     let mut batch = Batch::new();
     for key in 0..2500_u16 {
         batch.put(key.to_be_bytes(), "");
     }
-    assert_eq!(store.write(&batch), Ok(2));
-    opened.set(store.clone()).unwrap();
+    assert_eq!(store.write(batch.delete("first")), Ok(3));
 
     let mut watcher = store.watch(..).unwrap();
-    thread::scope(|scope| {
-        let clearing = scope.spawn(|| store.clear_range(..));
-        assert_eq!(watcher.recv().unwrap().len(), 1000);
-        assert_eq!(store.put("later", ""), Ok(4));
-        assert_eq!(clearing.join().unwrap(), Ok(2500));
+    log.write_together(&store, 2, |thread| match thread {
+        0 => assert_eq!(store.clear_range(..), Ok(2500)),
+        _ => assert_eq!(store.put("later", ""), Ok(5)),
     });
+    assert_eq!(watcher.recv().unwrap().len(), 1000);
     assert_eq!(store.view().unwrap().count(..), Ok(1));
     store.close().unwrap();
 }

@@ -133,6 +133,8 @@ impl Test<'_> {
         }
         assert_eq!(store.lease_keys(lease), Err(Error::LeaseNotFound));
         wait_until("its keys are deleted", || store.revision() == Ok(self.model.revision()));
+        // Watchers get a revision after readers do. This call waits for the end of that commit.
+        store.sync().unwrap();
         self.outcomes.insert("expiry");
     }
 
