@@ -209,7 +209,7 @@ pub use io::{
 #[cfg(target_os = "linux")]
 pub use io::{RingSync, RingWriter};
 #[doc(hidden)]
-pub use log::{CommitFile, Erasure, UnsyncedEntries};
+pub use log::{CommitFile, Erasure, UnopenedLog, UnsyncedEntries};
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};

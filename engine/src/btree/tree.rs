@@ -57,14 +57,35 @@ pub(crate) struct Tree {
     pub(crate) write_settings: WriteSettings,
 }
 
+/// What opening does with a file that has no state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfNew {
+    Create,
+    Skip,
+}
+
+fn grow_pages(grow_bytes: u64) -> u64 {
+    (grow_bytes / PAGE_BYTES as u64).max(1)
+}
+
 impl Tree {
     /// Opens the newest durable state, or initializes an empty file. An existing file is synced but not written.
     pub(crate) fn open(file: Arc<dyn File>, options: TreeOptions) -> Result<Tree, Error> {
-        let name = file.describe();
-        Tree::open_named(file, options).map_err(|e| e.with_file_name(&name))
+        let tree = Tree::open_with(file, options, IfNew::Create)?;
+        Ok(tree.expect("a new file was initialized"))
     }
 
-    fn open_named(file: Arc<dyn File>, options: TreeOptions) -> Result<Tree, Error> {
+    /// Like [`Tree::open`], but leaves a file without a state unchanged, and returns `None` for it.
+    pub(crate) fn open_existing(file: Arc<dyn File>, options: TreeOptions) -> Result<Option<Tree>, Error> {
+        Tree::open_with(file, options, IfNew::Skip)
+    }
+
+    fn open_with(file: Arc<dyn File>, options: TreeOptions, if_new: IfNew) -> Result<Option<Tree>, Error> {
+        let name = file.describe();
+        Tree::open_named(file, options, if_new).map_err(|e| e.with_file_name(&name))
+    }
+
+    fn open_named(file: Arc<dyn File>, options: TreeOptions, if_new: IfNew) -> Result<Option<Tree>, Error> {
         // The previous process may have died between writing a meta page and syncing it. This process will overwrite
         // the pages that are free in that state, so a power cut must no longer be able to undo it.
         let len = file.len().map_err(|e| Error::io("length", 0, e))?;
@@ -82,6 +103,7 @@ impl Tree {
         let pager = Arc::new(pager.growing_to(max_bytes).with_device(&file));
 
         let (durable, other_error) = match found {
+            FileState::New if if_new == IfNew::Skip => return Ok(None),
             FileState::New => (create(&*file, &pager)?, None),
             FileState::Existing { newest, other_error } => (*newest, other_error),
         };
@@ -99,10 +121,10 @@ impl Tree {
         let working = WorkingState::new(&durable);
         let pages = Epochs::new(arena_writer, working.first_view(&pager), freelist);
 
-        Ok(Tree {
+        Ok(Some(Tree {
             pager,
             file,
-            grow_pages: (options.grow_bytes / PAGE_BYTES as u64).max(1),
+            grow_pages: grow_pages(options.grow_bytes),
             pages,
             map_growth,
             working,
@@ -115,7 +137,11 @@ impl Tree {
             defragmentation: Defragmentation::default(),
             reserve: Reserve::default(),
             write_settings: WriteSettings::default(),
-        })
+        }))
+    }
+
+    pub(crate) fn set_grow_bytes(&mut self, bytes: u64) {
+        self.grow_pages = grow_pages(bytes);
     }
 
     /// A bucket of the working state. The writer verifies every file page that it visits, because its decisions last.

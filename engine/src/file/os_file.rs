@@ -96,8 +96,17 @@ impl OsFile {
 
     /// Opens the file at `path`, creating it when it does not exist.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let mut options = std::fs::File::options();
-        let file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        OsFile::open_with(path, std::fs::File::options().create(true).truncate(false).mode(0o600))
+    }
+
+    /// Like [`OsFile::open`], but fails if the file does not exist.
+    #[doc(hidden)]
+    pub fn open_existing(path: &Path) -> io::Result<Self> {
+        OsFile::open_with(path, &mut std::fs::File::options())
+    }
+
+    fn open_with(path: &Path, options: &mut std::fs::OpenOptions) -> io::Result<Self> {
+        let file = options.read(true).write(true).open(path)?;
         if file.metadata()?.len() == 0 {
             // If this fails, a checkpoint may run out of space when it overwrites pages: see `btree::checkpoint`.
             let _ = system::disable_copy_on_write(&file);

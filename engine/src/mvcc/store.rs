@@ -42,6 +42,13 @@ impl Default for Options {
     }
 }
 
+impl Options {
+    fn of_tree(self) -> TreeOptions {
+        let Options { reserve_bytes, grow_bytes } = self;
+        TreeOptions { reserve_bytes, grow_bytes, ..TreeOptions::default() }
+    }
+}
+
 /// The result of opening a store, and its current generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpenInfo<'s> {
@@ -105,10 +112,16 @@ impl Store {
     /// Opens the newest durable state, or creates an empty store in an empty file. Reads the meta page and
     /// no keys.
     pub fn open(file: Arc<dyn File>, options: Options) -> Result<Store, Error> {
-        let Options { reserve_bytes, grow_bytes } = options;
-        let options = TreeOptions { reserve_bytes, grow_bytes, ..TreeOptions::default() };
+        Store::of_tree(Tree::open(file, options.of_tree())?)
+    }
 
-        let mut tree = Tree::open(file, options)?;
+    /// Like [`Store::open`], but never writes. Returns `None` for a file that `open` would initialize.
+    #[doc(hidden)]
+    pub fn open_existing(file: Arc<dyn File>, options: Options) -> Result<Option<Store>, Error> {
+        Tree::open_existing(file, options.of_tree())?.map(Store::of_tree).transpose()
+    }
+
+    fn of_tree(mut tree: Tree) -> Result<Store, Error> {
         let mut state = State::decode(tree.meta())?;
         // Older releases store zero here.
         if state.history_bytes == 0 {
@@ -151,6 +164,12 @@ impl Store {
     /// The handle through which readers get the newest published view.
     pub fn reader(&self) -> Reader {
         self.publisher.reader().clone()
+    }
+
+    /// Changes [`Options::grow_bytes`].
+    #[doc(hidden)]
+    pub fn set_grow_bytes(&mut self, bytes: u64) {
+        self.tree.set_grow_bytes(bytes);
     }
 
     /// Keeps the pages of the checkpoints that readers in other processes pin. Call it before the first write.

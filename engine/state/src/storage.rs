@@ -4,8 +4,8 @@
 //! acknowledged since the last checkpoint.
 //!
 //! A rejected member's state and entries stay unchanged. Opening a database that has a state writes nothing, and neither
-//! does the replay, so such a database is opened before the log is verified. Any other database file is touched only
-//! afterward. An intact log may have its spare segments rearranged even if its state is rejected.
+//! does the replay, so such a database is opened first. Any other database file is written only after the log is
+//! verified. An intact log may have its spare segments rearranged even if its state is rejected.
 
 #![expect(clippy::result_large_err, reason = "these functions run once, at the start")]
 
@@ -21,9 +21,6 @@ use tracing::{info, warn};
 
 use crate::compression::Compression;
 use crate::data_dir::{DataDir, DataDirError};
-
-/// See [`Stored::with_small_growth`].
-const SMALL_GROWTH_BYTES: u64 = 16 << 10;
 
 /// Why the log and the database cannot be opened.
 #[derive(Debug)]
@@ -147,17 +144,28 @@ impl DatabaseFile {
         }
     }
 
-    /// The last entry that the database has. It does not write to the file.
-    fn read_applied(&self, data_dir: &DataDir, path: &Path) -> Result<engine::Applied, StorageError> {
-        let applied = match self {
-            DatabaseFile::Given(file) => engine::applied(&**file),
-            DatabaseFile::InDirectory(configure) => {
-                let file = configure(open_file(data_dir, OsFile::open_read_only)?);
-                engine::applied(&file)
-            }
+    /// `open` is used only for a file in the data directory.
+    fn open(
+        &self,
+        data_dir: &DataDir,
+        open: fn(&Path) -> io::Result<OsFile>,
+    ) -> Result<OpenFile, StorageError> {
+        let configure = match self {
+            DatabaseFile::Given(file) => return Ok(OpenFile { file: Arc::clone(file), is_direct: None }),
+            DatabaseFile::InDirectory(configure) => configure,
         };
-        applied.map_err(unreadable(path))
+        let path = data_dir.engine_file();
+        let resolved = data_dir.member().resolve(&path).map_err(failed("open", &path))?;
+        let file = open(&resolved).map_err(failed("open", &path))?;
+        let file = configure(file.named(&path));
+        Ok(OpenFile { is_direct: Some(file.is_direct()), file: Arc::new(file) })
     }
+}
+
+struct OpenFile {
+    file: Arc<dyn engine::File>,
+    /// Whether it uses direct I/O. `None` for [`DatabaseFile::Given`].
+    is_direct: Option<bool>,
 }
 
 /// The state of the files before the log is opened.
@@ -165,6 +173,8 @@ pub struct Stored<'d> {
     data_dir: &'d DataDir,
     io: Arc<dyn wal::Io>,
     file: DatabaseFile,
+    /// The database, unless it must be created or initialized.
+    existing: Option<(OpenFile, Box<Store>)>,
     /// False for a new member.
     pub has_log: bool,
     /// The last entry in the database.
@@ -172,13 +182,14 @@ pub struct Stored<'d> {
     /// The data up to this revision came from a restore, and is not in the log.
     restored: Option<i64>,
     compression: Compression,
-    options: engine::Options,
+    /// How the caller will use the log.
+    log_access: wal::Access,
     /// Whether opening the database syncs `member/` and the log's directory.
     syncs_directories: bool,
 }
 
 impl<'d> Stored<'d> {
-    /// Fails if the log is missing or the database is unreadable. Writes nothing.
+    /// Opens the database if it has a state. Fails if it is unreadable or the log is missing. Writes nothing.
     pub fn find(
         data_dir: &'d DataDir,
         io: Arc<dyn wal::Io>,
@@ -193,28 +204,31 @@ impl<'d> Stored<'d> {
         if has_database && !has_log {
             return Err(DataDirError::NoLog { engine: path, wal: log.to_owned() }.into());
         }
-        let applied = if has_database {
-            file.read_applied(data_dir, &path)?
+        let mut existing = None;
+        if has_database {
+            let opened = file.open(data_dir, OsFile::open_existing)?;
+            let store = Store::open_existing(Arc::clone(&opened.file), engine::Options::default());
+            existing = store.map_err(unreadable(&path))?.map(|store| (opened, Box::new(store)));
         } else {
             check_restored(&path, 0, restored)?;
             if has_log {
                 warn!(path = %path.display(), "the database is missing; rebuilding it if the log is complete");
             }
-            engine::Applied::default()
-        };
+        }
 
+        let applied = existing.as_ref().map(|(_, store)| store.applied()).unwrap_or_default();
         let applied = Position { index: applied.index, term: applied.term };
         let compression = Compression::default().enabled(false);
-        let options = engine::Options::default();
         Ok(Stored {
             data_dir,
             io,
             file,
+            existing,
             has_log,
             applied,
             restored,
             compression,
-            options,
+            log_access: wal::Access::Read,
             syncs_directories: true,
         })
     }
@@ -226,12 +240,9 @@ impl<'d> Stored<'d> {
         Stored { compression: compression.clone(), ..self }
     }
 
-    /// Lets a small database grow by 16 KiB at a time, instead of 1 MiB.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_small_growth(self) -> Stored<'d> {
-        let options = engine::Options { grow_bytes: SMALL_GROWTH_BYTES, ..self.options };
-        Stored { options, ..self }
+    /// See [`LogOpener::begin_with`].
+    pub(crate) fn with_log_access(self, log_access: wal::Access) -> Stored<'d> {
+        Stored { log_access, ..self }
     }
 
     /// For a caller that opens the log before it writes anything, which syncs the log's directory. Locking has synced
@@ -256,7 +267,8 @@ impl<'d> Stored<'d> {
 
     /// Reads the headers of the log, or creates it.
     pub fn begin_log(&self, config: &entries::Config) -> Result<LogOpener, StorageError> {
-        LogOpener::begin(config, Arc::clone(&self.io), self.applied).map_err(StorageError::Log)
+        LogOpener::begin_with(self.log_access, config, Arc::clone(&self.io), self.applied)
+            .map_err(StorageError::Log)
     }
 
     /// Opens the database, or creates it.
@@ -273,19 +285,21 @@ impl<'d> Stored<'d> {
     pub(crate) fn open_database_unverified(self) -> Result<Store, StorageError> {
         let data_dir = self.data_dir;
         let path = self.data_dir.engine_file();
-        let file = match self.file {
-            DatabaseFile::Given(file) => file,
-            DatabaseFile::InDirectory(configure) => {
-                let file = configure(open_file(data_dir, OsFile::open)?);
-                // The file may be new, and a crash must not lose its name.
-                if self.syncs_directories {
-                    data_dir.sync_entries()?;
-                }
-                info!(path = %path.display(), direct_io = file.is_direct(), compression = self.compression.is_enabled(), "opened the database's file");
-                Arc::new(file)
-            }
+        let (OpenFile { file, is_direct }, existing) = match self.existing {
+            Some((file, store)) => (file, Some(store)),
+            None => (self.file.open(data_dir, OsFile::open)?, None),
         };
-        let mut store = Store::open(file, self.options).map_err(unreadable(&path))?;
+        if let Some(direct_io) = is_direct {
+            // The file may be new, and a crash must not lose its name.
+            if self.syncs_directories {
+                data_dir.sync_entries()?;
+            }
+            info!(path = %path.display(), direct_io, compression = self.compression.is_enabled(), "opened the database's file");
+        }
+        let mut store = match existing {
+            Some(store) => *store,
+            None => Store::open(file, engine::Options::default()).map_err(unreadable(&path))?,
+        };
         store.set_compression(self.compression.of_database());
 
         check_restored(&path, store.revision(), self.restored)?;
@@ -301,14 +315,6 @@ impl<'d> Stored<'d> {
         }
         Ok(store)
     }
-}
-
-/// Opens the database in the locked directory.
-fn open_file(data_dir: &DataDir, open: fn(&Path) -> io::Result<OsFile>) -> Result<OsFile, StorageError> {
-    let path = data_dir.engine_file();
-    let resolved = data_dir.member().resolve(&path).map_err(failed("open", &path))?;
-    let file = open(&resolved).map_err(failed("open", &path))?;
-    Ok(file.named(&path))
 }
 
 /// Fails if the database ends before the revision up to which a restore has filled it.

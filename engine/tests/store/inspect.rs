@@ -52,6 +52,23 @@ fn inspection_matches_the_store() {
 }
 
 #[test]
+fn opening_only_an_existing_store_leaves_a_new_file_empty() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    let file = Arc::new(OsFile::open(&path).unwrap());
+    let open_existing = || Store::open_existing(file.clone(), Options::default()).unwrap();
+    assert!(open_existing().is_none());
+    assert_eq!(fs::metadata(&path).unwrap().len(), 0);
+
+    let applied = Applied { index: 7, term: 2 };
+    let mut store = Store::open(file.clone(), Options::default()).unwrap();
+    store.set_applied(applied);
+    checkpoint(&mut store);
+    drop(store);
+    assert_eq!(open_existing().unwrap().applied(), applied);
+}
+
+#[test]
 fn rejects_a_short_foreign_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");

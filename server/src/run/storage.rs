@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Result;
-use replication::{Identity, Limits, LogOpener};
+use replication::{Identity, Limits, LogOpener, Position};
 use state::compression::Compression;
 use state::data_dir::DataDir;
 use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_foreign_database};
@@ -53,8 +53,11 @@ pub(super) fn open(
     let mut replication = replication_config(config, &first, &data_dir, hosting);
     let file = DatabaseFile::InDirectory(hosting.file_setup(config));
     // Before the disk is measured, which creates a file.
-    let stored =
-        Stored::find(&data_dir, Arc::clone(&io), file)?.with_compression(&config.storage.compression);
+    let found = Stored::find(&data_dir, Arc::clone(&io), file);
+    if matches!(found, Err(StorageError::Database { .. })) {
+        check_log_before_repair(&data_dir, &replication, &io)?;
+    }
+    let stored = found?.with_compression(&config.storage.compression);
     replication.wal.method = wal_method::choose(
         &config.storage.wal_method,
         data_dir.wal_dir(),
@@ -97,6 +100,20 @@ pub(super) fn open(
     );
     start_log::local_member(config, opener.identity(), is_restart);
     Ok(Opened { data_dir, io, replication, store, opener, first, forced })
+}
+
+/// A corrupt database starts a repair. That must not move the log of another member, or of one that has lost its data.
+fn check_log_before_repair(
+    data_dir: &DataDir,
+    config: &replication::Config,
+    io: &Arc<dyn wal::Io>,
+) -> Result<()> {
+    match LogOpener::begin(config, Arc::clone(io), Position::default()) {
+        Ok(opener) => repair::check_identity(data_dir, opener.identity()),
+        Err(error @ replication::Error::Wiped { .. }) => Err(StorageError::Log(error).into()),
+        // The log is corrupt too.
+        Err(_) => Ok(()),
+    }
 }
 
 /// A member without a log finds its cluster before it creates the directory, so that a failure leaves nothing behind.
@@ -188,7 +205,7 @@ fn replication_config(
 mod tests {
     use std::fs;
 
-    use replication::{Bootstrap, Position};
+    use replication::Bootstrap;
 
     use super::*;
 

@@ -181,6 +181,28 @@ async fn a_new_member_and_a_forced_cluster_keep_the_files_of_earlier_repairs() -
 }
 
 #[tokio::test]
+async fn the_log_of_another_member_is_rejected_also_beside_a_corrupt_database() -> Result<()> {
+    let mut cluster = Plan::of(3).start().await?;
+    wait_for_peer_file(&cluster[2]).await?;
+    cluster[1..].iter_mut().try_for_each(Member::kill)?;
+    let [other_log, log] = [1, 2].map(|member| cluster[member].data_dir().join("member/wal"));
+    fs::remove_dir_all(&log)?;
+    fs::rename(other_log, &log)?;
+
+    for is_corrupt in [false, true] {
+        if is_corrupt {
+            corrupt_at(&database(&cluster[2]), 0, 8192)?;
+        }
+        let before = cluster[2].log().len();
+        cluster[2].start()?;
+        assert_eq!(cluster[2].exited().await?.code(), Some(1));
+        assert!(cluster[2].log()[before..].contains("they do not belong together"), "{}", cluster[2].log());
+        assert!(!cluster[2].data_dir().join("member/damaged").exists());
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn one_of_two_voters_keeps_its_files_and_stops() -> Result<()> {
     let mut cluster = Plan::of(2).start().await?;
     wait_for_peer_file(&cluster[1]).await?;

@@ -13,6 +13,7 @@ mod release;
 mod reset;
 mod rotate;
 mod two_passes;
+mod unopened;
 mod unsynced;
 
 use std::collections::VecDeque;
@@ -41,6 +42,7 @@ pub use commit_file::CommitFile;
 pub use erase::Erasure;
 use in_flight::InFlight;
 pub use open::{exists, metadata};
+pub use unopened::UnopenedLog;
 pub use unsynced::UnsyncedEntries;
 
 /// A write-ahead log, open for appending. See the crate's documentation.

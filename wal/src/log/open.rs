@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mutants::fault;
 
-use super::{Counters, Wal};
+use super::{Counters, UnopenedLog, Wal};
 use crate::batch::{Metadata, Start};
 use crate::compression_policy::CompressionPolicy;
 use crate::depth::{DepthPolicy, WriteDepth};
@@ -19,8 +19,8 @@ use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
 use crate::recovered::Recovered;
 use crate::recovery::next_file::NextFile;
 use crate::recovery::scan::Scanned;
-use crate::recovery::streaming::{BatchConsumer, RecoveredBatch};
-use crate::recovery::{Keep, RecoveredState, Recovery, SegmentInfo};
+use crate::recovery::streaming::RecoveredBatch;
+use crate::recovery::{RecoveredState, SegmentInfo};
 use crate::segment::header::{MAX_METADATA, SegmentHeader};
 use crate::segment::name::Name;
 use crate::segment::sector::{BLOCK, block_offset};
@@ -161,10 +161,7 @@ impl Wal {
     /// Opens a log and returns its contents. Does not write to its segments. First waits for the writes that a killed
     /// process has left in flight.
     pub fn open(dir: &Path, io: Arc<dyn Io>, options: Options) -> Result<(Self, Recovered), Error> {
-        check_options(&options);
-        await_earlier_writes(dir, &*io)?;
-        let state = Recovery { dir, io: &io, access: Access::Write }.run(Keep::Entries)?;
-        Self::from_recovered(state, dir, io, options)
+        UnopenedLog::find(dir, io)?.open(options)
     }
 
     /// Like [`Wal::open`], with the same result, but also passes batches to `on_batch` while the rest is being read, in
@@ -181,11 +178,7 @@ impl Wal {
         after: u64,
         on_batch: &mut dyn FnMut(RecoveredBatch),
     ) -> Result<(Self, Recovered), Error> {
-        check_options(&options);
-        await_earlier_writes(dir, &*io)?;
-        let recovery = Recovery { dir, io: &io, access: Access::Write };
-        let state = recovery.run_streaming(BatchConsumer { after, on_batch })?;
-        Self::from_recovered(state, dir, io, options)
+        UnopenedLog::find(dir, io)?.open_streaming(options, after, on_batch)
     }
 
     /// Makes a recovered log ready for appends.
@@ -195,6 +188,7 @@ impl Wal {
         io: Arc<dyn Io>,
         options: Options,
     ) -> Result<(Self, Recovered), Error> {
+        check_options(&options);
         let adoption = Adoption::choose(&state, &options);
         let newest = state.newest;
 
@@ -341,13 +335,8 @@ fn start_maintenance(
         .map_err(|source| Error::io("spawn a thread for", dir, source))
 }
 
-pub(super) fn await_earlier_writes(dir: &Path, io: &dyn Io) -> Result<(), Error> {
-    fault!(OperatorFault::IgnoresLateWrites, return Ok(()));
-    io.await_earlier_writes(dir).map_err(|source| Error::io("wait for earlier writes to", dir, source))
-}
-
 /// A segment needs at least two blocks: one for the header and one for a frame.
-pub(super) fn check_options(options: &Options) {
+fn check_options(options: &Options) {
     assert!(
         options.segment_bytes.is_multiple_of(BLOCK as u64) && options.segment_bytes >= 2 * BLOCK as u64,
         "segment_bytes is a multiple of 4096, at least 8192"

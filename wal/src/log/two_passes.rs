@@ -5,24 +5,22 @@ use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::Wal;
-use super::open::{await_earlier_writes, check_options};
+use super::{UnopenedLog, Wal};
 use crate::batch::{Entry, Metadata};
 use crate::error::Error;
 use crate::inspect::Summary;
 use crate::io::{Access, Io};
 use crate::options::Options;
 use crate::recovered::Recovered;
+use crate::recovery::Recovery;
 use crate::recovery::scan::{Frame, Successor};
-use crate::recovery::{Keep, Recovery};
 
 impl Wal {
     /// The metadata, and an upper bound of the bytes of entries that [`Wal::open`] returns.
     #[doc(hidden)]
     pub fn read_headers(dir: &Path, io: &Arc<dyn Io>) -> Result<(Metadata, u64), Error> {
         let headers = Recovery { dir, io, access: Access::Read }.read_all_headers()?;
-        let bytes = headers.started.iter().map(|header| header.file_bytes).sum();
-        Ok((headers.newest().metadata.clone(), bytes))
+        Ok(headers.metadata_and_bytes())
     }
 
     /// Like [`Wal::open`], with the same checks, but [`Recovered`] has no entries: see [`Wal::read_entries`].
@@ -32,12 +30,7 @@ impl Wal {
         io: Arc<dyn Io>,
         options: Options,
     ) -> Result<(Self, Recovered, Summary), Error> {
-        check_options(&options);
-        await_earlier_writes(dir, &*io)?;
-        let state = Recovery { dir, io: &io, access: Access::Write }.run(Keep::Terms)?;
-        let summary = Summary::of(&state);
-        let (wal, recovered) = Self::from_recovered(state, dir, io, options)?;
-        Ok((wal, recovered, summary))
+        UnopenedLog::find(dir, io)?.open_without_entries(options)
     }
 
     /// Passes each entry after the index `after` to `on_entry`, once and in order. `summary` is from opening this log

@@ -2,6 +2,7 @@
 
 use super::Recovery;
 use super::scan::{Scanned, Successor};
+use crate::batch::Metadata;
 use crate::error::{Error, Evidence};
 use crate::io::{Access, AlignedBuffer};
 use crate::segment::header::{NotAHeader, SegmentHeader, VERSION};
@@ -30,6 +31,12 @@ pub(crate) struct Headers {
 impl Headers {
     pub(crate) fn newest(&self) -> &SegmentHeader {
         self.started.last().expect("a log without segments was rejected")
+    }
+
+    /// The log's metadata, and the length of its started segments.
+    pub(crate) fn metadata_and_bytes(&self) -> (Metadata, u64) {
+        let bytes = self.started.iter().map(|header| header.file_bytes).sum();
+        (self.newest().metadata.clone(), bytes)
     }
 
     pub(super) fn successor_of_newest(&self) -> Successor<'_> {

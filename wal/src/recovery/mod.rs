@@ -20,6 +20,7 @@ use crate::recovered::TornTail;
 use crate::segment::header::SegmentHeader;
 use crate::terms::Terms;
 
+pub(crate) use headers::Headers;
 use next_file::NextFile;
 use read_ahead::ReadAhead;
 use replay::Replay;
@@ -56,18 +57,19 @@ pub(crate) struct RecoveredState {
 
 impl Recovery<'_> {
     pub(crate) fn run(&self, keep: Keep) -> Result<RecoveredState, Error> {
-        self.recover(keep, None)
-    }
-
-    /// Like `run` with all entries, but also delivers valid frames from the first needed one on.
-    pub(crate) fn run_streaming(&self, consumer: BatchConsumer<'_>) -> Result<RecoveredState, Error> {
-        self.recover(Keep::Entries, Some(consumer))
-    }
-
-    fn recover(&self, keep: Keep, consumer: Option<BatchConsumer<'_>>) -> Result<RecoveredState, Error> {
         // 1. Read the headers.
         let headers = self.read_all_headers()?;
-        let jobs = read_ahead::jobs(&headers, consumer.as_ref().map(|consumer| consumer.after));
+        self.recover(&headers, keep, None)
+    }
+
+    /// Like `run`, for headers that are already read. `consumer` gets the valid frames from the first needed one on.
+    pub(crate) fn recover(
+        &self,
+        headers: &Headers,
+        keep: Keep,
+        consumer: Option<BatchConsumer<'_>>,
+    ) -> Result<RecoveredState, Error> {
+        let jobs = read_ahead::jobs(headers, consumer.as_ref().map(|consumer| consumer.after));
 
         thread::scope(|scope| {
             // 2. Start to read ahead. The errors of a job count only when a later step asks for its result.

@@ -25,6 +25,12 @@ fn in_two_passes(io: Arc<dyn Io>, options: Options) -> Result<(Wal, Recovered), 
     Ok((wal, recovered))
 }
 
+fn streaming(io: Arc<dyn Io>, options: Options) -> Result<(Wal, Recovered), wal::Error> {
+    Wal::open_streaming(dir(), io, options, 0, &mut drop)
+}
+
+const REOPENINGS: [Reopen; 3] = [in_one_pass, in_two_passes, streaming];
+
 /// Whether the log has every acknowledged entry after a history of kills. `io` is the disk as the log sees it.
 fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>, reopen: Reopen) -> Result<(), String> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -55,7 +61,7 @@ fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>, reopen: Reopen) -> Result<(), St
 #[test]
 fn nothing_acknowledged_is_overwritten() {
     for seed in test_size::seeds(0..SEEDS) {
-        let reopen = [in_one_pass, in_two_passes][seed as usize % 2];
+        let reopen = REOPENINGS[seed as usize % REOPENINGS.len()];
         let result =
             run(seed, |disk| Arc::new(Hooked::around(disk.clone(), |_, _| Ok(Outcome::Proceed))), reopen);
         assert_eq!(result, Ok(()), "seed {seed}");
@@ -64,7 +70,7 @@ fn nothing_acknowledged_is_overwritten() {
 
 #[test]
 fn without_the_wait_an_entry_is_lost() {
-    for reopen in [in_one_pass, in_two_passes] {
+    for reopen in REOPENINGS {
         assert!(
             (0..SEEDS).any(|seed| run(seed, |disk| Arc::new(WithoutWait(disk.clone())), reopen).is_err())
         );

@@ -77,6 +77,8 @@ pub struct LogOpener {
     applied: Position,
     /// Set if the log is already fully open.
     open: Option<Log>,
+    /// The headers, if they were read after all writes of an earlier process. Otherwise opening reads them again.
+    unopened: Option<wal::UnopenedLog>,
     /// The length of the started segments, if the log is not open.
     unopened_bytes: u64,
 }
@@ -85,6 +87,18 @@ impl LogOpener {
     /// Finds the log in `config.wal_dir`, or creates one according to `config.bootstrap`. A state with applied entries
     /// but no log has lost data, and is accepted only with [`Bootstrap::Recover`].
     pub fn begin(config: &Config, io: Arc<dyn wal::Io>, applied: Position) -> Result<LogOpener, Error> {
+        LogOpener::begin_with(wal::Access::Read, config, io, applied)
+    }
+
+    /// Like [`LogOpener::begin`]. With any access but `Read`, it first waits for the writes that a killed process has
+    /// left in flight, and the replay does not read the headers again. Nothing else may change the segments until then.
+    #[doc(hidden)]
+    pub fn begin_with(
+        access: wal::Access,
+        config: &Config,
+        io: Arc<dyn wal::Io>,
+        applied: Position,
+    ) -> Result<LogOpener, Error> {
         config.check()?;
         let config = config.clone();
         if !exists(&config, &*io)? {
@@ -95,16 +109,29 @@ impl LogOpener {
                 identity: log.identity,
                 applied,
                 open: Some(log),
+                unopened: None,
                 unopened_bytes: 0,
             });
         }
 
-        let (metadata, unopened_bytes) = wal::Wal::read_headers(&config.wal_dir, &io)?;
+        let ((metadata, unopened_bytes), unopened) = if access == wal::Access::Read {
+            (wal::Wal::read_headers(&config.wal_dir, &io)?, None)
+        } else {
+            let unopened = wal::UnopenedLog::find(&config.wal_dir, Arc::clone(&io))?;
+            (unopened.metadata_and_bytes(), Some(unopened))
+        };
         let identity = decode_identity(&metadata.0)?;
         if Markers::read(&config, &io)?.has(MarkerFile::Wiped) {
             return Err(Error::Wiped { member: identity.member_id });
         }
-        Ok(LogOpener { config, io, identity, applied, open: None, unopened_bytes })
+        Ok(LogOpener { config, io, identity, applied, open: None, unopened, unopened_bytes })
+    }
+
+    /// Replaces the settings, for a caller that has learned the log's identity. The log's directory must be the same.
+    #[doc(hidden)]
+    pub fn with_config(self, config: &Config) -> Result<LogOpener, Error> {
+        config.check()?;
+        Ok(LogOpener { config: config.clone(), ..self })
     }
 
     /// The member and cluster that own the log.
@@ -133,23 +160,31 @@ impl LogOpener {
         let applied = self.applied;
         let log = self.finish()?;
         log.check_state(applied)?;
-        Ok(LogOpener { config, io, identity: log.identity, applied, open: Some(log), unopened_bytes: 0 })
+        Ok(LogOpener {
+            config,
+            io,
+            identity: log.identity,
+            applied,
+            open: Some(log),
+            unopened: None,
+            unopened_bytes: 0,
+        })
     }
 
     /// Reads and verifies the whole log.
     fn finish(self) -> Result<Log, Error> {
         let is_long = self.is_long();
-        let LogOpener { config, io, identity, applied, open, .. } = self;
+        let LogOpener { config, io, identity, applied, open, unopened, .. } = self;
         if let Some(log) = open {
             return Ok(log);
         }
-        let dir = &config.wal_dir;
+        let unopened = find_unless_known(unopened, &config, &io)?;
         let options = config.wal.clone();
         if !is_long {
-            let (wal, recovered) = wal::Wal::open(dir, Arc::clone(&io), options)?;
+            let (wal, recovered) = unopened.open(options)?;
             return Log::from_recovered(&config, &io, identity, wal, recovered, None, applied);
         }
-        let (wal, recovered, summary) = wal::Wal::open_without_entries(dir, Arc::clone(&io), options)?;
+        let (wal, recovered, summary) = unopened.open_without_entries(options)?;
         let has_entries = summary.last_index > summary.start.index;
         let unread = has_entries.then_some(summary);
         Log::from_recovered(&config, &io, identity, wal, recovered, unread, applied)
@@ -176,23 +211,26 @@ impl LogOpener {
             return self.finish()?.read_entries(&config, state);
         }
 
-        let LogOpener { config, io, identity, .. } = self;
+        let LogOpener { config, io, identity, unopened, .. } = self;
+        let unopened = find_unless_known(unopened, &config, &io)?;
         let applied = state.last_applied();
         let mut replay = Replay::new(state);
         let on_batch = &mut |batch| replay.on_batch(batch);
-        let (wal, recovered) = wal::Wal::open_streaming(
-            &config.wal_dir,
-            Arc::clone(&io),
-            config.wal.clone(),
-            applied.index,
-            on_batch,
-        )?;
+        let (wal, recovered) = unopened.open_streaming(config.wal.clone(), applied.index, on_batch)?;
 
         let log = Log::from_recovered(&config, &io, identity, wal, recovered, None, applied)?;
         log.check_state(applied)?;
         let replayed = replay.finish(|index| log.term_at(index))?;
         Ok(Log { replayed, ..log })
     }
+}
+
+fn find_unless_known(
+    known: Option<wal::UnopenedLog>,
+    config: &Config,
+    io: &Arc<dyn wal::Io>,
+) -> Result<wal::UnopenedLog, wal::Error> {
+    known.map_or_else(|| wal::UnopenedLog::find(&config.wal_dir, Arc::clone(io)), Ok)
 }
 
 impl Log {

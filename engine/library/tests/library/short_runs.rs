@@ -9,13 +9,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fake_disk::{Disk, Hooked, Image, Operation};
-use graven::{Error, Options, Store};
+use graven::{Batch, Error, Options, Store};
 use test_support::{
-    Process, TIMEOUT, assert_process_unchanged, child_argument, child_command, memory_dir, wait_until,
+    Process, TIMEOUT, assert_process_unchanged, child_argument, child_command, incompressible, memory_dir,
+    wait_until,
 };
 
 use crate::opening::files_in;
 use crate::setup::new_store;
+use crate::workload;
 
 fn waiting() -> Options {
     Options::new().lock_timeout(Duration::MAX)
@@ -183,7 +185,7 @@ fn many_runs_neither_grow_a_store_nor_add_work() {
         assert!(bytes <= 320 << 10, "{bytes} bytes after run {run}");
     }
     // The first run creates the store, and a few others start a segment.
-    let usual_runs = work.iter().filter(|[reads, syncs]| *reads <= 6 && *syncs <= 4).count();
+    let usual_runs = work.iter().filter(|[reads, syncs]| *reads <= 4 && *syncs <= 4).count();
     assert!(usual_runs >= 380, "the reads and the syncs of the log in each run: {work:?}");
 }
 
@@ -270,6 +272,39 @@ fn a_power_cut_after_a_short_run_loses_nothing() {
         disk = disk.power_cut(run);
     }
     assert!(runs_with_replay > 200, "{runs_with_replay}");
+}
+
+#[test]
+fn short_runs_on_a_full_disk_lose_nothing_and_continue_when_there_is_space() {
+    let options = |disk: &Disk| workload::options_on(disk).lock_timeout(Duration::MAX);
+    let mut disk = Disk::default();
+    increment(&options(&disk), memory_dir().path());
+
+    let mut accepted = 1_u64;
+    let mut rejections = 0;
+    for run in 0..1000 {
+        disk.configure(|behavior| behavior.full = true);
+        let (_dir, store) = new_store(&options(&disk));
+        assert_eq!(runs(&store), accepted, "run {run}");
+        let mut batch = Batch::new();
+        batch.put("runs", (accepted + 1).to_be_bytes()).put(run.to_string(), incompressible(2000));
+        match store.write(&batch) {
+            Ok(_) => accepted += 1,
+            Err(Error::NoSpace { .. }) => rejections += 1,
+            Err(error) => panic!("run {run}: {error}"),
+        }
+        store.close().unwrap();
+        disk = disk.power_cut(run);
+        if rejections == 3 {
+            break;
+        }
+    }
+    assert_eq!(rejections, 3, "after {accepted} writes");
+
+    disk.configure(|behavior| behavior.full = false);
+    increment(&options(&disk), memory_dir().path());
+    let (_dir, store) = new_store(&options(&disk.power_cut(0)));
+    assert_eq!(runs(&store), accepted + 1);
 }
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]

@@ -41,6 +41,9 @@ const CLUSTER_TOKEN: &str = "etcd-cluster";
 /// The memory of a process as a multiple of [`Options::max_changed_bytes`], for the limits of a replay.
 const MEMORY_PER_CHANGED_BYTE: u64 = 8;
 
+/// A small database grows by this much at a time, instead of a server's 1 MiB.
+const SMALL_GROWTH_BYTES: u64 = 16 << 10;
+
 /// What opening a member had to do.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -301,6 +304,7 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<Op
     } else {
         stored.open_database(opener).map_err(failed)?
     };
+    store.set_grow_bytes(SMALL_GROWTH_BYTES);
     store.set_cores(options.cores);
     store.set_process_memory((options.read_memory)());
     let settings = store.write_settings_mut();
@@ -333,7 +337,8 @@ fn find_files<'d>(paths: &Paths, data_dir: &'d DataDir, options: &Options) -> Re
     };
     let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file);
     let stored = stored.map_err(|error| paths.of_storage(error))?;
-    Ok(stored.with_compression(&options.compression).with_small_growth().without_repeated_syncs())
+    let log_access = if options.mode == OpenMode::ReadOnly { wal::Access::Read } else { wal::Access::Write };
+    Ok(stored.with_compression(&options.compression).with_log_access(log_access).without_repeated_syncs())
 }
 
 /// Appends the unsynced writes of an earlier process to the log, and reads its headers or creates it.
@@ -353,7 +358,7 @@ fn begin_log(
     // A server that was killed right after it created its log has left its own identity, and no first entry.
     if opener.identity() != config.identity {
         config = log_config(paths, data_dir, options, opener.identity());
-        opener = stored.begin_log(&config).map_err(failed)?;
+        opener = opener.with_config(&config).map_err(|error| paths.of_log(error))?;
     }
     Ok((config, opener))
 }
