@@ -102,18 +102,15 @@ pub(super) fn open(
     Ok(Opened { data_dir, io, replication, store, opener, first, forced })
 }
 
-/// A corrupt database starts a repair. That must not move the log of another member, or of one that has lost its data.
+/// A corrupt database starts a repair, which also quarantines the log. So the log's errors come first, because only
+/// corruption among them may start one. The log exists here, so this only reads.
 fn check_log_before_repair(
     data_dir: &DataDir,
     config: &replication::Config,
     io: &Arc<dyn wal::Io>,
 ) -> Result<()> {
-    match LogOpener::begin(config, Arc::clone(io), Position::default()) {
-        Ok(opener) => repair::check_identity(data_dir, opener.identity()),
-        Err(error @ replication::Error::Wiped { .. }) => Err(StorageError::Log(error).into()),
-        // The log is corrupt too.
-        Err(_) => Ok(()),
-    }
+    let opener = LogOpener::begin(config, Arc::clone(io), Position::default()).map_err(StorageError::Log)?;
+    repair::check_identity(data_dir, opener.identity())
 }
 
 /// A member without a log finds its cluster before it creates the directory, so that a failure leaves nothing behind.

@@ -186,7 +186,7 @@ fn whole_files(bases: &Bases, origin: Origin, cases: &mut Vec<Case>) {
         std::os::unix::fs::symlink(data.join(DB), data.join(DB)).unwrap();
     }));
     let (what, expect) = ("the database is a link to a missing file", Expect::Unknown(DB.to_owned()));
-    cases.push(Case::new("file", what, origin, expect, |data| {
+    cases.push(Case::new("dangling link", what, origin, expect, |data| {
         fs::remove_file(data.join(DB)).unwrap();
         std::os::unix::fs::symlink("missing", data.join(DB)).unwrap();
     }));
