@@ -19,13 +19,17 @@ use crate::Member;
 use crate::config::Config;
 use crate::config::flag_table::DEFAULT_PEER_URL;
 use crate::member::StartPhase;
-use crate::tasks::{check_initial_hashes, check_version};
+use crate::tasks::{check_initial_hashes, check_version, has_clock_of_library};
 
 /// How long a single-member cluster may take, after reading its log, to apply the rest and elect itself.
 const SINGLE_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A learner whose snapshot arrives sooner lets its clients wait, so that they see no error.
 const EARLY_CLIENTS_DELAY: Duration = Duration::from_secs(2);
+
+/// How long the start waits for the entry that converts the library's lease deadlines. With a full disk the member
+/// cannot write that entry, and must serve clients so that they can delete data.
+const DEADLINES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The polling interval is a tenth of the time waited so far, within these bounds.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -39,7 +43,8 @@ pub(super) fn finish_replay(member: &Member) {
     }
 }
 
-/// Waits until the member's attributes are published, and it has applied all earlier entries.
+/// Waits until the member's attributes are published, it has applied all earlier entries, and the library's lease
+/// deadlines are converted.
 pub(super) fn wait(
     config: &Config,
     member: &Arc<Member>,
@@ -96,11 +101,26 @@ pub(super) fn wait(
     if !has_compared_urls {
         compare_peer_urls(config, member);
     }
+    wait_for_deadlines_of_library(member, links)?;
     check_version(member)?;
     if check_is_due {
         check_initial_hashes(member, timeout)?;
     }
     start_log::published(config, Identity { cluster_id: member.cluster_id(), member_id: member.member_id() });
+    Ok(())
+}
+
+/// Waits until the library's lease deadlines are converted. Before that, clients would see each lease's full TTL.
+fn wait_for_deadlines_of_library(member: &Member, links: &PeerLinks) -> Result<()> {
+    let started = Instant::now();
+    while has_clock_of_library(member) {
+        links.check()?;
+        if started.elapsed() >= DEADLINES_TIMEOUT {
+            warn!("the library's lease deadlines are not converted yet, so leases may show their full TTL");
+            break;
+        }
+        std::thread::sleep(MIN_POLL_INTERVAL);
+    }
     Ok(())
 }
 

@@ -43,6 +43,7 @@ use lease_checkpoint::checkpoint_leases;
 pub(crate) use lease_checkpoint::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
 use lease_expiry::LeaseExpiry;
 pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
+pub(crate) use publish::has_clock_of_library;
 use publish::{promote_itself, publish};
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
 pub(crate) use versions::{check_version, set_downgrade};

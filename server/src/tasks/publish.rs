@@ -45,7 +45,7 @@ pub(super) async fn publish(member: &Member, attributes: Attributes) {
 }
 
 /// The library has written last. Only the entry that publishes a member gives its leases the time that they have left.
-fn has_clock_of_library(member: &Member) -> bool {
+pub(crate) fn has_clock_of_library(member: &Member) -> bool {
     let view = member.reader().view();
     matches!(view.contents().system_get(SystemBucket::Meta, CLOCK_KEY), Ok(Some(_)))
 }
