@@ -78,6 +78,11 @@ impl NewDirectory {
         files::sync_parent(&unfinished).map_err(|error| at(&unfinished, error))?;
         self.owns_state = false;
         self.created.clear();
+        // Closing is not enough: a child process that another thread is starting has copies of the files.
+        for lock in &self.locks {
+            // If this fails, closing the last copy unlocks the file.
+            let _ = lock.unlock();
+        }
         Ok(())
     }
 

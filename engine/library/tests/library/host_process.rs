@@ -86,6 +86,9 @@ fn corruption_is_returned() {
 #[test]
 fn a_child_process_that_is_starting_does_not_keep_the_lock() {
     let dir = memory_dir();
+    let snapshot = dir.path().join("snapshot");
+    graven::Store::temporary().unwrap().snapshot(&snapshot).unwrap();
+    let restore = |number: u32| workload::options().restore(&snapshot, dir.path().join(number.to_string()));
     let is_done = AtomicBool::new(false);
     let reopened = std::thread::scope(|scope| {
         for _ in 0..2 {
@@ -95,7 +98,8 @@ fn a_child_process_that_is_starting_does_not_keep_the_lock() {
                 }
             });
         }
-        let reopened = (0..50).try_for_each(|_| workload::options().open(&dir).map(drop));
+        let reopened = (0..50).try_for_each(|_| workload::options().open(dir.path().join("store")).map(drop));
+        let reopened = reopened.and_then(|()| (0..20).try_for_each(|number| restore(number).map(drop)));
         is_done.store(true, Ordering::Relaxed);
         reopened
     });
