@@ -139,7 +139,7 @@ fn a_bucket_that_rejects_deletes_stays_healthy() {
 mod long {
     use super::*;
 
-    /// docs/reference/CONTINUOUS-BACKUP.md has these numbers.
+    /// docs/BACKUP.md has these numbers.
     #[test]
     #[ignore = "long: run by .ci/run long"]
     fn an_idle_cluster_stays_healthy_with_few_requests() {

@@ -1,4 +1,4 @@
-//! Takeover of etcd's directories in place, and the way back. See `docs/reference/TAKEOVER.md`.
+//! Takeover of etcd's directories in place, and the way back. See `docs/MIGRATE.md`.
 
 pub(crate) mod cases;
 pub(crate) mod histories;
