@@ -24,14 +24,20 @@
 //! | postponed apply | no caller waits for it, and a `SHORT_WRITE` is due | `driver/jobs.rs` |
 //! | prepared entries | a batch has `MIN_PREPARED_ENTRIES`; with few cores, only in a large store | `preparation.rs` |
 //! | deferred commit index or heartbeat | appends or reads follow each other closely | `raft_core/deferred.rs` |
+//!
+//! On two cores, a request takes this much more CPU time in all members without a shortcut. One member: inline write 35
+//! % (one client), held proposals 10 %, early apply 7 %, apply on the thread of the log 5 %. Three members, at the best
+//! load of each: deferred heartbeats 42 % (gets), deferred commit index 14 %, postponed apply and merged appends 4 %
+//! each, holding until the commit 3 %. Prepared entries shorten apply by a tenth for 7 % more CPU time, and sending on
+//! other workers changes nothing; only more cores can judge these two.
 
 use std::time::Duration;
 
 use threads::CoreCount;
 
-/// With fewer cores, a handoff to another thread costs more than it gains.
+/// With fewer cores, a handoff to another thread costs more than it gains. Only that side was measured.
 const MIN_MANY_CORES: usize = 4;
-/// Beside a slower write, the time of a handoff or of another batch does not matter.
+/// Beside a slower write, the time of a handoff or of another batch does not matter. Fitted to two cores.
 const FAST_WRITE: Duration = Duration::from_millis(1);
 /// A batch with more committed entries shares no thread with a write.
 pub(crate) const MAX_SHORT_ENTRIES: usize = 16;
@@ -40,9 +46,9 @@ pub(crate) const SHORT_WRITE: Duration = Duration::from_micros(500);
 /// In a cluster, proposals wait at most this long after the previous batch. So neither a leader's slow disk nor a long
 /// round trip delays them.
 pub(crate) const MAX_HOLD: Duration = Duration::from_millis(1);
-/// Fewer uncommitted entries are not a sign of load.
+/// Fewer uncommitted entries are not a sign of load. Fitted to two cores.
 pub(crate) const MIN_UNCOMMITTED_TO_HOLD: u64 = 8;
-/// Replaces `MAX_HOLD` for `holds_until_commit`.
+/// Replaces `MAX_HOLD` for `holds_until_commit`. Fitted to two cores.
 pub(crate) const MAX_LOADED_HOLD: Duration = Duration::from_millis(4);
 /// Fewer entries are not worth preparing.
 pub(crate) const MIN_PREPARED_ENTRIES: usize = 4;

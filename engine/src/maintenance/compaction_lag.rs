@@ -31,6 +31,7 @@ const MIN_RATE: u64 = 4 << 20;
 const MAX_EXCESS_BYTES: u64 = MIN_RATE / 2;
 
 /// The time of an overdue compaction for each byte of new records. Applying a small put takes about as long.
+/// Measured on one machine.
 const NANOS_PER_BYTE: u64 = 10;
 const MAX_BUDGET: Duration = Duration::from_millis(20);
 

@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 /// The normal checkpoint rate in bytes per second: see [`CheckpointPolicy::rate`](super::CheckpointPolicy::rate).
+/// Measured on one machine.
 pub(super) const CHECKPOINT_RATE: u64 = 100 << 20;
 
 /// The maximum burst after a stall, as time at the normal rate.

@@ -7,6 +7,14 @@
 //! 3. [`Write::write_change`] appends the record to the history, stores the head, and reports the change.
 //!
 //! A deletion takes the same steps. Its record is a tombstone.
+//!
+//! These designs do not pay, by prototypes with random puts of 256 bytes over five million keys:
+//!
+//! - Values that stay in the log save up to 40 % of apply, but the log would need its own compaction, and a new format.
+//! - Heads that wait in a sorted buffer gain under 5 % for 30 % more CPU time, because a put needs the old head.
+//! - Further threads for the heads or the records shorten apply by a quarter, for a fifth more CPU time. But apply
+//!   would wait for them, and the tree's allocator has a single writer.
+//! - Decoding an entry only once saves under 5 %, and huge pages for the dirty pages 2 %.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;

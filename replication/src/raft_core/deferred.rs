@@ -18,7 +18,7 @@ use crate::transport::{Message, MessageKind};
 /// A message follows another closely if it comes within this time.
 const CLOSE: Duration = Duration::from_millis(1);
 const MAX_DELAY: Duration = Duration::from_millis(2);
-/// Entries are deferred only after this many close appends in a row, which a low rate rarely has.
+/// Entries are deferred only after this many close appends in a row, which a low rate rarely has. Fitted to two cores.
 const MIN_CLOSE_APPENDS: u32 = 8;
 /// So entries are still deferred after two slow commits in a row, but not after three.
 const MAX_CLOSE_APPENDS: u32 = 4 * MIN_CLOSE_APPENDS;

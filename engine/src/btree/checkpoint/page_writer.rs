@@ -30,7 +30,7 @@ use crate::schema::BUCKETS;
 const LIGHT_WRITE_BYTES: RangeInclusive<usize> = 128 << 10..=1 << 20;
 const LIGHT_CHUNK_BYTES: usize = 32 << 10;
 /// A device needs long writes to be fast. And a buffered write of a whole huge page is cached as one, which saves random
-/// reads most of their TLB misses.
+/// reads most of their TLB misses. Fitted to two cores.
 const LONG_CHUNK_BYTES: usize = HUGE_PAGE_BYTES as usize;
 
 /// How the background writes of a tree use the device.

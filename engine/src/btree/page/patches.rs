@@ -21,6 +21,8 @@
 //!
 //! The first two fields are atomic, and are stored after the bytes that they lead to. All other bytes are written once.
 //! A copy of the leaf has the values in its cells (`edit::copy`), so no patch reaches a private page or the file.
+//!
+//! With a second header or a partial copy instead, commits of 64 updates take 40 % more CPU time in the engine.
 #![expect(unsafe_code, reason = "readers share the leaf; each block has its safety argument")]
 
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Seeded trials of clusters of real processes. See `docs/development/CLUSTER-TESTS.md`.
+//! Seeded trials of clusters of real processes. See `docs/development/RELIABILITY.md`.
 
 #![expect(clippy::print_stdout, reason = "a program's report")]
 

@@ -14,6 +14,7 @@ use super::counters::Counters;
 const SLICE: Duration = Duration::from_micros(20);
 const SHORT_SLEEP: Duration = Duration::from_micros(50);
 /// After a new request: long enough for its response, and for a client on the same cores to read it.
+/// Measured on one machine.
 const LONG_SLEEP: Duration = Duration::from_micros(200);
 /// The scan runs at full speed after this long without a request.
 const IDLE_AFTER: Duration = Duration::from_millis(50);
