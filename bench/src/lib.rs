@@ -6,7 +6,6 @@ mod cli;
 mod client;
 mod cold;
 mod compare;
-mod deprecated;
 mod document;
 mod error;
 mod etcd_check;
@@ -31,10 +30,8 @@ mod storage;
 
 pub use cli::{definition, run};
 pub use etcd_check::{CheckError, CheckRequest, EtcdCheck};
-#[doc(hidden)]
 pub use load::control_plane_writes;
 pub use login::Login;
 pub use put_load::{PutFigures, PutLoad};
 pub use scrape::read_local_metrics;
-#[doc(hidden)]
 pub use stages::{Stage, StageTotals, Stages};

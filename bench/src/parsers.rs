@@ -1,10 +1,6 @@
 //! The parsers of responses and recordings, exposed for fuzzing.
 
-#[expect(deprecated, reason = "keeps the old name working")]
-pub use crate::deprecated::answers;
-
 /// Reads a recording of at most 1 MiB. Returns whether it is valid.
-#[doc(hidden)]
 pub fn recording(bytes: &[u8]) -> bool {
     crate::recording::Recording::read(bytes, 1 << 20).is_ok()
 }

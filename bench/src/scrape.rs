@@ -15,7 +15,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BYTES: usize = 64 << 20;
 
 /// The body of `/metrics` of a server on this machine.
-#[doc(hidden)]
 pub fn read_local_metrics(port: u16) -> io::Result<String> {
     read_metrics(&Target::local(port, None))
 }

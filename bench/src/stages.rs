@@ -14,7 +14,6 @@ pub(crate) const APPLIED: &str = "etcd_server_proposals_applied_total";
 const MIN_WRITES: f64 = 100.0;
 
 /// A member's totals since its start.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq)]
 pub struct StageTotals {
     writes: f64,
@@ -22,7 +21,6 @@ pub struct StageTotals {
 }
 
 /// The cost of one serial stage.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Stage {
     pub name: String,
@@ -31,7 +29,6 @@ pub struct Stage {
 }
 
 /// The cost of all serial stages of one member during a load.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Stages {
     pub each: Vec<Stage>,

@@ -23,7 +23,6 @@ pub trait File: Send + Sync {
     /// Writes all of `bytes` at `offset`. A short write is an error. Not durable before [`File::sync`].
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Like [`File::write_at`], but bypasses the page cache if possible.
-    #[doc(hidden)]
     fn write_directly_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.write_at(offset, bytes)
     }
@@ -37,7 +36,6 @@ pub trait File: Send + Sync {
     /// Maps the file read-only over `reserve` bytes of address space. The file can grow within the map.
     fn map(&self, reserve: u64) -> io::Result<Map>;
     /// Whether a store reserves all address space that it may ever need when it opens this file.
-    #[doc(hidden)]
     fn reserves_at_once(&self) -> bool {
         false
     }
@@ -50,30 +48,22 @@ pub trait File: Send + Sync {
     fn writes_directly(&self) -> bool {
         true
     }
-    /// The engine does not call this. Released programs may implement it.
-    #[doc(hidden)]
-    fn load_written(&self, _offset: u64, _is_long_write: bool) {}
     /// Starts to pass buffered writes to the device. This makes nothing durable.
-    #[doc(hidden)]
     fn start_write_back(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
     /// Like [`File::start_write_back`], and waits for the device. A later sync may not report its error again.
-    #[doc(hidden)]
     fn finish_write_back(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
     /// Loads ranges of bytes into the page cache, with their reads in flight together, and waits for them. Returns false
     /// if it cannot. A read that fails is not reported: the access to the map repeats it.
-    #[doc(hidden)]
     fn load_together(&self, _ranges: &[Range<u64>]) -> bool {
         false
     }
     /// Asks the system to remove the unmapped pages of a range from the page cache.
-    #[doc(hidden)]
     fn evict(&self, _offset: u64, _bytes: u64) {}
     /// The least that the page cache loads or evicts: a page of the system, or a larger block of the file system.
-    #[doc(hidden)]
     fn cache_unit_bytes(&self) -> u64 {
         rustix::param::page_size() as u64
     }

@@ -104,7 +104,6 @@
 compile_error!("Graven needs a 64-bit target, because it maps its whole database into the address space");
 
 mod btree;
-mod deprecated;
 pub mod design;
 mod error;
 mod file;
@@ -127,12 +126,9 @@ mod tests;
 extern crate self as engine;
 
 pub use btree::{BucketReport, Finding, Holes, Report, ScrubCursor, ScrubProgress};
-#[doc(hidden)]
 pub use btree::{ExpiryCause, NotCached, PinnedFile, ViewPriority, WarmUp, WriteSettings};
-pub use deprecated::*;
 pub use error::Error;
 pub use file::{File, OsFile};
-#[doc(hidden)]
 pub use lock_queue::LockQueue;
 pub use maintenance::{
     AutoDefragment, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy, DefragmentFinished,
@@ -142,7 +138,6 @@ pub use maintenance::{
 pub use memory::process_memory;
 pub use mmap::{ForkDetector, Map, remaining_stack_bytes, try_mincore};
 #[cfg(feature = "testing")]
-#[doc(hidden)]
 pub use mvcc::testing;
 pub use mvcc::{
     Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, ChangeRef, Changes, Checkpoint,
@@ -152,12 +147,9 @@ pub use mvcc::{
     Observer, OpenInfo, Options, Range, ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store,
     StoreEvent, StoredChange, StoredRecord, SystemBucket, View, Write, applied, audit, check, inspect,
 };
-#[doc(hidden)]
 pub use mvcc::{
     DeferredChanges, FoundKey, ImportError, SortedLeaseKeys, Steps, StoredForm, StoredImport, WriteHints,
 };
 #[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
 pub use page_counts::{PageCounts, count_pages};
-#[doc(hidden)]
 pub use reader_locks::ReaderLocks;

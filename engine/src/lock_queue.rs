@@ -30,7 +30,6 @@ const MAX_SILENT_UNITS: u64 = 10;
 
 /// A place in the queue of a directory, until this value is dropped. All times are those since the Unix epoch, because
 /// processes may have different monotonic clocks.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct LockQueue {
     dir: File,

@@ -12,7 +12,6 @@ const ASSUMED_BYTES: u64 = 1 << 30;
 static LAST_BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// The memory of the machine in bytes, or the cgroup limit if that is lower.
-#[doc(hidden)]
 pub fn process_memory() -> u64 {
     let machine = crate::mmap::machine_memory().unwrap_or(ASSUMED_BYTES);
     let last = LAST_BYTES.load(Ordering::Relaxed);

@@ -74,7 +74,6 @@ impl Drop for Pin {
 }
 
 /// The writer's access to the locks of its readers. Any thread may use it.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ReaderLocks {
     file: OsFile,

@@ -231,7 +231,6 @@ impl Message {
     }
 
     /// Whether this message is a notice. One with a higher `index` says all that a lower one of its term does.
-    #[doc(hidden)]
     pub fn is_notice(&self) -> bool {
         self.kind == HeartbeatResponse && self.reject && self.context.is_empty() && self.log_term == self.term
     }

@@ -67,7 +67,6 @@
 //! appear only in `node` and `membership`. Only `driver` reads the clock.
 
 mod apply_stage;
-mod deprecated;
 mod driver;
 mod due;
 mod extension;
@@ -88,15 +87,11 @@ mod storage;
 #[cfg(not(test))]
 mod sync;
 mod transport;
-#[doc(hidden)]
 pub mod witness;
 
 #[cfg(test)]
 use {driver::tests::scheduler as sync, threads::Kind};
 
-#[doc(hidden)]
-pub use deprecated::*;
-#[doc(hidden)]
 pub use driver::start_with_cores;
 pub use driver::{Driver, start, start_with};
 pub use entries::{
@@ -106,23 +101,18 @@ pub use entries::{
     PeerProgress, Position, Progress, RejectReason, ReplicatedState, Snapshot, Snapshots, SpaceEffect,
     Status, check_entry, decode_identity, encode_identity,
 };
-#[doc(hidden)]
 pub use entries::{ConcurrentWork, Prepared};
 pub use node::ready::{Output, Persist};
 pub use node::validate::DropReason;
 pub use node::{InitialState, Node, NodeConfig, Placement};
-#[doc(hidden)]
 pub use policy::WritePolicy;
-#[doc(hidden)]
 pub use queue::buffer::ProposalBuffer;
 pub use queue::peer_inbox::PeerInbox;
 pub use queue::proposer::{Proposer, Rejected};
-#[doc(hidden)]
 pub use raft_core::concurrent::ConcurrentJob;
 pub use read_index::ReadIndexResult;
 pub use read_index::gate::{ReadGate, ReadWaiter, Reads};
 pub use stepper::Stepper;
 pub use storage::job::LogWrite;
-#[doc(hidden)]
 pub use transport::{DiskCatchUp, Flush};
 pub use transport::{Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

@@ -122,7 +122,6 @@ impl<S: ReplicatedState> Stepper<S> {
     }
 
     /// Moves the clock of deadlines and round trips forward to `now`. Otherwise only steps move it.
-    #[doc(hidden)]
     pub fn advance_clock(&mut self, now: Duration) {
         self.now = self.now.max(now);
     }
@@ -195,7 +194,6 @@ impl<S: ReplicatedState> Stepper<S> {
     ///
     /// With few cores, the steps depend on the clock in the log's options. `min_entries` replaces the size from which
     /// a batch is prepared, because the batches of a simulation are small.
-    #[doc(hidden)]
     pub fn set_mode(&mut self, policy: WritePolicy, min_entries: Option<usize>) {
         self.core.policy = policy;
         self.core.concurrent.min_entries = min_entries;
@@ -203,43 +201,36 @@ impl<S: ReplicatedState> Stepper<S> {
     }
 
     /// Whether a driver would wake a worker for `start_write`.
-    #[doc(hidden)]
     pub fn has_log_job(&self) -> bool {
         self.core.has_log_job()
     }
 
     /// The same for `start_apply`.
-    #[doc(hidden)]
     pub fn has_apply_job(&self) -> bool {
         self.core.can_install() || self.core.has_apply_job()
     }
 
     /// The same for `start_concurrent_job`.
-    #[doc(hidden)]
     pub fn has_concurrent_job(&self) -> bool {
         self.core.concurrent.has_job()
     }
 
     /// Run the job and call `complete_concurrent_job`. Any steps and other jobs may come between the three.
-    #[doc(hidden)]
     pub fn start_concurrent_job(&mut self) -> Option<ConcurrentJob> {
         self.core.concurrent.take_job()
     }
 
     /// Reports a job that has run. Call `step_raft` next.
-    #[doc(hidden)]
     pub fn complete_concurrent_job(&mut self) {
         self.core.concurrent.complete_job();
     }
 
     /// The number of appends that were merged into earlier ones since the last call.
-    #[doc(hidden)]
     pub fn take_merged_appends(&mut self) -> u64 {
         self.core.outgoing.take_merged_appends()
     }
 
     /// Whether a leader holds proposals that it would append if it had spare cores.
-    #[doc(hidden)]
     pub fn holds_for_few_cores(&self) -> bool {
         self.core.holds_for_few_cores()
     }

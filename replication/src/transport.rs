@@ -154,13 +154,11 @@ pub trait Transport<V>: Send + 'static {
 
     /// Once this has returned `Some`, `send` may only queue the messages: the driver calls [`Flush::flush`] after it.
     /// Called before any `send`, unless a wrapper keeps the default.
-    #[doc(hidden)]
     fn flusher(&mut self) -> Option<Arc<dyn Flush>> {
         None
     }
 
     /// Whether and how far followers are served from the log on disk. Called once, at the start.
-    #[doc(hidden)]
     fn disk_catch_up(&self) -> Option<DiskCatchUp> {
         None
     }
@@ -168,7 +166,6 @@ pub trait Transport<V>: Send + 'static {
     /// Starts a request to the witness, whose result goes to
     /// [`PeerInbox::witness_responded`](crate::PeerInbox::witness_responded). Requests must be executed one at a time
     /// and in order. A newer one supersedes those that have not started, which need no response.
-    #[doc(hidden)]
     fn ask_witness(&mut self, _request: Request) {}
 }
 

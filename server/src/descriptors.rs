@@ -41,7 +41,6 @@ pub(crate) fn for_peers() -> usize {
 }
 
 /// One event loop for each core, as long as they use at most a quarter of the hard limit.
-#[doc(hidden)]
 pub fn default_loops(cores: CoreCount) -> usize {
     let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     usize::try_from(limit / 4 / PER_LOOP).unwrap_or(usize::MAX).clamp(1, cores.get())

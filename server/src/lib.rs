@@ -30,10 +30,10 @@ mod activity;
 mod arch;
 mod call_queue;
 mod config;
-#[doc(hidden)]
-mod deprecated;
 mod descriptors;
 mod fetch;
+#[cfg(test)]
+mod full_stack;
 mod limits;
 mod logging;
 mod peer_probe;
@@ -60,10 +60,7 @@ pub use config::{
     Listener, LogFormat, LogOutput, Logging, MemberSource, Parsed, Rotation, SHADOWED, Security, SelfSigned,
     SlowThresholds, Tls, help,
 };
-pub use config::{
-    Clients as ClientConfig, Cluster as ClusterConfig, Config as MemberConfig, Storage as StorageConfig,
-};
-pub use deprecated::{alarm, cluster, compaction, config::*, lease, root::*, upkeep};
+pub use config::{Clients as ClientConfig, Cluster as ClusterConfig, Config, Storage as StorageConfig};
 pub use descriptors::raise_limit as raise_descriptor_limit;
 pub use logging::{error_chain, start as start_log, start_default as start_default_log};
 pub use run::{EmbeddedError, EmbeddedServer, Removal, Removed, Server};
@@ -72,7 +69,6 @@ pub use systemd::{LivenessProbe, ServiceManager};
 pub use version::{ETCD_VERSION, version_text};
 
 /// For the program `graven` only.
-#[doc(hidden)]
 pub mod program {
     pub use crate::descriptors::default_loops;
     pub use crate::logging::queue::{QueuedLog, queue_log_lines};

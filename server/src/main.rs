@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result};
 use resolver as _;
 use server::{
-    ConfigError, FlagError, Flags, Logging, MemberConfig, Parsed, Removal, Removed, Server, ServiceManager,
+    Config, ConfigError, FlagError, Flags, Logging, Parsed, Removal, Removed, Server, ServiceManager,
 };
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -66,14 +66,13 @@ fn main() -> ExitCode {
     configure_allocator();
     server::program::begin_record(&flags);
     // Start logging first: as in etcd, other configuration errors go to the log.
-    let config =
-        match start_log(&flags).and_then(|()| MemberConfig::from_flags(&flags).map_err(StartError::from)) {
-            Ok(config) => config,
-            Err(rejection) => {
-                server::program::record_invalid_flags(&flags, &rejection.reason);
-                return rejection.report();
-            }
-        };
+    let config = match start_log(&flags).and_then(|()| Config::from_flags(&flags).map_err(StartError::from)) {
+        Ok(config) => config,
+        Err(rejection) => {
+            server::program::record_invalid_flags(&flags, &rejection.reason);
+            return rejection.report();
+        }
+    };
     let queued_log = server::program::queue_log_lines();
     match run(&flags, &config) {
         Ok(None) => ExitCode::SUCCESS,
@@ -98,7 +97,7 @@ fn configure_allocator() {
 }
 
 /// Runs until a stop signal, which it returns, or until the cluster removes the member.
-fn run(flags: &Flags, config: &MemberConfig) -> Result<Option<i32>> {
+fn run(flags: &Flags, config: &Config) -> Result<Option<i32>> {
     let mut signals = StopSignals::listen().context("cannot listen for signals")?;
     config.log_notes();
     server::program::log_settings(flags, config);

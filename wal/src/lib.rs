@@ -160,7 +160,6 @@
 mod batch;
 mod compression;
 mod compression_policy;
-mod deprecated;
 mod depth;
 pub mod design;
 mod encoding;
@@ -184,15 +183,10 @@ mod tail;
 mod terms;
 mod write;
 
-#[doc(hidden)]
 pub use batch::append_cost;
 pub use batch::{Batch, Entry, HardState, Metadata, Position, Start};
-#[doc(hidden)]
 pub use compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};
-#[doc(hidden)]
 pub use compression_policy::{CompressionPolicy, CpuShortage};
-pub use deprecated::*;
-#[doc(hidden)]
 pub use depth::{DepthPolicy, Overlap};
 pub use depth::{MAX_WRITES_IN_FLIGHT, WriteDepth};
 pub use error::{Corruption, Error, Evidence};
@@ -200,7 +194,6 @@ pub use inspect::{
     FrameReport, Inspection, SegmentContent, SegmentReport, Summary, WalkResult, inspect, inspect_segment,
     walk,
 };
-#[doc(hidden)]
 pub use io::UnsyncedFile;
 pub use io::{
     Access, AlignedBuffer, AsyncWrite, Directory, EarlierWriters, EffectiveMethod, File, Io, Method, OsIo,
@@ -208,13 +201,11 @@ pub use io::{
 };
 #[cfg(target_os = "linux")]
 pub use io::{RingSync, RingWriter};
-#[doc(hidden)]
 pub use log::{CommitFile, Erasure, UnopenedLog, UnsyncedEntries};
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};
 pub use probe::{Probe, ProbeRow, Timing, probe};
-#[doc(hidden)]
 pub use reader::{EntryReader, Follower};
 pub use recovered::{Recovered, TornTail};
 pub use recovery::streaming::RecoveredBatch;

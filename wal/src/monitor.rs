@@ -76,7 +76,6 @@ impl SyncMonitor {
     }
 
     /// Makes the next sync unpark `thread`, unless a later [`SyncMonitor::in_flight`] already sees that it has begun.
-    #[doc(hidden)]
     pub fn unpark_at_next_write(&self, thread: Thread) {
         *lock(&self.0.watchdog) = Some(thread);
         // `occupy` stores the start of a sync and then loads this flag. The caller does the opposite, so at least one of
@@ -97,13 +96,11 @@ impl SyncMonitor {
     }
 
     /// The bytes of the log's frames since it was opened, before and after compression.
-    #[doc(hidden)]
     pub fn frame_bytes(&self) -> (u64, u64) {
         (self.0.uncompressed_bytes.load(Ordering::Relaxed), self.0.stored_bytes.load(Ordering::Relaxed))
     }
 
     /// The log skips no compression unless this is set.
-    #[doc(hidden)]
     pub fn cpu_shortage(&self) -> &CpuShortage {
         &self.0.cpu_shortage
     }

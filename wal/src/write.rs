@@ -90,7 +90,6 @@ impl Write {
 
     /// Encodes the frame, unless that is done; [`Write::start`] and [`Write::wait`] do so too. The latency of a write
     /// that has not begun counts from here.
-    #[doc(hidden)]
     pub fn encode(&mut self) {
         if matches!(self.frame, OutgoingFrame::Deferred(_)) {
             self.encode_deferred();
@@ -108,7 +107,6 @@ impl Write {
     }
 
     /// Whether [`Write::start`] is expected to succeed. Encodes nothing.
-    #[doc(hidden)]
     pub fn can_start(&self) -> bool {
         self.file.can_begin_durable()
     }

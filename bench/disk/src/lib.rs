@@ -102,7 +102,6 @@ impl From<Judgment> for Outcome {
 }
 
 /// Whether `check --from` can judge these bytes. For fuzzing.
-#[doc(hidden)]
 pub fn can_judge(bytes: &[u8]) -> bool {
     saved::judge_bytes(bytes, document::Program::Graven).is_ok()
 }

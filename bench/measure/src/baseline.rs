@@ -85,7 +85,6 @@ impl DiskBaseline {
     }
 
     /// Overwrites the next block durably.
-    #[doc(hidden)]
     pub fn overwrite_next(&mut self) -> Result<()> {
         let written = self.file.write_durable(self.offset, self.block.as_slice());
         if !matches!(written, Ok(BLOCK)) {

@@ -54,7 +54,6 @@ pub fn install_cleanup_hook() {
 }
 
 /// Removes a directory that other threads or processes may still be writing to.
-#[doc(hidden)]
 pub fn remove_with_retries(dir: &Path) -> io::Result<()> {
     for attempt in 1..MAX_ATTEMPTS {
         match fs::remove_dir_all(dir) {

@@ -20,7 +20,6 @@ pub fn of_process() -> Duration {
 }
 
 /// The time for which the calling thread has waited for a CPU. Zero if the kernel does not count it.
-#[doc(hidden)]
 pub fn wait_of_thread() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     parse_wait(&text).unwrap_or_default()

@@ -9,8 +9,6 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-#[expect(deprecated, reason = "keeps the old names working")]
-pub use crate::deprecated::nested::Stack;
 use crate::journal::Journal;
 use crate::mount::Mount;
 use crate::overlay::upper_file_system;

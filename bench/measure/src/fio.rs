@@ -8,8 +8,6 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::baseline::Probe;
-#[expect(deprecated, reason = "keeps the old names working")]
-pub use crate::deprecated::nested::{Steady, Waits};
 use crate::error::{Error, Result};
 
 /// Whether `fio` can be run.

@@ -69,7 +69,6 @@ pub fn check_space(dir: &Path, at_once: u64, remedy: &str) -> Result<()> {
 }
 
 /// Like [`check_space`], for files that are created and removed during the run. `written` is their total.
-#[doc(hidden)]
 pub fn check_space_for_new_files(dir: &Path, at_once: u64, written: u64, remedy: &str) -> Result<()> {
     SpaceGuard::new(dir, Reserve::Small).check(SpaceNeed::new_files(at_once, written), remedy)
 }

@@ -70,13 +70,11 @@ impl Mount {
     }
 
     /// The type as printable text. A FUSE process chooses its own.
-    #[doc(hidden)]
     pub fn public_kind(&self) -> String {
         printable(&self.kind)
     }
 
     /// The source, unless it can contain a host name or a serial number, as those of servers, pools and volumes do.
-    #[doc(hidden)]
     pub fn public_source(&self) -> Option<&str> {
         let is_plain =
             |name: &str| name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
@@ -86,7 +84,6 @@ impl Mount {
     }
 
     /// The options as printable text, with `...` for each value that is neither a keyword nor an amount.
-    #[doc(hidden)]
     pub fn public_options(&self) -> String {
         let options = self.options.iter().map(|option| match option.split_once('=') {
             Some((name, value)) if !is_public(name, value) => format!("{name}=..."),

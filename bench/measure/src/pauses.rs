@@ -169,7 +169,6 @@ impl History {
 }
 
 /// Returns a function that tells which share of the CPU time the host has given to others since now.
-#[doc(hidden)]
 pub fn steal_meter() -> impl Fn() -> f64 {
     let before = Counters::read(&Root::real());
     move || Counters::read(&Root::real()).steal_share_since(&before)

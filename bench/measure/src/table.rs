@@ -74,7 +74,6 @@ impl Table {
     }
 
     /// An empty table whose first `labels` columns are aligned left. The others hold figures, and are aligned right.
-    #[doc(hidden)]
     pub fn labeled<N: Into<String>>(labels: usize, names: impl IntoIterator<Item = N>) -> Table {
         let aligns = std::iter::repeat_n(Align::Left, labels).chain(std::iter::repeat(Align::Right));
         Table::new(names.into_iter().zip(aligns))

@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 
 /// Prints clap's help or version, or a usage error as one line. `arguments` are those after the program's name.
-#[doc(hidden)]
 pub fn print_usage(program: &clap::Command, error: &clap::Error, arguments: &[OsString]) -> ExitCode {
     let command = command_of(program, arguments.iter().map(|word| word.to_string_lossy().into_owned()));
     let Some(line) = usage_error_in(program.get_name(), &command, error) else {
@@ -39,7 +38,6 @@ pub fn usage_error_in(program: &str, command: &str, error: &clap::Error) -> Opti
 }
 
 /// Turns `--flag -5` into `--flag=-5`. Otherwise clap reports an unknown flag `-5`, without the name of `--flag`.
-#[doc(hidden)]
 pub fn attach_negative_values(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let (mut out, mut words) = (Vec::<OsString>::new(), words.into_iter());
     let is_flag = |word: &[u8]| word.starts_with(b"--") && !word.contains(&b'=');

@@ -27,7 +27,6 @@ pub struct DirOwner {
 
 impl DirOwner {
     /// The name of the work directory.
-    #[doc(hidden)]
     pub fn directory(self) -> String {
         format!("{}.work", self.program)
     }

@@ -143,9 +143,6 @@ pub(crate) struct LoadArguments {
     /// The number of threads. Each gets a share of the connections and clients.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256), help_heading = LOAD)]
     pub(crate) threads: u32,
-    /// Accepted for compatibility. It has no effect.
-    #[arg(long, value_parser = ["lean", "tonic"], hide = true)]
-    pub(crate) client: Option<String>,
 
     /// The number of keys. [default: 100000]
     #[arg(long, visible_alias = "key-space-size", value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1 << 40), help_heading = DATA)]

@@ -321,9 +321,6 @@ impl Plan {
         let files =
             Files { json: arguments.json.clone(), html: arguments.html.clone(), hdr: arguments.hdr.clone() };
         files.check()?;
-        if let Some(client) = &arguments.client {
-            note(format_args!("--client {client} has no effect: all loads use the same client"));
-        }
         let checks_other_keys = (fills || kind.writes_key_space()) && !arguments.allow_other_keys;
         let plan = Plan {
             kind,

@@ -19,11 +19,9 @@ mod callers;
 mod ceilings;
 mod commits;
 mod limit;
-#[doc(hidden)]
 pub mod page;
 mod plan;
 mod reads;
-#[doc(hidden)]
 pub mod report;
 mod run;
 mod search;
@@ -34,9 +32,6 @@ mod text;
 mod usage;
 mod values;
 
-#[doc(hidden)]
 pub use arguments::Arguments;
-#[doc(hidden)]
 pub use run::run;
-#[doc(hidden)]
 pub use text::text;

@@ -233,22 +233,6 @@ fn the_reads_of_etcds_txn_mixed_list_the_store() {
     }
 }
 
-/// Scripts that pass `--client` keep working, and get a warning that it has no effect.
-#[test]
-fn accepts_the_client_option_with_a_warning() {
-    let fake = Fake::start(Faults::default());
-    for client in ["lean", "tonic"] {
-        let (document, output) = measured(load(&fake, &["put", "--total", "50", "--client", client]), 0);
-        assert_eq!(
-            (&document["results"]["requests"], &document["load"]["client"]),
-            (&50.into(), &"lean".into())
-        );
-        let message = text(&output.stderr);
-        assert!(message.starts_with(&format!("--client {client} has no effect")), "{message}");
-    }
-    rejected(&["put", "--client", "other"]);
-}
-
 #[test]
 fn ctrl_c_prints_partial_results() {
     let fake = Fake::start(Faults::default());

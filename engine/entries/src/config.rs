@@ -104,7 +104,6 @@ impl Limits {
     }
 
     /// These limits, as far as `memory` bytes allow them.
-    #[doc(hidden)]
     #[inline]
     pub fn within_memory(&self, memory: u64) -> Limits {
         let allowed = Limits::for_memory(memory).with_proposal_bytes(self.proposal_bytes);
@@ -117,7 +116,6 @@ impl Limits {
     }
 
     /// Sets the maximum size of a proposal, and raises `pending_bytes` so that two such proposals fit, up to its default.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub fn with_proposal_bytes(self, proposal_bytes: usize) -> Limits {
@@ -127,7 +125,6 @@ impl Limits {
 
     /// The pending bytes up to which a proposal of `bytes` is accepted, when `waiting` bytes are pending already. Large
     /// proposals leave an eighth to small ones.
-    #[doc(hidden)]
     #[inline]
     pub fn pending_bytes_for(&self, bytes: usize, waiting: usize) -> usize {
         let is_limited = bytes > LARGE_PROPOSAL_BYTES && waiting > 0;
@@ -141,14 +138,12 @@ impl Limits {
     }
 
     /// Maximum bytes of entries in flight to one follower.
-    #[doc(hidden)]
     #[inline]
     pub fn inflight_bytes(&self) -> u64 {
         (self.lag_bytes / 8).min(MAX_INFLIGHT_BYTES)
     }
 
     /// Replaces `catch_up_bytes` while the log is idle and no follower is known to need its entries.
-    #[doc(hidden)]
     #[inline]
     pub fn idle_bytes(&self) -> u64 {
         self.catch_up_bytes / 16
@@ -157,7 +152,6 @@ impl Limits {
 
 /// A large proposal leaves a share of the pending bytes to smaller ones. It gains nothing from a shared batch, so it is
 /// copied into its own before the queue is locked.
-#[doc(hidden)]
 pub const LARGE_PROPOSAL_BYTES: usize = 16 << 10;
 
 /// A larger in-flight window only fills queues.
@@ -218,7 +212,6 @@ impl Config {
     }
 
     /// Rejects invalid values. Runs before the log is opened.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<(), Error> {
         if self.election_ticks < 2 || self.tick.is_zero() {
             return Err(Error::Config("the election timeout must be at least two non-zero ticks".to_owned()));
@@ -237,13 +230,11 @@ impl Config {
     }
 
     /// Converts a duration to ticks, rounding up.
-    #[doc(hidden)]
     pub fn ticks_in(&self, time: Duration) -> u64 {
         time.as_millis().div_ceil(self.tick.as_millis().max(1)) as u64
     }
 
     /// Maximum bytes of entries in one append: half a segment.
-    #[doc(hidden)]
     pub fn append_bytes(&self) -> usize {
         usize::try_from(self.wal.segment_bytes / 2).unwrap_or(usize::MAX)
     }

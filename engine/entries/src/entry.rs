@@ -32,7 +32,6 @@ pub enum EntryKind {
 
 impl EntryKind {
     /// Every kind.
-    #[doc(hidden)]
     pub const ALL: [Self; 4] =
         [Self::FormerProposals, Self::FormerMembership, Self::Proposal, Self::Membership];
 
@@ -59,28 +58,24 @@ pub struct Entry {
 impl Entry {
     /// The entry's index and term.
     #[inline]
-    #[doc(hidden)]
     pub fn position(&self) -> Position {
         Position { index: self.index, term: self.term }
     }
 
     /// The bytes that the log needs for it.
     #[inline]
-    #[doc(hidden)]
     pub fn size(&self) -> usize {
         self.data.len() + ENTRY_OVERHEAD
     }
 
     /// Whether it holds one request for the state machine.
     #[inline]
-    #[doc(hidden)]
     pub fn is_request(&self) -> bool {
         self.kind == EntryKind::Proposal && !self.data.is_empty()
     }
 
     /// Whether it holds a membership change, in either format.
     #[inline]
-    #[doc(hidden)]
     pub fn is_membership_change(&self) -> bool {
         matches!(self.kind, EntryKind::Membership | EntryKind::FormerMembership)
     }

@@ -26,44 +26,35 @@
 
 mod config;
 mod consistency;
-mod deprecated;
 mod entry;
 mod error;
-#[doc(hidden)]
 pub mod format_v1;
 mod markers;
 mod membership;
 mod startup;
 mod state_machine;
 mod status;
-#[doc(hidden)]
 pub mod witness;
 
 pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, LARGE_PROPOSAL_BYTES, Limits};
 pub use consistency::{LogRange, check_entry};
-#[doc(hidden)]
-pub use deprecated::*;
 pub use entry::{Entry, EntryKind, HardState, Position};
 pub use error::Error;
 pub use markers::MarkerFile;
 pub use membership::{Membership, MembershipChange, MembershipKind};
 pub use startup::logged_changes::LoggedChange;
 pub use startup::metadata::{decode_identity, encode_identity};
-#[doc(hidden)]
 pub use startup::sole_member::SoleLog;
-#[doc(hidden)]
 pub use startup::sole_member::apply_followed;
 pub use startup::{Log, LogOpener};
 pub use state_machine::{
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState,
     Snapshot, Snapshots, SpaceEffect,
 };
-#[doc(hidden)]
 pub use state_machine::{ConcurrentWork, MIN_EARLY_APPLY_BYTES, Prepared};
 pub use status::{Lag, PeerProgress, Status};
 
 // For the driver of `graven-replication`.
-#[doc(hidden)]
 pub use {
     entry::{ENTRY_OVERHEAD, from_wal, hard_state_to_wal, to_wal},
     markers::Markers,
@@ -75,5 +66,4 @@ pub use {
 };
 
 // For its tests, which compare these with raft.
-#[doc(hidden)]
 pub use {membership::after_change, startup::bootstrap::bootstrap_entries, startup::replay::Replay};

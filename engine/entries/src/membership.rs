@@ -116,13 +116,11 @@ fn malformed_change(why: impl Into<String>) -> Error {
 
 impl MembershipChange {
     /// Whether the data of a membership entry says that a forced member may lack committed entries.
-    #[doc(hidden)]
     pub fn is_forced_removal(data: &[u8]) -> bool {
         Self::decode(data).is_ok_and(|change| change.context == FORCED_REMOVAL)
     }
 
     /// Encodes an entry's data, byte for byte as etcd does.
-    #[doc(hidden)]
     pub fn encode(&self) -> Bytes {
         let number = match self.kind {
             MembershipKind::AddVoter => 0,
@@ -140,7 +138,6 @@ impl MembershipChange {
     }
 
     /// Decodes an entry's data, written by Graven or etcd.
-    #[doc(hidden)]
     pub fn decode(data: &[u8]) -> Result<MembershipChange, Error> {
         let ConfChange { id, change_type, node_id, context } = ConfChange::read(data)?;
         let kind = match change_type.unwrap_or_default() {

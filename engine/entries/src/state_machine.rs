@@ -142,19 +142,13 @@ pub trait Apply {
     fn stored_conf_state(&self) -> Vec<u8>;
 
     /// Announces the next proposals and whether each has a ticket, so that their data can be read from disk together.
-    fn prefetch(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
-        self.prepare(proposals);
-    }
-
-    /// Another name of `prefetch`, whose default calls it. Implement `prefetch` instead.
-    fn prepare(&mut self, _proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {}
+    fn prefetch(&mut self, _proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {}
 
     /// Applies one proposal. It has a ticket if this process proposed it.
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>);
 
     /// Like `apply_proposal` for each of these consecutive entries, with the ticket at the same place. All are of the kind
     /// [`Proposal`](crate::EntryKind::Proposal), and none is empty. It may take their data and their tickets.
-    #[doc(hidden)]
     fn apply_proposals(&mut self, entries: &mut [Entry], tickets: &mut [Option<Self::Ticket>]) {
         for (entry, ticket) in entries.iter_mut().zip(tickets) {
             let at = entry.position();
@@ -197,24 +191,20 @@ pub trait Apply {
     fn publish_batch(&mut self, progress: Progress);
 
     /// The work that other threads may do before apply. Called once, at the start.
-    #[doc(hidden)]
     fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {
         None
     }
 
     /// A result of [`ConcurrentWork::prepare`]. Its first entry is applied next. The others may follow in later batches,
     /// or be replaced by another leader's, so use each part only at the index and term of its entry.
-    #[doc(hidden)]
     fn offer_prepared(&mut self, _prepared: Prepared) {}
 
     /// Like `publish_batch`, but may leave responses and events to `finish_batch`, which the driver calls next.
-    #[doc(hidden)]
     fn publish_unfinished(&mut self, progress: Progress) {
         self.publish_batch(progress);
     }
 
     /// Sends what `publish_unfinished` has left. A wrapper forwards both methods or neither.
-    #[doc(hidden)]
     fn finish_batch(&mut self) {}
 }
 
@@ -228,7 +218,6 @@ pub trait ConcurrentWork: Send + Sync {
     fn prepare(&self, entries: &[Entry]) -> Option<Prepared>;
 
     /// Whether `prepare` saves more time than it takes. Otherwise it is useful only on another thread.
-    #[doc(hidden)]
     fn saves_cpu_time(&self) -> bool {
         true
     }
@@ -253,7 +242,6 @@ pub trait Inspect {
 
     /// Whether the proposal changes users or permissions. A member applies it only when its commit index is durable, so
     /// that a restart without a leader applies it again.
-    #[doc(hidden)]
     fn changes_permissions(&self, _proposal: &[u8]) -> bool {
         false
     }
@@ -278,7 +266,6 @@ pub trait Detached<T>: Inspect + Send {
     fn appended(&self, _proposals: &mut dyn Iterator<Item = &Bytes>) {}
 
     /// A number that changes while a batch makes progress. Such a batch does not count as hung, however long it takes.
-    #[doc(hidden)]
     fn apply_steps(&self) -> u64 {
         0
     }
@@ -316,7 +303,6 @@ pub trait Maintain {
 
     /// For how long `run_maintenance` has nothing to do, unless entries are applied or maintenance is requested. Called
     /// after `run_maintenance`. An idle member skips the maintenance of the ticks in this time.
-    #[doc(hidden)]
     fn maintenance_delay(&self) -> Duration {
         Duration::ZERO
     }
@@ -354,13 +340,11 @@ pub trait Maintain {
     /// Whether the log must remove all entries so far from its files, even those that a follower lacks. Called after
     /// `run_maintenance`. From then on that must store the state promptly and report `release_before`, until
     /// `log_erased`.
-    #[doc(hidden)]
     fn take_log_erasure_request(&mut self) -> bool {
         false
     }
 
     /// The erasure of the log has ended. The error says why some entries remain.
-    #[doc(hidden)]
     fn log_erased(&mut self, _result: Result<(), String>) {}
 
     /// Storage has failed, and `Config::fail_stop` is called next. No response may be sent after this.

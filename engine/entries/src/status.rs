@@ -52,7 +52,6 @@ impl std::error::Error for Lag {}
 /// The estimated CPU time of a serial stage; see [`Status::stage_cpu_times`].
 #[derive(Debug, Default)]
 #[repr(align(64))]
-#[expect(missing_docs, reason = "the methods of `Status` describe these values")]
 pub struct StageTime {
     pub total_nanos: AtomicU64,
     /// The mean of the recent measurements; 0 before the first.
@@ -65,7 +64,6 @@ pub struct StageTime {
 /// request reads from those that each batch writes.
 #[derive(Debug, Default)]
 #[repr(C)]
-#[expect(missing_docs, reason = "the methods of `Status` describe these values")]
 pub struct Cells {
     pub member_id: AtomicU64,
     pub cluster_id: AtomicU64,
@@ -122,43 +120,36 @@ pub fn set_number(cell: &AtomicU64, value: u64) {
 }
 
 impl Status {
-    #[doc(hidden)]
     #[inline]
     pub fn cells(&self) -> &Cells {
         &self.cells
     }
 
-    #[doc(hidden)]
     #[inline]
     pub fn wal_cell(&self) -> MutexGuard<'_, Option<wal::Stats>> {
         self.cells.wal.lock().expect("no thread panics under this lock")
     }
 
-    #[doc(hidden)]
     #[inline]
     pub fn peers_cell(&self) -> MutexGuard<'_, Vec<PeerProgress>> {
         self.cells.peers.lock().expect("no thread panics under this lock")
     }
 
-    #[doc(hidden)]
     pub fn witness_cell(&self) -> MutexGuard<'_, WitnessStatus> {
         self.cells.witness.lock().expect("no thread panics under this lock")
     }
 
-    #[doc(hidden)]
     pub fn record_late_tick(&self) {
         // A tick sends one heartbeat to each peer.
         let peers = self.peers_cell();
         self.cells.late_heartbeats.fetch_add(peers.len() as u64, Ordering::Relaxed);
     }
 
-    #[doc(hidden)]
     #[inline]
     pub fn record_inline_iteration(&self) {
         self.cells.inline_iterations.fetch_add(1, Ordering::Relaxed);
     }
 
-    #[doc(hidden)]
     pub fn set_lag(&self, lag: Option<Lag>) {
         self.cells.lag.store(lag.map_or(0, |lag| lag as u8), Ordering::Relaxed);
     }
@@ -250,7 +241,6 @@ impl Status {
     }
 
     /// Whether the applied index has reached the end of the log that this member started with.
-    #[doc(hidden)]
     #[inline]
     pub fn has_applied_initial_log(&self) -> bool {
         self.applied() >= self.cells.last_index_at_start.load(Ordering::Relaxed)
@@ -262,7 +252,6 @@ impl Status {
     }
 
     /// This member's view of the witness. It takes a lock.
-    #[doc(hidden)]
     pub fn witness(&self) -> WitnessStatus {
         *self.witness_cell()
     }

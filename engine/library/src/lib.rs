@@ -1,5 +1,6 @@
 // The file is a link to `engine/README.md`, which a package has as a copy.
 #![doc = include_str!("../README.md")]
+#![warn(missing_docs)]
 //!
 //! ## Which type to use
 //!

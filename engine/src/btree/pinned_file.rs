@@ -19,7 +19,6 @@ type MetaPages = [PageBytes; 2];
 
 /// A read-only file whose meta pages and length stay as they were when it was pinned. So a store that opens it gets that
 /// checkpoint, whose pages the writer keeps until the store and all its views are dropped.
-#[doc(hidden)]
 pub struct PinnedFile {
     file: Arc<OsFile>,
     _pin: Pin,

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::ReadTxn;
 
 /// What the store was short of when a view expired.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpiryCause {
     /// The views pin too many pages in memory.
@@ -39,7 +38,6 @@ impl ViewExpiry {
 }
 
 /// See [`View::prioritize`](crate::View::prioritize). It holds the view too.
-#[doc(hidden)]
 #[derive(Debug)]
 #[must_use]
 pub struct ViewPriority(ReadTxn);

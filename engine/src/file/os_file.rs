@@ -100,7 +100,6 @@ impl OsFile {
     }
 
     /// Like [`OsFile::open`], but fails if the file does not exist.
-    #[doc(hidden)]
     pub fn open_existing(path: &Path) -> io::Result<Self> {
         OsFile::open_with(path, &mut std::fs::File::options())
     }
@@ -134,14 +133,12 @@ impl OsFile {
 
     /// Has a store reserve the address space for its maximum size, so that no request waits for the page faults of a
     /// new map. This suits a process that has one store.
-    #[doc(hidden)]
     pub fn reserving_at_once(self) -> Self {
         OsFile { reserves_at_once: true, ..self }
     }
 
     /// Keeps only the descriptor that checkpoints write to, if the system can open the other one from it. Each call
     /// that needs the other one does so, which takes a few microseconds.
-    #[doc(hidden)]
     pub fn with_one_descriptor(mut self) -> Self {
         let is_direct = self.is_direct();
         let Some(direct) = &mut self.direct else { return self };
@@ -165,7 +162,6 @@ impl OsFile {
 
     /// Lets reads find out which pages are not in the page cache, with the system call `mincore`. The process and its
     /// page cache have `memory_bytes`.
-    #[doc(hidden)]
     pub fn with_cache_checks(self, memory_bytes: u64) -> Self {
         let cache =
             CacheSettings { checks: CacheChecks::Always, memory_bytes: Some(memory_bytes), ..self.cache };
@@ -174,7 +170,6 @@ impl OsFile {
 
     /// Like [`OsFile::with_cache_checks`], but only while the file exceeds the memory. This suits a process whose readers
     /// may all wait for the device.
-    #[doc(hidden)]
     pub fn with_cache_checks_beyond_memory(self) -> Self {
         // Linux reports every page as cached to a user who may not write the file.
         let user = rustix::process::geteuid();
@@ -185,13 +180,11 @@ impl OsFile {
     }
 
     /// Lets a batch of reads use io_uring. If the system denies that with an error, they do without it.
-    #[doc(hidden)]
     pub fn with_io_uring(self) -> Self {
         OsFile { rings: Some(system::ReadRings::default()), ..self }
     }
 
     /// Writes through the page cache on any file system. Call it before [`OsFile::with_one_descriptor`].
-    #[doc(hidden)]
     pub fn with_buffered_writes(self) -> Self {
         OsFile { buffers_writes: true, ..self }
     }
@@ -203,7 +196,6 @@ impl OsFile {
     }
 
     /// Whether a file or directory is on one of the known local file systems, whose locks every process sees.
-    #[doc(hidden)]
     pub fn is_local(file: &std::fs::File) -> bool {
         system::is_coherent(file)
     }

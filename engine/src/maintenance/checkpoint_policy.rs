@@ -85,7 +85,6 @@ impl CheckpointPolicy {
     /// Like [`CheckpointPolicy::dirty_bytes_for`], but high enough that an index of `index_bytes` stays in memory, if it
     /// takes at most an eighth of that. Otherwise random writes would write a leaf for every few keys. A higher limit
     /// gains little for an index that does not fit.
-    #[doc(hidden)]
     pub fn dirty_bytes_for_index(memory_bytes: u64, index_bytes: u64) -> usize {
         let default = CheckpointPolicy::dirty_bytes_for(memory_bytes);
         let max_index_bytes = memory_bytes / DIRTY_INDEX_DIVISOR;
@@ -98,7 +97,6 @@ impl CheckpointPolicy {
     }
 
     /// The highest result of [`CheckpointPolicy::dirty_bytes_for_index`] for this memory.
-    #[doc(hidden)]
     pub fn max_dirty_bytes_for_index(memory_bytes: u64) -> usize {
         CheckpointPolicy::dirty_bytes_for_index(memory_bytes, memory_bytes / DIRTY_INDEX_DIVISOR)
     }

@@ -121,26 +121,22 @@ impl Maintainer {
     }
 
     /// The argument for [`BackgroundWriter::share_device`](super::BackgroundWriter::share_device) after a step.
-    #[doc(hidden)]
     pub fn should_share_device(&self, store: &Store) -> bool {
         self.inflow.is_light() && !self.is_compaction_overdue(store) && store.tree.disk_state().can_grow()
     }
 
     /// While this is set, maintenance prefers its own speed to the latency of requests. The owner sets it while a
     /// caller waits for maintenance, and no other request needs the store.
-    #[doc(hidden)]
     pub fn set_full_speed(&mut self, is_full_speed: bool) {
         self.is_full_speed = is_full_speed;
     }
 
     /// The current [`CheckpointPolicy::dirty_bytes`].
-    #[doc(hidden)]
     pub fn dirty_bytes(&self) -> usize {
         self.schedule.policy().dirty_bytes
     }
 
     /// Replaces [`CheckpointPolicy::dirty_bytes`].
-    #[doc(hidden)]
     pub fn set_dirty_bytes(&mut self, bytes: usize) {
         self.schedule.set_dirty_bytes(bytes);
     }
@@ -151,38 +147,32 @@ impl Maintainer {
     }
 
     /// Whether history grows faster than compaction removes it. Compaction then gets more time than its share.
-    #[doc(hidden)]
     pub fn is_compaction_overdue(&self, store: &Store) -> bool {
         self.lag.is_overdue(store)
     }
 
     /// Whether writes that add data must wait for a compaction, as they do at [`MemoryPressure::Full`].
-    #[doc(hidden)]
     pub fn is_compaction_behind(&self, store: &Store) -> bool {
         self.lag.is_behind(store)
     }
 
     /// How long the writes that add data should wait after the last step, because extents wait to be written. Meanwhile
     /// the steps report [`MemoryPressure::Full`].
-    #[doc(hidden)]
     pub fn write_pause(&self) -> Option<Duration> {
         self.backpressure.pause()
     }
 
     /// Whether so many extents waited at the last step that these writes must stop.
-    #[doc(hidden)]
     pub fn is_backlog_at_limit(&self) -> bool {
         self.backpressure.is_at_limit()
     }
 
     /// Whether only a compaction has made the last step report [`MemoryPressure::Full`].
-    #[doc(hidden)]
     pub fn is_pressure_due_to_compaction(&self) -> bool {
         self.lag.stops_writes
     }
 
     /// Whether the compaction is so far behind that these writes may have to wait for more than half a second.
-    #[doc(hidden)]
     pub fn is_history_at_hard_limit(&self, store: &Store) -> bool {
         self.lag.is_at_hard_limit(store)
     }
@@ -201,19 +191,16 @@ impl Maintainer {
     }
 
     /// Requests a defragmentation that only gives space back, like an automatic one without its rate limit.
-    #[doc(hidden)]
     pub fn shrink(&mut self) {
         self.defragmenter.request(Goal::Shrink);
     }
 
     /// Whether the last requested defragmentation has left pages of views, which later steps erase.
-    #[doc(hidden)]
     pub fn is_erasing(&self) -> bool {
         self.is_erasing
     }
 
     /// Whether the disk was too full for the last requested defragmentation to erase everything.
-    #[doc(hidden)]
     pub fn is_erasure_incomplete(&self) -> bool {
         self.defragmenter.was_incomplete
     }
@@ -230,7 +217,6 @@ impl Maintainer {
 
     /// A read-ahead that takes the page faults of the next changes, unless one of a step is unfinished. Its thread needs
     /// a normal priority, because it holds a lock of the address space. Pass the result to the next step.
-    #[doc(hidden)]
     pub fn memory_read_ahead(&mut self, store: &mut Store) -> Option<ReadAhead> {
         if self.is_reading {
             return None;
@@ -369,7 +355,6 @@ impl Maintainer {
 
     /// How long the owner may sleep after a step, unless the store changes or a background write ends. `None`: without
     /// a limit. An unfinished read-ahead allows no sleep. Other unfinished work is polled at least every `max_backoff`.
-    #[doc(hidden)]
     pub fn time_to_next_step(&self, max_backoff: Duration) -> Option<Duration> {
         if self.is_reading {
             return Some(Duration::ZERO);
@@ -379,7 +364,6 @@ impl Maintainer {
 
     /// Like [`Maintainer::time_to_next_step`], for an owner that polls while any work is in progress, and that relies on
     /// the steps to expire verifications. Zero: poll. Without [`Store::wake_on_verification`] it is never unlimited.
-    #[doc(hidden)]
     pub fn idle_time(&self, now: Instant) -> Duration {
         if self.is_writing {
             return Duration::ZERO;

@@ -61,7 +61,6 @@ impl Store {
     /// Lets [`Maintainer::idle_time`](super::Maintainer::idle_time) be unlimited while no verification has to expire.
     /// The next verification then calls `wake` on its own thread, which may hold any lock. `wake` must only request a
     /// step. Only the first call counts, and the store does not keep `wake` alive.
-    #[doc(hidden)]
     pub fn wake_on_verification(&self, wake: &Arc<dyn Fn() + Send + Sync>) {
         self.tree.wake_on_verification(wake);
     }

@@ -13,7 +13,6 @@ impl Store {
     /// Runs all of [`Maintainer::defragment`], and closes the store. The settings of compression are unknown, so the
     /// values that are compressed get new dictionaries, and the others stay plain. Returns false if the disk was too
     /// full to erase everything.
-    #[doc(hidden)]
     pub fn erase_offline(mut self, mut now: Instant) -> Result<bool, Error> {
         let progress = self.compress_only_compressed_values();
         let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, now);

@@ -109,7 +109,6 @@ impl BackgroundWriter {
 
     /// Like [`BackgroundWriter::start`], but a write starts the thread, which ends when it is idle. If it cannot start,
     /// [`BackgroundWriter::wait`] or [`BackgroundWriter::fallback`] runs the write.
-    #[doc(hidden)]
     pub fn on_demand(
         rate: Arc<AtomicU64>,
         notify: impl Fn(WriterEvent) + Send + 'static,
@@ -131,7 +130,6 @@ impl BackgroundWriter {
     }
 
     /// Makes the thread a required one.
-    #[doc(hidden)]
     pub fn keep_thread(&mut self) -> io::Result<()> {
         self.thread.keep(1)?;
         self.is_kept = true;
@@ -139,7 +137,6 @@ impl BackgroundWriter {
     }
 
     /// A function that runs the write for which no thread could start, if there is one.
-    #[doc(hidden)]
     pub fn fallback(&self) -> Box<dyn Fn() + Send> {
         let state = Arc::clone(&self.state);
         Box::new(move || state.run_if_no_thread())
@@ -147,20 +144,17 @@ impl BackgroundWriter {
 
     /// `wake` is called whenever [`BackgroundWriter::finished`] has a new result, or the fallback has work. Only the
     /// first call counts.
-    #[doc(hidden)]
     pub fn on_done(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.state.on_done.get_or_init(|| Box::new(wake));
     }
 
     /// While this is set and the rate is the normal one, the thread pauses for as long as each chunk took.
-    #[doc(hidden)]
     pub fn share_device(&self, is_shared: bool) {
         self.state.shares_device.store(is_shared, Ordering::Relaxed);
     }
 
     /// The last argument of [`BackgroundWriter::share_device`].
     #[cfg(feature = "testing")]
-    #[doc(hidden)]
     pub fn shares_device(&self) -> bool {
         self.state.shares_device.load(Ordering::Relaxed)
     }

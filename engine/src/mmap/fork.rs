@@ -6,7 +6,6 @@ use memmap2::MmapRaw;
 
 /// Tells the child of a `fork` from the process that created this value. The child shares the map of a file whose pages
 /// its parent reuses, so it must not read them.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ForkDetector {
     /// Its first byte is 1. The kernel gives a child zeros instead, since Linux 4.14.

@@ -265,7 +265,6 @@ impl Map {
 }
 
 /// Calls `mincore` without effect, to find out whether a seccomp filter kills the process for it.
-#[doc(hidden)]
 pub fn try_mincore() {
     // SAFETY: the range is empty, so the kernel writes nothing.
     unsafe { libc::mincore(std::ptr::null_mut(), 0, &mut 0) };

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 /// The bytes by which the stack can still grow. `None` if that is unknown, as in a coroutine.
-#[doc(hidden)]
 pub fn remaining_stack_bytes() -> Option<usize> {
     thread_local!(static BOUNDS: Range<usize> = bounds());
     let local = 0_u8;

@@ -104,7 +104,6 @@ impl ExtentWrite {
 
 impl Store {
     /// The settings of the background writes that begin later.
-    #[doc(hidden)]
     pub fn write_settings_mut(&mut self) -> &mut btree::WriteSettings {
         &mut self.tree.write_settings
     }

@@ -14,14 +14,12 @@ const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 5
 
 /// The result of [`Reader::prepare_writes`]: cached positions of keys in the tree. They never change the result of a
 /// write, only its cost. They pin no view.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct WriteHints(CachedPositions);
 
 impl Reader {
     /// Finds the leaves of the first 1,024 keys that a batch will put or delete, in the order of their use.
     /// It runs on any thread, never fails and changes nothing visible.
-    #[doc(hidden)]
     pub fn prepare_writes<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> WriteHints {
         self.find_positions(keys, MissingLeaves::Skip)
     }
@@ -39,7 +37,6 @@ impl Reader {
     }
 
     /// Whether the store is so large that [`Reader::prepare_writes`] saves more time than it takes.
-    #[doc(hidden)]
     pub fn is_worth_preparing(&self) -> bool {
         let view = self.view();
         view.txn().bucket(schema::KEYS).root.count >= MIN_STORED_KEYS
@@ -48,14 +45,12 @@ impl Reader {
 
 impl Store {
     /// Replaces the cached positions that the writer's puts, deletes and lookups use until the next [`Store::publish`].
-    #[doc(hidden)]
     pub fn offer_hints(&mut self, positions: WriteHints) {
         self.tree.offer_positions(positions.0);
     }
 
     /// Finds and offers cached positions on the writer's own thread, and reads their missing leaves together. A small
     /// store skips this.
-    #[doc(hidden)]
     pub fn prepare_writes<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
         if self.tree.bucket(schema::KEYS).root.count >= MIN_STORED_KEYS {
             let positions = self.publisher.reader().find_positions(keys, MissingLeaves::Read);
@@ -64,7 +59,6 @@ impl Store {
     }
 
     /// If the file exceeds the memory, this reads the missing leaves of keys that will be changed, many at a time.
-    #[doc(hidden)]
     pub fn load_leaves<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) {
         if !self.contents().exceeds_memory() {
             return;

@@ -22,7 +22,6 @@ pub(super) struct ChangeSummary {
 }
 
 /// The changes of a published batch; at least one. It pins the view of that batch.
-#[doc(hidden)]
 pub struct DeferredChanges {
     view: View,
     summaries: Vec<ChangeSummary>,

@@ -19,7 +19,6 @@ pub(super) struct ExclusiveWrite {
 
 impl Store {
     /// Panics unless [`Store::is_checkpointed`] is true.
-    #[doc(hidden)]
     pub fn begin_exclusive(&mut self) {
         self.assert_no_partial_write();
         assert!(self.is_checkpointed(), "an exclusive write begins at a checkpoint");
@@ -29,7 +28,6 @@ impl Store {
     }
 
     /// The number of changes of the exclusive write, if one is open.
-    #[doc(hidden)]
     #[inline]
     pub fn exclusive_changes(&self) -> Option<i64> {
         self.exclusive.map(|write| write.change_count)
@@ -40,7 +38,6 @@ impl Store {
     }
 
     /// Continues the exclusive write. An error is a storage failure, after which the store must not be used.
-    #[doc(hidden)]
     pub fn write_exclusive<T>(
         &mut self,
         change: impl FnOnce(&mut Write<'_>) -> Result<T, Error>,
@@ -62,7 +59,6 @@ impl Store {
     }
 
     /// A view with the changes so far, which no [`Reader`](super::Reader) gets. It stays valid after an abort.
-    #[doc(hidden)]
     pub fn exclusive_view(&mut self) -> View {
         self.assert_no_partial_write();
         View::new(self.tree.publish(), self.exclusive_state())
@@ -70,7 +66,6 @@ impl Store {
 
     /// Moves the changes of the exclusive write from memory to the file. Errors are as in
     /// [`Checkpoint::run`](super::Checkpoint::run), and the reserve of the file counts as used.
-    #[doc(hidden)]
     pub fn spill(&mut self) -> Result<(), Error> {
         self.assert_no_partial_write();
         self.close_tail_or_poison()?;
@@ -79,7 +74,6 @@ impl Store {
 
     /// Starts an early write of all closed extents that are in memory. `None` if there are none. Until
     /// [`Store::end_exclusive_extents`], the exclusive write may continue, but must not spill, commit or abort.
-    #[doc(hidden)]
     #[must_use]
     pub fn begin_exclusive_extents(&mut self) -> Option<ExtentWrite> {
         self.assert_no_partial_write();
@@ -87,7 +81,6 @@ impl Store {
     }
 
     /// Points the exclusive write at the written extents, or returns their error, which is as in [`Store::spill`].
-    #[doc(hidden)]
     pub fn end_exclusive_extents(&mut self, result: Result<ExtentWriteDone, Error>) -> Result<(), Error> {
         let done = result.inspect_err(|_| self.tree.take_back_borrowed())?;
         self.end_extents(done)
@@ -100,7 +93,6 @@ impl Store {
 
     /// Makes the exclusive write durable with a checkpoint at the index `applied`, and returns its revision. Readers
     /// see it after [`Store::publish`]. After a lack of space it is still open.
-    #[doc(hidden)]
     pub fn commit_exclusive(&mut self, applied: Applied) -> Result<i64, Error> {
         self.assert_no_partial_write();
         self.close_tail_or_poison()?;
@@ -118,13 +110,11 @@ impl Store {
 
     /// Call it right after [`Store::commit_exclusive`], so that the write survives the corruption of either meta page.
     /// Errors are as in [`Checkpoint::run`](super::Checkpoint::run).
-    #[doc(hidden)]
     pub fn repeat_checkpoint(&mut self) -> Result<(), Error> {
         self.tree.repeat_checkpoint()
     }
 
     /// Undoes the exclusive write, and publishes. An error is a storage failure.
-    #[doc(hidden)]
     pub fn abort_exclusive(&mut self) -> Result<(), Error> {
         self.assert_no_partial_write();
         self.tree.abort_exclusive()?;

@@ -11,7 +11,6 @@ use crate::error::Error;
 
 impl Store {
     /// The memory of the dirty pages, and the memory that the events of the deferred changes would take.
-    #[doc(hidden)]
     #[inline]
     pub fn changed_bytes(&self) -> usize {
         self.tree.dirty_bytes() + self.reporter.deferred_bytes()
@@ -28,7 +27,6 @@ impl Store {
 
 impl Write<'_> {
     /// The store with the changes so far. Its revision is still the one before this write.
-    #[doc(hidden)]
     #[inline]
     pub fn store(&self) -> &Store {
         self.store

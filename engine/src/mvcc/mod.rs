@@ -36,7 +36,6 @@ pub(crate) use compression::OldDictionaries;
 pub use compression::testing;
 pub use compression::{Compression, StoredRecord};
 pub use deferred_changes::DeferredChanges;
-pub(crate) use export::etcd_records::to_etcd;
 pub use export::etcd_records::{EtcdRecord, ExportedRecords};
 pub use export::hash::{HashKv, HashProgress, HashWalk};
 pub use export::steps::Steps;

@@ -121,13 +121,11 @@ impl Store {
     }
 
     /// From now on a finished write reports no changes. Call [`Store::take_changes`] after each batch instead.
-    #[doc(hidden)]
     pub fn defer_changes(&mut self) {
         self.reporter.deferred.get_or_insert_default();
     }
 
     /// Whether a spill has dropped deferred changes. If so, this drops the others, and all must be read from the history.
-    #[doc(hidden)]
     pub fn discard_incomplete_changes(&mut self) -> bool {
         if self.reporter.is_incomplete {
             self.reporter.drop_deferred();
@@ -136,7 +134,6 @@ impl Store {
     }
 
     /// The changes since the last call. They must be published, and no slice of a compaction may have dropped them.
-    #[doc(hidden)]
     pub fn take_changes(&mut self) -> Option<DeferredChanges> {
         let summaries = self.reporter.take_deferred()?;
         Some(DeferredChanges::new(self.publisher.reader().view(), summaries))

@@ -116,7 +116,6 @@ impl Store {
     }
 
     /// Like [`Store::open`], but never writes. Returns `None` for a file that `open` would initialize.
-    #[doc(hidden)]
     pub fn open_existing(file: Arc<dyn File>, options: Options) -> Result<Option<Store>, Error> {
         Tree::open_existing(file, options.of_tree())?.map(Store::of_tree).transpose()
     }
@@ -167,13 +166,11 @@ impl Store {
     }
 
     /// Changes [`Options::grow_bytes`].
-    #[doc(hidden)]
     pub fn set_grow_bytes(&mut self, bytes: u64) {
         self.tree.set_grow_bytes(bytes);
     }
 
     /// Keeps the pages of the checkpoints that readers in other processes pin. Call it before the first write.
-    #[doc(hidden)]
     pub fn share_with_readers(&mut self, locks: Arc<ReaderLocks>) -> Result<(), Error> {
         self.tree.share_with_readers(locks)
     }
@@ -285,25 +282,21 @@ impl Store {
 
     /// The highest limit for dirty bytes that the reserved address space allows: a quarter of it. Deletions may take a
     /// second quarter and views a third. A change that finds no address space is fatal.
-    #[doc(hidden)]
     pub fn max_dirty_bytes(&self) -> usize {
         self.tree.arena_bytes() / 4
     }
 
     /// Follows a change of the process's memory: see [`OsFile::with_cache_checks`](crate::OsFile::with_cache_checks).
-    #[doc(hidden)]
     pub fn set_process_memory(&self, bytes: u64) {
         self.tree.set_process_memory(bytes);
     }
 
     /// An estimate of the bytes of the index of the keys, which random writes soon make dirty as a whole.
-    #[doc(hidden)]
     pub fn estimate_index_bytes(&self) -> Result<u64, Error> {
         self.tree.estimate_leaf_bytes(schema::KEYS)
     }
 
     /// Whether the views of readers pin their whole share of the reserved address space.
-    #[doc(hidden)]
     pub fn views_fill_address_space(&self) -> bool {
         let share = self.max_dirty_bytes() as u64;
         self.memory_bytes() >= share && self.tree.reader_memory_bytes() >= share
@@ -325,7 +318,6 @@ impl Store {
 
     /// Marks the oldest views as expired, until the others pin at most `max_bytes` of memory, and no more of the file
     /// than is free on its disk. An expired view stays valid, but a reader that waits for a client should drop it.
-    #[doc(hidden)]
     pub fn expire_views(&self, max_bytes: u64) {
         self.tree.expire_views(max_bytes);
     }

@@ -102,13 +102,11 @@ pub(super) struct WriteState {
 
 impl Store {
     /// From now on, records each of these leases that loses a key. The caller must take them regularly.
-    #[doc(hidden)]
     pub fn record_detached_leases(&mut self, leases: RangeInclusive<i64>) {
         self.writes.recorded_leases = Some(leases);
     }
 
     /// The recorded leases that have lost a key since the last call, also in a write that was undone.
-    #[doc(hidden)]
     #[inline]
     pub fn take_detached_leases(&mut self) -> Vec<i64> {
         std::mem::take(&mut self.writes.detached_leases)
@@ -145,7 +143,6 @@ impl<'s> Write<'s> {
     }
 
     /// Like [`Write::put`], without a second search if nothing has changed since the key was found.
-    #[doc(hidden)]
     pub fn put_found(&mut self, found: FoundKey<'_>, value: &[u8], lease: i64) -> Result<Head, Error> {
         let FoundKey { key, stored, descent } = found;
         if !self.store.tree.is_current(&descent) || key.len() + value.len() > MAX_PUT_BYTES {
@@ -370,7 +367,6 @@ impl Drop for Write<'_> {
 }
 
 /// A key of the writer's state, for a decision and then [`Write::put_found`].
-#[doc(hidden)]
 pub struct FoundKey<'k> {
     key: &'k [u8],
     stored: Option<StoredHead>,
@@ -387,7 +383,6 @@ impl FoundKey<'_> {
 
 impl Store {
     /// Looks up a key that will probably be put. `None` for a long key.
-    #[doc(hidden)]
     pub fn find_key<'k>(&self, key: &'k [u8]) -> Result<Option<FoundKey<'k>>, Error> {
         if is_long(key) {
             return Ok(None);

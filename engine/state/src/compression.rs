@@ -27,7 +27,6 @@ impl Default for Compression {
 
 impl Compression {
     /// `prefixes` are separated by commas. Spaces around each are dropped: with them it would silently match no key.
-    #[doc(hidden)]
     pub fn of_flags(is_enabled: bool, prefixes: &str) -> Compression {
         let mut compression = Compression::default().enabled(is_enabled);
         for prefix in prefixes.split(',').map(str::trim) {
@@ -45,14 +44,12 @@ impl Compression {
     }
 
     /// Compresses the database only once it is large, until [`Compression::enabled`] is called.
-    #[doc(hidden)]
     #[must_use]
     pub fn only_in_large_store(self) -> Compression {
         Compression { waits_for_large_store: true, ..self }
     }
 
     /// See [`Compression::only_in_large_store`].
-    #[doc(hidden)]
     pub fn waits_for_large_store(&self) -> bool {
         self.waits_for_large_store
     }

@@ -34,7 +34,6 @@ pub mod cluster;
 pub mod compaction;
 pub mod compression;
 pub mod data_dir;
-mod deprecated;
 pub mod events;
 pub mod kv;
 pub mod lease;
@@ -43,7 +42,6 @@ pub mod local;
 pub mod maintenance;
 pub mod memory;
 pub mod metrics;
-#[doc(hidden)]
 pub mod space;
 pub mod storage;
 #[cfg(any(test, feature = "testing"))]

@@ -26,7 +26,6 @@ pub(crate) fn recent_bytes(bytes_now: u64) -> impl Fn() -> u64 + Send + Sync {
 }
 
 /// Reads the memory again during steps of maintenance. So it needs no timer, and an idle store stays asleep.
-#[doc(hidden)]
 pub struct MemoryFollower {
     read: Box<dyn FnMut() -> u64 + Send>,
     next_read: Option<Instant>,

@@ -24,7 +24,6 @@ use crate::data_dir::{DataDir, DataDirError};
 
 /// Why the log and the database cannot be opened.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "the messages below explain the fields")]
 pub enum StorageError {
     /// A file operation failed.
     Io { action: &'static str, path: PathBuf, source: io::Error },
@@ -253,7 +252,6 @@ impl<'d> Stored<'d> {
     }
 
     /// Moves the unsynced writes that a program with the library has left to the log. Call it before the log is opened.
-    #[doc(hidden)]
     pub fn recover_unsynced(&self, options: &wal::Options) -> Result<(), StorageError> {
         let Some(contents) = unsynced::read(self.data_dir)? else { return Ok(()) };
         if self.has_log && !contents.is_empty() {

@@ -10,7 +10,6 @@ use wal::{Method, OsIo};
 const METHOD: &str = "method ";
 
 /// The files of a log. They use io_uring only if that cannot kill the process.
-#[doc(hidden)]
 pub fn os_io() -> OsIo {
     if OptionalCall::IoUring.is_safe() {
         OsIo::new()

@@ -82,7 +82,6 @@ pub fn start_with<S: ReplicatedState>(
 }
 
 /// Like [`start_with`], in the mode for this many cores instead of the machine's.
-#[doc(hidden)]
 pub fn start_with_cores<S: ReplicatedState>(
     config: Config,
     log: Log,
@@ -141,7 +140,6 @@ impl<S: ReplicatedState> Driver<S> {
     }
 
     /// The policy of the write path.
-    #[doc(hidden)]
     pub fn policy(&self) -> WritePolicy {
         self.policy
     }

@@ -61,7 +61,6 @@ impl<R: Send + 'static> PeerInbox<R> {
     }
 
     /// Reports the result of [`ask_witness`](crate::Transport::ask_witness).
-    #[doc(hidden)]
     pub fn witness_responded(&self, response: Response) {
         self.sink.fill(Wake::Worker, &mut |inbox| inbox.witness_responses.push(response));
     }
@@ -85,7 +84,6 @@ impl<R: Send + 'static> PeerInbox<R> {
 
     /// Reports that a snapshot from the leader of `term` contradicts this member's state at `index`. The member stops,
     /// unless raft would drop that snapshot as invalid or stale.
-    #[doc(hidden)]
     pub fn snapshot_diverged(&self, from: u64, term: u64, snapshot: Snapshot<R>, index: u64) {
         let Snapshot { at, conf_state, .. } = snapshot;
         let mut divergence =

@@ -34,19 +34,16 @@ impl<T> Proposer<T> {
     }
 
     /// Reports the memory of the process. The [`Limits`](crate::Limits) follow it, but never exceed the configured ones.
-    #[doc(hidden)]
     pub fn set_process_memory(&self, bytes: u64) {
         self.queue.memory_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// The proposals that were queued and have not ended. Unlike the status, it needs no step of raft.
-    #[doc(hidden)]
     pub fn pending(&self) -> usize {
         self.queue.pending()
     }
 
     /// The limit for their bytes, at the current memory of the process.
-    #[doc(hidden)]
     pub fn max_pending_bytes(&self) -> usize {
         self.queue.current_limits().pending_bytes
     }
@@ -57,7 +54,6 @@ impl<T> Proposer<T> {
     }
 
     /// `propose` or `propose_without_wake` for a caller that waits for room after `TooMany`, so that counts as no failure.
-    #[doc(hidden)]
     pub fn try_propose(
         &self,
         proposal: impl Buf,
@@ -72,7 +68,6 @@ impl<T> Proposer<T> {
     }
 
     /// Counts a proposal that has found no room, and is not tried again.
-    #[doc(hidden)]
     pub fn count_failure(&self) {
         self.queue.rejected.fetch_add(1, Ordering::Relaxed);
     }
@@ -85,14 +80,12 @@ impl<T> Proposer<T> {
     }
 
     /// An empty buffer for `propose_all`. Keep it for the next turn.
-    #[doc(hidden)]
     pub fn buffer(&self) -> ProposalBuffer<T> {
         ProposalBuffer::new(self.queue.limits.batch_bytes)
     }
 
     /// Like `try_propose` for each proposal of the buffer, in order, but with one lock and one update of the counters.
     /// `reject` gets those that are not queued, with the proposal after `TooMany`. The buffer is empty afterwards.
-    #[doc(hidden)]
     pub fn propose_all(
         &self,
         buffer: &mut ProposalBuffer<T>,
@@ -158,7 +151,6 @@ impl<T> Proposer<T> {
     }
 
     /// Reports that this member has begun to stop. It no longer goes alone, which would lock out its peer.
-    #[doc(hidden)]
     pub fn report_stopping(&self) {
         let _ = self.queue.push_and_wake(|inputs| inputs.will_stop = true);
     }

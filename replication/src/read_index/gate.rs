@@ -31,7 +31,6 @@ impl Reads {
     }
 
     /// Whether `read_index` would return [`ReadGate::Now`]. It updates no reference count.
-    #[doc(hidden)]
     #[inline]
     pub fn is_local(&self) -> bool {
         self.local.permitted()

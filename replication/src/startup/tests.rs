@@ -70,7 +70,7 @@ impl Apply for State {
     }
 
     /// The default of `prefetch` must call it.
-    fn prepare(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
+    fn prefetch(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
         self.prefetched.push(proposals.count());
     }
 

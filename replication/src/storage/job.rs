@@ -72,7 +72,6 @@ impl LogWrite {
     }
 
     /// Whether `start` is expected to succeed. Unlike that, it is cheap enough for raft's lock.
-    #[doc(hidden)]
     pub fn can_start(&self) -> bool {
         matches!(&self.job, Job::Write(write) if write.can_start())
     }

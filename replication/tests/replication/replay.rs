@@ -7,71 +7,77 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use replication::{
-    Apply, Config, Error, Inspect, Leadership, LogOpener, Maintenance, MembershipChange, NoPeers, Position,
-    Progress, RejectReason, Snapshot, Snapshots,
+    Apply, Config, Error, Inspect, Leadership, LogOpener, Maintain, Maintenance, MembershipChange, NoPeers,
+    Position, Progress, RejectReason, Snapshot, Snapshots,
 };
 
 use crate::support::{self, Callers, Journal, Recorder, Ticket};
 
-/// Panics on calls that a replay must not make. Uses the deprecated trait, to prove that it still works.
+/// Panics on calls that a replay must not make.
 struct ReplayOnly(Recorder);
 
-#[expect(deprecated, reason = "tests the old trait")]
-impl replication::StateMachine for ReplayOnly {
+impl Apply for ReplayOnly {
     type Ticket = Ticket;
-    type View = <Recorder as Snapshots>::View;
-    type Received = <Recorder as Snapshots>::Received;
 
-    fn applied(&self) -> Position {
+    fn last_applied(&self) -> Position {
         self.0.last_applied()
     }
 
-    fn conf_state(&self) -> Vec<u8> {
+    fn stored_conf_state(&self) -> Vec<u8> {
         self.0.stored_conf_state()
     }
 
-    fn identify(&self, proposal: &[u8]) -> Option<u64> {
-        self.0.request_id(proposal)
-    }
-
-    fn apply(&mut self, at: Position, proposal: Bytes, ticket: Option<Ticket>) {
+    fn apply_proposal(&mut self, at: Position, proposal: Bytes, ticket: Option<Ticket>) {
         assert!(ticket.is_none(), "no caller waits during replay");
         self.0.apply_proposal(at, proposal, None);
     }
 
-    fn apply_membership(&mut self, _: Position, _: MembershipChange, _: Vec<u8>, _: Option<Ticket>) {
+    fn apply_conf_change(&mut self, _: Position, _: MembershipChange, _: Vec<u8>, _: Option<Ticket>) {
         panic!("replay leaves membership changes to the driver");
     }
 
-    fn applied_empty(&mut self, at: Position) {
+    fn apply_empty(&mut self, at: Position) {
         self.0.apply_empty(at);
     }
 
-    fn refused(&mut self, _: Ticket, _: RejectReason) {
+    fn reject(&mut self, _: Ticket, _: RejectReason) {
         panic!("nothing was proposed");
     }
 
-    fn leadership(&mut self, _: Leadership) {
+    fn leadership_changed(&mut self, _: Leadership) {
         panic!("there is no leader during replay");
     }
 
-    fn end_batch(&mut self, progress: Progress) {
+    fn publish_batch(&mut self, progress: Progress) {
         self.0.publish_batch(progress);
     }
+}
 
-    fn save(&self) -> Snapshot<Self::View> {
+impl Inspect for ReplayOnly {
+    fn request_id(&self, proposal: &[u8]) -> Option<u64> {
+        self.0.request_id(proposal)
+    }
+}
+
+impl Snapshots for ReplayOnly {
+    type View = <Recorder as Snapshots>::View;
+    type Received = <Recorder as Snapshots>::Received;
+
+    fn take_snapshot(&self) -> Snapshot<Self::View> {
         self.0.take_snapshot()
     }
 
-    fn install(&mut self, snapshot: Snapshot<Self::Received>) {
+    fn install_snapshot(&mut self, snapshot: Snapshot<Self::Received>) {
         self.0.install_snapshot(snapshot);
     }
+}
 
-    fn maintain(&mut self) -> Maintenance {
+impl Maintain for ReplayOnly {
+    fn run_maintenance(&mut self) -> Maintenance {
         panic!("nothing may be stored yet");
     }
 
-    fn failed(&mut self, error: &Error) {
+    fn storage_failed(&mut self, error: &Error) {
         panic!("{error}");
     }
 }

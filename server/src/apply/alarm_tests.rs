@@ -9,7 +9,7 @@ use state::maintenance::CheckpointPolicy;
 
 use crate::apply::test_fixture::Fixture;
 use crate::apply::tests::put;
-use crate::apply::{InternalProposal, InternalTicket, Ticket};
+use crate::apply::{InternalProposal, Ticket};
 use api::etcdserverpb::alarm_request::AlarmAction;
 
 const OWN: u64 = 0x3e;
@@ -80,7 +80,7 @@ fn reports_the_result_of_an_auto_compaction() {
     fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
     let compact = |fixture: &mut Fixture| {
         let request = CompactionRequest { revision: 2, physical: false }.encode_to_vec();
-        fixture.apply(Operation::Compaction, &request, Some(InternalTicket(InternalProposal::Compact)));
+        fixture.apply(Operation::Compaction, &request, Some(Ticket::Internal(InternalProposal::Compact)));
         assert!(fixture.end_batch().is_empty());
         fixture.compactions.take().unwrap()
     };

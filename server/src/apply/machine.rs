@@ -28,7 +28,7 @@ use super::inspector::Inspector;
 use super::log_writes::LogWrites;
 use super::prefetch::Prefetcher;
 use super::stopwatch::Stopwatch;
-use super::{ChangeSink, Handles, InternalProposal, InternalTicket, Ticket, Waiter};
+use super::{ChangeSink, Handles, InternalProposal, Ticket, Waiter};
 use crate::maintenance::{DefragmentCalls, Maintainer};
 
 /// A member's replicated state machine.
@@ -198,7 +198,7 @@ impl Applier {
             (Ok(ApplyResult::Done(Some(response))), Some(ticket)) => {
                 self.response(ticket, Ok(Frame::with_prefix(response)));
             }
-            (Ok(_), Some(InternalTicket(internal))) => {
+            (Ok(_), Some(Ticket::Internal(internal))) => {
                 if internal == InternalProposal::ExpireLease {
                     self.handles.metrics.debugging_server_lease_expired_total.inc();
                 }
@@ -215,7 +215,7 @@ impl Applier {
                 self.batch.responses.push((id, Response::Encoded(self.handles.hand_over(id, response))))
             }
             Ticket::OverQuota(id) => self.batch.responses.push((id, Response::Encoded(Err(grpc::NO_SPACE)))),
-            InternalTicket(internal) => self.finish_internal(internal, response.map(drop)),
+            Ticket::Internal(internal) => self.finish_internal(internal, response.map(drop)),
         }
     }
 
@@ -268,11 +268,6 @@ impl Apply for Applier {
         self.stopwatch.announce(count);
     }
 
-    /// For a state machine that wraps this one.
-    fn prepare(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
-        self.prefetch(proposals);
-    }
-
     fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {
         Some(Arc::new(ApplyWork {
             reader: self.store().reader(),
@@ -315,7 +310,7 @@ impl Apply for Applier {
             Err(Failure::Rejected(status)) => Err(status),
             Err(Failure::Storage(error)) => return self.fail(&error),
         };
-        if let Some(InternalTicket(internal)) = waiter.map(|waiter| waiter.ticket) {
+        if let Some(Ticket::Internal(internal)) = waiter.map(|waiter| waiter.ticket) {
             self.finish_internal(internal, outcome);
         }
     }
@@ -337,10 +332,10 @@ impl Apply for Applier {
                 self.handles.completions.complete(id, Err(rejection(why)));
             }
             Ticket::OverQuota(id) => self.handles.completions.complete(id, Err(grpc::NO_SPACE)),
-            InternalTicket(InternalProposal::Awaited(id)) => {
+            Ticket::Internal(InternalProposal::Awaited(id)) => {
                 self.handles.notifier.complete(id, Err(rejection(why)))
             }
-            InternalTicket(internal) => self.finish_internal(internal, Err(rejection(why))),
+            Ticket::Internal(internal) => self.finish_internal(internal, Err(rejection(why))),
         }
     }
 

@@ -10,7 +10,7 @@ use state::maintenance::CheckpointPolicy;
 
 use super::test_fixture::Fixture;
 use super::tests::put;
-use super::{InternalProposal, InternalTicket};
+use super::{InternalProposal, Ticket};
 use prost::Message;
 
 fn range(key: &str) -> RequestOp {
@@ -111,7 +111,7 @@ fn leases_are_counted() {
     assert_eq!((revoked.get(), expired.get()), (1, 0));
     let (revoked, expired) = (revoked.clone(), expired.clone());
     // Only the member that detected the expiry counts it.
-    let ticket = InternalTicket(InternalProposal::ExpireLease);
+    let ticket = Ticket::Internal(InternalProposal::ExpireLease);
     fixture.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 }.encode_to_vec(), Some(ticket));
     fixture.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 }.encode_to_vec(), Some(ticket));
     fixture.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 9 }.encode_to_vec(), None);

@@ -41,12 +41,10 @@ mod tests;
 #[cfg(test)]
 mod transcript;
 
-pub use crate::deprecated::apply::*;
 pub(crate) use change_sink::ChangeSink;
 pub use handles::FailStop;
 pub(crate) use handles::{Dependencies, Handles};
 pub use machine::Applier;
 pub use notifier::TaskNotifier;
 pub(crate) use prefetch::{fetch_write, uncached_write};
-pub(crate) use ticket::InternalTicket;
 pub use ticket::{InternalProposal, Ticket, Waiter};

@@ -21,7 +21,7 @@ use state::lease::ExpiredLease;
 use state::maintenance::CheckpointPolicy;
 
 use super::test_fixture::Fixture;
-use super::{InternalProposal, InternalTicket, Ticket};
+use super::{InternalProposal, Ticket};
 
 pub(super) fn put(key: &str, value: &str) -> PutRequest {
     PutRequest { key: key.to_string().into(), value: value.to_string().into(), ..PutRequest::default() }
@@ -306,7 +306,7 @@ fn only_the_leader_of_the_term_expires_leases() {
     fixture.apply(
         Operation::LeaseExpire,
         &expired[0].encode_to_vec(),
-        Some(InternalTicket(InternalProposal::ExpireLease)),
+        Some(Ticket::Internal(InternalProposal::ExpireLease)),
     );
     fixture.end_batch();
     assert!(fixture.lessor.remaining(7).is_some());
@@ -324,7 +324,7 @@ fn only_the_leader_of_the_term_expires_leases() {
     fixture.apply(
         Operation::LeaseExpire,
         &expired[0].encode_to_vec(),
-        Some(InternalTicket(InternalProposal::ExpireLease)),
+        Some(Ticket::Internal(InternalProposal::ExpireLease)),
     );
     fixture.end_batch();
     assert_eq!(fixture.lessor.remaining(7), None);
@@ -340,7 +340,11 @@ fn an_applied_revocation_is_not_in_flight() {
     for (applied, lease) in fixture.lessor.scan().into_iter().enumerate() {
         assert_eq!(fixture.lessor.revocations_in_flight(), 40 - applied);
         let request = LeaseRevokeRequest { id: lease.id }.encode_to_vec();
-        fixture.apply(Operation::LeaseRevoke, &request, Some(InternalTicket(InternalProposal::ExpireLease)));
+        fixture.apply(
+            Operation::LeaseRevoke,
+            &request,
+            Some(Ticket::Internal(InternalProposal::ExpireLease)),
+        );
         fixture.end_batch();
     }
     assert_eq!((fixture.lessor.count(), fixture.lessor.revocations_in_flight()), (0, 0));
@@ -456,7 +460,7 @@ fn leases_and_members_survive_a_restart() {
     fixture.apply(
         Operation::ClusterMemberAttrSet,
         &announce.encode_to_vec(),
-        Some(InternalTicket(InternalProposal::Awaited(1))),
+        Some(Ticket::Internal(InternalProposal::Awaited(1))),
     );
     let version = ClusterVersionSetRequest { ver: "3.7.0".into() };
     fixture.apply(Operation::ClusterVersionSet, &version.encode_to_vec(), None);

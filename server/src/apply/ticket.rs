@@ -22,18 +22,15 @@ pub enum Ticket {
         password: u64,
     },
     /// A proposal of the member itself, such as a lease expiry. No client waits for it.
-    Errand(InternalProposal),
+    Internal(InternalProposal),
 }
-
-/// The variant `Ticket::Errand` under a plain name. The released name cannot change.
-pub(crate) use Ticket::Errand as InternalTicket;
 
 impl Ticket {
     /// The call that waits for the response to this proposal.
     pub(crate) fn caller(self) -> Option<CallId> {
         match self {
             Ticket::Call(call) | Ticket::Login { call, .. } => Some(call),
-            Ticket::OverQuota(_) | InternalTicket(_) => None,
+            Ticket::OverQuota(_) | Ticket::Internal(_) => None,
         }
     }
 
@@ -42,14 +39,14 @@ impl Ticket {
         match self {
             Ticket::Call(_) => Caller::Request,
             Ticket::Login { password, .. } => Caller::Login { password },
-            Ticket::OverQuota(_) | InternalTicket(_) => Caller::None,
+            Ticket::OverQuota(_) | Ticket::Internal(_) => Caller::None,
         }
     }
 
     /// The id under which the proposal is canceled if its call or task leaves.
     pub(crate) fn caller_id(self) -> Option<u128> {
         match self {
-            InternalTicket(InternalProposal::Awaited(id)) => Some(1 << 127 | u128::from(id)),
+            Ticket::Internal(InternalProposal::Awaited(id)) => Some(1 << 127 | u128::from(id)),
             ticket => ticket.caller().map(CallId::to_bits),
         }
     }

@@ -24,7 +24,7 @@ use state::kv::{Failure, Operation, append_range, check_delete, check_put, check
 use state::testing::check_message;
 
 use super::test_fixture::{Fixture, ProposalResult};
-use super::{InternalProposal, InternalTicket};
+use super::{InternalProposal, Ticket};
 
 struct Tokens<'t> {
     words: std::iter::Peekable<std::vec::IntoIter<&'t str>>,
@@ -320,7 +320,7 @@ impl Player {
             "expire" => {
                 let (request, term) = (LeaseRevokeRequest { id: words.number() }, words.number::<u64>());
                 let (ticket, operation) =
-                    (InternalTicket(InternalProposal::ExpireLease), Operation::LeaseRevoke);
+                    (Ticket::Internal(InternalProposal::ExpireLease), Operation::LeaseRevoke);
                 // As `Proposer::propose_in_term` does, reject the proposal if the term has changed.
                 match term == self.fixture.at.term {
                     true => self.fixture.apply(operation, &request.encode_to_vec(), Some(ticket)),

@@ -137,7 +137,6 @@ impl Authorizer {
     }
 
     /// Like [`Authorizer::new`], for this many cores instead of the machine's.
-    #[doc(hidden)]
     pub fn with_cores(
         config: &Auth,
         loops: usize,

@@ -19,7 +19,6 @@ mod password_queue;
 mod passwords;
 mod tokens;
 
-pub use crate::deprecated::auth::*;
 pub use authorizer::{Authorizer, Caller, Credentials};
 pub use jwt::KeyError;
 pub(crate) use login_limiter::{LoginDecision, LoginWaiter};

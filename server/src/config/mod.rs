@@ -44,7 +44,7 @@ use std::time::Duration;
 use threads::CoreCount;
 
 pub use auth::{Auth, AuthTokens, JwtOptions};
-pub(crate) use auto_join::{AutoJoinFlags, AutoJoinSettings, FoundingRecordLocation};
+pub(crate) use auto_join::{AutoJoinSettings, FoundingRecordLocation};
 pub use backup::Backup;
 pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
 pub use clients::Clients;
@@ -118,7 +118,6 @@ pub struct Config {
     /// The continuous backup, if there is one.
     pub backup: Option<Backup>,
     /// The credentials for the store of a witness.
-    #[doc(hidden)]
     pub witness: ::witness::Credentials,
     /// How much history is kept.
     pub auto_compaction: AutoCompaction,

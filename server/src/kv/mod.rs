@@ -8,7 +8,6 @@ mod piece_sender;
 mod read;
 pub(crate) mod request_log;
 
-pub use crate::deprecated::kv::*;
 pub(crate) use frame::build_frame;
 pub(crate) use long_range::{LongRange, SortedKeys};
 pub(crate) use piece_sender::{PieceMemory, PieceSender, READ_TOO_SLOWLY, SENDER_BYTES};

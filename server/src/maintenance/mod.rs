@@ -6,7 +6,6 @@ mod disk_watchdog;
 mod maintainer;
 mod observer;
 
-pub use crate::deprecated::maintenance::*;
 pub(crate) use defragment::DefragmentCalls;
 pub use defragment::DefragmentRequests;
 pub use disk_watchdog::{OnStall, Stall, Watchdog, WatchedDisk, Writes};

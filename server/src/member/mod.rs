@@ -28,8 +28,9 @@ pub(crate) mod running;
 mod task_queue;
 mod writes;
 
-pub use crate::deprecated::member::*;
-pub(crate) use assembly::{AssembledMember, Assembly, Options, assemble};
+#[cfg(test)]
+pub(crate) use assembly::Assembly;
+pub(crate) use assembly::{AssembledMember, Options, assemble};
 pub(crate) use cluster::{
     CHECK_FAILED, EXPIRING, PROMOTION_ERRORS, RENEWALS_PATH, REPLICA_STATUS_PATH, RenewResult, WAITS_HEADER,
     WITNESS_CARRY_ON_PATH, WITNESS_FAILOVER_PATH, WITNESS_STORE_PATH, WITNESS_VIEW_PATH,
@@ -40,13 +41,13 @@ pub(crate) use environment::{BoxFuture, Environment};
 pub(crate) use environment::{ServerEnvironment, WitnessHost};
 pub use health::LogDisk;
 pub(crate) use health::{
-    HealthState, LEARNER_NOT_READY, NOT_PROPOSED, StartPhase, Unavailable, WAITS_FOR_PEER, advance_counter,
+    LEARNER_NOT_READY, NOT_PROPOSED, StartPhase, Unavailable, WAITS_FOR_PEER, advance_counter,
 };
 pub(crate) use idle::IDLE_INTERVAL;
 pub use reads::SnapshotSlots;
 pub(crate) use reads::{
-    AdmittedRead, Consistency, LimitedCall, ReadCaller, ReadLimits, ReadState, Start, read_rejection,
+    AdmittedRead, Consistency, LimitedCall, ReadCaller, ReadLimits, Start, read_rejection,
 };
 pub use request_limits::RequestLimits;
 pub(crate) use running::RaftHandles;
-pub(crate) use writes::{Puts, WriteState};
+pub(crate) use writes::Puts;

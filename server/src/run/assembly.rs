@@ -87,7 +87,7 @@ impl Assembled {
 
     pub(super) fn serve_peers(&self, listeners: Vec<Listener>, join: Option<&Arc<AutoJoin>>) {
         readiness::finish_replay(&self.member);
-        let mut pages: Arc<dyn peers::HttpHandler> = Arc::new(PeerHttpHandler::for_member(&self.member));
+        let mut pages: Arc<dyn peers::HttpHandler> = Arc::new(PeerHttpHandler::new(&self.member));
         if let Some(join) = join {
             pages = Arc::new(Admission::new(join, &self.member, self.links.peers.client(), pages));
         }

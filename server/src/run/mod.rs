@@ -100,7 +100,6 @@ impl Server {
     }
 
     /// Like [`Server::open`]. It calls `on_ready` before the probes or the log show that the member is ready.
-    #[doc(hidden)]
     pub fn open_with(config: &Config, on_ready: &dyn Fn()) -> Result<Server> {
         let record = RecordedRun::of_process();
         let record_failure = |error: &anyhow::Error| {
@@ -210,7 +209,7 @@ impl Server {
         client_addresses: Vec<SocketAddr>,
         record: &Arc<RecordedRun>,
     ) -> Result<Server> {
-        let mut router = Router::for_member(Arc::clone(&assembled.member), config.clients.http.clone());
+        let mut router = Router::new(Arc::clone(&assembled.member), config.clients.http.clone());
         router.call_log = audit::call_log(audit.as_ref(), Arc::clone(assembled.member.authorizer()));
         let services =
             Arc::new(if config.clients.console { router.with_console(&config.clients) } else { router });

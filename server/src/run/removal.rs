@@ -68,7 +68,6 @@ impl Removal {
     }
 
     /// Calls `observer` once the member is removed, at once if it already is. The observer must not block.
-    #[doc(hidden)]
     pub fn on_removed(&self, observer: impl FnOnce() + Send + 'static) {
         lock(&self.observers.0).push(Box::new(observer));
         if self.check().is_err() {

@@ -37,7 +37,6 @@ mod watch;
 mod while_available;
 mod witness_admin;
 
-pub use crate::deprecated::services::*;
 #[cfg(test)]
 pub(crate) use access_table::PAGES;
 pub(crate) use conversion_probes::ConversionProbes;

@@ -34,7 +34,7 @@ pub struct PeerHttpHandler(Weak<Member>);
 
 impl PeerHttpHandler {
     /// Keeps a weak reference, because the member owns the transport that owns this handler.
-    pub(crate) fn for_member(member: &Arc<Member>) -> PeerHttpHandler {
+    pub(crate) fn new(member: &Arc<Member>) -> PeerHttpHandler {
         PeerHttpHandler(Arc::downgrade(member))
     }
 }

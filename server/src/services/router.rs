@@ -44,7 +44,7 @@ pub struct Router {
 }
 
 impl Router {
-    pub(crate) fn for_member(member: Arc<Member>, http_options: HttpOptions) -> Router {
+    pub(crate) fn new(member: Arc<Member>, http_options: HttpOptions) -> Router {
         probes::begin(member.metrics());
         Router { member, http_options: Arc::new(http_options), console: None, call_log: None }
     }
@@ -271,11 +271,7 @@ impl Services for Router {
         Some(rpc)
     }
 
-    fn drain_posts(&self, id: LoopId) {
-        self.member.drain_posts(id, &mut BytesMut::new());
-    }
-
-    fn drain_posts_with_arena(&self, id: LoopId, arena: &mut BytesMut) {
+    fn drain_posts(&self, id: LoopId, arena: &mut BytesMut) {
         self.member.drain_posts(id, arena);
     }
 }

@@ -135,7 +135,7 @@ fn with_proposal_ids<T>(member: &Member, work: impl FnOnce() -> T) -> (T, Range<
 }
 
 fn router(member: &Arc<Member>) -> Router {
-    Router::for_member(Arc::clone(member), HttpOptions::default())
+    Router::new(Arc::clone(member), HttpOptions::default())
 }
 
 impl World {
@@ -175,7 +175,7 @@ impl World {
         // A call that had to wait, as for its member to catch up, continues here.
         let resume = || {
             if !self.rpcs.holds_posts {
-                router.drain_posts(LoopId(0));
+                router.drain_posts(LoopId(0), &mut bytes::BytesMut::new());
             }
         };
         let ((), resumed) = with_proposal_ids(&member, resume);

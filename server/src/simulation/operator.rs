@@ -14,7 +14,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::plan::ELECTION;
 use super::world::{Event, World};
-use crate::apply::{InternalProposal, InternalTicket, Waiter};
+use crate::apply::{InternalProposal, Ticket, Waiter};
 use crate::metrics;
 
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +97,7 @@ impl World {
         let running = self.running();
         if let Some(&target) = running.get(self.rng.random_range(0..self.hosts.len())) {
             let change = MembershipChange { id: u64::MAX - self.now, kind, member_id, context };
-            let ticket = InternalTicket(InternalProposal::Awaited(change.id));
+            let ticket = Ticket::Internal(InternalProposal::Awaited(change.id));
             let waiter =
                 Waiter { ticket, kind: metrics::Request::ConfChange, since: self.host(target).clock()() };
             let _retried_if_rejected =

@@ -68,7 +68,7 @@ pub(super) fn assert_passes_without_the_fault((seed, at): (u64, Millis)) {
 }
 
 fn find_mutant(mutant: Mutant) -> Option<(u64, Millis)> {
-    find(mutant, || mutants::plant(Some(mutant)), known_seed(mutant), 0..MUTANT_SEEDS)
+    find(mutant, || mutant.plant(), known_seed(mutant), 0..MUTANT_SEEDS)
 }
 
 #[test]

@@ -209,7 +209,7 @@ impl World {
         let to = self.listener_at(call.to);
         let process = self.hosts.get(&to).and_then(|host| host.process.as_ref());
         let Some(process) = process.filter(|_| !self.is_cut(from, to)) else { return };
-        let page = PeerHttpHandler::for_member(&process.member).page(to_http(call.contents));
+        let page = PeerHttpHandler::new(&process.member).page(to_http(call.contents));
         let port = process.shared.port.clone();
         process.member.tasks.spawn(async move {
             let contents = from_http(page.await);

@@ -10,7 +10,7 @@ use state::compaction::Compactor;
 use state::kv::{Operation, Proposal};
 
 use crate::Member;
-use crate::apply::{InternalProposal, InternalTicket};
+use crate::apply::{InternalProposal, Ticket};
 use crate::config::AutoCompaction;
 
 /// How often to check whether a compaction in flight has finished.
@@ -52,7 +52,7 @@ fn propose(member: &Member, revision: i64) {
     let request = CompactionRequest { revision, physical: false }.encode_to_vec();
     let caller = member.authorizer().internal_caller();
     let proposal = Proposal::wrap(caller.header(member.writes.ids().next()), operation, &request);
-    let ticket = member.waiter(InternalTicket(InternalProposal::Compact), operation);
+    let ticket = member.waiter(Ticket::Internal(InternalProposal::Compact), operation);
     if let Err(rejected) = member.writes.proposer().propose(proposal, ticket, operation.space_effect()) {
         member.compactions().set(Err(rejection(rejected.why)));
     }

@@ -13,7 +13,7 @@ use state::kv::{Operation, Proposal};
 use state::lease::{ExpiredLease, RevocationPacer};
 
 use crate::Member;
-use crate::apply::{InternalProposal, InternalTicket};
+use crate::apply::{InternalProposal, Ticket};
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -69,7 +69,7 @@ fn revoke(member: &Member, expired: ExpiredLease) {
     let caller = member.authorizer().internal_caller();
     let proposal = Proposal::wrap(caller.header(member.writes.ids().next()), operation, &request);
     // No client waits for this proposal. With this ticket, the state machine reports the result to the lessor.
-    let waiter = member.waiter(InternalTicket(InternalProposal::ExpireLease), operation);
+    let waiter = member.waiter(Ticket::Internal(InternalProposal::ExpireLease), operation);
     let space_effect = operation.space_effect();
     if let Err(rejected) =
         member.writes.proposer().propose_in_term(proposal, waiter, space_effect, expired.term)

@@ -1,9 +1,8 @@
 //! The hub routes events from the apply stage to the event loops that watch their keys, and there to the streams.
 
-use std::any::Any;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
@@ -59,8 +58,6 @@ pub struct Hub {
     pub(super) moving: Mutex<()>,
     loops: Box<[HubLoop]>,
     numbers: AtomicU64,
-    /// Only the released `Hub::drain_posts` uses it.
-    pub(crate) released_member: OnceLock<Weak<dyn Any + Send + Sync>>,
 }
 
 /// Aligned so that two loops do not share a cache line.
@@ -104,7 +101,6 @@ impl Hub {
             moving: Mutex::default(),
             loops,
             numbers: AtomicU64::new(0),
-            released_member: OnceLock::new(),
         }
     }
 

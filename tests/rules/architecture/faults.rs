@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mutants::{AnyFault, ApplyFault, WalFault, fault, mutated, plant_fault, planted_fault};
+use mutants::{ApplyFault, WalFault, fault, plant_fault, planted_fault};
 
 use crate::{code_lines, product, relative, with_tests, words};
 
@@ -97,14 +97,14 @@ fn a_fault_replaces_that_of_any_set_in_its_own_thread() {
     };
     plant_fault(Some(WalFault::IgnoresChain.into()));
     assert_eq!((active(), planted_fault()), (vec!["chain"], Some(WalFault::IgnoresChain.into())));
-    assert!(mutated(WalFault::IgnoresChain) && !mutated(WalFault::IgnoresChecksum));
+    assert!(WalFault::IgnoresChain.is_planted() && !WalFault::IgnoresChecksum.is_planted());
 
     ApplyFault::ComparesPublishedView.plant();
-    assert_eq!((active(), planted_fault()), (vec!["apply"], None));
-    let planted = AnyFault::planted();
+    assert_eq!((active(), planted_fault()), (vec!["apply"], Some(ApplyFault::ComparesPublishedView.into())));
+    let planted = planted_fault();
     let other = std::thread::spawn(move || {
         let before = active();
-        AnyFault::set_planted(planted);
+        plant_fault(planted);
         (before, active())
     });
     assert_eq!(other.join().unwrap(), (vec![], vec!["apply"]));

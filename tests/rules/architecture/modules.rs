@@ -44,7 +44,6 @@ fn first_names<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
 }
 
 /// For each top-level module, the others that its production code names, directly or through a re-export of the root.
-/// `deprecated` is left out: it only forwards.
 fn module_graph(src: &Path) -> Graph {
     let mut module_of_name = BTreeMap::new();
     let mut used_names = Vec::new();
@@ -56,7 +55,7 @@ fn module_graph(src: &Path) -> Graph {
         let code = code_lines(&text).collect::<Vec<_>>().join("\n");
         match parts[0] {
             "lib" | "main" => root_code += &code,
-            "deprecated" | "bin" => {}
+            "bin" => {}
             module => {
                 module_of_name.insert(module.to_owned(), module.to_owned());
                 let names =

@@ -1,7 +1,6 @@
 //! Faults of admission, which `server/src/simulation/tests/admission.rs` must find.
 
 /// Each lets a member serve a call that its leader rejects.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdmissionFault {
     /// A stream is opened in every state.

@@ -1,7 +1,6 @@
 //! Faults of simple writes, and of the work that follows the apply stage.
 
 /// A bug in apply.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyFault {
     /// The compare of a simple write reads the published view, without the earlier writes of its batch.

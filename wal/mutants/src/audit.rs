@@ -1,7 +1,6 @@
 //! Faults of the audit log, which the cluster trial `audit` must find.
 
 /// Each makes the audit log lack a call without saying so, or reveal a secret.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuditFault {
     /// A gap counts only the lines of the last failed write.

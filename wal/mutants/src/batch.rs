@@ -1,7 +1,6 @@
 //! Faults of an event loop's batches.
 
 /// A mistake with the linearizable reads of a batch.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchFault {
     /// The end of a batch requests no read index, so its reads wait forever.

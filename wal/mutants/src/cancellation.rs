@@ -1,7 +1,6 @@
 //! Faults in the cancellation of calls.
 
 /// A mistake that lets the write of a canceled call be applied.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CancellationFault {
     /// A canceled call continues on its event loop after work on another thread.

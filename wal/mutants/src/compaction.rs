@@ -1,7 +1,6 @@
 //! Faults in the use of compaction work that a background thread has prepared.
 
 /// A check or a step that is left out.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompactionFault {
     /// Prepared drops are used although their extent has changed.

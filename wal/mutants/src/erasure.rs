@@ -1,7 +1,6 @@
 //! Faults of the erasure by a requested defragmentation.
 
 /// A part of the erasure that is left out.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErasureFault {
     /// Only sparse extents are repacked.

@@ -1,7 +1,6 @@
 //! Faults of exclusive writes, which spill to the database instead of going through the log.
 
 /// A step of an exclusive write that is wrong or left out.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExclusiveFault {
     /// An abort does not free the spilled pages.

@@ -1,7 +1,6 @@
 //! Faults that `tests/system/cluster/freezes` must find.
 
 /// Each makes a request wait for a disk, a peer or an output that it does not need.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FreezeFault {
     /// The thread that replaces a blocked one accepts no connections.

@@ -1,7 +1,6 @@
 //! Faults between the event loops.
 
 /// A mistake in how loops wake each other, or in the move of a connection.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoopFault {
     /// A loop that is already running is expected to wake further ones.

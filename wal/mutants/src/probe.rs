@@ -1,7 +1,6 @@
 //! Faults in the probes of peers, which `server/src/run/force_check/tests.rs` must find.
 
 /// With each, a member can be forced beside a peer that runs, or its operator is told something false about a peer.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeFault {
     /// Only the first of a peer's URLs is asked.

@@ -1,143 +1,104 @@
 //! The list of all sets of faults, and the one switch that holds a thread's planted fault.
 
 macro_rules! registry {
-    (released: $($old:ident($old_set:ident)),*; hidden: $($new:ident($new_set:ident)),*;) => {
-        /// A fault of any released set.
+    ($($name:ident($set:ident),)*) => {
+        /// A fault of any set.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Fault {
-            $(#[doc = concat!("A [`", stringify!($old_set), "`](crate::", stringify!($old_set), ").")]
-            $old(crate::$old_set),)*
+            $(#[doc = concat!("A `", stringify!($set), "`.")]
+            $name(super::$set),)*
         }
 
-        $(impl From<crate::$old_set> for Fault {
-            fn from(fault: crate::$old_set) -> Fault {
-                Fault::$old(fault)
-            }
-        })*
-
-        impl From<Fault> for AnyFault {
-            #[inline]
-            fn from(fault: Fault) -> AnyFault {
-                match fault {
-                    $(Fault::$old(fault) => AnyFault::$old(fault),)*
-                }
+        $(impl From<super::$set> for Fault {
+            fn from(fault: super::$set) -> Fault {
+                Fault::$name(fault)
             }
         }
 
-        #[cfg(feature = "planting")]
-        impl AnyFault {
-            pub(crate) fn released(self) -> Option<Fault> {
-                match self {
-                    $(AnyFault::$old(fault) => Some(Fault::$old(fault)),)*
-                    _ => None,
-                }
-            }
-        }
-
-        registry!(all: $($old($old_set),)* $($new($new_set),)*);
-    };
-    (all: $($name:ident($set:ident),)*) => {
-        /// A fault of any set.
-        #[doc(hidden)]
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
-        pub enum AnyFault {
-            $($name(crate::$set),)*
-        }
-
-        $(impl crate::$set {
+        impl super::$set {
             /// Plants it in this thread, replacing the previous fault of any set.
             #[cfg(feature = "planting")]
-            #[doc(hidden)]
             pub fn plant(self) {
-                AnyFault::set_planted(Some(AnyFault::$name(self)));
+                plant_fault(Some(self.into()));
             }
 
             /// Removes this thread's fault, of any set.
             #[cfg(feature = "planting")]
-            #[doc(hidden)]
             pub fn clear() {
-                AnyFault::set_planted(None);
+                plant_fault(None);
             }
 
-            /// Whether it is planted in this thread. Production code uses [`fault!`](crate::fault) instead.
-            #[doc(hidden)]
+            /// Whether it is planted in this thread. Production code uses `fault!` instead.
             #[inline(always)]
             pub fn is_planted(self) -> bool {
                 // Unlike `==` on an `Option`, a pattern costs no call in unoptimized code.
                 cfg!(feature = "planting")
-                    && matches!(AnyFault::planted(), Some(AnyFault::$name(planted)) if planted == self)
+                    && matches!(planted_fault(), Some(Fault::$name(planted)) if planted == self)
             }
         })*
     };
 }
 
 registry! {
-    // These are the variants of the exhaustive `Fault`, so this list must not change.
-    released:
-        Historical(Mutant),
-        Operator(OperatorFault),
-        Engine(EngineFault),
-        Failover(FailoverFault),
-        Replay(ReplayFault),
-        Wal(WalFault),
-        Backup(BackupFault),
-        Driver(DriverFault),
-        Transaction(TransactionFault);
-    hidden:
-        Activity(ActivityFault),
-        Admission(AdmissionFault),
-        Apply(ApplyFault),
-        Audit(AuditFault),
-        Batch(BatchFault),
-        Cancellation(CancellationFault),
-        Commit(CommitFault),
-        Compaction(CompactionFault),
-        Erasure(ErasureFault),
-        Exclusive(ExclusiveFault),
-        Freeze(FreezeFault),
-        Shortcut(ShortcutFault),
-        Loop(LoopFault),
-        Probe(ProbeFault),
-        Replica(ReplicaFault),
-        Sharing(SharingFault),
-        Takeover(TakeoverFault),
-        Watch(WatchFault),
-        Witness(WitnessFault);
+    Activity(ActivityFault),
+    Admission(AdmissionFault),
+    Apply(ApplyFault),
+    Audit(AuditFault),
+    Backup(BackupFault),
+    Batch(BatchFault),
+    Cancellation(CancellationFault),
+    Commit(CommitFault),
+    Compaction(CompactionFault),
+    Driver(DriverFault),
+    Engine(EngineFault),
+    Erasure(ErasureFault),
+    Exclusive(ExclusiveFault),
+    Failover(FailoverFault),
+    Freeze(FreezeFault),
+    Historical(Mutant),
+    Loop(LoopFault),
+    Operator(OperatorFault),
+    Probe(ProbeFault),
+    Replay(ReplayFault),
+    Replica(ReplicaFault),
+    Sharing(SharingFault),
+    Shortcut(ShortcutFault),
+    Takeover(TakeoverFault),
+    Transaction(TransactionFault),
+    Wal(WalFault),
+    Watch(WatchFault),
+    Witness(WitnessFault),
 }
 
 #[cfg(feature = "planting")]
 thread_local! {
-    static PLANTED: std::cell::Cell<Option<AnyFault>> =
-        std::cell::Cell::new(AnyFault::from_environment());
+    static PLANTED: std::cell::Cell<Option<Fault>> = std::cell::Cell::new(from_environment());
 }
 
+/// The fault that `GRAVEN_TEST_FAULT` names, with which a test starts a whole process.
 #[cfg(feature = "planting")]
-impl AnyFault {
-    /// The fault that `GRAVEN_TEST_FAULT` names, with which a test starts a whole process.
-    fn from_environment() -> Option<AnyFault> {
-        let name = std::env::var("GRAVEN_TEST_FAULT").ok()?;
-        let audit = crate::AuditFault::named(&name).map(AnyFault::Audit);
-        audit.or_else(|| crate::FreezeFault::named(&name).map(AnyFault::Freeze))
-    }
+fn from_environment() -> Option<Fault> {
+    let name = std::env::var("GRAVEN_TEST_FAULT").ok()?;
+    let audit = super::AuditFault::named(&name).map(Fault::Audit);
+    audit.or_else(|| super::FreezeFault::named(&name).map(Fault::Freeze))
+}
 
-    /// The fault planted in this thread.
-    // Tests optimize this crate. Inlined into an unoptimized one, the access would be a chain of calls.
-    #[inline(never)]
-    pub fn planted() -> Option<AnyFault> {
-        PLANTED.get()
-    }
+/// Plants a fault in this thread, replacing the previous one. `None` removes it.
+#[cfg(feature = "planting")]
+pub fn plant_fault(fault: Option<Fault>) {
+    PLANTED.set(fault);
+}
 
-    /// Replaces the fault planted in this thread.
-    pub fn set_planted(fault: Option<AnyFault>) {
-        PLANTED.set(fault);
-    }
+/// The fault planted in this thread, for a test to pass on to the threads that it starts.
+// Tests optimize this crate. Inlined into an unoptimized one, the access would be a chain of calls.
+#[cfg(feature = "planting")]
+#[inline(never)]
+pub fn planted_fault() -> Option<Fault> {
+    PLANTED.get()
 }
 
 #[cfg(not(feature = "planting"))]
-impl AnyFault {
-    #[inline(always)]
-    pub(crate) fn planted() -> Option<AnyFault> {
-        None
-    }
+#[inline(always)]
+fn planted_fault() -> Option<Fault> {
+    None
 }

@@ -1,7 +1,6 @@
 //! Faults of replicas, which `replicas.rs` and `kills.rs` in `server/src/simulation/tests` must find.
 
 /// Each breaks a rule of `server/src/member/cluster/replica.rs` or `replication/src/known_commit.rs`.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaFault {
     /// A replica rejects the calls that other learners reject.

@@ -1,7 +1,6 @@
 //! Faults of a store that readers in other processes share.
 
 /// A precaution of the writer that is left out.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SharingFault {
     /// The writer reuses the pages of pinned checkpoints.

@@ -1,7 +1,6 @@
 //! Faults of the engine's shortcuts for writes.
 
 /// A validation that is left out.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShortcutFault {
     /// The index in a page is used without a comparison of keys.

@@ -1,7 +1,6 @@
 //! Faults that lose no write, but keep a member with a witness from taking over.
 
 /// With each, the status promises a failover that does not happen.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TakeoverFault {
     /// A candidate starts its next election although its write to the witness is pending.

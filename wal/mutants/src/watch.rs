@@ -1,7 +1,6 @@
 //! Faults of the routing of watch events.
 
 /// A mistake between the apply stage and the event loops.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchFault {
     /// A loop advances to the routed revision although a batch still waits in its queue.

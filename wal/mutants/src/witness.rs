@@ -1,7 +1,6 @@
 //! Faults in the rules of the witness.
 
 /// Each breaks the rule that it is named after; see `replication/src/witness.rs`.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WitnessFault {
     /// A leader acknowledges for the witness although it has not tried to go alone.

@@ -17,7 +17,6 @@ use super::earlier_writes::{EarlierWriters, await_writes_of};
 use super::{Unavailable, system};
 
 /// An open directory, with the path at which it was opened.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Directory {
     /// The directory's descriptor, or that of its parent if `child` is set.

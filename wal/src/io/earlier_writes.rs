@@ -26,7 +26,6 @@ use crate::segment::name::Name;
 const POLLS_PER_SECOND: u64 = 200;
 
 /// The releases that may have written to a log last.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlierWriters {
     /// The wait changes the files' metadata, so the next sync must commit the file system's journal.
@@ -40,7 +39,6 @@ pub enum EarlierWriters {
 /// earlier releases.
 ///
 /// After each second of waiting for a lock, `on_wait` gets the file and the number of seconds. Its error ends the wait.
-#[doc(hidden)]
 pub fn await_earlier_writes(dir: &Path, on_wait: &dyn Fn(&Path, u64) -> io::Result<()>) -> io::Result<()> {
     await_writes_of(EarlierWriters::Any, dir, on_wait)
 }

@@ -127,22 +127,18 @@ pub trait Io: Send + Sync + 'static {
         Ok(())
     }
     /// The same files, reached as by [`OsIo::with_directory`]. `None` if they are not the operating system's.
-    #[doc(hidden)]
     fn for_directory(&self, _directory: &Arc<Directory>) -> Option<Arc<dyn Io>> {
         None
     }
     /// Closes the descriptors that it keeps only to be faster.
-    #[doc(hidden)]
     fn close_idle_descriptors(&self) {}
     /// The [`UnsyncedFile`] at `path`, which need not exist. It makes no system call. `None` if there are no such files.
-    #[doc(hidden)]
     fn unsynced_file(&self, _path: &Path) -> Option<Box<dyn UnsyncedFile>> {
         None
     }
 }
 
 /// A file of at most 4096 bytes that is never synced. It outlives the process, but a power cut may lose it.
-#[doc(hidden)]
 pub trait UnsyncedFile: Send {
     /// The contents, which zeros may follow.
     fn read(&self) -> io::Result<Vec<u8>>;
@@ -171,14 +167,12 @@ pub trait File: Send {
         Err(buffer)
     }
     /// Whether `begin_durable` is expected to start a write.
-    #[doc(hidden)]
     fn can_begin_durable(&self) -> bool {
         false
     }
     /// Writes; durable after the next `sync`.
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize>;
     /// Whether writes bypass the page cache.
-    #[doc(hidden)]
     fn is_direct(&self) -> bool {
         matches!(self.chosen().method, Method::DirectDsync | Method::Ring)
     }

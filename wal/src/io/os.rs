@@ -54,21 +54,18 @@ impl OsIo {
     }
 
     /// Behaves as if io_uring were denied for `reason`, without trying it.
-    #[doc(hidden)]
     pub fn without_io_uring(reason: &str) -> Self {
         let ring = Arc::new(Mutex::new(RingState::Denied(format!("io_uring: {reason}"))));
         Self { ring, idle_ring: IdleRing::unavailable(), ..Self::default() }
     }
 
     /// Makes the system calls of io_uring once, to see whether the process survives them.
-    #[doc(hidden)]
     pub fn try_io_uring() -> io::Result<()> {
         ring::try_calls()
     }
 
     /// Reaches the files of `directory` through its descriptor, whatever its path leads to later. A durable write to a
     /// file that was deleted from a disk fails.
-    #[doc(hidden)]
     pub fn with_directory(self, directory: Arc<Directory>) -> Self {
         Self { root: Some(directory), synced_dir: Arc::default(), ..self }
     }

@@ -6,7 +6,6 @@ use rustix::io::Errno;
 
 /// The process has no free descriptor, or has lost the permission to use an open store's directory. The call that
 /// failed has changed nothing, and may succeed later.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unavailable(Errno);
 

@@ -18,7 +18,6 @@ use crate::batch::{Entry, Position};
 use crate::io::UnsyncedFile;
 
 /// See the module `commit_file`.
-#[doc(hidden)]
 pub struct CommitFile {
     file: Box<dyn UnsyncedFile>,
     /// Both records. It is empty before the first write.
@@ -30,7 +29,6 @@ pub struct CommitFile {
 
 impl Wal {
     /// Makes no system call. `dir` is the log's directory. `None` if the log's `Io` has no unsynced files.
-    #[doc(hidden)]
     pub fn commit_file(&self, dir: &Path) -> Option<CommitFile> {
         self.io.unsynced_file(&dir.join(CommitFile::NAME)).map(CommitFile::new)
     }

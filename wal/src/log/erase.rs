@@ -19,7 +19,6 @@ use crate::segment::name::Name;
 const MAX_STEPS: u32 = 16;
 
 /// The result of [`Wal::continue_erasure`].
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Erasure {
     /// It waits for a release, or for maintenance.
@@ -32,7 +31,6 @@ pub enum Erasure {
 
 impl Wal {
     /// Starts to erase all that has been written so far, or starts again.
-    #[doc(hidden)]
     pub fn begin_erasure(&mut self) {
         // The next segment may already be preallocated from a recycled file.
         self.first_clean = Some(self.tail.id + 2);
@@ -42,7 +40,6 @@ impl Wal {
 
     /// Releases the entries before `stored`, and takes the steps that are possible. Waits for a new segment only after
     /// its preallocation has failed.
-    #[doc(hidden)]
     pub fn continue_erasure(&mut self, stored: u64) -> Result<Erasure, Error> {
         self.ensure_idle()?;
         let Some(first_clean) = self.first_clean else { return Ok(Erasure::Done) };
@@ -64,7 +61,6 @@ impl Wal {
 
     /// Whether the erasure waits for a segment with entries from `stored` on, which may have been replaced. If the
     /// caller cannot store them, [`Wal::reset`] ends the wait. False while that would wait for the next segment.
-    #[doc(hidden)]
     pub fn is_erasure_blocked(&self, stored: u64) -> bool {
         let Some(first_clean) = self.first_clean else { return false };
         let first_kept = first_clean.min(self.tail.id);
@@ -75,7 +71,6 @@ impl Wal {
 
     /// Erases everything but `later`, which are all entries after the index `stored`, and waits for that. Never returns
     /// [`Erasure::Pending`].
-    #[doc(hidden)]
     pub fn erase(&mut self, stored: u64, later: &[Entry]) -> Result<Erasure, Error> {
         self.begin_erasure();
         for _ in 0..MAX_STEPS {

@@ -158,7 +158,6 @@ impl Wal {
     }
 
     /// The part of [`Wal::headroom`] that is in the current segment.
-    #[doc(hidden)]
     pub fn tail_headroom(&self) -> u64 {
         let is_usable = !self.tail_closed && self.tail_has_space && self.out_of_space.is_none();
         if is_usable { self.tail.remaining() } else { 0 }
@@ -202,7 +201,6 @@ impl Wal {
     }
 
     /// Closes the descriptors that an idle log does not need. They are opened again on demand.
-    #[doc(hidden)]
     pub fn close_idle_descriptors(&mut self) {
         self.maintainer.close_next_segment();
         self.io.close_idle_descriptors();

@@ -9,13 +9,11 @@ use crate::reader::EntryReader;
 
 impl Wal {
     /// A reader of this log, which is in `dir`.
-    #[doc(hidden)]
     pub fn entry_reader(&self, dir: &Path) -> EntryReader {
         EntryReader::new(dir, Arc::clone(&self.io))
     }
 
     /// The id of the oldest segment that may have the entry at `index`.
-    #[doc(hidden)]
     pub fn segment_of(&self, index: u64) -> u64 {
         match self.segments.iter().find(|segment| segment.highest >= index) {
             Some(segment) => segment.id,
@@ -24,7 +22,6 @@ impl Wal {
     }
 
     /// The bytes of the segments that a release before `indexes.end` frees, and one before `indexes.start` does not.
-    #[doc(hidden)]
     pub fn bytes_between(&self, indexes: Range<u64>) -> u64 {
         let segments = self.segment_of(indexes.end).saturating_sub(self.segment_of(indexes.start));
         segments * self.options.segment_bytes

@@ -64,7 +64,6 @@ impl Wal {
 
     /// Like [`Wal::create`], with another fill for the first segment. A measurement needs all of its zeros, however
     /// long they take, because appends to an unwritten part are slower than those of a log that has run for a while.
-    #[doc(hidden)]
     pub fn create_with_first_fill(
         dir: &Path,
         io: Arc<dyn Io>,

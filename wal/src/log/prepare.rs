@@ -63,7 +63,6 @@ impl Wal {
     }
 
     /// Like [`Wal::prepare`], without a copy of the list of entries.
-    #[doc(hidden)]
     pub fn prepare_shared(
         &mut self,
         entries: &Arc<Vec<Entry>>,

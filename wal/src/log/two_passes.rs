@@ -17,14 +17,12 @@ use crate::recovery::scan::{Frame, Successor};
 
 impl Wal {
     /// The metadata, and an upper bound of the bytes of entries that [`Wal::open`] returns.
-    #[doc(hidden)]
     pub fn read_headers(dir: &Path, io: &Arc<dyn Io>) -> Result<(Metadata, u64), Error> {
         let headers = Recovery { dir, io, access: Access::Read }.read_all_headers()?;
         Ok(headers.metadata_and_bytes())
     }
 
     /// Like [`Wal::open`], with the same checks, but [`Recovered`] has no entries: see [`Wal::read_entries`].
-    #[doc(hidden)]
     pub fn open_without_entries(
         dir: &Path,
         io: Arc<dyn Io>,
@@ -35,7 +33,6 @@ impl Wal {
 
     /// Passes each entry after the index `after` to `on_entry`, once and in order. `summary` is from opening this log
     /// in `dir`, and nothing may have been appended or released since.
-    #[doc(hidden)]
     pub fn read_entries(
         &self,
         dir: &Path,

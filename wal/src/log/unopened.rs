@@ -16,7 +16,6 @@ use crate::recovery::streaming::{BatchConsumer, RecoveredBatch};
 use crate::recovery::{Headers, Keep, RecoveredState, Recovery};
 
 /// A log of which only the headers have been read. Nothing may change its segments while this value lives.
-#[doc(hidden)]
 pub struct UnopenedLog {
     dir: PathBuf,
     io: Arc<dyn Io>,

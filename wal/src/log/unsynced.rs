@@ -39,7 +39,6 @@ mod offset {
 }
 
 /// The entries of such a file that continue a log.
-#[doc(hidden)]
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct UnsyncedEntries {
     /// In order.
@@ -105,7 +104,6 @@ fn record_checksum(record: &[u8]) -> u32 {
 
 impl Wal {
     /// Adds the records of `entries[from..]` to `out`. `entries` are those of the next append.
-    #[doc(hidden)]
     pub fn encode_unsynced(&self, entries: &[Entry], from: usize, vote: u64, out: &mut Vec<u8>) {
         let mut before = entries[..from].last().map_or(self.last, Entry::position);
         for entry in &entries[from..] {
@@ -115,7 +113,6 @@ impl Wal {
     }
 
     /// Appends and commits the records of `file` that continue this log. Returns their number.
-    #[doc(hidden)]
     pub fn append_unsynced(&mut self, file: Bytes) -> Result<usize, Error> {
         let UnsyncedEntries { entries, vote } = UnsyncedEntries::decode(file, self.last);
         let Some(last) = entries.last() else { return Ok(0) };

@@ -15,7 +15,6 @@ use crate::recovery::Recovery;
 use crate::segment::header::SegmentHeader;
 
 /// A position in a log that another process writes.
-#[doc(hidden)]
 pub struct Follower {
     dir: PathBuf,
     io: Arc<dyn Io>,

@@ -17,7 +17,6 @@ const MIN_QUOTA_CORES: usize = 2;
 const MAX_CORES: usize = 256;
 
 /// A positive number of cores. It may be more than the machine has.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CoreCount(usize);
 
@@ -64,14 +63,12 @@ impl CoreCount {
 }
 
 /// The cores that the calling thread's CPU affinity and the cgroups' quota allow now. Each call reads several files.
-#[doc(hidden)]
 pub fn current_cores() -> CoreCount {
     let of_system = || thread::available_parallelism().map_or(1, usize::from);
     limit_by_quota(system::affinity_cores().unwrap_or_else(of_system), cpu_quota())
 }
 
 /// The lowest CPU quota of this process's cgroups, in cores. Each call reads several files.
-#[doc(hidden)]
 pub fn cpu_quota() -> Option<f64> {
     min_quota(&Cgroup::find(Path::new("/"), "cpu"))
 }

@@ -9,8 +9,6 @@
 //!   that has opened the store ([`Starter`]).
 //! - Long work calls [`pace`], which gives its core to requests.
 
-#![doc(hidden)]
-
 mod call;
 mod cgroups;
 mod cores;
@@ -39,7 +37,6 @@ pub use job_queue::JobQueue;
 pub use kind::Kind;
 #[cfg(feature = "testing")]
 pub use pace_calls::PaceCalls;
-#[doc(hidden)]
 pub use pacing::has_new_requests;
 pub use pacing::{pace, pace_item, record_request, set_paced, take_yield_time};
 pub use pool::{Hold, Pool};
@@ -49,7 +46,6 @@ pub use start::{
     Reserve, before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped, when_each_starts,
 };
 pub use starter::Starter;
-#[doc(hidden)]
 pub use system::time_since_boot;
 pub use wakes::{WakeBatch, WakeRelay};
 

@@ -35,7 +35,6 @@ pub fn record_request() {
 }
 
 /// Whether [`record_request`] was called since the call that has set `seen`.
-#[doc(hidden)]
 pub fn has_new_requests(seen: &mut u64) -> bool {
     REQUESTS.take(seen)
 }

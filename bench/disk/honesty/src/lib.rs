@@ -13,7 +13,6 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 use measure::{Error, Format, Result, guard, parse_duration};
 
-#[doc(hidden)]
 pub use check::{Durability, examine};
 use conclusion::{VerifyOptions, judge};
 use cut::reporter::fetch;

@@ -7,21 +7,15 @@
 //! The code in `generated/` is checked in, so that a build needs no compiler for `.proto` files. `tests/generated.rs`
 //! writes it. It has the items that prost's derive macros give, but needs no procedural macro.
 
-#[macro_use]
-mod deprecated;
 mod fields;
 mod flat;
 #[macro_use]
 mod macros;
 pub mod schema;
-#[doc(hidden)]
 pub mod varint;
 
-#[doc(hidden)]
 pub use fields::{Fields, fields};
-#[doc(hidden)]
 pub use flat::DecodeFlat;
-#[doc(hidden)]
 pub use macros::name_field_in_error;
 
 /// One method of one service.

@@ -19,7 +19,6 @@ use prost::DecodeError;
 /// | `repeated T`, `packed T` | `Vec` |
 /// | `map T T` | `HashMap` |
 /// | `oneof(Enum)`, with the numbers `1 \| 2` | `Option<Enum>` |
-#[doc(hidden)]
 #[macro_export]
 macro_rules! message {
     ($name:ident { $($($tag:literal)|+ => $field:ident: $($kind:ident)+ $(($oneof:path))?),* $(,)? }) => {
@@ -60,7 +59,6 @@ macro_rules! message {
 }
 
 /// One operation on one field of a [`message!`].
-#[doc(hidden)]
 #[macro_export]
 macro_rules! field {
     (encode [oneof] $($tag:literal)|+, $value:expr, $buf:ident) => {
@@ -141,7 +139,6 @@ macro_rules! field {
 }
 
 /// Adds the field to the path that a decoding error shows.
-#[doc(hidden)]
 #[inline]
 pub fn name_field_in_error(
     result: Result<(), DecodeError>,
@@ -235,7 +232,6 @@ macro_rules! enumeration {
             }
         }
 
-        from_i32!($name);
     };
 }
 

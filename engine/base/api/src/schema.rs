@@ -25,7 +25,6 @@ pub struct Field {
 }
 
 /// The field types that etcd's API uses.
-#[expect(missing_docs, reason = "protobuf's own names")]
 pub enum Kind {
     Bool,
     Int32,

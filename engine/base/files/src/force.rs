@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 /// The first line of a response after the member was forced.
 pub const FORCED: &str = "forced";
 /// The first line after a dry run, if the member could be forced. Any line but these two is a refusal.
-#[doc(hidden)]
 pub const POSSIBLE: &str = "possible";
 
 /// The command creates it, and holds its lock while it waits. The member takes the request by removing the file.
@@ -15,7 +14,6 @@ pub fn request(data_dir: &Path) -> PathBuf {
 }
 
 /// Like [`request`], but the member only responds. An older release ignores this file.
-#[doc(hidden)]
 pub fn dry_run(data_dir: &Path) -> PathBuf {
     crate::member(data_dir).join("force-dry-run")
 }
@@ -28,7 +26,6 @@ pub fn marker(data_dir: &Path) -> PathBuf {
 /// The member creates it before it takes a request, and holds its lock also across its restart. So the lock is free
 /// only if the member has ended. A start that fails writes its error there. The member removes the file once it has
 /// refused, or serves again. An older release creates none.
-#[doc(hidden)]
 pub fn status(data_dir: &Path) -> PathBuf {
     crate::member(data_dir).join("force-status")
 }

@@ -4,7 +4,6 @@
 mod contents;
 mod disk;
 mod durable;
-#[doc(hidden)]
 pub mod force;
 mod lock;
 mod optional_calls;
@@ -25,11 +24,9 @@ pub use lock::{
     raise_marker, set_witness_format,
 };
 pub use optional_calls::OptionalCall;
-#[doc(hidden)]
 pub use temporary::TemporaryDir;
 
 /// For messages: replaces a directory's descriptor in `/proc` at the start of `path` by the path of that directory.
-#[doc(hidden)]
 pub fn shown(path: &Path) -> String {
     let real = without_descriptor(path);
     let path = real.as_deref().unwrap_or(path);
@@ -53,7 +50,6 @@ pub const COMPRESSED_FORMAT: u32 = 3;
 /// While a member has a witness, its format is higher by this much.
 const WITNESS_OFFSET: u32 = 2;
 /// The newest format that this release reads.
-#[doc(hidden)]
 pub const MAX_FORMAT: u32 = COMPRESSED_FORMAT + WITNESS_OFFSET;
 /// The lock file in a separate log directory, which the marker's lock does not cover.
 pub const WAL_LOCK: &str = "LOCK";
@@ -112,7 +108,6 @@ pub fn first_peers(data_dir: &Path) -> PathBuf {
 }
 
 /// The name of that file in `member/`.
-#[doc(hidden)]
 pub const FIRST_PEERS: &str = "first-peers";
 
 /// The values of `--max-learners` with which the member applied etcd's entries.
@@ -204,7 +199,6 @@ pub fn check_marker(marker: impl Read) -> Result<(), MarkerError> {
 }
 
 /// Like [`check_marker`], and returns the format.
-#[doc(hidden)]
 pub fn read_format(marker: impl Read) -> Result<u32, MarkerError> {
     let mut text = Vec::new();
     marker.take(MAX_MARKER_BYTES).read_to_end(&mut text)?;

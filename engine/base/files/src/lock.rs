@@ -81,7 +81,6 @@ pub fn create_marker_on(disk: &dyn Disk, data_dir: &Path) -> Result<File, LockEr
 }
 
 /// Like [`create_marker_on`], for a directory that already has `format`.
-#[doc(hidden)]
 pub fn create_marker_with_format(disk: &dyn Disk, data_dir: &Path, format: u32) -> Result<File, LockError> {
     let marker = crate::marker(data_dir);
     let temporary = marker.with_file_name(NEW_MARKER);
@@ -107,13 +106,11 @@ pub fn create_marker_with_format(disk: &dyn Disk, data_dir: &Path, format: u32) 
 }
 
 /// Only one byte changes, so a crash leaves the old or the new number. A file that is not a valid marker is unchanged.
-#[doc(hidden)]
 pub fn raise_marker(disk: &dyn Disk, marker: &File, format: u32) -> io::Result<()> {
     change_marker(disk, marker, |old| old.max(format + witness_offset(old)))
 }
 
 /// Raises the format for a witness, or lowers it again. Crashes are harmless, as in [`raise_marker`].
-#[doc(hidden)]
 pub fn set_witness_format(disk: &dyn Disk, marker: &File, has_witness: bool) -> io::Result<()> {
     let offset = if has_witness { WITNESS_OFFSET } else { 0 };
     change_marker(disk, marker, |old| {

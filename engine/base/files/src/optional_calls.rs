@@ -8,7 +8,6 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A group of system calls that a member can do without.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OptionalCall {
     /// The three calls of io_uring.

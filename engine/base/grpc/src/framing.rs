@@ -9,7 +9,6 @@ const LENGTH_OFFSET: usize = 1;
 
 /// The capacity of a new arena. A full arena allocates that much again, while an empty buffer would allocate for every
 /// message. It is small, because one frame that a slow client does not read keeps the whole allocation alive.
-#[doc(hidden)]
 pub const ARENA_BYTES: usize = 16 << 10;
 /// An arena that has grown beyond this size is replaced.
 const MAX_ARENA_BYTES: usize = 64 << 10;

@@ -2,7 +2,6 @@
 
 pub mod errors;
 pub mod framing;
-#[doc(hidden)]
 pub mod header;
 mod status;
 

@@ -9,7 +9,6 @@ macro_rules! codes {
         /// The status codes of gRPC, with their numbers on the wire.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(u8)]
-        #[expect(missing_docs, reason = "gRPC's names")]
         pub enum Code { $($variant = $number,)+ }
 
         impl Code {

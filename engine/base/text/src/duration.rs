@@ -119,7 +119,6 @@ fn decimal(n: u64, places: u32) -> String {
 }
 
 /// The time of the system's clock since 1970. Zero if the clock is set before that.
-#[doc(hidden)]
 pub fn since_epoch() -> std::time::Duration {
     std::time::UNIX_EPOCH.elapsed().unwrap_or_default()
 }

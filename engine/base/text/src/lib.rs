@@ -1,7 +1,6 @@
 //! Text formats: file encodings, Prometheus' metrics, and Go's syntax for strings, numbers and durations, which etcd's
 //! flags and output use.
 
-mod deprecated;
 mod duration;
 mod encoding;
 mod log_limit;
@@ -16,7 +15,6 @@ pub use encoding::Encoding;
 pub use log_limit::LogRateLimiter;
 pub use metrics::{Series, metric_value};
 pub use number::{byte_size, parse_bool, parse_int, parse_uint};
-#[doc(hidden)]
 pub use progress::{Counted, Progress, ProgressReport};
 pub use quote::{quote, unquote};
 pub use redact::redact_passwords;

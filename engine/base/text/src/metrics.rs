@@ -1,14 +1,12 @@
 //! Prometheus' text format.
 
 /// The value of the first series of that name on a page of metrics.
-#[doc(hidden)]
 pub fn metric_value(page: &str, name: &str) -> Option<f64> {
     let series = page.lines().filter_map(Series::parse).find(|series| series.name == name)?;
     Some(series.value)
 }
 
 /// One line of a page of metrics.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq)]
 pub struct Series {
     pub name: String,

@@ -92,7 +92,6 @@ impl LogOpener {
 
     /// Like [`LogOpener::begin`]. With any access but `Read`, it first waits for the writes that a killed process has
     /// left in flight, and the replay does not read the headers again. Nothing else may change the segments until then.
-    #[doc(hidden)]
     pub fn begin_with(
         access: wal::Access,
         config: &Config,
@@ -128,7 +127,6 @@ impl LogOpener {
     }
 
     /// Replaces the settings, for a caller that has learned the log's identity. The log's directory must be the same.
-    #[doc(hidden)]
     pub fn with_config(self, config: &Config) -> Result<LogOpener, Error> {
         config.check()?;
         Ok(LogOpener { config: config.clone(), ..self })
@@ -191,7 +189,6 @@ impl LogOpener {
     }
 
     /// Whether the log may have more entries than a running member keeps in memory, so that `replay` stores the state.
-    #[doc(hidden)]
     pub fn is_long(&self) -> bool {
         match &self.open {
             Some(log) => log.unread.is_some(),
@@ -240,20 +237,17 @@ impl Log {
     }
 
     /// From now on, compresses the entries whose data `filter` accepts.
-    #[doc(hidden)]
     pub fn compress(&mut self, filter: wal::CompressionFilter) {
         self.wal.compress(filter);
     }
 
     /// Makes [`Config::force_new_cluster`] record that committed entries may be lost, as it does with a witness.
-    #[doc(hidden)]
     pub fn mark_forced_learner(&mut self) {
         fault!(OperatorFault::ReusesRevisions, return);
         self.is_forced_learner = true;
     }
 
     /// Makes a learner that has lost acknowledged entries stop, because its recovery would cause an election.
-    #[doc(hidden)]
     pub fn mark_replica(&mut self) {
         self.is_replica = true;
     }
@@ -387,7 +381,6 @@ impl Log {
     }
 
     /// Hands the log over to the raft driver.
-    #[doc(hidden)]
     pub fn into_contents(self) -> LogContents {
         let Log {
             wal, markers, identity, before, entries, hard_state, is_forced_learner, is_replica, ..

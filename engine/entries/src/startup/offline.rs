@@ -10,13 +10,11 @@ use crate::state_machine::ReplicatedState;
 
 impl Log {
     /// Whether the member has run. Before that, the log has only what its creation has written.
-    #[doc(hidden)]
     pub fn has_later_term(&self) -> bool {
         self.hard_state.term > 1
     }
 
     /// Applies the rest of the entries that are known to be committed.
-    #[doc(hidden)]
     pub fn apply_committed<S: ReplicatedState>(&self, config: &Config, state: &mut S) -> Result<(), Error> {
         self.check_state(state.last_applied())?;
         self.apply_up_to(self.hard_state.commit, config, state)?;
@@ -34,7 +32,6 @@ impl Log {
     }
 
     /// Erases the entries up to the index `stored`, which the state has stored. Also returns how many entries remain.
-    #[doc(hidden)]
     pub fn erase(mut self, stored: u64) -> Result<(wal::Erasure, usize), Error> {
         let later: Vec<wal::Entry> = self.entries_after(stored).cloned().map(to_wal).collect();
         let erasure = self.wal.erase(stored, &later)?;

@@ -21,13 +21,11 @@ pub struct SoleLog {
     /// The proposals and membership changes that were applied from the log.
     pub replayed: u64,
     /// Whether the log records that all its entries are committed.
-    #[doc(hidden)]
     pub is_committed: bool,
 }
 
 impl Log {
     /// Applies the rest of the log, committed or not. The caller has checked that the member is alone after that.
-    #[doc(hidden)]
     pub fn apply_as_sole_member<S: ReplicatedState>(
         mut self,
         config: &Config,
@@ -48,7 +46,6 @@ impl Log {
 
 /// Applies entries that a [`wal::Follower`] has read, unless the state has them. Returns the number of proposals and
 /// membership changes.
-#[doc(hidden)]
 pub fn apply_followed<S: ReplicatedState>(
     config: &Config,
     entries: Vec<wal::Entry>,
@@ -62,7 +59,6 @@ pub fn apply_followed<S: ReplicatedState>(
 
 impl LogOpener {
     /// Like [`Log::apply_as_sole_member`], but only reads the log. Returns the number of proposals and membership changes.
-    #[doc(hidden)]
     pub fn apply_without_writing<S: ReplicatedState>(self, state: &mut S) -> Result<u64, Error> {
         let applied = state.last_applied();
         let mut entries: Vec<wal::Entry> = Vec::new();

@@ -54,7 +54,6 @@
 //! [`Writer`] stores a bucket's pages contiguously and its leaves in order, so [`BucketStream`] can read one from a
 //! stream.
 
-mod deprecated;
 mod error;
 mod layout;
 mod meta;
@@ -65,7 +64,6 @@ mod source;
 mod stream;
 mod writer;
 
-pub use deprecated::*;
 pub use error::Error;
 pub use layout::{Layout, Sizes};
 pub use reader::check::Contents;

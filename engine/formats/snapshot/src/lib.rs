@@ -16,7 +16,6 @@
 mod auth;
 mod compacted;
 mod deadlines;
-mod deprecated;
 mod error;
 mod identity;
 mod leases;
@@ -34,7 +33,6 @@ mod sole_member;
 mod stored;
 mod stream;
 
-pub use deprecated::*;
 pub use error::Error;
 pub use identity::{cluster_id, member_id};
 pub use leases::LeaseTimes;
@@ -44,15 +42,11 @@ pub use meta::SnapshotMeta;
 pub use name_key::name_key;
 pub use new_member::{InitialLog, NewMember};
 pub use restore::{Compacted, compact, restore};
-#[doc(hidden)]
 pub use restore_writer::RestoreWriter;
 pub use restore_writer::checkpoint_if_needed;
 pub use save::SnapshotWriter;
-#[doc(hidden)]
 pub use secrets::is_secret_record;
-#[doc(hidden)]
 pub use sole_member::restore_sole_member;
-#[doc(hidden)]
 pub use stored::restore_stored;
 pub use stream::restore_stream;
 

@@ -60,7 +60,6 @@ impl Membership {
     }
 
     /// Replaces the cluster version.
-    #[doc(hidden)]
     pub fn set_version(&mut self, version: &str) {
         self.versions.retain(|(key, _)| key != VERSION_KEY);
         self.versions.push((VERSION_KEY.to_vec(), version.into()));

@@ -46,7 +46,6 @@ impl NewMember {
     }
 
     /// Compresses values while they are restored. Otherwise the member does that after its start.
-    #[doc(hidden)]
     pub fn compress(&mut self, settings: engine::Compression) -> Result<(), Error> {
         self.directory.allow_compression()?;
         self.store.set_compression(Some(settings));

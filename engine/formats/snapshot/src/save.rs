@@ -46,7 +46,6 @@ impl SnapshotWriter {
 
     /// Like [`SnapshotWriter::for_client`], but omits the records that a running compaction has yet to drop. It also
     /// saves `deadlines`, for [`restore_sole_member`](crate::restore_sole_member).
-    #[doc(hidden)]
     pub fn without_compacted(view: View, deadlines: Vec<Vec<u8>>) -> Result<Self, Error> {
         let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
         Self::measure(view, meta, Obsolete::Omitted, deadlines, || true)

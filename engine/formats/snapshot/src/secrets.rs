@@ -13,7 +13,6 @@ use crate::save::{HISTORY, Pass, SnapshotWriter, emit_buckets};
 const KEY_TAG: u8 = 0x0a;
 
 /// Whether the key of an encoded `mvccpb.KeyValue` has one of the prefixes, or cannot be found.
-#[doc(hidden)]
 pub fn is_secret_record(record: &[u8], secret_prefixes: &[Vec<u8>]) -> bool {
     let Some(key) = key_of(record) else { return true };
     secret_prefixes.iter().any(|prefix| key.starts_with(prefix))
@@ -29,7 +28,6 @@ impl SnapshotWriter {
     /// Like [`SnapshotWriter::write`], but also tells `sink` whether the bytes may hold a secret. That is true for the
     /// pages with a key that has one of the prefixes, and for all pages outside the history, which have the passwords.
     /// It runs in [`Steps`](engine::Steps).
-    #[doc(hidden)]
     pub async fn write_marking_secrets(
         &self,
         secret_prefixes: &[Vec<u8>],

@@ -15,7 +15,6 @@ const READ_BYTES: usize = 4 << 10;
 
 /// Fills an empty store, including its membership and applied index. The caller then writes a checkpoint. A stream that
 /// breaks off is an [`Error::Write`].
-#[doc(hidden)]
 pub fn restore_stored(stream: impl Read, store: &mut Store) -> Result<(), Error> {
     let mut import = StoredImport::begin(BufReader::with_capacity(READ_BYTES, stream)).map_err(convert)?;
     let mut writer = RestoreWriter::for_sorted_keys()?;

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
 use graven::{Error, Options};
-use mutants::{AnyFault, CommitFault, ReplayFault, plant_fault};
+use mutants::{CommitFault, ReplayFault, plant_fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;
@@ -80,10 +80,10 @@ fn first_failure(adjust: fn(Options) -> Options) -> String {
 
 /// Passes this thread's planted fault to the store's own thread, which reads the clock before the replay.
 fn options_on(disk: &Disk) -> Options {
-    let fault = AnyFault::planted();
+    let fault = mutants::planted_fault();
     workload::options_on(disk).member_options(|member| {
         member.clock = Arc::new(move || {
-            AnyFault::set_planted(fault);
+            mutants::plant_fault(fault);
             Instant::now()
         });
     })

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use fake_disk::Disk;
 use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Revision, Store, Transaction, View};
-use mutants::AnyFault;
 use test_size::variable;
 
 const WRITERS: u64 = 4;
@@ -76,11 +75,11 @@ impl Record {
 
 /// Lets each writer take `steps` more steps on a thread of its own, or fail. Returns the errors.
 pub(crate) fn run(store: &Store, steps: u64, record: &(dyn Fn(Record) + Sync)) -> Vec<Error> {
-    let fault = AnyFault::planted();
+    let fault = mutants::planted_fault();
     thread::scope(|scope| {
         let spawn = |writer| {
             scope.spawn(move || {
-                AnyFault::set_planted(fault);
+                mutants::plant_fault(fault);
                 write(store, writer, steps, record)
             })
         };

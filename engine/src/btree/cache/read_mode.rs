@@ -61,7 +61,6 @@ pub(crate) struct ReadContext<'m> {
 }
 
 /// The result of a read that must not wait, and needs a page from the device.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotCached(PageRange);
 

@@ -17,7 +17,6 @@ const READ_PAGES: u32 = 32;
 const STEP_BYTES: usize = 512 << 10;
 
 /// Pages to load, in steps that leave most of the device to requests.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct WarmUp {
     /// The next one is last.

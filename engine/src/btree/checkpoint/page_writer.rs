@@ -34,7 +34,6 @@ const LIGHT_CHUNK_BYTES: usize = 32 << 10;
 const LONG_CHUNK_BYTES: usize = HUGE_PAGE_BYTES as usize;
 
 /// How the background writes of a tree use the device.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct WriteSettings {

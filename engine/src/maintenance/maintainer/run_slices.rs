@@ -165,7 +165,6 @@ impl Maintainer {
     /// Runs a short slice of compaction while the owner waits for the log, and returns whether another may follow. It
     /// publishes nothing, so the store may have changes that are not yet durable. The owner publishes before the next
     /// step, which reports the work.
-    #[doc(hidden)]
     pub fn compact_while_waiting(
         &mut self,
         store: &mut Store,

@@ -12,7 +12,6 @@ impl Maintainer {
     ///
     /// `pace` and the errors are as in [`Checkpoint::run`](crate::Checkpoint::run). After any spill, the owner calls
     /// [`Store::discard_incomplete_changes`](crate::Store::discard_incomplete_changes) when it has published.
-    #[doc(hidden)]
     pub fn spill(
         &mut self,
         write: &mut Write<'_>,

@@ -38,7 +38,6 @@ impl Store {
     /// Before closing: continues a compaction and gives free pages back to the file system, as far as that is quick. A small
     /// reserve stays. Writes checkpoints on this thread, and nothing if there is little to gain or the last checkpoint
     /// lacks a change. A full disk is no error.
-    #[doc(hidden)]
     pub fn shrink_file(&mut self) -> Result<(), Error> {
         self.publish();
         if !self.is_checkpointed() {

@@ -6,7 +6,6 @@ use crate::mvcc::layout::record::Record;
 use crate::mvcc::{Contents, Revision};
 
 /// The result of [`Contents::freed_by_compaction`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FreedBytes {
@@ -21,7 +20,6 @@ pub struct FreedBytes {
 impl Contents<'_> {
     /// The first revision at which a compaction frees `wanted` bytes, or else the current one. The last compaction must
     /// have dropped its records. It reads the history up to the result.
-    #[doc(hidden)]
     pub fn freed_by_compaction(&self, wanted: u64) -> Result<FreedBytes, Error> {
         let compact = self.compact_revision().max(0);
         let mut freed = FreedBytes { revision: compact, bytes: 0, tombstone_bytes: 0 };

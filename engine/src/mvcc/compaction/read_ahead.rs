@@ -318,7 +318,6 @@ impl Store {
 
 impl ReadAhead {
     /// Whether [`Store::compaction_read_ahead`] has returned it.
-    #[doc(hidden)]
     pub fn is_for_compaction(&self) -> bool {
         matches!(
             self.target,

@@ -75,7 +75,6 @@ impl<'v> Contents<'v> {
     }
 
     /// Reads the dictionary of a compressed record, so that decompressing it does not wait for the device.
-    #[doc(hidden)]
     pub fn read_dictionary_of(&self, record: StoredRecord<'_>) -> Result<(), Error> {
         if self.has_compressed_values()
             && let Some(event) = CompressedEvent::of(record)?

@@ -231,13 +231,11 @@ impl Store {
     }
 
     /// Replaces the machine's count. [`Store::install`] keeps the setting.
-    #[doc(hidden)]
     pub fn set_cores(&mut self, cores: CoreCount) {
         self.compressor.cores = cores;
     }
 
     /// The most threads on which a [`BackgroundWriter`](crate::BackgroundWriter) compresses, including its own.
-    #[doc(hidden)]
     pub fn compression_threads(&self) -> usize {
         self.compressor.cores.half().min(MAX_COMPRESSION_THREADS)
     }
@@ -370,7 +368,6 @@ impl Store {
     }
 
     /// Whether compression has a backlog, which it processes even if no write follows. Cheap.
-    #[doc(hidden)]
     pub fn has_compression_backlog(&self) -> bool {
         self.compressor.running.is_some() || self.compressor.is_behind || self.is_rewriting_values()
     }
@@ -435,7 +432,6 @@ impl Store {
     }
 
     /// Whether a job would probably shrink what the next checkpoint writes.
-    #[doc(hidden)]
     pub fn has_values_to_compress(&self) -> bool {
         !self.compressor.was_useless && self.has_enough_new_extents()
     }

@@ -53,7 +53,6 @@ impl View {
     }
 
     /// Like [`View::system_entries`], in [`Steps`].
-    #[doc(hidden)]
     pub async fn system_entries_in_steps<E: From<Error>>(
         &self,
         bucket: SystemBucket,
@@ -94,7 +93,7 @@ impl ExportedRecords<'_> {
     }
 }
 
-pub(crate) fn to_etcd<'r>(record: &Record<'r>) -> Result<EtcdRecord<'r>, Error> {
+fn to_etcd<'r>(record: &Record<'r>) -> Result<EtcdRecord<'r>, Error> {
     let revision = record.revision;
     let tombstone = record.is_tombstone();
     let stored = record.stored().ok_or_else(|| malformed_record(revision))?;

@@ -64,7 +64,6 @@ struct HashedChanges {
 
 impl HashWalk {
     /// The length of the keys and records that this walk has hashed so far.
-    #[doc(hidden)]
     pub fn hashed_bytes(&self) -> u64 {
         self.bytes
     }
@@ -125,7 +124,6 @@ impl Contents<'_> {
     }
 
     /// Like [`Contents::hash_begin_at_compaction`], but hashes only the changes since the previous compaction.
-    #[doc(hidden)]
     pub fn hash_begin_changes(&self, at: i64) -> Result<HashWalk, Error> {
         // Whether a revision is kept matters only for the records up to the compact revision, which this walk skips.
         let any_kept = true;
@@ -143,7 +141,6 @@ impl Contents<'_> {
     /// Starts the walk that turns the result and the length of [`Contents::hash_begin_changes`] into that of
     /// [`Contents::hash_at_compaction`]. A key must exist at the revision of `changes`. No view of this walk may include
     /// a slice of a later compaction.
-    #[doc(hidden)]
     pub fn hash_begin_before_changes(&self, changes: HashKv, bytes: u64) -> Result<HashWalk, Error> {
         let any_kept = true;
         let walk = self.walk(changes.revision, any_kept)?;
@@ -154,7 +151,6 @@ impl Contents<'_> {
     }
 
     /// Whether any key exists at a revision. Unlike a count, it stops at the first one.
-    #[doc(hidden)]
     pub fn has_keys_at(&self, at: i64) -> Result<bool, Error> {
         let all = KeyRange::all();
         if self.is_latest(at) {

@@ -10,7 +10,6 @@ use std::task::{Context, Poll, Waker};
 const STEP_BYTES: usize = 128 << 10;
 
 /// Counts the bytes of the current step.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Steps {
     bytes: usize,

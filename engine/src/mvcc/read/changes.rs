@@ -52,7 +52,6 @@ impl<'v> Contents<'v> {
     }
 
     /// Like [`Contents::changes`], from any change within a revision.
-    #[doc(hidden)]
     pub fn changes_from(&self, from: Revision) -> Changes<'v> {
         Changes { contents: *self, records: self.records(from), linked_extent: None, done: false }
     }
@@ -70,7 +69,6 @@ impl<'v> Changes<'v> {
 
     /// The length of the value that a change after the compact revision has replaced or deleted, if the key had one. It
     /// follows the change's link, and so needs no search for the key.
-    #[doc(hidden)]
     pub fn previous_value_len(&mut self, change: &ChangeRef<'v>) -> Result<Option<usize>, Error> {
         let Some(link) = change.with_links.previous() else { return Ok(None) };
         let revision = link.map_err(|_| invalid_link(change.revision))?;

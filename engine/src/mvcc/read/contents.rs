@@ -174,7 +174,6 @@ impl<'v> Contents<'v> {
     }
 
     /// Calls `each` with a verified copy of every entry of a system bucket, in key order.
-    #[doc(hidden)]
     pub fn system_entries<E: From<Error>>(
         &self,
         bucket: SystemBucket,
@@ -200,14 +199,12 @@ impl<'v> Contents<'v> {
     }
 
     /// An upper bound for the total length of any `keys` different keys.
-    #[doc(hidden)]
     pub fn max_key_bytes(&self, keys: u64) -> u64 {
         let stored = self.state.history_bytes.saturating_sub(self.state.saved_bytes);
         if self.state.long_keys { stored } else { stored.min(keys.saturating_mul(MAX_KEY_BYTES as u64)) }
     }
 
     /// Whether any extent has a compressed value.
-    #[doc(hidden)]
     pub fn has_compressed_values(&self) -> bool {
         self.state.compressed
     }
@@ -305,7 +302,6 @@ impl<'v> Contents<'v> {
 
     /// The record of a key with this head, which is from these contents. A caller that collects heads can so read only
     /// the records that it needs in the end.
-    #[doc(hidden)]
     pub fn record_of_head(&self, head: &Head) -> Result<StoredRecord<'v>, Error> {
         let record = self.record(head.revision())?;
         match Event::parse(record.event(), head.modified) {

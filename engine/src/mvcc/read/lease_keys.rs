@@ -22,7 +22,6 @@ const MAX_SORTED_BYTES: usize = if cfg!(test) { 16 << 10 } else { 8 << 20 };
 ///
 /// The index of the leases has the short keys in that order, but not the long ones. If those are too many to sort, they
 /// are found by a scan of all keys from the first of them to the last.
-#[doc(hidden)]
 pub struct SortedLeaseKeys {
     lease: i64,
     short: VecDeque<Bytes>,
@@ -120,13 +119,11 @@ fn successor(key: &[u8]) -> Bytes {
 
 impl Contents<'_> {
     /// The number of keys that are attached to a lease, in O(log n).
-    #[doc(hidden)]
     pub fn count_lease_keys(&self, lease: i64) -> Result<u64, Error> {
         self.count_keys_of_leases(lease, lease)
     }
 
     /// The same for the leases from `first` to `last`, which must have the same sign.
-    #[doc(hidden)]
     pub fn count_keys_of_leases(&self, first: i64, last: i64) -> Result<u64, Error> {
         // The entries of a lease begin with its id, which is ordered as an unsigned number.
         let start = first.to_be_bytes();
@@ -141,7 +138,6 @@ impl Contents<'_> {
     }
 
     /// The number of keys that have any lease, in O(1).
-    #[doc(hidden)]
     pub fn count_leased_keys(&self) -> Result<u64, Error> {
         let short_keys = self.bucket(schema::LEASE_KEYS).count(Bound::Unbounded, Bound::Unbounded)?;
         let long_keys = self.bucket(schema::LONG_LEASE_KEYS).count(Bound::Unbounded, Bound::Unbounded)?;
@@ -150,7 +146,6 @@ impl Contents<'_> {
 
     /// Passes the keys of a lease to `visit` while that returns true: first the short keys in their order, and then the
     /// long keys in the order of their revisions.
-    #[doc(hidden)]
     pub fn visit_lease_keys(&self, lease: i64, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Error> {
         let mut continues = true;
         for bucket in [schema::LEASE_KEYS, schema::LONG_LEASE_KEYS] {

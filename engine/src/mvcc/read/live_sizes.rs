@@ -16,7 +16,6 @@ use crate::mvcc::{Head, KeyRange, Revision};
 
 impl Contents<'_> {
     /// The length of a key and its value; `None` if the key does not exist.
-    #[doc(hidden)]
     pub fn live_bytes(&self, key: &[u8]) -> Result<Option<i64>, Error> {
         let Some(head) = self.head(key)? else { return Ok(None) };
         let sizes = self.live_sizes_of(key, head)?;
@@ -24,7 +23,6 @@ impl Contents<'_> {
     }
 
     /// Calls `each` with every key of `range` that exists and its [`Contents::live_bytes`], in order, until it breaks.
-    #[doc(hidden)]
     pub fn live_sizes(
         &self,
         range: &KeyRange,
@@ -37,7 +35,6 @@ impl Contents<'_> {
     ///
     /// The arguments are the revision, the key, the growth of the number of keys, and a function that returns the growth
     /// of the live bytes. Only that function reads the previous record of the key.
-    #[doc(hidden)]
     pub fn live_changes(
         &self,
         from: Revision,

@@ -111,7 +111,6 @@ impl<'v> Range<'v> {
 
     /// Prefetches only the records of keys whose create and mod revision are in these ranges. The other keys are still
     /// returned. Call it before the first step.
-    #[doc(hidden)]
     pub fn with_records_in(
         mut self,
         create: RangeInclusive<i64>,
@@ -122,7 +121,6 @@ impl<'v> Range<'v> {
     }
 
     /// Prefetches at most this many records, for a caller that stops there. Call it before the first step.
-    #[doc(hidden)]
     pub fn with_record_limit(mut self, records: usize) -> Range<'v> {
         self.ahead.wanted.left = records;
         self.has_limit = true;

@@ -12,7 +12,6 @@ const KEYS_TOGETHER: usize = 64;
 impl<'v> Contents<'v> {
     /// Runs `read` with contents that never wait for the device. A missing page ends a lookup with an error, and the
     /// result of `read` is then discarded. So `read` should return its errors, and must not return the contents.
-    #[doc(hidden)]
     #[inline]
     pub fn if_cached<T>(mut self, read: impl FnOnce(Contents<'v>) -> T) -> Result<T, NotCached> {
         self.mode.on_miss = OnMiss::Fail;
@@ -21,7 +20,6 @@ impl<'v> Contents<'v> {
 
     /// Loads the pages that `read` needs for each item, with many reads in flight. `read` must use the contents that it
     /// gets. It is repeated after an error, so it must have no effect. The caller's own read reports a lasting error.
-    #[doc(hidden)]
     pub fn fetch_each<T>(
         &self,
         mut items: Vec<T>,
@@ -31,7 +29,6 @@ impl<'v> Contents<'v> {
     }
 
     /// [`Contents::get_key_value`] for each key, in their order. Pages that are missing are read together.
-    #[doc(hidden)]
     pub fn get_many(&self, keys: &[&[u8]], at: i64) -> Result<Vec<Option<KeyValueRef<'v>>>, Error> {
         let mut results = Vec::with_capacity(keys.len());
         for keys in keys.chunks(KEYS_TOGETHER) {
@@ -66,7 +63,6 @@ impl<'v> Contents<'v> {
     }
 
     /// Reads the pages that change when `key` is deleted, or put with `lease`.
-    #[doc(hidden)]
     pub fn read_pages_to_change(&self, key: &[u8], lease: i64) -> Result<(), Error> {
         let old = self.get(key, 0)?.map_or(Head::default(), |item| item.head);
         if old.lease == lease {
@@ -84,13 +80,11 @@ impl<'v> Contents<'v> {
     }
 
     /// Whether the file is too large for the page cache.
-    #[doc(hidden)]
     pub fn exceeds_memory(&self) -> bool {
         self.bucket(schema::KEYS).pager.exceeds_memory()
     }
 
     /// Whether a page was missing from the page cache in the last few seconds.
-    #[doc(hidden)]
     pub fn is_cold(&self) -> bool {
         self.bucket(schema::KEYS).pager.is_cold()
     }
@@ -98,25 +92,21 @@ impl<'v> Contents<'v> {
 
 impl View {
     /// The number and the bytes of the reads that went to the device since the store was opened.
-    #[doc(hidden)]
     pub fn device_reads(&self) -> (u64, u64) {
         self.txn().view.pager.device_reads()
     }
 
     /// Lists up to `max_bytes` of the indexes, beginning with that of the keys. This blocks on I/O.
-    #[doc(hidden)]
     pub fn index_pages(&self, max_bytes: u64) -> WarmUp {
         self.txn().index_pages(max_bytes)
     }
 
     /// Lists up to `max_bytes` of the newest values whose index is cached.
-    #[doc(hidden)]
     pub fn value_pages(&self, max_bytes: u64) -> WarmUp {
         self.txn().value_pages(max_bytes)
     }
 
     /// Loads a few of the pages, which may be from an older view. Returns false if none is left.
-    #[doc(hidden)]
     pub fn warm_up(&self, pages: &mut WarmUp) -> bool {
         pages.step(&self.txn().view.pager)
     }

@@ -56,7 +56,6 @@ impl View {
 
     /// Reads of this view load only the pages that they need, without the kernel's read-ahead. A clone does not inherit
     /// that.
-    #[doc(hidden)]
     #[inline]
     pub fn for_random_reads(mut self) -> View {
         self.mode.on_miss = OnMiss::ReadExactly;
@@ -94,33 +93,28 @@ impl View {
     }
 
     /// Whether the store needs the pages that this view pins: see [`Store::expire_views`](crate::Store::expire_views).
-    #[doc(hidden)]
     pub fn is_expired(&self) -> bool {
         self.expiry_cause().is_some()
     }
 
     /// Why the view has expired, if it has.
-    #[doc(hidden)]
     pub fn expiry_cause(&self) -> Option<ExpiryCause> {
         self.published.txn.view.expiry.cause()
     }
 
     /// For a backup. Until the result is dropped, this view expires only for newer views with priority, or if the disk
     /// is nearly full. Other views expire in its place, and maintenance leaves it the free space of a small disk.
-    #[doc(hidden)]
     pub fn prioritize(&self) -> ViewPriority {
         ViewPriority::new(&self.published.txn)
     }
 
     /// The bytes that changes can take in the file, including its reserve, and on its disk, if they are fewer than
     /// `bytes`. `None` also if that is unknown. It asks the file system only if the file alone is too small.
-    #[doc(hidden)]
     pub fn room_below(&self, bytes: u64) -> Option<u64> {
         self.published.txn.view.pager.room_below(bytes)
     }
 
     /// An upper bound for the total length of any `keys` different keys.
-    #[doc(hidden)]
     pub fn max_key_bytes(&self, keys: u64) -> u64 {
         self.contents().max_key_bytes(keys)
     }
@@ -219,7 +213,6 @@ impl View {
     }
 
     /// [`Store::data_bytes`](crate::Store::data_bytes) in this view.
-    #[doc(hidden)]
     pub fn data_bytes(&self) -> u64 {
         let leases = self.txn().bucket(crate::schema::LEASE).root.count;
         super::data_bytes::data_bytes(&self.published.state, leases)
@@ -244,7 +237,6 @@ impl Reader {
     }
 
     /// Like [`Contents::if_cached`], for a `read` that seldom needs the store. The view is taken at its first use.
-    #[doc(hidden)]
     #[inline]
     pub fn if_cached<T>(&self, read: impl FnOnce(&dyn Deref<Target = View>) -> T) -> Result<T, NotCached> {
         let view = LazyCell::new(|| View {
@@ -260,26 +252,22 @@ impl Reader {
     }
 
     /// [`Store::expire_verifications`](crate::Store::expire_verifications), for a store without regular maintenance steps.
-    #[doc(hidden)]
     pub fn expire_verifications(&self) {
         self.view().txn().expire_verifications();
     }
 
     /// Like [`Contents::is_cold`], but in a file that fits into the memory, the misses of scans do not count.
-    #[doc(hidden)]
     #[inline]
     pub fn is_cold(&self) -> bool {
         self.newest.get().txn.view.pager.is_cold_for_keys()
     }
 
     /// The error behind [`Error::Poisoned`]. It is known before the background write that has failed has returned.
-    #[doc(hidden)]
     pub fn write_failure(&self) -> Option<Arc<Error>> {
         self.newest.get().txn.view.pager.write_failure()
     }
 
     /// The count of [`View::device_reads`], without the cost of a view.
-    #[doc(hidden)]
     pub fn device_read_count(&self) -> u64 {
         let (count, _bytes) = self.newest.get().txn.view.pager.device_reads();
         count
@@ -293,25 +281,21 @@ impl Reader {
     }
 
     /// Whether a requested defragmentation is running, which waits for older views.
-    #[doc(hidden)]
     pub fn is_erasing(&self) -> bool {
         self.newest.is_erasing.load(Ordering::Relaxed)
     }
 
     /// For the owner of the store.
-    #[doc(hidden)]
     pub fn set_erasing(&self, is_erasing: bool) {
         self.newest.is_erasing.store(is_erasing, Ordering::Relaxed);
     }
 
     /// A handle with the same newest view, which changes only by [`Reader::show_view_of`].
-    #[doc(hidden)]
     pub fn detached(&self) -> Reader {
         Reader::new(self.view())
     }
 
     /// Gives a [detached](Reader::detached) handle the newest view of `other`, which may belong to another store.
-    #[doc(hidden)]
     pub fn show_view_of(&self, other: &Reader) {
         self.publish(other.view());
     }

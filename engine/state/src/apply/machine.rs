@@ -168,20 +168,17 @@ impl StateMachine {
 
     /// From now on, a batch that outgrows its memory writes to the database. The caller must then use
     /// [`StateMachine::take_changes_in_history`]. Returns a counter that increases while a long batch makes progress.
-    #[doc(hidden)]
     pub fn enable_spills(&mut self) -> Arc<AtomicU64> {
         self.spills.enable(&self.store, &self.maintainer);
         Arc::clone(&self.spills.steps)
     }
 
     /// A batch that waits for disk space fails with a storage error once `must_stop` returns true.
-    #[doc(hidden)]
     pub fn end_waits_when(&mut self, must_stop: MustStop) {
         self.spills.must_stop = must_stop;
     }
 
     /// Spills if the entries of this batch have outgrown their memory together. Call it every few entries.
-    #[doc(hidden)]
     #[inline]
     pub fn spill_if_due(&mut self) -> Result<(), engine::Error> {
         if !self.spills.is_due(&self.store) {
@@ -191,7 +188,6 @@ impl StateMachine {
     }
 
     /// Whether the batch that was just published has spilled. Its changes are then only in the history.
-    #[doc(hidden)]
     pub fn take_changes_in_history(&mut self) -> bool {
         std::mem::take(&mut self.has_changes_in_history)
     }
@@ -270,7 +266,6 @@ impl StateMachine {
 
     /// Applies an entry like [`StateMachine::apply`], but faster, if it is a simple write that succeeds.
     /// With `None` nothing has changed, and `apply` must be called.
-    #[doc(hidden)]
     // A result that is returned through memory makes its reader wait for all stores of the put.
     #[inline(always)]
     pub fn apply_simple(
@@ -315,7 +310,6 @@ impl StateMachine {
     }
 
     /// Takes the result of [`prepare_writes`](super::prepare_writes) for the next entries.
-    #[doc(hidden)]
     pub fn offer_hints(&mut self, hints: WriteHints) {
         self.store.offer_hints(hints);
     }
@@ -375,7 +369,6 @@ impl StateMachine {
     }
 
     /// Like [`StateMachine::publish_batch`], but any thread may read the changes later, if it needs them.
-    #[doc(hidden)]
     pub fn publish_deferred(&mut self) -> Result<(Published, Option<DeferredChanges>), engine::Error> {
         let revoked_now = self.publish_policy_and_store();
         let revoked_earlier = std::mem::take(&mut self.permissions_revoked);

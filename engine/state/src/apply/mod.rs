@@ -71,9 +71,6 @@ pub use lease::stored as stored_leases;
 pub use machine::{Caller, Parts, Published, StateMachine};
 pub use received_snapshot::Received;
 pub use response_writer::{ApplyResult, corruption_status};
-#[doc(hidden)]
 pub use simple_response::SimpleResponse;
-#[doc(hidden)]
 pub use simple_write::prepare_writes;
-#[doc(hidden)]
 pub use spills::MustStop;

@@ -19,7 +19,6 @@ const MAX_REVISION_BYTES: usize = 1 + 10;
 pub(super) const MAX_PUT_RESPONSE_BYTES: usize = 3 * KEY_AND_LENGTH_BYTES as usize + MAX_REVISION_BYTES;
 
 /// The result of [`StateMachine::apply_simple`](super::StateMachine::apply_simple).
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct SimpleResponse {
     pub(super) header: Header,

@@ -16,7 +16,6 @@ use crate::metrics::{Executed, Operations};
 
 /// Looks up the keys of the simple writes among `entries`, for [`super::StateMachine::offer_hints`]. It runs on any
 /// thread. It decodes only as many entries as the engine takes keys.
-#[doc(hidden)]
 pub fn prepare_writes<'e>(reader: &Reader, entries: impl Iterator<Item = &'e [u8]>) -> WriteHints {
     reader.prepare_writes(changed_keys(entries))
 }

@@ -149,7 +149,6 @@ impl Members {
     }
 
     /// The current witness.
-    #[doc(hidden)]
     pub fn witness(&self) -> Option<Arc<Witness>> {
         self.0.witness.load_full()
     }
@@ -170,7 +169,6 @@ impl Members {
     }
 
     /// Like [`Members::on_change`].
-    #[doc(hidden)]
     pub fn on_change_with_witness(
         &self,
         observer: impl Fn(&Membership, Option<&Witness>) + Send + Sync + 'static,

@@ -25,5 +25,4 @@ pub use options::{ClusterOptions, ETCD_VERSION};
 pub use snapshot::{cluster_id, encode_member, member_id};
 pub use strict_reconfig::{Connections, is_caught_up};
 pub use versions::Version;
-#[doc(hidden)]
 pub use witness::{Witness, check_room, validate_with_witness};

@@ -59,7 +59,6 @@ impl DataDir {
     }
 
     /// Whether the format keeps out the releases that know no witness.
-    #[doc(hidden)]
     pub fn has_witness_format(&self) -> Result<bool, DataDirError> {
         for marker in self.open_markers() {
             let format = stated_format(marker).map_err(failed("read the marker of", &self.path))?;
@@ -71,7 +70,6 @@ impl DataDir {
     }
 
     /// Raises the format for a witness, or lowers it. Lower it only after a checkpoint without the witness.
-    #[doc(hidden)]
     pub fn set_witness_format(&self, has_witness: bool) -> Result<(), DataDirError> {
         for marker in self.open_markers() {
             let set = files::set_witness_format(&*self.disk, marker, has_witness);

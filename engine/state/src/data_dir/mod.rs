@@ -67,7 +67,6 @@ use wal::{Directory, Unavailable};
 pub use error::DataDirError;
 use error::{failed, not_locked};
 use format::{check_format, earlier_writers};
-#[doc(hidden)]
 pub use owner::{ID_FILE, Ownership};
 pub(crate) use read_only::Writers;
 
@@ -210,7 +209,6 @@ impl DataDir {
     }
 
     /// Fails if `member/`, the log's directory or the database is no longer at its path. The error names it.
-    #[doc(hidden)]
     pub fn check(&self) -> io::Result<()> {
         self.member.check()?;
         self.wal.check()?;
@@ -230,14 +228,12 @@ impl DataDir {
     }
 
     /// The locked `member/`.
-    #[doc(hidden)]
     pub fn member(&self) -> &Arc<Directory> {
         &self.member
     }
 
     /// Turns a path in `member/` or in the log's directory into one that leads through the descriptor of that directory.
     /// It is valid while this value lives. Messages show it with [`files::shown`].
-    #[doc(hidden)]
     pub fn locked(&self, path: &Path) -> Result<PathBuf, DataDirError> {
         // Either directory may contain the other.
         let containing = [&self.wal, &self.member].into_iter().filter(|dir| path.starts_with(dir.path()));
@@ -246,7 +242,6 @@ impl DataDir {
     }
 
     /// Makes `io` reach the log through the descriptor of its directory.
-    #[doc(hidden)]
     pub fn log_io(&self, io: Arc<dyn wal::Io>) -> Arc<dyn wal::Io> {
         io.for_directory(&self.wal).unwrap_or(io)
     }

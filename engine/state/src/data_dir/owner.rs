@@ -21,11 +21,9 @@ const ROOT_USER: u32 = 0;
 
 /// The library's id of a store with a separate log, in `member/` and in the log's directory. With its dot, it does not
 /// count as a part of a member's state.
-#[doc(hidden)]
 pub const ID_FILE: &str = ".store-id";
 
 /// What to give away after a store is opened or restored. It is empty unless the process is root.
-#[doc(hidden)]
 pub struct Ownership(Option<Plan>);
 
 struct Plan {

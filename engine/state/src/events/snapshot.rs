@@ -19,7 +19,6 @@ pub fn sending(to: u64, index: u64) {
 }
 
 /// A long transfer goes on. `action` is `sending` or `receiving`.
-#[doc(hidden)]
 pub fn progress(action: &str, peer: u64, index: u64, report: ProgressReport) {
     info!(
         snapshot_index = index,

@@ -60,7 +60,6 @@ impl Allowance {
     }
 
     /// The average bytes for each visited key, if the read has failed because of the size of its response.
-    #[doc(hidden)]
     pub fn bytes_per_key(&self) -> Option<usize> {
         if self.bytes <= self.max_bytes {
             return None;

@@ -163,13 +163,11 @@ impl CompactionHashes {
     /// The sum of the hashes of all changes that this member has compacted up to `revision`, since its start or its
     /// last snapshot from a peer. The difference between two members' sums stays the same while they compact the same
     /// changes.
-    #[doc(hidden)]
     pub fn checksum_at(&self, revision: i64) -> Option<u64> {
         Some(self.find(revision)?.checksum)
     }
 
     /// The hash of the changes and [`CompactionHashes::checksum_at`] of each compaction after `revision`, newest first.
-    #[doc(hidden)]
     pub fn checksums_after(&self, revision: i64) -> Vec<(HashKv, u64)> {
         let kept = self.kept();
         let all = kept.iter().rev().map(|kept| (kept.changes, kept.checksum));

@@ -49,7 +49,6 @@ mod tests;
 
 pub use allowance::{Allowance, max_message_bytes};
 pub use canonical::Canonical;
-#[doc(hidden)]
 pub use compare::all_succeed;
 pub(crate) use compare::succeeds_among;
 pub use describe::{Describe, describe};
@@ -65,13 +64,11 @@ pub use range::{
 };
 pub use record::{append_key, append_record};
 pub use request_ids::RequestIds;
-#[doc(hidden)]
 pub use secrets::entry_filter;
 pub(crate) use simple_write::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite};
 pub use sizes::StoreSizes;
 pub use sorted::limit_of;
 pub use txn::{HEADER as TXN_HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};
-#[doc(hidden)]
 pub use validate::has_revision_filters;
 pub use validate::{check_delete, check_put, check_range, check_range_stream, check_txn};
 pub use write_reads::WriteReads;

@@ -104,7 +104,6 @@ pub trait QuotaCost {
     fn cost(&self) -> u64;
 
     /// The cost without the values that the request replaces or deletes, which a compaction after it frees.
-    #[doc(hidden)]
     fn net_cost(&self, _view: Contents<'_>) -> Result<u64, engine::Error> {
         Ok(self.cost())
     }

@@ -63,7 +63,6 @@ pub fn append_within(
 }
 
 /// Appends the first field of any response.
-#[doc(hidden)]
 #[inline]
 pub fn append_header(header: &ResponseHeader, out: &mut BytesMut) {
     let ResponseHeader { cluster_id, member_id, revision, raft_term } = *header;

@@ -37,7 +37,6 @@ impl RequestIds {
     }
 
     /// The ids of `count` calls of [`RequestIds::next`]. There are fewer, or none, where the counter wraps around.
-    #[doc(hidden)]
     pub fn next_block(&self, count: u64) -> Range<u64> {
         let previous = self.suffix.fetch_add(count, Ordering::Relaxed);
         let first = previous.wrapping_add(1) & MAX_SUFFIX;

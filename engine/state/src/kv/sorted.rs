@@ -200,7 +200,6 @@ impl<'r, 'v> Collector<'r, 'v> {
 
     /// Does a part of [`Collector::finish`], so that the caller can pause. Returns the bytes that it has read, or
     /// `None` if no work is left. Call it after the last step.
-    #[doc(hidden)]
     pub fn read_next_record(&mut self) -> Result<Option<usize>, engine::Error> {
         self.sort_and_limit()?;
         if !self.reads_late() || self.read_rows == self.rows.len() {
@@ -263,7 +262,6 @@ impl<'r, 'v> Collector<'r, 'v> {
 
 /// The keys that a request visits: in descending key order if it asks for that, and otherwise in ascending order.
 /// Records are prefetched only if the response needs them.
-#[doc(hidden)]
 pub fn keys_of<'v>(
     view: Contents<'v>,
     request: &RangeRequest,

@@ -14,7 +14,6 @@ use engine::{Contents, SystemBucket};
 use prost::Message as _;
 
 /// The key of the last `ClockReading` in the bucket `meta`.
-#[doc(hidden)]
 pub const CLOCK_KEY: &[u8] = b"lease_clock";
 
 /// The lease clock, the wall clock and the boot clock at one moment. 0.5.0 has only the first four fields.

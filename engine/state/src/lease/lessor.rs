@@ -140,7 +140,6 @@ impl Lessor {
     }
 
     /// The time until a lease expires, or its revocation is retried.
-    #[doc(hidden)]
     pub fn time_to_next_expiry(&self) -> Option<Duration> {
         // An outdated time would keep an idle member awake.
         while self.deadlines_mut().update_first_check() {}
@@ -198,7 +197,6 @@ impl Lessor {
     }
 
     /// The leases that have a checkpoint. Followers know them too.
-    #[doc(hidden)]
     pub fn with_checkpoints(&self) -> Vec<i64> {
         self.deadlines().with_checkpoints()
     }

@@ -28,12 +28,10 @@ use std::time::Duration;
 pub use checkpoint::{CheckpointMode, checkpoint_interval};
 pub(crate) use deadlines::ExactCheckpoint;
 pub use deadlines::Renewal;
-#[doc(hidden)]
 pub use exact::CLOCK_KEY;
 pub(crate) use exact::{ClockReading, ExactDeadline, ExactTimes};
 pub(crate) use expired_list::ExpiredList;
 pub use grant::{Grant, min_ttl_seconds};
-#[doc(hidden)]
 pub use key_lease::provisional_lease;
 pub(crate) use key_lease::{KEY_LEASE_IDS, provisional_ttl};
 pub use lessor::{Clock, ExpiredLease, Lessor};

@@ -115,7 +115,6 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {}
 
 /// Why a call may not use the member. No system call has failed, and the member is not poisoned.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessError {
     /// The member must exist, and does not.

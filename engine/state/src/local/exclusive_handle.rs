@@ -19,7 +19,6 @@ use crate::space::write_cost::KeyChange;
 /// The only writer of a member, until it is committed or dropped. Dropping it, also in a panic, discards its writes.
 /// After an error, all its calls return that error. Closing the member discards it too, and it then returns
 /// [`Error::Closed`].
-#[doc(hidden)]
 #[must_use]
 pub struct Exclusive {
     proposals: Arc<Proposals>,
@@ -36,7 +35,6 @@ pub struct Exclusive {
 impl LocalMember {
     /// Waits for memory as a put does, and for the writes and transactions that are queued. Until the result ends, all
     /// other writes and the expiry of leases wait. Reads go on. It needs neither a sync nor a checkpoint.
-    #[doc(hidden)]
     pub fn begin_exclusive(&self) -> Result<Exclusive, Error> {
         self.check_process()?;
         self.proposals.begin_exclusive()?;

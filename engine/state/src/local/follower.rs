@@ -217,7 +217,6 @@ fn retry<T>(attempt: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
 impl LocalMember {
     /// In a reader beside another process, shows all writes that are durable. Returns the current revision. An error does
     /// not poison the member.
-    #[doc(hidden)]
     pub fn refresh(&self) -> Result<i64, Error> {
         self.check()?;
         let Sharing::Reader(follower) = &self.sharing else { return Ok(self.reader().view().revision()) };
@@ -228,7 +227,6 @@ impl LocalMember {
     }
 
     /// In a writer that shares its directory, the id of each reading process, and the bytes that it holds.
-    #[doc(hidden)]
     pub fn held_bytes_by_process(&self) -> Result<Vec<(u32, u64)>, Error> {
         self.check()?;
         let Sharing::Writer(locks) = &self.sharing else { return Ok(Vec::new()) };

@@ -56,7 +56,6 @@ impl LocalMember {
     }
 
     /// Lets the verifications of pages expire if that is due. Call it before a read of a view that may be old.
-    #[doc(hidden)]
     #[inline]
     pub fn expire_verifications(&self) {
         if self.shared.expiry.is_due() && !self.fork.is_child() {
@@ -72,7 +71,6 @@ impl LocalMember {
     }
 
     /// Fails in the child of a `fork`, where no view may be read. Takes no lock.
-    #[doc(hidden)]
     #[inline]
     pub fn check_process(&self) -> Result<(), Error> {
         if self.fork.is_child() {
@@ -112,7 +110,6 @@ impl LocalMember {
     ///
     /// A large request bypasses the log. So it may have only keys, values, leases and ranges, and a transaction only puts
     /// and deletions in its branch `success`.
-    #[doc(hidden)]
     pub fn submit(&self, request: Request<'_>, check: Option<Check>) -> Result<Pending<'_>, Error> {
         self.check_process()?;
         let caller = if matches!(request, Request::DeleteRange(_)) { Caller::Request } else { Caller::None };
@@ -121,7 +118,6 @@ impl LocalMember {
 
     /// Like [`LocalMember::submit`], for puts with leases. Each has only a key, a value and a lease, in that order. A
     /// [provisional lease](crate::lease::provisional_lease) becomes a new one, and an expired one counts as not found.
-    #[doc(hidden)]
     pub fn submit_with_leases(
         &self,
         request: Request<'_>,
@@ -132,14 +128,12 @@ impl LocalMember {
     }
 
     /// Returns when all requests that have returned are durable.
-    #[doc(hidden)]
     pub fn sync(&self) -> Result<(), Error> {
         self.check_process()?;
         self.proposals.sync()
     }
 
     /// Like [`LocalMember::check`], but also fails if the member is read-only.
-    #[doc(hidden)]
     pub fn check_writable(&self) -> Result<(), Error> {
         self.check()?;
         self.proposals.queue().map(drop)
@@ -175,7 +169,6 @@ impl LocalMember {
     }
 
     /// Whether the opening has found leases whose time was up. No [`DeletionPolicy`] learns of their keys.
-    #[doc(hidden)]
     pub fn has_expired_at_opening(&self) -> bool {
         self.leases.has_expired_at_opening
     }
@@ -187,13 +180,11 @@ impl LocalMember {
     }
 
     /// Only the first call counts.
-    #[doc(hidden)]
     pub fn set_deletion_policy(&self, policy: Arc<dyn DeletionPolicy>) {
         self.shared.deletion_policy.get_or_init(|| policy);
     }
 
     /// See [`Options::file_mode`].
-    #[doc(hidden)]
     pub fn file_mode(&self) -> Option<u32> {
         self.file_mode
     }
@@ -229,7 +220,6 @@ impl LocalMember {
     }
 
     /// Like [`LocalMember::defragment`], but erases nothing. So it does not encode the values again.
-    #[doc(hidden)]
     pub fn shrink(&self) -> Result<(), Error> {
         let request = self.shared.requested_shrinks.fetch_add(1, Ordering::AcqRel) + 1;
         self.wait_until(|status| status.served_shrinks >= request)
@@ -259,7 +249,6 @@ impl LocalMember {
     }
 
     /// The requests that wait for the next group. For tests.
-    #[doc(hidden)]
     pub fn queued_requests(&self) -> usize {
         self.proposals.queue.as_ref().map_or(0, |queue| queue.len())
     }

@@ -12,7 +12,6 @@ use super::{Error, LocalMember};
 impl LocalMember {
     /// Creates a file without a name in `member/`, for reading and writing. Its space is freed when it is closed, or by
     /// a crash. An error does not poison the member.
-    #[doc(hidden)]
     pub fn create_unlinked_file(&self) -> Result<File, Error> {
         self.check_writable()?;
         let member = self.data_dir.member();
@@ -26,7 +25,6 @@ impl LocalMember {
     }
 
     /// Whether `path` leads to `member/`.
-    #[doc(hidden)]
     pub fn is_member_directory(&self, path: &Path) -> bool {
         self.data_dir.member().is_at(path)
     }

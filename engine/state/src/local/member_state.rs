@@ -28,13 +28,10 @@ pub struct MaintenanceStatus {
     /// Whether a defragmentation is running.
     pub is_defragmenting: bool,
     /// Whether values are being compressed in the background. For measurements.
-    #[doc(hidden)]
     pub is_compressing: bool,
     /// The memory of the changes that wait for a checkpoint.
-    #[doc(hidden)]
     pub changed_bytes: usize,
     /// The last attempt to grow the database has failed. The next one follows within a second.
-    #[doc(hidden)]
     pub is_disk_full: bool,
     /// The last checkpoint found no space.
     pub(super) is_out_of_space: bool,

@@ -78,29 +78,21 @@ mod ticket;
 mod timer;
 
 pub use crate::compaction::AutoCompaction;
-#[doc(hidden)]
 pub use commit::KeyWriter;
 pub use error::{AccessError, Cause, Error};
-#[doc(hidden)]
 pub use exclusive_handle::Exclusive;
 pub use leases::LeaseTime;
-#[doc(hidden)]
 pub use leases::{Expired, restore_deadlines};
 pub use member::LocalMember;
 pub use member_state::MaintenanceStatus;
-#[doc(hidden)]
 pub use offline::erase_log;
 pub use open::Recovery;
 pub use options::{MaintenanceStep, Observer, OpenMode, Options};
-#[doc(hidden)]
 pub use parker::Parker;
-#[doc(hidden)]
 pub use platform::check_platform;
 pub use propose::Pending;
 pub use request::{Check, Request, Response};
-#[doc(hidden)]
 pub use stack::on_own_stack;
-#[doc(hidden)]
 pub use wal::Unavailable;
 
 /// Receives the applied changes, on whichever thread applies. It must not block, or call the member.
@@ -111,14 +103,12 @@ pub trait ChangeSink: Send + Sync {
 
     /// Called before [`ChangeSink::publish`], with the revision of the batch's last change. If it returns true, the changes
     /// are neither built nor published.
-    #[doc(hidden)]
     fn skip(&self, _revision: i64) -> bool {
         false
     }
 
     /// Called in place of [`ChangeSink::publish`] for a revision whose changes are too many. Readers see them, and
     /// watchers must read them from the history.
-    #[doc(hidden)]
     fn published_in_history(&self, _revision: i64) {}
 
     /// Called once, when the member is poisoned or closed ([`Error::Closed`]). Only after a failed read may a batch that
@@ -127,7 +117,6 @@ pub trait ChangeSink: Send + Sync {
 }
 
 /// The compactions that deletions cause while no caller writes. The thread `graven-store` calls it.
-#[doc(hidden)]
 pub trait DeletionPolicy: Send + Sync {
     /// `expired` has the revisions at which leases have expired since the last call. Calls `compact` if that is due, and
     /// returns the time until it may be due again.

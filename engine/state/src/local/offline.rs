@@ -21,7 +21,6 @@ use crate::storage::{self, DatabaseFile, StorageError, Stored};
 /// Stores the committed entries that the database lacks, and then erases them and all earlier ones from the log.
 /// Returns the number of entries that remain, because only the cluster knows whether they are committed. The directory
 /// must have a log.
-#[doc(hidden)]
 pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     let paths = Paths::new(dir, wal_dir);
     let data_dir = DataDir::open(dir, wal_dir).map_err(|error| directory::error(&paths, error))?;

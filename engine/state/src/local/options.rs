@@ -39,15 +39,12 @@ pub struct MaintenanceStep<'a> {
     /// The records that compaction has removed in it.
     pub removed_records: usize,
     /// The most threads on which a write that it has begun compresses.
-    #[doc(hidden)]
     pub compression_threads: usize,
     /// The memory of the changes that wait for a checkpoint after it.
-    #[doc(hidden)]
     pub changed_bytes: usize,
 }
 
 /// What opening may do to the directory.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
     /// Create the member if there is none.
@@ -87,7 +84,6 @@ pub struct Options {
     /// What is compressed in the log and the database.
     pub compression: Compression,
     /// Limits the threads of compression.
-    #[doc(hidden)]
     pub cores: CoreCount,
     /// When the database is written.
     pub checkpoints: CheckpointPolicy,
@@ -96,34 +92,24 @@ pub struct Options {
     /// The longest wait for a step of maintenance that has work, and for the write of entries that are not synced.
     pub tick: Duration,
     /// Whether an idle member reads [`Options::clock`] at every tick. A clock that jumps needs this.
-    #[doc(hidden)]
     pub polls: bool,
     /// Whether a write of keys or leases is durable when it returns.
-    #[doc(hidden)]
     pub syncs_writes: bool,
     /// Whether a write that is not synced returns before the kernel has it.
-    #[doc(hidden)]
     pub buffers_writes: bool,
     /// Whether written pages of the database are read back from the device.
-    #[doc(hidden)]
     pub reads_back: bool,
     /// The mode of the files that the member creates while it is open, instead of 0600.
-    #[doc(hidden)]
     pub file_mode: Option<u32>,
     /// Returns the memory of the process, which the default of [`Options::checkpoints`] follows.
-    #[doc(hidden)]
     pub read_memory: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// What opening may do.
-    #[doc(hidden)]
     pub mode: OpenMode,
     /// Whether one writer and any read-only members may have the directory at the same time, if they all set this.
-    #[doc(hidden)]
     pub is_shared: bool,
     /// How long opening waits while the directory is locked.
-    #[doc(hidden)]
     pub lock_timeout: Duration,
     /// The limit for changes that wait for a checkpoint, if it is below that of [`Options::checkpoints`].
-    #[doc(hidden)]
     pub max_changed_bytes: Option<usize>,
     /// Shows the latencies of the log's writes. It takes the place of `wal.watch`, and must serve only one member.
     pub log_monitor: Option<wal::SyncMonitor>,
@@ -132,16 +118,12 @@ pub struct Options {
     /// The time for leases, auto-compaction and maintenance.
     pub clock: Clock,
     /// Whether leases age while the member is closed. They then follow [`Options::boot_clock`] while it is open.
-    #[doc(hidden)]
     pub ages_leases_while_closed: bool,
     /// Returns the time since the Unix epoch.
-    #[doc(hidden)]
     pub wall_clock: SystemClock,
     /// Returns the time since the machine has started, including the time for which it was suspended.
-    #[doc(hidden)]
     pub boot_clock: SystemClock,
     /// It changes whenever [`Options::boot_clock`] starts again. It is 0 if that is unknown.
-    #[doc(hidden)]
     pub boot_id: u64,
     /// Writes the marker and syncs directories. The directory and its lock are always real.
     pub disk: Arc<dyn files::Disk>,

@@ -5,7 +5,6 @@ use std::task::Wake;
 use std::time::Duration;
 
 /// One thread parks on it, and any thread unparks that one.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Parker {
     state: Mutex<State>,

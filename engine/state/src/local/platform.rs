@@ -9,7 +9,6 @@ use rustix::io::Errno;
 use super::{Error, OpenMode};
 
 /// Fails if this system cannot keep a store in `dir`, which need not exist. On Linux it makes no system call.
-#[doc(hidden)]
 pub fn check_platform(dir: &Path, mode: OpenMode) -> Result<(), Error> {
     let open_nearest = || {
         let nearest = dir.ancestors().find(|dir| dir.is_dir());

@@ -25,7 +25,6 @@ pub(super) struct Proposals {
 }
 
 /// A request that has its place in the order of writes. If it is dropped, it is written with a later one.
-#[doc(hidden)]
 #[must_use]
 pub struct Pending<'a> {
     queue: &'a Queue,

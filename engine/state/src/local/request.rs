@@ -24,7 +24,6 @@ pub enum Request<'a> {
 
 /// Decides whether a request is written. It sees all earlier requests, also those of the same group. It must ignore
 /// the keys of the expired leases.
-#[doc(hidden)]
 pub type Check = Box<dyn FnOnce(engine::Contents<'_>, &Expired) -> Result<bool, engine::Error> + Send>;
 
 /// Who proposes a request.
@@ -149,7 +148,6 @@ impl Response {
     }
 
     /// How many of the keys that a [`Request::DeleteRange`] has deleted had expired before.
-    #[doc(hidden)]
     pub fn expired_keys(&self) -> u64 {
         self.expired_keys
     }

@@ -4,7 +4,6 @@
 const DEBUG_STACK_BYTES: usize = 256 << 10;
 
 /// Runs `call` on another thread and waits for it, because the caller's stack may be small.
-#[doc(hidden)]
 pub fn on_own_stack<T: Send>(call: impl FnOnce() -> T + Send) -> std::io::Result<T> {
     std::thread::scope(|scope| {
         let thread = threads::spawn_scoped(threads::Kind::Job, scope, call)?;

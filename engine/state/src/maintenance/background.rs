@@ -87,7 +87,6 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 static URGENT_CPU_NANOS: AtomicU64 = AtomicU64::new(0);
 
 /// The CPU time that this process has spent on the read-ahead and the hashes that requests wait for.
-#[doc(hidden)]
 pub fn urgent_cpu_time() -> Duration {
     Duration::from_nanos(URGENT_CPU_NANOS.load(Ordering::Relaxed))
 }

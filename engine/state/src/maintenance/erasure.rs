@@ -6,7 +6,6 @@
 use std::fmt;
 
 /// Why a defragmentation has left deleted data in the member's files.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ErasureFailure {
     /// The disk of the database is too full.

@@ -31,7 +31,6 @@ use crate::space::DatabaseSpace;
 use checkpoints::HeldCheckpoint;
 
 /// What a [`Maintainer`] does, and when.
-#[doc(hidden)]
 pub struct Options {
     /// When to checkpoint.
     pub checkpoints: CheckpointPolicy,
@@ -93,7 +92,6 @@ pub struct Maintainer {
 
 impl Maintainer {
     /// Starts the writer and the two background threads.
-    #[doc(hidden)]
     pub fn spawn(
         options: Options,
         clock: Clock,
@@ -170,7 +168,6 @@ impl Maintainer {
 
     /// Has the threads call `wake` whenever they have a result for the next iteration. So does any thread that verifies
     /// a page while no timer runs for the expiry. Only the first call counts.
-    #[doc(hidden)]
     pub fn on_done(&self, wake: impl Fn() + Clone + Send + Sync + 'static) {
         self.background.on_done.get_or_init(|| Box::new(wake.clone()));
         self.wake.get_or_init(|| Arc::new(wake.clone()));
@@ -211,19 +208,16 @@ impl Maintainer {
     }
 
     /// See [`entries::Maintain::take_log_erasure_request`].
-    #[doc(hidden)]
     pub fn take_log_erasure_request(&mut self) -> bool {
         self.erasure.take_log_request()
     }
 
     /// See [`entries::Maintain::log_erased`].
-    #[doc(hidden)]
     pub fn log_erased(&mut self, result: Result<(), String>) {
         self.erasure.log_erased(result);
     }
 
     /// Why the last requested defragmentation has left deleted data, if it has.
-    #[doc(hidden)]
     pub fn erasure_failure(&self) -> Option<ErasureFailure> {
         if self.engine.is_erasure_incomplete() {
             return Some(ErasureFailure::Database);
@@ -237,7 +231,6 @@ impl Maintainer {
     }
 
     /// Makes a drop wait for the threads that only read, for a caller that must outlive them.
-    #[doc(hidden)]
     pub fn join_on_drop(&mut self) {
         self.background.joins_on_drop = true;
     }
@@ -274,7 +267,6 @@ impl Maintainer {
     }
 
     /// For how long no iteration is needed after the last one, unless entries are applied or a thread calls `wake`.
-    #[doc(hidden)]
     pub fn maintenance_delay(&self) -> Duration {
         let is_busy = self.holds_checkpoint()
             || self.is_hashing()

@@ -26,7 +26,6 @@ impl MemoryPressure {
     }
 
     /// Like [`MemoryPressure::set`], and records why writes are stopped, if they are.
-    #[doc(hidden)]
     pub fn set_with_cause(&self, level: engine::MemoryPressure, is_due_to_compaction: bool) -> bool {
         if level >= engine::MemoryPressure::Full {
             self.is_due_to_compaction.store(is_due_to_compaction, Ordering::Relaxed);
@@ -40,13 +39,11 @@ impl MemoryPressure {
     }
 
     /// Whether writes were last stopped for a compaction, and not for a checkpoint.
-    #[doc(hidden)]
     pub fn is_due_to_compaction(&self) -> bool {
         self.is_due_to_compaction.load(Ordering::Relaxed)
     }
 
     /// How often writes that add data were stopped.
-    #[doc(hidden)]
     pub fn stops(&self) -> u64 {
         self.stops.load(Ordering::Relaxed)
     }

@@ -39,12 +39,9 @@ mod requests;
 mod scrub;
 mod scrub_rate;
 
-pub use crate::deprecated::Parts;
-#[doc(hidden)]
 pub use background::urgent_cpu_time;
 pub(crate) use background::{Worked, Worker};
 pub use engine::CheckpointPolicy;
-#[doc(hidden)]
 pub use erasure::ErasureFailure;
 pub use error::Error;
 pub use events::{Event, Events};

@@ -1,14 +1,10 @@
 //! Whether background threads may lower their priority.
 
-pub use crate::deprecated::{SNAPSHOT, lower};
-
 /// Once set, no thread lowers its priority. Other tests in the same process would starve it.
 #[cfg(feature = "testing")]
-#[doc(hidden)]
 pub static IS_FIXED: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
 /// Call it before a background thread starts.
-#[doc(hidden)]
 pub fn enable() {
     threads::lower_priorities_if(may_lower);
 }

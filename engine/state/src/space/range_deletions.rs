@@ -21,11 +21,9 @@ pub(super) const MIN_KEYS: u64 = 16;
 const MAX_RANGES: usize = 1024;
 
 /// The reason of every rejection of a deletion for lack of room begins with this. No other reason does.
-#[doc(hidden)]
 pub const DISK_TOO_FULL: &str = "the disk is too full";
 
 /// A request that may delete keys.
-#[doc(hidden)]
 pub trait Deletions {
     /// The deletions of all branches.
     fn deletions(&self) -> impl Iterator<Item = &DeleteRangeRequest>;

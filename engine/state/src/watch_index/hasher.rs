@@ -9,7 +9,6 @@ const PI: u64 = 0x243f_6a88_85a3_08d3;
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Builds hashers. The default has random keys, so that a client cannot choose colliding input.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct FoldedMultiply {
     state: u64,

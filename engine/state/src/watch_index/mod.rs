@@ -13,7 +13,6 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use engine::{End, KeyRange};
 
-#[doc(hidden)]
 pub use hasher::FoldedMultiply;
 use interval_tree::{Interval, IntervalTree, Limit};
 
@@ -30,7 +29,6 @@ pub struct Index<T> {
 }
 
 /// Finds a watcher among those of its range. The default belongs to no watcher.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Registration(u64);
 
@@ -57,7 +55,6 @@ impl<T: Copy + Eq> Index<T> {
     }
 
     /// Adds a watcher of a range, for [`unregister`](Self::unregister).
-    #[doc(hidden)]
     pub fn register(&mut self, range: &KeyRange, watcher: T) -> Registration {
         self.last.0 += 1;
         let registration = self.last;
@@ -77,7 +74,6 @@ impl<T: Copy + Eq> Index<T> {
     }
 
     /// Removes a watcher that was registered with this range.
-    #[doc(hidden)]
     pub fn unregister(&mut self, range: &KeyRange, registration: Registration) {
         let Some(group) = self.group(range) else { return };
         group.remove(registration);
@@ -107,7 +103,6 @@ impl<T: Copy + Eq> Index<T> {
     }
 
     /// Like [`stab`](Self::stab), until `found` breaks.
-    #[doc(hidden)]
     pub fn try_stab(&self, key: &[u8], mut found: impl FnMut(T) -> ControlFlow<()>) -> ControlFlow<()> {
         let mut visit = |group: &Group<T>| {
             let mut watchers = group.entries.iter().filter_map(|entry| entry.watcher);

@@ -213,8 +213,8 @@ pub(super) enum Route {
     BusyEventLoop,
     /// An event loop that hands over the proposals of a turn together.
     Buffer,
-    /// The deprecated adapter.
-    ProposeAndWork,
+    /// A caller that takes the first step itself, and ignores whether it has completed the proposal.
+    InlineAtOnce,
 }
 
 pub(super) struct Caller {
@@ -234,8 +234,10 @@ impl Caller {
                 self.proposer.propose_without_wake(data, id, SpaceEffect::Frees)
             }
             Route::Buffer => unreachable!("`propose_all` takes these"),
-            #[expect(deprecated, reason = "released programs use it")]
-            Route::ProposeAndWork => self.proposer.propose_and_work(data, id, SpaceEffect::Frees),
+            Route::InlineAtOnce => {
+                let queued = self.proposer.propose_without_wake(data, id, SpaceEffect::Frees);
+                queued.inspect(|()| _ = self.proposer.run_inline_or_wake(true))
+            }
         };
         queued.map_err(|rejected| rejected.why)?;
         self.history.events().accepted.insert(id, self.member);

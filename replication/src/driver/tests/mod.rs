@@ -268,7 +268,7 @@ fn an_event_loop_leaves_a_write_to_a_worker_unless_it_certainly_has_space() {
 fn propose_and_work_completes_a_small_proposal_inline_and_leaves_a_large_one_to_a_worker() {
     with_idle_member(|_, caller| {
         for (id, (bytes, is_inline)) in (FIRST_ID..).zip([(40, true), (5000, true), (17_000, false)]) {
-            check!(caller.propose(id, bytes, Route::ProposeAndWork).is_ok(), "{bytes} bytes are rejected");
+            check!(caller.propose(id, bytes, Route::InlineAtOnce).is_ok(), "{bytes} bytes are rejected");
             check!(has_inline_response(caller, id) == is_inline, "the response for {bytes} bytes");
             scheduler::settle();
             check!(caller.history.events().responses[&id].result.is_ok(), "{bytes} bytes have failed");

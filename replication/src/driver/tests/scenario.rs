@@ -234,9 +234,9 @@ impl Scenario {
         let paths = [
             ("an event loop completes a proposal", has_inline_write),
             (
-                "the caller of `propose_and_work` publishes its proposal",
+                "a caller that takes the first step publishes its proposal",
                 requests()
-                    .filter(|request| request.route == Some(Route::ProposeAndWork))
+                    .filter(|request| request.route == Some(Route::InlineAtOnce))
                     .any(|request| response(request).is_some_and(|response| response.is_inline)),
             ),
             ("an entry is applied early", events.applied_early > 0),
@@ -265,9 +265,9 @@ impl Scenario {
 }
 
 fn random_requests(random: &mut ChaCha8Rng, caller: u8) -> Vec<Request> {
-    use Route::{BusyEventLoop, EventLoop, ProposeAndWork, Worker};
+    use Route::{BusyEventLoop, EventLoop, InlineAtOnce, Worker};
     let routes =
-        [None, Some(Worker), Some(EventLoop), Some(EventLoop), Some(BusyEventLoop), Some(ProposeAndWork)];
+        [None, Some(Worker), Some(EventLoop), Some(EventLoop), Some(BusyEventLoop), Some(InlineAtOnce)];
     let count = random.random_range(1..=MAX_REQUESTS_PER_CALLER);
     let request = |number| Request {
         id: FIRST_ID + caller * MAX_REQUESTS_PER_CALLER + number,

@@ -3,8 +3,6 @@
 //! Nothing changes before [`configure`], which only `graven` and `graven-bench ssd` call. So a program that embeds a
 //! member keeps its own settings. With another C library this crate does nothing.
 
-#![doc(hidden)]
-
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod glibc;
 

@@ -22,16 +22,12 @@ mod write;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-#[doc(hidden)]
 pub use pieces::PieceWriter;
-#[doc(hidden)]
 pub use read::read;
-#[doc(hidden)]
 pub use write::{append_text, escape_for_html, write};
 
 /// Splits a stream of bytes into JSON values.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Values {
     scan: scan::Scan,
     scanned: usize,

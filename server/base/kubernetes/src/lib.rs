@@ -21,21 +21,13 @@ mod schema;
 mod wire;
 mod yaml;
 
-#[doc(hidden)]
 pub use deletion::deletion_timestamp;
-#[doc(hidden)]
 pub use edit::{with_owners_of, without_deletion, without_owners, without_status};
-#[doc(hidden)]
 pub use error::DecodeError;
-#[doc(hidden)]
 pub use finder::{Change, DeletedKey, Deletion, DeletionId, Detail, Finder, Found, Previous, Removal};
-#[doc(hidden)]
 pub use keys::{DEFAULT_ROOT, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
-#[doc(hidden)]
 pub use object::{Object, decode};
-#[doc(hidden)]
 pub use references::{Reference, references, scaled_down_set};
-#[doc(hidden)]
 pub use yaml::ManagedFields;
 
 #[cfg(test)]

@@ -89,7 +89,6 @@ impl Archive {
     }
 
     /// The changes of keys in a history. `None` if there is no such history.
-    #[doc(hidden)]
     pub fn change_log(&self, history: &str) -> Option<ChangeLog<'_>> {
         let history = self.histories.iter().find(|one| one.name() == history)?;
         Some(ChangeLog { remote: &self.remote, history })
@@ -163,13 +162,11 @@ impl Plan<'_> {
     }
 
     /// The stored bytes of the objects that a restore reads.
-    #[doc(hidden)]
     pub fn bytes(&self) -> u64 {
         self.objects.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add)
     }
 
     /// Like [`Plan::restore`]. After each object, `progress` gets the part of [`Plan::bytes`] that is restored.
-    #[doc(hidden)]
     pub fn restore_with_progress(
         &self,
         store: &mut Store,

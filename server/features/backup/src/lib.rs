@@ -34,7 +34,6 @@ mod clock;
 mod compress;
 mod conditional;
 mod continuity;
-mod deprecated;
 mod descent;
 mod digest;
 mod effects;
@@ -75,22 +74,16 @@ mod verify;
 
 pub use archive::{Archive, Plan};
 pub use buffer::{ChangeBuffer, MAX_BUFFER_BYTES};
-#[doc(hidden)]
 pub use changes::ChangeLog;
-#[doc(hidden)]
 pub use conditional::{ConditionalObject, ObjectError};
-#[doc(hidden)]
-pub use deprecated::*;
 pub use error::Error;
 pub use history::HistoryRange;
 pub use key::Key;
 pub use location::Location;
 pub use point::{Point, Target, Time};
 pub use replay::Restored;
-#[doc(hidden)]
 pub use risk::Risk;
 pub use service::{Backup, Prepared};
 pub use shared::{Health, Member, Options, Role};
-#[doc(hidden)]
 pub use uploader::{Upload, Uploader};
 pub use verify::Verified;

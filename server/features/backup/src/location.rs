@@ -42,7 +42,6 @@ impl Location {
     }
 
     /// The flags, without dashes, with which a tool reads this backup from any working directory.
-    #[doc(hidden)]
     pub fn flags(&self, key_file: Option<&std::path::Path>) -> Vec<(&'static str, String)> {
         let shown =
             |path: &std::path::Path| std::path::absolute(path).unwrap_or(path.into()).display().to_string();

@@ -360,7 +360,6 @@ impl Remote {
 impl Location {
     /// Lists the backup's histories with the credentials of the environment, and changes nothing. Returns false if a
     /// bucket has not responded within `timeout`.
-    #[doc(hidden)]
     pub fn check_access(&self, timeout: Duration) -> Result<bool> {
         let policy = RetryPolicy::new(crate::clock::system(), timeout / 4, |_| {});
         let remote = Remote::new(self.clone(), None, policy)?.without_threads();

@@ -11,7 +11,6 @@ const RAMFS_MAGIC: u32 = 0x8584_58f6;
 const OVERLAYFS_MAGIC: u32 = 0x794c_7630;
 
 /// A file system on which a backup does not outlast the loss of its member.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Risk {
     /// A file system in memory.

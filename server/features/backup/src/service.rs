@@ -66,7 +66,6 @@ impl Prepared {
     }
 
     /// Keeps the keys with these prefixes, and their values, out of compression, as passwords always are.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_secret_prefixes(mut self, prefixes: &[Vec<u8>]) -> Prepared {
         self.for_log.secret_prefixes = prefixes.to_vec();
@@ -76,7 +75,6 @@ impl Prepared {
 
     /// Reads the restorable range that this cluster has written last. Its requests end once `is_abandoned` holds, and
     /// the result then means nothing.
-    #[doc(hidden)]
     pub fn newest_range(
         self,
         cluster_id: u64,
@@ -156,14 +154,12 @@ impl Backup {
     }
 
     /// Returns a function that reads the risk of the backup's directory, without I/O.
-    #[doc(hidden)]
     pub fn risk_reader(&self) -> impl Fn() -> Option<Risk> + Send + Sync + use<> {
         let shared = Arc::clone(&self.shared);
         move || shared.state().risk
     }
 
     /// Returns a handle with which a leader requests uploads.
-    #[doc(hidden)]
     pub fn uploader(&self) -> Uploader {
         Uploader { requests: Arc::clone(&self.shared.upload_requests), shipping: self.shipping.clone() }
     }

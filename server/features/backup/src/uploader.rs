@@ -15,14 +15,12 @@ pub(crate) struct UploadRequests {
 }
 
 /// Requests uploads of a running backup. It never blocks.
-#[doc(hidden)]
 pub struct Uploader {
     pub(crate) requests: Arc<UploadRequests>,
     pub(crate) shipping: Thread,
 }
 
 /// One request for an upload.
-#[doc(hidden)]
 pub struct Upload {
     requests: Arc<UploadRequests>,
     number: u64,

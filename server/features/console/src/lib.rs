@@ -22,9 +22,7 @@ mod site;
 mod test_store;
 
 pub use changes::{changes, check_changes};
-#[doc(hidden)]
 pub use decode::{decode, decode_paced};
-#[doc(hidden)]
 pub use deletions::{check_deletions, deletions};
 pub use history::{check_history, history};
 pub use search::{check_search, search};

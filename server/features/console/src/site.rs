@@ -65,13 +65,11 @@ impl Site {
     }
 
     /// Responds only under the names of loopback, with any port, so that it also works behind `ssh -L`.
-    #[doc(hidden)]
     pub fn on_loopback() -> Site {
         Site { is_loopback_only: true, ..Site::new(["127.0.0.1", "[::1]"]) }
     }
 
     /// The path of each call of the page.
-    #[doc(hidden)]
     pub fn call_paths() -> impl Iterator<Item = String> {
         CALLS.iter().map(|(name, _)| format!("{ROOT}/api/{name}"))
     }

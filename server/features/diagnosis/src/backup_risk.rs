@@ -6,7 +6,6 @@
 use admin_api::gravenpb::{AlarmFacts, MemberFacts};
 
 /// A file system on which a backup is lost together with its member.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupRisk {
     /// A file system in memory.

@@ -50,7 +50,6 @@ pub enum Endpoint {
         error: String,
     },
     /// This address closes a new connection before the client has sent anything.
-    #[doc(hidden)]
     Closing(String),
 }
 
@@ -74,7 +73,6 @@ impl Cluster {
     }
 
     /// Adds what is known besides the facts.
-    #[doc(hidden)]
     pub fn with_observations(self, observations: Observations) -> Cluster {
         Cluster { observations, ..self }
     }

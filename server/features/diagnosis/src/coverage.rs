@@ -7,7 +7,6 @@ use crate::rules::MIN_SYNCS;
 use crate::words::{duration, names};
 
 /// What a diagnosis has covered, as phrases. They contain names from the network.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Coverage {
@@ -19,7 +18,6 @@ pub struct Coverage {
 
 impl Cluster {
     /// What [`Cluster::troubles`] covers with these `ignored` codes.
-    #[doc(hidden)]
     pub fn coverage(&self, ignored: &[String]) -> Coverage {
         let (observations, mut coverage) = (&self.observations, Coverage::default());
         coverage.add(self, "the present state", "no response", |_| true);

@@ -33,7 +33,6 @@ impl Cluster {
     }
 
     /// The findings with their periods, without those whose codes are `ignored`.
-    #[doc(hidden)]
     pub fn troubles(&self, before_migration: Option<&[EtcdSettings]>, ignored: &[String]) -> Vec<Trouble> {
         let mut findings = Findings::default();
         rules::apply(self, &mut findings);

@@ -33,29 +33,19 @@ mod troubles;
 mod witness;
 mod words;
 
-#[doc(hidden)]
 pub use backup_risk::BackupRisk;
 pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
-#[doc(hidden)]
 pub use coverage::Coverage;
-#[doc(hidden)]
 pub use diagnose::{SNAPSHOT_TRANSFER, add_transfers};
-#[doc(hidden)]
 pub use diagnostic_record::{DEFAULT_SINCE, MAX_SINCE, NO_RECORDER, client_name, record_request};
 pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
-#[doc(hidden)]
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
-#[doc(hidden)]
 pub use peer_probe::{PeerProbe, PeerState};
-#[doc(hidden)]
 pub use replica::ReplicaState;
 pub use scrape::Scrape;
-#[doc(hidden)]
 pub use troubles::Trouble;
-#[doc(hidden)]
 pub use witness::{WitnessState, data_of_member, is_witness_ok, witness_copies};
 pub use words::{display_name, duration};
-#[doc(hidden)]
 pub use {log_code::LogCode, overload::Overload};

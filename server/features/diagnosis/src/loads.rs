@@ -11,7 +11,6 @@ const LARGE_RESPONSE_BYTES: u64 = 100_000;
 const COVERED_PERCENT: u64 = 80;
 
 /// In the client of a load, this precedes the writer that Kubernetes has recorded in `managedFields`.
-#[doc(hidden)]
 pub const FIELD_MANAGER: &str = " for field manager ";
 
 /// One load for each client's writes, and one for its large reads, largest first. Loads without a client stay apart.
@@ -34,7 +33,6 @@ pub fn summarize_loads<'a>(loads: impl IntoIterator<Item = &'a LoadFacts>) -> Ve
 }
 
 /// Whether the responses are lists rather than single values.
-#[doc(hidden)]
 pub fn has_large_reads(load: &LoadFacts) -> bool {
     load.read_bytes / load.reads.max(1) >= LARGE_RESPONSE_BYTES
 }

@@ -24,7 +24,6 @@ pub struct EtcdSettings {
 
 impl EtcdSettings {
     /// What the command line shows. A flag that it lacks may be set by a variable, so no default is assumed.
-    #[doc(hidden)]
     pub fn details(&self) -> MemberDetails {
         let flags =
             ["heartbeat-interval", "election-timeout", "max-request-bytes", "max-txn-ops", "max-learners"];
@@ -39,7 +38,6 @@ impl EtcdSettings {
     }
 
     /// Whether the member has its certificate where kubeadm puts it.
-    #[doc(hidden)]
     pub fn is_from_kubeadm(&self) -> bool {
         self.flag("cert-file").is_some_and(|file| file.ends_with("/pki/etcd/server.crt"))
     }

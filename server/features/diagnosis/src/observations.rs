@@ -6,7 +6,6 @@ use std::time::Duration;
 use admin_api::gravenpb::{FailedRequests, MemberDetails, RecordedMember};
 
 /// A member knows only `details` and `records`. The rest is what `gravenctl` sees as a client.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Observations {
     /// The first entry of a member counts.
@@ -26,7 +25,6 @@ pub struct Observations {
 }
 
 /// The result of a request to an advertised client URL.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct ClientUrlCheck {
     /// The member that advertises the URL.
@@ -38,7 +36,6 @@ pub struct ClientUrlCheck {
 }
 
 /// The hash of a member's keys and history.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DataReading {
     /// The compact revision and the last revision of the hash. Only hashes of the same revisions can be compared.
@@ -50,7 +47,6 @@ pub struct DataReading {
 }
 
 /// The totals of failed requests, by method and gRPC code.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct FailureCounts(BTreeMap<(String, String), u64>);
 

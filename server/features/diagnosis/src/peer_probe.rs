@@ -16,7 +16,6 @@ const OTHER_CLUSTER: &str = "a member of another cluster responds at that URL";
 const CLUSTER_ID: &str = ", with the cluster ID ";
 
 /// What a member has found at the URLs of a peer. Each text is the reason.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerProbe {
     /// The port is closed, or nothing responds. Only such a peer counts as lost.
@@ -32,7 +31,6 @@ pub enum PeerProbe {
 }
 
 /// The state of a peer that responds.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerState {
     /// `None` if the peer has not reported it. etcd never does.

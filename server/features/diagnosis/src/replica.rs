@@ -12,7 +12,6 @@ const OVER_QUOTA: &str = "REPLICA_OVER_QUOTA";
 const LAG_PREFIX: &str = "REPLICA_LAG_MS=";
 
 /// The state of a learner that serves clients.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaState {
     /// It has every write that was acknowledged this long ago. `None` if it knows no such time.

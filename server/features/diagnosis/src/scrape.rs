@@ -96,7 +96,6 @@ impl Scrape {
     }
 
     /// The requests that have failed since the member started.
-    #[doc(hidden)]
     pub fn failures(&self) -> FailureCounts {
         let failed = self.set("grpc_server_handled_total").filter(|series| series.label("grpc_code") != "OK");
         let overloads = self
@@ -110,7 +109,6 @@ impl Scrape {
     }
 
     /// False if no user or role was ever added.
-    #[doc(hidden)]
     pub fn may_have_users(&self) -> bool {
         self.value("etcd_debugging_auth_revision").is_none_or(|revision| revision > 1.0)
     }
@@ -186,7 +184,6 @@ impl Scrape {
     }
 
     /// The part of a member's view that its metrics contain. `None` if it has no witness.
-    #[doc(hidden)]
     pub fn witness_view(&self) -> Option<WitnessView> {
         let problem = if self.value("graven_witness_reachable")? < 1.0 {
             Problem::Unreachable

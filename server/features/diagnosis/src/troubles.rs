@@ -77,7 +77,6 @@ const BEGINS_WITH: [(&str, &str); 8] = [
 ];
 
 /// A finding with its period.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Trouble {
     /// Its cause states the period too.

@@ -10,7 +10,6 @@ use chrono::DateTime;
 use crate::words::sentence;
 
 /// A state of a member that has a witness. Several may hold at once.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WitnessState {
     /// It leads, and commits without its peer.
@@ -117,7 +116,6 @@ impl WitnessState {
 }
 
 /// The copies of a new write. 0 if no member has a leader.
-#[doc(hidden)]
 pub fn witness_copies(members: &[WitnessView]) -> u8 {
     let records_alone = |view: &WitnessView| view.record.is_some_and(|record| record.alone != 0);
     // A follower's record may be some seconds old, so it counts only if the leader has not responded.
@@ -135,7 +133,6 @@ pub fn witness_copies(members: &[WitnessView]) -> u8 {
 }
 
 /// Whether each of these members has tested the witness, and can use it. With two copies, either may then be lost.
-#[doc(hidden)]
 pub fn is_witness_ok(members: &[WitnessView]) -> bool {
     members.iter().all(|view| view.problem() == Problem::None && view.record_age_ms > 0)
 }
@@ -145,7 +142,6 @@ pub(crate) fn has_witness(facts: &MemberFacts) -> bool {
 }
 
 /// Up to where a member without a leader has the data. The end of its log may have a few more writes.
-#[doc(hidden)]
 pub fn data_of_member(view: &WitnessView) -> String {
     let time = DateTime::from_timestamp_millis(view.complete_at_ms).filter(|_| view.complete_at_ms > 0);
     let time = time.map(|time| format!(", with every write until {}", time.format("%Y-%m-%d %H:%M:%S UTC")));

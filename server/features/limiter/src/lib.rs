@@ -31,7 +31,6 @@ mod space;
 mod table;
 mod target;
 
-#[doc(hidden)]
 pub use {
     admit::{Put, Write},
     dry_run::{Affected, dry_run, largest_sizes},

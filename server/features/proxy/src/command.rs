@@ -75,7 +75,6 @@ impl Command {
 
     /// Like [`Command::start`]. A gRPC proxy gets this many event loops, instead of one for each core of the machine.
     /// It calls `on_ready` before it opens a port, and so before any probe can pass.
-    #[doc(hidden)]
     pub fn start_with(&self, loops: usize, on_ready: &dyn Fn()) -> Result<Proxy, Error> {
         let runtime = io_thread::start()?;
         Ok(Proxy(match self.definition.name {

@@ -13,7 +13,6 @@
 //! A request pays only for the observer: a few additions to counters that no other thread writes, and no clock read.
 
 mod clients;
-mod deprecated;
 mod diagnostic_record;
 mod limits;
 mod observer;
@@ -27,13 +26,9 @@ mod traffic;
 mod updater;
 
 pub use clients::{ConnectionId, Watchers};
-#[expect(deprecated, reason = "a released name")]
-pub use deprecated::{Accounts, Recorder};
-#[doc(hidden)]
 pub use diagnostic_record::{
     DiagnosticRecord, Figure, Figures, fuzz_record, record_examples, restrict_record,
 };
-#[doc(hidden)]
 pub use limits::MAX_SAMPLED_KEY_BYTES;
 pub use limits::{check_clients, check_record, check_space, check_times, check_traffic};
 pub use observer::note_user;
@@ -41,7 +36,5 @@ pub use request_key::RequestKey;
 pub use scope::Scope;
 pub use space::{SpaceWorker, count_children};
 pub use statistics::Statistics;
-#[doc(hidden)]
 pub use times::wall_ms;
-#[doc(hidden)]
 pub use updater::StatisticsUpdater;

@@ -75,7 +75,6 @@ pub fn check_times(request: &pb::RevisionTimesRequest) -> Result<(), Status> {
 }
 
 /// Validates a request for the record.
-#[doc(hidden)]
 pub fn check_record(request: &pb::RecordRequest) -> Result<(), Status> {
     at_most("seconds", request.seconds, MAX_RECORD_SECONDS)?;
     at_most("step_seconds", request.step_seconds, MAX_RECORD_SECONDS)?;

@@ -93,7 +93,6 @@ impl Statistics {
     }
 
     /// Records an HTTP request for a path that is not served. Only its start is kept: the rest may be secret.
-    #[doc(hidden)]
     pub fn record_unknown_path(&self, path: &str) {
         let top = String::from_iter(path.chars().skip(1).take_while(char::is_ascii_alphanumeric).take(12));
         let (error, client) = (format!("the path starts with /{top}"), pb::ClientName::default());
@@ -116,7 +115,6 @@ impl Statistics {
     }
 
     /// The reads and puts of the last `seconds` whose user and key `covers` accepts, and the seconds of a step.
-    #[doc(hidden)]
     pub fn traffic_steps(
         &self,
         seconds: u64,

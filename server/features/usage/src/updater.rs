@@ -13,7 +13,6 @@ use crate::times::{ReadIndex, RevisionTimes, Sampler, TimesFile};
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Dropping it saves the times.
-#[doc(hidden)]
 pub struct StatisticsUpdater {
     statistics: Arc<Statistics>,
     reader: Reader,

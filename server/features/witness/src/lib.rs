@@ -25,19 +25,11 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use async_trait::async_trait;
-#[doc(hidden)]
 pub use client::{Client, Health};
-#[doc(hidden)]
 pub use credentials::Credentials;
-#[doc(hidden)]
 pub use document::{Document, Identity, Seen};
-#[doc(hidden)]
 pub use lifecycle::{check_conditions, create, discard, inspect, probe, retire};
-#[doc(hidden)]
 pub use location::{Location, open};
-#[doc(hidden)]
 pub use problem::Problem;
-#[doc(hidden)]
 pub use store::{Store, Stored};

@@ -13,7 +13,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 ///
 /// # Errors
 /// `InvalidData` if the server sends no HTTP response, and `FileTooLarge` if the body is longer than `max_body_bytes`.
-#[doc(hidden)]
 pub async fn http_get(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     host: &str,

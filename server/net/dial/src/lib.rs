@@ -17,9 +17,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 pub use http_get::http_get;
-#[doc(hidden)]
 pub use lookup::{is_unknown_host, lookup_host, lookups, resolve};
-#[doc(hidden)]
 pub use resolv_conf::ResolvConf;
 
 /// The same as in Go's dialer.

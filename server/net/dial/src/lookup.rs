@@ -25,14 +25,12 @@ const UNKNOWN_HOST: [&str; 4] = [
 ];
 
 /// Whether this error of a lookup says that the name has no address. Any other error says nothing about the name.
-#[doc(hidden)]
 pub fn is_unknown_host(error: &io::Error) -> bool {
     let message = error.to_string();
     UNKNOWN_HOST.iter().any(|text| message.ends_with(text))
 }
 
 /// The process's pool for name lookups. A name server that does not respond must delay no other work.
-#[doc(hidden)]
 pub fn lookups() -> &'static Pool {
     static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Io, 32));
     &POOL
@@ -42,7 +40,6 @@ pub fn lookups() -> &'static Pool {
 ///
 /// # Errors
 /// As for [`resolve`].
-#[doc(hidden)]
 pub async fn lookup_host(authority: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = authority.parse() {
         return Ok(vec![address]);
@@ -79,7 +76,6 @@ fn join_lookup(
 ///
 /// # Errors
 /// The C library's error for this name. If the name is unknown only in some search domains, the error of another one.
-#[doc(hidden)]
 pub fn resolve(authority: &str) -> io::Result<Vec<SocketAddr>> {
     let by_libc = |authority: &str| Ok(authority.to_socket_addrs()?.collect());
     resolve_with(authority, || read_or_empty("/etc/hosts"), ResolvConf::from_system, by_libc)

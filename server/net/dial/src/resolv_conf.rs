@@ -6,7 +6,6 @@ use std::time::Duration;
 const DNS_PORT: u16 = 53;
 
 /// The name servers and the search rules.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResolvConf {

@@ -3,7 +3,6 @@
 //! Both kinds of member discovery return a value for `--initial-cluster`. They block, and run before the member starts.
 
 mod address;
-mod deprecated;
 mod dns;
 mod error;
 mod hosts;
@@ -16,13 +15,11 @@ pub mod testing;
 mod url;
 
 pub use address::{Address, Stream, Target};
-pub use deprecated::*;
 pub use dns::Resolver;
 pub use error::Error;
 pub use hosts::{check_advertised, compare_urls};
 pub use registry::{register, register_while};
 pub use reverse::reverse_lookup;
-#[doc(hidden)]
 pub use service::Session;
 pub use service::{Credentials, Service};
 pub use srv::{ClientRecord, client_endpoints, client_records, members_in_dns};

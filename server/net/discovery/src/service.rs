@@ -70,7 +70,6 @@ impl Service {
     }
 
     /// The same for another feature, whose flags start with `--PREFIX-`. It reads the files for TLS.
-    #[doc(hidden)]
     pub fn channel_with_flags(&self, prefix: &str, endpoint: &str) -> Result<Channel, Error> {
         let unusable = |why: String| Error::Unusable(format!("--{prefix}-endpoints {endpoint}: {why}"));
         let address = Address::parse(endpoint).map_err(unusable)?;

@@ -11,7 +11,6 @@
 //! [`grpc`] and [`http`] export the public part of `call`.
 
 mod call;
-mod deprecated;
 mod http1;
 mod http2;
 mod listener;
@@ -24,7 +23,6 @@ pub mod testing;
 pub mod tls;
 
 pub use call::{Counters, Pacer};
-pub use deprecated::root::*;
 pub use listener::IncomingConnection;
 pub use net::NetStream;
 pub use text::LogRateLimiter;
@@ -38,15 +36,11 @@ pub mod grpc {
         OnResponse, Outcome, PieceSource, Reservation, Services, Status, Stream, StreamOut, StreamWaker,
         Timeout,
     };
-    #[doc(hidden)]
     pub use crate::call::{CallLog, CallRecord, MovedObserver, MovedStream, NewCall};
-    #[doc(hidden)]
     pub use crate::call::{Cancellation, Cancellations};
-    pub use crate::deprecated::grpc::*;
 }
 
 /// The interface for plain HTTP on the client port: `/health`, `/version`, `/metrics` and the JSON gateway.
 pub mod http {
     pub use crate::call::{GatewayCodec, GatewayRpc, HttpOutcome, HttpRequest, HttpResponse, ResponseFn};
-    pub use crate::deprecated::http::*;
 }

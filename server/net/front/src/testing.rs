@@ -13,8 +13,6 @@ use crate::call::{
 };
 use crate::loops::PreparedLoops;
 
-pub use crate::deprecated::testing::*;
-
 /// A call id on loop 0. Different numbers give different ids.
 pub fn call(number: u32) -> CallId {
     CallId { loop_id: LoopId(0), connection: 0, stream_index: number, generation: 0 }
@@ -28,13 +26,11 @@ pub fn take_completions(loops: &PreparedLoops) -> Vec<(CallId, Result<Frame, Sta
 }
 
 /// A call id on any loop.
-#[doc(hidden)]
 pub fn call_on(loop_id: LoopId) -> CallId {
     CallId { loop_id, ..call(0) }
 }
 
 /// Parks all loops, and returns how many of them `stage` wakes, and how many are awake once those have woken others.
-#[doc(hidden)]
 pub fn count_wakes(loops: &PreparedLoops, stage: impl FnOnce()) -> (usize, usize) {
     let mut parked: Vec<_> = loops.inboxes.iter().collect();
     for inbox in &parked {

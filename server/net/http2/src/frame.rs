@@ -18,7 +18,6 @@ pub const MAX_WINDOW: i64 = (1 << 31) - 1;
 pub const MAX_STREAM_ID: u32 = (1 << 31) - 1;
 
 /// Frame types.
-#[expect(missing_docs, reason = "the names are those of RFC 9113, section 6")]
 pub mod kind {
     pub const DATA: u8 = 0;
     pub const HEADERS: u8 = 1;
@@ -33,7 +32,6 @@ pub mod kind {
 }
 
 /// Frame flags. Their meaning depends on the frame type.
-#[expect(missing_docs, reason = "the names are those of RFC 9113, section 6")]
 pub mod flag {
     pub const ACK: u8 = 1;
     pub const END_STREAM: u8 = 1;
@@ -43,7 +41,6 @@ pub mod flag {
 }
 
 /// The identifiers in a SETTINGS frame.
-#[expect(missing_docs, reason = "the names are those of RFC 9113, section 6.5.2")]
 pub mod setting {
     pub const HEADER_TABLE_SIZE: u16 = 1;
     pub const ENABLE_PUSH: u16 = 2;
@@ -54,7 +51,6 @@ pub mod setting {
 }
 
 /// The error codes of RST_STREAM and GOAWAY.
-#[expect(missing_docs, reason = "the names are those of RFC 9113, section 7")]
 pub mod code {
     pub const NO_ERROR: u32 = 0;
     pub const PROTOCOL_ERROR: u32 = 1;

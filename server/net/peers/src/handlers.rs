@@ -28,7 +28,6 @@ pub trait Raft: Send + Sync {
 
     /// Creates a file without a name. If no thread can start for [`Raft::receive`], the snapshot arrives in this file,
     /// and a shared thread reads it from there. May block.
-    #[doc(hidden)]
     fn create_spool(&self) -> io::Result<File> {
         Err(io::Error::other("cannot start a thread for the snapshot"))
     }

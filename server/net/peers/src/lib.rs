@@ -28,7 +28,6 @@ mod admission;
 mod body;
 mod client;
 mod codec;
-mod deprecated;
 mod dial;
 mod duplicate;
 mod error;
@@ -53,18 +52,14 @@ mod url;
 
 use threads::lock;
 
-#[doc(hidden)]
 pub use client::contact::Contact;
 pub use client::{Client, Request, Response};
 pub use codec::{DecodeError, Decoder, Encoder, SnapshotHeader, StreamKind};
-#[doc(hidden)]
-pub use deprecated::*;
 pub use dial::DialOptions;
 pub use error::Error;
 pub use handlers::{HttpFuture, HttpHandler, Raft};
 pub use metrics::{Metrics, SnapshotMetrics};
 pub use options::Options;
 pub use server::pages::{PageServer, serve_pages};
-#[doc(hidden)]
 pub use snapshot::{SnapshotForm, SnapshotSink};
 pub use transport::Peers;

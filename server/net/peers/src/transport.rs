@@ -40,7 +40,6 @@ impl Peers {
     }
 
     /// Like [`Peers::new`], for this many cores instead of the machine's.
-    #[doc(hidden)]
     pub fn with_cores(client: Client, options: Options, metrics: Metrics, cores: CoreCount) -> Peers {
         let offloads = WritePolicy::of(cores).offloads_sending();
         Peers(Arc::new(TransportState {
@@ -66,7 +65,6 @@ impl Peers {
     }
 
     /// Whether a flush leaves large writes to other threads.
-    #[doc(hidden)]
     pub fn offloads_writes(&self) -> bool {
         self.0.max_inline_bytes != usize::MAX
     }
@@ -80,7 +78,6 @@ impl Peers {
     /// Compresses the streams from and to the peers that agree. Only entries whose data `filter` accepts are compressed.
     /// The counters get the bytes sent on such streams, before and after compression. Without a filter, neither streams
     /// nor snapshots are compressed. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn set_compression(
         &self,
         filter: Option<wal::CompressionFilter>,
@@ -107,7 +104,6 @@ impl Peers {
     }
 
     /// While the cluster has a witness, peers that cannot run beside one are rejected.
-    #[doc(hidden)]
     pub fn set_has_witness(&self, has_witness: bool) {
         self.0.has_witness.store(has_witness, Ordering::Relaxed);
     }
@@ -132,20 +128,17 @@ impl Peers {
     }
 
     /// Calls `then` with a peer URL of this member, once another process with its ID is found there. It must not block.
-    #[doc(hidden)]
     pub fn on_duplicate(&self, then: impl FnOnce(String) + Send + 'static) {
         let found = duplicate::find(Arc::clone(&self.0));
         self.0.spawn(async move { then(found.await.to_string()) });
     }
 
     /// Makes `request` ask its receiver for what [`Peers::is_from_duplicate`] needs.
-    #[doc(hidden)]
     pub fn with_process(&self, request: Request) -> Request {
         request.with_process(&self.0.process)
     }
 
     /// Whether another process with this member's ID has sent `response`. `None` if it lacks the header, like etcd's.
-    #[doc(hidden)]
     pub fn is_from_duplicate(&self, response: &Response) -> Option<bool> {
         duplicate::is_from_duplicate(&self.0, response)
     }
@@ -183,20 +176,17 @@ impl Peers {
     }
 
     /// Tells peers that this member accepts snapshots in the stored form of this name. Call it before any is dialed.
-    #[doc(hidden)]
     pub fn set_stored_form(&self, name: String) {
         assert!(self.0.stored_form.set(name).is_ok(), "the stored form is set once");
     }
 
     /// Whether a connected peer has named the same stored form as this member.
-    #[doc(hidden)]
     pub fn accepts_stored_form(&self, id: u64) -> bool {
         let peer = lock(&self.0.membership).member(id);
         peer.is_some_and(|peer| peer.accepts_stored_form())
     }
 
     /// Whether [`Peers::set_stored_form`] was called.
-    #[doc(hidden)]
     pub fn has_stored_form(&self) -> bool {
         self.0.stored_form.get().is_some()
     }
@@ -214,7 +204,6 @@ impl Peers {
     /// Like [`Peers::send_snapshot`], but holds no thread while it waits for the peer. The future of `database` is polled
     /// on the threads for long jobs, and returns its sink at the end. It must wait for nothing, and yield after about
     /// every 128 KiB.
-    #[doc(hidden)]
     pub async fn send_snapshot_in_steps<F, E>(
         &self,
         head: &SnapshotHeader,
@@ -245,7 +234,6 @@ impl Peers {
     }
 
     /// The first part of [`Peers::send`], which only fixes the order of the messages. [`Flush::flush`] must follow.
-    #[doc(hidden)]
     pub fn queue(&self, mut messages: Vec<Message>) {
         if messages.iter().any(|message| message.kind == MessageKind::Heartbeat) {
             lock(&self.0.membership).record_heartbeat();

@@ -9,7 +9,6 @@
 
 mod collector;
 mod context;
-mod deprecated;
 mod exporter;
 mod otlp;
 mod queue;

@@ -9,7 +9,6 @@ use time::OffsetDateTime;
 use crate::rejection::Rejection;
 
 /// Formats an error of a TLS connection as Go does.
-#[doc(hidden)]
 pub fn io_error_text(error: &std::io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(error) => error_text(error),

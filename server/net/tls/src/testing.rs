@@ -18,8 +18,6 @@ use x509_cert::der::{Encode, Tag};
 
 use crate::der::{Der, SEQUENCE};
 
-pub use crate::deprecated::test_names::*;
-
 /// A CA that issues certificates.
 pub struct TestCa(CertifiedIssuer<'static, KeyPair>);
 

@@ -25,7 +25,7 @@ use state::kv::{Operation, Proposal};
 
 use super::write_bounds::Class;
 use crate::Member;
-use crate::apply::{InternalProposal, InternalTicket, Ticket, Waiter};
+use crate::apply::{InternalProposal, Ticket, Waiter};
 use crate::auth::Caller;
 use crate::member::NOT_PROPOSED;
 use crate::metrics;
@@ -202,7 +202,7 @@ impl Member {
         let id = self.writes.ids.next();
         let result = self.notifier().expect(id);
         let waiter = Waiter {
-            ticket: InternalTicket(InternalProposal::Awaited(id)),
+            ticket: Ticket::Internal(InternalProposal::Awaited(id)),
             kind,
             since: self.lessor().now(),
         };

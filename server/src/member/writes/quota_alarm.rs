@@ -10,7 +10,7 @@ use replication::SpaceEffect;
 use state::kv::{Operation, Proposal};
 
 use crate::Member;
-use crate::apply::{InternalProposal, InternalTicket, Ticket};
+use crate::apply::{InternalProposal, Ticket};
 
 impl Member {
     /// Rejects a request that exceeds the quota. As in etcd, the caller gets the error only after the alarm is active.
@@ -23,7 +23,7 @@ impl Member {
 
     /// Activates the alarm without a caller, after a write proposed by another member exceeded the local quota.
     pub(crate) fn raise_no_space(&self) {
-        self.propose_no_space(InternalTicket(InternalProposal::NoSpace));
+        self.propose_no_space(Ticket::Internal(InternalProposal::NoSpace));
     }
 
     /// Returns whether the alarm was proposed.

@@ -29,7 +29,7 @@ pub(super) fn write_in(bytes: &[u8]) -> Option<u64> {
 }
 
 fn router(process: &Process) -> Router {
-    Router::for_member(Arc::clone(&process.member), HttpOptions::default())
+    Router::new(Arc::clone(&process.member), HttpOptions::default())
 }
 
 impl Site {
@@ -67,7 +67,7 @@ impl Site {
 
     pub(super) fn collect_results(&mut self, machine: usize) {
         let Some(process) = &self.machines[machine].host.process else { return };
-        router(process).drain_posts(LoopId(0));
+        router(process).drain_posts(LoopId(0), &mut bytes::BytesMut::new());
         for (id, result) in front::testing::take_completions(&process.shared.loops) {
             self.on_result(machine, id, result);
         }

@@ -10,7 +10,7 @@ use state::cluster;
 
 use super::directories::{Volume, volume_in};
 use super::machines::{MACHINES, Site, peer_url};
-use crate::apply::{InternalProposal, InternalTicket, Waiter};
+use crate::apply::{InternalProposal, Ticket, Waiter};
 use crate::metrics;
 use crate::run::simulated::{self, AdmissionStep, ListedPeer, LocalState};
 use crate::simulation::disk_faults::Disk;
@@ -177,7 +177,7 @@ impl Site {
     fn propose(&mut self, leader: usize, kind: MembershipKind, member_id: u64, context: Bytes) {
         let change = MembershipChange { id: u64::MAX - self.world.next_number(), kind, member_id, context };
         let (host, ticket) =
-            (&self.machines[leader].host, InternalTicket(InternalProposal::Awaited(change.id)));
+            (&self.machines[leader].host, Ticket::Internal(InternalProposal::Awaited(change.id)));
         let waiter = Waiter { ticket, kind: metrics::Request::ConfChange, since: host.clock()() };
         let _retried_if_rejected =
             host.process.as_ref().unwrap().stepper.proposer.propose_membership(change, waiter);

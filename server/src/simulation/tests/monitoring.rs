@@ -33,7 +33,7 @@ fn readyz_reports_a_read_that_timed_out_without_a_grpc_code() {
     cluster.kill(leader);
     let member = Arc::clone(&cluster.world.process(follower).member);
     let request = HttpRequest { method: "GET".into(), path: "/readyz".into(), ..HttpRequest::default() };
-    let outcome = Router::for_member(member, HttpOptions::default()).http(request);
+    let outcome = Router::new(member, HttpOptions::default()).http(request);
     let HttpOutcome::Pending(timeout, respond) = outcome else { panic!("no ReadIndex request: {outcome:?}") };
 
     // The event loop does this after the timeout.

@@ -159,7 +159,7 @@ fn a_member_that_becomes_unavailable_sends_its_waiting_writes_elsewhere() -> Res
 
 /// Asks a sole member. Its liveness probes must pass.
 fn is_ready(member: &Arc<Member>) -> bool {
-    let router = Router::for_member(Arc::clone(member), HttpOptions::default());
+    let router = Router::new(Arc::clone(member), HttpOptions::default());
     let passes = |path: &str, query: &str| {
         let request = crate::simulation::tasks::to_http(peers::Request::get(path));
         let outcome = router.http(HttpRequest { query: query.into(), ..request });

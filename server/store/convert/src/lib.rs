@@ -11,7 +11,6 @@
 //!
 //! `swap` explains why a conversion in place survives a crash at any point.
 
-mod deprecated;
 mod error;
 mod export;
 mod import;
@@ -26,7 +25,6 @@ pub use error::Error;
 pub use export::{Export, Exported, record_quota};
 pub use import::import;
 pub use release::Release;
-#[doc(hidden)]
 pub use source::CountedFile;
 pub use swap::{Directories, Swap};
 pub use takeover::{Takeover, reported_version_file};

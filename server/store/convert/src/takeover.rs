@@ -113,45 +113,38 @@ impl Takeover {
 
     /// The version that the member will report: the cluster version, or else the lowest version that its etcd can have.
     /// A higher one could raise the cluster version, and that etcd would not start again.
-    #[doc(hidden)]
     pub fn reported_release(&self) -> Release {
         self.reported
     }
 
     /// Reports the cluster version that the peers know, if the directory has none.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_release_of_peers(self, release: Release) -> Takeover {
         Takeover { reported: self.release.unwrap_or(release.clamp(Release::OLDEST, Release::NEWEST)), ..self }
     }
 
     /// Whether the member has not yet applied the entry that adds it. It then needs [`Takeover::with_first_peers`].
-    #[doc(hidden)]
     pub fn is_joining(&self) -> bool {
         self.directory.is_joining()
     }
 
     /// Sets the text of the file from which a joining member learns its peers.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_first_peers(self, text: String) -> Takeover {
         Takeover { first_peers: Some(text), ..self }
     }
 
     /// Whether etcd's database is missing or empty, so that the member applies the whole log.
-    #[doc(hidden)]
     pub fn has_lost_database(&self) -> bool {
         self.database.is_none()
     }
 
     /// Whether the database has applied entries that a crash has kept from reaching the log.
-    #[doc(hidden)]
     pub fn is_ahead_of_log(&self) -> bool {
         self.directory.is_ahead_of_log()
     }
 
     /// Whether etcd has keys of the v2 API, which are not converted.
-    #[doc(hidden)]
     pub fn has_v2_keys(&self) -> bool {
         self.directory.has_v2_keys()
     }

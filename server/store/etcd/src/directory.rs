@@ -94,7 +94,6 @@ impl Directory {
 
     /// Also accepts a missing or empty database if the log begins with the first entry, as etcd does. Call
     /// [`Directory::lock`] before changing any file.
-    #[doc(hidden)]
     pub fn open_for_replay(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Directory, Error> {
         Directory::read(data_dir, wal_dir, LostDatabase::Replayed)
     }
@@ -146,13 +145,11 @@ impl Directory {
     }
 
     /// Whether the database is missing or empty, so that the log has the whole state.
-    #[doc(hidden)]
     pub fn has_lost_database(&self) -> bool {
         self.database.is_lost
     }
 
     /// Keeps etcd from starting on a directory without a database. Like etcd, it creates an empty file to lock.
-    #[doc(hidden)]
     pub fn lock(&mut self) -> Result<(), Error> {
         if self.lock.is_some() {
             return Ok(());
@@ -184,20 +181,17 @@ impl Directory {
     }
 
     /// Whether the database has applied entries that a crash has kept from reaching the log.
-    #[doc(hidden)]
     pub fn is_ahead_of_log(&self) -> bool {
         self.is_ahead_of_log
     }
 
     /// Whether clients have written keys by the v2 API. No conversion keeps them.
-    #[doc(hidden)]
     pub fn has_v2_keys(&self) -> bool {
         self.base.has_v2_keys || self.log.v2_writes.range(after(self.base.index)).next().is_some()
     }
 
     /// The cluster version after the database's last entry. etcd 3.5 reads it from the snapshot file and the log, and
     /// its database may have none.
-    #[doc(hidden)]
     pub fn cluster_version(&self) -> Option<&str> {
         let stored = self.database.cluster_version.as_ref();
         let logged = self.log.versions.range(between(self.base.index, self.applied())).next_back();
@@ -206,7 +200,6 @@ impl Directory {
     }
 
     /// The lowest version that the etcd of this directory can have, if the files show it.
-    #[doc(hidden)]
     pub fn min_etcd_version(&self) -> Option<&str> {
         let stored = self.database.storage_version.as_deref().filter(|version| !version.is_empty());
         stored.or((self.log.has_only_v3_attributes == Some(true)).then_some("3.6.0"))
@@ -240,7 +233,6 @@ impl Directory {
     }
 
     /// Whether the member has not yet applied the entry that adds it. Its files may name none of its peers.
-    #[doc(hidden)]
     pub fn is_joining(&self) -> bool {
         // A founder that has applied nothing is added by the first entries.
         let index = if self.applied() == 0 { self.log.hard_state.commit } else { self.applied() };
@@ -248,7 +240,6 @@ impl Directory {
     }
 
     /// Like [`Directory::raft_state`], but also for a member that is joining.
-    #[doc(hidden)]
     pub fn raft_state_of_any_member(&self) -> Result<RaftState, Error> {
         let (id, index) = (self.log.identity.member_id, self.applied());
         self.log.check_entries(self.base.index, self.log.last)?;

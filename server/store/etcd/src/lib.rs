@@ -11,7 +11,6 @@
 //! Any other inconsistency is an error that names the file, the offset and the reason.
 
 mod database;
-mod deprecated;
 mod directory;
 mod error;
 mod log;
@@ -24,7 +23,6 @@ mod v2_store;
 mod wire;
 mod write;
 
-pub use deprecated::*;
 pub use directory::{Cluster, Directory, State, single_member};
 pub use error::Error;
 pub use log::{Identity, TornTail};

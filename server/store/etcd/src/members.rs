@@ -34,7 +34,6 @@ pub struct Member {
 }
 
 /// A cluster's members, and the ids of removed ones.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     pub(crate) known: BTreeMap<u64, Member>,

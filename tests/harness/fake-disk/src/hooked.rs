@@ -10,7 +10,6 @@ use wal::{
 
 /// The operation that is about to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "named after the methods of `Io` and `File`")]
 pub enum Operation {
     List,
     Open(Access),

@@ -10,7 +10,6 @@ pub const DATABASE: usize = 0;
 
 /// An operation on a disk, as hooks and the journal see it. `file` is an index into [`Image::files`].
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "most variants are named after their system call")]
 pub enum Op {
     /// `List`, `Open` and `Read` can fail, but are not in the journal.
     List,

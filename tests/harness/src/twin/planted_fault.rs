@@ -8,7 +8,6 @@ use super::watch_stream::WatchStream;
 
 /// The field to alter, in the first response where that is possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-#[allow(missing_docs, reason = "the names say it")]
 pub enum PlantedFault {
     HeaderRevision,
     Value,

@@ -12,7 +12,6 @@ use super::step::{Step, Summary};
 
 /// One step of a twin run.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs, reason = "named as etcd's RPCs")]
 pub enum Request {
     Range(RangeRequest),
     RangeStream(RangeRequest),
@@ -42,7 +41,6 @@ pub enum Request {
 
 /// A server's response.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs, reason = "named as etcd's RPCs")]
 pub enum Response {
     Range(RangeResponse),
     /// All chunks merged, and whether only the last one had a header.

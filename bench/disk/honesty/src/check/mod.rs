@@ -41,7 +41,6 @@ pub enum Durability {
     /// Syncs do not reach the medium.
     SyncsDropped(String),
     /// As `Unknown`, but there is a sign that synced data can be lost.
-    #[doc(hidden)]
     Doubtful(String),
 }
 

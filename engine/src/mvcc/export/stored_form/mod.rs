@@ -125,7 +125,6 @@ impl StoredForm {
     }
 
     /// Whether compressed values make the stream so short that compressing it again would gain little.
-    #[doc(hidden)]
     pub fn is_compressed(&self) -> bool {
         self.bytes < self.view.data_bytes() / 2
     }
@@ -141,7 +140,6 @@ impl StoredForm {
     }
 
     /// Like [`StoredForm::write`], in [`Steps`].
-    #[doc(hidden)]
     pub async fn write_in_steps<E: From<Error> + From<io::Error>>(
         &self,
         secret_prefixes: &[Vec<u8>],

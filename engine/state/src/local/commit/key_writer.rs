@@ -28,7 +28,6 @@ const CHECK_INTERVAL_BYTES: usize = 64 << 10;
 type ExtentResult = Result<ExtentWriteDone, engine::Error>;
 
 /// See [`Exclusive::write_keys`](crate::local::Exclusive::write_keys). After an error, all its calls return that error.
-#[doc(hidden)]
 pub struct KeyWriter<'scope, 'env> {
     committer: &'scope mut Committer,
     scope: &'scope Scope<'scope, 'env>,

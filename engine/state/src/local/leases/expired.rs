@@ -14,7 +14,6 @@ use crate::lease::{ExpiredList, KEY_LEASE_IDS, Lessor};
 use crate::local::{self, LocalMember};
 
 /// The leases that had expired at one moment. By default there are none. Its methods take the contents of that moment.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Expired(Option<Source>);
 
@@ -27,7 +26,6 @@ enum Source {
 
 impl LocalMember {
     /// The newest view, and its leases that have expired by now.
-    #[doc(hidden)]
     #[inline]
     pub fn current_view(&self) -> Result<(engine::View, Expired), local::Error> {
         let (view, may_have_expired) = self.view_with_deadline_check();
@@ -36,7 +34,6 @@ impl LocalMember {
 
     /// The newest view. Unless the function returns true for it, none of its leases has expired. So the read of a key
     /// without a lease needs no clock.
-    #[doc(hidden)]
     #[inline]
     pub fn view_with_deadline_check(&self) -> (engine::View, impl Fn(&engine::View) -> bool) {
         // This comes first, because the lessor forgets a lease that an earlier view still has.

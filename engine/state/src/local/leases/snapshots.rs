@@ -33,7 +33,6 @@ api::message!(SavedDeadlines {
 
 impl LocalMember {
     /// The deadlines of the leases in a view that was just taken, as records for a snapshot.
-    #[doc(hidden)]
     pub fn save_deadlines(&self, view: &View) -> Result<Vec<Vec<u8>>, engine::Error> {
         self.leases.save_deadlines(view)
     }
@@ -69,7 +68,6 @@ impl Leases {
 
 /// Durably adds the records of a snapshot to the store that is being restored from it, as if that had been closed at the
 /// time of the snapshot. Unless leases age while it is closed, only those get a deadline that had expired by then.
-#[doc(hidden)]
 pub fn restore_deadlines(
     store: &mut Store,
     records: &[Vec<u8>],

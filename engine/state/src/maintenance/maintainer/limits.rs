@@ -11,7 +11,6 @@ use crate::space::DatabaseSpace;
 
 impl Maintainer {
     /// From now on, the limits that depend on the memory of the process follow its changes.
-    #[doc(hidden)]
     pub fn follow_memory(&mut self, follower: MemoryFollower) {
         self.memory_follower = Some(follower);
     }

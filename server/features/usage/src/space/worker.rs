@@ -74,7 +74,6 @@ impl SpaceWorker {
     }
 
     /// Call it regularly, so that the summaries follow the store between requests. It does not wait.
-    #[doc(hidden)]
     pub fn follow(&self, reader: &Reader, counters: Arc<Counters>) {
         let is_due = |kept: &Summaries| kept.followed_at.elapsed() >= FOLLOW_INTERVAL;
         if self.jobs.is_busy() || !lock(&self.summaries).as_ref().is_some_and(is_due) {

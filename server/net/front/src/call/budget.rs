@@ -89,7 +89,6 @@ impl MemoryBudget {
     }
 
     /// Changes the limit of a running server, also for the unsent bytes of its connections.
-    #[doc(hidden)]
     pub fn change_limit(&self, bytes: usize) {
         if self.limit.swap(bytes, SeqCst) != bytes {
             self.has_changed.store(true, SeqCst);
@@ -174,7 +173,6 @@ impl MemoryBudget {
 
     /// Like `overdraw`, for frequent responses. Most get no reservation and touch nothing shared: the last one
     /// of each step carries their bytes.
-    #[doc(hidden)]
     pub fn overdraw_in_steps(self: &Arc<Self>, bytes: usize) -> Option<Option<Reservation>> {
         let for_others = UNCHARGED_BYTES.get();
         if bytes < LARGE_RESPONSE_BYTES && for_others + bytes < STEP_BYTES {

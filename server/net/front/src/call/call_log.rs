@@ -9,7 +9,6 @@ use grpc::Status;
 use super::{EventLoop, Frame, LoopId, Metadata, Method};
 use crate::net::Origin;
 
-#[doc(hidden)]
 pub struct NewCall<'a> {
     pub method: Method,
     pub path: &'static str,
@@ -22,11 +21,9 @@ pub struct NewCall<'a> {
 /// `None` for a call that is not logged.
 pub(super) type Record = Option<Box<dyn CallRecord>>;
 
-#[doc(hidden)]
 pub type CallLog = Arc<dyn Fn(&NewCall<'_>) -> Record + Send + Sync>;
 
 /// Sees the messages of one call, each before its receiver does.
-#[doc(hidden)]
 pub trait CallRecord: Send {
     fn request(&mut self, message: &Bytes);
     fn response(&mut self, frame: &Frame);

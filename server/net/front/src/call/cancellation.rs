@@ -27,7 +27,6 @@ const SHARDS: usize = 16;
 const KEPT_CALLS: usize = 64;
 
 /// The calls whose work continues outside of their handlers. Clones share them.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Cancellations(Arc<[Arc<Shard>; SHARDS]>);
 
@@ -35,7 +34,6 @@ pub struct Cancellations(Arc<[Arc<Shard>; SHARDS]>);
 struct Shard(Mutex<HashMap<CallId, Weak<State>>>);
 
 /// Whether one call was canceled. The default belongs to no call, and is never canceled.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Cancellation(Arc<State>);
 

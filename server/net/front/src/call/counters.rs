@@ -87,7 +87,6 @@ impl Counters {
     }
 
     /// The calls that have ended with an error: the names of the method and the code, and their number.
-    #[doc(hidden)]
     pub fn failed_calls(&self) -> Vec<(&'static str, &'static str, u64)> {
         let mut failed = Vec::new();
         for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
@@ -101,7 +100,6 @@ impl Counters {
     }
 
     /// The calls that have started and not ended.
-    #[doc(hidden)]
     pub fn open_calls(&self, method: Method) -> u64 {
         let all = || self.shards().map(|shard| &shard.methods[method as usize]);
         let started: u64 = all().map(|cells| cells.started.load(Ordering::Relaxed)).sum();
@@ -110,7 +108,6 @@ impl Counters {
     }
 
     /// The messages received for each method. Then the received bytes, sent bytes, connections and unsent bytes.
-    #[doc(hidden)]
     pub fn totals(&self) -> (Vec<(&'static str, u64)>, [u64; 4]) {
         let sum = |cell: &dyn Fn(&GrpcShard) -> &AtomicU64| -> u64 {
             self.shards().map(|shard| cell(shard).load(Ordering::Relaxed)).sum()

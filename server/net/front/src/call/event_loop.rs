@@ -215,7 +215,7 @@ impl EventLoop {
             let has_posts = self.inbox.take_post_signal();
             if has_posts {
                 self.end_batch();
-                self.services.drain_posts_with_arena(self.id, &mut self.arena.borrow_mut());
+                self.services.drain_posts(self.id, &mut self.arena.borrow_mut());
             }
             let mut contents = match contents {
                 Some(contents) => contents,
@@ -224,7 +224,6 @@ impl EventLoop {
             };
             for item in contents.items.drain(..) {
                 match item {
-                    InboxItem::Post(item) => self.services.on_post(self.id, item),
                     InboxItem::Wake(id) => self.pass_on(
                         id,
                         id,

@@ -61,7 +61,6 @@ impl Frame {
     }
 
     /// A response that has only a header, as that of a put. It allocates nothing, and its loop encodes it.
-    #[doc(hidden)]
     #[inline]
     pub fn header_only(header: Header) -> Frame {
         Frame::of(Body::Header(header, PREFIX_BYTES + header.encoded_len()))
@@ -81,14 +80,12 @@ impl Frame {
     }
 
     /// Gives a frame in pieces the fields of its message other than keys and nested responses.
-    #[doc(hidden)]
     pub fn with_outline(mut self, outline: Bytes) -> Frame {
         self.pieces.as_mut().expect("the frame is in pieces").outline = outline;
         self
     }
 
     /// Passes the message without its tail or pieces to `read`.
-    #[doc(hidden)]
     pub fn read_outline<R>(&self, read: impl FnOnce(&[u8]) -> R) -> R {
         match (&self.pieces, &self.body) {
             (Some(pieces), _) => read(&pieces.outline[..]),
@@ -139,7 +136,6 @@ impl Frame {
     }
 
     /// Continues a frame whose builder was dropped. Nothing else may have used `buffer` since.
-    #[doc(hidden)]
     #[inline]
     pub fn resume(buffer: &mut BytesMut) -> FrameBuilder<'_> {
         debug_assert!(buffer.starts_with(&[0; PREFIX_BYTES]), "the frame was begun and not finished");

@@ -4,7 +4,6 @@ mod directory;
 mod parking;
 mod relay;
 
-use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
@@ -39,8 +38,6 @@ impl LoopId {
 pub(crate) type Completion = (CallId, Result<Frame, Status>);
 
 pub(crate) enum InboxItem {
-    /// An item of the deprecated `LoopInbox::post`.
-    Post(Arc<dyn Any + Send + Sync>),
     /// A stream of this loop was woken.
     Wake(CallId),
     Connection(IncomingConnection),

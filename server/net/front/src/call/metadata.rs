@@ -18,7 +18,6 @@ pub struct Metadata {
     pub(crate) client_api_version: Option<HeaderValue>,
     pub(crate) require_leader: bool,
     pub(crate) from_gateway: bool,
-    #[doc(hidden)]
     pub from_console: bool,
     pub(crate) accepts_learner: bool,
     pub(crate) trusts_certificate: bool,
@@ -45,7 +44,6 @@ impl Metadata {
     }
 
     /// `graven-learner: true`: a learner defragments and hashes for this client, which etcd's does not.
-    #[doc(hidden)]
     pub fn accepts_learner(&self) -> bool {
         self.accepts_learner
     }
@@ -134,7 +132,6 @@ impl Metadata {
 
     /// Metadata with a deadline, for tests on simulated time.
     #[cfg(feature = "testing")]
-    #[doc(hidden)]
     pub fn with_deadline(deadline: Instant) -> Metadata {
         Metadata { deadline: Some(deadline), ..Metadata::default() }
     }

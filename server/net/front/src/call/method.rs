@@ -49,7 +49,6 @@ macro_rules! methods {
     ($($service:literal { $($variant:ident $name:literal $kind:ident,)+ })+) => {
         /// Every RPC. `as usize` counts from zero without gaps.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[expect(missing_docs, reason = "etcd's own names")]
         pub enum Method { $($($variant,)+)+ }
 
         impl Method {
@@ -66,7 +65,6 @@ macro_rules! methods {
                 match self { $($(Method::$variant => $name,)+)+ }
             }
 
-            #[doc(hidden)]
             pub fn path(self) -> &'static str {
                 match self { $($(Method::$variant => concat!("/", $service, "/", $name),)+)+ }
             }

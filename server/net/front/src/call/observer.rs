@@ -36,25 +36,20 @@ pub trait ConnectionObserver {
     fn end(&self, method: Method, code: Code, took: Duration);
 
     /// Follows `response` for a sampled call and for a short response of a long-lived stream. Precedes [`OnResponse`].
-    #[doc(hidden)]
     fn inspect(&self, _method: Method, _frame: &Frame) {}
 
     /// Follows `end` if a sampled call or a stream has failed. Precedes [`OnResponse`].
-    #[doc(hidden)]
     fn failed(&self, _method: Method, _code: &'static str, _error: &'static str) {}
 
     /// The server closes the connection for an error, or accepts no further stream on it.
-    #[doc(hidden)]
     fn refused(&self, _code: &'static str, _error: &'static str) {}
 
     /// The connection may move to another thread. With `None` that thread observes it as a new one. If the connection
     /// stays, the result is dropped and this observer goes on.
-    #[doc(hidden)]
     fn depart(&self) -> Option<MovedObserver> {
         None
     }
 }
 
 /// Builds the observer again on the new loop's thread.
-#[doc(hidden)]
 pub type MovedObserver = Box<dyn FnOnce() -> Rc<dyn ConnectionObserver> + Send>;

@@ -1,6 +1,5 @@
 //! The interface between the front end and the services behind it.
 
-use std::any::Any;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 use std::rc::Rc;
@@ -43,13 +42,11 @@ pub trait Services: Send + Sync + 'static {
     }
 
     /// Called once for each loop.
-    #[doc(hidden)]
     fn call_log(&self) -> Option<super::CallLog> {
         None
     }
 
     /// The value of the response header `graven-staleness-ms` for a call that starts now. The maximum means `unknown`.
-    #[doc(hidden)]
     fn staleness_ms(&self) -> Option<NonZeroU64> {
         None
     }
@@ -59,13 +56,11 @@ pub trait Services: Send + Sync + 'static {
 
     /// Loop `id` is about to pass calls to `unary`. The service may collect their work until `end_batch`, which follows
     /// before the loop waits for input. See `call/batch.rs`.
-    #[doc(hidden)]
     fn begin_batch(&self, id: LoopId) {
         let _ = id;
     }
 
     /// The service must start the work that it has collected since `begin_batch`.
-    #[doc(hidden)]
     fn end_batch(&self, id: LoopId) {
         let _ = id;
     }
@@ -79,7 +74,6 @@ pub trait Services: Send + Sync + 'static {
     }
 
     /// Whether `work_alone` may wait for a disk. Only then does the loop prepare for a new thread (`call/standby.rs`).
-    #[doc(hidden)]
     fn may_block_alone(&self) -> bool {
         true
     }
@@ -115,22 +109,9 @@ pub trait Services: Send + Sync + 'static {
 
     /// A [`PostQueue`](crate::loops::PostQueue) has items for loop `id`: drain it now. Runs before the loop handles
     /// completions and stream wakes that were sent after those items. Loop 0 does this for a loop that has ended.
-    fn drain_posts(&self, id: LoopId) {
-        let _ = id;
-    }
-
-    /// Like [`Services::drain_posts`], for services that build responses in the loop's arena. The loop calls this
-    /// method. By default it calls `on_post`, which calls `drain_posts`.
-    fn drain_posts_with_arena(&self, id: LoopId, arena: &mut BytesMut) {
-        let _ = arena;
-        self.on_post(id, Arc::new(()));
-    }
-
-    /// Receives the untyped items of the deprecated `LoopInbox::post`, and an empty item when a `PostQueue` has items.
-    /// New code implements `drain_posts` instead.
-    fn on_post(&self, id: LoopId, item: Arc<dyn Any + Send + Sync>) {
-        drop(item);
-        self.drain_posts(id);
+    /// Responses may be built in `arena`, which is the loop's.
+    fn drain_posts(&self, id: LoopId, arena: &mut BytesMut) {
+        let _ = (id, arena);
     }
 }
 
@@ -257,20 +238,17 @@ pub trait Stream {
 
     /// Whether it implements `depart`. If not, its connection stays until the stream ends. A stream that can
     /// move must wait for only one completion at a time, because a forwarded one may be overtaken.
-    #[doc(hidden)]
     fn can_move(&self) -> bool {
         false
     }
 
     /// Called on the old loop's thread when the connection moves. The stream keeps its call id and its waker.
-    #[doc(hidden)]
     fn depart(self: Box<Self>, to: LoopId) -> MovedStream {
         unreachable!("the stream cannot move to {to:?}")
     }
 }
 
 /// Builds the stream again on the new loop's thread.
-#[doc(hidden)]
 pub type MovedStream = Box<dyn FnOnce() -> Box<dyn Stream> + Send>;
 
 /// The sending side of a stream, valid during one call of its handler.

@@ -25,12 +25,10 @@ mod sniff;
 mod standby;
 mod worker;
 
-#[doc(hidden)]
 pub use measure::MachineMeter;
 pub use post::{LoopInbox, PostQueue};
 
 pub use crate::call::{LoopId, Options};
-pub use crate::deprecated::loops::*;
 pub use crate::listener::{Acceptor, BoundSocket, Listener, Security};
 pub use crate::net::Protocols;
 
@@ -62,20 +60,17 @@ impl PreparedLoops {
     }
 
     /// Makes each loop but the first start with a connection, and end a few seconds after its last one.
-    #[doc(hidden)]
     pub fn on_demand(self) -> PreparedLoops {
         self.with_idle_timeout(threads::IDLE_TIMEOUT)
     }
 
     /// Like [`PreparedLoops::on_demand`].
-    #[doc(hidden)]
     pub fn with_idle_timeout(self, timeout: Duration) -> PreparedLoops {
         self.inboxes[1..].iter().for_each(|inbox| inbox.parking.defer_start());
         PreparedLoops { policy: Policy { idle_timeout: Some(timeout), ..self.policy }, ..self }
     }
 
     /// After [`PreparedLoops::on_demand`]: the load starts and ends the loops, instead of the connections.
-    #[doc(hidden)]
     pub fn following_load(self) -> PreparedLoops {
         self.inboxes.in_use.store(1, Ordering::Relaxed);
         PreparedLoops { policy: Policy { follows_load: self.inboxes.len() > 1, ..self.policy }, ..self }
@@ -83,13 +78,11 @@ impl PreparedLoops {
 
     /// Gives a loop a new thread if [`Services::work_alone`] takes long. The old thread's tasks are dropped, so the
     /// services must not spawn any on a loop.
-    #[doc(hidden)]
     pub fn replacing_blocked_threads(self) -> PreparedLoops {
         PreparedLoops { policy: Policy { replaces_blocked_threads: true, ..self.policy }, ..self }
     }
 
     /// For tests: each connection moves to the next running loop after this many turns, at least 2.
-    #[doc(hidden)]
     pub fn moving_connections(self, turns: u32) -> PreparedLoops {
         PreparedLoops { policy: Policy { turns_between_moves: Some(turns.max(2)), ..self.policy }, ..self }
     }
@@ -186,7 +179,6 @@ impl Completions {
 
     /// Tells the call's log that its write was executed at `revision`, although its result will be `ResourceExhausted`.
     /// Call it before that result is sent.
-    #[doc(hidden)]
     pub fn mark_executed(&self, id: CallId, revision: i64) {
         self.inboxes.executed_writes.insert(id, revision);
     }

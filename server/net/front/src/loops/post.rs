@@ -59,7 +59,6 @@ impl<P> PostQueue<P> {
     }
 
     /// Whether the loop starts on demand, and has no thread now. If it has had one, loop 0 drains its posts.
-    #[doc(hidden)]
     pub fn is_deferred(&self, id: LoopId) -> bool {
         self.queues.get(id.index()).is_some_and(|queue| queue.inbox.parking.is_deferred())
     }

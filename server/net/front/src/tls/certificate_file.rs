@@ -35,7 +35,6 @@ pub struct CertificateExpiry {
 
 impl CertificateExpiry {
     /// Those of a PEM file, in its order. Empty if it cannot be read.
-    #[doc(hidden)]
     pub fn of_file(path: &Path) -> Vec<CertificateExpiry> {
         CertificateFile::read(path, Purpose::Client).map(|file| file.expiries().collect()).unwrap_or_default()
     }

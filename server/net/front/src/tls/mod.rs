@@ -45,13 +45,11 @@ use verifier::{TrustedCas, Verifier};
 
 use crate::net::Protocols;
 
-pub use crate::deprecated::tls::*;
 pub use address::ReverseLookup;
 pub use certificate_file::CertificateExpiry;
 pub use connector::Connector;
 pub(crate) use handshake::Established;
 pub use key_pair::{ClientCertificateMonitor, check_key_pair};
-#[doc(hidden)]
 pub use rejections::FailedHandshakes;
 pub use suites::{Suite, SuiteError, Version};
 pub use verifier::PeerCertificate;
@@ -173,7 +171,6 @@ impl Tls {
     }
 
     /// The handshakes that have failed.
-    #[doc(hidden)]
     pub fn failed_handshakes(&self) -> FailedHandshakes {
         self.rejections.failed()
     }

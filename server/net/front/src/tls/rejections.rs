@@ -14,7 +14,6 @@ const MAX_KEPT: usize = 64;
 const MAX_ERROR_CHARS: usize = 300;
 
 /// The failed handshakes of a listener, without connections that were only closed or idle.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct FailedHandshakes {
     /// Since the start.

@@ -238,24 +238,10 @@ async fn large_messages_both_ways() {
 
 #[tokio::test]
 async fn posts_reach_every_loop_in_order() {
-    assert_posts_arrive_in_order(|server, number| {
-        (0..2).for_each(|id| server.echo.posts.post(front::loops::LoopId(id), number))
-    })
-    .await;
-}
-
-#[tokio::test]
-#[expect(deprecated, reason = "released programs still post untyped items")]
-async fn untyped_posts_reach_every_loop_in_order() {
-    assert_posts_arrive_in_order(|server, number| {
-        server.inbox.broadcast(&(std::sync::Arc::new(number) as _))
-    })
-    .await;
-}
-
-async fn assert_posts_arrive_in_order(broadcast: impl Fn(&Server, usize)) {
     let mut server = Server::start();
-    (0..100).for_each(|number| broadcast(&server, number));
+    for number in 0..100 {
+        (0..2).for_each(|id| server.echo.posts.post(front::loops::LoopId(id), number));
+    }
     let mut next = [0usize; 2];
     for _ in 0..200 {
         match server.event().await {

@@ -1,6 +1,5 @@
 //! Echo services, so that the tests exercise only the front end.
 
-use std::any::Any;
 use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,8 +15,8 @@ use front::grpc::{
 };
 use front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use front::loops::{
-    CompletionBatch, Completions, Listener, LoopId, LoopInbox, Loops, Options, PostQueue, PreparedLoops,
-    Protocols, Security,
+    CompletionBatch, Completions, Listener, LoopId, Loops, Options, PostQueue, PreparedLoops, Protocols,
+    Security,
 };
 use prost::Message;
 use test_support::{MetricsPage, Port, until};
@@ -31,7 +30,6 @@ pub(crate) struct Server {
     pub(crate) echo: Arc<Echo>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) completions: Completions,
-    pub(crate) inbox: LoopInbox,
     pub(crate) events: UnboundedReceiver<Event>,
     pub(crate) loops: Option<Loops>,
     /// Keeps other tests off the address after a shutdown.
@@ -99,7 +97,7 @@ impl Server {
         let serves = if serves.tag == 0 { serves.tagged(7) } else { serves };
         let listeners = vec![Listener { socket: socket.into(), serves, security }];
         let loops = prepared.start(options, listeners, echo.clone(), counters.clone()).expect("threads");
-        Server { address, echo, counters, completions, inbox, events, loops: Some(loops), _port: port }
+        Server { address, echo, counters, completions, events, loops: Some(loops), _port: port }
     }
 
     pub(crate) async fn event(&mut self) -> Event {
@@ -322,15 +320,8 @@ impl Services for Echo {
         self.started.lock().unwrap().push(id);
     }
 
-    fn drain_posts(&self, id: LoopId) {
+    fn drain_posts(&self, id: LoopId, _: &mut BytesMut) {
         self.posts.drain(id, |number| drop(self.events.send(Event::Posted(id, number))));
-    }
-
-    fn on_post(&self, id: LoopId, item: Arc<dyn Any + Send + Sync>) {
-        match item.downcast_ref::<usize>() {
-            Some(&number) => drop(self.events.send(Event::Posted(id, number))),
-            None => self.drain_posts(id),
-        }
     }
 }
 

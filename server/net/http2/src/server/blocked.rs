@@ -15,7 +15,6 @@ use crate::frame::DEFAULT_WINDOW;
 
 impl Connection {
     /// The part of [`Connection::unsent`] that waits for the socket or for the connection's window.
-    #[doc(hidden)]
     #[inline]
     pub fn backlog(&self) -> usize {
         self.unsent() - self.blocked_bytes
@@ -29,7 +28,6 @@ impl Connection {
 
     /// The streams that [`Connection::stalled_bytes`] counts, each with its queued bytes. It measures only the
     /// streams that it has visited, so use it up.
-    #[doc(hidden)]
     pub fn stalled_streams(
         &mut self,
         min_bytes: usize,

@@ -136,7 +136,6 @@ impl Connection {
     }
 
     /// Lets the client ping at any rate below that of a flood, and keeps the connection if it ignores a ping.
-    #[doc(hidden)]
     pub fn disable_keepalive_enforcement(&mut self) {
         self.pings = None;
         self.config.keepalive_timeout = Duration::MAX;
@@ -145,7 +144,6 @@ impl Connection {
     /// Accepts what RFC 9113 forbids and grpc-go ignores: invalid settings that a server does not use, pushes, streams
     /// that depend on themselves, windows above the maximum, HTTP/1.1's headers, a wrong `content-length`, no
     /// `:scheme`, and an acknowledgment as the first SETTINGS.
-    #[doc(hidden)]
     pub fn be_as_lenient_as_grpc_go(&mut self) {
         self.is_lenient = true;
     }

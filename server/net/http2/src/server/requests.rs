@@ -28,13 +28,11 @@ impl Connection {
 
     /// Lets requests arrive as [`Event::RepeatedRequest`] although their `grpc-timeout` differs, if `parse` accepts it.
     /// The header limit then ignores the few bytes by which it may be longer.
-    #[doc(hidden)]
     pub fn recognize_other_timeouts(&mut self, parse: fn(&[u8]) -> Option<Duration>) {
         self.repeated.parse_timeout = Some(parse);
     }
 
     /// The timeout of the last [`Event::RepeatedRequest`]. `None` if it is that of the remembered head.
-    #[doc(hidden)]
     #[inline]
     pub fn repeated_timeout(&self) -> Option<Duration> {
         self.repeated.timeout
@@ -58,7 +56,6 @@ impl Connection {
 
     /// Gives only the connection's window back for the bytes that the caller has not consumed, so that they delay no
     /// other stream. The caller must limit their sum.
-    #[doc(hidden)]
     pub fn release_for_other_streams(&mut self, key: StreamKey) {
         let Some(stream) = self.streams.get_mut(key) else { return };
         let bytes = stream.held - std::mem::replace(&mut stream.held_by_stream, stream.held);
@@ -67,7 +64,6 @@ impl Connection {
 
     /// Like [`Connection::receive`], but only for a valid DATA frame of this stream whose payload `accept` takes.
     /// Otherwise nothing changes. A caller can so handle a request together with its headers.
-    #[doc(hidden)]
     #[inline]
     pub fn receive_data_if<'i, R>(
         &mut self,

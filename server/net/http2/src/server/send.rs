@@ -39,7 +39,6 @@ impl Connection {
 
     /// Like [`Connection::send_data`], for a gRPC message in two parts. The message begins a DATA frame, and is split
     /// only by the frame size and by flow control. Some clients decode one message per frame, as etcd sends them.
-    #[doc(hidden)]
     #[inline]
     pub fn send_message(&mut self, key: StreamKey, mut parts: [Bytes; 2]) {
         let length = parts[0].len() + parts[1].len();
@@ -55,7 +54,6 @@ impl Connection {
 
     /// Sends a whole successful gRPC response: headers, one message and trailers. Does nothing and returns false unless
     /// the message is small and flow control allows it now.
-    #[doc(hidden)]
     #[inline]
     pub fn send_small_response(&mut self, key: StreamKey, message: &[u8]) -> bool {
         if message.len() >= MIN_SHARED_BYTES || !self.skip_queue(key, message.len()) {

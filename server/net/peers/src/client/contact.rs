@@ -10,7 +10,6 @@ use crate::error::{Error, Result};
 use crate::url::Url;
 
 /// The result of [`Client::contact`].
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum Contact {
     /// The name has no address. Nothing was sent.
@@ -27,7 +26,6 @@ pub enum Contact {
 
 impl Client {
     /// Sends one request on a new connection. Call it in a task of [`Client::spawn`].
-    #[doc(hidden)]
     pub async fn contact(&self, url: &str, request: Request, timeout: Duration) -> Contact {
         // What a timeout means at the current step.
         let mut on_timeout: fn(Error) -> Contact = Contact::LookupFailed;

@@ -47,7 +47,6 @@ impl Drop for PageServer {
 }
 
 /// Serves one listener on the current runtime, until the future is dropped. `pages` must not block.
-#[doc(hidden)]
 pub async fn serve_pages(listener: Listener, pages: Pages) {
     let Some(acceptor) = Acceptor::open(listener) else { return };
     let mut connections = JoinSet::new();

@@ -32,7 +32,6 @@ pub(crate) const PROGRESS_PATH: &str = "/raft/snapshot/progress";
 const MAX_BUFFERED_CHUNKS: usize = 16;
 
 /// The form of a snapshot's database.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotForm {
     /// etcd's file format.

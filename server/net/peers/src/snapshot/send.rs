@@ -107,7 +107,6 @@ impl Transfer {
 }
 
 /// Passes the bytes of a snapshot to the connection in chunks.
-#[doc(hidden)]
 pub struct SnapshotSink {
     chunks: mpsc::Sender<Chunk>,
     compressor: Option<ChunkCompressor>,

@@ -86,7 +86,6 @@ impl Export {
     }
 
     /// Sets the function that gets the reports while a large database is written.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_progress(self, on_progress: fn(ProgressReport)) -> Export {
         Export { on_progress, ..self }

@@ -36,7 +36,6 @@ const GROWTH_DIVISOR: u64 = 4;
 const QUOTA_FILE: &str = "quota-bytes";
 
 /// Records the `--quota-backend-bytes` of a starting member in its `member/` directory.
-#[doc(hidden)]
 pub fn record_quota(member_dir: &Path, flag: Option<i64>) -> io::Result<()> {
     let path = member_dir.join(QUOTA_FILE);
     match flag {
