@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use text::{Series, metric_value};
+use base::text::{Series, metric_value};
 
 use crate::client::Target;
 use crate::scrape::read_metrics_within;

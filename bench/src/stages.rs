@@ -5,7 +5,7 @@
 
 use measure::{median, units};
 use serde::{Deserialize, Serialize};
-use text::Series;
+use base::text::Series;
 
 const STAGE_SECONDS: &str = "graven_stage_cpu_seconds_total";
 /// The applied index. Each write is one entry.

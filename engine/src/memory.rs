@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use threads::{Cgroup, CgroupVersion};
+use base::threads::{Cgroup, CgroupVersion};
 
 /// For a system that does not report its memory.
 const ASSUMED_BYTES: u64 = 1 << 30;

@@ -14,7 +14,7 @@ use entries::{
     ConcurrentWork, Entry, EntryKind, Error, Leadership, Maintenance, MembershipChange, PREFETCH_ENTRIES,
     Position, Progress, RejectReason, ReplicatedState, Status, prefetch,
 };
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::known_commit::KnownCommit;
 use crate::policy::MIN_PREPARED_ENTRIES;

@@ -10,7 +10,7 @@
 //! that its log has (`raft_core/persist.rs`).
 
 use entries::Position;
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::node::InitialState;
 

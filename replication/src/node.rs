@@ -29,7 +29,7 @@ pub(crate) mod witness;
 use std::collections::{BTreeMap, VecDeque};
 
 use entries::{Entry, Error, HardState, Leadership, LogRange, Membership, MembershipChange, Position};
-use mutants::fault;
+use base::mutants::fault;
 
 use self::election::{FALLBACK_TICKS, LeaderLoss};
 use self::leader::{Follower, Retention};

@@ -33,7 +33,7 @@
 
 use std::time::Duration;
 
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 /// With fewer cores, a handoff to another thread costs more than it gains. Only that side was measured.
 const MIN_MANY_CORES: usize = 4;

@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use entries::{ConcurrentWork, Entry, Position, Prepared};
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::sync::{Mutex, MutexGuard};
 

@@ -7,7 +7,7 @@ pub(crate) use std::thread::{JoinHandle, Thread, current, park_timeout};
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
-pub(crate) use threads::{Pool as ThreadPool, spawn};
+pub(crate) use base::threads::{Pool as ThreadPool, spawn};
 
 #[inline]
 pub(crate) fn now() -> Instant {

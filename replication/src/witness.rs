@@ -35,7 +35,7 @@
 
 use entries::Position;
 pub use entries::witness::{FORCED_REMOVAL, WitnessStatus, is_witness, witness_id};
-use mutants::fault;
+use base::mutants::fault;
 
 /// The part of the stored record that raft uses. The member ID 0 means nobody.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

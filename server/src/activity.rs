@@ -15,7 +15,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::thread::Thread;
 use std::time::Duration;
 
-use mutants::fault;
+use base::mutants::fault;
 use tokio::sync::Notify;
 use usage::wall_ms;
 
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn only_the_first_activity_after_an_idle_period_wakes_the_tasks() {
         assert!(wakes_exactly_after_idle_periods());
-        mutants::ActivityFault::SkipsNotification.plant();
+        base::mutants::ActivityFault::SkipsNotification.plant();
         assert!(!wakes_exactly_after_idle_periods());
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
 use front::grpc::CallId;
-use threads::{JobQueue, Pool, lock};
+use base::threads::{JobQueue, Pool, lock};
 
 /// Stands for a connection in the jobs that belong to no call.
 const NO_CONNECTION: u64 = u64::MAX;
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn jobs_beyond_the_bound_wait() {
         const MAX_THREADS: usize = 4;
-        let (threads, device) = (CallQueue::new(threads::io(), MAX_THREADS), Arc::new(RwLock::new(())));
+        let (threads, device) = (CallQueue::new(base::threads::io(), MAX_THREADS), Arc::new(RwLock::new(())));
         let (stalled, (start, started)) = (device.write().unwrap(), mpsc::channel());
         for _ in 0..MAX_THREADS + 5 {
             let (device, start) = (Arc::clone(&device), start.clone());

@@ -4,7 +4,7 @@
 //! must not be able to cause that.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 /// Reserved for log segments, the database, outgoing connections, and connections that are being rejected.
 const RESERVED: u64 = 64;

@@ -16,7 +16,7 @@ pub(crate) struct FetchThreads(CallQueue);
 
 impl Default for FetchThreads {
     fn default() -> FetchThreads {
-        FetchThreads(CallQueue::new(threads::io(), MAX_THREADS))
+        FetchThreads(CallQueue::new(base::threads::io(), MAX_THREADS))
     }
 }
 

@@ -13,7 +13,7 @@ use server::{
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
-use threads::CoreCount;
+use base::threads::CoreCount;
 use tracing::{error, info};
 
 fn main() -> ExitCode {
@@ -93,7 +93,7 @@ fn main() -> ExitCode {
 /// Call it before the first thread starts.
 fn configure_allocator() {
     allocator::configure(engine::process_memory());
-    threads::when_each_starts(allocator::register_thread);
+    base::threads::when_each_starts(allocator::register_thread);
 }
 
 /// Runs until a stop signal, which it returns, or until the cluster removes the member.

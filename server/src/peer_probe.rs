@@ -9,7 +9,7 @@ use std::time::Duration;
 use admin_api::gravenpb::MemberFacts;
 use api::graven::MemberRecord;
 use diagnosis::{PeerProbe, PeerState, ReplicaState};
-use mutants::fault;
+use base::mutants::fault;
 use peers::{Client, Contact, Request, Response};
 use prost::Message as _;
 use tokio::task::JoinHandle;

@@ -4,7 +4,7 @@
 use std::env;
 use std::process::{Command, Stdio};
 
-use files::OptionalCall;
+use base::files::OptionalCall;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior, setpriority_process};
 use rustix::thread::{SecureComputingMode, secure_computing_mode};
 use tracing::warn;

@@ -3,6 +3,7 @@
 //! A measurement takes a quarter of a second, which is long for a restart. So the result is cached for the device and
 //! kernel, in a file that may be deleted.
 
+use base::files;
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use replication::PeerInbox;
 use replication::witness::{Operation, Request, Response};
 use state::apply::Received;
-use threads::lock;
+use base::threads::lock;
 use tokio::sync::Notify;
 use witness::Problem;
 

@@ -6,7 +6,7 @@ use std::mem;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::batch::{Entry, HardState};
 use crate::compression::CompressedBlock;

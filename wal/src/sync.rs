@@ -7,7 +7,7 @@ use std::time::Duration;
 pub(crate) use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread::JoinHandle;
 
-pub(crate) use threads::Starter;
+pub(crate) use base::threads::Starter;
 
 /// Ignores poisoning: the panic was already reported, and the guarded data is never left half changed.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

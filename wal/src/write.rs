@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::encoding::{DeferredFrame, Encoded};
 use crate::io::{AlignedBuffer, AsyncWrite, File};

@@ -21,7 +21,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// A message that tells the user what to enter.
 pub fn parse_duration_or_zero(text: &str) -> Result<Duration, String> {
-    let nanos = text::parse_duration(text.as_bytes())
+    let nanos = base::text::parse_duration(text.as_bytes())
         .map_err(|_| "give a number and a unit, such as 300us, 10ms or 5m".to_owned())?;
     let time = u64::try_from(nanos).map(Duration::from_nanos);
     let time = time.map_err(|_| "give a duration greater than zero, such as 300us, 10ms or 5m".to_owned())?;

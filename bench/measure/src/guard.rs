@@ -1,5 +1,6 @@
 //! Checks that run before anything is written.
 
+use base::files;
 use std::fs;
 use std::io;
 use std::os::unix::fs::FileTypeExt;

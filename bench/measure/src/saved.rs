@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use text::Encoding;
+use base::text::Encoding;
 
 use crate::error::{Error, Result};
 

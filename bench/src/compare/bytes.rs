@@ -102,7 +102,7 @@ impl<'a> Meter<'a> {
                 slow_call(target, None, 0, Method::Status, &StatusRequest {}, "read the status")?;
             // Graven's Status reports the size before compression.
             let page = crate::scrape::read_metrics(target).map_err(Error::io("read the metrics of", dir))?;
-            let stored = text::metric_value(&page, "graven_db_in_use_bytes").map(|bytes| bytes as u64);
+            let stored = base::text::metric_value(&page, "graven_db_in_use_bytes").map(|bytes| bytes as u64);
             let size = Size {
                 in_use: stored.unwrap_or(status.db_size_in_use.max(0).cast_unsigned()),
                 files: file_bytes(dir),

@@ -14,6 +14,6 @@ pub(super) fn resident_bytes(target: &Target) -> Result<f64, String> {
         Err(error) if error.kind() == ErrorKind::InvalidData => String::new(),
         page => page.map_err(|error| format!("{}/metrics: {error}", target.name(0)))?,
     };
-    text::metric_value(&page, RESIDENT)
+    base::text::metric_value(&page, RESIDENT)
         .ok_or_else(|| format!("{}/metrics has no {RESIDENT}", target.endpoint(0)))
 }

@@ -1,5 +1,6 @@
 //! Rejects paths at which a store would hide another one, or take over its log.
 
+use base::files;
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;

@@ -3,6 +3,7 @@
 //! They are created private, and changed once the store is open. The member sets the mode of the files that it creates
 //! later.
 
+use base::files;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use state::local::{self, AutoCompaction, OpenMode};
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 use crate::{Error, Result, Retention, file_modes};
 

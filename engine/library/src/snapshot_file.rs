@@ -38,7 +38,7 @@ fn write_and_rename(
     path: &Path,
 ) -> Result<Revision, snapshot::Error> {
     let revision = write(member, file)?;
-    files::rename_synced(temporary, path)?;
+    base::files::rename_synced(temporary, path)?;
     Ok(revision)
 }
 

@@ -10,7 +10,7 @@
 //!
 //! Without that reuse, keys in order take 11 to 19 % more CPU time in the engine.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Tree;
 use super::page::build::build;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::error::Error;
 use crate::file::File;

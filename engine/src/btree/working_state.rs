@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::checkpoint::meta::Meta;
 use super::page::{Root, Roots};

@@ -4,7 +4,7 @@
 //! in place (`page::edit`) and corrects the counts above it. If the leaf becomes too full or too empty, it is split or
 //! merged (`balance`). A put can often leave its leaf published (`published_leaf`), and an update its branches too.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::balance::{Place, needs_rebalancing};
 use super::checkpoint::early_values::Origin;

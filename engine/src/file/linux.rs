@@ -75,7 +75,7 @@ pub(super) fn with_other_caching(file: &File, io: impl FnOnce(&File) -> io::Resu
     /// Keeps another thread from restoring the flag too early.
     static LOCK: Mutex<()> = Mutex::new(());
 
-    let _locked = threads::lock(&LOCK);
+    let _locked = base::threads::lock(&LOCK);
     let flags = rustix::fs::fcntl_getfl(file)?;
     rustix::fs::fcntl_setfl(file, flags ^ OFlags::DIRECT)?;
     let result = io(file);

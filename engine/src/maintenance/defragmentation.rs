@@ -17,7 +17,7 @@
 //! So a defragmentation alternates between slices and checkpoints while the store keeps serving. It does not wait for
 //! views: their pages are overwritten after the defragmentation, when they are dropped.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::disk_space;
 use crate::error::Error;

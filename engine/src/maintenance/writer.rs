@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use threads::{Kind, Pool};
+use base::threads::{Kind, Pool};
 
 use super::pacer::{CHECKPOINT_RATE, DeviceShare, Pacer};
 use crate::error::Error;
@@ -213,7 +213,7 @@ fn write(
 ) -> Result<BackgroundWriteDone, Error> {
     let mut since = clock();
     // At a higher rate, writes may soon wait for this thread.
-    threads::set_paced(rate.load(Ordering::Relaxed) <= CHECKPOINT_RATE);
+    base::threads::set_paced(rate.load(Ordering::Relaxed) <= CHECKPOINT_RATE);
     let mut pacer = Pacer::new(CHECKPOINT_RATE, since);
     let rate_factor = writing.rate(1);
     let mut share = DeviceShare::default();
@@ -226,11 +226,11 @@ fn write(
         // Maintenance steps change the rate during the write.
         let rate = rate.load(Ordering::Relaxed);
         let is_normal_rate = rate <= CHECKPOINT_RATE;
-        threads::set_paced(is_normal_rate);
+        base::threads::set_paced(is_normal_rate);
         pacer.set_rate(rate.saturating_mul(rate_factor));
 
         let mut pause = pacer.pause(bytes, now);
-        let for_log = share.pause(now - since, threads::take_yield_time());
+        let for_log = share.pause(now - since, base::threads::take_yield_time());
         if is_normal_rate && shares_device.load(Ordering::Relaxed) {
             pause = pause.max(for_log);
         }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-use mutants::fault;
+use base::mutants::fault;
 use rustix::mm::MprotectFlags;
 
 use super::anonymous::AnonymousMap;

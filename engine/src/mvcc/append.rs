@@ -1,6 +1,6 @@
 //! Appending records to the open extent.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::inconsistencies::{inconsistent, malformed_extent};
 use super::layout::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES, Length, Location};

@@ -6,7 +6,7 @@
 //! 3. The *swap* points the working state at the written pages, so that their memory can be freed
 //!    ([`Store::swap_begin`] and [`Store::swap_slice`], or [`Store::end_checkpoint`] for both).
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::append::Appended;
 use super::{Applied, Store};

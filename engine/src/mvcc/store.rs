@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use mutants::fault;
-use threads::CoreCount;
+use base::mutants::fault;
+use base::threads::CoreCount;
 
 use super::append::{Appended, Appender};
 use super::checkpoint::WritePosition;

@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use mutants::fault;
+use base::mutants::fault;
 
 use super::deferred_changes::ChangeSummary;
 use super::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use fake_disk::{Disk, Image};
-use mutants::ExclusiveFault;
+use base::mutants::ExclusiveFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;

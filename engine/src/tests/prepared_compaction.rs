@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mutants::CompactionFault;
+use base::mutants::CompactionFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use engine::{File, KeyRange, Options, Store, View};
-use mutants::{EngineFault, ShortcutFault};
+use base::mutants::{EngineFault, ShortcutFault};
 use shuttle::thread;
 
 use super::campaign::{memory_file, plant, scaled};

@@ -11,6 +11,7 @@
 
 pub(crate) mod unsynced;
 
+use base::files;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use files::OptionalCall;
+use base::files::OptionalCall;
 use wal::{Method, OsIo};
 
 const METHOD: &str = "method ";

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
 use entries::{Config, Error, FailStop, Log, LogOpener, RejectReason, ReplicatedState, Status};
-use threads::{CoreCount, Kind};
+use base::threads::{CoreCount, Kind};
 
 use self::jobs::NextApply;
 use self::pool::Pool;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use entries::{Error, RejectReason, ReplicatedState, Status};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::cpu_time::Sample;
 use super::jobs::{Jobs, NextApply};

@@ -4,7 +4,7 @@
 //! and the short jobs. So the log gets another job in flight only after another worker has become required. The thread
 //! pool adds and ends further workers with the load.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::raft_core::concurrent::MAX_PREPARING;
 use crate::sync::ThreadPool;

@@ -18,7 +18,7 @@
 //! The follower commits exactly what the leader would commit on receiving its acknowledgment.
 
 use entries::Position;
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Node;
 use super::raft_rs::ProgressState;

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use entries::{Entry, EntryKind, Leadership, MembershipChange, Position, RejectReason};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::log::to_raft;
 use super::raft_rs::{MessageType, RaftEntry, RaftMessage, StateRole};
@@ -144,7 +144,7 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use entries::{HardState, Membership};
-    use mutants::{DriverFault, plant_fault};
+    use base::mutants::{DriverFault, plant_fault};
 
     use super::*;
     use crate::node::{InitialState, NodeConfig};

@@ -16,7 +16,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use entries::Position;
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Node;
 use super::raft_rs::{RaftError, RaftMessage, StateRole};

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use entries::{Entry, EntryKind, Membership, MembershipChange, Position};
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::extension::Extension;
 use crate::transport::Message;

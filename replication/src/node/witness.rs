@@ -17,7 +17,7 @@ mod requests;
 mod votes;
 
 use entries::Position;
-use mutants::fault;
+use base::mutants::fault;
 
 use self::copies::Evidence;
 use self::peer_monitor::{Cause, PeerMonitor};

@@ -6,7 +6,7 @@ use std::{fmt, mem};
 
 use bytes::Buf;
 use entries::{ENTRY_OVERHEAD, RejectReason, SpaceEffect};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::handoff::Wake;
 use super::proposer::Rejected;

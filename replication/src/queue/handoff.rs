@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use entries::RejectReason;
-use mutants::fault;
+use base::mutants::fault;
 
 use super::{Hold, Inputs};
 use crate::due::Due;

@@ -9,7 +9,7 @@ use entries::{
     Entry, EntryKind, Error, Inspect, Leadership, MIN_EARLY_APPLY_BYTES, Maintenance, Position, Progress,
     ReplicatedState, decode_change_in, set_flag,
 };
-use mutants::fault;
+use base::mutants::fault;
 
 use super::RaftCore;
 use super::held_changes::HeldChanges;

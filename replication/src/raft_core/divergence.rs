@@ -15,7 +15,7 @@
 //! replace what may be the only copy of acknowledged writes.
 
 use entries::{Entry, EntryKind, Error, Inspect, Markers, Membership, Position};
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::extension::{Extension, History};
 use crate::node::Node;

@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 
 use entries::{Entry, Inspect, ReplicatedState};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::RaftCore;
 use crate::node::Node;

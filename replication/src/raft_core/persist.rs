@@ -3,7 +3,7 @@
 use std::mem;
 
 use entries::{Entry, Error, ReplicatedState};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::RaftCore;
 use super::held_changes::is_held;

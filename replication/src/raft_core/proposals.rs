@@ -6,7 +6,7 @@ use std::mem;
 use std::time::Duration;
 
 use entries::{Entry, Inspect, MembershipChange, RejectReason, ReplicatedState};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::clock::Clock;
 use crate::apply_stage::Outcomes;

@@ -12,7 +12,7 @@
 //! These steps run under raft's lock. The member is silent meanwhile, but it is too far behind to be part of a quorum.
 
 use entries::{Error, MarkerFile, Membership, Position, RejectReason, ReplicatedState, Snapshot};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::RaftCore;
 use crate::node::ready::{Output, Persist};

@@ -129,7 +129,7 @@ impl PendingReads {
 
     /// Completes the reads whose index is now applied and published.
     pub(crate) fn published(&mut self, applied: u64) {
-        let _wakes = threads::WakeBatch::begin();
+        let _wakes = base::threads::WakeBatch::begin();
         while let Some((_, read)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
             read.end(Ok(applied));
         }
@@ -169,7 +169,7 @@ mod tests {
         use std::sync::atomic::AtomicUsize;
         use std::sync::atomic::Ordering::SeqCst;
 
-        use threads::{WakeBatch, WakeRelay};
+        use base::threads::{WakeBatch, WakeRelay};
 
         struct Wakes(AtomicUsize);
 

@@ -10,7 +10,7 @@ use std::mem;
 
 use bytes::{Buf, BufMut, Bytes};
 use entries::{Entry, EntryKind, Leadership, RejectReason};
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::extension::Extension;
 use crate::read_index::ReadIndexResult;

@@ -1,6 +1,6 @@
 //! The rules of `node/announce.rs`, each with the planted fault that breaks it.
 
-use mutants::{FailoverFault, plant_fault};
+use base::mutants::{FailoverFault, plant_fault};
 
 use super::*;
 use crate::extension::Extension;

@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use mutants::WitnessFault;
+use base::mutants::WitnessFault;
 
 use super::scenarios::seeds;
 use super::*;

@@ -12,7 +12,7 @@ use entries::{
     Maintain, Maintenance, Membership, MembershipChange, MembershipKind, Position, Progress, RejectReason,
     Replay, Snapshot, Snapshots, bootstrap_entries, to_wal,
 };
-use mutants::{ReplayFault, plant_fault};
+use base::mutants::{ReplayFault, plant_fault};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;

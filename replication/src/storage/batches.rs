@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::vec;
 
 use entries::{Entry, HardState, hard_state_to_wal, to_wal};
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::node::ready::Persist;
 

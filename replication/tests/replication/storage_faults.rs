@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fake_disk::{Disk, Fault};
-use mutants::OperatorFault;
+use base::mutants::OperatorFault;
 use replication::witness::FORCED_REMOVAL;
 use replication::{
     Bootstrap, Config, Entry, EntryKind, Error, InitialMember, LogOpener, MembershipKind, Message,

@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, channel};
 
 use bytes::Bytes;
 use fake_disk::Disk;
-use mutants::WitnessFault;
+use base::mutants::WitnessFault;
 use replication::witness::{self, Decision, Operation, Outcome, WitnessRecord, witness_id};
 use replication::{
     Bootstrap, InitialMember, LogWrite, MembershipKind, Message, MessageKind, Position, ReadGate,

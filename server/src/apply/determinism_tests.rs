@@ -6,7 +6,7 @@ use api::etcdserverpb::*;
 use bytes::Bytes;
 use engine::Change;
 use front::grpc::CallId;
-use mutants::ApplyFault;
+use base::mutants::ApplyFault;
 use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

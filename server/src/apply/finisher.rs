@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use engine::DeferredChanges;
 use front::grpc::{CallId, Frame, Status};
 use front::loops::CompletionBatch;
-use mutants::fault;
+use base::mutants::fault;
 use state::apply::SimpleResponse;
 use state::metrics::Executed;
 
@@ -68,7 +68,7 @@ impl Finisher {
     /// Events precede responses, so that no progress notification that follows a response overtakes them.
     /// Leaves the batch empty.
     pub(super) fn finish(&mut self, batch: &mut Batch, handles: &Handles) {
-        let wakes = threads::WakeBatch::begin();
+        let wakes = base::threads::WakeBatch::begin();
         fault!(ApplyFault::RespondsBeforeEvents, self.respond(batch, handles));
         if let Some(changes) = batch.changes.take().filter(|_| self.changes.wants_changes()) {
             self.publish(changes, handles);

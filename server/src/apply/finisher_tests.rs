@@ -8,7 +8,7 @@ use engine::{Change, DeferredChanges, OsFile, Store};
 use front::grpc::Status;
 use front::loops::{LoopId, Loops, PostQueue};
 use front::testing::{call_on, count_wakes};
-use mutants::ApplyFault;
+use base::mutants::ApplyFault;
 use prost::Message;
 use replication::{Apply, Progress};
 use state::kv::Operation;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use state::lease::Clock;
-use threads::lock;
+use base::threads::lock;
 
 /// Entries of older writes get the time of the oldest one kept.
 const MAX_KEPT: usize = 64;

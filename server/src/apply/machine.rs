@@ -366,7 +366,7 @@ impl Apply for Applier {
         }
         if mem::take(&mut self.is_in_batch) {
             self.handles.activity.record();
-            threads::record_request();
+            base::threads::record_request();
             self.handles.lessor.batch_ended();
         }
         self.stopwatch.end_batch(&mut self.batch.times);

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use front::grpc::Status;
 use replication::Leadership;
-use threads::lock;
+use base::threads::lock;
 use tokio::sync::{oneshot, watch};
 
 use crate::activity::Activity;

@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use mutants::fault;
+use base::mutants::fault;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 

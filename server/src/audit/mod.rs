@@ -17,7 +17,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method, NewCall, Status};
 use front::loops::LoopId;
-use mutants::fault;
+use base::mutants::fault;
 
 pub(crate) use self::destination::check;
 pub(crate) use self::writer::{AuditHandle, AuditWriter, open};

@@ -7,7 +7,7 @@ use api::etcdserverpb::{watch_request::RequestUnion, *};
 use api::v3electionpb::{ProclaimRequest, ResignRequest};
 use bytes::Bytes;
 use front::grpc::Method::{self, *};
-use mutants::fault;
+use base::mutants::fault;
 use prost::Message;
 use state::kv::Op;
 

@@ -1,13 +1,14 @@
 //! The audit log's queue, and the thread that writes it. No event loop waits for the file.
 
+use base::threads;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, SystemTime};
 use std::{io, mem};
 
 use anyhow::Context as _;
-use mutants::fault;
+use base::mutants::fault;
 use prometheus::IntCounter;
-use threads::lock;
+use base::threads::lock;
 
 use super::destination::{Destination, LineSink};
 use super::json::Json;

@@ -17,7 +17,7 @@ use limiter::limit_roles;
 use ring::rand::SystemRandom;
 use state::kv::{Failure, Header};
 use state::lease::Clock;
-use threads::CoreCount;
+use base::threads::CoreCount;
 use tokio::sync::Notify;
 
 use super::jwt::{Jwt, KeyError};

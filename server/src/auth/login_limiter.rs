@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use front::grpc::Cancellation;
 pub(super) use state::auth::LoginAttempt;
-use threads::lock;
+use base::threads::lock;
 
 /// A call that waits for a password to be verified.
 pub(crate) struct LoginWaiter {

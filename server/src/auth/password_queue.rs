@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use threads::JobQueue;
+use base::threads::JobQueue;
 
 /// A job is rejected if its estimated wait exceeds this, because its caller would time out first.
 const MAX_WAIT: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ impl PasswordQueue {
     pub(super) fn new(cores: usize) -> PasswordQueue {
         let max_running = cores.min(MAX_RUNNING);
         PasswordQueue {
-            jobs: JobQueue::new(threads::io(), max_running),
+            jobs: JobQueue::new(base::threads::io(), max_running),
             max_running,
             took_us: Arc::default(),
         }

@@ -13,7 +13,7 @@ use front::grpc::{self, Code, Status};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use state::lease::Clock;
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 use super::login_limiter::{LoginAttempt, LoginDecision, LoginLimiter, LoginWaiter};
 use super::password_queue::PasswordQueue;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use front::loops::LoopId;
 use state::lease::Clock;
 use subtle::ConstantTimeEq;
-use threads::lock;
+use base::threads::lock;
 
 /// With more tokens than this, the least recently used ones are evicted.
 const MAX_TOKENS: usize = 1 << 20;

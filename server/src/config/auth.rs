@@ -91,7 +91,7 @@ fn tokens(text: &str, warnings: &mut Vec<String>) -> Result<AuthTokens, ConfigEr
         "simple" => Ok(AuthTokens::Simple),
         "" => Ok(AuthTokens::None),
         "jwt" => {
-            let ttl = match take("ttl").map(|ttl| text::parse_duration(ttl.as_bytes())) {
+            let ttl = match take("ttl").map(|ttl| base::text::parse_duration(ttl.as_bytes())) {
                 None => DEFAULT_TTL,
                 Some(Ok(nanoseconds)) => Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0)),
                 Some(Err(_)) => return reject(INVALID),

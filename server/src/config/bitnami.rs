@@ -128,7 +128,7 @@ fn is_yes(value: Option<String>) -> bool {
 
 /// A directory that cannot be read may have one.
 fn has_member(data_dir: &str) -> bool {
-    files::member(Path::new(data_dir)).try_exists().unwrap_or(true)
+    base::files::member(Path::new(data_dir)).try_exists().unwrap_or(true)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 use super::command_line::Flags;
 use super::http::HttpOptions;

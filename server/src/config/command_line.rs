@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 use super::flag_table::{Effect, FLAGS, Flag, IGNORED, Kind};
 use super::former_flags::{FormerFlag, FormerSetting};

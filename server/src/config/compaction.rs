@@ -38,7 +38,7 @@ fn retention(given: &str, is_periodic: bool) -> Result<i64, ConfigError> {
             Some(nanos) => Ok(nanos),
             None => reject(format!("--auto-compaction-retention is too large (set to {given})")),
         },
-        _ => text::parse_duration(given.as_bytes())
+        _ => base::text::parse_duration(given.as_bytes())
             .or_else(|why| reject(format!("error parsing CompactionRetention: {why}"))),
     }
 }

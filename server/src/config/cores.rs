@@ -1,6 +1,6 @@
 //! The number of cores: `--cores`, or else `GOMAXPROCS`, or else the machine's.
 
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 use super::command_line::Flags;
 use super::{ConfigError, at_least_one};

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use files::Contents;
+use base::files::Contents;
 
 /// What the command line says about the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

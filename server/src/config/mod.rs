@@ -38,10 +38,11 @@ mod urls;
 mod values;
 mod witness;
 
+use base::text;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 pub use auth::{Auth, AuthTokens, JwtOptions};
 pub(crate) use auto_join::{AutoJoinSettings, FoundingRecordLocation};

@@ -52,7 +52,7 @@ pub(super) fn unsigned(text: &str) -> Result<u64, &'static str> {
 
 /// A duration such as `1h2m3.5s`. A negative one becomes 0, which is what it means for every flag.
 pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
-    let nanos = text::parse_duration(text.as_bytes()).map_err(|_| SYNTAX)?;
+    let nanos = base::text::parse_duration(text.as_bytes()).map_err(|_| SYNTAX)?;
     Ok(Duration::from_nanos(u64::try_from(nanos).unwrap_or(0)))
 }
 

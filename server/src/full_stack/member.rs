@@ -15,7 +15,7 @@ use state::kv::{Quota, StoreSizes};
 use state::lease::Clock;
 use state::maintenance::{self, CheckpointPolicy, Events, LONG_VIEW_THRESHOLD, ScrubParts};
 use test_support::{MetricsPage, memory_dir, wait_until};
-use threads::CoreCount;
+use base::threads::CoreCount;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

@@ -29,7 +29,7 @@ struct Slice(usize);
 impl Slice {
     async fn visit(&mut self, record_bytes: usize) {
         self.0 += 1 + (record_bytes >> 10);
-        threads::pace_item(record_bytes);
+        base::threads::pace_item(record_bytes);
         if self.0 >= SLICE_KEYS {
             self.0 = 0;
             yield_now().await;
@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn a_slice_yields_to_requests() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let calls = threads::PaceCalls::during(|| runtime.block_on(Slice::default().visit(0)));
+        let calls = base::threads::PaceCalls::during(|| runtime.block_on(Slice::default().visit(0)));
         assert_eq!(calls.sites_in(file!()), 1);
     }
 }

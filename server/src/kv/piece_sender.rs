@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use front::grpc::{self, Code, Frame, MemoryBudget, PieceSource, Reservation, Status};
-use threads::lock;
+use base::threads::lock;
 use tokio::sync::Notify;
 
 use crate::limits::VIEW_CHECK_INTERVAL;

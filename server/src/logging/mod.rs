@@ -112,7 +112,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
         if !self.writes(event.metadata()) {
             return;
         }
-        for queue in &*threads::lock(&self.queues) {
+        for queue in &*base::threads::lock(&self.queues) {
             // A failure to log cannot be reported.
             let _ = queue.push(&line);
         }

@@ -4,14 +4,15 @@
 //! caller goes on, also if the process then exits. If the wait times out, later lines are queued without waiting, until
 //! the output has accepted them all. Lines that do not fit are dropped, and a warning then gives their number.
 
+use base::threads;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::time::Duration;
 
-use mutants::fault;
-use threads::{Kind, Pool, lock};
+use base::mutants::fault;
+use base::threads::{Kind, Pool, lock};
 
 use super::line::Line;
 use super::sinks::Sink;

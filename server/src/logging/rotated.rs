@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use threads::JobQueue;
+use base::threads::JobQueue;
 
 use super::timestamp;
 use crate::config::Rotation;
@@ -47,7 +47,7 @@ impl RotatedFile {
     pub(crate) fn with_file(path: &Path, file: File, rotation: Rotation) -> io::Result<RotatedFile> {
         let bytes = file.metadata()?.len();
         let lacks_newline = lacks_newline(path, bytes);
-        let cleanups = JobQueue::new(threads::jobs(), 1);
+        let cleanups = JobQueue::new(base::threads::jobs(), 1);
         let (path, rotated_at) = (path.to_owned(), SystemTime::UNIX_EPOCH);
         let opened = RotatedFile { path, rotation, file, bytes, lacks_newline, rotated_at, cleanups };
         opened.request_cleanup();
@@ -198,7 +198,7 @@ fn compress(path: &Path) -> io::Result<()> {
     let mut encoder = GzEncoder::new(file, Compression::default());
     io::copy(&mut plain, &mut encoder)?;
     encoder.finish()?.sync_all()?;
-    files::rename_synced(&temporary, &compressed)?;
+    base::files::rename_synced(&temporary, &compressed)?;
     fs::remove_file(path)
 }
 

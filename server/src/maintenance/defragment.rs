@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use engine::DefragmentFinished;
 use front::grpc::{CallId, Code, Frame, Method, STOPPED, Status};
 use front::loops::Completions;
-use threads::lock;
+use base::threads::lock;
 
 use state::maintenance::{ErasureFailure, Event, Events, Maintainer};
 

@@ -6,6 +6,7 @@
 //!
 //! After a second without writes the thread parks, and the next write unparks it.
 
+use base::threads;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

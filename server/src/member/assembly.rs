@@ -119,7 +119,7 @@ impl Assembly {
             applier.open_learner_limits(file.clone()).with_context(|| {
                 format!(
                     "cannot read {}; delete it, and start with the previous --max-learners",
-                    files::shown(&file)
+                    base::files::shown(&file)
                 )
             })?;
         }

@@ -17,7 +17,7 @@
 use std::sync::Arc;
 
 use front::grpc::{CallId, Cancellation, Method};
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::Member;
 

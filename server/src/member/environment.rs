@@ -3,6 +3,7 @@
 //!
 //! No other file of `member`, `tasks` or `services` reads the system's clocks.
 
+use base::threads;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -121,7 +122,7 @@ impl Environment for ServerEnvironment {
     }
 
     fn unix_time(&self) -> Duration {
-        text::since_epoch()
+        base::text::since_epoch()
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<()> {

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use front::grpc::{self, CallId, Cancellations, Frame, Outcome, Status, Timeout};
-use mutants::fault;
+use base::mutants::fault;
 use prost::Message;
-use threads::lock;
+use base::threads::lock;
 use tokio::sync::{mpsc, oneshot};
 
 use super::environment::BoxFuture;

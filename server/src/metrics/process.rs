@@ -15,7 +15,7 @@ pub(super) fn render(out: &mut String) {
         let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
     };
     let help = "Threads that the system has refused to start.";
-    gauge("graven_thread_start_failures_total", "counter", help, threads::failed_starts() as f64);
+    gauge("graven_thread_start_failures_total", "counter", help, base::threads::failed_starts() as f64);
     if let Some((open, files)) = open_and_max_files() {
         let (open, files) = (open as f64, files as f64);
         gauge("os_fd_limit", "gauge", "The file descriptor limit.", files);

@@ -29,7 +29,7 @@ struct ThreadTotals {
 
 /// From now on, a thread that starts and ends between two scrapes is counted too.
 pub(crate) fn count_ending_threads() {
-    threads::before_each_ends(|kind| {
+    base::threads::before_each_ends(|kind| {
         if THREADS.iter().any(|(_, name)| kind.name().starts_with(name)) {
             thread_totals();
         }
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_thread_is_found_by_its_truncated_name() {
-        let thread = threads::spawn(threads::Kind::Background, thread_times);
+        let thread = base::threads::spawn(base::threads::Kind::Background, thread_times);
         assert!(thread.unwrap().join().unwrap().iter().any(|thread| thread.name == THREADS[1].1));
     }
 

@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 use std::time::Instant;
 
-use text::{Progress, ProgressReport};
-use threads::lock;
+use base::text::{Progress, ProgressReport};
+use base::threads::lock;
 
 #[derive(Default)]
 pub(crate) struct Transfers(Mutex<Vec<Running>>);

@@ -352,7 +352,7 @@ fn member_options(config: &Config, scrub: Option<ScrubParts>, data_dir: &DataDir
             scrub,
             long_view: LONG_VIEW_THRESHOLD,
         },
-        learner_limits_file: Some(data_dir.locked(&files::learner_limits(&storage.data_dir))?),
+        learner_limits_file: Some(data_dir.locked(&base::files::learner_limits(&storage.data_dir))?),
     })
 }
 

@@ -98,7 +98,7 @@ impl BackupLookup {
             range.context("it has no readable history of this cluster")
         };
         // The receiver may have stopped waiting.
-        threads::jobs().run(move || _ = sender.send(read()));
+        base::threads::jobs().run(move || _ = sender.send(read()));
         BackupLookup { result, deadline: Instant::now() + timeout, _caller: caller }
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use front::loops::MachineMeter;
 use rustix::time::{ClockId, clock_gettime};
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 /// The compression of fewer bytes takes a few percent of a core. A saturated machine must reach this rate while it
 /// compresses, or it never skips: three members that share two slow cores reach 13 MB a second.
@@ -41,7 +41,7 @@ impl CpuMonitor {
     pub(super) fn new(log: wal::SyncMonitor, cores: CoreCount) -> CpuMonitor {
         let counted = cores.get().min(CoreCount::detected().get()) as f64;
         // The count rounds a quota up, but the member gets no more time than the quota.
-        let cores = counted.min(threads::cpu_quota().unwrap_or(counted));
+        let cores = counted.min(base::threads::cpu_quota().unwrap_or(counted));
         let load = Load { cores, bytes_per_second: 0.0 };
         CpuMonitor { last: Totals::now(&log), log, machine: MachineMeter::default(), load }
     }

@@ -3,6 +3,7 @@
 //! A start that rejects the directory must leave it unchanged. So the file is opened only after the log is replayed, or
 //! for a failure that came before the directory was examined.
 
+use base::files;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
 use admin_api::gravenpb::Setting;
-use files::Contents;
+use base::files::Contents;
 use state::data_dir::DataDir;
 use usage::DiagnosticRecord;
 
@@ -43,7 +44,7 @@ pub fn begin_record(flags: &Flags) {
             // The message may contain data. And this thread may hold a lock of the record.
             let error = panic.location().map_or_else(|| "panic".to_owned(), |at| format!("panic at {at}"));
             let (record, (ended, wait)) = (Arc::clone(&record), mpsc::channel());
-            threads::jobs().run(move || {
+            base::threads::jobs().run(move || {
                 record.end(Some(&error));
                 let _ = ended.send(());
             });

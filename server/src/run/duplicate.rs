@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use api::graven::MemberRecord;
-use mutants::fault;
+use base::mutants::fault;
 use peers::{Peers, Request};
 use replication::Identity;
 

@@ -1,7 +1,7 @@
 //! Makes a learner, or a member with a witness, continue without its peers: `gravenutl force` and `--force-new-cluster`.
 //!
 //! 1. The running member takes the command's request, probes its peers (`force_check/`), and checks that it could start
-//!    again (`force_restart.rs`). It writes a marker ([`files::force`]), and re-executes itself.
+//!    again (`force_restart.rs`). It writes a marker ([`base::files::force`]), and re-executes itself.
 //! 2. A start with that marker, or with the flag, asks the peers. Then a learner raises its format, and a member with a
 //!    witness retires the record, so that the peer can no longer serve alone.
 //! 3. One write to the log removes the peers and the witness. Applying it raises the revision and compacts the history.
@@ -12,6 +12,7 @@
 //! A learner removes a witness that never existed. So it needs the format of a witness, until a checkpoint has that
 //! entry: each release that opens this format raises the revision too. Later members begin with a snapshot.
 
+use base::files;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -184,7 +185,7 @@ fn try_retire(config: &Config, cluster_id: u64, witness: &Witness) -> Result<()>
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let retired = runtime.block_on(async {
         let store = witness::open(&location, &config.witness);
-        tokio::time::timeout(RETIRE_TIMEOUT, witness::retire(&*store, identity, text::since_epoch())).await
+        tokio::time::timeout(RETIRE_TIMEOUT, witness::retire(&*store, identity, base::text::since_epoch())).await
     });
     retired?.map(drop).map_err(failed)
 }

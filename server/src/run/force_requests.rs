@@ -48,7 +48,7 @@ struct Assessment {
     loss: String,
 }
 
-/// Shows the command that this process still runs: see [`files::force::status`].
+/// Shows the command that this process still runs: see [`base::files::force::status`].
 struct StatusFile {
     path: PathBuf,
     file: File,
@@ -130,7 +130,7 @@ impl ForceRequests {
         let timeouts = if is_dry_run { &DRY_RUN } else { &BEFORE_RESTART };
         match allowed.and(assumed_lost).and_then(|list| self.assess(member, &list, timeouts)) {
             Ok(Assessment { loss, .. }) if is_dry_run => {
-                self.files.respond(&format!("{}\n{loss}", files::force::POSSIBLE));
+                self.files.respond(&format!("{}\n{loss}", base::files::force::POSSIBLE));
             }
             Ok(assessment) => {
                 self.files.refuse(&error_chain(self.restart(&assessment, status.as_ref()).as_ref()))

@@ -3,6 +3,7 @@
 //! The program `graven` exits after a storage failure, and re-executes itself for a repair. A member inside another
 //! program does neither. It stops acknowledging, records the failure, and wakes the thread that stops it (`embedded/`).
 
+use base::files;
 use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use engine::OsFile;
 use state::data_dir::DataDir;
-use threads::lock;
+use base::threads::lock;
 use tracing::{error, warn};
 
 use super::duplicate::DuplicateError;
@@ -138,7 +139,7 @@ pub(super) struct Resources {
     pub(super) client: Option<peers::Client>,
     pub(super) member: Option<Arc<Member>>,
     pub(super) data_dir: Option<Arc<DataDir>>,
-    pub(super) pools: Vec<threads::Hold>,
+    pub(super) pools: Vec<base::threads::Hold>,
 }
 
 /// The state that an embedded member shares with the thread that starts and stops it.

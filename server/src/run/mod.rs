@@ -87,7 +87,7 @@ pub struct Server {
     grace: Duration,
     client_addresses: Vec<SocketAddr>,
     record: Arc<RecordedRun>,
-    pools: Vec<threads::Hold>,
+    pools: Vec<base::threads::Hold>,
 }
 
 impl Server {

@@ -1,6 +1,7 @@
 //! Reads again the files that a start reads, with the same code, so that `doctor` can warn before a restart fails. Also
 //! checks that the directories are writable, and that the backup's store responds.
 
+use base::files;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -66,7 +66,7 @@ impl PeriodicThread {
         let watchdog = Watchdog::spawn(move |stopped| {
             let mut attached: Option<Attached> = None;
             while !stopped.load(Ordering::Acquire) {
-                threads::retry_starts();
+                base::threads::retry_starts();
                 if let Err(error) = data_dir.check() {
                     return fail_stop(&DirectoryGone(error));
                 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use engine::KeyRange;
-use mutants::fault;
+use base::mutants::fault;
 use replication::{Identity, ReadGate};
 use tracing::warn;
 

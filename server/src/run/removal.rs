@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use threads::lock;
+use base::threads::lock;
 use tracing::warn;
 
 use super::hosting::Hosting;

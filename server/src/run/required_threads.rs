@@ -2,13 +2,14 @@
 //!
 //! They all start before the member opens its directory. Any further thread only adds speed.
 
+use base::threads;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
 use rustix::process::{Resource, getrlimit};
-use threads::{Cgroup, Hold, Kind, Pool, Reserve};
+use base::threads::{Cgroup, Hold, Kind, Pool, Reserve};
 use tracing::warn;
 
 use super::hosting::Hosting;

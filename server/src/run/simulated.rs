@@ -1,6 +1,7 @@
 //! The steps of a start that judge, mark or move a data directory, for `simulation/mistakes`. They are the production
 //! code, without its sockets.
 
+use base::files;
 use std::path::Path;
 
 use anyhow::Result;

@@ -1,8 +1,9 @@
 //! etcd's log lines about a start. Start scripts wait for them, and support tools read the settings from them.
 
-use files::Contents;
+use base::text;
+use base::files::Contents;
 use replication::Identity;
-use threads::CoreCount;
+use base::threads::CoreCount;
 use tracing::info;
 
 use super::has_log;
@@ -63,7 +64,7 @@ pub fn log_settings(flags: &Flags, config: &Config) {
         %data_dir,
         wal_dir = flags.text("wal-dir"),
         wal_dir_dedicated = flags.text("wal-dir"),
-        member_dir = %files::member(&storage.data_dir).display(),
+        member_dir = %base::files::member(&storage.data_dir).display(),
         force_new_cluster = cluster.force_new,
         heartbeat_interval = go(cluster.heartbeat),
         election_timeout = go(cluster.election),

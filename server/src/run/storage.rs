@@ -8,7 +8,7 @@ use replication::{Identity, Limits, LogOpener, Position};
 use state::compression::Compression;
 use state::data_dir::DataDir;
 use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_foreign_database};
-use text::since_epoch;
+use base::text::since_epoch;
 use tracing::{info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin};
@@ -211,7 +211,7 @@ mod tests {
         const OLD: &str = "graven data directory\nformat 1\n";
         let dir = test_support::memory_dir();
         drop(DataDir::open(dir.path(), None)?);
-        fs::write(files::marker(dir.path()), OLD)?;
+        fs::write(base::files::marker(dir.path()), OLD)?;
         let data_dir = DataDir::open(dir.path(), None)?;
         let (identity, log) = (Identity { cluster_id: 7, member_id: 1 }, data_dir.wal_dir().to_owned());
         let mut config = replication::Config::new(identity, Bootstrap::Join, log, 1, Arc::new(|_| {}));
@@ -223,9 +223,9 @@ mod tests {
 
         prepare_replay(begin()?, &data_dir, &Compression::default(), || anyhow::bail!("a duplicate"))
             .unwrap_err();
-        assert_eq!(fs::read_to_string(files::marker(dir.path()))?, OLD);
+        assert_eq!(fs::read_to_string(base::files::marker(dir.path()))?, OLD);
         prepare_replay(begin()?, &data_dir, &Compression::default(), || Ok(()))?;
-        assert_ne!(fs::read_to_string(files::marker(dir.path()))?, OLD);
+        assert_ne!(fs::read_to_string(base::files::marker(dir.path()))?, OLD);
         Ok(())
     }
 }

@@ -12,11 +12,11 @@ use std::{fs, io};
 
 use anyhow::{Context as _, Result, ensure};
 use convert::{Directories, Release, Takeover, reported_version_file};
-use files::{Contents, OsDisk};
+use base::files::{Contents, OsDisk};
 use front::loops::Loops;
 use replication::Identity;
 use state::data_dir::DataDir;
-use text::Progress;
+use base::text::Progress;
 use tracing::{info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin, peer_queries};
@@ -211,7 +211,7 @@ pub(super) fn keep_version(config: &Config, data_dir: &DataDir) {
         let kept = config::reported_version(String::from_utf8_lossy(&fs::read(&file)?).trim());
         match kept.as_ref() == Ok(version) {
             true => Ok(()),
-            false => files::write_atomic(&file, 0o600, format!("{version}\n").as_bytes()),
+            false => base::files::write_atomic(&file, 0o600, format!("{version}\n").as_bytes()),
         }
     };
     if let Err(error) = keep()

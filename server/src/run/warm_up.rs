@@ -1,5 +1,6 @@
 //! A background thread that loads the indexes and then the newest values into the page cache after a start.
 
+use base::threads;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Instant;
 

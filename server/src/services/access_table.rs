@@ -8,7 +8,7 @@
 //! only if anybody may see its response. `simulation/tests/admission.rs` compares each state with the leader.
 
 use front::grpc::{self, Call, Metadata, Method, Status};
-use mutants::fault;
+use base::mutants::fault;
 use state::auth::Access;
 
 use crate::Member;

@@ -109,7 +109,7 @@ To fix this, choose one of the following options:
 
 This requirement has been added to help prevent \"DNS Rebinding\" attacks (CVE-2018-5702).
 ",
-        text::quote(host.as_bytes())
+        base::text::quote(host.as_bytes())
     )
 }
 

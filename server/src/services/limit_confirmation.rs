@@ -9,7 +9,7 @@ use front::grpc::{self, Code, Status};
 use kubernetes::{DEFAULT_ROOT, DecodeError, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
 use limiter::Target;
 use state::auth::Principal;
-use text::quote;
+use base::text::quote;
 use usage::Scope;
 
 use crate::Member;

@@ -7,7 +7,7 @@ use api::etcdserverpb::AlarmType;
 use bytes::BytesMut;
 use front::grpc::{CallId, CallTimer, Frame, Status, TIMEOUT, Timeout};
 use front::http::{HttpOutcome, HttpRequest, HttpResponse};
-use mutants::fault;
+use base::mutants::fault;
 use state::alarm::AlarmName;
 
 use crate::Member;

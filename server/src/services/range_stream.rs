@@ -8,6 +8,7 @@
 //! With a sort target and no order, the result matches Range: ascending by the target. All keys are collected and
 //! sorted first, and their records are read chunk by chunk. (etcd sorts each chunk separately, and loses keys.)
 
+use base::threads;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};

@@ -304,7 +304,7 @@ impl Write for ChunkWriter<'_> {
         if self.chunk.len() == CHUNK_BYTES {
             self.flush()?;
         }
-        threads::pace(consumed);
+        base::threads::pace(consumed);
         Ok(consumed)
     }
 
@@ -480,7 +480,7 @@ mod tests {
         let chunks =
             ChunkSender { out: fixture.out, waker: fixture.client.waker(), end: StreamEnd::default() };
         let mut file = ChunkWriter { chunks: &chunks, version: "", left: 1, chunk: Vec::new() };
-        let calls = threads::PaceCalls::during(|| file.write_all(&[0]).unwrap());
+        let calls = base::threads::PaceCalls::during(|| file.write_all(&[0]).unwrap());
         assert_eq!(calls.sites_in(file!()), 1);
     }
 }

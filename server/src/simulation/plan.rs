@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use mutants::{MUTANTS, Mutant};
+use base::mutants::{MUTANTS, Mutant};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replication::WritePolicy;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::thread;
 
-use mutants::{EngineFault, MUTANTS, Mutant};
+use base::mutants::{EngineFault, MUTANTS, Mutant};
 use test_size::{is_full, sized};
 
 use super::plan::{Case, FAULTS_END, FIRST_SHARED_TEXT_SEED, Millis};
@@ -93,7 +93,7 @@ fn historical_faults_are_found() {
 fn dictionaries_survive_the_faults() {
     // The fault shows only if a member crashes at the right time.
     let (fault, seeds) = (EngineFault::DictionaryNotDurable, (FIRST_SHARED_TEXT_SEED..).step_by(2).take(8));
-    let found = find(fault, || mutants::plant_fault(Some(fault.into())), FIRST_SHARED_TEXT_SEED, seeds);
+    let found = find(fault, || base::mutants::plant_fault(Some(fault.into())), FIRST_SHARED_TEXT_SEED, seeds);
     let (seed, _) = found.expect("the fault is found");
     assert!(run(Case::of(seed, None)).unwrap().counts.contains_key("starts with compressed values"));
 }

@@ -110,7 +110,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(case: Case) -> World {
-        mutants::plant_fault(case.mutant.map(Into::into));
+        base::mutants::plant_fault(case.mutant.map(Into::into));
         let (settings, faults) = plan(case);
         let mut world = World::idle(case.seed, settings);
         world.network.distance = case.seed % 2;

@@ -14,7 +14,7 @@ pub(super) async fn monitor() {
     loop {
         tokio::time::sleep(INTERVAL).await;
         // Listing many descriptors is slow, and this thread also renews leases.
-        threads::io().run(|| {
+        base::threads::io().run(|| {
             if let (Ok(open), Some(limit)) =
                 (fs::read_dir("/proc/self/fd"), getrlimit(Resource::Nofile).current)
             {

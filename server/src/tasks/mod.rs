@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use api::membershippb::Attributes;
 use state::lease::Lessor;
-use threads::{Kind, Pool};
+use base::threads::{Kind, Pool};
 use tokio::sync::oneshot;
 
 use crate::Member;
@@ -146,7 +146,7 @@ impl ClusterThread {
         lease_thread.keep(1)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (stop, stopped) = oneshot::channel();
-        let thread = threads::spawn(Kind::Cluster, move || {
+        let thread = base::threads::spawn(Kind::Cluster, move || {
             let mut tasks = member.tasks.take_receiver();
             runtime.spawn(async move {
                 while let Some(task) = tasks.recv().await {

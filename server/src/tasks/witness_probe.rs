@@ -5,7 +5,7 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
-use mutants::fault;
+use base::mutants::fault;
 use state::cluster::Witness;
 use witness::Problem;
 

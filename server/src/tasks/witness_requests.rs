@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mutants::fault;
+use base::mutants::fault;
 use replication::witness::{Operation, Outcome, Request, Response};
 use state::cluster::Witness;
 use witness::{Client, Health, Seen};

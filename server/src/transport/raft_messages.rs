@@ -10,7 +10,7 @@ use engine::{OsFile, Reader, StoredForm, View};
 use peers::{Peers, SnapshotHeader};
 use replication::{DiskCatchUp, Flush, Message, Snapshot, SnapshotDelivery, Transport};
 use state::apply::Received;
-use text::Counted;
+use base::text::Counted;
 
 use super::snapshot_history::deliver;
 use super::snapshot_receive::{declared_bytes, read_start, receive};
@@ -79,7 +79,7 @@ impl RaftTransport {
         let sent = send(&self.0.peers, to, term, snapshot, secret_prefixes, metrics, fail_stop).await;
         let took = began.elapsed();
         // Stopping the member may block, which a task of the peers' thread must not.
-        threads::jobs().run(move || {
+        base::threads::jobs().run(move || {
             let delivery = if sent.is_ok() { SnapshotDelivery::Arrived } else { SnapshotDelivery::Failed };
             match sent {
                 Ok(bytes) => events::snapshot::sent(to, index, bytes, took),

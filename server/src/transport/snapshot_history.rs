@@ -5,7 +5,7 @@
 //! even after a compaction. If one of these is a revision that the member has, the member must have the same.
 
 use engine::{KeyRange, Reader, View};
-use mutants::fault;
+use base::mutants::fault;
 use replication::{PeerInbox, Snapshot};
 use state::apply::Received;
 

@@ -13,7 +13,7 @@ use peers::{Peers, SnapshotForm, SnapshotHeader, SnapshotSink};
 use replication::Snapshot;
 use snapshot::{SnapshotMeta, SnapshotWriter};
 use state::cluster::{Membership, Witness};
-use text::Counted;
+use base::text::Counted;
 
 use super::snapshot_stored::prepare_stored;
 use crate::apply::FailStop;
@@ -55,7 +55,7 @@ pub(super) async fn send(
 ) -> Result<u64, SendError> {
     // Prepare before connecting, because it can take longer than the receiver's timeout.
     let sender = peers.clone();
-    let preparing = threads::jobs().call(move || {
+    let preparing = base::threads::jobs().call(move || {
         Prepared::new((sender.member_id(), to), term, sender.accepts_stored_form(to), snapshot, fail_stop)
     });
     let prepared = preparing.await.ok_or(peers::Error::Stopped)??;

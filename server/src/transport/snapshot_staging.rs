@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use engine::{OsFile, Store};
-use mutants::fault;
+use base::mutants::fault;
 use state::apply::Received;
 
 /// The start of the name of every staged file.
@@ -85,7 +85,7 @@ impl StagingDir {
             | snapshot::Error::Write(source)
                 if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
             {
-                let size = text::byte_size(total_bytes);
+                let size = base::text::byte_size(total_bytes);
                 return snapshot::Error::Target(format!(
                     "{dir} has no space for a snapshot of {size}: {source}. It needs up to twice that beside the \
                      current database: free space or enlarge the disk, and the leader sends it again"

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::graven::MemberRecord;
 use engine::{Applied, OsFile, Store, SystemBucket};
 use fake_disk::{Disk, Image, Note, crash_points};
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 use peers::SnapshotHeader;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -169,7 +169,7 @@ fn install_with_power_cuts() -> Result<usize, String> {
 fn a_power_cut_leaves_the_old_state_or_the_installed_one() {
     let states = install_with_power_cuts().unwrap();
     assert!(states > 40, "{states}");
-    mutants::plant_fault(Some(EngineFault::InstallUnsynced.into()));
+    base::mutants::plant_fault(Some(EngineFault::InstallUnsynced.into()));
     assert!(install_with_power_cuts().unwrap_err().contains("Durable"));
 }
 

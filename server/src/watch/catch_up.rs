@@ -7,7 +7,7 @@ use api::etcdserverpb::WatchResponse;
 use bytes::Bytes;
 use engine::{ChangeKind, Contents, Revision, View};
 use front::grpc::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::candidates::{Candidates, StreamIndex};
 use super::events::StoredEvent;

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use engine::{End, KeyRange};
-use mutants::fault;
+use base::mutants::fault;
 use state::watch_index::FoldedMultiply;
-use threads::lock;
+use base::threads::lock;
 
 /// The bits of a bucket.
 pub(super) const MAX_LOOPS: usize = u64::BITS as usize;

@@ -10,7 +10,7 @@ use engine::{KeyRange, Reader};
 use front::grpc::{CallId, MemoryBudget, StreamWaker};
 use front::loops::{LoopId, LoopInbox};
 use state::watch_index::{FoldedMultiply, Index};
-use threads::lock;
+use base::threads::lock;
 
 use super::events::{EventBatch, LoopBatch};
 use super::router::{Post, Router};
@@ -120,7 +120,7 @@ impl Hub {
     }
 
     pub(super) fn routing<T>(&self, work: impl FnOnce(&Router) -> T) -> T {
-        let _guards = (lock(&self.routing), threads::WakeBatch::begin());
+        let _guards = (lock(&self.routing), base::threads::WakeBatch::begin());
         work(&self.router)
     }
 

@@ -4,8 +4,8 @@
 //! and gets the later ones on the new loop. An event that reaches both is below the cursor the second time.
 
 use front::loops::LoopId;
-use mutants::fault;
-use threads::lock;
+use base::mutants::fault;
+use base::threads::lock;
 
 use super::hub::Hub;
 

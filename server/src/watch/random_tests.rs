@@ -7,7 +7,7 @@ use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use front::loops::LoopId;
-use mutants::WatchFault;
+use base::mutants::WatchFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;

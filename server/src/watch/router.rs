@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 
 use engine::KeyRange;
 use front::loops::{LoopId, LoopInbox, PostQueue};
-use mutants::fault;
-use threads::lock;
+use base::mutants::fault;
+use base::threads::lock;
 
 use super::atomic::{AtomicI64, AtomicU64, Ordering, fence};
 use super::events::EventBatch;

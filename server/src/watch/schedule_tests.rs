@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use engine::{Change, ChangeKind, End, KeyRange, Revision};
 use front::loops::{LoopId, Loops};
-use mutants::WatchFault;
+use base::mutants::WatchFault;
 use shuttle::sync::atomic;
 use shuttle::thread;
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use engine::KeyRange;
 use front::grpc::{Code, Status, StreamOut};
 use front::loops::LoopId;
-use mutants::fault;
+use base::mutants::fault;
 use spans::{Span, Value};
 
 use super::catch_up;

@@ -7,7 +7,7 @@ use api::etcdserverpb::WatchResponse;
 use engine::ChangeKind;
 use front::grpc::{Claim, StreamOut, StreamWaker};
 use front::loops::LoopId;
-use mutants::fault;
+use base::mutants::fault;
 use state::watch_index::FoldedMultiply;
 
 use super::client::WatchClient;

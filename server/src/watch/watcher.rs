@@ -3,7 +3,7 @@
 use api::etcdserverpb::WatchCreateRequest;
 use api::etcdserverpb::watch_create_request::FilterType;
 use engine::KeyRange;
-use mutants::fault;
+use base::mutants::fault;
 use spans::Span;
 use state::watch_index::Registration;
 

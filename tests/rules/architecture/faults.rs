@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mutants::{ApplyFault, WalFault, fault, plant_fault, planted_fault};
+use base::mutants::{ApplyFault, WalFault, fault, plant_fault, planted_fault};
 
 use crate::{code_lines, product, relative, with_tests, words};
 
-const DECLARATIONS: &str = "wal/mutants/src";
+const DECLARATIONS: &str = "wal/base/src/mutants";
 
 /// The set and the name of each fault that a source declares.
 fn declared(text: &str) -> Vec<(&str, &str)> {
@@ -82,7 +82,7 @@ fn there_is_one_switch() {
     let statics = sources.iter().flat_map(|(path, text)| {
         code_lines(text).flat_map(words).filter(|word| *word == "static").map(|_| relative(path))
     });
-    assert_eq!(Vec::from_iter(statics), ["wal/mutants/src/registry.rs"]);
+    assert_eq!(Vec::from_iter(statics), ["wal/base/src/mutants/registry.rs"]);
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn unsafe_code_is_in_the_listed_modules() {
             "wal/src/io/unsynced_file.rs",
             "wal/src/io/uring.rs",
             // The signal mask and the scheduling that a new thread inherits: rustix has no safe calls for them.
-            "wal/threads/src/system.rs"
+            "wal/base/src/threads/system.rs"
         ]
     );
 }
@@ -97,7 +97,7 @@ fn unsafe_code_is_in_the_listed_modules() {
 fn faults_are_planted_only_by_the_macro() {
     let reads_switch = |line: &str| ["planted(", "planted_fault("].iter().any(|call| line.contains(call));
     let is_woven = |line: &str| reads_switch(line) || line.find("fault!(").is_some_and(|at| at > 0);
-    assert_eq!(files_with(&product(), is_woven), ["wal/mutants/src/lib.rs", "wal/mutants/src/registry.rs"]);
+    assert_eq!(files_with(&product(), is_woven), ["wal/base/src/mutants/mod.rs", "wal/base/src/mutants/registry.rs"]);
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn handlers_and_tasks_read_time_through_the_member() {
 fn one_file_asks_the_machine_for_its_cores() {
     let mut files = files_with(&product(), |line| line.contains("available_parallelism"));
     files.retain(|file| !file.starts_with("bench/"));
-    assert_eq!(files, ["wal/threads/src/cores.rs"]);
+    assert_eq!(files, ["wal/base/src/threads/cores.rs"]);
 }
 
 /// A system tool that runs no other program needs none of the variables.
@@ -158,12 +158,12 @@ fn one_file_starts_the_threads_of_a_member_and_the_library() {
     files.retain(|file| {
         !file.starts_with("bench/") && !file.starts_with("tools/") && !file.ends_with("/testing.rs")
     });
-    assert_eq!(files, ["wal/threads/src/start.rs"]);
+    assert_eq!(files, ["wal/base/src/threads/start.rs"]);
 }
 
 #[test]
 fn the_manual_lists_the_kinds_of_thread() {
-    let (source, manual) = (read("wal/threads/src/kind.rs"), read("docs/development/ARCHITECTURE.md"));
+    let (source, manual) = (read("wal/base/src/threads/kind.rs"), read("docs/development/ARCHITECTURE.md"));
     let kinds = Vec::from_iter(code_lines(&source).filter_map(|line| line.split('"').nth(1)));
     let table = manual.lines().skip_while(|line| !line.starts_with("| thread |")).skip(2);
     let listed = table.map_while(|row| Some(row.split('`').nth(1)?.trim_end_matches("-N")));

@@ -9,7 +9,7 @@ use test_support::{Port, Process, TestCommand, http, member_command, memory_dir,
 use super::loops::loop_threads;
 
 fn machine_cores() -> usize {
-    threads::current_cores().get()
+    base::threads::current_cores().get()
 }
 
 /// Starts a member and writes to it. Returns the log line in which its parts report their threads.

@@ -29,7 +29,7 @@ use std::collections::BTreeSet;
 use admin_api::gravenpb::limits_client::LimitsClient;
 use admin_api::gravenpb::{ListLimitsRequest, RemoveLimitRequest};
 use anyhow::{Result, bail, ensure};
-use mutants::TransactionFault;
+use base::mutants::TransactionFault;
 use test_size::variable;
 use tests::twin::PlantedFault;
 
@@ -102,7 +102,7 @@ fn a_planted_fault_in_a_response_is_found() -> Result<()> {
 
 #[test]
 fn a_planted_fault_in_the_library_is_found() {
-    mutants::plant_fault(Some(TransactionFault::ReadsOwnDeletedRange.into()));
+    base::mutants::plant_fault(Some(TransactionFault::ReadsOwnDeletedRange.into()));
     assert_found(Run::prepare(0, 1, named(&["library"])).map(drop), "a transaction (subject) differs");
 }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Wal;
 use super::rotate::SegmentEnd;

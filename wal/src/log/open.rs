@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::{Counters, UnopenedLog, Wal};
 use crate::batch::{Metadata, Start};

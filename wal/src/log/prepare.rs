@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::in_flight::{Encoding, InFlight};
 use super::rotate::SegmentEnd;

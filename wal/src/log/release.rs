@@ -3,7 +3,7 @@
 //! A release first changes only memory. The next frame records it, and the files go to maintenance once that frame is
 //! durable (`in_flight.rs`). If they went earlier, recovery could miss a segment that the last frame names as needed.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Wal;
 use crate::error::Error;

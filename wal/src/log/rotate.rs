@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Wal;
 use crate::error::Error;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Wal;
 use crate::batch::Metadata;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::failure::{Failure, SYNC, step};
 use super::fill_pacer::{FILL_BYTES, FillPacer, Urgency};

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use threads::Kind;
+use base::threads::Kind;
 
 use crate::sync::{Arc, Condvar, JoinHandle, Mutex, MutexGuard, Starter, lock, wait, wait_timeout};
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::failure::{Failure, SYNC, step};
 use crate::io::Io;

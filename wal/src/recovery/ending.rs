@@ -5,7 +5,7 @@
 //! covers it. Without such proof the sectors decide: a torn write lacks at least one, which its stamp shows. The frames
 //! after a torn one were in flight with it, and are discarded. The crate's front page has the cases as a table.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::scan::{Frame, NoFrame, Scanned, Successor};
 use crate::depth::MAX_WRITES_IN_FLIGHT;

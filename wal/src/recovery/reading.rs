@@ -1,12 +1,13 @@
 //! Reads one file with several concurrent reads, while the caller scans the parts that have arrived.
 
+use base::threads;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, Scope};
 
-use mutants::fault;
-use threads::Kind;
+use base::mutants::fault;
+use base::threads::Kind;
 
 use super::Recovery;
 use crate::error::Error;

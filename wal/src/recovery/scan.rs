@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Recovery;
 use super::ending::Ending;

@@ -4,7 +4,7 @@
 
 use std::mem;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::scan::Frame;
 use crate::batch::{Entry, HardState, Position};

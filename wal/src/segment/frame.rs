@@ -1,6 +1,6 @@
 //! Frames: one for each append, chained by their checksums. `README.md` in this folder has the layout.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::fields::{get_u32, get_u64, put_bytes, put_u32, put_u64};
 use super::payload::Payload;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fake_disk::{Disk, Hooked, Operation, Outcome};
-use mutants::WalFault;
+use base::mutants::WalFault;
 use wal::{Entry, Error, Fill, Options, Start, Wal};
 
 use crate::crash::must_find;

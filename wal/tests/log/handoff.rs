@@ -87,7 +87,7 @@ pub(crate) mod sync {
 
         pub(crate) fn spawn(
             &self,
-            _: threads::Kind,
+            _: base::threads::Kind,
             run: impl FnOnce() + Send + 'static,
         ) -> io::Result<JoinHandle<()>> {
             if LACKS_THREADS.load(Ordering::Relaxed) && thread_rng().gen_bool(0.3) {

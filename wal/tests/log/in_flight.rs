@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fake_disk::{Disk, Fault, Op, SECTOR};
-use mutants::{DriverFault, WalFault};
+use base::mutants::{DriverFault, WalFault};
 use test_size::sized;
 use wal::{
     Batch, Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Scrub, Start, Wal, Write, WriteDepth,

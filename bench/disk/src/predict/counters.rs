@@ -29,7 +29,7 @@ impl Counters {
     }
 
     fn parse(page: &str) -> Option<Counters> {
-        let value = |name| text::metric_value(page, name);
+        let value = |name| base::text::metric_value(page, name);
         Some(Counters {
             at: Instant::now(),
             puts: value("etcd_mvcc_put_total")?,

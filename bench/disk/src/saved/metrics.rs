@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use measure::units::micros;
-use text::Series;
+use base::text::Series;
 
 use super::histogram::{COMMIT_INTERVAL_US, Histogram};
 use super::results::{LeftOut, MAX_RESULTS, Results, Source, Syncs};

@@ -1,6 +1,6 @@
 //! Undoes what saving and pasting do: encodings, line ends, escapes, quotation, colors, and typographic characters.
 
-use text::Encoding;
+use base::text::Encoding;
 
 pub(super) fn plain_text(bytes: &[u8]) -> String {
     let mut text = decode(bytes)

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use measure::Stop;
-use text::metric_value;
+use base::text::metric_value;
 
 use super::tasks::{Finished, POLL_INTERVAL};
 use crate::error::{Error, Result};
@@ -50,7 +50,7 @@ fn metric(server: &Server, name: &str) -> Option<f64> {
 /// In both formats of the log, the fields are a JSON object.
 fn took(line: &str) -> Option<Duration> {
     let fields: serde_json::Value = serde_json::from_str(&line[line.find('{')?..]).ok()?;
-    let nanos = text::parse_duration(fields["took"].as_str()?.as_bytes()).ok()?;
+    let nanos = base::text::parse_duration(fields["took"].as_str()?.as_bytes()).ok()?;
     Some(Duration::from_nanos(nanos.try_into().ok()?))
 }
 

@@ -22,7 +22,7 @@ pub(crate) mod sole_member;
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use self::metadata::{decode_identity, encode_identity};
 use self::replay::Replay;

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::{iter, mem};
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::entry::{Entry, EntryKind, Position, from_wal};
 use crate::error::Error;

@@ -1,10 +1,11 @@
 //! The directories of a member that is being restored or imported: locks them, and cleans up after a failure.
 
+use base::files;
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use files::{Contents, RESTORED, UNFINISHED, WAL_LOCK};
+use base::files::{Contents, RESTORED, UNFINISHED, WAL_LOCK};
 
 use crate::Error;
 
@@ -188,7 +189,7 @@ fn holds(found: &Path) -> String {
 }
 
 fn quoted(path: &Path) -> String {
-    text::quote(path.as_os_str().as_encoded_bytes())
+    base::text::quote(path.as_os_str().as_encoded_bytes())
 }
 
 fn not_locked(error: files::LockError) -> Error {

@@ -12,7 +12,7 @@ use crate::new_directory::{NewDirectory, at};
 use crate::{Error, leases};
 
 /// A data directory being created. Dropping it before [`NewMember::complete`] removes the files. If the process is
-/// killed instead, [`files::UNFINISHED`] remains, so no member starts on the directory.
+/// killed instead, [`base::files::UNFINISHED`] remains, so no member starts on the directory.
 pub struct NewMember {
     // Declared first, so that it is closed before its file is removed.
     store: Store,
@@ -34,7 +34,7 @@ impl NewMember {
     /// Creates the directories and an empty store. Rejects a directory that already holds a member's files.
     pub fn begin(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let directory = NewDirectory::create(data_dir, wal_dir)?;
-        let database = files::database(data_dir);
+        let database = base::files::database(data_dir);
         // Creates the file as a member does, but writes it through the page cache, because there is no log yet to
         // stall.
         let failed = |error| at(&database, error);
@@ -82,7 +82,7 @@ impl NewMember {
 /// Creates the log of a member that has not started yet.
 fn begin_log(wal_dir: &Path, initial: InitialLog) -> Result<(), Error> {
     let InitialLog { identity, members, requests } = initial;
-    let seed = text::since_epoch().as_nanos() as u64;
+    let seed = base::text::since_epoch().as_nanos() as u64;
     // Errors are returned, and nothing else is running that would need to stop.
     let fail_stop: FailStop = Arc::new(|_| ());
     let bootstrap = Bootstrap::Restored { members, requests };

@@ -307,7 +307,7 @@ fn leases_get_their_full_ttl_in_a_backup_and_in_a_new_member() {
     let identity = entries::Identity { cluster_id: 1, member_id: 1 };
     let members = vec![entries::InitialMember { id: 1, context: "{}".into() }];
     new.complete(snapshot::InitialLog { identity, members, requests: Vec::new() }).unwrap();
-    let file = OsFile::open(&files::database(&data_dir)).unwrap();
+    let file = OsFile::open(&base::files::database(&data_dir)).unwrap();
     assert_eq!(remaining(&Store::open(Arc::new(file), Options::default()).unwrap()), 0);
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use engine::ChangeKind;
 use state::local::DeletionPolicy;
-use threads::lock;
+use base::threads::lock;
 
 use super::{RECORD_OVERHEAD_BYTES, STEPS, StepCounter};
 use crate::Revision;

@@ -11,6 +11,7 @@ pub(crate) mod table;
 mod temporary;
 mod transaction;
 
+use base::files;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use files::TemporaryDir;
+use base::files::TemporaryDir;
 
 use super::Store;
 use crate::{Error, Options, Result};

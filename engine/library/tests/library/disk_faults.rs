@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use fake_disk::{DATABASE, Disk, Fault, Image, Op};
 use graven::{Error, Store};
-use mutants::CommitFault;
+use base::mutants::CommitFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;

@@ -1,5 +1,6 @@
 //! A second open, closing, poisoning, and errors that name the file and the cause.
 
+use base::files;
 use std::fs;
 use std::io::ErrorKind;
 use std::sync::Arc;

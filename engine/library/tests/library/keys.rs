@@ -22,7 +22,7 @@ fn keys_are_listed_and_found_without_reading_their_values() {
     }
     store.put("later", test_support::incompressible(value.len())).unwrap();
     store.close().unwrap();
-    let database = files::database(dir.path());
+    let database = base::files::database(dir.path());
     let mut bytes = fs::read(&database).unwrap();
     for offset in 0..bytes.len() {
         if bytes[offset..].starts_with(b"a line of") {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use graven::{Batch, Error, Options, Retention, Store, Transaction, View};
-use mutants::SharingFault;
+use base::mutants::SharingFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
@@ -178,7 +178,7 @@ fn a_reader_sees_whole_revisions_beside_all_work_of_the_writer() {
         reader.kill().unwrap();
 
         // The check finds pages that have leaked.
-        let file = engine::OsFile::open_read_only(&files::database(dir.path())).unwrap();
+        let file = engine::OsFile::open_read_only(&base::files::database(dir.path())).unwrap();
         engine::check(&file).unwrap();
         assert_eq!(round_of(&small().open(&dir).unwrap().view().unwrap()), Ok(81));
     }
@@ -473,8 +473,8 @@ fn a_reader_needs_a_marker_to_lock() {
     replace_all_pages(&writer, 0);
     writer.close().unwrap();
     // With this file, a directory without a marker counts as complete.
-    std::fs::write(files::member(dir.path()).join("wal-method"), "").unwrap();
-    for marker in files::markers(dir.path()) {
+    std::fs::write(base::files::member(dir.path()).join("wal-method"), "").unwrap();
+    for marker in base::files::markers(dir.path()) {
         std::fs::remove_file(marker).unwrap();
     }
     assert!(matches!(reader_options().open(&dir), Err(Error::Unusable { .. })));

@@ -1,11 +1,12 @@
 //! A power cut at any moment loses nothing that was acknowledged, and leaves no part of a batch.
 
+use base::mutants;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
 use graven::{Error, Options};
-use mutants::{CommitFault, ReplayFault, plant_fault};
+use base::mutants::{CommitFault, ReplayFault, plant_fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;

@@ -160,7 +160,7 @@ mod long {
                     "{retention:?}: {readable} values"
                 );
                 drop(store);
-                let bytes = std::fs::metadata(files::database(dir.path())).unwrap().len();
+                let bytes = std::fs::metadata(base::files::database(dir.path())).unwrap().len();
                 assert!(bytes < 2_500_000, "{retention:?}: {bytes} bytes");
             }
         }

@@ -49,7 +49,7 @@ impl Clock {
         let boot_seconds = Arc::clone(&self.0);
         small().member_options(|options| {
             options.boot_clock = Arc::new(move || {
-                threads::time_since_boot() + Duration::from_secs(boot_seconds.load(Ordering::SeqCst))
+                base::threads::time_since_boot() + Duration::from_secs(boot_seconds.load(Ordering::SeqCst))
             });
             options.tick = Duration::from_millis(5);
             options.polls = true;

@@ -229,7 +229,7 @@ fn a_store_with_a_reserve_leaves_entries_in_the_log_too() {
         let store = Options::new().read_only(true).open(&dir).unwrap();
         assert_eq!(runs(&store), run);
         runs_with_replay += usize::from(store.member().recovery().entries > 0);
-        let bytes = files::database(dir.path()).metadata().unwrap().len();
+        let bytes = base::files::database(dir.path()).metadata().unwrap().len();
         assert!(bytes < 4 << 20, "{bytes} bytes after run {run}");
     }
     assert!(runs_with_replay > 80, "{runs_with_replay}");
@@ -366,7 +366,7 @@ mod order {
     fn a_run_without_a_write_changes_no_metadata_of_the_log() {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         increment(&waiting(), dir.path());
-        let segment = files::log_files(&files::wal(dir.path())).remove(0);
+        let segment = base::files::log_files(&base::files::wal(dir.path())).remove(0);
         let changed_at = || segment.metadata().map(|found| (found.ctime(), found.ctime_nsec())).unwrap();
         let before = changed_at();
         waiting().open(&dir).unwrap().close().unwrap();

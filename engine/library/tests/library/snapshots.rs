@@ -1,5 +1,6 @@
 //! The snapshot file, and what a failed snapshot leaves behind.
 
+use base::files;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;

@@ -3,6 +3,7 @@
 //! Each writer takes numbered steps. A step is one batch, and the writer's keys follow from the number of its last step.
 //! So the check finds a lost step, a partial batch, and a step that nobody took.
 
+use base::mutants;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::thread;

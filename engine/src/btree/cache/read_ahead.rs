@@ -91,7 +91,7 @@ impl DefragmentReadAhead {
         from: Option<&[u8]>,
         budget: &mut usize,
     ) -> Result<Option<Vec<u8>>, Error> {
-        threads::pace(PAGE_BYTES);
+        base::threads::pace(PAGE_BYTES);
         *budget = budget.saturating_sub(1);
         let first = page.resume_index(from);
         if page.is_leaf() {

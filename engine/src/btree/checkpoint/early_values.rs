@@ -18,7 +18,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;

@@ -21,7 +21,7 @@
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::error::Error;
 use crate::file::File;

@@ -59,7 +59,7 @@ mod zeros;
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::error::Error;
 use crate::mmap::{FilePage, PageRange};

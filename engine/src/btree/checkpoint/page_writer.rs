@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 use rustix::io::Errno;
 
 use super::meta::{FIRST_DATA_PAGE, Meta};
@@ -441,7 +441,7 @@ impl PageWriter<'_> {
 
             let (now, later) =
                 bytes.split_at(bytes.len().min(self.buffer.remaining()).min(bytes_to_boundary));
-            threads::pace(now.len());
+            base::threads::pace(now.len());
             self.buffer.push(now);
             // The verifications of the old contents must not count for the new ones.
             for overwritten in PageRange::new(page, pages_in(now)).iter() {

@@ -42,7 +42,7 @@ impl ChunksInFlight {
 
 /// Unlike the checksum of a page, it covers all bytes.
 fn checksum_of_chunk(bytes: &[u8]) -> Checksum {
-    threads::pace(bytes.len());
+    base::threads::pace(bytes.len());
     Checksum::default().continued(bytes)
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::meta::Meta;
 use super::page_writer::WriteContext;

@@ -19,7 +19,7 @@
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, FilePage, PageNumber};

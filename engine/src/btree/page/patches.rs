@@ -27,7 +27,7 @@
 
 use std::ops::Range;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::bytes::{put_u16, put_u64};
 use super::checksum::CHECKSUM_OFFSET;

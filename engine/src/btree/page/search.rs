@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 use std::ops::Range;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Page;
 use super::cell::{key_prefix, key_prefix_at};

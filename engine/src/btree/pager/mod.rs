@@ -18,7 +18,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::error::Error;
 use crate::file::File;

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Pager;
 use super::verify::ExpectedFilePage;

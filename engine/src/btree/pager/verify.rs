@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Pager;
 use crate::btree::page::{Checksum, FileRun, Page, Shape, run, validate};
@@ -185,7 +185,7 @@ impl Pager {
     fn verify_checksum(&self, page: FilePage, bytes: &[u8]) -> Result<(), Error> {
         #[cfg(any(test, feature = "testing"))]
         crate::page_counts::on_verification(page.0, bytes);
-        threads::pace(bytes.len());
+        base::threads::pace(bytes.len());
         let computed = Checksum::of(bytes, page);
         let stored = Checksum::stored_in(bytes);
         fault!(EngineFault::ChecksumUnchecked, return Ok(()));

@@ -70,7 +70,7 @@ impl<'t> CopyingCursor<'t> {
 
     /// Moves to the next key. After the last key the cursor becomes unpositioned and stays so.
     pub(crate) fn next(&mut self) -> Result<bool, Error> {
-        threads::pace_item(self.run.len());
+        base::threads::pace_item(self.run.len());
         if let Some(leaf) = self.frames.last_mut() {
             leaf.index += 1;
         }

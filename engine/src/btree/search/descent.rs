@@ -10,7 +10,7 @@
 //! | [`Tree::find_for_delete`] | yes | no, because the key may not exist |
 //! | [`Tree::find_for_put`] | yes | yes, so each is verified only once, as a copy |
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::cached_positions::CachedPosition;
 use super::read::{BucketView, SEARCHED_BYTES};

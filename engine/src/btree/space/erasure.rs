@@ -16,7 +16,7 @@
 //!
 //! Cleaning makes ordinary changes. Zeros are written only to free pages, by an early write (`early_values`).
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::btree::Tree;
 use crate::btree::balance::Place;

@@ -15,7 +15,7 @@
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::free_map;
 use super::freelist::Freelist;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fake_disk::{Disk, Fault, Op};
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;
 

@@ -18,7 +18,7 @@ mod swap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use mutants::ShortcutFault;
+use base::mutants::ShortcutFault;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fake_disk::{Disk, Image, Note, Sampling};
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 

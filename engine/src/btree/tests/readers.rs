@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 
-use mutants::{EngineFault, ShortcutFault};
+use base::mutants::{EngineFault, ShortcutFault};
 use rand::RngExt;
 use test_size::{sized, variable};
 

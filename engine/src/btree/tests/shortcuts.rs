@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mutants::ShortcutFault;
+use base::mutants::ShortcutFault;
 
 use super::{assert_intact, checkpoint, dump, memory_file, open};
 use crate::btree::{Tree, Weight};

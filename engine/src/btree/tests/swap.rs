@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 use rand::RngExt;
 
 use super::{

@@ -170,7 +170,7 @@ impl Contents<'_> {
         compact: i64,
         last: &mut Range<Revision>,
     ) -> Result<usize, Error> {
-        threads::pace_item(0);
+        base::threads::pace_item(0);
         let mut bytes = 0;
         // The slice reports a bad link.
         if let Some(Ok(previous)) = record.previous()

@@ -2,7 +2,7 @@
 //!
 //! The read may run on a background thread, in a view: see `prepared.rs`.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::DEAD_PERCENT;
 use super::summaries::{RecordSize, RunId, Summaries, Summary};

@@ -31,7 +31,7 @@ mod tombstones;
 
 use std::fmt;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use self::old_records::OldRecords;
 use self::tombstones::Tombstones;

@@ -162,7 +162,7 @@ impl OldRecords {
                 part.push(previous);
                 listed += 1;
             }
-            threads::pace_item(0);
+            base::threads::pace_item(0);
             bytes += record.event().len();
             self.range.end = record.revision.successor();
         }

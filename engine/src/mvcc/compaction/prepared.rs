@@ -10,7 +10,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::background_reads::BATCH;
 use super::drops::ExtentDrop;
@@ -401,7 +401,7 @@ impl<'v> Preparation<'v> {
     }
 
     fn push(&mut self, count: usize, change: Option<ExtentDrop>, scanned: Option<ScannedRecords>) {
-        threads::pace(PAGE_BYTES);
+        base::threads::pace(PAGE_BYTES);
         let listed = self.position..self.position + count;
         self.position = listed.end;
         self.extents.push(PreparedExtent { epoch: self.epoch, listed, change, scanned });

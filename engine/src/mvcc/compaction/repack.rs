@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Slice;
 use crate::btree::RunRef;
@@ -280,7 +280,7 @@ impl Contents<'_> {
         from: Revision,
         percent: u8,
     ) -> Result<Option<(Revision, bool)>, Error> {
-        threads::pace(LOOKUP_COST_BYTES);
+        base::threads::pace(LOOKUP_COST_BYTES);
         let mut cursor = self.cursor(schema::DROPPED);
         if !cursor.seek(&from.to_key())? {
             return Ok(None);

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::btree::{FileRun, Floor, RunRef, Value};
 use crate::error::Error;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::value::CompressedEvent;
 use super::{MAX_DICTIONARY_BYTES, StoredRecord};

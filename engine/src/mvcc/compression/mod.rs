@@ -32,7 +32,7 @@ mod value;
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 pub(crate) use dictionaries::{Usage, check_entry};
 pub(crate) use dictionary_cache::LastDictionary;

@@ -7,8 +7,8 @@
 use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mutants::fault;
-use threads::CoreCount;
+use base::mutants::fault;
+use base::threads::CoreCount;
 
 use super::encoder::Encoder;
 use super::progress::{Pass, Progress};

@@ -104,7 +104,7 @@ impl CopiedRecords<'_> {
                 if may_be_compressed {
                     record = record.with_event(self.contents.read_record(record.as_stored(), &mut plain)?);
                 }
-                threads::pace_item(record.event().len());
+                base::threads::pace_item(record.event().len());
                 if !each(&record)? {
                     return Ok(());
                 }

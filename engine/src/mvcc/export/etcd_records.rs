@@ -1,6 +1,6 @@
 //! Export and import of the history in etcd's record format.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::copied_records::CopiedRecords;
 use super::steps::Steps;
@@ -80,7 +80,7 @@ impl ExportedRecords<'_> {
             self.records.advance()?;
         }
         let next = self.records.current()?;
-        threads::pace_item(next.as_ref().map_or(0, |next| next.event().len()));
+        base::threads::pace_item(next.as_ref().map_or(0, |next| next.event().len()));
 
         if let Some(revision) = self.bump
             && next.as_ref().is_none_or(|next| revision < next.revision)

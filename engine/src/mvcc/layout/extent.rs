@@ -46,7 +46,7 @@
 
 use std::ops::Range;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::btree::{Pager, Weight};
 use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE_BYTES};

@@ -5,7 +5,7 @@
 //! aligned range of 2^n numbers that has fewer than 2^(n / 2) labels. A larger range takes more inserts to fill up
 //! again, so an insert changes few labels on average, in any insertion order.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::long_keys::{LabelPosition, MAX_SHORT_KEY_BYTES, labeled};
 use crate::btree::Weight;
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn few_labels_change_in_any_insertion_order() {
-        mutants::plant_fault(Some(mutants::EngineFault::DenseLabels.into()));
+        base::mutants::plant_fault(Some(base::mutants::EngineFault::DenseLabels.into()));
         let ascending: Vec<u32> = (0..KEYS).collect();
         let descending = ascending.iter().rev().copied().collect();
         let before_the_last = [&[KEYS][..], &ascending].concat();

@@ -1,6 +1,6 @@
 //! The state of a key at a revision, from its head or from a walk back through its records.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::contents::{Contents, decode_head};
 use super::item::Item;

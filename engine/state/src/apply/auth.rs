@@ -9,7 +9,7 @@ use api::etcdserverpb::*;
 use bytes::Bytes;
 use engine::{Contents, Store};
 use grpc::Status;
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Host;
 use super::auth_log::AuthLog;

@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use engine::{Applied, Change, DeferredChanges, Store, View, WriteHints};
 use entries::{Leadership, Maintenance, MembershipChange, Position};
 use grpc::{Code, Status, framing};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::alarm::AlarmApplier;
 use super::auth::AuthApplier;

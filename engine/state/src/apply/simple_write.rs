@@ -5,7 +5,7 @@
 //! Without this path, puts take 8 % more CPU time, and their apply 25 %.
 
 use engine::{Error, FoundKey, Reader, Store, Write, WriteHints};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Host;
 use super::put::lease_exists;

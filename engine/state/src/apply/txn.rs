@@ -4,7 +4,7 @@ use api::etcdserverpb::{DeleteRangeRequest, RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::{Contents, KeyRange, Write};
 use grpc::{Code, Status};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::response_writer::{ApplyResult, ResponseWriter};
 use super::spills::Spiller;

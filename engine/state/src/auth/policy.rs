@@ -12,7 +12,7 @@ use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use bytes::Bytes;
 use engine::{Contents, KeyRange, SystemBucket};
 use grpc::Status;
-use mutants::fault;
+use base::mutants::fault;
 use prost::Message;
 
 use super::access::Access;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use engine::{Store, SystemBucket};
 use entries::{MembershipChange, MembershipKind};
 use grpc::Status;
-use mutants::fault;
+use base::mutants::fault;
 use snapshot::decode_member;
 
 use super::members::{Membership, store_member};

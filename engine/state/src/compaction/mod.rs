@@ -19,7 +19,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use grpc::Status;
-use text::format_duration;
+use base::text::format_duration;
 
 use periodic::Periodic;
 use revision::ByRevision;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use files::{LockError, MAX_FORMAT};
+use base::files::{LockError, MAX_FORMAT};
 
 /// Why a data directory cannot be used. The directory is unchanged.
 #[derive(Debug)]

@@ -52,6 +52,7 @@ mod shared;
 #[cfg(test)]
 mod tests;
 
+use base::files;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -60,7 +61,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use files::{Contents, Disk, MARKER, OsDisk};
+use base::files::{Contents, Disk, MARKER, OsDisk};
 use tracing::warn;
 use wal::{Directory, Unavailable};
 
@@ -233,7 +234,7 @@ impl DataDir {
     }
 
     /// Turns a path in `member/` or in the log's directory into one that leads through the descriptor of that directory.
-    /// It is valid while this value lives. Messages show it with [`files::shown`].
+    /// It is valid while this value lives. Messages show it with [`base::files::shown`].
     pub fn locked(&self, path: &Path) -> Result<PathBuf, DataDirError> {
         // Either directory may contain the other.
         let containing = [&self.wal, &self.member].into_iter().filter(|dir| path.starts_with(dir.path()));

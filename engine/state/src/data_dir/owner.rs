@@ -7,6 +7,7 @@
 //! owner is changed through the descriptor that was examined. Errors are ignored: where root cannot give a file away, as
 //! on a file system without owners, the store still works.
 
+use base::files;
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io;

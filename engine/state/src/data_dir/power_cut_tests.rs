@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fake_disk::directory;
-use files::{Disk, FORMAT};
+use base::files::{Disk, FORMAT};
 
 use super::DataDir;
 
@@ -20,7 +20,7 @@ fn an_atomic_write_survives_a_power_cut_at_any_point() {
     {
         let before = directory::tree(before);
         let write = |disk: Arc<dyn Disk>, root: &Path| {
-            Ok(files::write_atomic_on(&*disk, &root.join("file"), 0o600, new.as_bytes())?)
+            Ok(base::files::write_atomic_on(&*disk, &root.join("file"), 0o600, new.as_bytes())?)
         };
         directory::at_every_operation(&before, write, |disk, root, is_complete| {
             let found = directory::read(root).remove("file");

@@ -1,8 +1,9 @@
 //! Opening, locking, rejecting and migrating data directories.
 
+use base::files;
 use std::os::unix::fs::PermissionsExt;
 
-use files::{FORMAT, LockError};
+use base::files::{FORMAT, LockError};
 
 use super::*;
 use crate::compression::Compression;

@@ -56,7 +56,7 @@ pub fn member_removed(member: &MemberRecord) {
 }
 
 fn peer_urls(member: &MemberRecord) -> Box<[u8]> {
-    let redacted: Vec<String> = member.peer_urls.iter().map(|url| text::redact_passwords(url)).collect();
+    let redacted: Vec<String> = member.peer_urls.iter().map(|url| base::text::redact_passwords(url)).collect();
     list(&redacted)
 }
 
@@ -140,7 +140,7 @@ pub fn version_unknown(member: &MemberRecord) {
     let remote_member_id = hex(member.id);
     let error = "the member does not respond";
     for url in &member.peer_urls {
-        let address = format!("{}/version", text::redact_passwords(url));
+        let address = format!("{}/version", base::text::redact_passwords(url));
         warn!(name: "starting", address, remote_member_id, error, "failed to reach the peer URL");
     }
     warn!(name: "starting", remote_member_id, error, "failed to get version");

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use entries::Position;
-use text::{ProgressReport, byte_size};
+use base::text::{ProgressReport, byte_size};
 use tracing::{info, warn};
 
 use super::{hex, local_member_id};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use engine::{DefragmentFinished, DefragmentStarted, HashKv};
 use grpc::Status;
-use text::{LogRateLimiter, byte_size};
+use base::text::{LogRateLimiter, byte_size};
 use tracing::{info, warn};
 
 use super::{database_path, hex, local_member_id};

@@ -1,7 +1,7 @@
 //! The kinds of requests that a log entry can have, with their field numbers in etcd's `InternalRaftRequest`.
 
 use entries::SpaceEffect;
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::metrics::Request;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use mutants::fault;
+use base::mutants::fault;
 
 /// A checkpoint is updated when it is off by this fraction of the TTL, clamped to the two bounds.
 const DRIFT_DIVISOR: i64 = 50;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
-use mutants::fault;
+use base::mutants::fault;
 
 use super::checkpoint::{Checkpoint, CheckpointMode};
 use super::map::LeaseMap;

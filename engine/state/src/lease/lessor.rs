@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
 use grpc::Status;
-use mutants::fault;
+use base::mutants::fault;
 
 use super::CheckpointMode;
 use super::deadlines::{Deadlines, Remaining, Renewal};

@@ -1,5 +1,6 @@
 //! Locks the data directory, and rejects those that only the server can use.
 
+use base::files;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -99,7 +99,7 @@ impl Leases {
 
     /// The last step of opening for writing. It may wait for maintenance, so it must not run on `graven-store`.
     pub(super) fn finish_opening(&self) -> Result<(), Error> {
-        let expired = std::mem::take(&mut *threads::lock(&self.expired_while_closed));
+        let expired = std::mem::take(&mut *base::threads::lock(&self.expired_while_closed));
         // A program that runs only briefly would never reach the paced expiry.
         expired.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids))?;
         if !self.stores_deadlines {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use entries::{EntryKind, Position, SoleLog, SpaceEffect};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Error;
 use super::failures::{io_error, unavailable};

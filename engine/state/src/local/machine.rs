@@ -67,7 +67,7 @@ impl Machine {
 
         let is_read_only = options.mode == OpenMode::ReadOnly;
         if !is_read_only {
-            let limits = files::learner_limits(&paths.dir);
+            let limits = base::files::learner_limits(&paths.dir);
             let locked = data_dir.locked(&limits).map_err(|error| directory::error(paths, error))?;
             state.open_learner_limits(locked).map_err(io_error(&limits))?;
         }

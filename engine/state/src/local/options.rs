@@ -1,11 +1,12 @@
 //! The settings of a [`LocalMember`](super::LocalMember).
 
+use base::files;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use engine::{CheckpointPolicy, TimedSlice};
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 use super::Error;
 use crate::compaction::AutoCompaction;
@@ -166,8 +167,8 @@ impl Default for Options {
             observer: None,
             clock: Arc::new(Instant::now),
             ages_leases_while_closed: false,
-            wall_clock: Arc::new(text::since_epoch),
-            boot_clock: Arc::new(threads::time_since_boot),
+            wall_clock: Arc::new(base::text::since_epoch),
+            boot_clock: Arc::new(base::threads::time_since_boot),
             boot_id: *super::leases::BOOT_ID,
             disk: Arc::new(files::OsDisk),
             wal_io: Arc::new(wal_method::os_io()),

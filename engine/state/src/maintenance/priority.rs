@@ -6,7 +6,7 @@ pub static IS_FIXED: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBo
 
 /// Call it before a background thread starts.
 pub fn enable() {
-    threads::lower_priorities_if(may_lower);
+    base::threads::lower_priorities_if(may_lower);
 }
 
 pub(crate) fn may_lower() -> bool {
@@ -15,5 +15,5 @@ pub(crate) fn may_lower() -> bool {
         return false;
     }
     // Other systems would lower the whole process.
-    cfg!(all(target_os = "linux", not(feature = "portable"))) && files::OptionalCall::SetPriority.is_safe()
+    cfg!(all(target_os = "linux", not(feature = "portable"))) && base::files::OptionalCall::SetPriority.is_safe()
 }

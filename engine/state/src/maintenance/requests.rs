@@ -8,7 +8,7 @@ const REQUEST_PERIOD: Duration = Duration::from_millis(200);
 /// Notices the requests between two iterations of maintenance.
 pub(super) struct Requests {
     applied_index: u64,
-    /// See [`threads::has_new_requests`].
+    /// See [`base::threads::has_new_requests`].
     seen: u64,
     last: Instant,
 }
@@ -28,7 +28,7 @@ impl Requests {
 
     /// The server reports its reads for the whole process. Each call makes the next read a little slower.
     pub(super) fn observe_reads(&mut self, now: Instant) {
-        if threads::has_new_requests(&mut self.seen) {
+        if base::threads::has_new_requests(&mut self.seen) {
             self.last = now;
         }
     }

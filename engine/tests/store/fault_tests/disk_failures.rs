@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::Error;
 use fake_disk::{Disk, Fault, Image, Note, Op, Sampling, crash_points};
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 

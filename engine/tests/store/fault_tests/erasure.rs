@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use engine::{KeyRange, Store, SystemBucket};
 use fake_disk::{Disk, Image, Sampling, crash_points};
-use mutants::ErasureFault;
+use base::mutants::ErasureFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

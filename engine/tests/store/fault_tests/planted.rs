@@ -1,7 +1,7 @@
 //! Each planted fault of the store, and the campaign that must find it. The faults that only the tree's tests find are
 //! in `src/btree/tests`.
 
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 
 use super::{corruption, disk_failures, live_corruption, power_cuts, restart};
 use crate::campaign::{Campaign, assert_all_found};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use engine::{Error, File, Store};
 use fake_disk::{Disk, Image, Note, Sampling};
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Mutex};
 
 use engine::{BackgroundWrite, Defragment, Error, File, KeyRange, Options, Store, View};
-use mutants::{EngineFault, plant_fault, planted_fault};
+use base::mutants::{EngineFault, plant_fault, planted_fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use engine::{Error, Store};
 use fake_disk::{Disk, Fault, Image, Note, Op, Sampling, crash_points};
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -15,7 +15,7 @@ mod history;
 mod safety;
 mod scenario;
 pub(crate) mod scheduler;
-#[path = "../../../../wal/threads/src/pool.rs"]
+#[path = "../../../../wal/base/src/threads/pool.rs"]
 #[allow(dead_code, unreachable_pub, reason = "it is the file of another crate")]
 mod thread_pool;
 mod workers;
@@ -25,7 +25,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mutants::{DriverFault, Fault, Mutant, plant_fault};
+use base::mutants::{DriverFault, Fault, Mutant, plant_fault};
 use test_size::sized;
 
 use self::cluster::{APPLY_COST, Caller, Cluster, FLUSH_COST, QUEUE_COST, Route, Setup, WRITE_COST};

@@ -3,7 +3,7 @@
 //! While the disks are intact, W would vote for one of the members, and every later leader has the entry at the mark.
 
 use entries::Position;
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::node::Node;
 use crate::transport::{Message, MessageKind};

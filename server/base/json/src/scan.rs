@@ -221,7 +221,7 @@ fn reject<T>(byte: u8, position: &str) -> Result<T, String> {
         b'\'' => "\\'".to_owned(),
         b'"' => "\"".to_owned(),
         // Go treats the byte as a character.
-        _ => text::quote(char::from(byte).to_string().as_bytes()).trim_matches('"').to_owned(),
+        _ => base::text::quote(char::from(byte).to_string().as_bytes()).trim_matches('"').to_owned(),
     };
     Err(format!("invalid character '{shown}' {position}"))
 }

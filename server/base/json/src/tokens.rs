@@ -184,7 +184,7 @@ impl<'v> Tokens<'v> {
         let position = rest.as_ptr().addr() - self.value.as_ptr().addr();
         match self.value.get(position..position + 6) {
             Some(shown) => {
-                JsonError::syntax(self.at, format!("invalid escape code {} in string", text::quote(shown)))
+                JsonError::syntax(self.at, format!("invalid escape code {} in string", base::text::quote(shown)))
             }
             None => Err(JsonError { at: self.at, what: ErrorKind::UnexpectedEof }),
         }

@@ -98,7 +98,7 @@ impl Decoder {
             Type::Int => raw.number()?.into(),
             Type::Time => time(raw, SecondsFormat::Secs)?,
             Type::MicroTime => time(raw, SecondsFormat::Micros)?,
-            Type::Duration => text::format_duration(raw.number_at(1)?).into(),
+            Type::Duration => base::text::format_duration(raw.number_at(1)?).into(),
             Type::Quantity => string(raw.bytes_at(1)?),
             Type::IntOrString if raw.number_at(1)? == 0 => raw.number_at(2)?.into(),
             Type::IntOrString => string(raw.bytes_at(3)?),

@@ -1,6 +1,6 @@
 //! The list of flags in a help text.
 
-use text::format_duration;
+use base::text::format_duration;
 
 use crate::{Flag, Kind};
 

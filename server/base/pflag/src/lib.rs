@@ -6,7 +6,7 @@ mod help;
 pub use help::flag_table;
 
 use std::collections::BTreeMap;
-use text::{format_duration, parse_bool, parse_duration, parse_int, parse_uint, quote};
+use base::text::{format_duration, parse_bool, parse_duration, parse_int, parse_uint, quote};
 
 /// The type of a flag and its default.
 #[derive(Clone, Copy, Debug)]

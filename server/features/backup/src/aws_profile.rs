@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use text::Encoding;
+use base::text::Encoding;
 
 use crate::error::{Error, Result};
 

@@ -59,7 +59,7 @@ fn write_paced(encoder: &mut impl io::Write, bytes: &[u8]) -> io::Result<()> {
 
 /// Yields to requests between the chunks.
 pub(crate) fn paced_chunks(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    bytes.chunks(16 << 10).inspect(|chunk| threads::pace(chunk.len()))
+    bytes.chunks(16 << 10).inspect(|chunk| base::threads::pace(chunk.len()))
 }
 
 /// Uses xorshift. The noise only has to be incompressible: it need not be unpredictable.
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn compression_and_the_search_for_secrets_yield_to_requests() {
         let path = Name::Part { at: Point::default(), number: 0, is_last: true }.path("history");
-        let calls = threads::PaceCalls::during(|| {
+        let calls = base::threads::PaceCalls::during(|| {
             crate::secrets::find(&path, &[0], &[]);
             compress(&[0], &[]).unwrap();
         });

@@ -11,7 +11,7 @@ use futures_util::future::{BoxFuture, Either, select};
 use object_store::client::HttpConnector;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
-use threads::lock;
+use base::threads::lock;
 
 use crate::backoff::{RetryPolicy, Transient, causes};
 use crate::clock::Clock;

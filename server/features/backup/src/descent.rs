@@ -4,7 +4,7 @@
 //! changes. The proof is that the member's own changes since its anchor give the history's digest.
 
 use engine::View;
-use mutants::fault;
+use base::mutants::fault;
 use ring::digest::{SHA256, digest};
 
 use crate::buffer::{ChangeBuffer, Entries};

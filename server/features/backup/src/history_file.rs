@@ -2,6 +2,7 @@
 //!
 //! The first line is the history's name. The second is the anchor in JSON; release cc8e807 wrote none.
 
+use base::files;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use ring::aead::{AES_256_GCM, LessSafeKey};
 use ring::{hkdf, hmac};
-use text::Encoding;
+use base::text::Encoding;
 
 use crate::error::Error;
 

@@ -14,7 +14,7 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
-use threads::lock;
+use base::threads::lock;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::backoff::{RetryPolicy, Transient, causes};
@@ -100,7 +100,7 @@ impl Remote {
             is_inline: false,
             abandons_if: Mutex::default(),
             runtime: Builder::new_current_thread()
-                .thread_name(threads::Kind::Backup.name())
+                .thread_name(base::threads::Kind::Backup.name())
                 .enable_all()
                 .build()?,
         };

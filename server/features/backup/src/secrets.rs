@@ -13,7 +13,7 @@ pub(crate) fn find(path: &str, contents: &[u8], prefixes: &[Vec<u8>]) -> Vec<Ran
     // `end` is the offset of the end of `effects`.
     let mut search = |mut effects: &[u8], end: usize| {
         while !effects.is_empty() {
-            threads::pace_item(0);
+            base::threads::pace_item(0);
             let start = end - effects.len();
             let is_secret = match Effect::decode(&mut effects) {
                 Some(Effect::Record(record)) => snapshot::is_secret_record(record.stored, prefixes),

@@ -9,7 +9,7 @@
 //! A time is accepted in a span that every available clock confirms. Without either clock, it is accepted if there was
 //! no jump and the store's clock does not contradict the span.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use crate::clock::Clock;
 use crate::point::Time;

@@ -113,7 +113,7 @@ fn system_tls_config(options: &ClientOptions, skip_verify: bool) -> Result<Clien
 /// Accepts the library's spellings of true, and Go's.
 fn is_set(options: &ClientOptions, key: ClientConfigKey) -> bool {
     let value = options.get_config_value(&key).unwrap_or_default();
-    text::parse_bool(value.as_bytes()) == Ok(true)
+    base::text::parse_bool(value.as_bytes()) == Ok(true)
         || ["true", "on", "yes", "y"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 

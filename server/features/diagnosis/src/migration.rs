@@ -56,7 +56,7 @@ impl EtcdSettings {
     }
 
     fn switch(&self, name: &str) -> Option<bool> {
-        text::parse_bool(self.flag(name)?.as_bytes()).ok()
+        base::text::parse_bool(self.flag(name)?.as_bytes()).ok()
     }
 
     fn number(&self, name: &str) -> Option<u64> {

@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb::witness_view::Problem;
 use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, WitnessView};
-use text::Series;
+use base::text::Series;
 
 use crate::{BackupRisk, Counters, FailureCounts, Overload, ReplicaState, WitnessState};
 

@@ -1,5 +1,6 @@
 //! Names and durations in findings and tables.
 
+use base::text;
 use admin_api::gravenpb::MemberReport;
 
 /// A member's name, or its id if it has none.

@@ -10,7 +10,7 @@ use admin_api::gravenpb::{LimitBound, LimitExpiry, LimitStatus, LimitUsage};
 use bytes::Bytes;
 use engine::Revision;
 use grpc::{Code, Status};
-use text::{byte_size, quote};
+use base::text::{byte_size, quote};
 
 use crate::credits::Credits;
 use crate::limit::{Limit, MEASURES, RATES};

@@ -7,7 +7,7 @@ use admin_api::gravenpb::limit_target::Scope;
 use bytes::Bytes;
 use engine::KeyRange;
 use grpc::{Code, Status};
-use text::quote;
+use base::text::quote;
 
 const MAX_NAME_BYTES: usize = 512;
 const MAX_DEPTH: u32 = 16;

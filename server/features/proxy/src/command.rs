@@ -1,5 +1,6 @@
 //! The command line: picks a proxy, starts it and stops it.
 
+use base::text;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 

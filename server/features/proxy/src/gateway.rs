@@ -141,7 +141,7 @@ impl Remotes {
     }
 
     fn interval(&self) -> String {
-        text::format_duration(self.retry_delay.as_nanos() as i64)
+        base::text::format_duration(self.retry_delay.as_nanos() as i64)
     }
 }
 

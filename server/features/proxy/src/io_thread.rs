@@ -1,5 +1,6 @@
 //! The thread that runs a proxy's connections to members, and its periodic work.
 
+use base::threads;
 use tokio::runtime::{Builder, Handle};
 
 use crate::{Error, periodic};

@@ -11,7 +11,7 @@ pub(crate) async fn run() {
     let mut trimmer = Trimmer::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        threads::retry_starts();
+        base::threads::retry_starts();
         // An idle proxy has little memory, so its trims are too cheap to need a longer interval.
         let is_idle = false;
         trimmer.step(is_idle);

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use admin_api::gravenpb::{self as pb, clients_request::Order};
 use front::grpc::CallId;
-use threads::lock;
+use base::threads::lock;
 
 use crate::limits::{MAX_DISCONNECTED_CLIENTS, or_default};
 

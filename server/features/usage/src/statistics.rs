@@ -11,7 +11,7 @@ use admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::Reader;
 use front::grpc::CallId;
-use threads::lock;
+use base::threads::lock;
 
 use crate::clients::{Clients, ConnectionId, Watchers};
 use crate::limits::{MAX_SLOW_REQUESTS, or_default};

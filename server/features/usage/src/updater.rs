@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use engine::Reader;
-use threads::lock;
+use base::threads::lock;
 
 use crate::statistics::{LastIdle, Statistics};
 use crate::times::{ReadIndex, RevisionTimes, Sampler, TimesFile};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mutants::fault;
+use base::mutants::fault;
 use replication::witness::{Decision, Operation, Outcome, Request, Response, WitnessRecord};
 
 use crate::document::{Document, Identity, Seen};

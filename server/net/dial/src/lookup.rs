@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Instant;
 
-use threads::{Kind, Pool};
+use base::threads::{Kind, Pool};
 use tokio::sync::watch;
 
 use crate::resolv_conf::{ResolvConf, read_or_empty};

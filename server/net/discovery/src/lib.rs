@@ -23,5 +23,5 @@ pub use reverse::reverse_lookup;
 pub use service::Session;
 pub use service::{Credentials, Service};
 pub use srv::{ClientRecord, client_endpoints, client_records, members_in_dns};
-pub use text::redact_passwords;
+pub use base::text::redact_passwords;
 pub use url::{Location, Url};

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use text::redact_passwords;
+use base::text::redact_passwords;
 
 /// A URL that a member listens on or advertises.
 #[derive(Clone, Debug, PartialEq, Eq)]

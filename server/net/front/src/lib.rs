@@ -25,7 +25,7 @@ pub mod tls;
 pub use call::{Counters, Pacer};
 pub use listener::IncomingConnection;
 pub use net::NetStream;
-pub use text::LogRateLimiter;
+pub use base::text::LogRateLimiter;
 
 /// The interface between gRPC connections and the [`Services`](grpc::Services) behind them, and etcd's error statuses.
 pub mod grpc {

@@ -55,7 +55,7 @@ pub fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<()> {
     let dir = certificate.parent().context("the path has no parent directory")?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let write = |path: &Path, mode, text: &str| {
-        files::write_atomic(path, mode, text.as_bytes())
+        base::files::write_atomic(path, mode, text.as_bytes())
             .with_context(|| format!("cannot write {}", path.display()))
     };
     write(certificate, 0o644, &text)?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod contact;
 
+use base::threads;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

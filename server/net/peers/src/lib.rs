@@ -50,7 +50,7 @@ mod timeouts;
 mod transport;
 mod url;
 
-use threads::lock;
+use base::threads::lock;
 
 pub use client::contact::Contact;
 pub use client::{Client, Request, Response};

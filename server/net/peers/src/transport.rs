@@ -8,7 +8,7 @@ use std::{fmt, io, mem};
 use front::loops::Listener;
 use prometheus::GaugeVec;
 use replication::{Flush, Message, MessageKind, WritePolicy};
-use threads::CoreCount;
+use base::threads::CoreCount;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 

@@ -1,5 +1,6 @@
 //! The thread that exports spans to the collector.
 
+use base::threads;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;

@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use front::grpc::{Code, Status};
 use serde::{Deserialize, Serialize};
-use text::since_epoch;
+use base::text::since_epoch;
 
 use super::tokens::Token;
 use crate::config::JwtOptions;

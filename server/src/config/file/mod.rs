@@ -16,7 +16,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use text::Encoding;
+use base::text::Encoding;
 
 use self::keys::Key;
 use self::yaml::{Entry, Value};

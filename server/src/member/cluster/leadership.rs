@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use front::grpc::{self, Code, Status};
-use threads::lock;
+use base::threads::lock;
 use tokio::time::{sleep, timeout};
 
 use crate::Member;

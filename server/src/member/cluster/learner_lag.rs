@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use admin_api::gravenpb::LearnerLag;
 use replication::Status;
-use threads::lock;
+use base::threads::lock;
 
 use crate::Member;
 

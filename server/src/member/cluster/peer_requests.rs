@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use api::graven::MemberRecord;
 use front::grpc::{self, Status};
-use mutants::fault;
+use base::mutants::fault;
 use peers::{Request, Response};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};

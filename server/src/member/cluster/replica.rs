@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use admin_api::gravenpb::ReplicaStatusResponse;
-use mutants::fault;
+use base::mutants::fault;
 use peers::Request;
 use prost::Message as _;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use admin_api::gravenpb::witness_view::Problem as ProblemKind;
 use admin_api::gravenpb::{RevisionTimesRequest, WitnessRecord, WitnessStatusResponse, WitnessView};
-use mutants::fault;
+use base::mutants::fault;
 use peers::Request;
 use prost::Message as _;
 use witness::{Document, Problem};

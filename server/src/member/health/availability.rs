@@ -11,7 +11,7 @@ use std::time::Duration;
 use front::grpc::{self, Code, Status, StreamWaker};
 use replication::Lag;
 use state::cluster::Membership;
-use threads::lock;
+use base::threads::lock;
 
 use super::LogDisk;
 use super::start_phase::{AtomicStartPhase, StartPhase};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::{MemberDetails, RecentFacts};
 use diagnosis::{Counters, FailureCounts};
-use threads::lock;
+use base::threads::lock;
 use tokio::sync::Semaphore;
 
 use super::health_settings::fixed_details;
@@ -105,7 +105,7 @@ impl HealthHistory {
                     .map(|disk| (bytes(disk.f_bavail, disk.f_frsize), bytes(disk.f_blocks, disk.f_frsize)))
                     .min()
             };
-            threads::io().call(fullest).await?
+            base::threads::io().call(fullest).await?
         };
         tokio::time::timeout(DISK_TIMEOUT, query).await.ok()?
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use threads::lock;
+use base::threads::lock;
 
 use crate::Member;
 use crate::config::FeatureGate;

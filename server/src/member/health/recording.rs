@@ -1,5 +1,6 @@
 //! Feeds the member's diagnostic record (`usage::DiagnosticRecord`) from the counters that exist anyway.
 
+use base::threads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 use admin_api::gravenpb::{RecordRequest, RecordedMember, Setting, StartCheck};
 use state::alarm::AlarmName;
 use state::auth::AuthPolicy;
-use threads::lock;
+use base::threads::lock;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 use usage::{DiagnosticRecord, Figure, Figures};
 
@@ -269,7 +270,7 @@ impl Member {
 
 /// A member list that comes from etcd may have passwords in its URLs.
 fn address_of(id: u64, peer_urls: &[String]) -> String {
-    format!("{id:x} at {}", text::redact_passwords(&peer_urls.join(",")))
+    format!("{id:x} at {}", base::text::redact_passwords(&peer_urls.join(",")))
 }
 
 /// The users and roles that differ, without the roles that store limits.

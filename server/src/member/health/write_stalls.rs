@@ -5,7 +5,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use threads::lock;
+use base::threads::lock;
 
 use super::log_disk::STALL_THRESHOLD;
 use crate::Member;

@@ -307,7 +307,7 @@ impl Member {
         started: Instant,
         timer: &CallTimer,
     ) {
-        threads::record_request();
+        base::threads::record_request();
         let times = ReadTimes { received_at: call.received_at, started, ended: timer.end() };
         self.record_read(call, request, response, times);
     }

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use front::grpc::{CallId, Code, Frame, Outcome, Status, Timeout};
 use limiter::{LimitedRead, Turn};
-use threads::lock;
+use base::threads::lock;
 
 use crate::Member;
 

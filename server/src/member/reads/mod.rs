@@ -44,7 +44,7 @@ impl ReadState {
             waiting_calls: WaitingCalls::default(),
             threads: ReadThreads::new(loops),
             space: SpaceWorker::default(),
-            hash_jobs: CallQueue::new(threads::jobs(), MAX_HASHES),
+            hash_jobs: CallQueue::new(base::threads::jobs(), MAX_HASHES),
             snapshots,
         }
     }

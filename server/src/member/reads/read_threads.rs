@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use bytes::BytesMut;
 use front::grpc::{CallId, Cancellation, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
 use prost::Message;
-use threads::{Kind, Pool, lock};
+use base::threads::{Kind, Pool, lock};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::LocalSet;
 

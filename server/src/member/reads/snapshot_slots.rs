@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use threads::{Kind, Pool};
+use base::threads::{Kind, Pool};
 
 use crate::limits::MAX_SNAPSHOTS;
 

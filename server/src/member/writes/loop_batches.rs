@@ -12,11 +12,11 @@ use bytes::Buf;
 use diagnosis::Overload;
 use front::grpc::CallId;
 use front::loops::LoopId;
-use mutants::fault;
+use base::mutants::fault;
 use replication::{LARGE_PROPOSAL_BYTES, ProposalBuffer, Proposer, Rejected, SpaceEffect};
 use state::apply::rejection;
 use state::kv::RequestIds;
-use threads::lock;
+use base::threads::lock;
 
 use super::write_bounds::Class;
 use crate::Member;

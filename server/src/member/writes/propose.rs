@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut};
 use diagnosis::Overload;
 use front::grpc::{self, Call, CallId, Metadata, Outcome, Status, Timeout};
-use mutants::fault;
+use base::mutants::fault;
 use prost::Message;
 use replication::{Proposer, RejectReason, Rejected, SpaceEffect};
 use spans::Span;

@@ -4,7 +4,7 @@
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use front::grpc::{self, CallId, Outcome, Timeout};
-use mutants::fault;
+use base::mutants::fault;
 use prost::Message;
 use replication::SpaceEffect;
 use state::kv::{Operation, Proposal};
@@ -36,7 +36,7 @@ impl Member {
         }
         tracing::warn!(
             "quota-size-bytes" = self.quota().bytes(),
-            "quota-size" = text::byte_size(self.quota().bytes().unsigned_abs()),
+            "quota-size" = base::text::byte_size(self.quota().bytes().unsigned_abs()),
             error = %grpc::NO_SPACE.message,
             "current-db-size-bytes" = self.sizes().file_bytes(),
             "quota-used-bytes" = self.sizes().data_bytes(),

@@ -12,7 +12,7 @@ use diagnosis::Overload;
 use front::grpc::{self, CallId, Status};
 use replication::RejectReason;
 use state::apply::rejection;
-use threads::lock;
+use base::threads::lock;
 use tokio::sync::Notify;
 
 use super::write_bounds::{CALL_BYTES, Class, max_wait, memory_overload};

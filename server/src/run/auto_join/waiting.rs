@@ -11,7 +11,7 @@ use replication::Identity;
 use ring::rand::{self, SystemRandom};
 use serde::{Deserialize, Serialize};
 use state::data_dir::{DataDir, DataDirError, has_wal};
-use threads::lock;
+use base::threads::lock;
 use tokio::runtime::{self, Runtime};
 use tracing::{info, warn};
 
@@ -78,7 +78,7 @@ impl AutoJoin {
         if removed_from.is_none() && has_wal(path, None) {
             return Ok(None);
         }
-        let data_dir = files::member(path).exists().then(|| DataDir::open(path, None)).transpose()?;
+        let data_dir = base::files::member(path).exists().then(|| DataDir::open(path, None)).transpose()?;
         data_dir.iter().for_each(|data_dir| self.local.bind(data_dir));
         if let Some(data_dir) = data_dir.as_ref().filter(|_| removed_from.is_none()) {
             if repair::in_progress(data_dir).is_some() {
@@ -306,7 +306,7 @@ mod tests {
         /// A founder that has noted the cluster id `abc`, and has crashed with this in the record.
         fn crashed(record: &str) -> Result<Founder> {
             let founder = Founder::new()?;
-            fs::create_dir_all(files::member(&founder.config.storage.data_dir))?;
+            fs::create_dir_all(base::files::member(&founder.config.storage.data_dir))?;
             founder.join.local.begin_founding(0xabc)?;
             fs::write(&founder.record, record)?;
             Ok(founder)

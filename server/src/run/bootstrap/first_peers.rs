@@ -4,6 +4,7 @@
 //! So a member that stops in between restarts with the same identity, regardless of its flags, and never as a new
 //! cluster. A single-member cluster has no such file.
 
+use base::files;
 use std::path::Path;
 use std::{fs, io};
 

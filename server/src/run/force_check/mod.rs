@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use diagnosis::PeerProbe;
-use mutants::fault;
+use base::mutants::fault;
 use peers::Client;
 use replication::witness::is_witness;
 use replication::{Identity, LoggedChange, MembershipKind};

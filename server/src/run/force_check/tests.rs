@@ -13,7 +13,7 @@ use diagnosis::{PeerState, ReplicaState};
 use front::http::HttpResponse;
 use front::loops::{Listener, Protocols, Security};
 use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls, Version};
-use mutants::{OperatorFault, ProbeFault};
+use base::mutants::{OperatorFault, ProbeFault};
 use peers::{DialOptions, PageServer};
 use prost::Message as _;
 use rand::seq::IndexedRandom as _;

@@ -37,7 +37,7 @@ impl History {
         );
         let line = format!("{} {}\n", now.max(self.latest().saturating_add(1)), reason.replace('\n', " "));
         let lines: Vec<_> = self.text.lines().chain([line.as_str()]).collect();
-        files::write_atomic(&self.path, 0o600, lines.join("\n").as_bytes())
+        base::files::write_atomic(&self.path, 0o600, lines.join("\n").as_bytes())
             .with_context(|| format!("cannot write {path}"))
     }
 

@@ -27,15 +27,16 @@ mod reclaim;
 mod reserve;
 mod restart;
 
+use base::files;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{env, fs, io};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use files::{Disk, OsDisk};
+use base::files::{Disk, OsDisk};
 use state::data_dir::{DataDir, has_wal};
-use text::since_epoch;
+use base::text::since_epoch;
 use tracing::{error, warn};
 
 use super::bootstrap::{InitialPeers, Origin};

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use replication::Identity;
 use state::cluster::Members;
 use state::data_dir::DataDir;
-use threads::JobQueue;
+use base::threads::JobQueue;
 
 use crate::run::bootstrap::{InitialPeers, Origin};
 
@@ -71,7 +71,7 @@ impl PeersFileWriter {
                 super::reserve::keep(dir);
             }
         };
-        let writes = JobQueue::new(threads::io(), 1);
+        let writes = JobQueue::new(base::threads::io(), 1);
         let writer = PeersFileWriter(writes.clone());
         members.on_change(move |membership| {
             // Before it has published its URLs, the member applies old entries, or may still be rejected as wiped.

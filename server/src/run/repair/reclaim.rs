@@ -3,6 +3,7 @@
 //! The files may hold the last copy of the data if the peers are corrupt too. So they are deleted only after a peer has
 //! completed a linearizable read, which proves that a leader with all acknowledged writes exists.
 
+use base::threads;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};

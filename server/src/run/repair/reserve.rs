@@ -13,7 +13,7 @@ pub(super) fn keep(dir: &Path) {
     if !fs::metadata(&path).is_ok_and(|file| file.len() == BYTES as u64)
         && let Err(error) = fs::write(&path, vec![0xff; BYTES])
     {
-        tracing::warn!(path = %files::shown(&path), %error, "cannot reserve disk space for a repair");
+        tracing::warn!(path = %base::files::shown(&path), %error, "cannot reserve disk space for a repair");
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use api::authpb::{Permission, permission};
 use serde::Deserialize;
-use text::Encoding;
+use base::text::Encoding;
 
 use super::ROOT;
 use crate::auth::check_password;

@@ -116,7 +116,7 @@ fn must_stop(member: &Member, hosting: &Hosting) -> bool {
 /// Whether authentication is certain to be off, so that the start can fail before it has created anything.
 fn starts_new_cluster(config: &Config) -> bool {
     // The directory has this name for etcd's data too.
-    let has_data = files::member(&config.storage.data_dir).try_exists().unwrap_or(true);
+    let has_data = base::files::member(&config.storage.data_dir).try_exists().unwrap_or(true);
     let joins_automatically = matches!(config.cluster.auto_join.validate(config), Ok(Some(_)));
     !has_data && !config.cluster.bootstrap.joins && !joins_automatically
 }

@@ -31,7 +31,7 @@ use front::grpc::{
     Call, CallId, CallTimer, Code, Frame, Metadata, Method, NestedStream, Outcome, Services, Status,
     StreamOut, StreamWaker,
 };
-use mutants::fault;
+use base::mutants::fault;
 
 use super::admission::Handler;
 use super::router::Router;

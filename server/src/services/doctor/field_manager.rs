@@ -28,5 +28,5 @@ fn last_manager(view: &View, prefix: &[u8]) -> Option<String> {
     let largest =
         puts.filter_map(|put| view.get(put.key, 0).ok()?).max_by_key(|item| item.value_len().ok())?;
     let object = kubernetes::decode(largest.value().ok()?).ok()?;
-    object.last_manager().filter(|name| name.len() <= MAX_NAME_BYTES).map(|name| text::quote(name.as_bytes()))
+    object.last_manager().filter(|name| name.len() <= MAX_NAME_BYTES).map(|name| base::text::quote(name.as_bytes()))
 }

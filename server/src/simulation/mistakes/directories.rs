@@ -1,6 +1,7 @@
 //! Data directories. They are real, so that production code marks, moves and deletes them. But their `db` holds only the
 //! number of a [`Volume`], a fake disk with the database and the log.
 
+use base::files;
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -26,7 +26,7 @@ mod starts;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use mutants::OperatorFault;
+use base::mutants::OperatorFault;
 use test_size::sized;
 
 use super::world::Counts;
@@ -50,7 +50,7 @@ const SITUATIONS: &[&str] = &[
 ];
 
 fn run(seed: u64, fault: Option<OperatorFault>) -> Result<Counts, String> {
-    mutants::plant_fault(fault.map(Into::into));
+    base::mutants::plant_fault(fault.map(Into::into));
     let mut site = Site::new(seed);
     site.world.is_verbose = test_size::chosen_seed_count() == Some(1);
     let Err(panic) = catch_unwind(AssertUnwindSafe(|| site.play())) else { return Ok(site.world.counts) };

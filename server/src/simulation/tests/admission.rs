@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api::health::health_check_response::ServingStatus;
 use api::health::{HealthCheckRequest, HealthCheckResponse};
-use mutants::AdmissionFault;
+use base::mutants::AdmissionFault;
 
 use super::Result;
 use crate::Member;

@@ -19,7 +19,7 @@ use api::v3lockpb::{LockRequest, UnlockRequest};
 use bytes::{Bytes, BytesMut};
 use engine::MemoryPressure::{Normal, Overfull};
 use front::grpc::{self, CallId, Metadata, Method, Reservation};
-use mutants::CancellationFault;
+use base::mutants::CancellationFault;
 use prost::Message;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;

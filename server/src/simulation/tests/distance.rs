@@ -1,7 +1,7 @@
 //! Members that are far apart: a follower commits before the leader does.
 
 use api::etcdserverpb::{LeaseGrantRequest, LeaseTimeToLiveRequest};
-use mutants::FailoverFault;
+use base::mutants::FailoverFault;
 
 use super::Result;
 use super::failover::finds;

@@ -3,7 +3,7 @@
 use std::panic::catch_unwind;
 
 use front::grpc;
-use mutants::{FailoverFault, plant_fault};
+use base::mutants::{FailoverFault, plant_fault};
 
 use super::Result;
 use crate::simulation::plan::{ELECTION, TICK};

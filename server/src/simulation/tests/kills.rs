@@ -3,7 +3,7 @@
 use std::panic::catch_unwind;
 
 use api::etcdserverpb::DeleteRangeRequest;
-use mutants::ReplicaFault;
+use base::mutants::ReplicaFault;
 
 use super::Result;
 use crate::simulation::plan::{FIRST_REPLICA_SEED, FIRST_WITNESS_SEED, Kind, Settings, TICK};

@@ -3,7 +3,7 @@
 use api::etcdserverpb::request_op::Request::RequestPut;
 use api::etcdserverpb::*;
 use front::grpc;
-use mutants::BatchFault;
+use base::mutants::BatchFault;
 
 use super::Result;
 use crate::simulation::scenario::{Scenario, cluster};

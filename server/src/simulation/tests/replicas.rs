@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb::*;
 use front::grpc::{self, Code};
-use mutants::ReplicaFault;
+use base::mutants::ReplicaFault;
 use peers::Request;
 
 use super::Result;

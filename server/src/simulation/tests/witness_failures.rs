@@ -1,7 +1,7 @@
 //! Two members and a witness carry on without either member, and without the witness.
 
 use bytes::Bytes;
-use mutants::AdmissionFault;
+use base::mutants::AdmissionFault;
 use rand::RngExt as _;
 use test_size::sized;
 

@@ -10,7 +10,7 @@
 use std::panic::catch_unwind;
 use std::sync::atomic::Ordering;
 
-use mutants::TakeoverFault;
+use base::mutants::TakeoverFault;
 use rand::RngExt as _;
 use test_size::sized;
 

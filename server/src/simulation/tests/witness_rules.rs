@@ -3,7 +3,7 @@
 
 use std::panic::catch_unwind;
 
-use mutants::WitnessFault;
+use base::mutants::WitnessFault;
 use replication::witness::{Outcome, Response, WitnessRecord};
 use replication::{Message, MessageKind, Position};
 use witness::{Document, Problem};

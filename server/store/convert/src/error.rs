@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use text::byte_size;
+use base::text::byte_size;
 
 /// A directory can't be converted. Its state is unchanged.
 #[derive(Debug, thiserror::Error)]

@@ -1,5 +1,7 @@
 //! Converts etcd's directory in place, into that of the same member.
 
+use base::files;
+use base::threads;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use std::time::Duration;
 
 use engine::{Applied, OsFile, Store, SystemBucket};
 use etcd::{Directory, HardState, RaftState, TornTail};
-use files::OsDisk;
+use base::files::OsDisk;
 use replication::{EntryKind, Identity};
 use snapshot::{CONF_STATE_KEY, Membership};
 

@@ -114,7 +114,7 @@ pub(crate) fn write(
     let data: Bytes = snapshot.encode_to_vec().into();
     let file = SnapshotFile { crc: Some(crc32c::crc32c(&data)), data: Some(data) };
     let path = dir.join(format!("{:016x}-{:016x}.snap", at.term, at.index));
-    files::create_synced(&path, MODE, &file.encode_to_vec()).map_err(Error::io("write", &path))
+    base::files::create_synced(&path, MODE, &file.encode_to_vec()).map_err(Error::io("write", &path))
 }
 
 /// Only the owner can access the files.

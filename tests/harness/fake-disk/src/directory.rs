@@ -1,4 +1,4 @@
-//! Connects [`files::Disk`] to the power cuts of the fake disk.
+//! Connects [`base::files::Disk`] to the power cuts of the fake disk.
 //!
 //! The code under test also reads and locks files, so it runs in a real directory while its changes are recorded as a
 //! journal of the fake disk. Each state that a power cut can leave of that journal becomes a real directory again. A name
@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use files::{Disk, OsDisk};
+use base::files::{Disk, OsDisk};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Member, eventually};
-use mutants::FreezeFault;
+use base::mutants::FreezeFault;
 use test_support::Signal;
 use tokio::time::timeout;
 

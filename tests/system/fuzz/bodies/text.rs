@@ -1,6 +1,6 @@
 //! Go's syntax of numbers, durations and quoted strings, and the text encodings of files.
 
-use text::{Encoding, format_duration, parse_bool, parse_duration, parse_int, quote, unquote};
+use base::text::{Encoding, format_duration, parse_bool, parse_duration, parse_int, quote, unquote};
 
 pub(super) fn words() -> Vec<Vec<u8>> {
     [

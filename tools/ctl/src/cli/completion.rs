@@ -6,7 +6,7 @@ use super::output::write_out;
 use super::tree::{Action, Command, Group, Invocation};
 use super::usage_error;
 use clap_complete::Shell;
-use text::quote;
+use base::text::quote;
 
 pub(crate) const COMPLETION: Command = Command {
     usage: "completion [bash|zsh|fish|powershell]",

@@ -4,7 +4,7 @@ use clap::{Arg, ArgAction};
 
 use super::flags::{Flag, Kind};
 use super::tree::Command;
-use text::format_duration;
+use base::text::format_duration;
 
 pub(crate) fn definition(name: &'static str, root: &Command) -> clap::Command {
     let texts = HelpTexts { program: name, corrections: root.corrections };

@@ -14,6 +14,7 @@ pub(crate) mod tree;
 
 pub(crate) use pflag as flags;
 
+use base::text;
 use exit::{Code, Exit};
 use flags::FlagError;
 use output::{write_err, write_out};

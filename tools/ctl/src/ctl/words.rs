@@ -1,6 +1,6 @@
 //! Splits a line of interactive input into words, with single and double quotes.
 
-use text::unquote;
+use base::text::unquote;
 
 /// White space separates words. A quoted word ends at the matching quote. An unmatched quote is skipped.
 ///

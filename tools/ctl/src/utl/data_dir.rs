@@ -1,5 +1,6 @@
 //! Opens the data directory of a stopped member: checks the marker file, takes its lock and locates the files.
 
+use base::files;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
@@ -7,7 +8,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use files::{Contents, MarkerError, WAL_LOCK};
+use base::files::{Contents, MarkerError, WAL_LOCK};
 use rustix::fs::FlockOperation;
 
 use super::finding::{Finding, Severity, remedy};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use convert::{Directories, Export, Exported, Release};
 use etcd::Cluster;
-use files::{Contents, OsDisk};
+use base::files::{Contents, OsDisk};
 
 use super::data_dir::{DataDir, contents};
 use super::finding::Severity;

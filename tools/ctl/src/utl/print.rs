@@ -8,7 +8,7 @@ use super::finding::{Finding, Severity, Verdict, remedy};
 use super::report::{Database, Log, Report, SegmentState, Tree};
 use crate::cli::help::line;
 use crate::cli::table::draw;
-use text::byte_size;
+use base::text::byte_size;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fake_disk::{Disk, Image, Op};
-use mutants::WalFault;
+use base::mutants::WalFault;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;

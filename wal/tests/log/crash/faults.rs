@@ -2,7 +2,7 @@
 //! batches must survive both a restart and a power cut.
 
 use fake_disk::{Disk, Fault};
-use mutants::WalFault;
+use base::mutants::WalFault;
 use wal::exists;
 
 use super::workload::{GROWING, OVERLAPPING, Workload};

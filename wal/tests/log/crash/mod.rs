@@ -11,6 +11,7 @@ mod overlap;
 mod power_cuts;
 mod workload;
 
+use base::mutants;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,7 +2,7 @@
 //! all of them where they are few, or else a random sample.
 
 use fake_disk::{Disk, Fault, Image, Note, Op, crash_points};
-use mutants::{Mutant, WalFault};
+use base::mutants::{Mutant, WalFault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;
@@ -262,5 +262,5 @@ fn planted_faults_with_several_writes_in_flight_are_found() {
     for fault in [WalFault::CompletesOutOfOrder, WalFault::SharesBlocks, WalFault::OverstatesWatermark] {
         must_find(fault, 10, |seed| run(OVERLAPPING + seed));
     }
-    must_find(mutants::DriverFault::EncodesFramesOutOfOrder, 40, |seed| run(OVERLAPPING + seed));
+    must_find(base::mutants::DriverFault::EncodesFramesOutOfOrder, 40, |seed| run(OVERLAPPING + seed));
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fake_disk::{Disk, Note};
-use mutants::{Fault, WalFault, planted_fault};
+use base::mutants::{Fault, WalFault, planted_fault};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{

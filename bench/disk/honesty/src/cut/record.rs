@@ -239,7 +239,7 @@ impl RecordFile {
             length = head.len() as u64;
         }
         file.sync_all().map_err(fail)?;
-        files::sync_parent(path).map_err(fail)?;
+        base::files::sync_parent(path).map_err(fail)?;
         Ok(RecordFile { file, path: path.to_owned(), runs, length, limit, poisoned: false })
     }
 

@@ -124,7 +124,7 @@ fn prepare(
         writers.push(lane);
     }
     for dir in run_dir.ancestors().take(2) {
-        files::sync_dir(dir).map_err(Error::io("sync", dir))?;
+        base::files::sync_dir(dir).map_err(Error::io("sync", dir))?;
     }
     Ok(writers)
 }

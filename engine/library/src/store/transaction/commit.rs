@@ -6,7 +6,7 @@ use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mutants::fault;
+use base::mutants::fault;
 use state::local;
 
 use super::owner::{EndsWith, OwningThread};

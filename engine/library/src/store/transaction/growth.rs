@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::cursor::{Cursors, forget_skipped_if_large};
 use super::owner::{EndsWith, Ownership};

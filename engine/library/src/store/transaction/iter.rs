@@ -3,7 +3,7 @@
 use std::fmt;
 use std::iter::FusedIterator;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::cursor::{Context, precedes, up_to};
 use super::range_set::half_open;

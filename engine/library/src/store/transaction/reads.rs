@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 use engine::KeyRange;
-use mutants::fault;
+use base::mutants::fault;
 
 use super::pending::PendingValues;
 use super::range_set::{RangeSet, range_memory_bytes};

@@ -10,7 +10,7 @@ mod tests;
 use std::borrow::Cow;
 
 use engine::{End, KeyRange};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::ENTRY_OVERHEAD_BYTES;
 use super::range_set::RangeSet;

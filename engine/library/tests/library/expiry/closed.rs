@@ -136,7 +136,7 @@ fn a_run_that_only_reads_does_not_grow_the_database() {
         store.put_with_ttl([number], vec![number; 1 << 20], 600 * SECOND).unwrap();
     }
     store.close().unwrap();
-    let file_bytes = || files::database(dir.path()).metadata().unwrap().len();
+    let file_bytes = || base::files::database(dir.path()).metadata().unwrap().len();
     let closed_bytes = file_bytes();
 
     let store = options.open(&dir).unwrap();

@@ -48,7 +48,7 @@ fn an_open_store_needs_no_further_thread() {
         let allow =
             |allows| std::fs::write(dir.join(FAILING_STARTS), if allows { "0" } else { "1" }).unwrap();
         every_call::make_every_call(&dir.join("calls"), &allow);
-        assert!(threads::failed_starts() > 0);
+        assert!(base::threads::failed_starts() > 0);
     });
 }
 

@@ -231,7 +231,7 @@ static STARTED: Mutex<Vec<Started>> = Mutex::new(Vec::new());
 /// Makes this thread like that of a program: it blocks no signal. From now on, the store's threads are recorded.
 pub(super) fn begin_program() {
     unblock_signals();
-    threads::when_each_starts(|| {
+    base::threads::when_each_starts(|| {
         let started = Started {
             name: thread::current().name().unwrap().to_owned(),
             scheduling: Scheduling::current(),

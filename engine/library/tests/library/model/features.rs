@@ -87,7 +87,7 @@ impl Features {
             *dir = restore(&options, dir);
         }
         if self.fills_disk {
-            let file = Arc::new(FailingFile::open(&files::database(dir)));
+            let file = Arc::new(FailingFile::open(&base::files::database(dir)));
             options = options.member_options(|member| member.database = Some(file.clone()));
             environment.file = Some(file);
         }

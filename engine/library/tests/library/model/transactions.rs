@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use graven::{Error, Keyspace, Store, Transaction};
-use mutants::{ExclusiveFault, TransactionFault};
+use base::mutants::{ExclusiveFault, TransactionFault};
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 

@@ -26,7 +26,7 @@ impl Load {
     pub(crate) fn begin() -> Load {
         let (dir, store) = new_store(&small());
         store.close().unwrap();
-        let file = Arc::new(FailingFile::open(&files::database(dir.path())));
+        let file = Arc::new(FailingFile::open(&base::files::database(dir.path())));
         let options = small().buffer_bytes(BUFFER_BYTES);
         let store = options.member_options(|member| member.database = Some(file.clone())).open(&dir).unwrap();
         let mut txn = store.begin_exclusive().unwrap();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use fake_disk::FailingFile;
 use graven::{Batch, Error, KeyRange, Options, Result, Retention, Store, Transaction};
-use mutants::ExclusiveFault;
+use base::mutants::ExclusiveFault;
 use rand::{Rng as _, SeedableRng as _};
 use test_support::wait_until;
 
@@ -172,7 +172,7 @@ fn concurrent_transactions_of_all_kinds_lose_no_increment() {
 fn only_a_large_one_bypasses_the_log() {
     let (dir, store) = new_store(&small_buffer().compression(false));
     let is_logged = |text: &str| {
-        let segments = files::log_files(&files::wal(dir.path()));
+        let segments = base::files::log_files(&base::files::wal(dir.path()));
         let mut segments = segments.iter().filter_map(|path| std::fs::read(path).ok());
         segments.any(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes()))
     };
@@ -190,7 +190,7 @@ fn an_error_a_panic_a_drop_and_a_full_disk_leave_nothing() {
     store.put(key(1), "before").unwrap();
     let lease = store.grant_lease(TTL).unwrap();
     store.revoke_lease(lease).and(store.close()).unwrap();
-    let file = Arc::new(FailingFile::open(&files::database(dir.path())));
+    let file = Arc::new(FailingFile::open(&base::files::database(dir.path())));
     let store =
         small_buffer().member_options(|member| member.database = Some(file.clone())).open(&dir).unwrap();
     let before = (store.revision(), contents(&store));

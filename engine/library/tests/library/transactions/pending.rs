@@ -1,11 +1,12 @@
 //! Transactions that meet writes which are not durable yet.
 
+use base::mutants;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use graven::{Error, LeaseId, Result, Store, Transaction};
-use mutants::TransactionFault;
+use base::mutants::TransactionFault;
 
 use super::{in_second_attempt, increment, number};
 use crate::held_log::Log;

@@ -7,7 +7,7 @@
 //! | a leaf, if the change allows it | the same slot, with a patch or a second header (`btree::published_leaf`) |
 //! | otherwise | a whole copy in a new slot |
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Epochs;
 use super::slots::SlotState;

@@ -64,7 +64,7 @@ mod views;
 
 use std::sync::Arc;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::freelist::Freelist;
 use crate::btree::search::read::View;

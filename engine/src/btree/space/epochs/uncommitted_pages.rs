@@ -8,7 +8,7 @@
 //! No checkpoint contains a spilled page, so a retired one waits only for views. Both kinds are kept in bitmaps,
 //! because a write may touch every page of the file. The spills of a logged write use the same bitmaps.
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::{Epochs, Garbage, Location, RECLAIM_PAGES};
 use crate::btree::space::freelist::Freelist;

@@ -7,10 +7,10 @@ mod retention;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mutants::EngineFault;
+use base::mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 use super::*;
 use crate::mvcc::layout::record::split_at_value;
@@ -112,7 +112,7 @@ impl Fixture {
 #[test]
 fn maintenance_and_exports_yield_to_requests() {
     let mut fixture = Fixture::new(settings());
-    let calls = threads::PaceCalls::during(|| {
+    let calls = base::threads::PaceCalls::during(|| {
         for kind in [1, 2] {
             fixture.put_all("pod/", |number| similar(kind, number));
             fixture.settle();
@@ -278,9 +278,9 @@ fn secrets_stay_apart() -> bool {
 #[test]
 fn secrets_are_neither_sampled_nor_compressed() {
     assert!(secrets_stay_apart());
-    mutants::plant_fault(Some(EngineFault::SecretSampled.into()));
+    base::mutants::plant_fault(Some(EngineFault::SecretSampled.into()));
     let stays_apart = secrets_stay_apart();
-    mutants::plant_fault(None);
+    base::mutants::plant_fault(None);
     assert!(!stays_apart);
 }
 
@@ -630,9 +630,9 @@ fn planted_faults_are_found() {
     use EngineFault::{DictionaryFreedEarly, DictionaryNotStored, StaleCompressionAdopted};
     compress_beside_compactions();
     for fault in [DictionaryFreedEarly, DictionaryNotStored, StaleCompressionAdopted] {
-        mutants::plant_fault(Some(fault.into()));
+        base::mutants::plant_fault(Some(fault.into()));
         let result = std::panic::catch_unwind(compress_beside_compactions);
-        mutants::plant_fault(None);
+        base::mutants::plant_fault(None);
         assert!(result.is_err(), "{fault:?} was not found");
     }
 }

@@ -2,7 +2,7 @@
 
 use engine::{Applied, Store};
 use entries::{Position, Snapshot};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::StateMachine;
 use crate::alarm::ActiveAlarms;

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Committer;
 use crate::local::Error;

@@ -13,7 +13,7 @@
 
 use engine::{Contents, Store};
 use entries::SpaceEffect;
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Committer;
 use super::without_log::Written;

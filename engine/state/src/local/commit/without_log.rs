@@ -10,7 +10,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use engine::{Applied, Contents, KeyRange, Store, View, Write};
 use entries::{Position, SpaceEffect};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::Committer;
 use crate::kv::Operation;

@@ -114,7 +114,7 @@ impl Leases {
     }
 
     fn checkpointing(&self) -> MutexGuard<'_, ()> {
-        threads::lock(&self.checkpointing)
+        base::threads::lock(&self.checkpointing)
     }
 }
 

@@ -1,5 +1,6 @@
 //! What `open` creates, accepts and rejects.
 
+use base::files;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;

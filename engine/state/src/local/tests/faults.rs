@@ -1,5 +1,6 @@
 //! Backpressure, a full disk and storage errors.
 
+use base::files;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::channel;
 use std::{io, thread};

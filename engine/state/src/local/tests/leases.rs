@@ -128,7 +128,7 @@ fn leases_do_not_age_while_closed_after_another_program_has_written() {
     // A server that starts writes an empty entry in a new term.
     let log_options = wal::Options { segment_bytes: wal::SMALL_SEGMENT_BYTES, ..options().wal };
     let (mut log, _, _) =
-        wal::Wal::open_without_entries(&files::wal(dir.path()), options().wal_io, log_options).unwrap();
+        wal::Wal::open_without_entries(&base::files::wal(dir.path()), options().wal_io, log_options).unwrap();
     let index = log.last_index() + 1;
     let entry =
         wal::Entry { index, term, kind: entries::EntryKind::Proposal as u8, data: bytes::Bytes::new() };

@@ -11,7 +11,7 @@ use crate::local::AutoCompaction;
 
 /// `None` if a checkpoint grows the file between the reads of its length and of its meta pages.
 fn durable_index(dir: &Path) -> Option<u64> {
-    Some(engine::applied(&engine::OsFile::open_read_only(&files::database(dir)).unwrap()).ok()?.index)
+    Some(engine::applied(&engine::OsFile::open_read_only(&base::files::database(dir)).unwrap()).ok()?.index)
 }
 
 /// Writes 16 MiB of history, and returns the revision.
@@ -38,7 +38,7 @@ fn calls_wait_for_their_work_without_a_tick() {
     member.wait_for_compaction().unwrap();
     assert_eq!(removed.load(Ordering::SeqCst), 255);
 
-    let length = || std::fs::metadata(files::database(dir.path())).unwrap().len();
+    let length = || std::fs::metadata(base::files::database(dir.path())).unwrap().len();
     let before = length();
     member.defragment().unwrap();
     assert!(before > 16 << 20 && length() < before / 4, "{before} {}", length());
@@ -98,7 +98,7 @@ fn closing_releases_the_log() {
     (0..40).for_each(|_| _ = put(&member, "key", &incompressible(64 << 10)).unwrap());
     drop(member);
     let log =
-        wal::inspect(&files::wal(dir.path()), Arc::new(wal::OsIo::new())).unwrap().rest.verdict.unwrap();
+        wal::inspect(&base::files::wal(dir.path()), Arc::new(wal::OsIo::new())).unwrap().rest.verdict.unwrap();
     assert!(log.last_index - log.start.index <= 4, "one segment is left: {log:?}");
 }
 

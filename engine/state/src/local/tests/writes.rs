@@ -14,7 +14,7 @@ use crate::kv::Operation;
 use crate::local::request::EncodedRequest;
 
 fn last_entry(dir: &Path) -> bytes::Bytes {
-    let segments = wal::inspect(&files::wal(dir), Arc::new(wal::OsIo::new())).unwrap().segments;
+    let segments = wal::inspect(&base::files::wal(dir), Arc::new(wal::OsIo::new())).unwrap().segments;
     let frames = segments.into_iter().flat_map(|segment| match segment.content {
         wal::SegmentContent::Frames { frames, .. } => frames,
         _ => Vec::new(),
@@ -219,7 +219,7 @@ fn the_log_is_compressed_except_for_secrets() {
             put(&member, key, &[byte; 2000]).unwrap();
         }
         kill(member);
-        let log = std::fs::read(files::wal(dir.path()).join("0000000000000001.wal")).unwrap();
+        let log = std::fs::read(base::files::wal(dir.path()).join("0000000000000001.wal")).unwrap();
         let member = open(dir.path());
         for (key, byte) in keys {
             let is_plain = log.windows(100).any(|bytes| bytes == [byte; 100]);

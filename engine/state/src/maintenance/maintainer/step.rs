@@ -249,14 +249,14 @@ mod tests {
         assert!(is_full_speed_after(0, &mut maintainer, &mut store));
 
         let write: fn(&mut Store) = |store| store.set_applied(Applied { index: 1, term: 1 });
-        let read: fn(&mut Store) = |_| threads::record_request();
+        let read: fn(&mut Store) = |_| base::threads::record_request();
         for request in [write, read] {
             request(&mut store);
             let speeds = [0, 199, 1].map(|millis| is_full_speed_after(millis, &mut maintainer, &mut store));
             assert_eq!(speeds, [false, false, true]);
         }
 
-        threads::record_request();
+        base::threads::record_request();
         let speeds = [0, 150].map(|millis| is_full_speed_after(millis, &mut maintainer, &mut store));
         assert_eq!(speeds, [false, false]);
         let sleep = maintainer.time_to_next_step(Duration::MAX);

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use mutants::{BackupFault, plant_fault};
+use base::mutants::{BackupFault, plant_fault};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;

@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb::MemberFacts;
 use admin_api::gravenpb::finding::Severity::{Critical, Warning};
-use text::byte_size;
+use base::text::byte_size;
 
 use crate::Overload;
 use crate::cluster::{Cluster, Findings, Problem, recent};

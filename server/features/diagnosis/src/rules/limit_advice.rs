@@ -89,7 +89,7 @@ pub(super) fn for_reader(cluster: &Cluster, load: &LoadFacts) -> String {
         return no_limit(load);
     }
     let command = command("Slow down large reads", prefix, &format!("--read-bytes {}kB", max / 1000));
-    let size = text::byte_size(max_small_read_bytes(max));
+    let size = base::text::byte_size(max_small_read_bytes(max));
     format!("{command} Reads above {size} there then wait, or are rejected if their deadline is too short.")
 }
 

@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb::finding::Severity::{Note, Warning};
 use admin_api::gravenpb::{LoadFacts, MemberFacts};
-use text::byte_size;
+use base::text::byte_size;
 
 use super::limit_advice;
 use crate::cluster::{Cluster, Findings, Problem, recent};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember, StartCheck};
-use text::byte_size;
+use base::text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};
 use crate::replica::{is_replica, may_be_replica};
@@ -37,7 +37,7 @@ fn certificates(facts: &MemberFacts) -> Vec<Problem> {
             1..CERTIFICATE_WARNING_MS => (Warning, "certificate-expiring", format!("expires in {time}")),
             _ => return None,
         };
-        let name = text::quote(certificate.common_name.as_bytes());
+        let name = base::text::quote(certificate.common_name.as_bytes());
         let cause = format!("the certificate {name} in {} {state}", certificate.file);
         let remedy =
             "Renew it, or remove a CA that is no longer used. The member reloads the file by itself.";

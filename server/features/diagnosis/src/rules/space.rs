@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use admin_api::gravenpb::{MemberFacts, MemberReport};
-use text::byte_size;
+use base::text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};
 use crate::replica::is_replica;

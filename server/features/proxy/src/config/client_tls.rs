@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use discovery::Address;
 use pflag::Flags;
 use rustls::ClientConfig;
-use threads::lock;
+use base::threads::lock;
 use tracing::warn;
 
 use super::path;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::Bytes;
 use prost::Message;
-use threads::lock;
+use base::threads::lock;
 
 use super::writes::{KeyRange, Writes};
 use crate::upstream::Credentials;

@@ -10,7 +10,7 @@ use discovery::{Stream, Target};
 use h2::client::SendRequest;
 use h2::{Ping, PingPong, Reason};
 use rustls::ClientConfig;
-use threads::lock;
+use base::threads::lock;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -82,7 +82,7 @@ impl Member {
         if upstream.options.tls.is_used_for(address) {
             let upstream = Arc::clone(upstream);
             // The disk may stall, so do not read on the runtime's thread.
-            let read = threads::io().call(move || upstream.options.tls.config()).await;
+            let read = base::threads::io().call(move || upstream.options.tls.config()).await;
             let config =
                 read.ok_or("reading the certificates has panicked")?.map_err(|error| error.to_string())?;
             let mut config = ClientConfig::clone(&config);

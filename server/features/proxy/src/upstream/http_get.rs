@@ -13,7 +13,7 @@ impl Upstream {
     /// The body of `path` at the first connected endpoint, so that successive scrapes see the same member.
     pub(crate) async fn get(self: &Arc<Self>, path: &str) -> Result<Bytes, String> {
         let member = {
-            let members = threads::lock(&self.members);
+            let members = base::threads::lock(&self.members);
             let connected = members.iter().find(|(member, _)| member.connection().is_some());
             Arc::clone(&connected.ok_or("no endpoint is reachable")?.0)
         };

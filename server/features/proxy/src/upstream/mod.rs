@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use front::grpc::{Code, Metadata, Status};
 use http::HeaderValue;
-use threads::lock;
+use base::threads::lock;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::timeout_at;

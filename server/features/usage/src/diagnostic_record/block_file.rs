@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use threads::lock;
+use base::threads::lock;
 
 use super::format::{BLOCK_BYTES, Header, Kind, decode_block, encode_block};
 
@@ -198,7 +198,7 @@ impl BlockFile {
         index.is_saving = true;
         drop(index);
         let block_file = Arc::clone(self);
-        threads::io().run(move || {
+        base::threads::io().run(move || {
             if let Err(error) = block_file.write_all(&file) {
                 block_file.finish(block_file.index(), error.to_string());
             }

@@ -30,7 +30,7 @@ use admin_api::gravenpb::{ClientName, RecordRequest, RecordedEvent, RecordedMemb
 use front::grpc::{Code, Method};
 use prost::Message;
 use rustix::time::{ClockId, clock_gettime};
-use threads::lock;
+use base::threads::lock;
 
 use block_file::{BlockFile, Entry, FreeSpace, THIS_RUN};
 pub use figures::{Figure, Figures};

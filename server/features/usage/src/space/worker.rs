@@ -8,7 +8,7 @@ use admin_api::gravenpb as pb;
 use engine::{Error, Reader};
 use front::grpc::{self, Status};
 use front::{Counters, Pacer};
-use threads::{JobQueue, lock};
+use base::threads::{JobQueue, lock};
 
 use super::index::SpaceIndex;
 use crate::scope::Scope;
@@ -37,7 +37,7 @@ struct Summaries {
 
 impl Default for SpaceWorker {
     fn default() -> SpaceWorker {
-        SpaceWorker { jobs: JobQueue::new(threads::jobs(), 1), summaries: Arc::default() }
+        SpaceWorker { jobs: JobQueue::new(base::threads::jobs(), 1), summaries: Arc::default() }
     }
 }
 

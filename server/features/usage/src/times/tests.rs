@@ -1,6 +1,6 @@
 use std::sync::Mutex;
 
-use threads::lock;
+use base::threads::lock;
 
 use super::*;
 

@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 
 use admin_api::gravenpb as pb;
-use threads::lock;
+use base::threads::lock;
 
 use intervals::Intervals;
 pub(crate) use sampler::Sampler;

@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb as pb;
 use bytes::Bytes;
-use threads::lock;
+use base::threads::lock;
 
 use super::{SHORT_STEP_MS, Traffic};
 

@@ -25,7 +25,7 @@ use super::options::Options;
 use super::service::CallId;
 use grpc::LARGE_RESPONSE_BYTES;
 use grpc::{Code, Status};
-use threads::lock;
+use base::threads::lock;
 
 /// With overdrafts, the memory in use may be this many times the limit.
 pub const OVERDRAFT_FACTOR: usize = 4;

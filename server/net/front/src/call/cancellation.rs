@@ -16,7 +16,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use threads::lock;
+use base::threads::lock;
 use tokio::sync::Notify;
 
 use super::service::CallId;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use threads::lock;
+use base::threads::lock;
 
 /// A slow call may outlive its connection, and later connections reuse the index. This many are remembered.
 const KEPT_PER_INDEX: usize = 4;

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-use threads::lock;
+use base::threads::lock;
 
 use super::service::CallId;
 

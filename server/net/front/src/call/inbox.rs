@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicUsize
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use threads::{WakeBatch, lock};
+use base::threads::{WakeBatch, lock};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 

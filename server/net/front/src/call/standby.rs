@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Instant;
 
-use threads::lock;
+use base::threads::lock;
 
 use super::event_loop::EventLoop;
 use super::moves::MovedConnection;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use text::quote;
+use base::text::quote;
 
 /// A century. The largest valid timeout, 99,999,999 hours, overflows u64 nanoseconds.
 const MAX_TIMEOUT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);

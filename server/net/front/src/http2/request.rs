@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use text::quote;
+use base::text::quote;
 
 use super::gzip::Encoding;
 use crate::call::{Code, DEADLINE_EXPIRED, Method, Services, Status, timeout};

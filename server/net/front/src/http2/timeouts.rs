@@ -86,7 +86,7 @@ impl Connection {
             timeouts.schedule(self.turn.now + STALL_CHECK_INTERVAL);
         }
         if self.call_table.needs_trim() {
-            let at = *timeouts.trim_at.get_or_insert_with(|| self.turn.now + threads::IDLE_TIMEOUT);
+            let at = *timeouts.trim_at.get_or_insert_with(|| self.turn.now + base::threads::IDLE_TIMEOUT);
             timeouts.schedule(at);
         }
         let Some(due) = timeouts.next_due else { return Poll::Pending };

@@ -6,6 +6,7 @@
 //! ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes ([`crate::grpc::StreamWaker`]).
 //! A thread that is blocked in an inline write is replaced (`standby.rs`).
 
+use base::threads;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -97,7 +98,7 @@ impl PreparedLoops {
     ) -> io::Result<Loops> {
         let count = self.inboxes.iter().filter(|inbox| !inbox.parking.is_deferred()).count();
         let (options, state) = (Arc::new(options), Mutex::default());
-        let rejections = text::LogRateLimiter::default();
+        let rejections = base::text::LogRateLimiter::default();
         let PreparedLoops { inboxes, policy } = self;
         let has_listeners = Notify::new();
         let threads =

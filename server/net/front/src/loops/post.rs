@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use threads::lock;
+use base::threads::lock;
 
 use crate::call::{Inbox, Inboxes, LoopId};
 

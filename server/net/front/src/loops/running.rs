@@ -1,14 +1,15 @@
 //! Starts, replaces and ends the loops' threads, and chooses the loop for a new connection.
 
+use base::threads;
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::JoinHandle;
 
-use mutants::fault;
-use text::LogRateLimiter;
-use threads::lock;
+use base::mutants::fault;
+use base::text::LogRateLimiter;
+use base::threads::lock;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 

@@ -175,7 +175,7 @@ mod tests {
     }
 
     fn busy_clients(cores: usize, free_cores: f64, reported: fn(f64) -> Option<f64>) -> Simulation {
-        let scaling = Scaling::new(192, threads::IDLE_TIMEOUT);
+        let scaling = Scaling::new(192, base::threads::IDLE_TIMEOUT);
         Simulation {
             scaling,
             now: Duration::ZERO,

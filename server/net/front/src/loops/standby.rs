@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use threads::lock;
+use base::threads::lock;
 
 use super::running::LoopThreads;
 use crate::call::{InboxItem, WriteSlot};
@@ -22,7 +22,7 @@ pub(super) fn run(shared: &Arc<LoopThreads>, index: usize, slot: &Mutex<WriteSlo
         let mut slot = lock(slot);
         let elapsed = slot.started_at.map_or(Duration::ZERO, |at| at.elapsed());
         let is_writing = slot.connection.is_some();
-        if shared.is_stopping() || !is_writing && elapsed >= threads::IDLE_TIMEOUT {
+        if shared.is_stopping() || !is_writing && elapsed >= base::threads::IDLE_TIMEOUT {
             slot.started_at = None;
             return;
         }

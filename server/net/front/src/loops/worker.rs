@@ -1,5 +1,6 @@
 //! One loop's thread.
 
+use base::threads;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -36,7 +36,7 @@ impl Connector {
         allowed: &AllowedNames,
     ) -> Result<NetStream, TlsError> {
         // The disk may stall, so do not read on the runtime's thread.
-        let read = threads::io().call(move || self.config()).await;
+        let read = base::threads::io().call(move || self.config()).await;
         let config = read.ok_or_else(|| TlsError("tls: reading the certificates failed".to_owned()))??;
         let result = TlsConnector::from(config).connect(::tls::server_name(host), socket).await;
         let stream = result.map_err(|error| TlsError(::tls::io_error_text(&error)))?;

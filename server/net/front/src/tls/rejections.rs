@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use super::Endpoint;
-use text::LogRateLimiter;
+use base::text::LogRateLimiter;
 
 const MAX_KEPT: usize = 64;
 /// An error may quote names from the client's certificate.

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use text::since_epoch;
+use base::text::since_epoch;
 
 use super::TlsError;
 use super::certificate_file::{CertificateExpiry, CertificateFile, Logged, Purpose};

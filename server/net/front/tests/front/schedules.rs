@@ -15,11 +15,11 @@ use std::sync::atomic::Ordering;
 
 use front::loops::LoopId;
 use futures_util::FutureExt as _;
-use mutants::{DriverFault, LoopFault, plant_fault};
+use base::mutants::{DriverFault, LoopFault, plant_fault};
 use shuttle::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use shuttle::sync::{Mutex, MutexGuard, mpsc};
 use test_size::sized;
-use threads::WakeRelay;
+use base::threads::WakeRelay;
 
 use self::directory::Directory;
 use self::parking::Parking;

@@ -1,5 +1,6 @@
 //! Writes a snapshot on the shared threads for long jobs, and holds none of them while the connection is full.
 
+use base::threads;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes};
 use hyper::body::Incoming;
-use threads::{Kind, Pool};
+use base::threads::{Kind, Pool};
 use tokio::sync::mpsc;
 
 use super::MAX_BUFFERED_CHUNKS;
@@ -100,7 +100,7 @@ impl Destination {
                     "cannot start a thread for a database snapshot; receiving it into a file first"
                 );
                 let file = spool(Arc::clone(&self.raft), chunks).await?;
-                threads::jobs().call(move || self.store(BufReader::with_capacity(SPOOL_READ_BYTES, file)))
+                base::threads::jobs().call(move || self.store(BufReader::with_capacity(SPOOL_READ_BYTES, file)))
             }
         };
         // The thread now ends with its job.

@@ -1,5 +1,6 @@
 //! Collects the body of a snapshot in a file, for a member that cannot start a thread to wait for the sender.
 
+use base::threads;
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
 use std::sync::Arc;

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use front::NetStream;
 use prometheus::IntCounter;
 use replication::Message;
-use threads::{Kind, Pool};
+use base::threads::{Kind, Pool};
 use tokio::time;
 
 use self::chunks::ChunkEncoder;

@@ -5,7 +5,7 @@
 
 use std::mem;
 
-use mutants::fault;
+use base::mutants::fault;
 use replication::Message;
 
 /// About the encoded size of a message, or of an entry, without its data.
@@ -80,7 +80,7 @@ impl SendQueue {
 
 #[cfg(test)]
 mod tests {
-    use mutants::DriverFault;
+    use base::mutants::DriverFault;
     use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
     use replication::MessageKind;
@@ -123,8 +123,8 @@ mod tests {
     #[test]
     fn every_schedule_writes_all_messages_in_order() {
         test_size::seeds(0..200).for_each(|seed| assert!(writes_all_in_order(seed), "seed {seed}"));
-        mutants::plant_fault(Some(DriverFault::LeavesQueuedMessages.into()));
+        base::mutants::plant_fault(Some(DriverFault::LeavesQueuedMessages.into()));
         assert!(!(0..200).all(writes_all_in_order), "the planted fault is not found");
-        mutants::plant_fault(None);
+        base::mutants::plant_fault(None);
     }
 }

@@ -9,6 +9,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 
+use base::files;
 use std::fs::{File, OpenOptions};
 use std::io::BufWriter;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -18,10 +19,10 @@ use std::time::Instant;
 
 use engine::{Options, OsFile, Store, SystemBucket, View};
 use etcd::{Cluster, LogStart, LogWriter, Position};
-use files::OsDisk;
+use base::files::OsDisk;
 use replication::witness::is_witness;
 use snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
-use text::{Counted, Progress, ProgressReport};
+use base::text::{Counted, Progress, ProgressReport};
 
 use self::log::Log;
 use self::members::{DEFAULT_MAX_LEARNERS, ExportedMembership};

@@ -3,6 +3,7 @@
 //! etcd compares its quota with the size of its file, and Graven with the size of the data. etcd's file is up to twice
 //! as large, so data that fits under Graven may not fit under etcd with the same flags.
 
+use base::files;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
@@ -15,7 +16,7 @@ use api::etcdserverpb::{
 use bytes::Bytes;
 use engine::{KeyRange, SystemBucket, View};
 use prost::Message as _;
-use text::byte_size;
+use base::text::byte_size;
 
 use crate::Error;
 

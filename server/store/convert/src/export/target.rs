@@ -1,10 +1,11 @@
 //! Creates etcd's data directory atomically.
 
+use base::files;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use files::Contents;
+use base::files::Contents;
 
 use crate::Error;
 

@@ -1,5 +1,6 @@
 //! Exports directories in particular states, and reads the result as etcd's.
 
+use base::files;
 use std::fs::{self, File};
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use files::Disk;
+use base::files::Disk;
 
 use super::journal::{Journal, Root, RootedPath};
 use crate::Error;
@@ -91,11 +91,11 @@ impl Directories {
     }
 
     pub(crate) fn member(&self) -> PathBuf {
-        files::member(&self.data_dir)
+        base::files::member(&self.data_dir)
     }
 
     pub(crate) fn wal(&self) -> PathBuf {
-        self.wal_dir.clone().unwrap_or_else(|| files::wal(&self.data_dir))
+        self.wal_dir.clone().unwrap_or_else(|| base::files::wal(&self.data_dir))
     }
 
     pub(super) fn path(&self, place: &RootedPath) -> PathBuf {
@@ -114,10 +114,10 @@ impl Directories {
     /// The files of either program's log, oldest first. Other programs may have files in that directory too.
     pub(super) fn log_names(&self) -> Result<Vec<String>, Error> {
         let (wal, mut names) = (self.wal(), names(&self.wal())?);
-        let segments = files::log_files(&wal);
+        let segments = base::files::log_files(&wal);
         names.retain(|name| {
             segments.contains(&wal.join(name))
-                || [files::WAL_LOCK, wal::CommitFile::NAME, "0.tmp", "1.tmp"].contains(&name.as_str())
+                || [base::files::WAL_LOCK, wal::CommitFile::NAME, "0.tmp", "1.tmp"].contains(&name.as_str())
                 || name.ends_with(".wal.broken")
         });
         Ok(names)

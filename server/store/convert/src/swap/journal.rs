@@ -6,7 +6,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use files::Disk;
+use base::files::Disk;
 use serde::{Deserialize, Serialize};
 
 use super::directories::{Directories, STAGING, exists};
@@ -89,7 +89,7 @@ impl Journal {
     /// Readable for the directory's owner, also if root has written it.
     pub(super) fn write(&self, disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
         let (path, json) = (Journal::path(dirs), serde_json::to_vec(self).expect("text has a JSON form"));
-        files::write_atomic_on(disk, &path, 0o644, &json).map_err(Error::io("write", &path))
+        base::files::write_atomic_on(disk, &path, 0o644, &json).map_err(Error::io("write", &path))
     }
 
     pub(super) fn remove(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {

@@ -27,7 +27,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use files::Disk;
+use base::files::Disk;
 
 pub use self::directories::Directories;
 use self::directories::{FENCE, REPLACED, STAGING, exists, names};
@@ -163,7 +163,7 @@ impl Swap {
     fn create_dirs(&self, place: &RootedPath, base: &Path) -> Result<(), Error> {
         self.check_directory()?;
         let path = self.dirs.path(place);
-        files::create_dirs_on(&*self.disk, &path).map_err(Error::io("create", &path))?;
+        base::files::create_dirs_on(&*self.disk, &path).map_err(Error::io("create", &path))?;
         path.ancestors().take_while(|dir| *dir != base).try_for_each(|dir| self.give_to_owner(dir))
     }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fake_disk::directory::{Tree, at_every_operation, read, tree};
-use files::Disk;
+use base::files::Disk;
 
 use super::{Directories, Swap};
 
@@ -73,7 +73,7 @@ fn a_directory_that_takes_the_path_is_left_alone() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("data");
     std::fs::create_dir_all(data.join("member/wal")).unwrap();
-    let swap = Swap::begin(Arc::new(files::OsDisk), &Directories::new(&data, None)).unwrap();
+    let swap = Swap::begin(Arc::new(base::files::OsDisk), &Directories::new(&data, None)).unwrap();
     let staged = swap.new_member_dir();
     std::fs::rename(&data, root.path().join("moved")).unwrap();
     std::fs::create_dir_all(&staged).unwrap();

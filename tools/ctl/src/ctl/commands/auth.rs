@@ -8,7 +8,7 @@ use super::super::tree::{Command, Group, Invocation, Mode};
 use super::{role, user};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
-use text::quote;
+use base::text::quote;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 

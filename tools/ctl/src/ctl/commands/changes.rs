@@ -164,7 +164,7 @@ impl Printer {
 impl Since {
     pub(super) fn parse(text: &str) -> Result<Since, Exit> {
         let since =
-            match (text.parse::<i64>(), text.parse::<Time>(), text::parse_duration(text.as_bytes()).ok()) {
+            match (text.parse::<i64>(), text.parse::<Time>(), base::text::parse_duration(text.as_bytes()).ok()) {
                 (Ok(revision), ..) => (revision >= 0).then_some(Since::Revision(revision)),
                 (_, Ok(time), _) => Some(Since::Time(time)),
                 (.., nanos) => nanos.filter(|nanos| *nanos >= 0).map(|nanos| Since::MicrosAgo(nanos / 1000)),

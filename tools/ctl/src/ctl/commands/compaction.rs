@@ -8,7 +8,7 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
-use text::parse_int;
+use base::text::parse_int;
 
 pub(super) static COMPACTION: Command = Command {
     usage: "compaction [options] <revision>",

@@ -12,7 +12,7 @@ use super::targets::targets;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use std::time::Instant;
-use text::format_duration;
+use base::text::format_duration;
 use tonic::Request;
 use tonic::transport::Channel;
 

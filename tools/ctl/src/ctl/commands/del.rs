@@ -11,7 +11,7 @@ use super::get::{check_exclusive, extent};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use std::time::Duration;
-use text::quote;
+use base::text::quote;
 
 /// The time in which the user can cancel a range deletion.
 const CANCEL_DELAY: Duration = Duration::from_secs(2);

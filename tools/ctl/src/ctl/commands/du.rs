@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
-use text::byte_size;
+use base::text::byte_size;
 
 pub(super) static DU: Command = Command {
     usage: "du [prefix]",

@@ -21,7 +21,7 @@ use diagnosis::ReplicaState;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use std::io::IsTerminal;
 use std::time::Instant;
-use text::format_duration;
+use base::text::format_duration;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 

@@ -13,7 +13,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use std::io::IsTerminal;
-use text::quote;
+use base::text::quote;
 use tonic::Request;
 use tonic::transport::Channel;
 

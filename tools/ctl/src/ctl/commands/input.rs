@@ -6,7 +6,7 @@ use super::super::tree::Mode;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, IsTerminal, Read};
 use std::os::fd::AsFd;
-use text::Encoding;
+use base::text::Encoding;
 
 fn stdin() -> io::Result<File> {
     Ok(File::from(io::stdin().as_fd().try_clone_to_owned()?))

@@ -11,7 +11,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::lease_client::LeaseClient;
 use std::cell::Cell;
 use std::time::Duration;
-use text::parse_int;
+use base::text::parse_int;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;

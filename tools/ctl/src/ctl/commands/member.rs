@@ -1,5 +1,6 @@
 //! The `member` commands.
 
+use base::text;
 use super::super::client::{CallError, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};

@@ -20,7 +20,7 @@ fn move_leader(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [target] = invocation.args.as_slice() else {
         return Err(Exit::bad_args("move-leader command needs 1 argument"));
     };
-    let target_id = text::parse_uint(target, 16).map_err(Exit::bad_args)?;
+    let target_id = base::text::parse_uint(target, 16).map_err(Exit::bad_args)?;
     let session = Session::open_for_change(&mut invocation)?;
     let (endpoint, leader) = leader(&session)?;
     let request = pb::MoveLeaderRequest { target_id };

@@ -9,7 +9,7 @@ use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::input;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
-use text::parse_int;
+use base::text::parse_int;
 
 pub(super) static PUT: Command = Command {
     usage: "put [options] <key> <value> (<value> can also be given from stdin)",

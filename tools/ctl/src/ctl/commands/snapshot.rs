@@ -14,7 +14,7 @@ use std::io::IsTerminal as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use text::{Progress, byte_size};
+use base::text::{Progress, byte_size};
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};

@@ -96,7 +96,7 @@ impl SnapshotFile {
             format!("could not rename {part} to {path} (rename {part} {path}: {why})")
         })?;
         self.is_complete = true;
-        files::sync_parent(&self.path)
+        base::files::sync_parent(&self.path)
             .map_err(|error| format!("could not fsync the directory of {path}: {error}"))
     }
 

@@ -25,7 +25,7 @@ use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::request_op::Request;
 use std::io::IsTerminal;
-use text::{parse_int, quote, unquote};
+use base::text::{parse_int, quote, unquote};
 
 pub(super) static TXN: Command = Command {
     usage: "txn [options]",

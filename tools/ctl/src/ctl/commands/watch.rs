@@ -14,7 +14,7 @@ use super::watch_stream::{WatchStream, WatchUpdate};
 use api::etcdserverpb as pb;
 use api::mvccpb::{Event, event::EventType};
 use std::os::unix::ffi::OsStringExt;
-use text::quote;
+use base::text::quote;
 use tokio::sync::mpsc;
 
 pub(super) static WATCH: Command = Command {

@@ -102,7 +102,7 @@ pub(super) fn fields(fields: &mut Fields, output: &Access) -> Result<(), Exit> {
         }
         Access::Roles(response) => {
             fields.header(response.header);
-            let quoted = response.roles.iter().map(|role| format!(" {}", text::quote(role.as_bytes())));
+            let quoted = response.roles.iter().map(|role| format!(" {}", base::text::quote(role.as_bytes())));
             fields.out.push_str(&format!("\"Roles\" :{}\n", quoted.collect::<String>()));
         }
         Access::Status(_) | Access::User { .. } | Access::Users(_) => {

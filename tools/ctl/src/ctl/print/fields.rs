@@ -6,7 +6,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 use std::fmt::Display;
-use text::quote;
+use base::text::quote;
 
 pub(super) fn render(style: Style, output: &Output) -> Result<Vec<u8>, Exit> {
     let mut fields = Fields { style, out: String::new() };

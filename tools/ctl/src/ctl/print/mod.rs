@@ -154,7 +154,7 @@ fn alarm_name(kind: i32) -> String {
 /// The row for one endpoint or member, shared by the simple and table formats.
 mod cells {
     use super::{EndpointStatus, Health, pb};
-    use text::byte_size;
+    use base::text::byte_size;
 
     pub(super) const MEMBER: [&str; 6] = ["ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"];
     pub(super) const HEALTH: [&str; 4] = ["endpoint", "health", "took", "error"];

@@ -1,5 +1,7 @@
 //! The `defrag` command: erases deleted data from the log and the database, and shrinks the database.
 
+use base::files;
+use base::text;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::Path;
 use std::sync::Arc;

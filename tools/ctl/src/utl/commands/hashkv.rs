@@ -197,7 +197,7 @@ fn each_record(
     while let Some(entry) = cursor.next().map_err(text)? {
         let Entry::Record { key, value } = entry else { continue };
         let main = key.first_chunk().filter(|_| matches!(key.len(), 17 | 18));
-        let main = main.ok_or_else(|| format!("cannot parse revision key: {}", text::quote(key)))?;
+        let main = main.ok_or_else(|| format!("cannot parse revision key: {}", base::text::quote(key)))?;
         each(
             RevisionKey { bytes: key, main: i64::from_be_bytes(*main), is_tombstone: key.len() == 18 },
             value,

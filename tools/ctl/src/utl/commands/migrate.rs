@@ -56,7 +56,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn parse(version: &str) -> Result<(u64, u64), String> {
-    let quoted = |text: &str| text::quote(text.as_bytes());
+    let quoted = |text: &str| base::text::quote(text.as_bytes());
     let Some((major, minor)) = version.split_once('.').filter(|(_, minor)| !minor.contains('.')) else {
         return Err(format!("wrong target version format, expected \"X.Y\", got {}", quoted(version)));
     };

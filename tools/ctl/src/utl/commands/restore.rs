@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use backup::{Archive, HistoryRange, Point, Restored, Target};
 use serde_json::json;
-use text::Progress;
+use base::text::Progress;
 
 use crate::cli::backup_flags::{self, bad_flag, open_for_times};
 use crate::cli::exit::Exit;

@@ -2,7 +2,7 @@
 
 use backup::{Point, Verified};
 use serde_json::{Value, json};
-use text::byte_size;
+use base::text::byte_size;
 
 use crate::cli::backup_flags;
 use crate::cli::exit::{Code, Exit};

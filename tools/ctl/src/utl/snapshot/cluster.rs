@@ -25,7 +25,7 @@ pub(super) fn cluster(
     let own = members.get(name).ok_or_else(|| {
         format!(
             "couldn't find local name {} in the initial cluster configuration",
-            text::quote(name.as_bytes())
+            base::text::quote(name.as_bytes())
         )
     })?;
     discovery::check_advertised(name, own, &advertised, Instant::now()).map_err(|error| error.to_string())?;

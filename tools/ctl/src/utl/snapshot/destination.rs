@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use snapshot::{Compacted, InitialLog, NewMember};
 use state::compression::Compression;
-use threads::CoreCount;
+use base::threads::CoreCount;
 
 use super::cluster::cluster;
 use crate::cli::exit::Exit;
@@ -68,7 +68,7 @@ impl Destination {
         let [name, data_dir, wal_dir, initial, token, urls] =
             [NAME, DATA_DIR, WAL_DIR, CLUSTER, TOKEN, PEER_URLS].map(|flag| flags.text(flag.name));
         if data_dir.is_empty() && name.contains('/') {
-            let name = text::quote(name.as_bytes());
+            let name = base::text::quote(name.as_bytes());
             return Err(Exit::bad_args(format!(
                 "--name {name} leads out of this directory: give --data-dir"
             )));

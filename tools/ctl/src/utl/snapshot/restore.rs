@@ -1,5 +1,6 @@
 //! The `snapshot restore` command.
 
+use base::files;
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::BufWriter;
@@ -14,7 +15,7 @@ use engine::{OsFile, Store};
 use replication::InitialMember;
 use serde_json::Value;
 use snapshot::{Compacted, SnapshotWriter};
-use text::Progress;
+use base::text::Progress;
 
 use super::destination::{self, Destination};
 use super::{ends_within_hash, hash_mismatch, hash_offset};

@@ -1,6 +1,6 @@
 //! The `snapshot status` command.
 
-use text::byte_size;
+use base::text::byte_size;
 
 use super::summary::{Summary, summary};
 use super::{ends_within_hash, hash_mismatch};

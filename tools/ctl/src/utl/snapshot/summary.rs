@@ -1,5 +1,6 @@
 //! Computes the output of `snapshot status`.
 
+use base::text;
 use std::collections::HashSet;
 use std::collections::hash_map::RandomState;
 use std::fs::File;

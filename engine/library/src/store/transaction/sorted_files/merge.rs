@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
-use mutants::fault;
+use base::mutants::fault;
 
 use super::file::{FileCursor, Kind, SortedFile};
 use crate::Result;

@@ -21,7 +21,7 @@ mod writes;
 use std::path::Path;
 use std::process::Command;
 
-use mutants::CommitFault;
+use base::mutants::CommitFault;
 use test_size::sized;
 use test_support::{Process, TestCommand as _, child_argument, child_command, memory_dir};
 

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::task::Waker;
 
 use front::grpc::{Frame, Status};
-use threads::lock;
+use base::threads::lock;
 
 /// Watchers are paused at this size.
 const MAX_BYTES: usize = 4 << 20;

@@ -3,7 +3,7 @@
 
 use std::sync::PoisonError;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::{LoopId, Mutex, MutexGuard};
 

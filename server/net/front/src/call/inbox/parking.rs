@@ -10,7 +10,7 @@
 
 use std::sync::atomic::Ordering;
 
-use mutants::fault;
+use base::mutants::fault;
 use tokio::sync::Notify;
 
 use super::AtomicBool;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-use mutants::fault;
+use base::mutants::fault;
 
 use super::{AtomicU64, Parking};
 
@@ -50,7 +50,7 @@ impl Relay {
     }
 }
 
-impl threads::WakeRelay for Relay {
+impl base::threads::WakeRelay for Relay {
     fn start(&self) {
         self.wake(FIRST_WAKES);
     }

@@ -4,7 +4,7 @@ use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{MemberFacts, MemberReport};
 use diagnosis::{Coverage, ReplicaState, Trouble, display_name, duration};
 use serde_json::{Value, json};
-use text::byte_size;
+use base::text::byte_size;
 
 use crate::cli::output::printable;
 use crate::cli::table;

@@ -3,7 +3,7 @@
 use crate::cli::columns::count;
 use crate::cli::exit::Exit;
 use admin_api::gravenpb::limit_bound::Measure;
-use text::{byte_size, quote};
+use base::text::{byte_size, quote};
 
 pub(super) fn flag(measure: Measure) -> &'static str {
     match measure {

@@ -1,5 +1,6 @@
 //! `limit set --dry-run`: who would be affected by a limit, from the recent requests of all members.
 
+use base::text;
 use super::super::super::client::{CallError, Client, Deadline, Retry};
 use super::super::super::exit::Exit;
 use super::super::super::print::write_out;

@@ -5,6 +5,7 @@ mod dry_run;
 mod members;
 mod rows;
 
+use base::text;
 use super::super::client::{CallError, Client, Deadline, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};

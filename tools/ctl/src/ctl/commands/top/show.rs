@@ -4,7 +4,7 @@ use super::super::limit;
 use super::report::{ClientRow, Name, Prefix, Report, Slow};
 use crate::cli::columns::{align, count};
 use chrono::{DateTime, Local};
-use text::byte_size;
+use base::text::byte_size;
 
 const KEYS: &str = "q quit   sort clients: r requests  b bytes  t time  w watchers  l lag   c connections";
 

@@ -50,7 +50,7 @@ impl TemporaryDir {
     /// Closes the descriptor of the directory's own lock, if a store has locked `member/`. The caller keeps that lock.
     pub fn rely_on_store_lock(&mut self) {
         let is_locked = |member: File| matches!(member.try_lock(), Err(TryLockError::WouldBlock));
-        if !File::open(crate::member(&self.path)).is_ok_and(is_locked) {
+        if !File::open(crate::files::member(&self.path)).is_ok_and(is_locked) {
             return;
         }
         let own_marker = marker(&self.path, MARKER_PREFIX);
@@ -94,7 +94,7 @@ fn remove_abandoned(parent: &Path, user: u32) {
 
 fn is_abandoned(dir: &Path) -> bool {
     is_marked_and_unlocked(&marker(dir, MARKER_PREFIX), dir)
-        || is_marked_and_unlocked(&marker(dir, STORE_MARKER_PREFIX), &crate::member(dir))
+        || is_marked_and_unlocked(&marker(dir, STORE_MARKER_PREFIX), &crate::files::member(dir))
 }
 
 fn is_marked_and_unlocked(marker: &Path, locked_dir: &Path) -> bool {
@@ -136,10 +136,10 @@ mod tests {
     fn the_lock_of_a_store_takes_over() {
         let parent = tempfile::tempdir().unwrap();
         let mut dir = TemporaryDir::new_in(parent.path()).unwrap();
-        fs::create_dir(crate::member(dir.path())).unwrap();
+        fs::create_dir(crate::files::member(dir.path())).unwrap();
         dir.rely_on_store_lock();
         assert!(dir.lock.is_some(), "no store has locked it");
-        let store = File::open(crate::member(dir.path())).unwrap();
+        let store = File::open(crate::files::member(dir.path())).unwrap();
         store.try_lock().unwrap();
         dir.rely_on_store_lock();
         assert!(dir.lock.is_none() && !is_abandoned(dir.path()));

@@ -5,8 +5,8 @@ pub(crate) use std::sync::{Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread::{JoinHandle, current};
 use std::time::Instant;
 
-pub(crate) use crate::retry::{Retry, register as register_retry};
-pub(crate) use crate::starter::Starter;
+pub(crate) use crate::threads::retry::{Retry, register as register_retry};
+pub(crate) use crate::threads::starter::Starter;
 
 pub(crate) fn now() -> Instant {
     Instant::now()
@@ -18,6 +18,6 @@ pub(crate) fn wait_until_idle<'a, T>(
     guard: MutexGuard<'a, T>,
 ) -> (MutexGuard<'a, T>, bool) {
     let (guard, timeout) =
-        condvar.wait_timeout(guard, crate::IDLE_TIMEOUT).unwrap_or_else(PoisonError::into_inner);
+        condvar.wait_timeout(guard, crate::threads::IDLE_TIMEOUT).unwrap_or_else(PoisonError::into_inner);
     (guard, timeout.timed_out())
 }

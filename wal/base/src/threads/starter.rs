@@ -12,10 +12,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{io, mem};
 
-use crate::kind::Kind;
-use crate::lock;
-use crate::start::{spawn, spawn_without_signals};
-use crate::system::KernelThread;
+use crate::threads::kind::Kind;
+use crate::threads::lock;
+use crate::threads::start::{spawn, spawn_without_signals};
+use crate::threads::system::KernelThread;
 
 /// Other writes wait for the caller meanwhile. An owner that sleeps needs far less, unless the cores are overloaded.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(10);

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use shuttle::scheduler::RandomScheduler;
 use shuttle::sync::{Barrier, Mutex, mpsc};
 use shuttle::{Config, Runner, thread};
-use threads::Kind;
+use base::threads::Kind;
 
-#[path = "../src/pool.rs"]
+#[path = "../src/threads/pool.rs"]
 #[allow(unreachable_pub, reason = "the crate exports these items")]
 mod pool;
 

@@ -9,7 +9,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::{MARKER, RESTORED, UNFINISHED, WAL_LOCK};
+use crate::files::{MARKER, RESTORED, UNFINISHED, WAL_LOCK};
 
 /// The marker until it is complete.
 pub(crate) const NEW_MARKER: &str = "GRAVEN.new";
@@ -88,9 +88,9 @@ impl Contents {
     /// # Errors
     /// If `member/` exists and can't be listed. That includes a symbolic link to a disk that is not mounted.
     pub fn of(data_dir: &Path, wal_dir: Option<&Path>) -> io::Result<Contents> {
-        let member = crate::member(data_dir);
-        let database = crate::database(data_dir);
-        let wal = wal_dir.map_or_else(|| crate::wal(data_dir), Path::to_owned);
+        let member = crate::files::member(data_dir);
+        let database = crate::files::database(data_dir);
+        let wal = wal_dir.map_or_else(|| crate::files::wal(data_dir), Path::to_owned);
         let found = match first_file(&member, MAX_DEPTH) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !exists(&member) => None,
             // Another process may have created it meanwhile.
@@ -101,7 +101,7 @@ impl Contents {
         if exists(&member.join(UNFINISHED)) {
             return Ok(Contents::Unusable(Unusable::Unfinished));
         }
-        if exists(&crate::database(&member)) || exists(&member.join("member/snap/db")) {
+        if exists(&crate::files::database(&member)) || exists(&member.join("member/snap/db")) {
             return Ok(Contents::Unusable(Unusable::Nested));
         }
         if !exists(&database)
@@ -116,12 +116,12 @@ impl Contents {
             }
             return Ok(Contents::Vacant);
         };
-        if !crate::markers(data_dir).is_empty() {
+        if !crate::files::markers(data_dir).is_empty() {
             return Ok(Contents::Member { found });
         }
 
         // Without a marker, only a database or a log counts as state.
-        let state = if exists(&database) { Some(database) } else { log_files(&crate::wal(data_dir)).pop() };
+        let state = if exists(&database) { Some(database) } else { log_files(&crate::files::wal(data_dir)).pop() };
         Ok(match state {
             None => Contents::Vacant,
             Some(found) if was_complete(&member, &wal) => Contents::Unmarked { found },

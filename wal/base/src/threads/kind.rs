@@ -34,8 +34,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether [`pace`](crate::pace) yields. Work that holds up writes turns that off with
-    /// [`set_paced`](crate::set_paced).
+    /// Whether [`pace`](crate::threads::pace) yields. Work that holds up writes turns that off with
+    /// [`set_paced`](crate::threads::set_paced).
     pub(crate) fn is_paced(self) -> bool {
         matches!(self, Kind::Read | Kind::Job | Kind::Writer | Kind::Background | Kind::Backup)
     }

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::{env, fs, thread};
 
-use crate::cgroups::{Cgroup, CgroupVersion};
-use crate::system;
+use crate::threads::cgroups::{Cgroup, CgroupVersion};
+use crate::threads::system;
 
 /// As in Go, a quota gives at least this many cores. It limits the time of all threads, and not how many run at once.
 const MIN_QUOTA_CORES: usize = 2;

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};
 
-use crate::kind::Kind;
-use crate::priority::{self, IS_LOWERED};
-use crate::system::BlockedSignals;
+use crate::threads::kind::Kind;
+use crate::threads::priority::{self, IS_LOWERED};
+use crate::threads::system::BlockedSignals;
 
 /// Fixed, so that a program's `RUST_MIN_STACK` cannot make it too small. Only the part that is used takes memory.
 const STACK_BYTES: usize = 2 << 20;
@@ -167,7 +167,7 @@ fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
         } else if kind == Kind::Background {
             IS_LOWERED.set(priority::lower());
         }
-        crate::set_paced(kind.is_paced());
+        crate::threads::set_paced(kind.is_paced());
         if let Some(hook) = AT_START.get() {
             hook();
         }

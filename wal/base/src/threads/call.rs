@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
 
-use crate::lock;
-use crate::pool::Pool;
+use crate::threads::lock;
+use crate::threads::pool::Pool;
 
 /// The result of a job, or `None` if the job panicked or its pool was closed. If this is dropped before the job starts, the
 /// job does not run.
@@ -74,7 +74,7 @@ mod tests {
     use std::sync::mpsc::channel;
 
     use super::*;
-    use crate::Kind;
+    use crate::threads::Kind;
 
     fn poll<T>(call: &mut Call<T>) -> Poll<Option<T>> {
         Pin::new(call).poll(&mut Context::from_waker(Waker::noop()))

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
-use crate::lock;
-use crate::pool::Pool;
+use crate::threads::lock;
+use crate::threads::pool::Pool;
 
 /// Starts jobs in the order of their arrival, a limited number at a time. It has no thread of its own.
 #[derive(Clone)]
@@ -109,7 +109,7 @@ mod tests {
     use std::sync::mpsc::channel;
 
     use super::*;
-    use crate::Kind;
+    use crate::threads::Kind;
 
     #[test]
     fn queues_take_turns_on_one_thread_and_drop_jobs_after_joining() {

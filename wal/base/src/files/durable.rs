@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use crate::{Disk, OsDisk};
+use crate::files::{Disk, OsDisk};
 
 /// Syncs a directory, so that the files created, renamed or removed in it survive a power cut.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {

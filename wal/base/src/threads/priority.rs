@@ -44,7 +44,7 @@ fn add_niceness() -> bool {
 mod tests {
     use rustix::process::{getpriority_process, setpriority_process};
 
-    use crate::{Kind, spawn};
+    use crate::threads::{Kind, spawn};
 
     fn niceness_of(kind: Kind) -> Option<i32> {
         Some(spawn(kind, || getpriority_process(None).unwrap()).ok()?.join().unwrap())

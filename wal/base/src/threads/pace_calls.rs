@@ -1,4 +1,4 @@
-//! Lets a test check that long work calls [`pace`](crate::pace).
+//! Lets a test check that long work calls [`pace`](crate::threads::pace).
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

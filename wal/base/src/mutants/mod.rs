@@ -36,6 +36,7 @@ mod wal;
 mod watch;
 mod witness;
 
+pub use crate::fault;
 pub use activity::ActivityFault;
 pub use admission::AdmissionFault;
 pub use apply::ApplyFault;
@@ -77,10 +78,10 @@ pub use witness::WitnessFault;
 #[macro_export]
 macro_rules! fault {
     ($set:ident :: $name:ident, let $variable:ident = $wrong:expr) => {
-        let $variable = if $crate::$set::$name.is_planted() { $wrong } else { $variable };
+        let $variable = if $crate::mutants::$set::$name.is_planted() { $wrong } else { $variable };
     };
     ($set:ident :: $name:ident, $wrong:expr) => {
-        if $crate::$set::$name.is_planted() {
+        if $crate::mutants::$set::$name.is_planted() {
             $wrong;
         }
     };

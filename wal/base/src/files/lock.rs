@@ -6,9 +6,9 @@ use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::contents::{NEW_MARKER, exists};
-use crate::durable::rename_synced_on;
-use crate::{COMPRESSED_FORMAT, Disk, FORMAT, FORMAT_AT, OsDisk, WITNESS_OFFSET};
+use crate::files::contents::{NEW_MARKER, exists};
+use crate::files::durable::rename_synced_on;
+use crate::files::{COMPRESSED_FORMAT, Disk, FORMAT, FORMAT_AT, OsDisk, WITNESS_OFFSET};
 
 /// A file could not be locked.
 #[derive(Debug)]
@@ -77,17 +77,17 @@ pub fn create_marker(data_dir: &Path) -> Result<File, LockError> {
 
 /// Like [`create_marker`], on any disk.
 pub fn create_marker_on(disk: &dyn Disk, data_dir: &Path) -> Result<File, LockError> {
-    create_marker_with_format(disk, data_dir, crate::FORMAT)
+    create_marker_with_format(disk, data_dir, crate::files::FORMAT)
 }
 
 /// Like [`create_marker_on`], for a directory that already has `format`.
 pub fn create_marker_with_format(disk: &dyn Disk, data_dir: &Path, format: u32) -> Result<File, LockError> {
-    let marker = crate::marker(data_dir);
+    let marker = crate::files::marker(data_dir);
     let temporary = marker.with_file_name(NEW_MARKER);
     let file = open_locked(disk, &temporary, OpenOptions::new().create(true).mode(0o600))?;
     let write = || {
         disk.truncate(&file)?;
-        disk.write_at(&file, 0, crate::marker_text(format).as_bytes())?;
+        disk.write_at(&file, 0, crate::files::marker_text(format).as_bytes())?;
         disk.sync(&file)?;
         // The lock belongs to the file, not to its name.
         rename_synced_on(disk, &temporary, &marker)
@@ -127,7 +127,7 @@ fn change_marker(disk: &dyn Disk, mut marker: &File, change: impl Fn(u32) -> u32
     let mut text = Vec::new();
     marker.rewind()?;
     marker.take(2 * FORMAT_AT).read_to_end(&mut text)?;
-    let Ok(old) = crate::read_format(&text[..]) else { return Ok(()) };
+    let Ok(old) = crate::files::read_format(&text[..]) else { return Ok(()) };
 
     // An editor may have put a carriage return at the end of the first line.
     let has_carriage_return = text.iter().take(FORMAT_AT as usize).any(|byte| *byte == b'\r');
@@ -150,8 +150,8 @@ mod tests {
     #[test]
     fn a_marker_is_created_once_and_locked() {
         let dir = tempfile::tempdir().unwrap();
-        let marker = crate::marker(dir.path());
-        let member = crate::member(dir.path());
+        let marker = crate::files::marker(dir.path());
+        let member = crate::files::member(dir.path());
         fs::create_dir(&member).unwrap();
         let other = lock_or_create(&member.join(NEW_MARKER)).unwrap();
         assert!(
@@ -162,7 +162,7 @@ mod tests {
         let _first = create_marker(dir.path()).unwrap();
         assert!(matches!(create_marker(dir.path()), Err(LockError::Held(_))));
         assert!(matches!(lock_existing(&marker), Err(LockError::Held(_))));
-        assert_eq!(fs::read_to_string(&marker).unwrap(), crate::new_marker());
+        assert_eq!(fs::read_to_string(&marker).unwrap(), crate::files::new_marker());
         assert_eq!(fs::read_dir(member).unwrap().count(), 1);
     }
 }

@@ -44,7 +44,7 @@ pub fn has_new_requests(seen: &mut u64) -> bool {
 #[cfg_attr(feature = "testing", track_caller)]
 pub fn pace(bytes: usize) {
     #[cfg(feature = "testing")]
-    crate::pace_calls::record(std::panic::Location::caller());
+    crate::threads::pace_calls::record(std::panic::Location::caller());
     match BYTES_LEFT.get().checked_sub(bytes) {
         Some(left) => BYTES_LEFT.set(left),
         None => yield_if_due(),
@@ -58,7 +58,7 @@ pub fn pace_item(bytes: usize) {
     pace(ITEM_BYTES + bytes);
 }
 
-/// Overrides the default of the calling thread's [`Kind`](crate::Kind).
+/// Overrides the default of the calling thread's [`Kind`](crate::threads::Kind).
 pub fn set_paced(is_paced: bool) {
     PACING.with_borrow_mut(|pacing| {
         if !is_paced {
@@ -164,7 +164,7 @@ impl Pacing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Kind, spawn};
+    use crate::threads::{Kind, spawn};
 
     /// A second of work, with a request in each of its first `busy_slices`. Returns the yields and the total time.
     fn simulate(busy_slices: u32, yield_time: Duration) -> (u32, Duration) {

@@ -5,7 +5,7 @@
 
 use std::sync::{Mutex, Weak};
 
-use crate::lock;
+use crate::threads::lock;
 
 /// Starts the threads for the waiting jobs of one pool, which owns this function.
 pub(crate) type Retry = dyn Fn() + Send + Sync;

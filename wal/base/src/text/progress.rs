@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
 
-use crate::{byte_size, format_duration};
+use crate::text::{byte_size, format_duration};
 
 /// Shorter work reports nothing.
 const INTERVAL: Duration = Duration::from_secs(5);
