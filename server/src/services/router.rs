@@ -1,6 +1,6 @@
 //! Routes each RPC to its validation and its handler. `access_table.rs` says in which states and to whom it is served.
 //!
-//! A new RPC also needs its messages in `engine/base/api/proto/` and its name in `server/net/front/src/call/method.rs`.
+//! A new RPC also needs its messages in `engine/api/proto/` and its name in `server/net/front/src/call/method.rs`.
 //! The RPCs that only Graven has are in `admin.rs`.
 
 use std::num::NonZeroU64;

@@ -105,7 +105,7 @@ fn crates_do_not_use_what_they_must_not_know() {
         ("engine/entries", "raft tokio prometheus tonic graven-engine"),
         ("replication", "tokio prometheus tonic graven-engine"),
         ("engine/state", "tokio prometheus tonic h2 rustls ring"),
-        ("engine/base/api", "tokio raft h2 tracing"),
+        ("engine/api", "tokio raft h2 tracing"),
         ("server/net/front", "raft prometheus h2 graven-api graven-state"),
         ("server/net/http2", "tokio prost h2 tracing"),
         ("tools/ctl", "graven-server"),
