@@ -27,6 +27,8 @@
 //! | [`watch_index`] | finds the watchers of a key |
 //! | [`auth`], [`cluster`], [`alarm`] | users, members and alarms, which a server keeps in the same store |
 
+pub mod bolt;
+pub mod snapshot;
 pub mod alarm;
 pub mod apply;
 pub mod auth;

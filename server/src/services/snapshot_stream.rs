@@ -11,6 +11,7 @@
 //! it. The stream is aborted if the view expires, or if the client has read nothing for a minute and no further snapshot
 //! can begin.
 
+use state::snapshot;
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, OnceLock};
@@ -20,7 +21,7 @@ use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use bytes::BytesMut;
 use engine::{ExpiryCause, View, ViewPriority};
 use front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
-use snapshot::SnapshotWriter;
+use state::snapshot::SnapshotWriter;
 use state::kv::Failure;
 
 use super::admission::Handler;

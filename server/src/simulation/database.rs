@@ -48,7 +48,7 @@ pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Result<Sent> {
 
 pub(super) fn save_stored(snapshot: Snapshot<View>) -> Result<Sent> {
     let ((head, form), mut database) = (transport::prepare_stored(snapshot)?, Vec::new());
-    form.write::<snapshot::Error>(&[], |bytes, _| std::io::Write::write_all(&mut database, bytes))?;
+    form.write::<state::snapshot::Error>(&[], |bytes, _| std::io::Write::write_all(&mut database, bytes))?;
     Ok(Sent { head, database })
 }
 

@@ -1,5 +1,6 @@
 //! Passes raft messages between the driver and the peer connections, in both directions, and starts snapshot transfers.
 
+use state::snapshot;
 use std::fs::File;
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicBool, Ordering};

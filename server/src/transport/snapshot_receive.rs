@@ -7,7 +7,7 @@ use api::graven::MemberRecord;
 use engine::Applied;
 use peers::SnapshotHeader;
 use replication::Snapshot;
-use snapshot::{Error, Membership, restore_stream};
+use state::snapshot::{Error, Membership, restore_stream};
 use state::apply::Received;
 use state::cluster;
 
@@ -37,7 +37,7 @@ pub(crate) fn receive(
     // interrupted transfer, the next one is written to a temporary file first.
     let history = if staging.was_interrupted.load(Ordering::Relaxed) { 0..0 } else { head.history.clone() };
     let stored = restore_stream(database, history.clone(), staging.unlinked_file()?, &mut state.store);
-    let stream_broke = matches!(stored, Err(Error::File(bolt::Error::Read { .. })));
+    let stream_broke = matches!(stored, Err(Error::File(state::bolt::Error::Read { .. })));
     staging.was_interrupted.store(stream_broke && !history.is_empty(), Ordering::Relaxed);
     complete(state, stored?, head)
 }

@@ -4,6 +4,7 @@
 //! transfer. `server/net/peers/src/snapshot/` carries the bytes. The peer stores them in `snapshot_receive.rs`, and installs
 //! them with `snapshot_staging.rs`.
 
+use state::snapshot;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -11,7 +12,7 @@ use api::graven::MemberRecord;
 use engine::{StoredForm, View};
 use peers::{Peers, SnapshotForm, SnapshotHeader, SnapshotSink};
 use replication::Snapshot;
-use snapshot::{SnapshotMeta, SnapshotWriter};
+use state::snapshot::{SnapshotMeta, SnapshotWriter};
 use state::cluster::{Membership, Witness};
 use base::text::Counted;
 

@@ -20,7 +20,7 @@ pub(crate) trait StagingDisk: Send + Sync {
     /// Renames files and syncs directories.
     fn io(&self) -> &dyn wal::Io;
     /// Creates an empty store. Its errors name `database`.
-    fn create_store(&self, path: &Path, database: &Path) -> Result<Store, snapshot::Error>;
+    fn create_store(&self, path: &Path, database: &Path) -> Result<Store, state::snapshot::Error>;
     /// Creates a file that is never synced.
     fn create_spool(&self, path: &Path) -> io::Result<File>;
     /// Unlinks a file, which may still be open.
@@ -69,7 +69,7 @@ impl StagingDir {
         self.disk.create_spool(&self.next_file().path)
     }
 
-    pub(super) fn empty_state(&self) -> Result<Received, snapshot::Error> {
+    pub(super) fn empty_state(&self) -> Result<Received, state::snapshot::Error> {
         let (staged, database) = (self.next_file(), self.database.clone());
         let store = self.disk.create_store(&staged.path, &database)?;
         Ok(Received { store, keep: Box::new(move || staged.replace(&database)) })
@@ -77,21 +77,21 @@ impl StagingDir {
 
     /// Makes the error of a snapshot with `total_bytes` name this directory. A staged store names the database that it
     /// will replace.
-    pub(super) fn explain(&self, mut error: snapshot::Error, total_bytes: u64) -> snapshot::Error {
+    pub(super) fn explain(&self, mut error: state::snapshot::Error, total_bytes: u64) -> state::snapshot::Error {
         use engine::Error::{Damaged, Inconsistent, Io, NoSpace};
         let dir = self.dir.display();
         match &mut error {
-            snapshot::Error::Store(NoSpace { source, .. } | Io { source, .. })
-            | snapshot::Error::Write(source)
+            state::snapshot::Error::Store(NoSpace { source, .. } | Io { source, .. })
+            | state::snapshot::Error::Write(source)
                 if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
             {
                 let size = base::text::byte_size(total_bytes);
-                return snapshot::Error::Target(format!(
+                return state::snapshot::Error::Target(format!(
                     "{dir} has no space for a snapshot of {size}: {source}. It needs up to twice that beside the \
                      current database: free space or enlarge the disk, and the leader sends it again"
                 ));
             }
-            snapshot::Error::Store(Io { file, .. } | Damaged { file, .. } | Inconsistent { file, .. }) => {
+            state::snapshot::Error::Store(Io { file, .. } | Damaged { file, .. } | Inconsistent { file, .. }) => {
                 *file = format!("the snapshot in {dir}");
             }
             _ => {}
@@ -145,7 +145,7 @@ impl StagingDisk for OsDisk {
         &self.io
     }
 
-    fn create_store(&self, path: &Path, database: &Path) -> Result<Store, snapshot::Error> {
+    fn create_store(&self, path: &Path, database: &Path) -> Result<Store, state::snapshot::Error> {
         let path = &self.directory.resolve(path)?;
         OsDisk::prepare(path)?;
         let file = (self.file_setup)(OsFile::open(path)?.named(database));
@@ -180,7 +180,7 @@ impl StagingDisk for fake_disk::Disk {
         self
     }
 
-    fn create_store(&self, path: &Path, _: &Path) -> Result<Store, snapshot::Error> {
+    fn create_store(&self, path: &Path, _: &Path) -> Result<Store, state::snapshot::Error> {
         let file = self.file(&path.file_name().unwrap().to_string_lossy());
         Ok(Store::open(Arc::new(file), FAKE_DISK_OPTIONS)?)
     }

@@ -9,7 +9,7 @@ use engine::{Applied, StoredForm, View};
 use peers::SnapshotHeader;
 use replication::Snapshot;
 use ring::digest::{Context, SHA256};
-use snapshot::{Error, restore_stored};
+use state::snapshot::{Error, restore_stored};
 use state::apply::Received;
 use state::cluster::{self, Membership, Witness};
 use state::compression::Compression;

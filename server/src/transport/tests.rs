@@ -1,5 +1,6 @@
 //! Tests of sending and receiving snapshots, without a network.
 
+use state::snapshot;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use peers::SnapshotHeader;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use replication::{Position, Snapshot};
-use snapshot::{DOWNGRADE_KEY, VERSION_KEY};
+use state::snapshot::{DOWNGRADE_KEY, VERSION_KEY};
 use state::cluster::{Effect, Membership, Witness, store_change};
 use state::compression::Compression;
 

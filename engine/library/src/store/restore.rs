@@ -1,5 +1,6 @@
 //! Creates a store from a snapshot file.
 
+use state::snapshot;
 use std::fs::File;
 use std::io;
 use std::path::Path;

@@ -1,5 +1,6 @@
 //! The snapshot file, and what a failed snapshot leaves behind.
 
+use state::snapshot;
 use base::files;
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -30,7 +31,7 @@ fn a_snapshot_replaces_its_target_and_has_keys_history_and_leases() {
     assert_eq!(checksum, &Sha256::digest(database)[..]);
     let file = Arc::new(engine::OsFile::new(fake_disk::memory_file()).without_signal_handler());
     let mut restored = engine::Store::open(file, engine::Options::default()).unwrap();
-    let reader = bolt::Reader::open(File::open(&path).unwrap()).unwrap();
+    let reader = state::bolt::Reader::open(File::open(&path).unwrap()).unwrap();
     snapshot::restore(&reader, &mut restored, snapshot::Compacted::AsSaved).unwrap();
     let contents = restored.contents();
     assert_eq!(contents.get(b"k", 2).unwrap().unwrap().value().unwrap(), b"old");

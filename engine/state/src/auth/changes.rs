@@ -16,7 +16,7 @@ use bytes::Bytes;
 use engine::{Store, SystemBucket};
 use grpc::{Code, Status};
 use prost::Message;
-use snapshot::name_key;
+use crate::snapshot::name_key;
 
 use super::policy::{AuthPolicy, ENABLED, REVISION, ROOT, User};
 use crate::kv::{Failure, go_sort};

@@ -7,7 +7,7 @@ use engine::{Store, SystemBucket};
 use entries::{MembershipChange, MembershipKind};
 use grpc::Status;
 use base::mutants::fault;
-use snapshot::decode_member;
+use crate::snapshot::decode_member;
 
 use super::members::{Membership, store_member};
 
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     fn at(url: &str) -> Bytes {
-        snapshot::encode_member(&MemberRecord { peer_urls: vec![url.into()], ..MemberRecord::default() })
+        crate::snapshot::encode_member(&MemberRecord { peer_urls: vec![url.into()], ..MemberRecord::default() })
     }
 
     fn result(kind: MembershipKind, member_id: u64, context: Bytes) -> Result<Effect, Status> {

@@ -15,7 +15,7 @@ use entries::{MembershipChange, MembershipKind};
 
 /// The context of an entry that adds `learner`. etcd ignores the additional field.
 pub fn learner_context(learner: &MemberRecord, max_learners: usize) -> Bytes {
-    let member = snapshot::encode_member(learner);
+    let member = crate::snapshot::encode_member(learner);
     let fields = member.strip_suffix(b"}").expect("a member is a JSON object");
     let last_field = format!(r#","maxLearners":{max_learners}}}"#);
     [fields, last_field.as_bytes()].concat().into()

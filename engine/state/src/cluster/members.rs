@@ -10,7 +10,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use engine::{Contents, Store, SystemBucket};
 use entries::witness::is_witness;
 use prost::Message;
-use snapshot::{CONF_STATE_KEY, DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
+use crate::snapshot::{CONF_STATE_KEY, DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
 
 use super::{ClusterOptions, EtcdRelease, Witness, json};
 

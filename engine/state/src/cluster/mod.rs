@@ -22,7 +22,7 @@ pub use members::{
     store_downgrade, store_version,
 };
 pub use options::{ClusterOptions, ETCD_VERSION};
-pub use snapshot::{cluster_id, encode_member, member_id};
+pub use crate::snapshot::{cluster_id, encode_member, member_id};
 pub use strict_reconfig::{Connections, is_caught_up};
 pub use versions::Version;
 pub use witness::{Witness, check_room, validate_with_witness};

@@ -11,7 +11,7 @@ use entries::witness::{is_witness, witness_id};
 use entries::{MembershipChange, MembershipKind};
 use grpc::{Code, Status};
 use prost::Message as _;
-use snapshot::{decode_member, encode_member};
+use crate::snapshot::{decode_member, encode_member};
 
 use super::changes::{Effect, is_promotion, validate};
 use super::members::Membership;

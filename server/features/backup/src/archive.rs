@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Store;
-use snapshot::Compacted;
+use state::snapshot::Compacted;
 
 use crate::backoff::RetryPolicy;
 use crate::catalog::{Listed, fetch_each, histories};

@@ -34,7 +34,7 @@ pub enum Error {
     Store(#[from] engine::Error),
     /// An error while building the restored store.
     #[error(transparent)]
-    Restored(#[from] snapshot::Error),
+    Restored(#[from] state::snapshot::Error),
     /// The OS could not provide a thread or a file descriptor.
     #[error(transparent)]
     System(#[from] std::io::Error),

@@ -1,11 +1,12 @@
 //! Applies objects to a store, up to a target.
 
+use state::snapshot;
 use std::collections::BTreeSet;
 
 use api::{leasepb, mvccpb};
 use engine::{Revision, Store, SystemBucket};
 use prost::Message as _;
-use snapshot::{Compacted, RestoreWriter};
+use state::snapshot::{Compacted, RestoreWriter};
 
 use crate::catalog::Name;
 use crate::effects::{BUCKETS, Effect, Entry, Source};

@@ -16,7 +16,7 @@ pub(crate) fn find(path: &str, contents: &[u8], prefixes: &[Vec<u8>]) -> Vec<Ran
             base::threads::pace_item(0);
             let start = end - effects.len();
             let is_secret = match Effect::decode(&mut effects) {
-                Some(Effect::Record(record)) => snapshot::is_secret_record(record.stored, prefixes),
+                Some(Effect::Record(record)) => state::snapshot::is_secret_record(record.stored, prefixes),
                 Some(Effect::System(bucket, ..)) => bucket == SystemBucket::AuthUsers,
                 Some(Effect::Clear | Effect::Compact(_)) => false,
                 None => {

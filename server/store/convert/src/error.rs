@@ -15,7 +15,7 @@ pub enum Error {
     Etcd(#[from] etcd::Error),
     /// The new member's directory can't be created.
     #[error(transparent)]
-    Target(snapshot::Error),
+    Target(state::snapshot::Error),
     /// A file operation failed.
     #[error("cannot {action} {path}: {cause}")]
     Io {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use etcd::{Directory, State};
 use replication::{Identity, InitialMember};
-use snapshot::{InitialLog, NewMember};
+use state::snapshot::{InitialLog, NewMember};
 
 use crate::Error;
 use crate::members::record_of;
@@ -16,7 +16,7 @@ pub fn import(from: &Directory, state: State, data_dir: &Path, wal_dir: Option<&
     let State { member, requests } = state;
     let etcd::Identity { cluster_id, member_id } = from.identity();
     let members =
-        vec![InitialMember { id: member.id, context: snapshot::encode_member(&record_of(&member)) }];
+        vec![InitialMember { id: member.id, context: state::snapshot::encode_member(&record_of(&member)) }];
     let database = Database::open(from.database())?;
     let mut new = NewMember::begin(data_dir, wal_dir).map_err(Error::Target)?;
     database.restore_into(new.store(), &|_| ())?;

@@ -6,10 +6,10 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use bolt::{Entry, Reader, Source};
+use state::bolt::{Entry, Reader, Source};
 use engine::Store;
 use rustix::buffer::spare_capacity;
-use snapshot::{Compacted, Membership};
+use state::snapshot::{Compacted, Membership};
 
 use crate::Error;
 
@@ -47,7 +47,7 @@ impl Database {
             while let Some(Entry::Record { value, .. }) = cursor.next()? {
                 bytes += value.len() as u64 + RECORD_OVERHEAD_BYTES;
             }
-            Ok::<_, bolt::Error>(bytes + bytes / 8)
+            Ok::<_, state::bolt::Error>(bytes + bytes / 8)
         };
         sum().map_err(Error::at(&self.path))
     }
@@ -57,7 +57,7 @@ impl Database {
         let file = File::open(&self.path).map_err(Error::io("open", &self.path))?;
         let counted = CountedFile::new(file, progress);
         let reader = Reader::open(counted).map_err(Error::at(&self.path))?;
-        snapshot::restore(&reader, store, Compacted::AsSaved).map_err(Error::at(&self.path))
+        state::snapshot::restore(&reader, store, Compacted::AsSaved).map_err(Error::at(&self.path))
     }
 }
 

@@ -13,7 +13,7 @@ use engine::{Applied, OsFile, Store, SystemBucket};
 use etcd::{Directory, HardState, RaftState, TornTail};
 use base::files::OsDisk;
 use replication::{EntryKind, Identity};
-use snapshot::{CONF_STATE_KEY, Membership};
+use state::snapshot::{CONF_STATE_KEY, Membership};
 
 use crate::members::record_of;
 use crate::source::Database;

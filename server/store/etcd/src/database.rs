@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
 
-use bolt::{Entry, Reader};
+use state::bolt::{Entry, Reader};
 
 use crate::Error;
 use crate::members::{Member, Members};

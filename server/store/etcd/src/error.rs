@@ -43,7 +43,7 @@ pub enum Error {
         /// The file.
         path: PathBuf,
         /// The reader's error.
-        source: bolt::Error,
+        source: state::bolt::Error,
     },
     /// A log entry contains a request that only etcd can apply.
     #[error("entry {index} of the log {reason}")]

@@ -2,6 +2,7 @@
 //!
 //! The formats are documented in `server/store/etcd/src`. This file encodes them independently.
 
+use state::bolt;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};

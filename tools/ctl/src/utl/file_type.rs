@@ -1,5 +1,6 @@
 //! Says what a file is that was given as a snapshot but is none: an archive, a part of a snapshot, or something else.
 
+use state::bolt;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;

@@ -1,5 +1,6 @@
 //! Saves the deadlines of leases with a snapshot, and restores them. The leases themselves have their full TTL there.
 
+use crate::snapshot;
 use std::time::Duration;
 
 use api::leasepb;

@@ -75,7 +75,7 @@ fn log_change(dir: &Path, kind: MembershipKind, id: u64) {
     for (field, value) in [(1, id), (2, number as u64), (3, id)] {
         uint64::encode(field, &value, &mut data);
     }
-    bytes::encode(4, &snapshot::encode_member(&peer(kind, id)), &mut data);
+    bytes::encode(4, &crate::snapshot::encode_member(&peer(kind, id)), &mut data);
     let options = wal::Options {
         segment_bytes: wal::SMALL_SEGMENT_BYTES,
         upkeep: wal::Maintenance::Inline,

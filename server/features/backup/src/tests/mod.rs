@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{Applied, KeyRange, OsFile, Store, SystemBucket};
-use snapshot::Compacted;
+use state::snapshot::Compacted;
 use tempfile::{TempDir, tempdir};
 
 use self::bucket::{Bucket, Fault, VARIABLES};

@@ -37,7 +37,7 @@ fn restores_a_history_with_a_bumped_revision_to_the_same_hash() {
     for revisions_since in [0, 3] {
         let (site, mut data) = (Site::new(), Data::new());
         data.work(3);
-        data.entry(|store| snapshot::compact(store, -1, Compacted::AfterRaisingBy(100)).unwrap());
+        data.entry(|store| state::snapshot::compact(store, -1, Compacted::AfterRaisingBy(100)).unwrap());
         data.work(revisions_since);
         let mut member = site.start_single(data);
         member.data.work(2);

@@ -21,7 +21,7 @@ use engine::{Options, OsFile, Store, SystemBucket, View};
 use etcd::{Cluster, LogStart, LogWriter, Position};
 use base::files::OsDisk;
 use replication::witness::is_witness;
-use snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
+use state::snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
 use base::text::{Counted, Progress, ProgressReport};
 
 use self::log::Log;

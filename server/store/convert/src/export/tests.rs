@@ -1,5 +1,7 @@
 //! Exports directories in particular states, and reads the result as etcd's.
 
+use state::bolt;
+use state::snapshot;
 use base::files;
 use std::fs::{self, File};
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Builds an etcd data directory that is small enough for exhaustive corruption.
 
+use state::bolt;
 use std::fs;
 use std::path::{Path, PathBuf};
 

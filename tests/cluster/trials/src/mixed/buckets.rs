@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail};
 use api::etcdserverpb::SnapshotRequest;
-use bolt::{Entry, Reader};
+use state::bolt::{Entry, Reader};
 use cluster_tests::{Client, eventually};
 use futures_util::future::try_join_all;
 

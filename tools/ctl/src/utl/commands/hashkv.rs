@@ -1,5 +1,6 @@
 //! The `hashkv` command.
 
+use state::bolt;
 use std::collections::HashMap;
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
@@ -7,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
-use bolt::{Entry, Reader};
+use state::bolt::{Entry, Reader};
 use engine::{Options, OsFile, Store};
 use prost::Message as _;
 use serde::Serialize;

@@ -4,6 +4,7 @@ mod database;
 mod log;
 mod marks;
 
+use state::bolt;
 use base::files;
 use std::fs;
 use std::path::Path;

@@ -1,11 +1,12 @@
 //! Derives the cluster of a restored member from the same flags that bootstrap a new member.
 
+use state::snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use api::graven::MemberRecord;
 use replication::{Identity, InitialMember};
-use snapshot::InitialLog;
+use state::snapshot::InitialLog;
 
 /// Validates in etcd's order and with its error texts.
 pub(super) fn cluster(

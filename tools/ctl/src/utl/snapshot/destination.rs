@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use snapshot::{Compacted, InitialLog, NewMember};
+use state::snapshot::{Compacted, InitialLog, NewMember};
 use state::compression::Compression;
 use base::threads::CoreCount;
 
@@ -86,7 +86,7 @@ impl Destination {
     }
 
     /// Creates the directories and an empty store.
-    pub(crate) fn begin(&self) -> Result<NewMember, snapshot::Error> {
+    pub(crate) fn begin(&self) -> Result<NewMember, state::snapshot::Error> {
         let mut new = NewMember::begin(&self.data_dir, self.wal_dir.as_deref())?;
         new.store().set_cores(CoreCount::from_environment());
         if let Some(settings) = self.compression.of_database() {

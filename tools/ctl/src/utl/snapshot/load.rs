@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use bolt::{Entry, Reader};
+use state::bolt::{Entry, Reader};
 use engine::Store;
-use snapshot::Compacted;
+use state::snapshot::Compacted;
 
 use super::{hash_mismatch, hash_offset};
 use crate::utl::data_dir::opened;
@@ -25,7 +25,7 @@ pub(crate) fn load_snapshot(path: &Path, store: &mut Store) -> Result<Vec<u64>, 
             return Err("the snapshot is corrupt: its SHA-256 does not match the stored hash".into());
         }
         let (reader, mut members) = (Reader::open(file)?, Vec::new());
-        snapshot::restore(&reader, store, Compacted::AsSaved)?;
+        state::snapshot::restore(&reader, store, Compacted::AsSaved)?;
         if let Some(bucket) = reader.bucket(b"members")? {
             let mut cursor = reader.cursor(bucket)?;
             while let Some(Entry::Record { key, .. }) = cursor.next()? {

@@ -1,5 +1,6 @@
 //! The `snapshot restore` command.
 
+use state::snapshot;
 use base::files;
 use std::cell::RefCell;
 use std::fs::File;
@@ -9,12 +10,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use bolt::Reader;
+use state::bolt::Reader;
 use convert::CountedFile;
 use engine::{OsFile, Store};
 use replication::InitialMember;
 use serde_json::Value;
-use snapshot::{Compacted, SnapshotWriter};
+use state::snapshot::{Compacted, SnapshotWriter};
 use base::text::Progress;
 
 use super::destination::{self, Destination};

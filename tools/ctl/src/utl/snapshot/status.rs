@@ -1,5 +1,6 @@
 //! The `snapshot status` command.
 
+use state::bolt;
 use base::text::byte_size;
 
 use super::summary::{Summary, summary};

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::hash::BuildHasher as _;
 
 use api::mvccpb::KeyValue;
-use bolt::{Bucket, Entry, Error, Reader};
+use state::bolt::{Bucket, Entry, Error, Reader};
 use prost::Message as _;
 use serde::Serialize;
 

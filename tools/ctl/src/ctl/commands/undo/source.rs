@@ -9,7 +9,7 @@ use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use backup::{Target, Time};
 use engine::{OsFile, Store, View};
-use snapshot::Compacted;
+use state::snapshot::Compacted;
 
 use super::super::super::client::{CallError, StatusText};
 use super::super::super::exit::Exit;

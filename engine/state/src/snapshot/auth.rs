@@ -1,0 +1,29 @@
+//! The bucket `auth`.
+//!
+//! etcd stores the first auth revision when it starts, and Graven only stores later ones. An etcd member that receives
+//! a snapshot without the key continues from 0, and the other members then reject its writes as outdated.
+
+use std::collections::BTreeMap;
+
+use engine::{SystemBucket, View};
+
+use crate::snapshot::Error;
+
+const REVISION_KEY: &[u8] = b"authRevision";
+const FIRST_REVISION: [u8; 8] = 1_u64.to_be_bytes();
+
+/// The bucket as etcd has it.
+pub(crate) fn records(view: &View) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Error> {
+    let mut records = BTreeMap::new();
+    records.insert(REVISION_KEY.to_vec(), FIRST_REVISION.to_vec());
+    view.system_entries::<Error>(SystemBucket::Auth, |key, value| {
+        records.insert(key.to_vec(), value.to_vec());
+        Ok(())
+    })?;
+    Ok(records)
+}
+
+/// Whether a store omits this record, so that it has the same bytes whether or not it came from a snapshot.
+pub(crate) fn is_implied(key: &[u8], value: &[u8]) -> bool {
+    key == REVISION_KEY && value == FIRST_REVISION
+}

@@ -1,0 +1,201 @@
+//! The directories of a member that is being restored or imported: locks them, and cleans up after a failure.
+
+use base::files;
+use std::fs::{self, DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use base::files::{Contents, RESTORED, UNFINISHED, WAL_LOCK};
+
+use crate::snapshot::Error;
+
+/// Dropping it before [`NewDirectory::complete`] removes all that it created, and nothing else.
+pub(crate) struct NewDirectory {
+    data_dir: PathBuf,
+    wal_dir: PathBuf,
+    /// In the order of their creation.
+    created: Vec<PathBuf>,
+    /// The database and the log files are this process's, and are incomplete.
+    owns_state: bool,
+    locks: Vec<File>,
+}
+
+impl NewDirectory {
+    pub(crate) fn create(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
+        check_vacant(data_dir, wal_dir)?;
+        let wal = wal_dir.map_or_else(|| files::wal(data_dir), Path::to_owned);
+        let mut new = Self {
+            data_dir: data_dir.to_owned(),
+            wal_dir: wal.clone(),
+            created: Vec::new(),
+            owns_state: false,
+            locks: Vec::new(),
+        };
+        new.create_dir(data_dir)?;
+        new.create_dir(&files::member(data_dir))?;
+        new.lock_markers()?;
+        new.create_dir(&wal)?;
+        if wal_dir.is_some() {
+            new.lock_separate_log()?;
+        }
+
+        // A member may have started and stopped before the locks were taken.
+        check_vacant(data_dir, wal_dir)?;
+
+        // This file is durable before any state is written, so that no member starts on a part of it after a crash.
+        let unfinished = new.unfinished();
+        new.created.push(unfinished.clone());
+        files::create_synced(&unfinished, 0o600, b"").map_err(|error| at(&unfinished, error))?;
+        files::sync_parent(&unfinished).map_err(|error| at(&unfinished, error))?;
+        new.owns_state = true;
+        Ok(new)
+    }
+
+    pub(crate) fn wal_dir(&self) -> &Path {
+        &self.wal_dir
+    }
+
+    /// Keeps releases without compression from opening the directory.
+    pub(crate) fn allow_compression(&self) -> Result<(), Error> {
+        for lock in &self.locks {
+            // A lock file that is no marker stays as it is.
+            let raised = files::raise_marker(&files::OsDisk, lock, files::COMPRESSED_FORMAT);
+            raised.map_err(|error| at(&files::marker(&self.data_dir), error))?;
+        }
+        Ok(())
+    }
+
+    /// Makes the names of all files durable, and then lets a member start.
+    pub(crate) fn complete(mut self, revision: i64) -> Result<(), Error> {
+        let restored = self.wal_dir.join(RESTORED);
+        let unfinished = self.unfinished();
+        files::create_synced(&restored, 0o666, format!("{revision}\n").as_bytes())
+            .map_err(|error| at(&restored, error))?;
+        // The list includes `unfinished`, so this also syncs the name of the database.
+        for path in self.created.iter().chain([&restored]) {
+            files::sync_parent(path).map_err(|error| at(path, error))?;
+        }
+        fs::remove_file(&unfinished).map_err(|error| at(&unfinished, error))?;
+        files::sync_parent(&unfinished).map_err(|error| at(&unfinished, error))?;
+        self.owns_state = false;
+        self.created.clear();
+        // Closing is not enough: a child process that another thread is starting has copies of the files.
+        for lock in &self.locks {
+            // If this fails, closing the last copy unlocks the file.
+            let _ = lock.unlock();
+        }
+        Ok(())
+    }
+
+    fn unfinished(&self) -> PathBuf {
+        files::member(&self.data_dir).join(UNFINISHED)
+    }
+
+    fn create_dir(&mut self, path: &Path) -> Result<(), Error> {
+        if !path.is_dir() {
+            // Created parents are never removed, because others may use them by then.
+            DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| at(path, error))?;
+            self.created.push(path.to_owned());
+        }
+        Ok(())
+    }
+
+    fn lock_separate_log(&mut self) -> Result<(), Error> {
+        let lock = self.wal_dir.join(WAL_LOCK);
+        let is_new = !lock.exists();
+        self.locks.push(files::lock_or_create(&lock).map_err(not_locked)?);
+        if is_new {
+            self.created.push(lock);
+        }
+        Ok(())
+    }
+
+    fn lock_markers(&mut self) -> Result<(), Error> {
+        let existing = files::markers(&self.data_dir);
+        let own = files::marker(&self.data_dir);
+        for marker in &existing {
+            let file = files::lock_existing(marker).map_err(not_locked)?;
+            if *marker == own {
+                files::check_marker(&file).map_err(|error| at(marker, error))?;
+            }
+            self.locks.push(file);
+        }
+        if !existing.contains(&own) {
+            self.locks.push(files::create_marker(&self.data_dir).map_err(not_locked)?);
+            self.created.push(own);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for NewDirectory {
+    fn drop(&mut self) {
+        if self.owns_state {
+            let mut state = files::log_files(&self.wal_dir);
+            state.push(files::database(&self.data_dir));
+            for file in state {
+                if fs::remove_file(&file).is_err() && file.exists() {
+                    // Keep the file that says that the rest is incomplete.
+                    return;
+                }
+            }
+        }
+        for created in self.created.iter().rev() {
+            if fs::remove_file(created).is_err() {
+                let _ = fs::remove_dir(created);
+            }
+        }
+    }
+}
+
+/// The messages begin with etcdutl's.
+fn check_vacant(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
+    check_data_dir_vacant(data_dir)?;
+    match wal_dir {
+        Some(wal_dir) => check_wal_dir_vacant(wal_dir),
+        None => Ok(()),
+    }
+}
+
+fn check_data_dir_vacant(data_dir: &Path) -> Result<(), Error> {
+    let detail = match Contents::of(data_dir, None) {
+        Ok(Contents::Vacant) => return Ok(()),
+        Ok(Contents::Member { found } | Contents::Unmarked { found } | Contents::Etcd { found }) => {
+            holds(&found)
+        }
+        Ok(Contents::Unusable(reason)) => format!(": it {reason}; {}", reason.remedy()),
+        Err(_) if data_dir.is_file() => String::new(),
+        Err(error) => format!(": {}: {error}", files::member(data_dir).display()),
+    };
+    Err(Error::Target(format!("data-dir {} not empty or could not be read{detail}", quoted(data_dir))))
+}
+
+fn check_wal_dir_vacant(wal_dir: &Path) -> Result<(), Error> {
+    if wal_dir.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    let detail = match fs::read_dir(wal_dir) {
+        Ok(_) => match files::log_files(wal_dir).first() {
+            Some(found) => holds(found),
+            None => return Ok(()),
+        },
+        Err(error) => format!(": {error}"),
+    };
+    Err(Error::Target(format!("wal-dir {} exists{detail}", quoted(wal_dir))))
+}
+
+fn holds(found: &Path) -> String {
+    format!(": it holds {}; choose another directory", found.display())
+}
+
+fn quoted(path: &Path) -> String {
+    base::text::quote(path.as_os_str().as_encoded_bytes())
+}
+
+fn not_locked(error: files::LockError) -> Error {
+    Error::Target(error.to_string())
+}
+
+pub(crate) fn at(path: &Path, error: impl std::fmt::Display) -> Error {
+    Error::Target(format!("{}: {error}", path.display()))
+}

@@ -1,0 +1,209 @@
+//! Restores a store from a snapshot file.
+
+use api::etcdserverpb::AlarmMember;
+use api::{authpb, leasepb};
+use crate::bolt::{Entry, Reader, Source};
+use engine::{EtcdRecord, Revision, Store, SystemBucket};
+use prost::Message as _;
+
+use crate::snapshot::restore_writer::{RestoreWriter, checkpoint_if_needed};
+use crate::snapshot::{Error, name_key};
+
+/// The newest minor version of etcd whose storage is supported.
+const MAX_MINOR_VERSION: u64 = 7;
+/// The length of a revision key. A tombstone's key has one more byte.
+const REVISION_BYTES: usize = 17;
+/// The offset of the `_` between the main and the sub revision.
+const SEPARATOR_OFFSET: usize = 8;
+const TOMBSTONE_MARK: &[u8] = b"t";
+/// An error shows this much of a key.
+const MAX_SHOWN_KEY_BYTES: usize = 64;
+/// Records that compaction scans between checks of the dirty bytes.
+const SLICE_RECORDS: usize = 4096;
+
+/// The oldest revision that can be read after a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Compacted {
+    /// As in the snapshot.
+    AsSaved,
+    /// Bump the revision by this amount and compact to it, so that no revision that clients saw after the snapshot is
+    /// reused.
+    AfterRaisingBy(i64),
+}
+
+/// Durably restores a snapshot's keys, history, leases, alarms, users and roles into an empty store, but not its
+/// membership. After an error the store is unusable.
+pub fn restore<S: Source>(
+    snapshot: &Reader<S>,
+    store: &mut Store,
+    compacted: Compacted,
+) -> Result<(), Error> {
+    let compact_revision = check_meta(snapshot)?;
+    let has_history = restore_history(store, |each| each_record(snapshot, "key", each))?;
+    if !has_history {
+        return Err(Error::Foreign("it has no bucket \"key\"".into()));
+    }
+    restore_rest(snapshot, store, compact_revision, compacted)
+}
+
+/// Restores everything but the history.
+pub(crate) fn restore_rest<S: Source>(
+    snapshot: &Reader<S>,
+    store: &mut Store,
+    compact_revision: i64,
+    compacted: Compacted,
+) -> Result<(), Error> {
+    restore_bucket(snapshot, store, "lease", SystemBucket::Lease, is_lease)?;
+    restore_bucket(snapshot, store, "alarm", SystemBucket::Alarm, |alarm, _| is_alarm(alarm))?;
+    restore_bucket(snapshot, store, "auth", SystemBucket::Auth, |_, _| true)?;
+    restore_bucket(snapshot, store, "authUsers", SystemBucket::AuthUsers, |name, user| {
+        authpb::User::decode(user).is_ok_and(|user| user.name == name)
+    })?;
+    restore_bucket(snapshot, store, "authRoles", SystemBucket::AuthRoles, |name, role| {
+        authpb::Role::decode(role).is_ok_and(|role| role.name == name)
+    })?;
+    compact(store, compact_revision, compacted)?;
+    Ok(store.checkpoint_now()?)
+}
+
+/// Fully compacts a store during a restore: to `compact_revision` if it is not yet there, or as `compacted` specifies.
+pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -> Result<(), Error> {
+    let compact_revision = match compacted {
+        Compacted::AsSaved => compact_revision,
+        Compacted::AfterRaisingBy(revisions) => {
+            let Some(newest) = store.revision().max(compact_revision).checked_add(revisions) else {
+                return Err(Error::Target(format!("there are no {revisions} revisions after its last one")));
+            };
+            store.bump_revision(newest)?;
+            newest
+        }
+    };
+    if compact_revision > store.compact_revision() {
+        // Compaction may have removed the records of the last revisions.
+        store.raise_revision(compact_revision);
+        store.compact(compact_revision).expect("it is neither compacted nor in the future");
+        while store.compaction_pending() {
+            store.compact_slice(SLICE_RECORDS)?;
+            checkpoint_if_needed(store)?;
+        }
+    }
+    Ok(())
+}
+
+/// Rejects an unsupported storage version. Returns the finished or scheduled compact revision, or -1.
+pub(crate) fn check_meta<S: Source>(snapshot: &Reader<S>) -> Result<i64, Error> {
+    let mut compact_revision = -1;
+    each_record(snapshot, "meta", |key, value| {
+        match key {
+            b"scheduledCompactRev" | b"finishedCompactRev" => {
+                let (revision, _) = revision_of(value).ok_or_else(|| invalid_record("meta", key))?;
+                compact_revision = compact_revision.max(revision.main);
+            }
+            b"storageVersion" => check_storage_version(&String::from_utf8_lossy(value))?,
+            _ => {}
+        }
+        Ok(())
+    })?;
+    Ok(compact_revision)
+}
+
+fn check_storage_version(version: &str) -> Result<(), Error> {
+    let mut numbers = version.split('.').map(str::parse::<u64>);
+    let major = numbers.next();
+    let minor = numbers.next();
+    if major == Some(Ok(3)) && matches!(minor, Some(Ok(..=MAX_MINOR_VERSION))) {
+        return Ok(());
+    }
+    Err(Error::Foreign(format!(
+        "its storage has version {version}; up to 3.{MAX_MINOR_VERSION} is understood"
+    )))
+}
+
+type Each<'e> = &'e mut dyn FnMut(&[u8], &[u8]) -> Result<(), Error>;
+
+/// `records` iterates over the bucket `key`.
+pub(crate) fn restore_history<T>(
+    store: &mut Store,
+    records: impl FnOnce(Each<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let mut previous = None;
+    let mut writer = RestoreWriter::start()?;
+    let imported = records(&mut |key, stored| {
+        let (revision, tombstone) = revision_of(key).ok_or_else(|| invalid_record("key", key))?;
+        if previous.is_some_and(|previous| revision <= previous) {
+            return Err(invalid_record("key", key));
+        }
+        previous = Some(revision);
+        store.import_record(EtcdRecord { revision, tombstone, stored })?;
+        writer.after_change(store)
+    });
+    // Reports a failed write first, because it is the cause of the store's later errors.
+    writer.wait(store)?;
+    let imported = imported?;
+    writer.finish(store)?;
+    Ok(imported)
+}
+
+fn restore_bucket<S: Source>(
+    snapshot: &Reader<S>,
+    store: &mut Store,
+    name: &str,
+    bucket: SystemBucket,
+    is_valid: impl Fn(&[u8], &[u8]) -> bool,
+) -> Result<(), Error> {
+    each_record(snapshot, name, |key, value| {
+        if !is_valid(key, value) {
+            return Err(invalid_record(name, key));
+        }
+        if bucket == SystemBucket::Auth && crate::snapshot::auth::is_implied(key, value) {
+            return Ok(());
+        }
+        store.system_put(bucket, &name_key(key), value)?;
+        checkpoint_if_needed(store)
+    })?;
+    Ok(())
+}
+
+/// Returns whether the bucket exists.
+pub(crate) fn each_record<S: Source>(
+    snapshot: &Reader<S>,
+    name: &str,
+    mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
+) -> Result<bool, Error> {
+    let Some(bucket) = snapshot.bucket(name.as_bytes())? else { return Ok(false) };
+    let mut cursor = snapshot.cursor(bucket)?;
+    while let Some(entry) = cursor.next()? {
+        match entry {
+            Entry::Record { key, value } => each(key, value)?,
+            Entry::Bucket { name: within, .. } => return Err(invalid_record(name, within)),
+        }
+    }
+    Ok(true)
+}
+
+/// Decodes a key into its revision and whether it is a tombstone.
+fn revision_of(key: &[u8]) -> Option<(Revision, bool)> {
+    let (revision, mark) = key.split_at_checked(REVISION_BYTES)?;
+    let main = i64::from_be_bytes(*revision.first_chunk()?);
+    let sub = i64::from_be_bytes(*revision.last_chunk()?);
+    let is_tombstone = mark == TOMBSTONE_MARK;
+    let is_well_formed = revision[SEPARATOR_OFFSET] == b'_' && (mark.is_empty() || is_tombstone);
+    if !is_well_formed || main < 0 || sub < 0 {
+        return None;
+    }
+    Some((Revision::new(main, sub), is_tombstone))
+}
+
+/// An alarm is stored as a key.
+pub(crate) fn is_alarm(key: &[u8]) -> bool {
+    AlarmMember::decode(key).is_ok()
+}
+
+pub(crate) fn is_lease(id: &[u8], lease: &[u8]) -> bool {
+    leasepb::Lease::decode(lease).is_ok_and(|lease| lease.id.to_be_bytes() == id)
+}
+
+pub(crate) fn invalid_record(bucket: &str, key: &[u8]) -> Error {
+    let shown = key[..key.len().min(MAX_SHOWN_KEY_BYTES)].escape_ascii();
+    Error::Foreign(format!("its bucket \"{bucket}\" has \"{shown}\", which is invalid"))
+}

@@ -1,0 +1,305 @@
+//! Writes a view as a snapshot file.
+
+use crate::bolt;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::ops::Range;
+
+use api::authpb;
+use crate::bolt::{Layout, Sizes, Writer};
+use engine::{Applied, Revision, Steps, SystemBucket, View};
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+
+use crate::snapshot::compacted::{Obsolete, is_obsolete};
+use crate::snapshot::deadlines::deadlines_key;
+use crate::snapshot::leases::{LeaseTimes, renewed};
+use crate::snapshot::{DOWNGRADE_KEY, Error, SnapshotMeta, VERSION_KEY, encode_member};
+
+pub(crate) const HISTORY: &str = "key";
+/// The bucket that follows `key`.
+const AFTER_HISTORY: &str = "lease";
+
+/// A view prepared for saving. It prevents the reuse of the view's pages until it is dropped.
+pub struct SnapshotWriter {
+    pub(crate) view: View,
+    pub(crate) layout: Layout,
+    history: Range<u64>,
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) obsolete: Obsolete,
+    /// See `deadlines.rs`.
+    deadlines: Vec<Vec<u8>>,
+}
+
+impl SnapshotWriter {
+    /// Makes the first pass over the view, to compute the snapshot's length.
+    pub fn begin(view: View) -> Result<Self, Error> {
+        let meta = SnapshotMeta::of(&view)?;
+        Self::with_meta(view, meta)
+    }
+
+    /// Like [`SnapshotWriter::begin`], for a backup, whose leases get their full TTL. Fails with a broken pipe error
+    /// once `is_wanted` returns false.
+    pub fn for_client(view: View, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
+        let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
+        Self::measure(view, meta, Obsolete::Saved, Vec::new(), is_wanted)
+    }
+
+    /// Like [`SnapshotWriter::for_client`], but omits the records that a running compaction has yet to drop. It also
+    /// saves `deadlines`, for [`restore_sole_member`](crate::snapshot::restore_sole_member).
+    pub fn without_compacted(view: View, deadlines: Vec<Vec<u8>>) -> Result<Self, Error> {
+        let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
+        Self::measure(view, meta, Obsolete::Omitted, deadlines, || true)
+    }
+
+    /// Like [`SnapshotWriter::begin`], with other metadata than the view's.
+    pub fn with_meta(view: View, meta: SnapshotMeta) -> Result<Self, Error> {
+        Self::measure(view, meta, Obsolete::Saved, Vec::new(), || true)
+    }
+
+    fn measure(
+        view: View,
+        meta: SnapshotMeta,
+        obsolete: Obsolete,
+        deadlines: Vec<Vec<u8>>,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Self, Error> {
+        let mut pass = Measuring { sizes: Sizes::new(), history: 0..0, is_wanted };
+        Steps::run_all(emit_buckets(&view, &meta, obsolete, &mut pass))?;
+        emit_deadlines(&deadlines, meta.applied, &mut pass)?;
+        Ok(Self { layout: pass.sizes.finish()?, history: pass.history, view, meta, obsolete, deadlines })
+    }
+
+    /// The snapshot's length, without a trailing checksum.
+    pub fn file_bytes(&self) -> u64 {
+        self.layout.file_bytes()
+    }
+
+    /// The byte range of the history, for [`restore_stream`](crate::snapshot::restore_stream).
+    pub fn history_bytes(&self) -> Range<u64> {
+        self.history.clone()
+    }
+
+    /// The snapshot's etcd storage version; empty if the cluster version is not yet set.
+    pub fn version(&self) -> &str {
+        &self.meta.version
+    }
+
+    /// The newest revision in it.
+    pub fn revision(&self) -> i64 {
+        self.view.revision()
+    }
+
+    /// Makes the second pass, which writes the snapshot.
+    pub fn write<W: Write>(&self, sink: W) -> Result<W, Error> {
+        let mut writer = Writer::begin(sink, self.layout)?;
+        Steps::run_all(emit_buckets(&self.view, &self.meta, self.obsolete, &mut writer))?;
+        emit_deadlines(&self.deadlines, self.meta.applied, &mut writer)?;
+        Ok(writer.finish()?)
+    }
+
+    /// Like [`SnapshotWriter::write`]. Also returns the snapshot's SHA-256, which follows it in a client's file.
+    pub fn write_hashed<W: Write>(&self, sink: W) -> Result<(W, [u8; 32]), Error> {
+        let Hashing { sink, hash } = self.write(Hashing { sink, hash: Sha256::new() })?;
+        Ok((sink, hash.finalize().into()))
+    }
+}
+
+struct Hashing<W> {
+    sink: W,
+    hash: Sha256,
+}
+
+impl<W: Write> Write for Hashing<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.sink.write(bytes)?;
+        self.hash.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.sink.flush()
+    }
+}
+
+/// One of the two passes.
+pub(crate) trait Pass {
+    fn bucket(&mut self, name: &str) -> Result<(), bolt::Error>;
+    fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error>;
+}
+
+struct Measuring<F> {
+    sizes: Sizes,
+    history: Range<u64>,
+    is_wanted: F,
+}
+
+impl<F: Fn() -> bool> Pass for Measuring<F> {
+    fn bucket(&mut self, name: &str) -> Result<(), bolt::Error> {
+        self.sizes.bucket(name.len())?;
+        if name == AFTER_HISTORY {
+            self.history = self.sizes.previous_bucket();
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error> {
+        if !(self.is_wanted)() {
+            return Err(io::Error::from(io::ErrorKind::BrokenPipe).into());
+        }
+        self.sizes.record(key.len(), value.len())
+    }
+}
+
+impl<W: Write> Pass for Writer<W> {
+    fn bucket(&mut self, name: &str) -> Result<(), bolt::Error> {
+        Writer::bucket(self, name.as_bytes())
+    }
+
+    fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error> {
+        Writer::record(self, key, value)
+    }
+}
+
+/// Passes all buckets to `pass`, ordered by name. The history and the leases take several [`Steps`].
+pub(crate) async fn emit_buckets(
+    view: &View,
+    meta: &SnapshotMeta,
+    obsolete: Obsolete,
+    pass: &mut impl Pass,
+) -> Result<(), Error> {
+    pass.bucket("alarm")?;
+    emit_as_stored(view, SystemBucket::Alarm, pass)?;
+    emit_bucket("auth", &crate::snapshot::auth::records(view)?, pass)?;
+    emit_bucket("authRoles", &roles(view)?, pass)?;
+    emit_bucket("authUsers", &users(view)?, pass)?;
+    pass.bucket("cluster")?;
+    if !meta.version.is_empty() {
+        pass.record(VERSION_KEY, meta.version.as_bytes())?;
+    }
+    if let Some(downgrade) = view.system_get(SystemBucket::Cluster, DOWNGRADE_KEY)? {
+        pass.record(DOWNGRADE_KEY, downgrade)?;
+    }
+    pass.bucket(HISTORY)?;
+    emit_history(view, obsolete, pass).await?;
+    pass.bucket(AFTER_HISTORY)?;
+    emit_leases(view, meta, pass).await?;
+    emit_bucket("members", &members(meta), pass)?;
+    emit_bucket("members_removed", &removed(view)?, pass)?;
+    pass.bucket("meta")?;
+    emit_meta(view, meta, obsolete, pass)
+}
+
+async fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> Result<(), Error> {
+    let mut steps = Steps::default();
+    let mut records = view.export_records()?;
+    while let Some(record) = records.try_next()? {
+        if obsolete == Obsolete::Omitted && is_obsolete(view, &record)? {
+            continue;
+        }
+        let (key, length) = record.revision.to_etcd_key(record.tombstone);
+        pass.record(&key[..length], record.stored)?;
+        steps.add(length + record.stored.len()).await;
+    }
+    Ok(())
+}
+
+async fn emit_leases(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
+    let emit = |id: &[u8], stored: &[u8]| -> Result<(), Error> {
+        let renewed = match meta.leases {
+            LeaseTimes::Whole => renewed(stored),
+            LeaseTimes::Remaining => None,
+        };
+        Ok(pass.record(id, renewed.as_deref().unwrap_or(stored))?)
+    };
+    view.system_entries_in_steps(SystemBucket::Lease, emit).await
+}
+
+fn emit_as_stored(view: &View, bucket: SystemBucket, pass: &mut impl Pass) -> Result<(), Error> {
+    view.system_entries(bucket, |key, value| Ok(pass.record(key, value)?))
+}
+
+/// The records of a small bucket, in the order of their keys.
+type Records = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn emit_bucket(name: &str, records: &Records, pass: &mut impl Pass) -> Result<(), bolt::Error> {
+    pass.bucket(name)?;
+    for (key, value) in records {
+        pass.record(key, value)?;
+    }
+    Ok(())
+}
+
+fn roles(view: &View) -> Result<Records, Error> {
+    by_name(view, SystemBucket::AuthRoles, |role| Some(authpb::Role::decode(role).ok()?.name))
+}
+
+fn users(view: &View) -> Result<Records, Error> {
+    by_name(view, SystemBucket::AuthUsers, |user| Some(authpb::User::decode(user).ok()?.name))
+}
+
+/// Keys each record by the name inside it, because the store shortens very long names.
+fn by_name(
+    view: &View,
+    bucket: SystemBucket,
+    name_in: fn(&[u8]) -> Option<bytes::Bytes>,
+) -> Result<Records, Error> {
+    let mut records = Records::new();
+    view.system_entries::<Error>(bucket, |key, value| {
+        let name = name_in(value);
+        records.insert(name.as_deref().unwrap_or(key).to_vec(), value.to_vec());
+        Ok(())
+    })?;
+    Ok(records)
+}
+
+/// The keys are hexadecimal ids, which sort differently from the numbers.
+fn members(meta: &SnapshotMeta) -> Records {
+    let mut records = Records::new();
+    for member in &meta.members {
+        records.insert(format!("{:x}", member.id).into_bytes(), encode_member(member).into());
+    }
+    records
+}
+
+fn removed(view: &View) -> Result<Records, Error> {
+    let mut records = Records::new();
+    view.system_entries::<Error>(SystemBucket::MembersRemoved, |id, _| {
+        if let Some(id) = id.first_chunk() {
+            records.insert(format!("{:x}", u64::from_be_bytes(*id)).into_bytes(), b"removed".to_vec());
+        }
+        Ok(())
+    })?;
+    Ok(records)
+}
+
+fn emit_meta(
+    view: &View,
+    meta: &SnapshotMeta,
+    obsolete: Obsolete,
+    pass: &mut impl Pass,
+) -> Result<(), Error> {
+    let Applied { index, term } = meta.applied;
+    pass.record(b"confState", &meta.conf_state())?;
+    pass.record(b"consistent_index", &index.to_be_bytes())?;
+    if view.compact_revision() >= 0 {
+        let (revision, length) = Revision::new(view.compact_revision(), 0).to_etcd_key(false);
+        // Without this key, a member that starts on the snapshot resumes the compaction.
+        if view.is_compacted() || obsolete == Obsolete::Omitted {
+            pass.record(b"finishedCompactRev", &revision[..length])?;
+        }
+        pass.record(b"scheduledCompactRev", &revision[..length])?;
+    }
+    if let Some(version) = meta.storage_version() {
+        pass.record(b"storageVersion", version.as_bytes())?;
+    }
+    Ok(pass.record(b"term", &term.to_be_bytes())?)
+}
+
+/// Call it after all other records.
+fn emit_deadlines(records: &[Vec<u8>], applied: Applied, pass: &mut impl Pass) -> Result<(), Error> {
+    for (number, record) in (0..).zip(records) {
+        pass.record(&deadlines_key(applied, number), record)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! Restores a snapshot file as the only member of a new cluster, with the defaults of the server's flags.
+
+use crate::bolt;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use api::graven::MemberRecord;
+use engine::Store;
+use entries::{Identity, InitialMember};
+use sha2::{Digest as _, Sha256};
+
+use crate::snapshot::deadlines::saved_deadlines;
+use crate::snapshot::{Compacted, Error, InitialLog, NewMember, cluster_id, encode_member, member_id, restore};
+
+const NAME: &str = "default";
+const PEER_URL: &str = "http://localhost:2380";
+const CLUSTER_TOKEN: &str = "etcd-cluster";
+
+const HASH_BYTES: usize = 32;
+const READ_BYTES: usize = 1 << 20;
+/// The length of a database is a multiple of this.
+const MIN_PAGE_BYTES: u64 = 512;
+
+/// Verifies the SHA-256 at the end of `file`, and creates a data directory from it. Returns the newest revision. After
+/// an error no member's files remain.
+///
+/// `store_deadlines` gets the records that the library has saved, if any, before the directory is complete. It must make
+/// its changes durable.
+pub fn restore_sole_member(
+    file: File,
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    store_deadlines: impl FnOnce(&mut Store, &[Vec<u8>]) -> Result<(), Error>,
+) -> Result<i64, Error> {
+    check_hash(&file)?;
+    let reader = bolt::Reader::open(file)?;
+    let mut new = NewMember::begin(data_dir, wal_dir)?;
+    restore(&reader, new.store(), Compacted::AsSaved)?;
+    let peer_urls = vec![PEER_URL.to_owned()];
+    let id = member_id(&peer_urls, CLUSTER_TOKEN, None);
+    let member = MemberRecord { id, name: NAME.to_owned(), peer_urls, ..MemberRecord::default() };
+    let log = InitialLog {
+        identity: Identity { cluster_id: cluster_id(&[id]), member_id: id },
+        members: vec![InitialMember { id, context: encode_member(&member) }],
+        requests: Vec::new(),
+    };
+    new.complete_with(log, |store| store_deadlines(store, &saved_deadlines(&reader)?))
+}
+
+fn check_hash(mut file: &File) -> Result<(), Error> {
+    let failed = |offset| move |source: io::Error| bolt::Error::Read { offset, source };
+    let length = file.metadata().map_err(failed(0))?.len();
+    if length % MIN_PAGE_BYTES != HASH_BYTES as u64 {
+        return Err(Error::Foreign("it does not end with a hash, so it may be truncated".into()));
+    }
+    let end = length - HASH_BYTES as u64;
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; READ_BYTES];
+    for offset in (0..end).step_by(READ_BYTES) {
+        let chunk = &mut buffer[..(end - offset).min(READ_BYTES as u64) as usize];
+        file.read_exact(chunk).map_err(failed(offset))?;
+        hash.update(chunk);
+    }
+    let mut stored = [0; HASH_BYTES];
+    file.read_exact(&mut stored).map_err(failed(end))?;
+    if hash.finalize()[..] != stored {
+        return Err(Error::Foreign("its hash does not match its contents".into()));
+    }
+    Ok(())
+}
