@@ -1,7 +1,7 @@
 //! Sends a snapshot to a peer, in the stored form if the peer accepts that, and otherwise in etcd's format.
 //!
 //! The driver takes the view (`replication/src/raft_core/snapshots.rs`), and `raft_messages.rs` starts a task for the
-//! transfer. `server/net/peers/src/snapshot/` carries the bytes. The peer stores them in `snapshot_receive.rs`, and installs
+//! transfer. `server/peers/src/snapshot/` carries the bytes. The peer stores them in `snapshot_receive.rs`, and installs
 //! them with `snapshot_staging.rs`.
 
 use state::snapshot;

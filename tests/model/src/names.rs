@@ -57,7 +57,7 @@ fn the_code_and_the_models_name_the_same_rules() {
     for dir in [
         "replication/src",
         "server/features/witness/src",
-        "server/net/peers/src",
+        "server/peers/src",
         "engine/state/src/maintenance",
     ] {
         collect(&root.join(dir), &mut in_code);
